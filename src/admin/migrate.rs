@@ -342,7 +342,7 @@ impl Migration<'_> {
 /// Warns if the cluster with this INFO gives some of the source's writes another result.
 fn warn_of_old_level(info: &Info) {
     let level = info.field("feature_level").and_then(|text| text.parse().ok()).map(Level);
-    if let Some(level) = level.filter(|level| *level < Level::CORRECTED_RESULTS) {
+    if let Some(level) = level.filter(|level| !level.rules().has_corrected_results) {
         eprintln!(
             "warning: at feature level {level}, stored sorts, geo searches and sums of scores can \
              differ from the source's: check the copy with nodesync compare"

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use clap::parser::ValueSource;
 use nodesync_base::types::groups::{GROUPS_MAX, Group, Layout};
-use nodesync_base::types::{GroupId, Level, counted_keys, join_host_port};
+use nodesync_base::types::{GroupId, counted_keys, join_host_port};
 use nodesync_node::config::{Config, NodeArgs};
 use nodesync_store::{BackupFile, Snapshot};
 
@@ -195,7 +195,7 @@ fn new_group(config: &Config, group: Option<u32>, groups: u32) -> Result<GroupId
     let Some(own) = own else {
         return Err(Failure::usage(format!("--groups {groups} needs --group, from 1 to {groups}")));
     };
-    if groups > 1 && config.level_max < Level::BOUNDS {
+    if groups > 1 && !config.level_max.rules().saves_restored_empty {
         return Err(Failure::usage("--groups needs feature level 8"));
     }
     // Such a node would wait for ever to be let in.

@@ -70,7 +70,7 @@ fn fill(
     let (mut log, _) = Wal::open(Arc::clone(&disk), options).map_err(Failure::log(dir))?;
     let index = index_ahead(&snapshot, founding.at_ms);
     let has_removals = snapshot.layout().is_some_and(Layout::has_removals);
-    if has_removals && config.level_max < Level::BOUNDS {
+    if has_removals && !config.level_max.rules().has_group_removal {
         return Err(Failure::usage("its cluster has removed a group, which needs feature level 8"));
     }
     let keeps_empty = keeps_restored_empty(config, &snapshot);
@@ -94,7 +94,8 @@ fn fill(
 /// True if the seed names slots that came back empty. Programs below level 8 refuse such a
 /// snapshot. So the old cluster must have reached that level, and the new one must be allowed to.
 fn keeps_restored_empty(config: &Config, snapshot: &Snapshot) -> bool {
-    !snapshot.restored_empty().is_empty() && snapshot.level().min(config.level_max) >= Level::BOUNDS
+    !snapshot.restored_empty().is_empty()
+        && snapshot.level().min(config.level_max).rules().saves_restored_empty
 }
 
 /// The state to found a cluster with, and for one group of several a line that says what follows.

@@ -47,7 +47,7 @@ impl<'a> Command<'a> {
     /// The feature level from which on the log may hold it.
     pub fn level(&self) -> Level {
         let mut level = each_command!(self, it => it.properties().level);
-        if level < Level::DATABASES {
+        if !level.rules().has_databases {
             self.for_each_key(&mut |key| level = level.max(Database::of(key).level()));
         }
         level

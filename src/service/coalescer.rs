@@ -332,7 +332,7 @@ impl Coalescer {
 
     /// Notes the state of the cluster. Only among several groups does a log refuse commands.
     pub fn set_cluster(&mut self, store: &Store, level: Level) {
-        self.has_boundaries = store.layout_revision() > 0 && level >= Level::TRANSACTIONS;
+        self.has_boundaries = store.layout_revision() > 0 && level.rules().has_transactions;
     }
 
     /// Adds a client's request.

@@ -119,7 +119,7 @@ impl Evictor {
                 || store.layout().is_some_and(|layout| !layout.keeps_metadata())
         };
         self.configured.take_if(is_too_late);
-        let change = self.configured.clone().filter(|_| level >= Level::BOUNDS)?;
+        let change = self.configured.clone().filter(|_| level.rules().has_eviction)?;
         let command = Command::from(SetEvictionPolicy { change, is_initial: true });
         Some(Sweep::Ask(command.to_vec().into()))
     }

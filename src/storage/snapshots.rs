@@ -4,7 +4,7 @@ use std::io::{self, ErrorKind, Write};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 
-use nodesync_base::types::{Index, Level, NodeId, Record, SnapshotMeta};
+use nodesync_base::types::{Index, NodeId, Record, SnapshotMeta};
 use nodesync_base::values::cold;
 use nodesync_raft::wal::{
     Disk, UnlinkedFile, is_data_file, is_temporary, snapshot_name, snapshot_of,
@@ -170,7 +170,7 @@ impl<D: Disk + 'static> Snapshots<D> {
         let pays =
             data_bytes(snapshot) >= self.limits.lap_bytes_min && self.volume.free() >= needed;
         // An image would read all cold values, and free none of their files.
-        snapshot.level() >= Level::KEY_FILES
+        snapshot.level().rules().has_key_files
             && (pays || is_tiered || self.directory.has(&|_, has_users| has_users))
     }
 

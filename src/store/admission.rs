@@ -26,7 +26,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
 
-use nodesync_base::types::{CHUNKED_LEN_MIN, Failure, Level, MemoryLimit, Outcome, Rejected};
+use nodesync_base::types::{CHUNKED_LEN_MIN, Failure, MemoryLimit, Outcome, Rejected};
 use nodesync_commands::{
     Command, CostFlags, Estimate, Headroom, Move, SMALL_LEN_MAX, Scope, Scripted, Size, Sizes,
 };
@@ -79,7 +79,7 @@ impl Batch<'_> {
     /// The size of the data.
     fn stored(&self) -> u64 {
         let stats = &self.ledger.totals.stats;
-        if self.level >= Level::TOMBSTONES {
+        if self.level.rules().has_deletion_history {
             stats.memory()
         } else {
             stats.memory_with_tombstones()
@@ -103,7 +103,7 @@ impl Batch<'_> {
 
     /// The working memory of the current write.
     pub fn working_bytes_max(&self) -> u64 {
-        if self.level < Level::BUDGETS {
+        if !self.level.rules().has_work_budgets {
             return u64::MAX;
         }
         // A transaction was judged whole, and must not fail halfway. Only its dry run has a bound.
@@ -115,7 +115,8 @@ impl Batch<'_> {
     pub fn admits_copies(&self, bytes: u64) -> bool {
         // The stage may hold an earlier copy of them.
         let bytes = if self.stage.is_some() { 2 * bytes } else { bytes };
-        self.level < Level::BUDGETS || bytes <= self.working_bytes_max().min(self.copies_max())
+        !self.level.rules().has_work_budgets
+            || bytes <= self.working_bytes_max().min(self.copies_max())
     }
 
     /// The most bytes of copies that the limit allows now.
@@ -128,7 +129,9 @@ impl Batch<'_> {
         // A leader that can evict logs no soft limit (`replica/eviction.rs`).
         let can_evict = self.limit.soft == u64::MAX;
         // Eviction frees only the reserve. A write that needs more would wait in vain.
-        self.level >= Level::EVICTION_RETRY && can_evict && self.room() < self.limit.least_reserve()
+        self.level.rules().retries_after_eviction
+            && can_evict
+            && self.room() < self.limit.least_reserve()
     }
 
     /// The outcome of a command or a transaction for which there is no memory.
@@ -232,7 +235,7 @@ impl Batch<'_> {
             let flags = command.cost_flags();
             !flags.amplifies && (!flags.takes_long || matches!(command, Command::EditCollection(_)))
         };
-        self.level >= Level::PIPELINES
+        self.level.rules().has_pipelines
             && self.used() < self.limit.soft
             && self.fits(self.used().saturating_add(encoded.len() as u64 * GROWTH_PER_BYTE))
             && decoded.iter().all(is_plain)
@@ -240,7 +243,7 @@ impl Batch<'_> {
 
     /// The memory to reserve for encoded effects that are admitted now, and written later.
     pub fn reservation_for(&self, effects: &[u8]) -> u64 {
-        if self.level < Level::RESERVATIONS || !self.limit.is_set() {
+        if !self.level.rules().has_reservations || !self.limit.is_set() {
             return 0;
         }
         let estimate = Estimate::new(self).all(effects).growth.min(self.free());
@@ -316,7 +319,7 @@ impl Batch<'_> {
     /// True if these encoded commands may have a write that needs too much working memory, or
     /// (with `has_budget`) one that finds the budget of work spent.
     fn may_pass_budgets(&self, commands: &[u8], has_budget: bool) -> bool {
-        if self.level < Level::BUDGETS {
+        if !self.level.rules().has_work_budgets {
             return false;
         }
         let (mut estimate, mut budget) = (Estimate::new(self), WorkBudget::default());
@@ -406,7 +409,7 @@ impl Batch<'_> {
                     (batch.ledger.rewritten, batch.ledger.unnamed_bytes) = (0, 0);
                     let copies_max = limit.saturating_sub(self.used()).max(COPIES_MIN);
                     let left = copies_max.saturating_sub(staged.bytes_beside(&command));
-                    batch.ledger.copies.limit = if self.level >= Level::BUDGETS {
+                    batch.ledger.copies.limit = if self.level.rules().has_work_budgets {
                         CopyLimit::Bytes(left)
                     } else if staged.knows_counts(&command, self, &batch) {
                         CopyLimit::Compatible(left)
@@ -474,7 +477,7 @@ impl<'c> Staged<'c> {
         let footprint = command.footprint();
         let (computed, mut changed) = (footprint.destination, footprint.elements as u64);
         // Older programs go by the footprint alone, and all replicas must refuse the same writes.
-        if real.level >= Level::BUDGETS {
+        if real.level.rules().has_work_budgets {
             changed = changed.max(dry_run.ledger.rewritten);
             self.bytes += dry_run.ledger.unnamed_bytes;
         }

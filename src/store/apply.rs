@@ -212,7 +212,7 @@ impl<'a> Batch<'a> {
             && let Some(refusal) = self.refusal_while_following(command)
         {
             // Refused effects end their part, like those that have met a changed key.
-            self.has_refused |= refusal == Outcome::Nil && self.level >= Level::PIPELINES;
+            self.has_refused |= refusal == Outcome::Nil && self.level.rules().has_pipelines;
             return Ok(self.want_outcomes.then_some(self.unexecuted(command, refusal)));
         }
         if self.stage.is_none() {
@@ -224,7 +224,7 @@ impl<'a> Batch<'a> {
         }
         if !command.is_write() {
             if let Command::Watch(watch) = command
-                && self.level >= Level::PIPELINES
+                && self.level.rules().has_pipelines
             {
                 let states = self.watch(watch);
                 return Ok(self.want_outcomes.then_some(states));
@@ -259,7 +259,7 @@ impl<'a> Batch<'a> {
             Command::Scripted(scripted) => {
                 let outcome = self.scripted(scripted)?;
                 let is_done = outcome == Outcome::Done || command.is_message();
-                self.has_refused |= !is_done && self.level >= Level::PIPELINES;
+                self.has_refused |= !is_done && self.level.rules().has_pipelines;
                 outcome
             }
             Command::Foreign(Foreign { id, commands }) => self.foreign(*id, commands)?,
@@ -348,13 +348,13 @@ impl<'a> Batch<'a> {
 
     /// Runs the commands of a transaction as one moment for every reader.
     fn transaction(&mut self, commands: &[u8]) -> Result<Outcome, Malformed> {
-        if self.level >= Level::DRAINED_GROUPS
+        if self.level.rules().has_drained_groups
             && let Some(refusal) = self.store.flush_refusal(commands)
         {
             return Ok(refusal);
         }
         self.free_garbage_if_short();
-        let has_budget = self.level >= Level::BUDGETS;
+        let has_budget = self.level.rules().has_work_budgets;
         if let Err(failure) = self.admit_transaction(commands, has_budget) {
             return Ok(Outcome::Failed(failure));
         }
@@ -485,7 +485,7 @@ impl<'a> Batch<'a> {
         if !cleared.is_empty() && were_empty {
             self.store.publish_floors(self.ledger);
         }
-        if !stage.flushed_keys.is_empty() && self.level >= Level::TOMBSTONES {
+        if !stage.flushed_keys.is_empty() && self.level.rules().has_deletion_history {
             let version = self.ledger.version;
             self.store.note_deletions(stage.flushed_keys.iter().map(|key| (&key[..], version)));
         }
@@ -615,7 +615,7 @@ impl<'a> Batch<'a> {
         let mut deletions = self.store.deletions.write();
         let (old, replaced) =
             self.store.replace_all(databases, Maps::new(), self.ledger, records, || {});
-        if self.level >= Level::TOMBSTONES {
+        if self.level.rules().has_deletion_history {
             for (database, slots) in databases.iter().zip(&old) {
                 Arc::make_mut(&mut deletions).insert_flushed(*database, slots, self.ledger.version);
             }

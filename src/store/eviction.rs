@@ -11,8 +11,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use nodesync_base::types::{
-    Database, DeclaredPolicies, Evictable, EvictionPolicies, EvictionPolicy, Level, Metadata,
-    Outcome, Record, SharedPolicies, Version,
+    Database, DeclaredPolicies, Evictable, EvictionPolicies, EvictionPolicy, Metadata, Outcome,
+    Record, SharedPolicies, Version,
 };
 use nodesync_commands::{DeclarePolicy, Event, Evict, Keyspace, SetEvictionPolicy};
 
@@ -163,7 +163,7 @@ impl Batch<'_> {
             }
             self.ledger.raise_floor_of(database, floor);
             self.store.publish_floors(self.ledger);
-            let keeps_history = self.level >= Level::TOMBSTONES;
+            let keeps_history = self.level.rules().has_deletion_history;
             left -= self.store.forget_tombstones(self.ledger, database, floor, left, keeps_history);
         }
     }

@@ -16,7 +16,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use nodesync_base::codec::Malformed;
 use nodesync_base::types::groups::GroupStep;
 use nodesync_base::types::libraries::Libraries;
-use nodesync_base::types::{Database, Level, LinkStatus, Outcome, Progress, Rejected, Source};
+use nodesync_base::types::{Database, LinkStatus, Outcome, Progress, Rejected, Source};
 use nodesync_commands::table::{Reply, excerpt};
 use nodesync_commands::{
     Command, EnvelopeKind, FollowStep, Keyspace, Scope, Scripted, SourceBatch, error,
@@ -194,7 +194,7 @@ impl Batch<'_> {
             None if self.layout.as_ref().is_some_and(|it| !it.is_last_group()) => {
                 return error(HAS_GROUPS);
             }
-            None if self.layout.is_some() && self.level < Level::DRAINED_GROUPS => {
+            None if self.layout.is_some() && !self.level.rules().has_drained_groups => {
                 return error(HAD_GROUPS);
             }
             None if holds_data => return error(HOLDS_DATA),

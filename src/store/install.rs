@@ -13,7 +13,7 @@
 
 use std::sync::{Arc, Weak};
 
-use nodesync_base::types::{Key, Level, Record};
+use nodesync_base::types::{Key, Record};
 use nodesync_commands::{Command, Edit, Event, Keyspace, Records, Scope};
 use parking_lot::Mutex;
 
@@ -116,7 +116,10 @@ impl Batch<'_> {
             || self.store.policies().any_tracks_access();
         let may_refuse = self.layout.is_some() || self.store.is_following();
         // Below that level a segment takes effect although an earlier one has met a changed key.
-        if needs_edits && !changes.audits_installs || may_refuse || self.level < Level::PIPELINES {
+        if needs_edits && !changes.audits_installs
+            || may_refuse
+            || !self.level.rules().has_pipelines
+        {
             return None;
         }
         let results = self.store.offers.find(self.commands, commands)?;

@@ -529,7 +529,7 @@ impl Writer {
         }
         batch.parts.end(batch.has_refused);
         let Batch { outcomes, parts, level, .. } = batch;
-        if let Some(id) = id.filter(|_| level >= Level::PIPELINES) {
+        if let Some(id) = id.filter(|_| level.rules().has_pipelines) {
             self.store.completions.write().insert(id, self.ledger.version, parts);
         }
         Ok(outcomes)
@@ -613,7 +613,7 @@ impl Writer {
     /// Begins a new list of changed keys, because the disk has the present state.
     pub fn note_changed_keys(&mut self) {
         let (latest, memory) = (self.ledger.record_version_max, self.ledger.totals.stats.memory());
-        let is_used = self.members.as_ref().is_some_and(|it| it.level() >= Level::KEY_FILES);
+        let is_used = self.members.as_ref().is_some_and(|it| it.level().rules().has_key_files);
         self.ledger.changed_keys = is_used.then(|| ChangedKeys::new(self.applied, latest, memory));
     }
 

@@ -40,9 +40,11 @@
 //! | | the archive numbers its heads, and is compressed; the oldest log segment is recorded |
 //!
 //! **Levels up to [`Level::RELEASED`] are frozen:** their bytes and the results of their entries
-//! never change. All work for the coming release shares the next level. A new operation, field or
-//! kind of message gets a constant of that level, and a few words in its row. Its properties, or
-//! the code that writes it, name the constant.
+//! never change. All work for the coming release shares the next level. Each addition gets a few
+//! words in its row, and one of two names in this file:
+//!
+//! - An operation or a type of value states the level that it needs, by a constant of [`Level`].
+//! - Code that behaves differently from some level on asks for a field of [`Rules`].
 //!
 //! Compare with [`Level::NEWEST`] only to skip work that would change nothing at that level. Any
 //! other comparison takes a feature away from the last release's level when the next level opens.
@@ -84,9 +86,6 @@ impl Level {
     /// Bounds on the work and the memory of entries.
     pub const BOUNDS: Level = Level(8);
 
-    /// DUMP and FUNCTION DUMP return the payloads of Redis, which every node can restore.
-    pub const RDB: Level = Level(8);
-
     /// Following a Redis or Valkey.
     pub const REPLICAOF: Level = Level(8);
 
@@ -113,41 +112,15 @@ impl Level {
     /// A group serves SCRIPT SHOW, and the notifications about fields, to other groups.
     pub const NEWER_CALLS: Level = Level(9);
 
-    /// A prepared transaction reserves the memory that its writes will add.
-    pub const RESERVATIONS: Level = Level(9);
-
     /// A transaction brings a long value to another group in parts.
     pub const STAGED_VALUES: Level = Level(9);
-
-    /// A write that meets the hard limit of a cache is sent again after evictions.
-    pub const EVICTION_RETRY: Level = Level(9);
 
     /// The metadata group hands out all its metadata, and the caller downgrades it for each group.
     /// A group that enters its cluster twice ignores the second, partial copy.
     pub const WHOLE_METADATA: Level = Level(9);
 
-    /// A long stream moves to another group in patches, as the other collections do.
-    pub const STREAM_PATCHES: Level = Level(9);
-
-    /// A backup of all groups names the group that was asked for it.
-    pub const BACKUP_ORIGIN: Level = Level(9);
-
     /// Tombstones do not count against the memory limit, and leave a history for WATCH.
     pub const TOMBSTONES: Level = Level(9);
-
-    /// The last group of a cluster may follow a source. A transaction cannot flush the documents of
-    /// indexes that a drained group keeps.
-    pub const DRAINED_GROUPS: Level = Level(9);
-
-    /// Heartbeats carry the headroom of the disk, and whether the indexes answer queries.
-    pub const HEALTH: Level = Level(9);
-
-    /// A node fetches a long response of another group once it has memory for it, and takes the
-    /// names of KEYS packed.
-    pub const LONG_RESPONSES: Level = Level(9);
-
-    /// A strong query sees each transaction across groups whole.
-    pub const QUERY_CUTS: Level = Level(9);
 
     /// Rules keep users to databases, and the log checks the rights to a change of an index.
     pub const TENANTS: Level = Level(9);
@@ -164,9 +137,6 @@ impl Level {
     /// An index may expire, or leave out the documents that are older than it.
     pub const TEMPORARY_INDEXES: Level = Level(9);
 
-    /// Peers exchange digests and records, to catch up and to heal damaged keys.
-    pub const REPAIR: Level = Level(9);
-
     /// Mass deletions name their users, and nodes keep the states before flushes.
     pub const UNDO: Level = Level(9);
 
@@ -179,23 +149,14 @@ impl Level {
     /// Suggestions, synonyms, dictionaries, PHONETIC fields and FT.ADD.
     pub const LEXICON: Level = Level(9);
 
-    /// A group answers FT.HYBRID and FT.PROFILE for another one.
-    pub const HYBRID_SEARCH: Level = Level(9);
-
     /// GEOSHAPE fields.
     pub const SHAPES: Level = Level(9);
 
     /// A member may be a standby, or in maintenance. Groups ask each other for their rosters.
     pub const STANDBY: Level = Level(9);
 
-    /// A script that runs on another node carries its client's address for the audit log.
-    pub const AUDIT: Level = Level(9);
-
     /// The log loads ACL files, and the users remember the file of each node.
     pub const ACL_FILES: Level = Level(9);
-
-    /// Heartbeats carry a timing, and a group reports the time that its commits take.
-    pub const TIMINGS: Level = Level(10);
 
     /// An edited `maxmemory-policy` takes effect at a start.
     pub const DECLARED_POLICIES: Level = Level(10);
@@ -222,5 +183,206 @@ impl Default for Level {
 impl fmt::Display for Level {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.0.fmt(f)
+    }
+}
+
+/// Declares each rule with the first level at which it holds.
+macro_rules! rules {
+    ($($(#[$doc:meta])+ $rule:ident: $since:expr,)+) => {
+        /// The differences in behaviour between feature levels, oldest first. A rule that holds at
+        /// one level holds at all later ones.
+        #[derive(Clone, Copy, Debug)]
+        pub struct Rules {
+            $($(#[$doc])+ pub $rule: bool,)+
+        }
+
+        impl Level {
+            /// The rules that hold at this level.
+            #[inline(always)] // so that asking for one rule compiles to one comparison
+            pub const fn rules(self) -> Rules {
+                Rules { $($rule: self.0 >= $since.0,)+ }
+            }
+        }
+    };
+}
+
+rules! {
+    /// The log holds changes of the members. Older programs know nothing of levels.
+    has_member_changes: Level::MEMBERS,
+
+    /// INCRBYFLOAT adds floats of 80 bits, as Redis does.
+    has_long_doubles: Level::SECOND_RELEASE,
+
+    /// An ACL rule can remove the password of a node.
+    has_node_password_rules: Level::SECOND_RELEASE,
+
+    /// A key may hold another type than a string.
+    has_collections: Level::COLLECTIONS,
+
+    /// A key may lie in another database than 0.
+    has_databases: Level::DATABASES,
+
+    /// The group may be one of several.
+    has_groups: Level::GROUPS,
+
+    /// The fields of a hash may expire.
+    has_field_expiry: Level::STREAMS,
+
+    /// The metadata holds libraries of functions.
+    has_functions: Level::STREAMS,
+
+    /// The log holds eviction policies and evictions, and followers report the keys that they read.
+    has_eviction: Level::BOUNDS,
+
+    /// Each entry carries the memory limit by which all replicas judge its writes.
+    has_memory_limit: Level::BOUNDS,
+
+    /// A script that keeps losing conflicts may claim its keys for as long as it runs.
+    has_long_claims: Level::BOUNDS,
+
+    /// A drained group may leave its cluster.
+    has_group_removal: Level::BOUNDS,
+
+    /// The log and the snapshots name the slots that a restore has left empty.
+    saves_restored_empty: Level::BOUNDS,
+
+    /// The group takes part in a backup of all groups.
+    has_cluster_backups: Level::BOUNDS,
+
+    /// Groups find the new addresses of each other, and log them.
+    has_discovery: Level::BOUNDS,
+
+    /// The group serves changes, notifications, blocked pops and batches of messages to others.
+    serves_listeners: Level::BOUNDS,
+
+    /// The group reports the progress of its slot moves to other groups.
+    reports_moves: Level::BOUNDS,
+
+    /// The group looks up the texts of scripts for other groups.
+    shares_scripts: Level::BOUNDS,
+
+    /// A long collection moves to this group in patches.
+    has_patches: Level::BOUNDS,
+
+    /// DUMP and FUNCTION DUMP return the payloads of Redis, which every node can restore.
+    has_rdb_payloads: Level(8),
+
+    /// The group takes part in transactions across groups.
+    has_transactions: Level::TRANSACTIONS,
+
+    /// The metadata holds the definitions of indexes.
+    has_search: Level::SEARCH,
+
+    /// Heartbeats carry a ticket, by which the members take turns with long requests.
+    has_request_tickets: Level::BUDGETS,
+
+    /// The query for the keys of a dropped index knows `DELETE`. Older groups know only `DD`.
+    has_dropindex_query: Level::BUDGETS,
+
+    /// A transaction has one budget of work, and a JSON path one of memory. The dry run counts each
+    /// element that a command overwrites.
+    has_work_budgets: Level::BUDGETS,
+
+    /// Ties of SORT and of geo searches, and sums of scores, have the results of Redis.
+    has_corrected_results: Level::CORRECTED_RESULTS,
+
+    /// The group serves the notifications about fields to other groups.
+    serves_field_notifications: Level::NEWER_CALLS,
+
+    /// A prepared transaction reserves the memory that its writes will add.
+    has_reservations: Level(9),
+
+    /// The group takes a long value of a transaction in parts.
+    has_staged_values: Level::STAGED_VALUES,
+
+    /// A write that meets the hard limit of a cache is sent again after evictions.
+    retries_after_eviction: Level(9),
+
+    /// The metadata group hands out all its metadata, and the caller downgrades it for each group.
+    /// A group that enters its cluster twice ignores the second, partial copy.
+    serves_whole_metadata: Level::WHOLE_METADATA,
+
+    /// A long stream moves to another group in patches, as the other collections do.
+    has_stream_patches: Level(9),
+
+    /// A backup of all groups names the group that was asked for it.
+    has_backup_origin: Level(9),
+
+    /// Purges of tombstones are bounded, and leave a history for WATCH. The memory limit leaves
+    /// tombstones out.
+    has_deletion_history: Level::TOMBSTONES,
+
+    /// The last group of a cluster may follow a source. A transaction cannot flush the documents of
+    /// indexes that a drained group keeps.
+    has_drained_groups: Level(9),
+
+    /// Heartbeats carry the headroom of the disk, and whether the indexes answer queries.
+    has_health_in_heartbeats: Level(9),
+
+    /// A node fetches a long response of another group once it has memory for it, and takes the
+    /// names of KEYS packed.
+    has_long_responses: Level(9),
+
+    /// A strong query sees each transaction across groups whole.
+    has_query_cuts: Level(9),
+
+    /// ACL rules may name databases, and the log checks the rights to change an index.
+    has_tenants: Level::TENANTS,
+
+    /// A proposal or a round of scripts may follow one that is not committed yet. The log refuses
+    /// it if its predecessor was not done whole.
+    has_pipelines: Level::PIPELINES,
+
+    /// Snapshots lie in key files and value files, and are sent before their length is known.
+    has_key_files: Level::KEY_FILES,
+
+    /// Values may lie on disk only, and the memory limit bounds the bytes that a write loads.
+    has_tiering: Level::TIERING,
+
+    /// The group reports the version from which a new index takes its documents.
+    has_temporary_indexes: Level::TEMPORARY_INDEXES,
+
+    /// Peers exchange digests and records, to catch up and to heal damaged keys.
+    has_repair: Level(9),
+
+    /// Nodes keep the states before flushes, and log who asked for a mass deletion.
+    has_undo: Level::UNDO,
+
+    /// A FLUSHDB that was sent before [`Level::DATABASES`] flushes only database 0.
+    has_marked_flushdb: Level::MARKED_FLUSHDB,
+
+    /// The group answers queries by the labels of time series.
+    has_time_series: Level::TIME_SERIES,
+
+    /// The catalog holds synonyms and dictionaries.
+    has_lexicon: Level::LEXICON,
+
+    /// A group answers FT.HYBRID and FT.PROFILE for another one.
+    serves_hybrid_search: Level(9),
+
+    /// The list of members marks standbys and maintenance, and groups ask each other for it.
+    has_standbys: Level::STANDBY,
+
+    /// A script that runs on another node carries its client's address for the audit log.
+    has_audit_addresses: Level(9),
+
+    /// A node may load its ACL file through the log.
+    has_acl_files: Level::ACL_FILES,
+
+    /// Heartbeats carry a timing, and a group reports the time that its commits take.
+    has_timings: Level(10),
+
+    /// A node logs the eviction policy of its settings.
+    has_declared_policies: Level::DECLARED_POLICIES,
+
+    /// The archive overwrites no object, and compresses entries and pieces.
+    has_numbered_heads: Level::NUMBERED_HEADS,
+}
+
+impl Rules {
+    /// The rules of a peer's level. A peer of an unknown level may be the oldest, so no rule holds.
+    #[inline]
+    pub fn if_known(level: Option<Level>) -> Rules {
+        level.unwrap_or(Level::FIRST).rules()
     }
 }

@@ -346,7 +346,7 @@ impl Members {
         if let Some(last) = self.voter_ids().next().filter(|_| members.voters() == 0) {
             return Err(Unchangeable::LastVoter(last));
         }
-        if members.level < Level::STANDBY && !members.is_plain() {
+        if !members.level.rules().has_standbys && !members.is_plain() {
             return Err(Unchangeable::NeedsLevel(Level::STANDBY));
         }
         Ok(members)
@@ -394,7 +394,7 @@ impl Members {
             list.push(member);
         }
         let members = Members { epoch, level, next_origin, list };
-        if level < Level::STANDBY && !members.is_plain() {
+        if !level.rules().has_standbys && !members.is_plain() {
             return Err(Malformed("role"));
         }
         Ok(members)

@@ -133,7 +133,7 @@ impl<'a> Operation<'a> for GeoSearch<'a> {
     }
 
     fn downgrade(&self, log: Level) -> Option<Command<'a>> {
-        (self.query.options.has_redis_ties && log < Level::CORRECTED_RESULTS).then(|| {
+        (self.query.options.has_redis_ties && !log.rules().has_corrected_results).then(|| {
             let mut older = self.clone();
             older.query.options.has_redis_ties = false;
             older.into()

@@ -65,7 +65,7 @@ impl FlushAll {
     /// The only database that it flushes in a log of this feature level; `None` for all. The level
     /// may have risen since its node chose this form, and other databases may have keys by now.
     pub fn database_at(&self, log: Level) -> Option<Database> {
-        (self.is_flushdb && log >= Level::MARKED_FLUSHDB).then_some(Database::ZERO)
+        (self.is_flushdb && log.rules().has_marked_flushdb).then_some(Database::ZERO)
     }
 }
 
@@ -78,7 +78,7 @@ impl<'a> Operation<'a> for FlushAll {
     }
 
     fn downgrade(&self, log: Level) -> Option<Command<'a>> {
-        (self.by.is_some() && log < Level::UNDO).then(|| FlushAll { by: None, ..*self }.into())
+        (self.by.is_some() && !log.rules().has_undo).then(|| FlushAll { by: None, ..*self }.into())
     }
 
     fn cost(&self, estimate: &mut Estimate<'a, impl Sizes>) -> Cost {
@@ -126,7 +126,7 @@ impl<'a> Operation<'a> for FlushDb {
     }
 
     fn downgrade(&self, log: Level) -> Option<Command<'a>> {
-        (self.by.is_some() && log < Level::UNDO).then(|| FlushDb { by: None, ..*self }.into())
+        (self.by.is_some() && !log.rules().has_undo).then(|| FlushDb { by: None, ..*self }.into())
     }
 
     fn cost(&self, estimate: &mut Estimate<'a, impl Sizes>) -> Cost {

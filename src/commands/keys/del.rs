@@ -55,7 +55,7 @@ impl<'a> Operation<'a> for Del<'a> {
     }
 
     fn downgrade(&self, log: Level) -> Option<Command<'a>> {
-        (self.by.is_some() && log < Level::UNDO)
+        (self.by.is_some() && !log.rules().has_undo)
             .then(|| Del { keys: self.keys.clone(), by: None }.into())
     }
 

@@ -94,7 +94,7 @@ impl<'a> CollectionQuery<'a> for Dump {
 
     fn downgrade(&self, key: &'a [u8], log: Level) -> Option<Command<'a>> {
         // No field has an expiry there, so the stored value is the answer.
-        (log < Level::STREAMS).then(|| crate::Get { key }.into())
+        (!log.rules().has_field_expiry).then(|| crate::Get { key }.into())
     }
 }
 

@@ -161,7 +161,7 @@ impl<'a> Operation<'a> for ObjectFreq<'a> {
 
     /// A cluster below its level has no policy.
     fn downgrade(&self, log: Level) -> Option<Command<'a>> {
-        (log < Level::BOUNDS).then(|| Ttl { key: self.key }.into())
+        (!log.rules().has_eviction).then(|| Ttl { key: self.key }.into())
     }
 }
 

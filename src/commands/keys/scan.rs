@@ -187,7 +187,7 @@ impl<'a> Operation<'a> for Scan<'a> {
 
     fn downgrade(&self, log: Level) -> Option<Command<'a>> {
         // There are only strings, so that filter changes nothing.
-        let is_needless = log < Level::COLLECTIONS && self.only == Some(KeyType::String);
+        let is_needless = !log.rules().has_collections && self.only == Some(KeyType::String);
         is_needless.then(|| Scan { only: None, ..self.clone() }.into())
     }
 

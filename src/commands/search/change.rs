@@ -178,7 +178,7 @@ impl<'a> Operation<'a> for ChangeCatalog<'a> {
 
     /// The asked node has checked the rights too, against its own copy of the catalog.
     fn downgrade(&self, log: Level) -> Option<Command<'a>> {
-        (log < Level::TENANTS && self.cutoffs.is_none())
+        (!log.rules().has_tenants && self.cutoffs.is_none())
             .then(|| ChangeCatalog::new(self.change.clone()).into())
     }
 }

@@ -108,7 +108,7 @@ pub fn drop_documents_words(index: &[u8]) -> Vec<Bytes> {
 
 /// Gives a query the words that a group at this feature level knows.
 pub fn downgrade_query(words: &mut Vec<Bytes>, level: Level) {
-    if level < Level::BUDGETS && words[0] == "FT.DROPINDEX" {
+    if !level.rules().has_dropindex_query && words[0] == "FT.DROPINDEX" {
         words.truncate(2);
         words.push("DD".into());
     }

@@ -96,7 +96,7 @@ impl<'a> Operation<'a> for Sort<'a> {
     }
 
     fn downgrade(&self, log: Level) -> Option<Command<'a>> {
-        (self.options.has_redis_ties && log < Level::CORRECTED_RESULTS).then(|| {
+        (self.options.has_redis_ties && !log.rules().has_corrected_results).then(|| {
             let mut older = self.clone();
             older.options.has_redis_ties = false;
             older.into()

@@ -189,7 +189,7 @@ impl<'a> Operation<'a> for SortedSetAlgebra<'a> {
     }
 
     fn downgrade(&self, log: Level) -> Option<Command<'a>> {
-        (self.adds_by_size && log < Level::CORRECTED_RESULTS)
+        (self.adds_by_size && !log.rules().has_corrected_results)
             .then(|| SortedSetAlgebra { adds_by_size: false, ..self.clone() }.into())
     }
 

@@ -138,7 +138,7 @@ impl<'a> CollectionEdit<'a> for ZAdd<'a> {
 
     fn downgrade(&self, log: Level) -> Option<Edit<'a>> {
         let when = ScoredWhen { skips_sum: false, ..self.when };
-        (self.when.skips_sum && log < Level::CORRECTED_RESULTS)
+        (self.when.skips_sum && !log.rules().has_corrected_results)
             .then(|| ZAdd { when, ..self.clone() }.into())
     }
 

@@ -136,7 +136,7 @@ impl<'a> Operation<'a> for IncrByFloat<'a> {
     }
 
     fn downgrade(&self, log: Level) -> Option<Command<'a>> {
-        let needs_doubles = self.is_long && log < Level::SECOND_RELEASE;
+        let needs_doubles = self.is_long && !log.rules().has_long_doubles;
         needs_doubles.then(|| IncrByFloat { is_long: false, ..self.clone() }.into())
     }
 

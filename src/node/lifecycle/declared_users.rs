@@ -54,7 +54,7 @@ pub fn read(config: &Config) -> Result<Option<AclFile>, String> {
         None if has_file && config.dir.join(HAD_LINES).exists() => AclFile::default(),
         None => return Ok(None),
     };
-    if config.level_max < Level::ACL_FILES {
+    if !config.level_max.rules().has_acl_files {
         return Err(format!("--aclfile and --acl-user need feature level {}", Level::ACL_FILES));
     }
     // Redis saves such a line. The settings contradict each other, and neither is the later one.
@@ -93,7 +93,7 @@ pub fn run(shared: &Shared, file: &AclFile) {
     while !users.are_current() || users.get().file_of(node) != Some(digest) {
         if !users.are_current() || shared.is_outside() || shared.core.awaits_level() {
             obstacle = "this node has not caught up with its cluster".into();
-        } else if shared.core.level() < Level::ACL_FILES {
+        } else if !shared.core.level().rules().has_acl_files {
             obstacle = format!("all nodes must be at feature level {}", Level::ACL_FILES);
         } else if Instant::now() >= propose_at {
             obstacle = propose(shared, command.clone());

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use nodesync_base::types::{AclFile, Level};
+use nodesync_base::types::AclFile;
 use nodesync_client::tls::{Stamp, stamp};
 use nodesync_commands::{Command, DeclarePolicy};
 use nodesync_service::Request;
@@ -47,7 +47,7 @@ fn declare_policy(shared: &Shared) {
     let Shared { core, store, config, directory, .. } = shared;
     let setting = config.eviction_policy.as_ref();
     let is_due = store.declared_policies().is_due(*directory, setting, &store.policies().get());
-    if is_due && core.level() >= Level::DECLARED_POLICIES {
+    if is_due && core.level().rules().has_declared_policies {
         let command = Command::from(DeclarePolicy { node: *directory, setting: setting.cloned() });
         let deadline = shared.clock.now() + config.request_timeout;
         core.ask_and_wait(Request::Write(command.to_vec().into()), &Arc::default(), deadline);

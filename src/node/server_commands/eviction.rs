@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use nodesync_base::types::{EvictionPolicies, Level};
+use nodesync_base::types::EvictionPolicies;
 
 use crate::state::shared::Shared;
 
@@ -40,7 +40,7 @@ impl PolicyWatch {
         let Some(flag) = ignored_flag(shared).filter(|_| !self.has_warned) else { return };
         if self.differs_since.get_or_insert_with(Instant::now).elapsed() >= PATIENCE {
             self.has_warned = true;
-            let remedy = if shared.core.level() < Level::BOUNDS {
+            let remedy = if !shared.core.level().rules().has_eviction {
                 "eviction needs feature level 8"
             } else {
                 "change that by CONFIG SET, or change the flag"

@@ -626,7 +626,7 @@ impl Core {
     /// Sends the store's access hints to all peers.
     pub fn send_hints(&self) {
         // A restored cluster has its policies before it has their feature level.
-        for batch in self.store.take_hints().iter().filter(|_| self.level() >= Level::BOUNDS) {
+        for batch in self.store.take_hints().iter().filter(|_| self.level().rules().has_eviction) {
             self.queues.all_links().iter().for_each(|link| link.hint(batch));
         }
     }

@@ -14,7 +14,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender};
-use nodesync_base::types::{COLD_LEN_MIN, Level, NodeId, Record, SnapshotMeta, counted_keys};
+use nodesync_base::types::{COLD_LEN_MIN, NodeId, Record, SnapshotMeta, counted_keys};
 use nodesync_raft::replica::Input;
 use nodesync_raft::wal::{Disk, FileDisk, FileWatch, SpareJob, is_full};
 use nodesync_storage::repair::FetchedState;
@@ -97,7 +97,7 @@ fn outline_unless_it_fits(
     let lacks_memory = arriving > 0 && held > process / 8 && held + arriving > process / 4 * 3;
     let is_large = !is_tiered && arriving.min(shared.store.memory()) > SECOND_COPY_BYTES_MAX;
     // An older leader keeps no entries for a follower that is silent while it restarts.
-    let may_restart = shared.stop.can_restart() && shared.core.level() >= Level::KEY_FILES;
+    let may_restart = shared.stop.can_restart() && shared.core.level().rules().has_key_files;
     if !lacks_memory {
         if !(is_large && may_restart) {
             return Ok(None);

@@ -49,7 +49,7 @@ fn direct_any<'a>(
     let mut target = database;
     match command {
         // Below this level there is no other database, and older programs know only FLUSHALL.
-        Command::FlushDb(_) if database == Database::ZERO && log < Level::DATABASES => {
+        Command::FlushDb(_) if database == Database::ZERO && !log.rules().has_databases => {
             *command = Command::FlushAll(FlushAll { by: None, is_flushdb: true });
         }
         Command::FlushDb(FlushDb { database: cleared, .. }) => *cleared = database,

@@ -241,14 +241,15 @@ pub fn depends_on_level(call: &Call<'_>, database: Database, conn: &ConnState) -
             let parsed = read_in(call.spec, call.args, context, &mut names);
             parsed.is_ok_and(|ParsedCommand { command, .. }| {
                 // Only the memory limit in its entry bounds a short command that adds much.
-                let lacks_limit = conn.level < Level::BOUNDS && command.cost_flags().amplifies;
+                let lacks_limit =
+                    !conn.level.rules().has_memory_limit && command.cost_flags().amplifies;
                 lacks_limit || command.level() > conn.level
             })
         }
         // A script may call any command.
         Handler::Script(_) => true,
         // This level knows all eviction policies, and all rules of users.
-        _ if conn.level >= Level::TENANTS => false,
+        _ if conn.level.rules().has_tenants => false,
         _ if call.spec.name == "config|set" => {
             (2..call.args.count()).step_by(2).any(|index| call.args.is(index, POLICY))
         }
@@ -266,7 +267,7 @@ pub fn read<'a>(
 ) -> Result<ParsedCommand<'a>, Reply> {
     // The old form of FLUSHDB clears all databases below level 9. It must not be chosen by a node
     // that does not know the level yet, or that has other databases.
-    let is_unsure = conn.level < Level::DATABASES
+    let is_unsure = !conn.level.rules().has_databases
         && (conn.awaits_level || conn.has_restored_databases)
         && spec.name == "flushdb";
     let log = if is_unsure { Level::NEWEST } else { conn.level };
@@ -283,7 +284,7 @@ pub fn read<'a>(
                     command::check_patterns(user, (spec, args), database, &sort.options)
                         .inspect_err(|_| command::audit_denial(conn, spec, denied))?;
                 }
-                Command::ChangeCatalog(change) if log >= Level::TENANTS => {
+                Command::ChangeCatalog(change) if log.rules().has_tenants => {
                     change.allowed = command::changeable_prefixes(user, spec).map(Vec::into);
                 }
                 _ => {}
@@ -313,7 +314,7 @@ impl NodeSettings for ConnState {
 
     #[cold]
     fn author(&self) -> Option<String> {
-        (self.level >= Level::UNDO).then(|| self.profile.user.name().to_owned())
+        (self.level.rules().has_undo).then(|| self.profile.user.name().to_owned())
     }
 }
 
@@ -362,7 +363,7 @@ fn fit(parsed: &mut ParsedCommand<'_>, limits: &Limits, log: Level) -> Result<()
     if log < Level::NEWEST {
         let is_dump =
             matches!(command, Command::QueryCollection(it) if matches!(it.query, Query::Dump(_)));
-        if is_dump && log < Level::RDB {
+        if is_dump && !log.rules().has_rdb_payloads {
             *shape = Dump::OWN_PAYLOAD;
         }
         command.downgrade(log);

@@ -7,8 +7,8 @@
 use std::sync::Arc;
 
 use nodesync_base::types::{
-    Grants, Level, RuleError, User, Users, hashed_rule, is_removal_at_node, is_user_name,
-    parse_integer, removal_at_node, split_rules,
+    Grants, RuleError, User, Users, hashed_rule, is_removal_at_node, is_user_name, parse_integer,
+    removal_at_node, split_rules,
 };
 use nodesync_commands::table::{
     Args, Reply, excerpt, integer, level_is_unknown, not_an_integer, syntax_error,
@@ -157,7 +157,8 @@ pub fn setuser(args: Args<'_>, conn: &mut ConnState, table: Table) -> Handled {
     let has_node_password = users.get(name).is_some_and(|user| user.has_node_password)
         || words.iter().any(|word| word.eq_ignore_ascii_case(b"nodepass"));
     // During an upgrade the plain rule does for a node with a password: it stays.
-    let is_at_node = has_node_password && (node.is_none() || conn.level >= Level::SECOND_RELEASE);
+    let is_at_node =
+        has_node_password && (node.is_none() || conn.level.rules().has_node_password_rules);
     let logged = |word| match hashed_rule(word) {
         rule if is_at_node => removal_at_node(rule, node),
         rule => rule,

@@ -316,7 +316,7 @@ impl ConnState {
 
     /// True if the connection may have several runs in flight.
     pub fn overlaps_runs(&self) -> bool {
-        self.level >= Level::PIPELINES
+        self.level.rules().has_pipelines
     }
 
     /// True if scripts may share a run with store commands.

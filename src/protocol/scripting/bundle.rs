@@ -5,7 +5,7 @@
 //! stage like those of a MULTI, and their outcomes travel as encoded replies.
 
 use nodesync_base::codec::ByteForm;
-use nodesync_base::types::{Failure, Level, Outcome, Rejected, Unknown, Unserved, Value};
+use nodesync_base::types::{Failure, Outcome, Rejected, Unknown, Unserved, Value};
 use nodesync_commands::table::Reply;
 use nodesync_commands::{Command, Scope};
 
@@ -34,7 +34,7 @@ impl Job {
     ) {
         self.bundle_len = 1;
         // Without space, each step needs its own verdict.
-        let may_bundle = self.caller.level >= Level::PIPELINES
+        let may_bundle = self.caller.level.rules().has_pipelines
             && self.caller.growth_refusal.is_none()
             && self.consistency != ReadConsistency::Local;
         if !may_bundle || self.is_transaction || self.steps.len() < 2 {

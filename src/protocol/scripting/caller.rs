@@ -140,7 +140,7 @@ impl Caller {
     ) -> Option<Caller> {
         let users = Some(&server_info.access.users).filter(|users| users.are_known())?;
         let (user, knows_users) = (Account::new(&name, users.get().get(&name)?), true);
-        // No address comes from a node without an audit log, nor below `Level::AUDIT`.
+        // No address comes from a node without an audit log, nor below level 9.
         let audited = server_info.access.audited(String::new);
         Some(Caller {
             id,

@@ -154,7 +154,7 @@ impl Job {
 
     /// Gives the commands beside its scripts the forms of an older group's feature level.
     pub fn downgrade(&mut self, level: Level) {
-        self.caller.omits_address = level < Level::AUDIT;
+        self.caller.omits_address = !level.rules().has_audit_addresses;
         for step in &mut self.steps {
             if let Step::Store(queued) = step
                 && queued.command().level() > level

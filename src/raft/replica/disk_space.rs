@@ -11,7 +11,7 @@
 //! Another program may take the whole reserve. Deletions then go into the log segments that exist
 //! (`wal/spare.rs`), and a small snapshot replaces a placeholder (`storage/volume.rs`).
 
-use nodesync_base::types::{Entry, Founding, Index, Level, Rejected};
+use nodesync_base::types::{Entry, Founding, Index, Rejected};
 
 use super::{DiskSpace, Effects, Heartbeat, Replica};
 
@@ -151,7 +151,8 @@ impl Replica {
 
     /// The headroom for a heartbeat, if the cluster's feature level knows it.
     pub(super) fn announced_headroom(&self) -> Option<u64> {
-        self.disk_headroom().filter(|_| self.committed_members().level() >= Level::HEALTH)
+        self.disk_headroom()
+            .filter(|_| self.committed_members().level().rules().has_health_in_heartbeats)
     }
 
     /// The value of `Log::bytes_taken` at which the sender of this new heartbeat has no headroom.

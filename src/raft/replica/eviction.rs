@@ -17,7 +17,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use nodesync_base::clock::Now;
-use nodesync_base::types::{Evictable, Level, MemoryLimit, Proposal, Rejected, Version, control};
+use nodesync_base::types::{Evictable, MemoryLimit, Proposal, Rejected, Version, control};
 
 use super::memory::COPIES;
 use super::{Effects, Replica};
@@ -70,7 +70,7 @@ impl Replica {
         let fits_disk = self.tier.memory.is_none_or(|tier| needed <= tier.disk_max);
         let may_fit = (max == 0 || needed <= max) && fits_disk;
         let may_log = !self.quorum_is_lost() && !self.disk_full;
-        helps && may_fit && may_log && self.committed_members().level() >= Level::BOUNDS
+        helps && may_fit && may_log && self.committed_members().level().rules().has_eviction
     }
 
     /// The limit for a new entry.

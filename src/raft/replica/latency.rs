@@ -9,7 +9,7 @@
 use std::time::Duration;
 
 use nodesync_base::clock::Now;
-use nodesync_base::types::{Level, NodeId};
+use nodesync_base::types::NodeId;
 
 use super::raft::Role;
 use super::{Replica, Timing};
@@ -145,7 +145,7 @@ impl Replica {
     /// The timing for a heartbeat to this peer, if its program reads one. The first election needs
     /// it, so it does not wait for the cluster's feature level.
     pub(super) fn timing(&self, now: Now, to: NodeId) -> Option<Timing> {
-        if self.level_of(to).min(self.settings.level_max) < Level::TIMINGS {
+        if !self.level_of(to).min(self.settings.level_max).rules().has_timings {
             return None;
         }
         // As in NTP, the time for which the echo has waited here is no part of the round trip.

@@ -17,7 +17,7 @@
 //! budget of their own (`eventual/floor.rs`). With `--maxdisk` less counts (`tiering.rs`).
 
 use nodesync_base::clock::Now;
-use nodesync_base::types::{Entry, Evictable, Index, Level, MemoryLimit, Rejected, TierMemory};
+use nodesync_base::types::{Entry, Evictable, Index, MemoryLimit, Rejected, TierMemory};
 
 use super::detector::Liveness;
 use super::{Effects, Event, Heartbeat, Replica};
@@ -186,7 +186,7 @@ impl Replica {
             return limit;
         }
         let max = self.settings.memory_max;
-        if max == 0 || self.committed_members().level() < Level::BOUNDS {
+        if max == 0 || !self.committed_members().level().rules().has_memory_limit {
             return MemoryLimit::NONE;
         }
         // A log that no snapshot can free must not cost the other members their data.
@@ -227,12 +227,12 @@ impl Replica {
     pub(super) fn memory_limit(&self) -> MemoryLimit {
         // A peer may know of the level before this leader has committed it.
         let level = self.committed_members().level();
-        if level < Level::BOUNDS {
+        if !level.rules().has_memory_limit {
             return MemoryLimit::NONE;
         }
         let others = self.live_heartbeats().map(|heartbeat| heartbeat.memory_limit);
         let limit = others.fold(self.own_memory_limit(), MemoryLimit::min);
-        if level < Level::TIERING { MemoryLimit::new(limit.soft, limit.hard) } else { limit }
+        if !level.rules().has_tiering { MemoryLimit::new(limit.soft, limit.hard) } else { limit }
     }
 
     /// The refusal of a write that does not fit. It names `maxmemory` or `maxdisk`.

@@ -86,7 +86,7 @@ pub enum Message {
     /// The leader hands over: the receiver campaigns at once (TimeoutNow, thesis §3.10).
     Campaign,
     /// The leader's log does not reach back to the receiver's, which should fetch the state by
-    /// digests. From [`Level::REPAIR`] on.
+    /// digests. From level 9 on.
     FetchState {
         /// The state must have at least this index.
         index: Index,
@@ -137,9 +137,9 @@ pub struct Heartbeat {
     /// The latest checkpoint that the sender has applied, and the digest of its state there.
     pub checkpoint: Option<(Index, u64)>,
     /// The bytes by which log and data may still grow on the sender's disk, if it knows them. From
-    /// [`Level::HEALTH`] on.
+    /// level 9 on.
     pub disk_headroom: Option<u64>,
-    /// True if the sender has indexes of search, and all answer queries. From [`Level::HEALTH`] on.
+    /// True if the sender has indexes of search, and all answer queries. From level 9 on.
     pub serves_queries: bool,
     /// The sender's place among the members with long requests. From [`Level::BUDGETS`] on.
     pub request_ticket: Option<u64>,
@@ -147,7 +147,7 @@ pub struct Heartbeat {
     pub standby_is_outgrown: bool,
     /// The `maxmemory` of a standby with tiering, whose `memory_limit` is its `maxdisk`.
     pub standby_memory_max: Option<u64>,
-    /// Only in the regular heartbeats, between programs that agree to [`Level::TIMINGS`].
+    /// Only in the regular heartbeats, between programs that agree to level 10.
     pub timing: Option<Timing>,
 }
 

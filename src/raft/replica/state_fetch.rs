@@ -8,7 +8,7 @@
 //!   never goes back. Term, vote and log stay, so it still counts for the majority.
 
 use nodesync_base::clock::Now;
-use nodesync_base::types::{Index, Level, NodeId};
+use nodesync_base::types::{Index, NodeId};
 
 use super::progress::FetchProgress;
 use super::{AppendAck, Effects, Message, Pull, RepairInput, Replica, WalRecord};
@@ -91,7 +91,7 @@ impl Replica {
     }
 
     fn has_repair_level(&self) -> bool {
-        self.committed_members().level() >= Level::REPAIR
+        self.committed_members().level().rules().has_repair
     }
 
     #[cold]

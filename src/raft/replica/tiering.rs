@@ -7,7 +7,7 @@
 //! advertises `maxdisk`, and a lower size only once its keys fill the memory. A figure that grew
 //! with its cold bytes would be too low whenever the node lags, and the leader would evict for it.
 
-use nodesync_base::types::{Evictable, Level, MemoryLimit, TierMemory};
+use nodesync_base::types::{Evictable, MemoryLimit, TierMemory};
 
 use super::Replica;
 
@@ -36,7 +36,7 @@ impl Replica {
         if self.tier.bound.is_some_and(|bound| bound != tier.map_or(0, |it| it.disk_max)) {
             return;
         }
-        self.tier.early = tier.filter(|_| self.committed_members().level() < Level::TIERING);
+        self.tier.early = tier.filter(|_| !self.committed_members().level().rules().has_tiering);
         let former = self.tier.memory.take();
         let Some(mut tier) = tier.filter(|_| self.tier.early.is_none()) else { return };
         tier.disk_max = tier.disk_max.min(DISK_BYTES_MAX);

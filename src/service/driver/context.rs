@@ -137,7 +137,7 @@ impl RunContext {
         let is_awaited = is_level_awaited(view);
         let level = view.level();
         self.session.set_level(level, is_awaited);
-        if level < Level::DATABASES {
+        if !level.rules().has_databases {
             let has_any = view.store().is_some_and(Store::has_other_databases);
             self.session.set_has_restored_databases(has_any);
         }

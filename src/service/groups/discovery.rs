@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use nodesync_base::clock::Now;
 use nodesync_base::types::groups::{Group, GroupStep, Layout};
-use nodesync_base::types::{GroupId, Level, Rejected};
+use nodesync_base::types::{GroupId, Rejected};
 use nodesync_commands::GroupStepExt;
 
 use super::calls::{Context, Ended, OWN, Purpose};
@@ -63,14 +63,14 @@ impl Discovery {
 
     fn ask(&mut self, cx: &mut Context<'_>, layout: &Layout) {
         let Some(mut own) =
-            describe(cx, Recipient::Unknown).filter(|own| own.level >= Level::BOUNDS)
+            describe(cx, Recipient::Unknown).filter(|own| own.level.rules().has_discovery)
         else {
             return;
         };
         own.report.metadata = None;
         let members = own.report.group.members.iter().filter(|(id, _)| *id != cx.settings.id);
         let members = members.map(|(_, address)| address.clone());
-        let knows_call = |group: &&GroupId| cx.hints.level(**group) >= Some(Level::BOUNDS);
+        let knows_call = |group: &&GroupId| cx.hints.rules(**group).has_discovery;
         let others = layout.groups.keys().filter(knows_call).filter(|it| is_audible(cx, **it));
         let others =
             others.filter_map(|it| cx.hints.members(cx.node.now(), *it)?.1.into_iter().next());
@@ -96,7 +96,7 @@ impl Discovery {
             let has_moved = logged.has_same_members(heard)
                 && heard.members.iter().all(|member| !logged.members.contains(member));
             let is_due = self.log_at.get(&group).is_none_or(|at| *at <= now);
-            if has_moved && is_due && cx.node.facts().level >= Level::BOUNDS {
+            if has_moved && is_due && cx.node.facts().level.rules().has_discovery {
                 self.log_at.insert(group, now + LOG_INTERVAL);
                 let step = GroupStep::Relocate(group, heard.clone()).command();
                 cx.write(layout.own, step, Purpose::Discovery, cx.deadline());

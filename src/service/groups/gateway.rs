@@ -14,7 +14,9 @@ use nodesync_base::codec::{ByteForm, Reader};
 use nodesync_base::types::groups::{
     ForeignId, GROUPS_MAX, Group, GroupStep, Ownership, SlotSet, StagedId, TransactionId,
 };
-use nodesync_base::types::{Failure, Key, KeyState, Level, Outcome, Rejected, Unknown, Unserved};
+use nodesync_base::types::{
+    Failure, Key, KeyState, Level, Outcome, Rejected, Rules, Unknown, Unserved,
+};
 use nodesync_commands::{Command, Foreign, GroupStepExt, LabelScope};
 use nodesync_protocol::{ForwardedEnd, Job, JobEnd, Rendering, Reply, SearchQuery};
 use nodesync_store::AppliedSizes;
@@ -380,7 +382,7 @@ impl Gateway {
         }
         let then = Then::Outcomes(withheld, renderings);
         if cx.node.store().has_damage()
-            && self.level >= Level::TIERING
+            && self.level.rules().has_tiering
             && decoded.iter().any(|command| participant::finishing_step(command).is_some())
         {
             self.work_on_store(cx, origin, StoreWork::TryFinish(request.into()), then);
@@ -449,7 +451,7 @@ impl Gateway {
     fn admit(&mut self, cx: &mut Context<'_>, origin: Origin, newcomer: Group) -> Option<Body> {
         let (facts, layout) = (cx.node.facts(), cx.hints.layout());
         let is_new = layout.is_none() && cx.settings.extends.is_some();
-        let Some(own) = facts.group.filter(|_| !is_new && facts.level >= Level::GROUPS) else {
+        let Some(own) = facts.group.filter(|_| !is_new && facts.level.rules().has_groups) else {
             return Some(Body::Unserved(Rejected::Loading.into()));
         };
         if own.founding.id == newcomer.founding.id {
@@ -732,14 +734,14 @@ fn description(cx: &Context<'_>, recipient: Recipient<'_>) -> Body {
 /// True if every group is known to join the packed names of KEYS. An old one would drop some.
 fn may_pack(cx: &Context<'_>) -> bool {
     let groups = cx.hints.layout().into_iter().flat_map(|layout| layout.groups.keys());
-    groups.map(|it| cx.hints.reached_level(*it)).min().flatten() >= Some(Level::LONG_RESPONSES)
+    Rules::if_known(groups.map(|it| cx.hints.reached_level(*it)).min().flatten()).has_long_responses
 }
 
 /// True unless the caller may be too old to fetch a long response. A group that this node has not
 /// heard does not count: it may be down for days, and an old caller only asks again.
 fn may_offer(cx: &Context<'_>) -> bool {
     let groups = cx.hints.layout().into_iter().flat_map(|layout| layout.groups.keys());
-    groups.filter_map(|it| cx.hints.reached_level(*it)).min() >= Some(Level::LONG_RESPONSES)
+    Rules::if_known(groups.filter_map(|it| cx.hints.reached_level(*it)).min()).has_long_responses
 }
 
 /// Replaces the failures that a caller below the level of tiering cannot read.

@@ -80,7 +80,7 @@ impl Recipient<'_> {
     fn level(self, cx: &Context<'_>, layout: &Layout) -> (Level, bool) {
         match self {
             // A restored group is about to leave the first level.
-            Recipient::Caller(theirs) => (theirs.level, theirs.level < Level::GROUPS),
+            Recipient::Caller(theirs) => (theirs.level, !theirs.level.rules().has_groups),
             Recipient::Callee(heard) => (heard.map_or(Level::FIRST, |heard| heard.level), true),
             Recipient::AllGroups => {
                 let lowest = layout.remaining().map(|group| cx.hints.level(group)).min().flatten();
@@ -185,7 +185,8 @@ impl Gossip {
         }
         // A log that is still being applied may hold an operator's acceptance.
         let facts = cx.node.facts();
-        let may_log = facts.level >= Level::BOUNDS && cx.node.store().applied() >= facts.awaited;
+        let may_log =
+            facts.level.rules().saves_restored_empty && cx.node.store().applied() >= facts.awaited;
         if may_log && self.learning.insert(own) {
             let step = GroupStep::Report(slots).command();
             cx.write(own, step, Purpose::Gossip(Talk::Learn(own)), cx.deadline());
@@ -221,7 +222,7 @@ impl Gossip {
         }
         self.entry.call_at = Some(now + INTERVAL / 5);
         let facts = cx.node.facts();
-        let may_enter = cx.node.is_leader() && facts.level >= Level::GROUPS;
+        let may_enter = cx.node.is_leader() && facts.level.rules().has_groups;
         // Keys of a log that is being applied may be followed by the entry that has entered.
         let is_loaded = cx.node.store().applied() >= facts.awaited;
         let Some(own) = facts.group.filter(|_| may_enter && is_loaded) else { return };
@@ -271,7 +272,7 @@ impl Gossip {
         // With the users, or the group would serve clients by the wrong rights.
         let has_metadata = report.layout.keeps_metadata() && report.metadata.is_some();
         let facts = cx.node.facts();
-        if report.layout.has_removals() && facts.level < Level::BOUNDS {
+        if report.layout.has_removals() && !facts.level.rules().has_group_removal {
             let line = "Waiting for feature level 8: the cluster has removed a group";
             return cx.node.log(line.into());
         }
@@ -295,7 +296,7 @@ impl Gossip {
 /// A group that is too old for libraries still needs the users.
 fn new_part(cx: &Context<'_>, copy: &Bytes) -> Option<Bytes> {
     // A restored group has no level yet, and must not drop the libraries of its backup for that.
-    let level = Some(cx.node.facts().level).filter(|level| *level >= Level::GROUPS)?;
+    let level = Some(cx.node.facts().level).filter(|level| level.rules().has_groups)?;
     let part = downgrade_metadata(copy, level);
     let own = cx.node.store().metadata().snapshot();
     (part == *copy || part != own.encode_copy(level)).then_some(part)

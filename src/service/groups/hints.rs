@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use nodesync_base::clock::Now;
 use nodesync_base::types::groups::{Layout, Owner, Ownership, SlotMap};
-use nodesync_base::types::{Failure, GroupId, Level, NodeId, Outcome, Rejected};
+use nodesync_base::types::{Failure, GroupId, Level, NodeId, Outcome, Rejected, Rules};
 use nodesync_store::Store;
 
 use super::message::{Description, MoveProgress, Roster};
@@ -113,7 +113,7 @@ impl Hints {
         let failure = match layout.remaining().map(|it| self.level(it)).min().flatten() {
             _ if !layout.groups.contains_key(&group) => Failure::NoSuchGroup,
             None => Failure::Unserved(Rejected::NoOwner.into()),
-            Some(level) if level < Level::BOUNDS => Failure::OwnerNotUpgraded,
+            Some(level) if !level.rules().has_group_removal => Failure::OwnerNotUpgraded,
             Some(_) => return None,
         };
         Some(Outcome::Failed(failure))
@@ -202,12 +202,12 @@ impl Hints {
             return Some(Level::NEWEST);
         }
         // A restored group is at the first level until its leader has raised it.
-        self.heard(group).map(|(_, heard)| heard.level).filter(|level| *level >= Level::GROUPS)
+        self.heard(group).map(|(_, heard)| heard.level).filter(|level| level.rules().has_groups)
     }
 
     /// A feature level that a group has really reached, also if it is this node's own.
     pub fn reached_level(&self, group: GroupId) -> Option<Level> {
-        let own = Some(self.own_level).filter(|level| *level >= Level::GROUPS);
+        let own = Some(self.own_level).filter(|level| level.rules().has_groups);
         if group == self.own() { own } else { self.level(group) }
     }
 
@@ -224,9 +224,19 @@ impl Hints {
         older
     }
 
+    /// The rules of [`Hints::level`]. No rule holds for a group that has not been heard.
+    pub fn rules(&self, group: GroupId) -> Rules {
+        Rules::if_known(self.level(group))
+    }
+
+    /// The rules of [`Hints::reached_level`]. No rule holds while that level is not known.
+    pub fn reached_rules(&self, group: GroupId) -> Rules {
+        Rules::if_known(self.reached_level(group))
+    }
+
     /// Whether a group can take part in transactions. `None` before this node knows its level.
     pub fn has_transactions(&self, group: GroupId) -> Option<bool> {
-        self.reached_level(group).map(|level| level >= Level::TRANSACTIONS)
+        self.reached_level(group).map(|level| level.rules().has_transactions)
     }
 
     /// The id of a group's log.

@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 
 use nodesync_base::clock::Now;
 use nodesync_base::types::groups::{GossipReport, GroupStep, MESSAGES_SLOT, METADATA_SLOT};
-use nodesync_base::types::{Failure, GroupId, Key, Level, Rejected, Unknown};
+use nodesync_base::types::{Failure, GroupId, Key, Level, Rejected, Rules, Unknown};
 use nodesync_commands::GroupStepExt;
 use nodesync_protocol::{ForwardedEnd, Job, JobEnd, ReadConsistency, Reply};
 use nodesync_store::downgrade_metadata;
@@ -101,7 +101,7 @@ impl JobForwarding {
         let others = layout.groups.keys().filter(|group| **group != layout.own);
         match others.map(|group| cx.hints.level(*group)).min()? {
             None => Some(self.job.unserved_elsewhere(Rejected::NoOwner.into())),
-            Some(level) if level >= Level::STREAMS => None,
+            Some(level) if level.rules().has_functions => None,
             Some(_) => Some(self.job.failed_elsewhere(Failure::OwnerNotUpgraded)),
         }
     }
@@ -154,7 +154,7 @@ impl JobForwarding {
             }
             Some(_) => {
                 let group = cx.hints.metadata_group();
-                let has_whole = known_level(cx, group) >= Some(Level::WHOLE_METADATA);
+                let has_whole = Rules::if_known(known_level(cx, group)).serves_whole_metadata;
                 let call = if has_whole { Call::WholeMetadata } else { Call::Metadata };
                 cx.call(group, call, purpose, deadline);
             }
@@ -175,12 +175,12 @@ impl JobForwarding {
         if let Some(level) = cx.hints.level(self.asked).filter(|level| *level < Level::NEWEST) {
             self.job.downgrade(level);
             // Bundles came with this level.
-            if level < Level::PIPELINES {
+            if !level.rules().has_pipelines {
                 self.job.bundle_len = 1;
             }
         }
         // An older group knows no carried message. And a wanted transaction may be impossible.
-        if self.needs_transaction || cx.hints.level(self.asked) < Some(Level::PIPELINES) {
+        if self.needs_transaction || !cx.hints.rules(self.asked).has_pipelines {
             self.job.end_before_messages();
         }
         if self.job.begins_with_lone_command() {

@@ -4,7 +4,6 @@
 use std::time::Duration;
 
 use nodesync_base::clock::Now;
-use nodesync_base::types::Level;
 
 use super::calls::{Context, Ended, Purpose};
 use super::message::{Body, Call};
@@ -29,7 +28,7 @@ impl LatencyPoll {
         self.ask_at = now + INTERVAL;
         let logs = || layout.remaining().filter_map(|group| Some((group, layout.id_of(group)?)));
         for (group, log) in logs() {
-            if cx.hints.level(group) >= Some(Level::TIMINGS) {
+            if cx.hints.rules(group).has_timings {
                 cx.call(group, Call::CommitTime, Purpose::Latency(log, now), self.ask_at);
             }
         }

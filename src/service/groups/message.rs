@@ -148,7 +148,7 @@ pub enum Call {
     RenewReplies(Vec<(ReplyId, Option<u64>)>),
     /// → `Roster`. From level 9 on
     Roster,
-    /// Asks how long the group's commits take. From [`Level::TIMINGS`] on.
+    /// Asks how long the group's commits take. From level 10 on.
     CommitTime,
 }
 

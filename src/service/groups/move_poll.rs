@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use nodesync_base::clock::Now;
-use nodesync_base::types::{GroupId, Level};
+use nodesync_base::types::GroupId;
 
 use super::calls::{Context, Ended, OWN, Purpose};
 use super::message::{Addressed, Body, Call};
@@ -57,7 +57,7 @@ fn sources(cx: &Context<'_>) -> BTreeMap<GroupId, (u64, String)> {
         };
         let (_, address) = group.members.into_iter().find(|(id, _)| *id == leader)?;
         // An older program does not know the call.
-        (level >= Level::BOUNDS && address != OWN).then_some((group.founding.id, address))
+        (level.rules().reports_moves && address != OWN).then_some((group.founding.id, address))
     };
     layout.groups.keys().filter_map(|number| Some((*number, source(*number)?))).collect()
 }

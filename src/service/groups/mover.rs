@@ -550,7 +550,7 @@ impl Attempt {
 /// The encoded commands that bring a step to a destination of this feature level.
 fn for_destination(step: GroupStep, level: Level, store: &Store) -> Bytes {
     // The history of deletions stays behind, so the destination must fail the watches that need it.
-    let ends_copy = matches!(step, GroupStep::Ready { .. }) && level >= Level::TOMBSTONES;
+    let ends_copy = matches!(step, GroupStep::Ready { .. }) && level.rules().has_deletion_history;
     match ends_copy.then(|| store.latest_purged()).flatten() {
         Some(version) => [step.command(), GroupStep::Purged(version).command()].concat().into(),
         None => step.command(),

@@ -14,7 +14,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use nodesync_base::clock::Now;
 use nodesync_base::types::groups::TransactionId;
-use nodesync_base::types::{GroupId, Level, Rejected, RequestId};
+use nodesync_base::types::{GroupId, Rejected, RequestId};
 
 use super::calls::{Context, OWN, Purpose, TransactionCall};
 use super::message::{Addressed, Call};
@@ -115,7 +115,7 @@ impl QueryCut {
 /// False during an upgrade: an older group neither checks its share nor pauses its transactions.
 fn can_check(cx: &Context<'_>) -> bool {
     let hints = &*cx.hints;
-    let is_old = |group| hints.reached_level(group).is_some_and(|it| it < Level::QUERY_CUTS);
+    let is_old = |group| hints.reached_level(group).is_some_and(|it| !it.rules().has_query_cuts);
     let takes_part = |group| {
         !hints.seems_down(cx.node.now(), group)
             || hints.owners().runs().any(|(_, owner)| owner.group == group)
@@ -136,7 +136,7 @@ fn ask_for_pause(cx: &mut Context<'_>, number: u64, prefixes: &[Bytes], lease: D
         }
     }
     for group in layout.remaining().filter(|group| *group != layout.own) {
-        if cx.hints.level(group) >= Some(Level::QUERY_CUTS) {
+        if cx.hints.rules(group).has_query_cuts {
             let (log, addresses) = cx.hints.members(cx.node.now(), group).unwrap_or_default();
             nodes.extend(addresses.into_iter().map(|address| (log, address)));
         }

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::mem;
 
-use nodesync_base::types::{GroupId, Level, Publication};
+use nodesync_base::types::{GroupId, Publication};
 
 use super::calls::{Context, Ended, Purpose};
 use super::message::{Addressed, Call};
@@ -119,7 +119,7 @@ fn recipients(cx: &Context<'_>) -> Vec<Recipient> {
     let groups = cx.hints.layout().into_iter().flat_map(|layout| layout.groups.keys().copied());
     let mut recipients = Vec::new();
     for group in groups.filter(|group| *group != cx.hints.own()) {
-        let takes_deliveries = cx.hints.level(group) >= Some(Level::BOUNDS);
+        let takes_deliveries = cx.hints.rules(group).serves_listeners;
         match cx.hints.members(cx.node.now(), group).filter(|_| takes_deliveries) {
             Some((log, all)) => {
                 recipients.extend(all.into_iter().map(|address| Recipient::Member(log, address)));

@@ -10,7 +10,7 @@ use std::mem;
 use std::time::Duration;
 
 use nodesync_base::clock::Now;
-use nodesync_base::types::{GroupId, Key, Level};
+use nodesync_base::types::{GroupId, Key};
 use nodesync_store::slot::slot_number;
 
 use super::calls::{Context, Ended, OWN, Purpose};
@@ -85,7 +85,7 @@ impl RemoteWaits {
             }
             match cx.hints.level(*group) {
                 _ if is_held && waits.changed.is_empty() => {}
-                Some(level) if level >= Level::BOUNDS => {
+                Some(level) if level.rules().serves_listeners => {
                     waits.call(cx, *group, &mut self.last_number);
                 }
                 Some(_) => {

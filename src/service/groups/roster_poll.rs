@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use nodesync_base::clock::Now;
-use nodesync_base::types::{GroupId, Level};
+use nodesync_base::types::GroupId;
 
 use super::calls::{Context, Ended, Purpose};
 use super::message::{Body, Call};
@@ -28,7 +28,7 @@ impl RosterPoll {
         let Some(layout) = cx.hints.layout().cloned() else { return };
         self.ask_at = now + INTERVAL;
         for group in layout.remaining().filter(|group| *group != layout.own) {
-            if cx.hints.level(group) >= Some(Level::STANDBY) && !cx.hints.seems_down(now, group) {
+            if cx.hints.rules(group).has_standbys && !cx.hints.seems_down(now, group) {
                 cx.call(group, Call::Roster, Purpose::Roster(group), now + INTERVAL);
             }
         }

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use nodesync_base::clock::Now;
 use nodesync_base::rng::Rng;
 use nodesync_base::types::{
-    Expiry, Failure, GroupId, Index, Level, Outcome, Rejected, Unknown, Unserved, Write,
+    Expiry, Failure, GroupId, Index, Outcome, Rejected, Unknown, Unserved, Write,
 };
 use nodesync_commands::{Boundary, Command, Del, Set, When};
 use nodesync_protocol::{JobEnd, Rendering};
@@ -272,8 +272,7 @@ impl Router {
         let Gathered { commands, parts, deadline } = call;
         let Some((_, first)) = parts.first() else { return };
         let (number, commands) = (self.next_number(), Bytes::from(commands));
-        let may_stream =
-            group != cx.hints.own() && cx.hints.level(group) >= Some(Level::LONG_RESPONSES);
+        let may_stream = group != cx.hints.own() && cx.hints.rules(group).has_long_responses;
         let renderings = || -> Vec<Rendering> {
             let all = parts.iter().flat_map(|(_, parts)| parts);
             all.map(|part| part.command.rendering.clone()).collect()

@@ -146,7 +146,7 @@ impl ScatterSearch {
                 None => return self.end_round(cx),
                 // A heard level is only a lower bound: the group may have been upgraded, and have
                 // an index by now. Older programs know this call, which reads the current level.
-                Some(level) if level < Level::SEARCH => Call::Metadata,
+                Some(level) if !level.rules().has_search => Call::Metadata,
                 Some(_) => Call::Definitions(index),
             };
             cx.call(group, call, purpose, cx.deadline());
@@ -166,7 +166,7 @@ impl ScatterSearch {
             let slots = owned.and(&self.missing);
             // A later round asks a group whose level is not known yet.
             let Some(level) = cx.hints.level(group).filter(|_| !slots.is_empty()) else { continue };
-            if level < Level::SEARCH || self.is_too_new_for(cx.hints.reached_level(group)) {
+            if !level.rules().has_search || self.is_too_new_for(cx.hints.reached_level(group)) {
                 return Some(reply(Reply::of_failure(Failure::OwnerNotUpgraded)));
             }
             let (mut query, definition) = (query.clone(), self.parts[0].clone());
@@ -186,7 +186,7 @@ impl ScatterSearch {
     /// Asks the metadata group for the part of the catalog that the words name.
     fn ask_for_catalog(&mut self, cx: &mut Context<'_>, purpose: Purpose) -> Option<Answer> {
         let (group, query) = (cx.hints.metadata_group(), &self.call.query);
-        let is_old = |group| cx.hints.level(group).is_some_and(|level| level < Level::LEXICON);
+        let is_old = |group| cx.hints.level(group).is_some_and(|level| !level.rules().has_lexicon);
         if is_old(group) || cx.hints.owners().runs().any(|(_, owner)| is_old(owner.group)) {
             return Some(reply(Reply::of_failure(Failure::OwnerNotUpgraded)));
         }
@@ -210,15 +210,15 @@ impl ScatterSearch {
     /// True if a group at this feature level cannot hold the index, or lacks the command.
     fn is_too_new_for(&self, level: Option<Level>) -> bool {
         if self.call.query.is_by_labels() {
-            return level.is_some_and(|it| it < Level::TIME_SERIES);
+            return level.is_some_and(|it| !it.rules().has_time_series);
         }
         if self.call.row == CUTOFFS_ROW {
-            return level.is_some_and(|it| it < Level::TEMPORARY_INDEXES);
+            return level.is_some_and(|it| !it.rules().has_temporary_indexes);
         }
         if matches!(self.call.row.name, "ft.hybrid" | "ft.profile") {
-            return level.is_some_and(|it| it < Level::HYBRID_SEARCH);
+            return level.is_some_and(|it| !it.rules().serves_hybrid_search);
         }
-        level == Some(Level::SEARCH)
+        level.map(Level::rules).is_some_and(|it| it.has_search && !it.has_lexicon)
             && Definition::from_bytes(&self.parts[0]).is_ok_and(|it| it.level() > Level::SEARCH)
     }
 
@@ -228,7 +228,9 @@ impl ScatterSearch {
         match ended {
             // At its ReadIndex the group was too old for indexes. The first level proves nothing:
             // a restored group begins there, with the indexes of its backup.
-            Ok(Body::Description(it)) if (Level::GROUPS..Level::SEARCH).contains(&it.level) => {
+            Ok(Body::Description(it))
+                if it.level.rules().has_groups && !it.level.rules().has_search =>
+            {
                 return self.take(cx, Ok(Body::Definitions(Vec::new())));
             }
             Ok(Body::Description(description)) => cx.hints.raise_level(&description),

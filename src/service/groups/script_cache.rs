@@ -11,7 +11,7 @@ use std::mem;
 use std::time::Duration;
 
 use bytes::Bytes;
-use nodesync_base::types::{GroupId, Level, Outcome, Unknown, Value};
+use nodesync_base::types::{GroupId, Outcome, Unknown, Value};
 use nodesync_commands::{Command, Scripted};
 use nodesync_protocol::{Job, JobEnd, Reply, Step};
 
@@ -91,7 +91,7 @@ impl ScriptCache {
             return Some(job);
         }
         let mut groups = all_groups(cx);
-        groups.retain(|it| *it != cx.hints.own() && cx.hints.level(*it) >= Some(Level::BOUNDS));
+        groups.retain(|it| *it != cx.hints.own() && cx.hints.rules(*it).shares_scripts);
         let number = self.wait(reply_to.clone(), JobEnd::Elsewhere(job), groups.len(), Vec::new());
         for group in groups {
             let call = Call::Scripts(names.iter().cloned().collect());

@@ -296,7 +296,7 @@ impl<L> Scripts<L> {
             }
             let (job, at) = lane.next();
             if !round.takes(job, turn.now) || at == 0 && (is_single || lane.is_single()) {
-                let can_follow = job.caller.level >= Level::PIPELINES;
+                let can_follow = job.caller.level.rules().has_pipelines;
                 return Ok(if can_follow { LaneWait::Turn } else { LaneWait::Stop });
             }
             turn.is_alone &= at > 0;
@@ -495,7 +495,7 @@ impl<L> Scripts<L> {
         }
         let request = Request::Write(effects.into());
         let request = self.requests.ask(now, shell, request, Purpose::Commit(read_set));
-        if let Some(id) = request.id().filter(|_| triage.level >= Level::PIPELINES) {
+        if let Some(id) = request.id().filter(|_| triage.level.rules().has_pipelines) {
             request.staged = Some(Arc::new(StagedWrites { id, records: staged }));
             request._results = set.results;
             request.is_exclusive = set.is_barrier;

@@ -20,7 +20,7 @@ use std::time::Duration;
 use nodesync_base::clock::Now;
 use nodesync_base::codec::ByteForm;
 use nodesync_base::types::groups::{MESSAGES_SLOT, METADATA_SLOT, Receipt};
-use nodesync_base::types::{Database, Key, KeyState, Level, Predecessor, Reserved};
+use nodesync_base::types::{Database, Key, KeyState, Predecessor, Reserved};
 use nodesync_commands::{Command, Scripted};
 use nodesync_protocol::{
     AuditEvent, AuditKind, Caller, ForwardedEnd, Guard, Job, JobEnd, MonitorLine, Permits,
@@ -526,7 +526,7 @@ impl Round {
     /// Lets the round's entry add data at `maxmemory`, up to the hard limit. False if the cluster's
     /// feature level has no such limit yet.
     fn allow_oom(&self, caller: &Caller) -> bool {
-        let has_hard_limit = caller.level >= Level::BOUNDS;
+        let has_hard_limit = caller.level.rules().has_memory_limit;
         // Without memory a job has its round to itself, so no other client profits.
         if has_hard_limit {
             self.with(|it| it.transaction.allow_oom());

@@ -5,7 +5,7 @@ use std::mem;
 use std::time::Duration;
 
 use nodesync_base::clock::Now;
-use nodesync_base::types::{Key, KeyState, Level, Metadata, Outcome, Rejected, Unknown, Unserved};
+use nodesync_base::types::{Key, KeyState, Metadata, Outcome, Rejected, Unknown, Unserved};
 use nodesync_protocol::{AuditEvent, JobEnd, ReadConsistency};
 use nodesync_store::Store;
 
@@ -215,7 +215,7 @@ impl<L> Scripts<L> {
             self.lanes.resume(suspects);
         } else {
             let read_set = &read_set[validated..last.read_set];
-            if self.lanes[first.lane].first().caller.level >= Level::PIPELINES {
+            if self.lanes[first.lane].first().caller.level.rules().has_pipelines {
                 self.contention.note_lost_entry(now, store, read_set);
             }
             self.note_conflict(now, store, read_set, suspects);
@@ -310,7 +310,7 @@ impl<L> Scripts<L> {
             attempts.losses.conflicts += 1;
             attempts.losses.time += *took;
             let keeps_losing =
-                level >= Level::BOUNDS && attempts.losses.need_long_claim(consistency);
+                level.rules().has_long_claims && attempts.losses.need_long_claim(consistency);
             if keeps_losing && mem::take(&mut may_claim) {
                 attempts.long_claim = Some(attempts.losses.next_long_claim(store, read_set));
                 attempts.is_slow = true;

@@ -3,7 +3,7 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
-use nodesync_base::types::{Level, TieringMode};
+use nodesync_base::types::TieringMode;
 use nodesync_raft::replica::Input;
 use nodesync_raft::wal::{Disk, VALUE_FILE};
 use nodesync_storage::testing::cold::noise;
@@ -41,7 +41,7 @@ fn value_file_bytes(node: &SimNode) -> u64 {
 impl World {
     /// Plays the whole scene, if the plan has it.
     pub fn load_more_than_memory(&mut self) {
-        let is_on = self.plan.has_bulk_load && self.oracle.members.level() >= Level::TIERING;
+        let is_on = self.plan.has_bulk_load && self.oracle.members.level().rules().has_tiering;
         if self.failure.is_some() || !is_on {
             return;
         }

@@ -1,7 +1,7 @@
 //! The promises of eviction: it takes only the keys that it may, they stay away, and a full cache
 //! takes writes.
 
-use nodesync_base::types::{Database, Entry, Key, Level, Lifetime, Outcome, Payload};
+use nodesync_base::types::{Database, Entry, Key, Lifetime, Outcome, Payload};
 use nodesync_commands::{Command, Event, Ttl};
 
 use super::ending::RECOVERY_MAX;
@@ -107,7 +107,7 @@ impl World {
     /// One pipeline adds `count` values to the full cache, far beyond the hard limit of its entry.
     fn outrun_eviction(&mut self, client: usize, node: usize, count: u64) {
         let members = self.nodes[node].process.as_ref().and_then(|it| it.writer.members());
-        if members.is_none_or(|members| members.level() < Level::EVICTION_RETRY) {
+        if members.is_none_or(|members| !members.level().rules().retries_after_eviction) {
             return;
         }
         // If the SET overtook the command before it, that command would report this length.

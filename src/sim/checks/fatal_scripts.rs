@@ -3,8 +3,6 @@
 
 use std::time::Duration;
 
-use nodesync_base::types::Level;
-
 use super::ending::RECOVERY_MAX;
 use crate::clients::requests::take_all;
 use crate::features::Feature;
@@ -23,7 +21,8 @@ const BURSTS_MAX: usize = 10;
 impl World {
     /// In calm, a client of the first node sends a fatal call on a busy key, among harmless ones.
     pub fn survive_a_fatal_script(&mut self) {
-        let can_delegate = self.nodes.len() >= 3 && self.oracle.members.level() >= Level::PIPELINES;
+        let can_delegate =
+            self.nodes.len() >= 3 && self.oracle.members.level().rules().has_pipelines;
         if self.failure.is_some() || !self.plan.has(Feature::FatalScripts) || !can_delegate {
             return;
         }

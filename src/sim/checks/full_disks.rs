@@ -3,7 +3,6 @@
 
 use std::time::Duration;
 
-use nodesync_base::types::Level;
 use nodesync_raft::wal::Disk;
 use nodesync_storage::testing::cold::noise;
 
@@ -31,7 +30,7 @@ impl World {
             return;
         }
         // Below this level a leader does not learn the headroom of its followers.
-        if self.oracle.members.level() < Level::HEALTH {
+        if !self.oracle.members.level().rules().has_health_in_heartbeats {
             return;
         }
         let capacity = self.shrink_disks();

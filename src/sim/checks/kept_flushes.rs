@@ -5,7 +5,6 @@ use std::error::Error;
 use std::io::Cursor;
 use std::time::Duration;
 
-use nodesync_base::types::Level;
 use nodesync_raft::replica::Input;
 use nodesync_raft::wal::Disk;
 use nodesync_storage::archive::flushed::FlushFile;
@@ -23,7 +22,7 @@ const SETTLING: Duration = Duration::from_millis(1_500);
 impl World {
     /// Flushes a database of its own, and finds its keys in the leader's directory.
     pub fn undo_a_flush(&mut self) {
-        if !self.plan.has(Feature::KeptFlushes) || self.oracle.members.level() < Level::UNDO {
+        if !self.plan.has(Feature::KeptFlushes) || !self.oracle.members.level().rules().has_undo {
             return;
         }
         self.wait_for_idle_logs();

@@ -6,7 +6,6 @@
 use std::time::Duration;
 
 use nodesync_base::clock::Now;
-use nodesync_base::types::Level;
 
 use super::ending::{RECOVERY_MAX, SERVICE_MAX};
 use crate::clients::requests::take_all;
@@ -57,7 +56,9 @@ impl World {
     /// One upload takes the turn and fails, while others wait at its node and at two more.
     pub fn take_turns_for_long_requests(&mut self) {
         // Below this level heartbeats carry no tickets.
-        if !self.plan.has(Feature::LongRequests) || self.oracle.members.level() < Level::BUDGETS {
+        if !self.plan.has(Feature::LongRequests)
+            || !self.oracle.members.level().rules().has_request_tickets
+        {
             return;
         }
         self.wait_for_idle_logs();

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use nodesync_base::types::{Entry, Index, Level, Payload};
+use nodesync_base::types::{Entry, Index, Payload};
 use nodesync_commands::Command;
 use nodesync_raft::testing::ReadFault;
 use nodesync_storage::read_promises;
@@ -25,7 +25,7 @@ impl World {
         let is_on = self.plan.has(Feature::Tiering)
             && self.plan.has(Feature::Repair)
             && !self.plan.has(Feature::Replicaof)
-            && self.oracle.members.level() >= Level::TIERING;
+            && self.oracle.members.level().rules().has_tiering;
         if self.failure.is_some() || !is_on || self.rng.chance(1, 2) {
             return;
         }

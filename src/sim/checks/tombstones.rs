@@ -1,7 +1,7 @@
 //! The promises about tombstones while a member stays dead: they cause no OOM, they go, and WATCH
 //! notices a deletion after its tombstone has gone. No purge passes the writes of a live member.
 
-use nodesync_base::types::{Level, Record};
+use nodesync_base::types::Record;
 use nodesync_raft::replica::Message;
 
 use super::ending::RECOVERY_MAX;
@@ -32,7 +32,7 @@ impl World {
         self.wait("all nodes follow the highest again", RECOVERY_MAX, |world| {
             world.all_serve_under_the_highest()
                 && world.asked.iter().all(|(until, _)| *until < world.now)
-                && world.oracle.members.level() >= Level::TOMBSTONES
+                && world.oracle.members.level().rules().has_deletion_history
                 && world.all_drained()
         });
         // A follower may lose results, because a snapshot can overtake their entries.

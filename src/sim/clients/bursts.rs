@@ -1,7 +1,5 @@
 //! The clients that send [bursts](crate::state::bursts).
 
-use nodesync_base::types::Level;
-
 use super::requests::take_all;
 use crate::features::Feature;
 use crate::node::sessions::encoded;
@@ -19,7 +17,7 @@ impl World {
         let may_begin = !self.calm
             && self.membership.is_none()
             && self.bursts.open.is_none()
-            && self.oracle.members.level() >= Level::BOUNDS;
+            && self.oracle.members.level().rules().has_memory_limit;
         if may_begin && self.rng.chance(1, 4) {
             let step_len = STEP_LENS[self.rng.below(STEP_LENS.len() as u64) as usize];
             self.send_burst(node, "", step_len);

@@ -1,7 +1,7 @@
 //! Transactions that meet their [`WorkBudget`](nodesync_store::WorkBudget) where they are applied.
 //! Each one creates the document that it searches, so its verdict follows from its commands alone.
 
-use nodesync_base::types::{Entry, Failure, Level, Outcome, Payload};
+use nodesync_base::types::{Entry, Failure, Outcome, Payload};
 use nodesync_commands::{Command, Exec};
 use nodesync_store::Applied;
 use nodesync_store::testing::replay::with_parsed;
@@ -37,7 +37,7 @@ fn heavy_writes(command: &Command<'_>) -> Option<usize> {
 impl World {
     /// Now and then, a transaction that just fits its budget, or has one write too many.
     pub fn heavy_transaction(&mut self) -> Option<Vec<u8>> {
-        let has_budget = self.oracle.members.level() >= Level::BUDGETS;
+        let has_budget = self.oracle.members.level().rules().has_work_budgets;
         if !self.plan.has(Feature::HeavyTransactions) || !has_budget || !self.rng.chance(1, 12) {
             return None;
         }

@@ -1,7 +1,6 @@
 //! The greedy client edits, copies and renames collections of several pages. So the snapshots of a
 //! run with [`Feature::ValueFiles`] share blocks, and collect their garbage.
 
-use nodesync_base::types::Level;
 use nodesync_store::testing::large_values::{PLAIN_TYPES, edit, edit_suggestions};
 use nodesync_store::testing::replay::with_parsed;
 
@@ -14,7 +13,7 @@ const EDITS: usize = 4;
 impl World {
     /// Now and then, the commands of a few edits.
     pub fn edit_large_values(&mut self) -> Option<Vec<u8>> {
-        let has_files = self.oracle.members.level() >= Level::KEY_FILES;
+        let has_files = self.oracle.members.level().rules().has_key_files;
         let [collections, suggestions] =
             [Feature::ValueFiles, Feature::Suggestions].map(|it| self.plan.has(it));
         if !(collections || suggestions) || !has_files || !self.rng.chance(1, 3) {

@@ -5,7 +5,7 @@
 use std::sync::Arc;
 
 use nodesync_base::types::libraries::LibraryEffects;
-use nodesync_base::types::{Entry, Level, Metadata, Payload};
+use nodesync_base::types::{Entry, Metadata, Payload};
 use nodesync_commands::{Command, Del, Exec, Get, Move, Scripted, SetRange};
 use nodesync_raft::replica::Input;
 use nodesync_service::{ReplyTo, Request, SWEEP_PATIENCE};
@@ -62,7 +62,8 @@ impl World {
     pub fn press_memory(&mut self, node: usize) {
         let Some(process) = &self.nodes[node].process else { return };
         let store = process.writer.store();
-        let knows_limits = process.shell.replica().committed_members().level() >= Level::BOUNDS;
+        let knows_limits =
+            process.shell.replica().committed_members().level().rules().has_memory_limit;
         let mut inputs = vec![process.measure_store()];
         let is_following = self.plan.has(Feature::Replicaof);
         inputs

@@ -92,7 +92,7 @@ impl Federation {
 
     /// Another group has refused a call of this one. Below level 8 it cannot decode `Locked`.
     pub fn check_level_of_refusal(&mut self, place: usize, why: Unserved) {
-        if self.lower_level(place).is_none_or(|level| level >= Level::TRANSACTIONS) {
+        if self.lower_level(place).is_none_or(|level| level.rules().has_transactions) {
             return;
         }
         if why == Rejected::Locked.into() {
@@ -105,7 +105,7 @@ impl Federation {
 
     /// A group has got these slots from another one.
     pub fn check_level_of_slots(&mut self, place: usize, slots: SlotRange) {
-        if self.lower_level(place).is_none_or(|level| level >= Level::STREAMS) {
+        if self.lower_level(place).is_none_or(|level| level.rules().has_functions) {
             return;
         }
         let copy = self.ownership.states[place].store().copy_slots(slots);

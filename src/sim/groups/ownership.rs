@@ -6,7 +6,7 @@ use std::sync::Arc;
 use nodesync_base::types::groups::{
     GroupStep, Layout, Leaving, Owner, Ownership, SlotRange, SlotSet, Stage,
 };
-use nodesync_base::types::{Entry, Key, Level, Payload, UnixTime, Version};
+use nodesync_base::types::{Entry, Key, Payload, UnixTime, Version};
 use nodesync_commands::{Command, Foreign};
 use nodesync_store::slot::slot_number;
 
@@ -68,7 +68,7 @@ impl Federation {
         self.check_level_of_entry(place, entry);
         // Below this level a group may enter twice, each time with a partial copy.
         let enters_again = steps.iter().any(|step| matches!(step, GroupStep::Enter { .. }))
-            && self.level(place) < Level::WHOLE_METADATA;
+            && !self.level(place).rules().serves_whole_metadata;
         self.check_metadata(place, before.as_deref().filter(|_| !enters_again), former_metadata);
         self.backups.running.iter_mut().for_each(|it| it.commits.push((place, entry.index)));
         self.follow_accounts(place);
@@ -146,7 +146,7 @@ impl Federation {
             self.coverage.count("slots restored empty");
             let snapshot = self.ownership.states[place].snapshot();
             let is_saved = !new.and(&snapshot.restored_empty()).is_empty();
-            if is_saved != (snapshot.level() >= Level::BOUNDS) {
+            if is_saved != (snapshot.level().rules().saves_restored_empty) {
                 self.fail("snapshots name empty slots from level 8 on", format!("group {place}"));
             }
         }

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use nodesync_base::types::{Key, Level, Rejected};
+use nodesync_base::types::{Key, Rejected};
 
 use super::federation::Federation;
 use crate::bank::{ACCOUNTS, HOT, Job, Reply, Request, command};
@@ -47,7 +47,7 @@ impl Federation {
     /// True in a run whose groups begin below the feature level of transactions. Even after the
     /// upgrade a node may not have heard of it.
     pub fn may_lack_transactions(&self) -> bool {
-        self.worlds.iter().any(|world| world.plan.initial_level() < Level::TRANSACTIONS)
+        self.worlds.iter().any(|world| !world.plan.initial_level().rules().has_transactions)
     }
 
     fn begin_pipeline(&mut self, teller: usize) {

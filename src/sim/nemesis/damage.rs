@@ -1,6 +1,5 @@
 //! Reads of value files fail, in runs with tiering and repair.
 
-use nodesync_base::types::Level;
 use nodesync_raft::testing::ReadFault;
 
 use crate::faults::Fault;
@@ -17,7 +16,7 @@ impl World {
     /// Has the next read of a value file fail, by chance. A majority keeps sound disks.
     pub fn damage_now_and_then(&mut self, node: usize) {
         let has_repair =
-            self.plan.has(Feature::Repair) && self.oracle.members.level() >= Level::TIERING;
+            self.plan.has(Feature::Repair) && self.oracle.members.level().rules().has_tiering;
         let rots = self.plan.faults.contains(&Fault::Rot);
         let every = if rots { DAMAGE_AMID_ROT_EVERY } else { DAMAGE_EVERY };
         if self.calm || !has_repair || !self.rng.chance(1, every) || !self.may_lose_directory(node)

@@ -7,7 +7,7 @@
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use nodesync_base::types::{Entry, Level, TieringMode, UnixTime};
+use nodesync_base::types::{Entry, TieringMode, UnixTime};
 use nodesync_raft::replica::{Input, WalRecord};
 use nodesync_raft::wal::Disk;
 use nodesync_storage::testing::cold::spill_changed;
@@ -216,7 +216,7 @@ impl World {
         let machine = &mut self.nodes[node];
         let is_on = machine.tier.mode != TieringMode::Off;
         let Some(process) = machine.process.as_mut().filter(|_| is_on) else { return };
-        let has_level = process.writer.members().is_some_and(|it| it.level() >= Level::TIERING);
+        let has_level = process.writer.members().is_some_and(|it| it.level().rules().has_tiering);
         // A server spills far less, so no reserve of disk space allows for this.
         let has_space = !self.calm || machine.disk.files.free_bytes().is_none();
         if has_level && has_space && self.rng.chance(machine.tier.spill_share, 4) {

@@ -166,7 +166,7 @@ impl LogFolder {
     pub(super) fn encoding(&self) -> Encoding {
         let recipients = self.recipients.digest();
         Encoding {
-            is_compressed: self.level >= Level::NUMBERED_HEADS || recipients.is_some(),
+            is_compressed: self.level.rules().has_numbered_heads || recipients.is_some(),
             recipients,
         }
     }

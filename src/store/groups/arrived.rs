@@ -158,7 +158,7 @@ impl Arrived {
         let mut records = self.copy.changes_since(&nothing, time);
         records.extend(self.copy.tombstones_since(&nothing, time));
         // A restored group begins at the first level, but no length field holds more than 4 GiB.
-        let len_min = if level >= Level::KEY_FILES { PATCHED_LEN_MIN } else { u32::MAX as usize };
+        let len_min = if level.rules().has_key_files { PATCHED_LEN_MIN } else { u32::MAX as usize };
         let encode = |put: &mut dyn FnMut(&[u8])| {
             for record in &records {
                 if record.encoded_len() >= len_min || record.is_partly_cold() {

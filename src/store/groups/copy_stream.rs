@@ -63,7 +63,7 @@ impl CopyStream {
             (record, base.cloned())
         };
         let mut records = copy.changes_since(&self.copy, time);
-        if destination >= Level::TRANSACTIONS {
+        if destination.rules().has_transactions {
             records.extend(copy.tombstones_since(&self.copy, time));
         }
         self.records = records.into_iter().map(with_base).collect::<Vec<_>>().into_iter();
@@ -142,7 +142,8 @@ impl CopyStream {
                     self.digests.note(&stored, &record);
                 }
                 // The snapshot of an older destination needs the byte form even after patches.
-                let needs_length = self.level < Level::KEY_FILES || record.collection().is_none();
+                let needs_length =
+                    !self.level.rules().has_key_files || record.collection().is_none();
                 if needs_length && u32::try_from(record.encoded_len()).is_err() {
                     return Err(CopyError::TooLong);
                 }
@@ -177,7 +178,8 @@ impl CopyStream {
     fn begin(&mut self, record: Record, base: Option<&Record>, out: &mut Vec<u8>, len_max: usize) {
         let is_long = record.encoded_len() >= len_max;
         let may_patch = |kind: Kind| {
-            self.level >= if kind == Kind::Stream { Level::STREAM_PATCHES } else { Level::BOUNDS }
+            let rules = self.level.rules();
+            if kind == Kind::Stream { rules.has_stream_patches } else { rules.has_patches }
         };
         let Some(new) = record.collection().filter(|it| is_long && may_patch(it.kind())) else {
             // The destination may have no memory for both versions of a long value.

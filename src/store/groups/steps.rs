@@ -8,7 +8,7 @@ use nodesync_base::types::groups::{
     Arriving, ForeignId, GossipReport, GroupStep, Layout, Leaving, Order, Owner, Ownership,
     Receipt, SlotRange, SlotSet, Stage,
 };
-use nodesync_base::types::{Failure, Level, Outcome, Record, Rejected, Value};
+use nodesync_base::types::{Failure, Outcome, Record, Rejected, Value};
 use nodesync_commands::{Command, EnvelopeKind, Event, Keyspace, Scope, Scripted};
 
 use super::arrived::Arrived;
@@ -23,7 +23,7 @@ use crate::slot::slot_number;
 impl Batch<'_> {
     /// The outcome of a command that this group does not do.
     pub(crate) fn refusal(&mut self, command: &Command<'_>) -> Option<Outcome> {
-        let keeps_order = self.has_refused && self.level >= Level::PIPELINES;
+        let keeps_order = self.has_refused && self.level.rules().has_pipelines;
         if keeps_order && matches!(command, Command::Scripted(Scripted::Effects { .. })) {
             return Some(Outcome::Nil);
         }
@@ -42,19 +42,19 @@ impl Batch<'_> {
             Verdict::Here if self.lacks_linked_key(layout, command) => Verdict::Elsewhere,
             verdict => verdict,
         };
-        let needs_transaction = self.level >= Level::TRANSACTIONS
+        let needs_transaction = self.level.rules().has_transactions
             && matches!(verdict, Verdict::Refused(failure) if failure.needs_transaction());
         match (verdict, command) {
             (Verdict::Here, _) => None,
             // As for a changed key: the scripts run again, and find out.
             (_, Command::Scripted(Scripted::Effects { .. })) => {
-                self.has_refused |= self.level >= Level::PIPELINES;
+                self.has_refused |= self.level.rules().has_pipelines;
                 Some(Outcome::Nil)
             }
             // A restored group is at the first level until its leader has raised it.
             (Verdict::Refused(failure), _)
                 if failure.needs_transaction()
-                    && self.level < Level::GROUPS
+                    && !self.level.rules().has_groups
                     && !self.is_foreign =>
             {
                 Some(Rejected::NoOwner.into())
@@ -131,7 +131,7 @@ impl Batch<'_> {
             (Some(_), GroupStep::Transaction(step)) => return self.transaction_step(step),
             // Another leader has brought the group in. This copy of the metadata may be newer, but
             // it was made for the lowest level.
-            (Some(_), GroupStep::Enter { .. }) if self.level >= Level::WHOLE_METADATA => {
+            (Some(_), GroupStep::Enter { .. }) if self.level.rules().serves_whole_metadata => {
                 return Ok(Outcome::Done);
             }
             (Some(layout), _) => layout.clone(),
@@ -278,7 +278,7 @@ impl Batch<'_> {
             self.wait_for_memory();
         }
         let version = self.ledger.version;
-        let rule = self.store.spill_rule().filter(|_| self.level >= Level::KEY_FILES);
+        let rule = self.store.spill_rule().filter(|_| self.level.rules().has_key_files);
         let arrived = &mut self.store.groups.books.lock().arrived;
         let is_open = |arriving: &&mut Arriving, from, attempt| {
             (arriving.from, arriving.attempt, arriving.ready) == (from, attempt, None)
@@ -335,7 +335,7 @@ impl Batch<'_> {
 
     fn scripts(&mut self, receipts: &[Receipt], effects: &[u8]) -> Result<Outcome, Malformed> {
         if receipts.iter().any(|receipt| self.store.foreign_outcome(receipt.id).is_some()) {
-            self.has_refused |= self.level >= Level::PIPELINES;
+            self.has_refused |= self.level.rules().has_pipelines;
             return Ok(Outcome::Nil);
         }
         let outcome = self.outcomes_of(effects)?.pop().unwrap_or(Outcome::Nil);
@@ -371,7 +371,7 @@ impl Batch<'_> {
         let copied = given.map(|(arriving, _)| SlotSet::of(arriving.slots)).unwrap_or_default();
         books.restored_empty = books.restored_empty.without(&lost);
         books.unsaved = books.unsaved.without(&lost);
-        let is_saved = self.level >= Level::BOUNDS;
+        let is_saved = self.level.rules().saves_restored_empty;
         let empty = if is_saved { &mut books.restored_empty } else { &mut books.unsaved };
         *empty = empty.or(&gained.without(&copied));
         drop(books);

@@ -49,7 +49,8 @@ fn assert_refusals(fill: &str, cases: &[(&str, bool)]) {
             assert_eq!(outcome == Outcome::OUT_OF_MEMORY, expected, "{request:.30}");
             if expected {
                 let has_run = store.take_work() > 0;
-                let is_judged_late = level < Level::BUDGETS && request.starts_with("HGETDEL");
+                let is_judged_late =
+                    !level.rules().has_work_budgets && request.starts_with("HGETDEL");
                 assert_eq!(has_run, is_judged_late, "{request:.30}");
             }
         }

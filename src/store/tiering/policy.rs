@@ -10,7 +10,7 @@ use std::collections::VecDeque;
 use std::mem;
 use std::sync::atomic::Ordering::Relaxed;
 
-use nodesync_base::types::{Index, Level, Record, TieringMode, UnixTime, Version};
+use nodesync_base::types::{Index, Record, TieringMode, UnixTime, Version};
 use nodesync_base::values::StoredPages;
 
 use super::victims::{Hand, Search};
@@ -82,7 +82,7 @@ pub struct ResidencyPolicy {
 
 /// The mode that holds for the applied state. An older program could not start from stubs.
 fn mode_of(writer: &Writer) -> Option<TieringMode> {
-    let has_level = writer.members().is_some_and(|members| members.level() >= Level::TIERING);
+    let has_level = writer.members().is_some_and(|members| members.level().rules().has_tiering);
     (has_level && !writer.is_torn()).then(|| writer.store.tiering.mode())
 }
 

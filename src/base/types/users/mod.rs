@@ -303,7 +303,7 @@ impl Users {
     /// kept to databases allows nothing there: without its rule it would allow all databases.
     pub fn downgraded(&self, level: Level) -> Option<Users> {
         let has_rules = || self.list.values().any(|user| user.has_database_rules());
-        if level >= Level::TENANTS || self.files.is_empty() && !has_rules() {
+        if level.rules().has_tenants || self.files.is_empty() && !has_rules() {
             return None;
         }
         let mut users = self.clone();

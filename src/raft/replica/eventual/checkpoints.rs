@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use nodesync_base::clock::Now;
-use nodesync_base::types::{Entry, Index, Level, NodeId, Payload, Purge, Term, Version};
+use nodesync_base::types::{Entry, Index, NodeId, Payload, Purge, Term, Version};
 
 use crate::replica::detector::Liveness;
 use crate::replica::{Effects, Replica, Unusable};
@@ -97,12 +97,12 @@ impl Replica {
 
     /// The kind of purge that the feature level allows; `None` while that is undecided.
     fn purge(&self) -> Option<Purge> {
-        if self.members().level() < Level::TOMBSTONES {
+        if !self.members().level().rules().has_deletion_history {
             return Some(Purge::Unbounded);
         }
         // A new leader may not know yet that the level is committed. It waits, because an unbounded
         // purge after a bounded one would drop tombstones that must stay or enter the history.
-        (self.committed_members().level() >= Level::TOMBSTONES)
+        (self.committed_members().level().rules().has_deletion_history)
             .then_some(Purge::Bounded(self.settings.purged_tombstones_max))
     }
 

@@ -3,7 +3,7 @@
 
 use nodesync_base::clock::Now;
 use nodesync_base::types::{
-    Entry, Founding, Index, Level, NodeId, Payload, Proposal, Rejected, RequestId, Stamp, Term,
+    Entry, Founding, Index, NodeId, Payload, Proposal, Rejected, RequestId, Stamp, Term,
 };
 
 use super::Role;
@@ -61,7 +61,9 @@ impl Replica {
     ) {
         // The level has risen since the proposer chose this form, and at these levels it would
         // flush all databases. The client's next attempt gets the right form.
-        if (Level::DATABASES..Level::MARKED_FLUSHDB).contains(&self.members().level())
+        let rules = self.members().level().rules();
+        if rules.has_databases
+            && !rules.has_marked_flushdb
             && self.classifier.has_old_flushdb(&proposal.commands)
         {
             return self.refuse_held(proposal.id, Rejected::Busy, effects);

@@ -3,7 +3,7 @@
 //! loss of any single message.
 
 use nodesync_base::clock::Now;
-use nodesync_base::types::{Index, Level, NodeId, Term};
+use nodesync_base::types::{Index, NodeId, Term};
 
 use crate::replica::detector::Liveness;
 use crate::replica::raft::Role;
@@ -63,9 +63,9 @@ impl Replica {
             disk_headroom: self.announced_headroom(),
             request_ticket: self
                 .request_ticket
-                .filter(|_| self.committed_members().level() >= Level::BUDGETS),
+                .filter(|_| self.committed_members().level().rules().has_request_tickets),
             serves_queries: self.serves_queries
-                && self.committed_members().level() >= Level::HEALTH,
+                && self.committed_members().level().rules().has_health_in_heartbeats,
             founder,
             timing,
             clock: self.shown_clock(now),

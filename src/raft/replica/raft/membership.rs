@@ -309,11 +309,12 @@ impl Replica {
             None => true,
             Some(peer) => {
                 let known = self.membership.levels.get(&id);
-                peer.liveness == Liveness::Alive && known.is_none_or(|it| *it > Level::FIRST)
+                peer.liveness == Liveness::Alive
+                    && known.is_none_or(|it| it.rules().has_member_changes)
             }
         };
-        members.level() == Level::FIRST
-            && self.settings.level_max > Level::FIRST
+        !members.level().rules().has_member_changes
+            && self.settings.level_max.rules().has_member_changes
             && members.ids().all(may_agree)
     }
 

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use nodesync_base::clock::Now;
 use nodesync_base::rng::Rng;
 use nodesync_base::types::groups::Ownership;
-use nodesync_base::types::{GroupId, Level, NodeId, RequestId};
+use nodesync_base::types::{GroupId, Level, NodeId, RequestId, Rules};
 use nodesync_store::Manifest;
 
 use super::cut::Cut;
@@ -452,12 +452,12 @@ fn level(cx: &Context<'_>, group: GroupId) -> Option<Level> {
         return cx.hints.level(group);
     }
     // A restored group is at the first level until its leader has raised it.
-    Some(cx.node.facts().level).filter(|level| *level >= Level::GROUPS)
+    Some(cx.node.facts().level).filter(|level| level.rules().has_groups)
 }
 
 /// This node's group, if the file may name it: each group's program must be able to restore it.
 fn origin(cx: &Context<'_>) -> Option<GroupId> {
-    let knows_origins = |group| level(cx, group) >= Some(Level::BACKUP_ORIGIN);
+    let knows_origins = |group| Rules::if_known(level(cx, group)).has_backup_origin;
     groups(cx).into_iter().all(knows_origins).then(|| cx.hints.own())
 }
 
@@ -465,7 +465,9 @@ fn origin(cx: &Context<'_>) -> Option<GroupId> {
 fn check_levels(cx: &Context<'_>) -> Result<(), Trouble> {
     let level = |group| level(cx, group);
     let groups = groups(cx);
-    if groups.len() < 2 || groups.iter().filter_map(|it| level(*it)).any(|it| it < Level::BOUNDS) {
+    if groups.len() < 2
+        || groups.iter().filter_map(|it| level(*it)).any(|it| !it.rules().has_cluster_backups)
+    {
         return Err(Trouble::Final(Delivery::OwnGroupOnly));
     }
     match groups.into_iter().find(|group| level(*group).is_none()) {

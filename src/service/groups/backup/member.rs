@@ -6,7 +6,7 @@ use std::time::Duration;
 use std::{fmt, io};
 
 use nodesync_base::clock::Now;
-use nodesync_base::types::{Index, Level, Rejected};
+use nodesync_base::types::{Index, Rejected};
 use nodesync_commands::{Command, Scripted};
 use nodesync_store::Snapshot;
 
@@ -134,7 +134,7 @@ impl Member {
         ticket: Ticket,
         id: BackupId,
     ) -> Option<Body> {
-        if cx.node.facts().level < Level::BOUNDS {
+        if !cx.node.facts().level.rules().has_cluster_backups {
             return Some(Body::Unserved(Rejected::Loading.into()));
         }
         if cx.node.store().is_copying() {

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use nodesync_base::clock::Now;
 use nodesync_base::types::groups::GroupStep;
-use nodesync_base::types::{Failure, Level, Outcome, Rejected, UnixTime, Unknown};
+use nodesync_base::types::{Failure, Outcome, Rejected, UnixTime, Unknown};
 use nodesync_base::values::cold;
 use nodesync_commands::{Command, Foreign, GroupStepExt};
 use nodesync_store::{Pending, ReaderJob, Store};
@@ -165,7 +165,7 @@ impl Gateway {
                     self.take_result(cx, call.origin, call.work, call.then, body);
                 }
                 // A restored group may have cold values before its level has risen.
-                Some(Worked::Reduced(_)) if self.level < Level::TIERING => {
+                Some(Worked::Reduced(_)) if !self.level.rules().has_tiering => {
                     respond(cx, call.origin, Body::Unserved(Rejected::Unreadable.into()));
                 }
                 Some(Worked::Reduced(request)) => {

@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
 
 use nodesync_base::clock::Now;
-use nodesync_base::types::{Failure, GroupId, Index, Level, Rejected, Unserved};
+use nodesync_base::types::{Failure, GroupId, Index, Rejected, Unserved};
 use nodesync_protocol::{ClusterPosition, Position, Reply};
 use nodesync_store::Handover;
 
@@ -97,7 +97,8 @@ impl ChangeReaders {
     fn begin_round(&mut self, cx: &mut Context<'_>, number: u64) {
         let Some(reader) = self.readers.get_mut(&number) else { return };
         let groups = groups(cx);
-        let is_old = |group: &GroupId| cx.hints.level(*group).is_some_and(|it| it < Level::BOUNDS);
+        let is_old =
+            |group: &GroupId| cx.hints.level(*group).is_some_and(|it| !it.rules().serves_listeners);
         if groups.iter().any(is_old) {
             return self.answer(cx, number, Reply::of_failure(Failure::OwnerNotUpgraded));
         }

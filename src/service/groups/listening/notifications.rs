@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use nodesync_base::clock::Now;
-use nodesync_base::types::{GroupId, Index, Level};
+use nodesync_base::types::{GroupId, Index};
 use nodesync_protocol::{EventClasses, Reply};
 
 use crate::groups::calls::{Context, Ended, ListenPurpose, Purpose};
@@ -72,7 +72,9 @@ impl Notifications {
         let mut hears_all = true;
         for group in layout.groups.keys().copied().filter(|group| *group != layout.own) {
             match cx.hints.level(group) {
-                Some(level) if level >= Level::BOUNDS => hears_all &= self.ask(cx, group, wanted),
+                Some(level) if level.rules().serves_listeners => {
+                    hears_all &= self.ask(cx, group, wanted)
+                }
                 Some(_) => {}
                 None => hears_all = false,
             }
@@ -99,7 +101,7 @@ impl Notifications {
             self.last_call += 1;
             stream.call = Some((self.last_call, wanted));
             let Stream { since, classes, .. } = *stream;
-            let is_older = cx.hints.level(group) < Some(Level::NEWER_CALLS);
+            let is_older = !cx.hints.rules(group).serves_field_notifications;
             if is_older && millis == 0 && EventClasses::from_bits(wanted).needs_newer_level() {
                 cx.node.log(format!("Group {group} needs an upgrade for the event classes ocSTIV"));
             }

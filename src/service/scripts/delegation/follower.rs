@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use nodesync_base::clock::Now;
 use nodesync_base::codec::ByteForm;
-use nodesync_base::types::{Level, Metadata, Outcome, RequestId, Unknown, control};
+use nodesync_base::types::{Metadata, Outcome, RequestId, Unknown, control};
 use nodesync_commands::Command;
 use nodesync_protocol::{JobEnd, ReadConsistency, ScriptCall, Step, Suspicion};
 use nodesync_store::Store;
@@ -225,7 +225,7 @@ impl<L> Scripts<L> {
         let has_had_trouble = lane.attempts.was_declined
             || lane.is_single()
             || lane.attempts.failed_delegations >= FAILURES_MAX && !node.is_standby();
-        job.caller.level >= Level::PIPELINES
+        job.caller.level.rules().has_pipelines
             && !needs_node
             && !has_had_trouble
             && node.is_follower()

@@ -8,7 +8,7 @@ use nodesync_base::types::glob::Glob;
 use nodesync_base::types::libraries::{
     BYTES_MAX, FUNCTIONS_MAX, Function, LIBRARIES_MAX, Libraries, Library, LibraryChange,
 };
-use nodesync_base::types::{Database, Level, Metadata, Rejected};
+use nodesync_base::types::{Database, Metadata, Rejected};
 use nodesync_commands::rdb::payload;
 use nodesync_protocol::{Caller, LibraryStep, Permits, Reply, ScriptCall, script_reply};
 use nodesync_script::{Call, Declared, Engine, Resp};
@@ -79,7 +79,7 @@ impl Round {
                 (list(&libraries, pattern.as_deref(), *with_code), libraries.memory())
             }
             // An older node could not restore the payload of Redis.
-            LibraryStep::Dump if caller.level < Level::RDB => {
+            LibraryStep::Dump if !caller.level.rules().has_rdb_payloads => {
                 (Reply::Bulk(libraries.dump()), libraries.memory())
             }
             LibraryStep::Dump => {

@@ -282,7 +282,7 @@ impl Federation {
     }
 
     pub(super) fn upgrade_one_group(&mut self) {
-        self.demand(OCCURS, "A is below the level", self.level(A) < Level::TRANSACTIONS);
+        self.demand(OCCURS, "A is below the level", !self.level(A).rules().has_transactions);
         for coordinator in [A, B, C] {
             self.expect(coordinator, MSET, "CROSSSLOT");
             self.expect(coordinator, "MGET k{a} k{b}", "[nil, nil]");

@@ -80,7 +80,7 @@ impl Federation {
         self.run_to("C is founded", |it| it.worlds[C].nodes.iter().all(|node| node.founded));
         self.kill(Address { group: C, node: 1 });
         self.wait("a restored group serves", SERVICE_MAX, |it| it.serves_tag(C, C));
-        self.demand(OCCURS, "C is at the first level", self.level(C) < Level::GROUPS);
+        self.demand(OCCURS, "C is at the first level", !self.level(C).rules().has_groups);
         let transaction = "MULTI; SET k{b} 1; SET k{c} 1; EXEC";
         self.expect(C, transaction, "CLUSTERDOWN");
         // A node with a stale layout puts such a request into the log.

@@ -16,7 +16,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 
-use nodesync_base::types::{Index, Level, SnapshotMeta, UnixTime};
+use nodesync_base::types::{Index, SnapshotMeta, UnixTime};
 use nodesync_raft::wal::Disk;
 use nodesync_store::Writer;
 use parking_lot::Mutex;
@@ -138,7 +138,7 @@ impl<D: Disk + 'static> KeptFlushes<D> {
         let flushes = writer.mass_deletions().iter().filter(|it| it.is_flush());
         let keys: u64 = flushes.map(|flush| flush.keys).sum();
         // After a downgrade, an older program would never remove the file.
-        let is_allowed = writer.members().is_some_and(|it| it.level() >= Level::UNDO);
+        let is_allowed = writer.members().is_some_and(|it| it.level().rules().has_undo);
         if keys > 0 && is_allowed && self.keep_ms.load(SeqCst) > 0 {
             let (index, time) = (writer.applied().index, writer.latest().time);
             self.pending.lock().push(Flush { index, time, keys });

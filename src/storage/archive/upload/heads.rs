@@ -6,7 +6,6 @@
 use std::io::{self, ErrorKind};
 
 use nodesync_base::clock::Now;
-use nodesync_base::types::Level;
 
 use super::audit::unless_lost;
 use super::member::Schedule;
@@ -73,7 +72,7 @@ impl HeadCursor {
 
     /// True from feature level 10 on. A member that replays its log may learn that from the heads.
     pub fn is_numbered(&self, folder: &LogFolder) -> bool {
-        self.number > 0 || folder.level >= Level::NUMBERED_HEADS
+        self.number > 0 || folder.level.rules().has_numbered_heads
     }
 
     /// Writes the next head.

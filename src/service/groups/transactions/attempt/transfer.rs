@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use nodesync_base::clock::Now;
 use nodesync_base::types::groups::{Action, Participant, ValuePart};
-use nodesync_base::types::{Failure, GroupId, Level, Outcome, Reserved};
+use nodesync_base::types::{Failure, GroupId, Outcome, Reserved};
 use nodesync_commands::record_bytes;
 
 use super::{Attempt, PATIENCE, Phase, Progress, participant};
@@ -255,5 +255,5 @@ fn is_one_command(works: &[Work]) -> bool {
 /// The groups that can export and stage values.
 pub(super) fn staging_groups(cx: &Context<'_>) -> Vec<GroupId> {
     let groups = cx.hints.layout().into_iter().flat_map(|layout| layout.groups.keys().copied());
-    groups.filter(|group| cx.hints.reached_level(*group) >= Some(Level::STAGED_VALUES)).collect()
+    groups.filter(|group| cx.hints.reached_rules(*group).has_staged_values).collect()
 }
