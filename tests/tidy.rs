@@ -124,16 +124,16 @@ const RESERVED: &[Reserved] = &[
             "src/admin/",
             "src/tools/",
             "src/client/",
-            "src/store/entropy.rs",
+            "src/store/records/entropy.rs",
             // These have fixed seeds, or never depend on the order.
             "src/commands/sets/sources.rs",
             "src/raft/replica/eventual/outbox.rs",
             "src/search/aggregate/grouping.rs",
             "src/store/groups/locks.rs",
-            "src/store/loaded_values.rs",
-            "src/store/optimistic.rs",
-            "src/store/optimistic_fields.rs",
-            "src/store/undrained.rs",
+            "src/store/records/loaded_values.rs",
+            "src/store/optimistic/mod.rs",
+            "src/store/optimistic/fields.rs",
+            "src/store/records/undrained.rs",
             "src/sim/linearizability/",
             "src/sim/state/oracle.rs",
         ],
@@ -630,7 +630,7 @@ fn the_rules_find_what_breaks_them() {
     assert!(uses("src/raft/wal/frame.rs", "use super::super::replica::Input;"));
     assert!(!uses("src/raft/wal/frame.rs", "use super::wire::Frame; use crate::wal::DataDir;"));
     assert!(uses("src/raft/wal/mod.rs", "use super::wire;"));
-    assert!(uses("src/store/apply.rs", "use super::*;"));
+    assert!(uses("src/store/writer.rs", "use super::*;"));
     assert!(uses("src/base/values/list.rs", "fn f(x: crate::types::Record) {}"));
     assert!(uses("src/node/config.rs", "use crate::Node;"));
     assert!(uses("src/admin/check.rs", "use crate::tools::Tool;"));

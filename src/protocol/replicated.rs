@@ -116,7 +116,7 @@ impl Translator {
             _ => {}
         }
         command.configure(&self.conn);
-        // The store has no time for the writes of a source: see `store/follow.rs`.
+        // The store has no time for the writes of a source: see `store/apply/follow.rs`.
         command.fix_time(clock);
         command.change_expiries(|expiry| {
             if let Expiry::After(millis) = *expiry {

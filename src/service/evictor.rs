@@ -1,6 +1,6 @@
 //! Eviction on the leader: the evictor chooses victims, and proposes "delete, if still this
-//! version". Applying it checks each key and its policy again (`store/eviction.rs`), so a late,
-//! lost or repeated proposal does no harm. Like the sweeper it makes one proposal at a time.
+//! version". Applying it checks each key and its policy again (`store/removal/eviction.rs`), so a
+//! late, lost or repeated proposal does no harm. Like the sweeper it makes one proposal at a time.
 //!
 //! It keeps the data some way below the limit of the fullest live member, so that writers need not
 //! wait (`replica/eviction.rs`).

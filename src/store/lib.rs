@@ -2,6 +2,18 @@
 //!
 //! Begin with [`Writer::apply`], which takes one committed entry, and then with [`Store`].
 //!
+//! | folder | job |
+//! |---|---|
+//! | `records` | holds the records in slots |
+//! | `accounting` | keeps their sizes and digests |
+//! | `apply`, `read` | run the commands of an entry, and reads on any thread |
+//! | `optimistic` | runs the commands of scripts beside the writer |
+//! | `changes`, `indexes` | report what an entry has changed, and keep the search indexes |
+//! | `removal` | expires keys, evicts keys and purges tombstones |
+//! | `tiering`, `loading` | move values to the disk, and load them before an entry |
+//! | `metadata`, `proposals`, `groups` | hold the replicated state that belongs to no key |
+//! | `snapshot` | writes and reads the whole state |
+//!
 //! # Many readers, one writer
 //! The key space is cut into 16384 [`slot`]s. A slot is its *base*, the records that the log has
 //! applied, and its *overlay*, both behind one read-write lock. Any thread may read through
@@ -15,11 +27,11 @@
 //! none, later than the *floor*. Merges therefore have the same result in any order and any number
 //! of times. A checkpoint raises the floor and forgets the tombstones up to it; FLUSHALL raises the
 //! floor to its own version. Writes that the floor refuses are counted: see [`Store::late`]. For
-//! WATCH, a bounded history of deletions outlives the tombstones (`deletions.rs`).
+//! WATCH, a bounded history of deletions outlives the tombstones (`removal/deletions.rs`).
 //!
 //! # Databases
 //! A key's stored name says its [`Database`]. Each database has slots of its own, made at its first
-//! use (`databases.rs`), its own totals, and its own floor, which FLUSHDB and eviction raise.
+//! use (`records/by_slot.rs`), its own totals, and its own floor, which FLUSHDB and eviction raise.
 //!
 //! # Time
 //! The log brings time with it, in the stamps of batches ([`Stamp`](nodesync_base::types::Stamp)).
@@ -28,8 +40,8 @@
 //! records (`due`) and has them removed by the log, which makes tombstones of them. The tombstone
 //! keeps the record's version: nothing was written, so writes win and lose against it as before.
 //! Eventual reads and the remaining time of TTL also look at the node's own clock. Fields of a hash
-//! expire in the same way (`fields.rs`). A strong read of a key that has expired only by the node's
-//! clock waits for a later entry (`overdue.rs`).
+//! expire in the same way (`apply/fields.rs`). A strong read of a key that has expired only by the
+//! node's clock waits for a later entry (`removal/overdue.rs`).
 //!
 //! # The overlay
 //! It holds the writes of eventual sessions on this node that the log has not applied yet. Any
@@ -54,7 +66,7 @@
 //! # Metadata and scripts
 //! Users, libraries of functions, eviction policies and the definitions of indexes are a part of
 //! the state, in snapshots and in the digest, but no keys (`metadata/`). So are the texts of
-//! scripts (`scripts.rs`). Scripts and functions run beside the writer, in an
+//! scripts (`metadata/scripts.rs`). Scripts and functions run beside the writer, in an
 //! [`OptimisticTransaction`].
 //!
 //! # Groups
@@ -64,24 +76,24 @@
 //!
 //! # Following
 //! While the cluster follows a Redis or Valkey, only that source writes and expires keys
-//! (`follow.rs`).
+//! (`apply/follow.rs`).
 //!
 //! # Commands
 //! The store knows no command on data: it offers its records to the operations of `commands`
-//! (`read.rs`, `keyspace.rs`). It runs those of the cluster itself, such as transactions
-//! (`apply.rs`). An entry brings a memory limit, and writes that would pass it are refused on all
-//! replicas alike (`admission.rs`).
+//! (`read/records.rs`, `apply/keyspace.rs`). It runs those of the cluster itself, such as
+//! transactions (`apply/batch.rs`). An entry brings a memory limit, and writes that would pass it
+//! are refused on all replicas alike (`apply/admission.rs`).
 //!
 //! # Eviction
-//! The leader names victims in the log (`eviction.rs`). The time and the frequency of reads are no
-//! part of the state (`access.rs`).
+//! The leader names victims in the log (`removal/eviction.rs`). The time and the frequency of reads
+//! are no part of the state (`removal/access.rs`).
 //!
 //! # Cold values
 //! With tiering, a record may be the stub of a value on disk. Each node decides that for itself,
-//! between entries (`demotion.rs`), and no outcome and no digest depends on it. The writer loads
-//! the values of an entry before it changes anything (`preload.rs`). If it cannot, it is
-//! [`Blocked`]: the failure of one node's disk must not become an outcome. Only all members
-//! together can give an entry up (`promises.rs`).
+//! between entries (`tiering/demotion.rs`), and no outcome and no digest depends on it. The writer
+//! loads the values of an entry before it changes anything (`loading/preload.rs`). If it cannot, it
+//! is [`Blocked`]: the failure of one node's disk must not become an outcome. Only all members
+//! together can give an entry up (`loading/promises.rs`).
 //!
 //! # Indexes
 //! The indexes of search follow the records beside the writer (`indexes/`).
@@ -94,8 +106,8 @@
 //! # Snapshots
 //! A snapshot must show one index while writes go on. [`Writer::snapshot`] copies one pointer for
 //! each slot with records. From then on writes gather in a delta beside a slot's map, until the
-//! snapshot has released the map (`base.rs`). No thread is paused, no map is copied except to
-//! forget a tombstone, and only new writes take memory.
+//! snapshot has released the map (`records/base.rs`). No thread is paused, no map is copied except
+//! to forget a tombstone, and only new writes take memory.
 //!
 //! # Determinism
 //! Outcomes depend on the log alone. Maps are seeded at random against chosen keys, so their order
@@ -107,10 +119,10 @@
 //! # Memory
 //! A key, its value and its version are one allocation, a [`Record`], copied once out of the log's
 //! buffer, which could otherwise not be freed; a merged write has that form already and is not
-//! copied again. A map is a table of pointers to records (`map.rs`). Records are counted, which
-//! costs a key 8 bytes; in return, values leave the store without a copy, and copying a slot, KEYS
-//! and SCAN allocate nothing per key. A value that has left the store keeps its record alive, and a
-//! name keeps its value too.
+//! copied again. A map is a table of pointers to records (`records/map.rs`). Records are counted,
+//! which costs a key 8 bytes; in return, values leave the store without a copy, and copying a slot,
+//! KEYS and SCAN allocate nothing per key. A value that has left the store keeps its record alive,
+//! and a name keeps its value too.
 //!
 //! A long value is held in chunks from its first edit on
 //! ([`Chunks`](nodesync_base::types::Chunks)), and so is a copy of it: an edit then costs the
@@ -123,97 +135,32 @@
 //! costs as much as an empty value, and its place in the order of age. An overlay that is empty or
 //! holds one record takes no memory beside its slot's 16 bytes.
 //!
-//! The names of keys have an order only while KEYRANGE uses it (`key_order.rs`). KEYS visits every
-//! key, and so does SCAN within one slot, which matters where one hash tag holds very many.
+//! The names of keys have an order only while KEYRANGE uses it (`records/key_order.rs`). KEYS
+//! visits every key, and so does SCAN within one slot, which matters where one hash tag holds very
+//! many.
 
 #![warn(clippy::unwrap_used)]
 
-mod access;
-mod admission;
+mod accounting;
 mod apply;
-mod base;
-mod bursts;
-mod catalog;
-mod census;
-mod changed_keys;
 mod changes;
-mod cold_reads;
-mod cold_strings;
-mod collections;
-mod completions;
-mod copy_account;
-mod copy_limit;
-mod databases;
-mod deferred_reads;
-mod deletions;
-mod demotion;
-mod dependent_reads;
-mod digest;
-mod due;
-mod entropy;
-mod eviction;
-mod fields;
-mod follow;
-mod garbage;
 mod groups;
-mod huge_values;
 mod indexes;
-mod install;
-mod key_order;
-mod keyspace;
-mod large_reads;
-mod ledger;
-mod linked_keys;
-mod load_limit;
-mod load_plan;
-mod loaded_values;
-mod look_ahead;
-mod map;
-mod mass_deletion;
+mod loading;
 mod metadata;
-mod occupied;
-mod old_values;
 mod optimistic;
-mod optimistic_fields;
-mod overdue;
-mod overlay;
-mod packed_names;
-mod page_copies;
-mod pop_attempts;
-mod prefetch;
-mod preload;
-mod promises;
-mod purge;
-mod ranges;
+mod proposals;
 mod read;
-mod reader_job;
-mod rehearsal;
-mod requests;
-mod residency;
+mod records;
+mod removal;
 mod resolution;
-mod scratch;
-mod scripts;
-mod series_appends;
-mod sizes;
-pub mod slot;
 mod snapshot;
-mod stage;
-mod subkeys;
-mod swap;
 #[cfg(any(test, feature = "test-support"))]
 pub mod testing;
 #[cfg(test)]
 mod tests;
-mod throttle;
 mod tiering;
 mod timer;
-mod tombstones;
-mod totals;
-mod undrained;
-mod view;
-mod walk;
-mod watch;
-mod work_budget;
 mod writer;
 
 use std::fmt;
@@ -226,29 +173,33 @@ use nodesync_base::types::{
 };
 use parking_lot::RwLock;
 
-use access::Hints;
-use completions::Completions;
-use databases::{BySlot, Published};
-use deletions::Deletions;
-use due::Due;
-use follow::Following;
+use accounting::keyspace::Accounting;
+use accounting::published::Published;
+use accounting::residency::PublishedResidency;
+use apply::follow::Following;
 use groups::Groups;
-use key_order::KeyOrders;
-use ledger::Ledger;
-use loaded_values::LoadedValues;
-use occupied::Occupied;
-use residency::PublishedResidency;
-use scripts::Scripts;
-use slot::{SLOTS, Slot};
+use metadata::scripts::Scripts;
+use proposals::completions::Completions;
+use records::by_slot::BySlot;
+use records::key_order::KeyOrders;
+use records::loaded_values::LoadedValues;
+use records::occupied::Occupied;
+use records::slot::{SLOTS, Slot};
+use removal::access::Hints;
+use removal::deletions::Deletions;
+use removal::due::Due;
 
-pub use changed_keys::{ChangedKey, ChangedKeys};
-pub use changes::{Change, Handover};
-pub use cold_reads::{ColdRead, ReadCounts, ReadSet};
-pub use demotion::{GoodCopy, ReplaySpill};
-pub use digest::StateDigest;
-pub use entropy::seed_entropy;
-pub use eviction::EvictingDatabase;
-pub use garbage::Garbage;
+pub use accounting::changed_keys::{ChangedKey, ChangedKeys};
+pub use accounting::digest::StateDigest;
+pub use accounting::residency::Residency;
+pub use apply::install::StagedResults;
+pub use apply::scratch::Scratch;
+pub use apply::sizes::{AppliedSizes, ServedSizes};
+pub use apply::throttle::{Throttle, WaitFor};
+pub use apply::work_budget::WorkBudget;
+pub use changes::hook::{Change, Handover};
+pub use changes::mass_deletion::{DeletionScope, MassDeletion};
+pub use changes::pop_attempts::{Found, PopAttempt};
 pub use groups::{
     CopyError, CopyStream, Locks, OpenTransaction, SlotCopy, Verdict, serves_all, verdict,
 };
@@ -256,35 +207,33 @@ pub use indexes::{
     CacheFiles, CacheSaver, CacheStats, DerivedIndex, FillFile, IndexVersion, Indexes, Lag,
     LogPosition, SaveContext, SeriesSnapshot,
 };
-pub use install::StagedResults;
-pub use load_plan::DamagedPage;
-pub use look_ahead::LookAhead;
-pub use mass_deletion::{DeletionScope, MassDeletion};
+pub use loading::load_plan::DamagedPage;
+pub use loading::look_ahead::LookAhead;
+pub use loading::preload::Loads;
+pub use loading::promises::{Promise, Promises};
 pub use metadata::{MetadataSnapshot, SharedMetadata, completes_metadata, downgrade_metadata};
 pub use optimistic::{
     Abort, ColdMiss, OptimisticTransaction, PrefetchedValues, ReadWriteSet, Savepoint, StagedWrites,
 };
-pub use pop_attempts::{Found, PopAttempt};
-pub use preload::Loads;
-pub use promises::{Promise, Promises};
-pub use ranges::slots_of_range;
-pub use reader_job::{Pending, ReaderJob};
-pub use requests::{Admission, AppliedRequests};
-pub use residency::Residency;
+pub use proposals::requests::{Admission, AppliedRequests};
+pub use read::cold_reads::{ColdRead, ReadCounts, ReadSet};
+pub use read::ranges::slots_of_range;
+pub use read::reader_job::{Pending, ReaderJob};
+pub use read::walk::Walk;
+pub use records::entropy::seed_entropy;
+pub use records::garbage::Garbage;
+pub use records::slot;
+pub use records::stage::StagedRecord;
+pub use records::view::View;
+pub use removal::eviction::EvictingDatabase;
 pub use resolution::Resolution;
-pub use scratch::Scratch;
-pub use sizes::{AppliedSizes, ServedSizes};
 pub use snapshot::{
     BackupFile, DamagedImage, Manifest, ManifestEntry, SlotRecords, Snapshot, SnapshotBuilder,
     SnapshotError, Summary, flipped_bit,
 };
-pub use stage::StagedRecord;
-pub use throttle::{Throttle, WaitFor};
+pub use tiering::demotion::{GoodCopy, ReplaySpill};
 pub use tiering::{Advice, PolicyInput, ResidencyPolicy, TieringState};
 pub use timer::{Execution, ExecutionObserver, ExecutionTimer};
-pub use view::View;
-pub use walk::Walk;
-pub use work_budget::WorkBudget;
 pub use writer::{Applied, ApplyError, Blocked, Writer};
 
 /// The stored data, for reading. [`Writer::store`] returns it.
@@ -332,7 +281,7 @@ pub struct Store {
     damaged_pages: RwLock<Vec<DamagedPage>>,
     /// A copy of [`Writer::blocked`].
     blocked: RwLock<Option<Blocked>>,
-    fence: RwLock<promises::Fence>,
+    fence: RwLock<loading::promises::Fence>,
     /// The floor and the size of each database.
     databases: Box<[Published]>,
     /// Records in all overlays; for a moment more, because a record is counted before it can be
@@ -349,7 +298,7 @@ pub struct Store {
     deletions: RwLock<Arc<Deletions>>,
     /// No other lock is taken while this one is held.
     completions: RwLock<Completions>,
-    offers: install::Offers,
+    offers: apply::install::Offers,
     groups: Groups,
     /// Keys evicted since the process started.
     evicted: AtomicU64,
@@ -361,7 +310,7 @@ pub struct Store {
     pub tiering: TieringState,
     /// The hits and misses of tiering.
     pub read_counts: ReadCounts,
-    stalled: cold_reads::StalledMemory,
+    stalled: read::cold_reads::StalledMemory,
     /// Times the commands that may take long.
     pub timer: ExecutionTimer,
 }
@@ -426,7 +375,7 @@ impl Store {
             occupied: Occupied::default(),
             timer: ExecutionTimer::default(),
             read_counts: ReadCounts::default(),
-            stalled: cold_reads::StalledMemory::default(),
+            stalled: read::cold_reads::StalledMemory::default(),
             applied: AtomicU64::new(0),
             keys: AtomicU64::new(0),
             bytes: AtomicU64::new(0),
@@ -462,7 +411,7 @@ impl Store {
             scripts: RwLock::default(),
             deletions: RwLock::default(),
             completions: RwLock::default(),
-            offers: install::Offers::default(),
+            offers: apply::install::Offers::default(),
             groups: Groups::default(),
             evicted: AtomicU64::new(0),
             hints: Hints::default(),
@@ -625,21 +574,21 @@ impl Store {
         self.blocked.read().clone()
     }
 
-    fn publish_residency(&self, ledger: &Ledger) {
-        self.residency.set(&ledger.residency, ledger.totals.stats.memory());
+    fn publish_residency(&self, accounting: &Accounting) {
+        self.residency.set(&accounting.residency, accounting.totals.stats.memory());
     }
 
     /// Publishes the totals and the index of an entry or a snapshot, after its slots have changed.
     #[inline]
-    fn publish(&self, ledger: &Ledger, applied: Index) {
-        self.publish_sizes(ledger);
-        let totals = &ledger.totals;
-        self.residency.update(&ledger.residency, totals.stats.memory());
+    fn publish(&self, accounting: &Accounting, applied: Index) {
+        self.publish_sizes(accounting);
+        let totals = &accounting.totals;
+        self.residency.update(&accounting.residency, totals.stats.memory());
         self.keys.store(totals.stats.keys, Ordering::Relaxed);
         self.bytes.store(totals.stats.bytes, Ordering::Relaxed);
         self.tombstones.store(totals.stats.tombstones, Ordering::Relaxed);
-        self.tombstone_bytes.store(ledger.tombstones.bytes(), Ordering::Relaxed);
-        self.huge_copy_bytes.store(ledger.huge.copy_bytes, Ordering::Relaxed);
+        self.tombstone_bytes.store(accounting.tombstones.bytes(), Ordering::Relaxed);
+        self.huge_copy_bytes.store(accounting.huge.copy_bytes, Ordering::Relaxed);
         self.expires.store(totals.stats.expires, Ordering::Relaxed);
         self.deadlines.store(totals.stats.deadlines, Ordering::Relaxed);
         self.latest.store(totals.latest.0, Ordering::Relaxed);

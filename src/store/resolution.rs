@@ -11,8 +11,8 @@ use nodesync_base::types::groups::{
 use nodesync_base::values::cold;
 use nodesync_commands::GroupStepExt;
 
-use super::snapshot::Snapshot;
-use super::writer::Writer;
+use crate::snapshot::Snapshot;
+use crate::writer::Writer;
 
 /// What the other groups had decided at the instant of a backup.
 #[derive(Clone, Debug, Default)]

@@ -16,24 +16,24 @@ use nodesync_base::values::cold;
 use nodesync_commands::Command;
 use thiserror::Error;
 
-use super::Store;
-use super::apply::{Batch, Merged};
-use super::changed_keys::ChangedKeys;
-use super::changes::{Change, Changes, Modification};
-use super::digest::StateDigest;
-use super::garbage::Garbage;
-use super::ledger::Ledger;
-use super::mass_deletion::MassDeletion;
-use super::pop_attempts::PopAttempt;
-use super::prefetch;
-use super::preload::Loads;
-use super::promises::voided;
-use super::reader_job::ReaderJob;
-use super::rehearsal::rehearse;
-use super::requests::{Admission, AppliedRequests};
-use super::slot::database_of;
-use super::snapshot::Snapshot;
-use super::throttle::Throttle;
+use crate::Store;
+use crate::accounting::changed_keys::ChangedKeys;
+use crate::accounting::digest::StateDigest;
+use crate::accounting::keyspace::Accounting;
+use crate::apply::batch::{Batch, Merged};
+use crate::apply::throttle::Throttle;
+use crate::changes::hook::{Change, Changes, Modification};
+use crate::changes::mass_deletion::MassDeletion;
+use crate::changes::pop_attempts::PopAttempt;
+use crate::loading::preload::Loads;
+use crate::loading::promises::voided;
+use crate::loading::rehearsal::rehearse;
+use crate::proposals::requests::{Admission, AppliedRequests};
+use crate::read::reader_job::ReaderJob;
+use crate::records::garbage::Garbage;
+use crate::records::prefetch;
+use crate::records::slot::database_of;
+use crate::snapshot::Snapshot;
 
 /// The right to change a store's base: one for each store.
 pub struct Writer {
@@ -42,7 +42,7 @@ pub struct Writer {
     applied: SnapshotMeta,
     founding: Option<Founding>,
     members: Option<Members>,
-    pub(super) ledger: Ledger,
+    pub(super) accounting: Accounting,
     changes: Changes,
     blocked: Option<Blocked>,
 }
@@ -124,7 +124,7 @@ impl Writer {
             applied: SnapshotMeta::default(),
             founding: None,
             members: None,
-            ledger: Ledger::default(),
+            accounting: Accounting::default(),
             changes: Changes::new(store.working_memory()),
             blocked: None,
             store,
@@ -186,13 +186,13 @@ impl Writer {
             ^ metadata.digest(Level::SCRIPTS..)
             ^ store.groups.digest()
             ^ store.source().map_or(0, |source| source.digest());
-        StateDigest { users, others, ..self.ledger.totals.digest(self.ledger.unread()) }
+        StateDigest { users, others, ..self.accounting.totals.digest(self.accounting.unread()) }
     }
 
     /// The latest version and time that the applied log has held. A write that a node stamps from
     /// now on needs a later version, or it may lose to a write that came before it.
     pub fn latest(&self) -> Stamp {
-        Stamp::new(self.ledger.totals.latest, self.ledger.time())
+        Stamp::new(self.accounting.totals.latest, self.accounting.time())
     }
 
     /// Keeps the [indexes](Store::indexes) of the catalog from now on. Some thread must then call
@@ -200,14 +200,14 @@ impl Writer {
     pub fn derive_indexes(&mut self) {
         let lock = self.store.indexes.labels.begin_entry();
         self.changes.labels.start(&self.store);
-        self.changes.labels.end_entry(lock, &self.store, &mut self.ledger.garbage);
+        self.changes.labels.end_entry(lock, &self.store, &mut self.accounting.garbage);
         self.changes.indexes.start();
         self.feed_indexes();
     }
 
     #[inline]
     fn feed_indexes(&mut self) {
-        self.changes.indexes.end_entry(&self.store, self.applied.index, &self.ledger);
+        self.changes.indexes.end_entry(&self.store, self.applied.index, &self.accounting);
     }
 
     /// Starts or stops noting changes, from the next entry on.
@@ -278,7 +278,7 @@ impl Writer {
 
     /// Sets the source of the reply to a PUBLISH in the log. Without one, the reply is 0.
     pub fn count_listeners_by(&mut self, count: Box<dyn Fn(&Publication) -> usize + Send + Sync>) {
-        self.changes.listener_count = Some(super::changes::ListenerCount(count));
+        self.changes.listener_count = Some(crate::changes::hook::ListenerCount(count));
     }
 
     /// Starts or stops noting the keys of [`Writer::filled`], from the next entry on.
@@ -312,7 +312,7 @@ impl Writer {
     /// What the latest entries have replaced and would take long to free: another thread should
     /// free it. `None` nearly always.
     pub fn take_garbage(&mut self) -> Option<Garbage> {
-        let garbage = &mut self.ledger.garbage;
+        let garbage = &mut self.accounting.garbage;
         (!garbage.is_empty()).then(|| mem::take(garbage))
     }
 
@@ -392,7 +392,7 @@ impl Writer {
         }
         let level = self.members.as_ref().map(Members::level).unwrap_or_default();
         if loads.is_partial
-            && let Err(keys) = rehearse(&self.store, &self.ledger, level, entry, throttle)
+            && let Err(keys) = rehearse(&self.store, &self.accounting, level, entry, throttle)
         {
             return Err(self.block(entry.index, keys, false));
         }
@@ -402,7 +402,8 @@ impl Writer {
 
     /// The jobs that load the next pages of the queues that the latest entry has consumed.
     pub fn take_read_ahead(&mut self) -> Vec<ReaderJob> {
-        mem::take(self.changes.read_ahead.get_mut())
+        let loads = self.changes.read_ahead.get_mut().drain(..);
+        loads.map(|load| ReaderJob::new(|_| load.0()).0).collect()
     }
 
     /// The entry that it cannot apply, if there is one.
@@ -456,7 +457,8 @@ impl Writer {
                 // soon as it is in their logs.
                 let members = control::members_in(&proposal.commands);
                 let is_next = members.map(|members| self.change_members(members));
-                // The log may hold a proposal twice; only its first copy runs: see `requests.rs`.
+                // The log may hold a proposal twice; only its first copy runs: see
+                // `proposals/requests.rs`.
                 match self.requests.admit(proposal.id, proposal.floor) {
                     Admission::Duplicate => Applied::Duplicate,
                     Admission::Stale => Applied::Stale,
@@ -478,11 +480,11 @@ impl Writer {
         self.applied = SnapshotMeta { index: entry.index, term: entry.term };
         // Before the index is published: a query that has seen it then need not wait for this.
         self.feed_indexes();
-        self.store.publish(&self.ledger, entry.index);
+        self.store.publish(&self.accounting, entry.index);
         self.store.metadata.users.applied(entry.index);
-        self.changes.labels.end_entry(lock, &self.store, &mut self.ledger.garbage);
+        self.changes.labels.end_entry(lock, &self.store, &mut self.accounting.garbage);
         if self.store.key_orders.are_used() {
-            self.store.tidy_key_orders(&mut self.ledger.garbage);
+            self.store.tidy_key_orders(&mut self.accounting.garbage);
         }
         Ok(applied)
     }
@@ -498,12 +500,12 @@ impl Writer {
     ) -> Result<Vec<Outcome>, Malformed> {
         // Allocating at once is cheaper than growing from nothing, as the first push would.
         const FIRST_CAPACITY: usize = 4;
-        self.ledger.begin(stamp);
+        self.accounting.begin(stamp);
         // Time passes first, then the commands run. Relaxed: a reader that finds one of their
         // writes has acquired a lock that was released after this store.
-        self.store.time.store(self.ledger.time().0, Ordering::Relaxed);
+        self.store.time.store(self.accounting.time().0, Ordering::Relaxed);
         let mut batch =
-            Batch::new(&self.store, &mut self.ledger, Some(&mut self.changes), want_outcomes);
+            Batch::new(&self.store, &mut self.accounting, Some(&mut self.changes), want_outcomes);
         (batch.reply_budget, batch.commands, batch.limit) =
             (ReplyBudget::new(&self.store.working_memory), commands, stamp.memory);
         batch.level = self.members.as_ref().map(Members::level).unwrap_or_default();
@@ -530,7 +532,7 @@ impl Writer {
         batch.parts.end(batch.has_refused);
         let Batch { outcomes, parts, level, .. } = batch;
         if let Some(id) = id.filter(|_| level.rules().has_pipelines) {
-            self.store.completions.write().insert(id, self.ledger.version, parts);
+            self.store.completions.write().insert(id, self.accounting.version, parts);
         }
         Ok(outcomes)
     }
@@ -548,7 +550,8 @@ impl Writer {
 
     fn merge(&mut self, writes: &[Write]) -> Applied {
         let (mut taken, mut late) = (0, 0);
-        let mut batch = Batch::new(&self.store, &mut self.ledger, Some(&mut self.changes), false);
+        let mut batch =
+            Batch::new(&self.store, &mut self.accounting, Some(&mut self.changes), false);
         for write in self.store.prefetched(writes) {
             match batch.merge(write.clone()) {
                 Merged::Taken => taken += 1,
@@ -562,9 +565,9 @@ impl Writer {
     /// Raises the floor and forgets the tombstones up to it.
     fn checkpoint(&mut self, floor: Version, purge: Purge) -> Applied {
         // Strong writes must stay above the floor too, so it counts as a version of the log.
-        self.ledger.observe(floor);
-        self.store.purge(&mut self.ledger, floor, purge);
-        self.ledger.note_digests();
+        self.accounting.observe(floor);
+        self.store.purge(&mut self.accounting, floor, purge);
+        self.accounting.note_digests();
         Applied::Checkpoint { digest: self.state_digest() }
     }
 
@@ -576,10 +579,10 @@ impl Writer {
         // Slot by slot, not under one lock: this is the only writer, so no base changes meanwhile.
         let share = |slot: usize| (slot, self.store.slots[slot].write().base.share(&mut freed));
         let slots = self.store.occupied_slots().map(share).collect();
-        let parts = self.ledger.parts.clone();
-        let (requests, totals) = (self.requests.clone(), self.ledger.totals);
+        let parts = self.accounting.parts.clone();
+        let (requests, totals) = (self.requests.clone(), self.accounting.totals);
         let (meta, founding, members) = (self.applied, self.founding, self.members.clone());
-        let (metadata, unread) = (self.store.metadata.snapshot(), self.ledger.unread());
+        let (metadata, unread) = (self.store.metadata.snapshot(), self.accounting.unread());
         let scripts = Arc::clone(&self.store.scripts.read());
         let deletions = Arc::clone(&self.store.deletions.read());
         Snapshot {
@@ -605,16 +608,18 @@ impl Writer {
     /// A snapshot for the node's own disk, which knows the keys changed since the previous one.
     pub fn snapshot_with_changes(&mut self) -> Snapshot {
         assert!(!self.is_torn(), "no snapshot may hold half of an entry");
-        let changed_keys = self.ledger.changed_keys.take();
+        let changed_keys = self.accounting.changed_keys.take();
         self.note_changed_keys();
         Snapshot { changed_keys, ..self.snapshot() }
     }
 
     /// Begins a new list of changed keys, because the disk has the present state.
     pub fn note_changed_keys(&mut self) {
-        let (latest, memory) = (self.ledger.record_version_max, self.ledger.totals.stats.memory());
+        let (latest, memory) =
+            (self.accounting.record_version_max, self.accounting.totals.stats.memory());
         let is_used = self.members.as_ref().is_some_and(|it| it.level().rules().has_key_files);
-        self.ledger.changed_keys = is_used.then(|| ChangedKeys::new(self.applied, latest, memory));
+        self.accounting.changed_keys =
+            is_used.then(|| ChangedKeys::new(self.applied, latest, memory));
     }
 
     /// Replaces the whole state by `snapshot`, which should be ahead of the applied index. Returns
@@ -644,7 +649,7 @@ impl Writer {
             freed,
             changed_keys: _,
         } = snapshot;
-        let ledger = mem::replace(&mut self.ledger, Ledger::of(totals, parts, unread));
+        let accounting = mem::replace(&mut self.accounting, Accounting::of(totals, parts, unread));
         // A database that the snapshot lacks is empty now.
         let mut databases = self.store.used_databases();
         for database in slots.iter().map(|(slot, _)| database_of(*slot)) {
@@ -652,27 +657,27 @@ impl Writer {
                 databases.insert(at, database);
             }
         }
-        for database in ledger.databases().skip(1) {
-            self.ledger.parts.totals.entry(database).or_default();
+        for database in accounting.databases().skip(1) {
+            self.accounting.parts.totals.entry(database).or_default();
         }
         self.store.due.note_all(&slots, |record| {
-            self.ledger.note_restored(record);
+            self.accounting.note_restored(record);
             self.changes.labels.note_reloaded(record);
         });
         let labels = Arc::clone(&self.store.indexes.labels);
         let lock = labels.begin_entry();
-        self.store.publish_residency(&self.ledger);
+        self.store.publish_residency(&self.accounting);
         // Before the locks are released: no reader takes a restored key for a live one.
         let publish = || {
             *self.store.scripts.write() = scripts;
             self.store.metadata.restore(metadata);
             self.store.metadata.users.applied(meta.index);
-            self.store.publish(&self.ledger, meta.index);
+            self.store.publish(&self.accounting, meta.index);
         };
         self.store.publish_history_bytes(&deletions);
         // Before the slots: the newer history covers the tombstones that they lose.
         *self.store.deletions.write() = deletions;
-        let replace = || self.store.replace_all(&databases, slots, &self.ledger, &[], publish);
+        let replace = || self.store.replace_all(&databases, slots, &self.accounting, &[], publish);
         let replace = || self.store.groups.restore(groups, replace);
         let (slots, _) = self.store.following.replace(source, replace);
         (self.applied, self.founding, self.members) = (meta, founding, members);
@@ -680,9 +685,9 @@ impl Writer {
         self.unblock();
         self.changes.begin(meta.index);
         self.changes.notify(Modification::Load);
-        self.changes.labels.end_entry(lock, &self.store, &mut self.ledger.garbage);
+        self.changes.labels.end_entry(lock, &self.store, &mut self.accounting.garbage);
         self.feed_indexes();
-        (slots, ledger, mem::replace(&mut self.requests, requests), freed)
+        (slots, accounting, mem::replace(&mut self.requests, requests), freed)
     }
 }
 

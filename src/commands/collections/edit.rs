@@ -117,8 +117,8 @@ impl Removal {
 pub struct EditContext<'c> {
     /// The stored name of the key, for errors.
     pub key: &'c [u8],
-    /// The time of the log. New expiries count from here. `ignores_time` in `store/install.rs` must
-    /// know each edit that reads it.
+    /// The time of the log. New expiries count from here. `ignores_time` in
+    /// `store/apply/install.rs` must know each edit that reads it.
     pub now: UnixTime,
     /// Fields that expire before this time are gone. It differs from `now` only in a script.
     pub time_of_fields: UnixTime,

@@ -1,5 +1,5 @@
-//! The operations by which a cluster follows a Redis or Valkey. `store/follow.rs` applies them, and
-//! `service/follow` makes all but those of REPLICAOF.
+//! The operations by which a cluster follows a Redis or Valkey. `store/apply/follow.rs` applies
+//! them, and `service/follow` makes all but those of REPLICAOF.
 
 use nodesync_base::types::libraries::LibraryChange;
 use nodesync_base::types::{Index, LinkStatus, Progress};

@@ -1,5 +1,5 @@
 //! DBSIZE, RANDOMKEY, KEYS and SCAN. Each reads database 0, unless [`InDatabase`] holds it. The
-//! store goes through the names (`store/walk.rs`).
+//! store goes through the names (`store/read/walk.rs`).
 
 use nodesync_base::types::{Database, KeyType};
 

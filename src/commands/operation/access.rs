@@ -21,7 +21,7 @@ pub enum Access {
 /// | `Write` | `write`, `footprint` |
 /// | `Write if ..`, else a read | `read`, `write`, `footprint` |
 /// | `BlindWrite`; `BlindWrite if ..`, else a write | `write`, `footprint`, `push_writes` |
-/// | `Write by store` | none: it needs more than a `Keyspace`, and has an arm in `store/apply.rs` |
+/// | `Write by store` | none: it needs more than a `Keyspace`, and has an arm in `store/apply` |
 macro_rules! access {
     (Read) => { access!(@is |_it| Access::Read; never write, push_writes); };
     (Write) => { access!(@is |_it| Access::Write; never read, push_writes); };

@@ -7,8 +7,8 @@
 //! | figure | judged | by |
 //! |---|---|---|
 //! | work | before the log | `service/write_chunks.rs` |
-//! | work of a transaction | also where the entry is applied | `store/work_budget.rs` |
-//! | memory | where the entry is applied | `store/admission.rs` |
+//! | work of a transaction | also where the entry is applied | `store/apply/work_budget.rs` |
+//! | memory | where the entry is applied | `store/apply/admission.rs` |
 //!
 //! The unit of work is the time in which BITOP reads one byte, about 0.4 ns. Work that is
 //! proportional to a command's own length or to its reply is left out: other limits bound those.

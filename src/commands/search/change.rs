@@ -1,7 +1,7 @@
 //! The operation that changes the definitions of indexes, and the trait of the commands in it.
 //!
 //! The log holds a command's words, and each replica changes its [`Catalog`] by them
-//! (`store/catalog.rs`).
+//! (`store/apply/catalog.rs`).
 
 use std::sync::Arc;
 

@@ -360,7 +360,8 @@ impl Editor<'_> {
         }
     }
 
-    /// Adds a sample of a client. Only `store/series_appends.rs` has a shorter way, without rules.
+    /// Adds a sample of a client. Only `store/apply/series_appends.rs` has a shorter way, without
+    /// rules.
     fn add(&mut self, sample: Sample, policy: Option<DuplicatePolicy>) -> Answer {
         let sample = Sample { timestamp: self.timestamp_of(sample)?, ..sample };
         if self.rule_work >= RULE_WORK_MAX {

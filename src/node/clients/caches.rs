@@ -13,7 +13,7 @@
 //! 2. GET: `src/protocol/connection/tracking.rs:note` keeps the key in the session. Right before
 //!    the store is read, `src/service/driver/context.rs:track` names it to the node's table
 //!    (`src/service/tracking.rs:note`).
-//! 3. A write: `src/store/changes.rs:notify` lists the changed keys, and
+//! 3. A write: `src/store/changes/hook.rs:notify` lists the changed keys, and
 //!    `src/node/workers/apply.rs:publish_changes` hands them to `src/service/tracking.rs:changed`.
 //!    For eventual writes `src/node/state/core.rs:tell_caches` does so.
 //! 4. The message leaves like a published one (`state/pubsub.rs`), after each reply that may

@@ -11,12 +11,12 @@
 //!
 //! # The path of a transaction
 //!
-//! 1. WATCH is a strong read of versions (`src/store/read.rs:states`), which `watch` keeps.
+//! 1. WATCH is a strong read of versions (`src/store/read/records.rs:states`), which `watch` keeps.
 //! 2. After MULTI, `push_store` encodes and queues each command.
 //!    `src/protocol/session/exec.rs:exec` makes one command of all, which travels like a SET.
-//! 3. `src/store/apply.rs:exec` does nothing if `are_as_watched` finds another version.
-//!    Otherwise the commands write into a stage of their own, and `src/store/apply.rs:publish`
-//!    shows all records at one moment.
+//! 3. `src/store/apply/batch.rs:exec` does nothing if `are_as_watched` finds another version.
+//!    Otherwise the commands write into a stage of their own, and
+//!    `src/store/apply/batch.rs:publish` shows all records at one moment.
 //! 4. `src/protocol/session/exec_reply.rs:finish` makes one reply.
 
 use std::sync::Arc;

@@ -10,7 +10,7 @@
 //!    with it. While any live member is full, no member takes writes that add.
 //! 2. **Where it is applied**, by what it really adds: a ZUNIONSTORE of 40 bytes may add a
 //!    gigabyte. The leader writes the lowest [`MemoryLimit`] of all live members into each entry,
-//!    so all members decide alike (`store/admission.rs`).
+//!    so all members decide alike (`store/apply/admission.rs`).
 //!
 //! The memory in use is the store as it was measured last, the log in memory, the entries that the
 //! store had not applied then, and eventual writes that are not in the log yet. Tombstones have a

@@ -96,7 +96,8 @@ impl Retry {
         } else if self.may_pause {
             self.propose_at = now + PAUSE;
         }
-        // The writes of other clients may use up the loads of each entry (`store/load_limit.rs`).
+        // The writes of other clients may use up the loads of each entry
+        // (`store/apply/load_limit.rs`).
         self.is_alone |= now.since(self.progress_at) >= ALONE_AFTER;
         let is_done = self.pending().next().is_none();
         is_done.then(|| ClientAnswer::Outcomes(std::mem::take(&mut self.outcomes), self.entry))

@@ -58,10 +58,10 @@
 //! 1. `src/protocol/session/scripts.rs:take_job` makes one job of a pipeline's scripts. The node's
 //!    thread `script` (`src/node/workers/script.rs:run`) gives it to `work`.
 //! 2. In a round (`src/service/scripts/round.rs:run`), each `redis.call` passes
-//!    `src/protocol/scripting/caller.rs:call`, and `src/store/optimistic.rs:run` executes it on a
-//!    stage.
-//! 3. States and writes travel like a strong SET, and `src/store/apply.rs:scripted` repeats the
-//!    writes if the states still hold. A round that only reads the store goes to
+//!    `src/protocol/scripting/caller.rs:call`, and `src/store/optimistic/mod.rs:run` executes it on
+//!    a stage.
+//! 3. States and writes travel like a strong SET, and `src/store/apply/batch.rs:scripted` repeats
+//!    the writes if the states still hold. A round that only reads the store goes to
 //!    `src/service/scripts/settle.rs:confirm` instead.
 //! 4. `src/service/scripts/settle.rs:answered` releases the replies, or lets the jobs run again.
 //!    After two conflicts the node delegates them, or claims their keys first

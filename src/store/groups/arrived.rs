@@ -13,7 +13,7 @@ use nodesync_base::types::{Key, Level, Record, Spill, UnixTime, Version};
 use super::copy::{SlotCopy, StubDigests, encode_record, weight};
 use super::copy_reader::{CopyItem, CopyReader};
 use super::copy_stream::encode_in_patches;
-use crate::slot::slot_of;
+use crate::records::slot::slot_of;
 
 /// The length of the pieces in which a snapshot holds a copy.
 const PIECE_LEN: usize = 256 << 10;

@@ -22,8 +22,8 @@ use parking_lot::Mutex;
 
 use super::copy_reader::LENGTH_LEN;
 use crate::Store;
-use crate::map::Map;
-use crate::slot::{SLOTS, slot_of, slots_of};
+use crate::records::map::Map;
+use crate::records::slot::{SLOTS, slot_of, slots_of};
 
 /// The most records of a slot that are weighed at a time. Other clients wait meanwhile.
 const MEASURED_MAX: usize = 10_000;

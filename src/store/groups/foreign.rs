@@ -11,7 +11,7 @@ use nodesync_base::codec::{ByteForm, Malformed, Reader, byte_form};
 use nodesync_base::types::groups::ForeignId;
 use nodesync_base::types::{Failure, NodeId, Outcome, RequestId, Unknown};
 
-use crate::requests::{Admission, AppliedRequests};
+use crate::proposals::requests::{Admission, AppliedRequests};
 
 /// The kept outcomes before the latest one take at most this many bytes, …
 const KEPT_BYTES_MAX: u64 = 32 << 20;

@@ -20,7 +20,7 @@ use super::foreign::ForeignRequests;
 use super::read_guard::{Guarded, ReadGuard};
 use super::staged::StagedValues;
 use crate::Store;
-use crate::slot::slot_number;
+use crate::records::slot::slot_number;
 
 /// About the memory of a locked key beside its name.
 const KEY_BYTES: usize = 128;

@@ -14,8 +14,8 @@ use nodesync_commands::PutStaged;
 
 use super::arrived::{Arrived, SpillRule};
 use super::copy::SlotCopy;
-use crate::map::Map;
-use crate::slot::slot_of;
+use crate::records::map::Map;
+use crate::records::slot::slot_of;
 
 /// The staged values of all transactions.
 #[derive(Clone, Debug, Default)]

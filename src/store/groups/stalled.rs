@@ -17,7 +17,7 @@ use nodesync_commands::{Command, Del, Keyspace, Records};
 
 use super::locks::{Holder, Locks, may_use};
 use crate::Store;
-use crate::apply::Batch;
+use crate::apply::batch::Batch;
 
 impl Store {
     /// The keys whose deletion lets a stalled transaction finish. Empty for any other one.

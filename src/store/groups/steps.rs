@@ -14,11 +14,11 @@ use nodesync_commands::{Command, EnvelopeKind, Event, Keyspace, Scope, Scripted}
 use super::arrived::Arrived;
 use super::verdict::needs_keys;
 use super::{Arrival, Verdict, verdict};
-use crate::apply::Batch;
-use crate::changes::{Handover, Modification};
+use crate::apply::batch::Batch;
+use crate::changes::hook::{Handover, Modification};
+use crate::changes::pop_attempts::PopAttempt;
 use crate::metadata::{MetadataSnapshot, completes_metadata};
-use crate::pop_attempts::PopAttempt;
-use crate::slot::slot_number;
+use crate::records::slot::slot_number;
 
 impl Batch<'_> {
     /// The outcome of a command that this group does not do.
@@ -136,7 +136,7 @@ impl Batch<'_> {
             }
             (Some(layout), _) => layout.clone(),
             (None, GroupStep::Admit { own, .. }) => Layout::first(own.clone()),
-            (None, GroupStep::Enter { id, report }) if self.ledger.totals.stats.keys == 0 => {
+            (None, GroupStep::Enter { id, report }) if self.accounting.totals.stats.keys == 0 => {
                 let Some(layout) = report.layout.for_newcomer(*id) else { return Ok(Outcome::Nil) };
                 layout
             }
@@ -249,7 +249,7 @@ impl Batch<'_> {
         let leaving = layout.leaving.as_mut()?;
         match (step, leaving.stage) {
             (GroupStep::Freeze(attempt), Stage::Copying) if *attempt == leaving.attempt => {
-                leaving.stage = Stage::Frozen { index, time: self.ledger.time() };
+                leaving.stage = Stage::Frozen { index, time: self.accounting.time() };
                 return Some(Outcome::Integer(index.cast_signed()));
             }
             // The copy lacks the writes of a transaction that is not finished.
@@ -277,7 +277,7 @@ impl Batch<'_> {
         if matches!(step, GroupStep::Arrive { .. }) {
             self.wait_for_memory();
         }
-        let version = self.ledger.version;
+        let version = self.accounting.version;
         let rule = self.store.spill_rule().filter(|_| self.level.rules().has_key_files);
         let arrived = &mut self.store.groups.books.lock().arrived;
         let is_open = |arriving: &&mut Arriving, from, attempt| {
@@ -361,7 +361,7 @@ impl Batch<'_> {
         let arrived = ended.map(|_| mem::take(&mut books.arrived));
         let ready = ended.and_then(|arriving| Some((arriving, arriving.ready?)));
         let given = ready.filter(|(it, _)| SlotSet::of(it.slots).without(&gained).is_empty());
-        let version = self.ledger.version;
+        let version = self.accounting.version;
         for slots in gained.ranges() {
             let (since, latest) = given.map_or((version, version), |(it, at)| (it.since, at.0));
             let watched_from = version.max(latest.next_of_log());
@@ -380,7 +380,7 @@ impl Batch<'_> {
             if let (Some(arrived), Some(_)) = (arrived, given) {
                 self.take_slots(arrived);
             }
-            store.publish_sizes(self.ledger);
+            store.publish_sizes(self.accounting);
         });
         for (slots, event) in [(lost, Event::SlotsOut), (gained, Event::SlotsIn)] {
             for slots in slots.ranges() {
@@ -399,21 +399,21 @@ impl Batch<'_> {
         for place in self.store.places_of(slots) {
             let base = mem::take(&mut self.store.slots[place].write().base);
             for record in base.iter() {
-                self.ledger.remove(record);
+                self.accounting.remove(record);
                 if let Some(changes) = &mut self.changes {
                     changes.labels.note_gone(record);
                 }
             }
             dropped.push(base);
         }
-        self.ledger.garbage.add_slots(dropped);
+        self.accounting.garbage.add_slots(dropped);
         self.end_key_orders();
     }
 
     fn take_slots(&mut self, arrived: Arrived) {
         for (place, map) in arrived.copy.into_maps() {
             for record in map.iter() {
-                self.ledger.add(record);
+                self.accounting.add(record);
                 if let Some(changes) = &mut self.changes {
                     changes.labels.note_reloaded(record);
                 }

@@ -11,7 +11,7 @@ use nodesync_base::values::{Collection, Entry, Head, Kind, Score, StreamId};
 use super::arrived::{Arrived, SpillRule};
 use super::copy::{SlotCopy, StubDigests};
 use super::copy_stream::{CopyError, CopyStream};
-use crate::slot::slot_of;
+use crate::records::slot::slot_of;
 use crate::tests::stubs::DeviceSpill;
 
 const CHUNK: usize = 4 << 10;

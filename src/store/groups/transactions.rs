@@ -13,8 +13,8 @@ use nodesync_base::types::{Failure, Key, KeyState, Outcome, Record, RequestId, U
 use nodesync_commands::{Command, Keyspace, PutStaged, Records};
 
 use super::locks::{Holder, Locks, Prepared};
-use crate::apply::{Batch, keep_ahead};
-use crate::slot::slot_number;
+use crate::apply::batch::{Batch, keep_ahead};
+use crate::records::slot::slot_number;
 
 /// A flush that has met a lock keeps new transactions out for this long. It is repeated sooner.
 const CLOSED_MILLIS: u64 = 200;
@@ -264,10 +264,10 @@ impl Batch<'_> {
         let Some(Prepared { peers, effects, version, time, .. }) = prepared else { return Ok(()) };
         // The client may have its reply already. With the older version these writes lose against
         // the eventual writes that it has made since.
-        let version = mem::replace(&mut self.ledger.version, version);
-        let time = mem::replace(&mut self.ledger.totals.time, time);
+        let version = mem::replace(&mut self.accounting.version, version);
+        let time = mem::replace(&mut self.accounting.totals.time, time);
         let written = self.write_effects(&effects, true);
-        (self.ledger.version, self.ledger.totals.time) = (version, time);
+        (self.accounting.version, self.accounting.totals.time) = (version, time);
         // If the decider is restored, the peers ask this group.
         if !peers.is_empty() {
             self.store.groups.locks.change(|locks| locks.keep_decision(name, id, &peers));
@@ -315,7 +315,7 @@ impl Batch<'_> {
             locks.staged.remove(id)
         });
         for record in staged.iter().filter_map(|value| value.record()) {
-            self.ledger.garbage.add([record.clone()]);
+            self.accounting.garbage.add([record.clone()]);
         }
     }
 
@@ -325,7 +325,7 @@ impl Batch<'_> {
         if self.layout.is_none() || !self.store.is_locked(write.key()) {
             return Some(write);
         }
-        self.ledger.observe(write.version());
+        self.accounting.observe(write.version());
         self.store.groups.locks.change(|locks| {
             let first = locks.queue(write.key())[0];
             let holder = locks.holders.get_mut(&first).expect("each queue names holders");

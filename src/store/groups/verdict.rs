@@ -5,7 +5,7 @@ use nodesync_base::types::Failure;
 use nodesync_base::types::groups::{Layout, Ownership, SlotRange};
 use nodesync_commands::{Command, EnvelopeKind, Scope};
 
-use crate::slot::slot_number;
+use crate::records::slot::slot_number;
 
 /// What a group does with a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

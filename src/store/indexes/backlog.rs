@@ -5,9 +5,9 @@ use std::sync::Arc;
 use nodesync_base::types::groups::{Layout, SlotSet};
 use nodesync_base::types::{Index, UnixTime};
 
-use crate::base::Base;
-use crate::map::Map;
-use crate::slot::slot_number;
+use crate::records::base::Base;
+use crate::records::map::Map;
+use crate::records::slot::slot_number;
 
 /// The state of the store after an entry, as far as a query depends on it.
 #[derive(Clone, Debug, Default)]

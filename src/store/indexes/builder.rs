@@ -14,9 +14,9 @@ use super::cache_load::{BuildRecords, CacheLoad, LoadProgress};
 use super::documents::is_document_of;
 use super::stack::RecordStack;
 use crate::Store;
-use crate::base::Base;
-use crate::map::Map;
-use crate::slot::slot_number;
+use crate::records::base::Base;
+use crate::records::map::Map;
+use crate::records::slot::slot_number;
 
 /// A turn ends after records of this many bytes, …
 const TURN_BYTES: usize = 128 << 10;

@@ -11,9 +11,9 @@ use nodesync_search::{Budget, Definition, Index, MemoryRefusal};
 use super::cache::IndexCache;
 use super::documents::is_document_of;
 use crate::Store;
-use crate::base::Base;
-use crate::map::Map;
-use crate::slot::slot_number;
+use crate::records::base::Base;
+use crate::records::map::Map;
+use crate::records::slot::slot_number;
 
 /// The work of a turn, about a millisecond, …
 const TURN_WORK: u64 = 100_000;

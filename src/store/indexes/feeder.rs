@@ -16,9 +16,9 @@ use nodesync_search::{Catalog, Definition};
 use super::backlog::{Backlog, LogPosition, Reload};
 use super::shared::{Backlogs, DerivedIndex, is_same};
 use crate::Store;
-use crate::ledger::Ledger;
-use crate::map::Map;
-use crate::slot::slot_number;
+use crate::accounting::keyspace::Accounting;
+use crate::records::map::Map;
+use crate::records::slot::slot_number;
 
 /// The changes of the current entry that concern indexes.
 #[derive(Debug, Default)]
@@ -90,15 +90,15 @@ impl Feeder {
 
     /// Hands the changes of an entry or a snapshot to the indexes, and follows the catalog.
     #[inline]
-    pub fn end_entry(&mut self, store: &Store, applied: Index, ledger: &Ledger) {
+    pub fn end_entry(&mut self, store: &Store, applied: Index, accounting: &Accounting) {
         let has_new_catalog = store.metadata.catalog.revision() != self.catalog_revision;
         if self.is_started && (self.is_active() || has_new_catalog) {
             let position = LogPosition {
                 applied,
                 locks_revision: store.locks_revision(),
                 is_copying: store.is_copying(),
-                data_bytes: ledger.totals.stats.memory(),
-                time: ledger.time(),
+                data_bytes: accounting.totals.stats.memory(),
+                time: accounting.time(),
                 layout: store.layout(),
             };
             self.feed(store, has_new_catalog, position);

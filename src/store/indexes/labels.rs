@@ -24,7 +24,7 @@ use parking_lot::{RwLock, RwLockWriteGuard};
 
 use super::builder::Lag;
 use crate::Store;
-use crate::garbage::Garbage;
+use crate::records::garbage::Garbage;
 
 const SERIES: Option<KeyType> = Some(KeyType::Object(ObjectType::Collection(Kind::TimeSeries)));
 

@@ -11,8 +11,8 @@ use super::backlog::LogPosition;
 use super::builder::Lag;
 use super::labels::ENTRY_PATIENCE;
 use crate::Store;
-use crate::base::Base;
-use crate::slot::slot_of;
+use crate::records::base::Base;
+use crate::records::slot::slot_of;
 
 /// The turns in which a query reads labels itself. The thread `index` does the rest meanwhile.
 const TURNS: usize = 16;

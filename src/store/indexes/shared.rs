@@ -21,7 +21,7 @@ use super::builder::{Builder, IndexVersion, Lag, TurnLimits};
 use super::cache::{CacheFiles, CacheStats, IndexCache};
 use super::labels::SharedLabels;
 use crate::Store;
-use crate::map::Map;
+use crate::records::map::Map;
 
 const PANICKED: &str = "a bug has stopped its indexing; restart the node, or create the index anew";
 

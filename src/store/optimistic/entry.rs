@@ -22,9 +22,9 @@ use nodesync_commands::{After, Command, GroupStepExt, Merge, Scope, Scripted, ma
 use super::staged::DIVERGENCE_MAX;
 use super::{OptimisticTransaction, Savepoint};
 use crate::Store;
-use crate::apply::SHORT_EFFECTS_BYTES;
-use crate::install::StagedResults;
-use crate::stage::{StageRow, StagedRecord};
+use crate::apply::batch::SHORT_EFFECTS_BYTES;
+use crate::apply::install::StagedResults;
+use crate::records::stage::{StageRow, StagedRecord};
 
 /// Reads outside the log stop once their outcomes take this much memory.
 const READ_BYTES_MAX: usize = 4 << 20;
@@ -179,7 +179,7 @@ impl OptimisticTransaction {
         let raises_version = has_merged || matches!(command, Command::Watch(_));
         if raises_version {
             // As in the log. Only the records of the entry's last version can be inherited.
-            self.ledger.version = self.ledger.version.next_of_log();
+            self.accounting.version = self.accounting.version.next_of_log();
         }
         if !self.entry.is_required {
             self.entry.is_required = raises_version || !self.is_simple_read(command, encoded);
@@ -199,7 +199,7 @@ impl OptimisticTransaction {
             && command.scope() == Scope::NamedKeys
             && !command.may_take_long()
             && !command.follows_links()
-            && !self.store.meets_overdue(encoded, self.ledger.time())
+            && !self.store.meets_overdue(encoded, self.accounting.time())
     }
 
     /// Logs the eventual writes that an encoded command must see. True if there are any.
@@ -300,7 +300,7 @@ impl OptimisticTransaction {
             // No state could say which fields the log still has: their expiries differ there.
             let is_inheritable = is_shown
                 && !record.is_stub()
-                && record.version() == self.ledger.version
+                && record.version() == self.accounting.version
                 && record.timed_hash().is_none()
                 && divergence <= DIVERGENCE_MAX;
             if !is_inheritable {

@@ -12,11 +12,11 @@ use nodesync_commands::{Command, Need};
 
 use super::{Abort, OptimisticTransaction};
 use crate::Store;
-use crate::deferred_reads::{Capture, CapturedCommand};
-use crate::entropy::key_hash;
-use crate::loaded_values::LoadedValue;
-use crate::map::Map;
-use crate::slot::slot_of;
+use crate::read::deferred_reads::{Capture, CapturedCommand};
+use crate::records::entropy::key_hash;
+use crate::records::loaded_values::LoadedValue;
+use crate::records::map::Map;
+use crate::records::slot::slot_of;
 
 /// Values that are only read, or are loaded in advance, stay in memory up to the working memory
 /// divided by this.
@@ -140,7 +140,7 @@ impl OptimisticTransaction {
         }
         let mut found = Capture::default();
         command.needs(&mut |key, _| found.add(self.peek(key)));
-        let miss = ColdMiss(found.finish(store, &self.ledger, command));
+        let miss = ColdMiss(found.finish(store, &self.accounting, command));
         (lacks_value || miss.lacks_pages(store)).then(|| Box::new(miss))
     }
 
@@ -192,7 +192,7 @@ impl OptimisticTransaction {
         }
         for stub in stubs {
             let loaded = self.load(&stub)?;
-            self.ledger.exchange(&stub, &loaded);
+            self.accounting.exchange(&stub, &loaded);
             if let Some(stage) = &mut self.stage {
                 stage.put(loaded);
             }
@@ -205,7 +205,7 @@ impl OptimisticTransaction {
     pub(super) fn admit_stub(&mut self, stub: Record) -> Result<Record, Abort> {
         self.has_stubs = true;
         // The stage follows the expiries of fields, and gives an overdue key a later expiry.
-        let is_overdue = stub.deadline().is_some_and(|expiry| expiry < self.ledger.time());
+        let is_overdue = stub.deadline().is_some_and(|expiry| expiry < self.accounting.time());
         if is_overdue || stub.has_field_expiries() { self.load(&stub) } else { Ok(stub) }
     }
 

@@ -24,7 +24,7 @@ impl OptimisticTransaction {
             return;
         }
         let mut copy =
-            OptimisticTransaction::new(Arc::clone(&self.store), self.ledger.time(), false);
+            OptimisticTransaction::new(Arc::clone(&self.store), self.accounting.time(), false);
         copy.build_on(Vec::new());
         for write in writes {
             // Nothing bounds the time and the memory of the copy.

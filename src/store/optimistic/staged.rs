@@ -7,7 +7,7 @@
 
 use nodesync_base::types::RequestId;
 
-use crate::stage::StagedRecord;
+use crate::records::stage::StagedRecord;
 
 /// A large value is inherited until the entries that have changed it add up to this length. Its
 /// changed pages are in memory twice, and a busy key would never return to the store's copy.

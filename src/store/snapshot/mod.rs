@@ -19,17 +19,18 @@
 //! | checksum u32 | of the three fields before it, so that no length is believed unproved |
 //! | content | |
 //!
-//! The sections: one of *requests* (layout: `requests.rs`); one of *members* ([`Members::encode`]),
-//! if they have changed since the founding; one of *users*, if any has ever been changed; one for
-//! each *script* (layout: `scripts.rs`); one for each other kind of *metadata* that is in use
-//! (numbers and order: `metadata/mod.rs`); as many of *records* as it takes,
-//! each at most 256 KiB long unless a single text or element is longer; one of *databases*, if any
-//! but 0 has records or any has a floor of its own: number u8 and floor u64 of each with such a
-//! floor, ascending; in a cluster of several groups one of *groups* (8) and the pieces of a *copy*
-//! (9) that is on its way in, one of *locks* (12) once a transaction has come, and the pieces of
-//! *staged values* (21; layouts: `groups/`); one of the *source* (11, layout: `types/source.rs`),
-//! while the cluster follows one; one of *deletions* (20, layout: `deletions.rs`) and one of
-//! *completions* (22, layout: `completions.rs`), if there are any; the *end*. Nothing may follow.
+//! The sections: one of *requests* (layout: `proposals/requests.rs`); one of *members*
+//! ([`Members::encode`]), if they have changed since the founding; one of *users*, if any has ever
+//! been changed; one for each *script* (layout: `metadata/scripts.rs`); one for each other kind of
+//! *metadata* that is in use (numbers and order: `metadata/mod.rs`); as many of *records* as it
+//! takes, each at most 256 KiB long unless a single text or element is longer; one of *databases*,
+//! if any but 0 has records or any has a floor of its own: number u8 and floor u64 of each with
+//! such a floor, ascending; in a cluster of several groups one of *groups* (8) and the pieces of a
+//! *copy* (9) that is on its way in, one of *locks* (12) once a transaction has come, and the
+//! pieces of *staged values* (21; layouts: `groups/`); one of the *source* (11, layout:
+//! `types/source.rs`), while the cluster follows one; one of *deletions* (20, layout:
+//! `removal/deletions.rs`) and one of *completions* (22, layout: `proposals/completions.rs`), if
+//! there are any; the *end*. Nothing may follow.
 //!
 //! | record | |
 //! |---|---|
@@ -43,7 +44,7 @@
 //! |---|---|
 //! | keys u64, bytes u64, tombstones u64 | keys with values, bytes of these keys and values |
 //! | floor u64, latest u64 | versions: of keys without a record, and the latest in the log |
-//! | digest u64 | of the state (`totals.rs`) |
+//! | digest u64 | of the state (`accounting/totals.rs`) |
 //! | time u64 | the latest time in the log, in milliseconds since 1970 |
 //!
 //! Records are in strictly ascending order of (database, slot, key): equal states have equal bytes,
@@ -85,17 +86,17 @@ use nodesync_base::types::{
 use nodesync_base::values::cold;
 use thiserror::Error;
 
-use super::Stats;
-use super::changed_keys::ChangedKeys;
-use super::completions::Completions;
-use super::deletions::Deletions;
-use super::groups::{GroupsSnapshot, Locks, OpenTransaction, SpillRule};
-use super::ledger::Parts;
-use super::metadata::{MetadataSnapshot, kinds};
-use super::requests::AppliedRequests;
-use super::scripts::Scripts;
-use super::slot::Maps;
-use super::totals::Totals;
+use crate::Stats;
+use crate::accounting::changed_keys::ChangedKeys;
+use crate::accounting::keyspace::PerDatabase;
+use crate::accounting::totals::Totals;
+use crate::groups::{GroupsSnapshot, Locks, OpenTransaction, SpillRule};
+use crate::metadata::scripts::Scripts;
+use crate::metadata::{MetadataSnapshot, kinds};
+use crate::proposals::completions::Completions;
+use crate::proposals::requests::AppliedRequests;
+use crate::records::slot::Maps;
+use crate::removal::deletions::Deletions;
 
 pub use backup_file::{BackupFile, Manifest, ManifestEntry};
 use record_writer::RecordWriter;
@@ -143,7 +144,7 @@ pub struct Snapshot {
     pub(super) completions: Completions,
     pub(super) slots: Maps,
     pub(super) totals: Totals,
-    pub(super) parts: Parts,
+    pub(super) parts: PerDatabase,
     /// The records whose digests the totals lack.
     pub(super) unread: Vec<Record>,
     /// Records that the store has replaced since an earlier snapshot, and no longer needs.

@@ -9,7 +9,7 @@ use nodesync_base::types::{Members, Stamp, UnixTime, Version};
 use super::section::{SECTION_HEAD_LEN, SectionReader, decode_whole};
 use super::{END, MEMBERS, RECORDS, Snapshot, SnapshotError};
 use crate::Stats;
-use crate::totals::Totals;
+use crate::accounting::totals::Totals;
 
 impl Snapshot {
     /// The length of the last section of the byte form.

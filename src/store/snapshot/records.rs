@@ -10,10 +10,11 @@ use nodesync_base::types::{Database, Record, Spill, UnixTime, Version};
 use nodesync_base::values::cold::{Address, BlockReader, BlockRef, Unreadable, ValueFile};
 use nodesync_base::values::{Collection, Kind, Object, ObjectType};
 
-use crate::map::Map;
-use crate::slot::{Maps, slot_of};
-use crate::totals::Totals;
-use crate::{Stats, ledger};
+use crate::Stats;
+use crate::accounting::keyspace::PerDatabase;
+use crate::accounting::totals::Totals;
+use crate::records::map::Map;
+use crate::records::slot::{Maps, slot_of};
 
 /// A slot's records in ascending order of their keys. Comparing two keys means waiting for the
 /// memory of both. Each key is therefore read once, for its eight bytes behind the prefix that all
@@ -123,7 +124,7 @@ impl Totals {
     }
 }
 
-impl ledger::Parts {
+impl PerDatabase {
     /// True if the state uses more than database 0 and the floor of all databases.
     pub(super) fn are_needed(&self) -> bool {
         !self.floors.is_empty() || !self.totals.values().all(Totals::are_empty)
@@ -181,7 +182,7 @@ pub(super) struct SlotsBuilder<'a> {
     slot: usize,
     records: Vec<Record>,
     totals: Totals,
-    databases: ledger::Parts,
+    databases: PerDatabase,
     /// Sees each record. Then none is kept but the latest one, and no map is built.
     see: Option<&'a mut dyn FnMut(&Record) -> bool>,
     /// True if nobody reads the elements of collections.
@@ -282,7 +283,7 @@ impl<'a> SlotsBuilder<'a> {
         self.slot = next;
     }
 
-    pub fn finish(mut self) -> (Maps, Totals, ledger::Parts) {
+    pub fn finish(mut self) -> (Maps, Totals, PerDatabase) {
         self.finish_slots(self.slot);
         (self.finished, self.totals, self.databases)
     }

@@ -13,11 +13,11 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::backup_file::{BackupFile, Manifest};
 use super::{Snapshot, SnapshotError};
+use crate::accounting::keyspace::PerDatabase;
+use crate::accounting::totals::Totals;
 use crate::groups::GroupsSnapshot;
-use crate::ledger::Parts;
-use crate::map::Map;
-use crate::slot::{slot_number, slot_of};
-use crate::totals::Totals;
+use crate::records::map::Map;
+use crate::records::slot::{slot_number, slot_of};
 
 impl BackupFile<'_> {
     /// The state of group `own` in a new cluster of this many `groups`, which count from 1. It
@@ -29,7 +29,7 @@ impl BackupFile<'_> {
     ) -> Result<Option<Snapshot>, SnapshotError> {
         let (owners, has_manifest) = (owners(self.manifest(), groups), self.manifest().is_some());
         let mut maps: BTreeMap<usize, Map> = BTreeMap::new();
-        let (mut totals, mut parts) = (Totals::default(), Parts::default());
+        let (mut totals, mut parts) = (Totals::default(), PerDatabase::default());
         let spill = self.spill.clone();
         let former = self.without_records(&mut |record: &Record| {
             if record.has_value() && owners.get(slot_number(record.key())).group == own {

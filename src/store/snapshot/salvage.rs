@@ -12,8 +12,8 @@ use nodesync_base::types::{Record, Version};
 
 use super::section::{HEAD_LEN, SECTION_HEAD_LEN, SectionWriter};
 use super::{END, RECORDS, Snapshot, SnapshotBuilder, SnapshotError, records};
-use crate::slot::slot_of;
-use crate::totals::Totals;
+use crate::accounting::totals::Totals;
+use crate::records::slot::slot_of;
 
 /// The generator of CRC-32 (IEEE), with its bits reversed.
 const POLYNOMIAL: u32 = 0xedb8_8320;

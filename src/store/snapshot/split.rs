@@ -10,8 +10,8 @@ use nodesync_base::types::{Record, Spill};
 use super::records::{self, SlotsBuilder};
 use super::section::SectionWriter;
 use super::{RECORDS, Snapshot, SnapshotError};
-use crate::changed_keys::ChangedKeys;
-use crate::map::Map;
+use crate::accounting::changed_keys::ChangedKeys;
+use crate::records::map::Map;
 
 /// The records of one slot of a snapshot. Until they are dropped, the store writes beside them.
 pub struct SlotRecords {

@@ -6,7 +6,7 @@ use nodesync_base::values::Kind;
 use nodesync_commands::*;
 
 use super::*;
-use crate::slot::{SLOTS, slot_of};
+use crate::records::slot::{SLOTS, slot_of};
 use crate::{ApplyError, Stats};
 
 #[test]

@@ -12,7 +12,7 @@ use nodesync_base::values::{Kind, Score, StreamId};
 use nodesync_commands::*;
 
 use super::{apply, entry, set};
-use crate::slot::slot_of;
+use crate::records::slot::slot_of;
 use crate::testing::requests;
 use crate::{Applied, AppliedSizes, Writer};
 

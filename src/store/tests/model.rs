@@ -11,7 +11,7 @@ use nodesync_commands::*;
 use proptest::prelude::*;
 
 use super::*;
-use crate::slot::slot_of;
+use crate::records::slot::slot_of;
 use crate::{Snapshot, Store};
 use rules::Model;
 

@@ -386,7 +386,7 @@ proptest! {
         }
         let alive = |key: &u8| model.newest(*key).is_some();
         let mut expected: Vec<Vec<u8>> = (0..6).filter(alive).map(name).collect();
-        expected.sort_by_key(|name| (crate::slot::slot_of(name), name.clone()));
+        expected.sort_by_key(|name| (crate::records::slot::slot_of(name), name.clone()));
         let expected: Vec<_> = expected.iter().map(|name| name.as_slice().into()).collect();
         let names = store.read_newest(&Command::Keys(Keys { pattern: b"*" }));
         prop_assert_eq!(names, Outcome::Names(expected.clone()));

@@ -8,7 +8,7 @@ use parking_lot::RwLock;
 use proptest::prelude::*;
 
 use super::*;
-use crate::slot::{Slot, slot_of};
+use crate::records::slot::{Slot, slot_of};
 use crate::{Snapshot, SnapshotError, Store, Summary};
 
 /// The length of a snapshot's head, in bytes.

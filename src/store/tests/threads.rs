@@ -8,7 +8,7 @@ use std::thread;
 use nodesync_commands::*;
 
 use super::*;
-use crate::slot::slot_of;
+use crate::records::slot::slot_of;
 
 const A: &[u8] = b"a";
 const B: &[u8] = b"b";

@@ -6,9 +6,11 @@
 //! | `budget.rs` | the shares of `maxmemory` |
 //! | `victims.rs` | the search for the coldest values |
 //! | `promotion.rs`, `ghosts.rs` | the way back into memory, at the second read |
+//! | `demotion.rs` | the exchange of a value and its stub |
 //! | `policy.rs` | the steps that the apply thread takes between entries |
 
 mod budget;
+pub mod demotion;
 mod ghosts;
 mod policy;
 mod promotion;

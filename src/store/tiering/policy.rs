@@ -15,7 +15,7 @@ use nodesync_base::values::StoredPages;
 
 use super::victims::{Hand, Search};
 use crate::Store;
-use crate::reader_job::{Pending, ReaderJob};
+use crate::read::reader_job::{Pending, ReaderJob};
 use crate::writer::Writer;
 
 /// A step visits about this many records and slots. Entries wait meanwhile.

@@ -1,7 +1,7 @@
 //! Brings a cold value back into memory at its second read, so that a scan displaces nothing.
 //!
-//! A hint of another node counts as a read (`access.rs`). So each member loads the values that are
-//! hot anywhere, and a new leader is warm.
+//! A hint of another node counts as a read (`removal/access.rs`). So each member loads the values
+//! that are hot anywhere, and a new leader is warm.
 
 use std::mem;
 use std::sync::atomic::Ordering::Relaxed;
@@ -10,7 +10,7 @@ use nodesync_base::types::{CHUNKED_LEN_MIN, Record, TieringMode};
 use nodesync_base::values::cold;
 
 use crate::Store;
-use crate::reader_job::{Pending, ReaderJob};
+use crate::read::reader_job::{Pending, ReaderJob};
 use crate::writer::Writer;
 
 /// The most values that wait to be loaded for hints. A hot key will be hinted again.

@@ -14,8 +14,8 @@ use nodesync_base::values::{Demotion, StoredPages};
 
 use super::promotion::is_queue;
 use crate::Store;
-use crate::residency::movable_bytes_of;
-use crate::slot::{SLOTS, slots_of};
+use crate::accounting::residency::movable_bytes_of;
+use crate::records::slot::{SLOTS, slots_of};
 use crate::writer::Writer;
 
 /// The coldness of the values that leave in any lap.

@@ -66,7 +66,7 @@ pub fn partition(stage: &Stage) -> Result<(), ToolError> {
     )?;
     stage.read_on(&[
         "src/raft/replica/eventual/mod.rs",
-        "src/store/overlay.rs",
+        "src/store/records/overlay.rs",
         "docs/reference/consistency.md",
     ]);
     Ok(())

@@ -1,0 +1,79 @@
+//! The removal of expired fields, by the one writer.
+//!
+//! As for keys, the log's time decides. A field whose expiry has passed is gone for every command
+//! of that index, whether or not its entry is still there, and so is a hash that has no other
+//! fields ([`Record::is_live`](nodesync_base::types::Record::is_live)). A million fields may expire
+//! at one moment, so no command removes them all: a write removes those that it names, and the
+//! leader's sweeper the others, some at a time. A removal leaves the key its version.
+
+use std::borrow::Cow;
+use std::sync::atomic::Ordering;
+
+use nodesync_base::types::{Expiry, Record};
+use nodesync_commands::{Edit, FieldAction, FieldEdit, Records};
+
+use super::batch::Batch;
+use crate::records::slot::slot_number;
+
+/// The most fields that one sweep removes, of all its keys together. The store needs some ten
+/// milliseconds for them.
+const FIELDS_MAX: usize = 4_000;
+
+/// The most bytes of the names that are removed at once, beside one name of any length.
+const BYTES_MAX: usize = 1 << 20;
+
+/// The most fields that a sweep of this many keys removes from each.
+pub(crate) fn fields_per_key(keys: usize) -> usize {
+    (FIELDS_MAX / keys).max(1)
+}
+
+impl Batch<'_> {
+    /// Removes expired fields of one of the `count` keys of a sweep. The leader finds the key again
+    /// if some are left.
+    pub fn sweep_fields(&mut self, key: &[u8], count: usize) {
+        // The copy of a slot that is being handed over must stay equal to the slot.
+        if self.layout.as_ref().is_none_or(|layout| layout.serves(slot_number(key))) {
+            self.remove_expired(key, Vec::new(), fields_per_key(count));
+        }
+    }
+
+    /// Removes the expired fields that a change names, so that it does not find them.
+    pub(crate) fn sweep_before(&mut self, key: &[u8], edit: &Edit<'_>) {
+        let named = edit.fields();
+        // Clients may set deadlines faster than the sweeper works, so they do its work too.
+        let others = if matches!(edit, Edit::FieldEdit(_)) { 2 * named.len() } else { 0 };
+        // A script's own removals would never reach the log.
+        let others = if self.changes.is_none() { 0 } else { others };
+        self.remove_expired(key, named, others);
+    }
+
+    /// Removes those of the `named` fields that have expired, and up to `others` of the earliest.
+    fn remove_expired(&mut self, key: &[u8], mut named: Vec<&[u8]>, others: usize) {
+        let time = self.time_of_fields();
+        let held = self.live(key).filter(|held| held.has_expired_fields(time));
+        let (held, time) = (held.map(|held| self.resident(held)), time.0);
+        let Some(hash) = held.as_ref().and_then(Record::timed_hash) else { return };
+        named.retain(|name| hash.is_expired(name, time));
+        let (mut names, mut bytes): (Vec<_>, _) = (named.into_iter().map(Cow::from).collect(), 0);
+        for (name, deadline) in hash.deadlines_from(0).take(others) {
+            if deadline >= time || bytes > BYTES_MAX {
+                break;
+            }
+            bytes += name.len();
+            names.push(name.to_vec().into());
+        }
+        if !names.is_empty() {
+            let mut names: Vec<&[u8]> = names.iter().map(|name| &**name).collect();
+            names.sort_unstable();
+            names.dedup();
+            if self.changes.is_some() {
+                self.store.expired_fields.fetch_add(names.len() as u64, Ordering::Relaxed);
+            }
+            let sweep = FieldEdit::new(names, Expiry::Keep, FieldAction::Sweep);
+            // In a script it is no reason to log the command: no reader sees a change.
+            let writes = self.writes;
+            self.edit_found(key, held, &sweep.into()).expect("a sweep of a hash cannot fail");
+            self.writes = writes;
+        }
+    }
+}

@@ -1,0 +1,343 @@
+//! A store while its cluster follows a Redis or Valkey (REPLICAOF).
+//!
+//! **Only the source writes.** Writes of clients are refused where they are applied, so the log
+//! decides, and not a node that lags. Eventual writes that reach the log meanwhile are dropped.
+//!
+//! **Only the source expires and evicts keys.** It sends a DEL or an HDEL for each. Its writes run
+//! at time 0, so a PEXPIREAT that comes late still finds its key. Readers go by the log's time, and
+//! do not see expired keys, as on a replica of Redis.
+//!
+//! **A part of a copy is never read.** Until a full copy is whole, reads get LOADING.
+
+use std::mem;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+
+use nodesync_base::codec::Malformed;
+use nodesync_base::types::groups::GroupStep;
+use nodesync_base::types::libraries::Libraries;
+use nodesync_base::types::{Database, LinkStatus, Outcome, Progress, Rejected, Source};
+use nodesync_commands::table::{Reply, excerpt};
+use nodesync_commands::{
+    Command, EnvelopeKind, FollowStep, Keyspace, Scope, Scripted, SourceBatch, error,
+};
+use nodesync_search::Catalog;
+use parking_lot::RwLock;
+
+use super::batch::Batch;
+use crate::Store;
+
+const HOLDS_DATA: &str = "ERR this cluster holds data, which the full copy would replace: send \
+    FLUSHALL and FUNCTION FLUSH first, or keep the data and use nodesync import --follow";
+
+const HAS_GROUPS: &str = "ERR this cluster has several groups: use nodesync import --follow";
+
+const HAD_GROUPS: &str = "ERR after the removal of a group REPLICAOF needs feature level 9: \
+    upgrade all nodes, or use nodesync import --follow";
+
+const IS_COPYING: &str = "ERR the full copy is not complete: wait for source_sync_in_progress:0 in \
+    INFO, or delete the part that has come with REPLICAOF NO ONE FORCE";
+
+const IS_STOPPED: &str = "ERR the link has stopped, so writes of the source are missing: see \
+    source_error in INFO, or accept the loss with REPLICAOF NO ONE FORCE";
+
+/// The part of a store that concerns its source.
+#[derive(Default)]
+pub(crate) struct Following {
+    source: RwLock<Option<Arc<Source>>>,
+    /// True if there is a source. It is all that the writer reads if there is none.
+    is_set: AtomicBool,
+    /// See [`Store::copy_revision`].
+    copy_revision: AtomicU64,
+}
+
+impl Following {
+    /// Replaces the source, while `change_records` brings the slots in line with it.
+    pub fn replace<T>(&self, next: Option<Source>, change_records: impl FnOnce() -> T) -> T {
+        let is_whole = next.as_ref().is_none_or(|source| source.progress.is_whole());
+        // Before the records: a reader that finds a changed one under its slot's lock sees this.
+        if !is_whole {
+            self.copy_revision.fetch_or(1, Ordering::Release);
+        }
+        let result = change_records();
+        self.is_set.store(next.is_some(), Ordering::Release);
+        *self.source.write() = next.map(Arc::new);
+        if is_whole && self.copy_revision.load(Ordering::Relaxed) % 2 == 1 {
+            self.copy_revision.fetch_add(1, Ordering::Release);
+        }
+        result
+    }
+}
+
+impl Store {
+    /// True while the cluster follows a source, also if the link is down or stopped.
+    #[inline]
+    pub fn is_following(&self) -> bool {
+        self.following.is_set.load(Ordering::Acquire)
+    }
+
+    /// The source as of the last applied entry.
+    pub fn source(&self) -> Option<Arc<Source>> {
+        self.following.source.read().clone()
+    }
+
+    /// Grows when the store begins to wait for a full copy, and when that is whole. It is odd in
+    /// between. A reader takes it before it reads, for [`Store::was_whole_since`].
+    #[inline]
+    pub fn copy_revision(&self) -> u64 {
+        self.following.copy_revision.load(Ordering::Acquire)
+    }
+
+    /// True if no read since this [revision](Store::copy_revision) has seen a part of a full copy.
+    #[inline]
+    pub fn was_whole_since(&self, revision: u64) -> bool {
+        revision.is_multiple_of(2) && self.copy_revision() == revision
+    }
+
+    /// True while the store waits for a full copy, or for the rest of one.
+    pub fn is_copying(&self) -> bool {
+        !self.copy_revision().is_multiple_of(2)
+    }
+
+    /// Why a command may not run, if the reason is that the cluster follows a source.
+    pub fn refusal_while_following(&self, command: &Command<'_>) -> Option<Rejected> {
+        if !self.is_following() {
+            return None;
+        }
+        if !command.is_write() {
+            return self.is_copying().then_some(Rejected::Copying);
+        }
+        let is_refused = match command.scope() {
+            // An eviction may have been proposed before REPLICAOF.
+            Scope::NamedKeys | Scope::AllKeys(_) | Scope::Cleanup => true,
+            Scope::Envelope(EnvelopeKind::Transaction(_)) if command.changes_libraries() => true,
+            Scope::Envelope(EnvelopeKind::Transaction(commands)) => {
+                let mut commands = Command::decode_all(commands).map_while(Result::ok);
+                return commands.find_map(|command| self.refusal_while_following(&command));
+            }
+            Scope::Envelope(EnvelopeKind::Forwarded) => command.is_on_keys(),
+            // No second group may come: the source's writes would belong to both.
+            Scope::Envelope(EnvelopeKind::GroupStep) => true,
+            Scope::Envelope(EnvelopeKind::Source(_)) => false,
+            // Users, members and settings may change. The store drops a merged write by itself.
+            Scope::Metadata | Scope::Control | Scope::Preamble => false,
+        };
+        is_refused.then_some(Rejected::ReadOnly)
+    }
+}
+
+impl Batch<'_> {
+    /// The outcome of a command that may not run while the cluster follows a source.
+    #[cold]
+    pub fn refusal_while_following(&self, command: &Command<'_>) -> Option<Outcome> {
+        let rejected = self.store.refusal_while_following(command)?;
+        // The last group of a cluster still gets calls: from its own nodes, and from removed ones.
+        if self.layout.is_some() {
+            let step: Option<&GroupStep> =
+                if let Command::Group(group) = command { Some(&group.step) } else { None };
+            match (command, step) {
+                // Each of their commands is judged by itself.
+                (Command::Foreign(_), _) | (_, Some(GroupStep::Scripts { .. })) => return None,
+                (_, Some(GroupStep::Clear(_))) => return Some(rejected.into()),
+                (_, None | Some(GroupStep::Admit { .. } | GroupStep::Transaction(_))) => {}
+                // Without a second group, no other step changes keys.
+                (_, Some(_)) => return None,
+            }
+        }
+        Some(match command {
+            // As for a changed key, the scripts run again, and then meet the refusal themselves.
+            Command::Scripted(_) | Command::Group(_) => Outcome::Nil,
+            _ => rejected.into(),
+        })
+    }
+
+    /// Takes a step in following a source.
+    pub fn follow(&mut self, step: &FollowStep<'_>) -> Result<Outcome, Malformed> {
+        if self.stage.is_some() {
+            return Err(Malformed("step of a source within a transaction"));
+        }
+        let source = self.store.source().map(Arc::unwrap_or_clone);
+        Ok(match (step, source) {
+            (FollowStep::Start { host, port }, former) => self.start(host, *port, former),
+            (FollowStep::End { is_forced }, Some(source)) => self.end(&source, *is_forced),
+            (FollowStep::End { .. }, None) => Outcome::Done,
+            (_, None) => Outcome::Nil,
+            (_, Some(source)) if source.is_stopped() => Outcome::Nil,
+            (FollowStep::Claim, Some(source)) => {
+                // This is the index of the entry that is being applied.
+                let link = self.store.applied() + 1;
+                self.set_status(Source { link, ..source }, LinkStatus::connecting());
+                Outcome::Integer(link.cast_signed())
+            }
+            (FollowStep::Report { link, status }, Some(source)) if *link == source.link => {
+                self.set_status(source, status.clone());
+                Outcome::Done
+            }
+            // A deposed leader's batch may reach the log after those of its successor.
+            (FollowStep::Apply(batch), Some(source))
+                if batch.link == source.link && batch.from == source.progress =>
+            {
+                let time = mem::take(&mut self.accounting.totals.time);
+                let behind_since = source.behind_since.or(Some(time));
+                let outcome = self.apply_batch(batch, Source { behind_since, ..source });
+                self.accounting.totals.time = time;
+                outcome?
+            }
+            (FollowStep::Report { .. } | FollowStep::Apply(_), Some(_)) => Outcome::Nil,
+        })
+    }
+
+    /// `REPLICAOF host port`.
+    fn start(&mut self, host: &str, port: u16, former: Option<Source>) -> Outcome {
+        let holds_data =
+            self.accounting.totals.stats.keys > 0 || !self.store.libraries().is_empty();
+        let (progress, behind_since, full_copies) = match former {
+            None if self.layout.as_ref().is_some_and(|it| !it.is_last_group()) => {
+                return error(HAS_GROUPS);
+            }
+            None if self.layout.is_some() && !self.level.rules().has_drained_groups => {
+                return error(HAD_GROUPS);
+            }
+            None if holds_data => return error(HOLDS_DATA),
+            None => (Progress::Nothing, None, 0),
+            // The store lacks a write before its offset, so only a full copy can mend it.
+            Some(it) if it.is_stopped() => (Progress::EMPTIED, it.behind_since, it.full_copies),
+            Some(it) if it.host == host && it.port == port => return Outcome::Done,
+            // A promoted replica of the former source continues its stream.
+            Some(it) => (it.progress, it.behind_since, it.full_copies),
+        };
+        let (host, status) = (host.to_owned(), LinkStatus::Up);
+        let source = Source { host, port, link: 0, status, progress, behind_since, full_copies };
+        self.set_status(source, LinkStatus::connecting());
+        Outcome::Done
+    }
+
+    /// `REPLICAOF NO ONE [FORCE]`.
+    fn end(&mut self, source: &Source, is_forced: bool) -> Outcome {
+        let is_partial = matches!(source.progress, Progress::Copying { .. });
+        if !is_forced && source.is_stopped() {
+            return error(IS_STOPPED);
+        }
+        if !is_forced && is_partial {
+            return error(IS_COPYING);
+        }
+        let store = self.store;
+        store.following.replace(None, || {
+            if is_partial {
+                self.flush(None, None);
+                store.metadata.libraries.set(Arc::default());
+                store.publish_sizes(self.accounting);
+            }
+        });
+        Outcome::Done
+    }
+
+    /// Sets the status of a link that brings no batches.
+    fn set_status(&self, source: Source, status: LinkStatus) {
+        let behind_since = source.behind_since.or(Some(self.accounting.time()));
+        self.store.following.replace(Some(Source { status, behind_since, ..source }), || {});
+    }
+
+    /// Applies the next batch of a source, which counts as behind until then.
+    fn apply_batch(
+        &mut self,
+        batch: &SourceBatch<'_>,
+        source: Source,
+    ) -> Result<Outcome, Malformed> {
+        // The source has done these commands, so no budget of work or loads may refuse them.
+        self.limit.load = u32::MAX;
+        if self.admit_transaction(batch.commands, false).is_err() {
+            return Ok(self.oom_outcome());
+        }
+        let store = self.store;
+        let begins_copy = batch.to == Progress::EMPTIED;
+        if begins_copy {
+            // Readers must know before the first key goes.
+            store
+                .following
+                .replace(Some(Source { progress: Progress::EMPTIED, ..source.clone() }), || {});
+        }
+        // The same on every replica, whoever waits for the outcome.
+        let were_wanted = mem::replace(&mut self.want_outcomes, false);
+        let failure = self.atomically(|writer| {
+            let failure = writer.write_all(batch.commands);
+            // A copy brings no indexes, so its flush spares those that the operator has made.
+            if let Some(stage) = writer.stage.as_mut().filter(|_| begins_copy) {
+                stage.catalog = None;
+            }
+            failure
+        });
+        self.want_outcomes = were_wanted;
+        let mut failure = failure?;
+        if !batch.libraries.is_empty() {
+            let mut libraries = Libraries::clone(&store.libraries());
+            batch.libraries.iter().for_each(|change| libraries.change(change));
+            match libraries.fit() {
+                true => store.metadata.libraries.set(Arc::new(libraries)),
+                false => failure = Some("the libraries of functions exceed their limits".into()),
+            }
+        }
+        let next = Source {
+            progress: batch.to.clone(),
+            full_copies: source.full_copies + u64::from(begins_copy),
+            behind_since: source.behind_since.filter(|_| batch.is_behind || failure.is_some()),
+            status: failure.map_or(LinkStatus::Up, LinkStatus::Stopped),
+            ..source
+        };
+        // DBSIZE must count the last keys of a copy once that is whole.
+        store.following.replace(Some(next), || store.publish_sizes(self.accounting));
+        Ok(Outcome::Done)
+    }
+
+    /// Does the writes of a source. Returns the first failure in words: the source sends only
+    /// commands that have succeeded there, so the data differ from then on.
+    fn write_all(&mut self, commands: &[u8]) -> Result<Option<String>, Malformed> {
+        let mut first_failure = None;
+        for command in Command::decode_all(commands) {
+            let command = command?;
+            if !command.is_write() {
+                return Err(Malformed("read of a source"));
+            }
+            let outcome = match command.scope() {
+                Scope::NamedKeys | Scope::AllKeys(_) | Scope::Metadata => self.write(&command),
+                Scope::Control
+                    if let Command::Scripted(it @ Scripted::Publish { .. }) = &command =>
+                {
+                    self.scripted(it)?
+                }
+                Scope::Envelope(_) | Scope::Cleanup | Scope::Control | Scope::Preamble => {
+                    return Err(Malformed("command of a source"));
+                }
+            };
+            let outcome = match (&command, outcome) {
+                // It reports a refused sample among the others, as after too many compactions.
+                (Command::TsMAdd(_), Outcome::All(each)) => each
+                    .into_iter()
+                    .find(|it| matches!(it, Outcome::Error(_)))
+                    .unwrap_or(Outcome::Done),
+                (_, outcome) => outcome,
+            };
+            // This cluster lacks the indexes that are older than its copy, or has them by hand.
+            let is_moot = matches!(&outcome, Outcome::Error(text)
+                if str::from_utf8(text).is_ok_and(Catalog::is_moot));
+            if matches!(outcome, Outcome::Failed(_) | Outcome::Error(_)) && !is_moot {
+                first_failure.get_or_insert_with(|| describe_failure(&command, outcome));
+            }
+        }
+        Ok(first_failure)
+    }
+}
+
+fn describe_failure(command: &Command<'_>, outcome: Outcome) -> String {
+    let mut place = None;
+    command.for_each_key(&mut |name| {
+        let (database, key) = Database::split(name);
+        place.get_or_insert_with(|| format!(" to '{}' in database {database}", excerpt(key)));
+    });
+    let error = match Reply::of(outcome) {
+        Reply::Error(text) => text.into_owned(),
+        Reply::Unserved(unserved) => unserved.to_string(),
+        _ => String::new(),
+    };
+    format!("a write{} has failed here: {error}", place.unwrap_or_default())
+}

@@ -1,0 +1,108 @@
+//! Bounds the pages of a large value that one write copies.
+//!
+//! A process has memory for its data and for a copy of it. But a running snapshot may keep a third
+//! version, and a write of scattered elements can copy every page before the next measurement. So
+//! a write whose copies may not fit waits for the snapshots first: alone, in a transaction, in a
+//! dry run and in a script. No wait changes a result.
+
+use std::sync::atomic::Ordering;
+
+use nodesync_base::types::{CHUNKED_LEN_MIN, KeyType, Record};
+use nodesync_base::values::Kind;
+
+use super::batch::Batch;
+use super::throttle::WaitFor;
+use crate::Store;
+use crate::records::slot::slot_of;
+
+/// A copy of pages that exceeds the free memory of the process.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum OversizedCopy {
+    /// The write does not know its pages, and the whole value would not fit.
+    Possible,
+    /// The pages of its elements would not fit.
+    Expected,
+}
+
+impl Store {
+    /// Sets the function that blocks until the running snapshots have ended. Scripts call it,
+    /// because they run beside the writer and its throttle. Only the first call counts.
+    pub fn wait_for_snapshots_by(&self, wait: Box<dyn Fn() + Send + Sync>) {
+        let _ = self.snapshot_wait.set(wait);
+    }
+}
+
+impl Batch<'_> {
+    /// False if even a copy of the whole value is not worth a measurement.
+    #[inline]
+    pub(crate) fn may_copy_much(&self, held: &Record) -> bool {
+        held.value_weight() > self.store.working_memory().small_bytes()
+    }
+
+    /// Judges a write that changes this many scattered elements, or an unknown number of them.
+    pub(crate) fn oversized_copy(
+        &self,
+        held: &Record,
+        elements: Option<usize>,
+    ) -> Option<OversizedCopy> {
+        let (memory, weight) = (self.store.working_memory(), held.value_weight());
+        let (bytes, copy) = match elements {
+            // Memory stays free for a copy of the longest element (`accounting/huge_values.rs`).
+            Some(0 | 1) => return None,
+            // No other version shares the pages that it is loaded into.
+            _ if held.is_stub() => return None,
+            Some(count) => {
+                let each = held.object().map_or(CHUNKED_LEN_MIN, |object| {
+                    object.copied_per_element() + weight / object.count().max(1)
+                });
+                (count.saturating_mul(each).min(weight), OversizedCopy::Expected)
+            }
+            None => (weight, OversizedCopy::Possible),
+        };
+        // Pages take more than their elements, and the allocator rounds them up.
+        let fits = bytes <= memory.small_bytes() || bytes + bytes / 4 <= memory.free_in_process();
+        (!fits).then_some(copy)
+    }
+
+    /// Waits for running snapshots if the pages that such a write copies may not fit.
+    pub(crate) fn before_scattered_change(&self, key: &[u8], elements: Option<usize>) {
+        if self.raw(key).is_some_and(|held| self.oversized_copy(&held, elements).is_some()) {
+            self.wait_for_snapshots();
+        }
+    }
+
+    /// Waits until the other versions of a collection are freed. The caller must not hold it.
+    #[cold]
+    pub(crate) fn wait_before_copy(&self, key: &[u8], copy: OversizedCopy, is_bulk: bool) {
+        self.wait_for_snapshots();
+        // No client is closed on suspicion. A transaction copies the pages even without readers.
+        if copy == OversizedCopy::Expected && is_bulk && self.stage.is_none() {
+            self.wait_for_readers(key);
+        }
+    }
+
+    /// Call it while no slot is locked.
+    pub(crate) fn wait_for_snapshots(&self) {
+        if let Some(throttle) = self.throttle {
+            throttle(WaitFor::Snapshots);
+        } else if let Some(wait) = self.store.snapshot_wait.get() {
+            wait();
+        }
+    }
+
+    fn wait_for_readers(&self, key: &[u8]) {
+        let (Some(throttle), Some(held)) = (self.throttle, self.raw(key)) else { return };
+        let (store, bytes) = (self.store, held.value_weight());
+        // An index keeps its documents however long the writer waits.
+        let may_be_indexed = held.key_type() == Some(KeyType::Object(Kind::Hash.into()))
+            && self.changes.as_ref().is_some_and(|changes| changes.indexes.is_active());
+        // From now on its readers count as those of a replaced value.
+        store.replaced_soon.store(held.address(), Ordering::Relaxed);
+        drop(held);
+        let slot = &store.slots[slot_of(key)];
+        let is_read =
+            &|| !may_be_indexed && slot.read().base.get(key).is_some_and(Record::is_shared);
+        throttle(WaitFor::Readers { bytes, is_read });
+        store.replaced_soon.store(0, Ordering::Relaxed);
+    }
+}

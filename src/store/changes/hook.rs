@@ -1,0 +1,492 @@
+//! The one hook that sees every modification of the base, and the lists that it makes of an entry:
+//! for CHANGES, keyspace notifications, clients that cache, blocked clients and indexes.
+//!
+//! Changes depend on the log alone, so every replica notes the same ones in the same order. They
+//! are those of the base: eventual writes are noted when the log has brought them, and only if they
+//! were the newest of their keys. A script's optimistic run and a dry run have no [`Changes`], so
+//! the hook never sees them.
+//!
+//! The hook borrows the new record and gets only the type of the former one, so a large value can
+//! be changed in place. For the same reason it sees each write of a transaction at once. No
+//! transaction is rolled back, and the lists leave the writer only after the whole entry.
+//!
+//! A change of a string has the whole new string. A change of an object has only what was done to
+//! its elements, unless all of it is new: a list of a million jobs changes with each job.
+//!
+//! The writer notes nothing until somebody asks for it
+//! ([`Writer::want_changes`](crate::Writer::want_changes)), and then keeps the changes of one entry
+//! until the next one. A few short commands can make a long value again and again. So if the
+//! changes take too much memory, they lose their values.
+
+use std::sync::Arc;
+
+use nodesync_base::codec::{ByteForm, byte_form};
+use nodesync_base::types::groups::{Owner, SlotRange, SlotSet};
+use nodesync_base::types::{
+    Database, GroupId, Index, Key, KeyType, NodeId, Outcome, Publication, Record, UnixTime, Value,
+    Version, WorkingMemory,
+};
+use nodesync_base::values::{Collection, Kind, ObjectType, cold};
+use nodesync_commands::Event;
+use parking_lot::Mutex;
+
+use super::bursts::{BurstMeter, ReadAhead};
+use super::mass_deletion::{DeletionScope, MassDeletion};
+use super::subkeys::Subkeys;
+use crate::PopAttempt;
+use crate::indexes::{Feeder, LabelFeeder};
+
+const STREAM: Option<KeyType> = Some(KeyType::Object(ObjectType::Collection(Kind::Stream)));
+
+/// The argument of the hook, [`Changes::notify`].
+#[derive(Clone, Copy)]
+pub(crate) enum Modification<'a> {
+    /// A key has got this record, which is a tombstone after a deletion. `former` is the type of
+    /// its former value; `None` if the key did not exist.
+    Write { event: Event, record: &'a Record, former: Option<KeyType> },
+    /// This record has expired, and the next write replaces it. To readers it was gone before.
+    Expiry(&'a Record),
+    /// All fields of this hash have expired, and the next write replaces it.
+    ExpiryOfAllFields(&'a Record),
+    /// All keys of a database are gone, or those of all databases.
+    Flush(Option<Database>),
+    /// A snapshot has replaced all keys.
+    Load,
+    /// Slots have left with their keys or have come, as the event says.
+    Slots { event: Event, slots: SlotRange, owner: Owner },
+}
+
+/// A change of one key, or of all.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Change {
+    /// The entry that made it.
+    pub index: Index,
+    /// What was done.
+    pub event: Event,
+    /// The stored name. That of the empty key if the event has cleared a database or all.
+    pub key: Key,
+    /// The string that the key has now, or an object that is new as a whole. `None` if the key is
+    /// gone, or if its object is the former one with other elements or another expiry.
+    pub value: Option<Value>,
+    /// What was done to the elements of its object: encoded [`Edit`](nodesync_commands::Edit)s, or
+    /// for [`Event::Module`] the commands of a [`Propagation`](nodesync_commands::Propagation).
+    /// For a move its [`Handover`], and for a flush of some slots their [`SlotSet`]. In a copy for
+    /// notifications, the encoded names of the fields that it has touched.
+    pub edits: Option<Value>,
+    /// The deadline that the key has now.
+    pub deadline: Option<UnixTime>,
+    /// True if the key did not exist before.
+    pub is_new: bool,
+    /// True if the key had a value of another type.
+    pub has_new_type: bool,
+}
+
+/// Slots that leave a group or come to it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Handover {
+    /// The slots.
+    pub slots: SlotRange,
+    /// Their epoch at the new owner.
+    pub epoch: u64,
+    /// The group whose copy of them has arrived, if one has.
+    pub from: Option<GroupId>,
+}
+
+byte_form!(struct Handover { slots, epoch, from });
+
+impl Handover {
+    /// True if this departure has happened before an arrival of one of its slots.
+    pub fn precedes(&self, arrival: &Handover) -> bool {
+        let (own, other) = (self.slots, arrival.slots);
+        own.first <= other.last && other.first <= own.last && self.epoch <= arrival.epoch
+    }
+}
+
+impl Change {
+    /// A change that leaves no value.
+    pub fn new(index: Index, event: Event, key: Key) -> Change {
+        Change {
+            index,
+            event,
+            key,
+            value: None,
+            edits: None,
+            deadline: None,
+            is_new: false,
+            has_new_type: false,
+        }
+    }
+
+    /// The text that the key has now.
+    pub fn text(&self) -> Option<&Value> {
+        self.value.as_ref().filter(|value| value.object().is_none())
+    }
+
+    /// What was done to the elements of its object.
+    pub fn element_edits(&self) -> Option<&Value> {
+        self.edits.as_ref().filter(|_| !self.event.clears() && !self.event.hands_over())
+    }
+
+    /// The slots that it brings to the group.
+    pub fn arrival(&self) -> Option<Handover> {
+        self.annotation(self.event == Event::SlotsIn)
+    }
+
+    /// The slots that it takes from the group.
+    pub fn departure(&self) -> Option<Handover> {
+        self.annotation(self.event == Event::SlotsOut)
+    }
+
+    /// The slots that it has flushed, unless those are all.
+    pub fn flushed_slots(&self) -> Option<SlotSet> {
+        self.annotation(self.event.clears())
+    }
+
+    fn annotation<T: ByteForm>(&self, is_expected: bool) -> Option<T> {
+        T::from_bytes(self.edits.as_ref().filter(|_| is_expected)?).ok()
+    }
+
+    /// A copy for notifications. It keeps no record of the store alive.
+    pub fn without_value(&self) -> Change {
+        let Change { is_new, has_new_type, .. } = *self;
+        Change { is_new, has_new_type, ..Change::new(self.index, self.event, self.key[..].into()) }
+    }
+
+    /// True if it keeps an object, which may take long to free.
+    pub fn has_object(&self) -> bool {
+        self.value.as_ref().is_some_and(|value| value.object().is_some())
+    }
+
+    /// The memory that it keeps.
+    pub fn bytes(&self) -> usize {
+        size_of::<Change>() + self.key.record_bytes()
+    }
+
+    /// Gives the value back, and the record that the key shares with it.
+    fn strip(&mut self) {
+        (self.value, self.edits) = (None, None);
+        self.key = Key::from(&self.key[..]);
+    }
+}
+
+/// The changes of an entry may take this much memory, if the process has it.
+const BYTES_MIN: usize = 64 << 20;
+
+/// Edits of this length need a look at the free memory.
+const LONG_EDITS_LEN: usize = 1 << 20;
+
+/// They go into the value, into a buffer that may double, and into their change.
+const EDIT_COPIES: usize = 4;
+
+/// Counts the listeners of a message on this node.
+pub(crate) struct ListenerCount(pub Box<dyn Fn(&Publication) -> usize + Send + Sync>);
+
+impl std::fmt::Debug for ListenerCount {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("ListenerCount")
+    }
+}
+
+/// The changes of the latest entry, if anybody wants them.
+#[derive(Debug, Default)]
+pub(crate) struct Changes {
+    pub are_wanted: bool,
+    /// The node that has proposed the latest batch.
+    pub proposer: Option<NodeId>,
+    /// The most bytes of changes with their values.
+    pub bytes_max: usize,
+    bytes: usize,
+    memory: Arc<WorkingMemory>,
+    /// The values are missing: they are too large, or a snapshot has brought them.
+    pub are_bare: bool,
+    pub list: Vec<Change>,
+    pub subkeys: Subkeys,
+    /// The edits of the next change, see [`Change::edits`].
+    edits: Vec<u8>,
+    /// True if the process has no memory for the edits of this entry.
+    lacks_memory: bool,
+    /// See [`Writer::hidden`](crate::Writer::hidden).
+    pub hidden: Vec<Key>,
+    /// See [`Writer::published`](crate::Writer::published).
+    pub published: Vec<Publication>,
+    /// For each of those messages, the number of changes before it, and whether it is relayed.
+    pub published_after: Vec<(usize, bool)>,
+    pub listener_count: Option<ListenerCount>,
+    /// True if [`Writer::audit_installs`](crate::Writer::audit_installs) was called.
+    pub audits_installs: bool,
+    pub want_filled: bool,
+    /// See [`Writer::filled`](crate::Writer::filled).
+    pub filled: Vec<Key>,
+    /// See [`Writer::pop_attempts`](crate::Writer::pop_attempts).
+    pub pop_attempts: Vec<PopAttempt>,
+    /// See [`Writer::has_cleared`](crate::Writer::has_cleared).
+    pub has_cleared: bool,
+    pub mass_deletions: Vec<MassDeletion>,
+    pub indexes: Feeder,
+    pub labels: LabelFeeder,
+    /// Loads of pages that later entries will probably need. Some callers never take them.
+    pub read_ahead: Mutex<Vec<ReadAhead>>,
+    pub bursts: BurstMeter,
+    /// The entry that is being applied.
+    index: Index,
+}
+
+impl Changes {
+    pub fn new(memory: &Arc<WorkingMemory>) -> Changes {
+        Changes { memory: Arc::clone(memory), ..Changes::default() }
+    }
+
+    /// Adds a message, and returns the outcome of its command.
+    pub fn publish(&mut self, message: Publication, is_relayed: bool, is_wanted: bool) -> Outcome {
+        // Count now: by the time of the reply, a listener may have had the message and left.
+        let count = self.listener_count.as_ref().filter(|_| is_relayed && is_wanted);
+        let listeners = count.map_or(0, |count| count.0(&message));
+        self.published.push(message);
+        self.published_after.push((self.list.len(), is_relayed));
+        if is_relayed { Outcome::Integer(listeners as i64) } else { Outcome::Done }
+    }
+
+    /// The hook. Each caller knows its kind of modification, so most tests fold away there.
+    #[inline(always)]
+    pub fn notify(&mut self, modification: Modification<'_>) {
+        if self.want_filled {
+            self.note_filled(modification);
+        }
+        if self.are_wanted {
+            self.note(modification);
+        }
+        if self.indexes.is_active() {
+            self.note_for_indexes(modification);
+        }
+        match modification {
+            Modification::Write { record, former, .. }
+                if !LabelFeeder::concerns(record, former) => {}
+            _ => self.note_for_labels(modification),
+        }
+    }
+
+    #[inline(never)]
+    fn note_for_labels(&mut self, modification: Modification<'_>) {
+        match modification {
+            Modification::Write { event, record, former } => {
+                self.labels.note_write(event, record, former.is_some(), self.indexes.is_crossing);
+            }
+            Modification::Expiry(record) => self.labels.note_gone(record),
+            Modification::ExpiryOfAllFields(_) => {}
+            Modification::Flush(database) => self.labels.note_cleared(database),
+            // Both have noted their records on a walk of their own.
+            Modification::Load => self.labels.note_cleared(None),
+            Modification::Slots { .. } => self.labels.note_crossing(),
+        }
+    }
+
+    #[inline(never)]
+    fn note_for_indexes(&mut self, modification: Modification<'_>) {
+        match modification {
+            Modification::Write { record, former, .. } => self.indexes.note_write(record, former),
+            Modification::Flush(None | Some(Database::ZERO)) | Modification::Load => {
+                self.indexes.note_reload(SlotRange::ALL);
+            }
+            Modification::Slots { slots, .. } => self.indexes.note_reload(slots),
+            Modification::Expiry(record) | Modification::ExpiryOfAllFields(record) => {
+                self.indexes.note_removal(record, record.key_type());
+            }
+            // Only database 0 has indexes.
+            Modification::Flush(Some(_)) => {}
+        }
+    }
+
+    /// Notes the keys at which a blocked client may find an element now.
+    fn note_filled(&mut self, modification: Modification<'_>) {
+        // The consumers of a stream that has gone get an error.
+        let changed = match modification {
+            Modification::Write { record, former, .. } => {
+                let is_object = record.has_value() && !record.is_text();
+                (is_object || former == STREAM).then_some(record)
+            }
+            Modification::Expiry(record) => (record.key_type() == STREAM).then_some(record),
+            Modification::Flush(_) | Modification::Load => return self.has_cleared = true,
+            Modification::ExpiryOfAllFields(_) | Modification::Slots { .. } => None,
+        };
+        // A share of the record would keep its entries.
+        self.filled.extend(changed.map(|record| Key::from(record.key())));
+    }
+
+    fn note(&mut self, modification: Modification<'_>) {
+        match modification {
+            Modification::Write { event, record, former } => {
+                self.note_write(event, record, former);
+            }
+            Modification::Expiry(record) => self.push(Event::Expired, record.key().into()),
+            Modification::ExpiryOfAllFields(hash) => {
+                if self.subkeys.are_wanted {
+                    self.subkeys.note_expired(hash, self.list.len());
+                }
+                self.push(Event::Collection(Kind::Hash, "hexpired"), hash.key().into());
+                self.push(Event::Delete, hash.key().into());
+            }
+            Modification::Flush(None) => self.push(Event::Clear, Key::from([])),
+            Modification::Flush(Some(database)) => {
+                self.push(Event::ClearDatabase, database.qualify(b"").into());
+            }
+            Modification::Load => {
+                self.are_bare = true;
+                self.push(Event::Load, Key::from([]));
+            }
+            Modification::Slots { event, slots, owner: Owner { group, epoch } } => {
+                let value = Some(format!("{slots} {group} {epoch}").into_bytes().into());
+                self.add(Change { value, ..Change::new(self.index, event, Key::from([])) });
+            }
+        }
+    }
+
+    fn note_write(&mut self, event: Event, record: &Record, former: Option<KeyType>) {
+        let existed = former.is_some();
+        if matches!(event, Event::Collection(Kind::Hash, _)) {
+            self.subkeys.assign(self.list.len());
+        }
+        let (key, value, edits) = self.news(event, record);
+        self.edits.clear();
+        self.edits.shrink_to(LONG_EDITS_LEN);
+        match event {
+            _ if record.has_value() => {
+                let change = Change::new(self.index, event, key);
+                let (deadline, is_new) = (record.deadline(), !existed);
+                let has_new_type = existed && former != record.key_type();
+                self.add(Change { value, edits, deadline, is_new, has_new_type, ..change });
+            }
+            // A tombstone for a key that did not exist changes nothing.
+            _ if !existed => {}
+            Event::RenameTo => self.push(Event::RenameFrom, key),
+            Event::MoveTo => self.push(Event::MoveFrom, key),
+            Event::SwapTo => self.push(Event::SwapFrom, key),
+            Event::Evicted => self.push(event, key),
+            // Its last entry has gone, or the root of its document.
+            Event::Collection(..) | Event::Module(_) => {
+                self.push(event, key.clone());
+                self.push(Event::Delete, key);
+            }
+            _ => self.push(Event::Delete, key),
+        }
+    }
+
+    /// The buffer for the edits of the next write, if changes are wanted.
+    pub fn propagated(&mut self) -> Option<&mut Vec<u8>> {
+        if !self.are_wanted {
+            return None;
+        }
+        if self.lacks_memory {
+            self.make_bare();
+        }
+        (!self.are_bare).then_some(&mut self.edits)
+    }
+
+    /// Call it before commands whose edits may have this length.
+    #[inline]
+    pub fn expect_edits(&mut self, len: usize) {
+        if len >= LONG_EDITS_LEN && self.are_wanted {
+            self.lacks_memory |= self.memory.free_in_process() < EDIT_COPIES * len;
+        }
+    }
+
+    fn make_bare(&mut self) {
+        if !std::mem::replace(&mut self.are_bare, true) {
+            self.list.iter_mut().for_each(Change::strip);
+        }
+    }
+
+    /// The key of a record, with its value or with the edits that have made it.
+    fn news(&mut self, event: Event, record: &Record) -> (Key, Option<Value>, Option<Value>) {
+        let is_new = self.edits.is_empty() && !matches!(event, Event::Expire | Event::Persist);
+        if is_new || record.is_text() || !record.has_value() {
+            let resident = record.is_cold().then(|| self.load_for_feed(record));
+            let record = resident.as_ref().unwrap_or(record);
+            let value = record.share_value().or_else(|| record.share_object());
+            return (record.share_key(), value, None);
+        }
+        // A share of the record would keep all elements, and the next change would have to copy
+        // some of them.
+        let edits = (!self.edits.is_empty()).then_some(&self.edits[..]);
+        let edited = Record::new(Version::default(), record.key(), edits);
+        (edited.share_key(), None, edited.share_value())
+    }
+
+    /// A resident copy of a cold record, because client loops read the feed. If there can be none,
+    /// the changes lose their values, and this returns only the key.
+    #[cold]
+    fn load_for_feed(&mut self, record: &Record) -> Record {
+        let load = || {
+            let mut copy = record.clone().loaded();
+            if copy.is_partly_cold() {
+                copy.change_object(|object| object.collection_mut().map(Collection::promote));
+            }
+            copy
+        };
+        let fits = !self.are_bare && record.value_weight() <= self.bytes_max.max(LONG_EDITS_LEN);
+        if fits && let Ok(copy) = cold::catch(load) {
+            return copy;
+        }
+        self.make_bare();
+        Record::new(record.version(), record.key(), None)
+    }
+
+    /// Notes that an eventual write, which only this node may have shown, has given way to a
+    /// tombstone.
+    pub fn hide(&mut self, eventual: &Record) {
+        if self.are_wanted && eventual.has_value() {
+            self.hidden.push(eventual.share_key());
+        }
+    }
+
+    /// Notes a mass deletion, unless it has found no key.
+    #[cold]
+    pub fn note_mass_deletion(&mut self, scope: DeletionScope, keys: u64, by: Option<&str>) {
+        match self.mass_deletions.last_mut() {
+            // A transaction across groups has one DEL for each key.
+            Some(last) if last.scope == scope && last.by.as_deref() == by => last.keys += keys,
+            _ if keys == 0 => {}
+            _ => self.mass_deletions.push(MassDeletion { scope, keys, by: by.map(str::to_owned) }),
+        }
+    }
+
+    /// Says which slots the latest change concerns: see [`Change::edits`].
+    pub fn annotate(&mut self, slots: &impl ByteForm) {
+        if let Some(change) = self.list.last_mut().filter(|_| self.are_wanted) {
+            change.edits = Some(slots.to_bytes()[..].into());
+        }
+    }
+
+    /// Forgets the changes of the former entry.
+    pub fn begin(&mut self, index: Index) {
+        self.list.clear();
+        self.subkeys.clear();
+        self.hidden.clear();
+        self.mass_deletions.clear();
+        self.filled.clear();
+        self.pop_attempts.clear();
+        self.published.clear();
+        self.published_after.clear();
+        self.lacks_memory = false;
+        (self.index, self.bytes, self.are_bare, self.has_cleared) = (index, 0, false, false);
+    }
+
+    /// Notes that a key, or all of them, are gone.
+    fn push(&mut self, event: Event, key: Key) {
+        self.add(Change::new(self.index, event, key));
+    }
+
+    fn add(&mut self, mut change: Change) {
+        let (before, added) = (self.bytes, change.bytes());
+        self.bytes += added;
+        if self.are_bare {
+            change.strip();
+        }
+        self.list.push(change);
+        if !self.are_bare
+            && self.bytes > self.bytes_max
+            && (self.bytes > BYTES_MIN || self.memory.is_short_after(before, added))
+        {
+            self.make_bare();
+        }
+    }
+}

@@ -1,0 +1,142 @@
+//! Runs the writes of an entry on a stage that is thrown away, for their reads of the disk alone.
+//!
+//! A read that fails in the middle of an entry leaves a torn state, which only a peer can replace.
+//! After a rehearsal the entry finds its pages in memory, or the writer has changed nothing. No
+//! result depends on it: it follows the refusals of the real run only to reach the same pages.
+
+use nodesync_base::types::groups::{Action, GroupStep};
+use nodesync_base::types::{Entry, Key, Level, Payload, UnixTime};
+use nodesync_base::values::cold;
+use nodesync_commands::{Command, EnvelopeKind, Headroom, Scope, Scripted};
+
+use super::load_plan::DEPTH_MAX;
+use crate::Store;
+use crate::accounting::keyspace::Accounting;
+use crate::apply::batch::Batch;
+use crate::apply::throttle::Throttle;
+
+/// Rehearses the next entry.
+///
+/// # Errors
+/// A read has failed. The list has the key of its block, if the entry names that.
+pub(crate) fn rehearse(
+    store: &Store,
+    accounting: &Accounting,
+    level: Level,
+    entry: &Entry,
+    throttle: Option<Throttle<'_>>,
+) -> Result<(), Vec<Key>> {
+    let Payload::Batch { stamp, proposal } = &entry.payload else { return Ok(()) };
+    let mut accounting = accounting.for_dry_run();
+    accounting.begin(*stamp);
+    let mut batch = Batch::new(store, &mut accounting, None, false);
+    (batch.level, batch.limit, batch.proposal) = (level, stamp.memory, Some(proposal.id));
+    (batch.stage, batch.throttle) = (Some(Box::default()), throttle);
+    let Err(failure) = cold::catch(|| batch.rehearse_each(&proposal.commands, 0)) else {
+        return Ok(());
+    };
+    let (mut damaged, mut previous) = (None, None);
+    for command in Command::decode_all(&proposal.commands).map_while(Result::ok) {
+        command.for_each_key(&mut |key| {
+            let is_new = damaged.is_none() && previous.replace(key) != Some(key);
+            let Some(record) = store.stored(key).filter(|_| is_new) else { return };
+            record.cold_blocks(&mut |block| {
+                if (block.file.number(), block.address.offset) == (failure.file, failure.offset) {
+                    damaged = Some(Key::from(key));
+                }
+            });
+        });
+    }
+    Err(Vec::from_iter(damaged))
+}
+
+impl Batch<'_> {
+    /// Rehearses encoded commands of which each is admitted by itself.
+    fn rehearse_each(&mut self, commands: &[u8], depth: usize) {
+        for command in Command::decode_all(commands).map_while(Result::ok) {
+            // Commands on a stage count as judged already.
+            let stage = self.stage.take();
+            let is_refused = self.refusal(&command).is_some()
+                || self.store.is_following() && self.refusal_while_following(&command).is_some();
+            self.stage = stage;
+            if !is_refused && command.is_write() && depth <= DEPTH_MAX {
+                self.headroom = Headroom(self.copies_max());
+                self.rehearse(&command, depth);
+            }
+        }
+    }
+
+    fn rehearse(&mut self, command: &Command<'_>, depth: usize) {
+        self.follows_links = !matches!(command, Command::Scripted(_) | Command::Group(_));
+        match (command, command.scope()) {
+            (Command::Boundary(_), _) => self.has_refused = false,
+            (Command::After(after), _) => {
+                let may_follow = |own| self.store.is_complete(own, after.predecessor);
+                self.has_refused |= !self.proposal.is_some_and(may_follow);
+            }
+            (Command::Exec(exec), _) if self.are_as_watched(&exec.watched) == Some(false) => {}
+            (Command::Exec(_), _) if self.has_loaded_its_share() => self.has_refused = true,
+            (Command::Exec(exec), _) if self.admit_transaction(exec.commands, true).is_ok() => {
+                self.rehearse_writes(exec.commands, self.accounting.time());
+            }
+            (Command::Scripted(Scripted::Effects { watched, commands, libraries }), _) => {
+                let allows_oom = libraries.as_ref().is_some_and(|it| it.allows_oom);
+                if watched.iter().all(|(key, state)| self.is_unchanged(key, *state))
+                    && self.admits_effects(commands, allows_oom)
+                {
+                    self.rehearse_writes(commands, self.accounting.time());
+                } else {
+                    self.has_refused = true;
+                }
+            }
+            (Command::Foreign(foreign), _) if self.store.foreign_outcome(foreign.id).is_none() => {
+                self.rehearse_each(foreign.commands, depth + 1);
+            }
+            (Command::Group(group), _) => self.rehearse_step(&group.step, depth),
+            // Only the source expires keys.
+            (_, Scope::Envelope(EnvelopeKind::Source(writes))) => {
+                self.rehearse_writes(writes, UnixTime(0));
+            }
+            (_, Scope::NamedKeys | Scope::AllKeys(_)) => {
+                let is_admitted = self.admits(command);
+                _ = if is_admitted { self.write(command) } else { self.memory_refusal(command) };
+            }
+            _ => {}
+        }
+    }
+
+    fn rehearse_step(&mut self, step: &GroupStep, depth: usize) {
+        let step = match step {
+            GroupStep::Scripts { effects, .. } => return self.rehearse_each(effects, depth + 1),
+            GroupStep::Transaction(step) => step,
+            _ => return,
+        };
+        match &step.action {
+            Action::Prepare { branch, .. } | Action::Commit { branch, .. }
+                if self.admits_effects(&branch.effects, true) =>
+            {
+                self.rehearse_writes(&branch.effects, self.accounting.time());
+            }
+            Action::Finish { is_committed: true } | Action::Salvage => {
+                let prepared = self.store.hold_locks().prepared_effects(step.id);
+                if let Some((effects, time)) = prepared {
+                    self.rehearse_writes(&effects, time);
+                }
+            }
+            _ => {}
+        }
+    }
+
+    /// Rehearses encoded commands that are admitted together, and run at this time.
+    fn rehearse_writes(&mut self, commands: &[u8], time: UnixTime) {
+        let outer = std::mem::replace(&mut self.accounting.totals.time, time);
+        for command in Command::decode_all(commands).map_while(Result::ok) {
+            // All other writes would change the store beside the stage.
+            if command.is_write() && matches!(command.scope(), Scope::NamedKeys | Scope::AllKeys(_))
+            {
+                _ = self.write(&command);
+            }
+        }
+        self.accounting.totals.time = outer;
+    }
+}

@@ -1,0 +1,91 @@
+//! Reads that need the node's [`WorkingMemory`].
+//!
+//! No estimate says which these are. A read first runs with the headroom of a small request. If
+//! that is too little, it runs again with reserved memory.
+
+use std::sync::Arc;
+
+use nodesync_base::types::{Failure, Outcome, Reserved, Shortage, WorkingMemory};
+use nodesync_base::values::cold;
+use nodesync_commands::{Command, Headroom, Records};
+
+use crate::Store;
+use crate::records::view::View;
+
+/// Any read may keep this many bytes of cold pages in memory.
+const PINNED_BYTES_MIN: usize = 1 << 20;
+
+impl Store {
+    /// The budget of the node that has this store. No replicated state depends on it.
+    #[inline]
+    pub fn working_memory(&self) -> &Arc<WorkingMemory> {
+        &self.working_memory
+    }
+
+    /// The memory for the result of a script's command, or of a read in the log. It ignores other
+    /// requests: such a read cannot wait, and the writes beside it are done even if it fails.
+    pub(crate) fn headroom(&self) -> Headroom {
+        Headroom(self.working_memory.max() as u64)
+    }
+
+    /// That headroom for a read that computes. Only a full node pays for a measurement.
+    pub(crate) fn measured_headroom(&self) -> Headroom {
+        let memory = &self.working_memory;
+        if memory.spare() > 0 {
+            return self.headroom();
+        }
+        Headroom(memory.max().min(memory.result_bytes_max(0)) as u64)
+    }
+
+    /// True if a read with this first outcome must go on with [`View::read_for_client`].
+    #[inline]
+    pub fn is_large_read(&self, command: &Command<'_>, first: &Outcome) -> bool {
+        // GET shares its value with the store.
+        !matches!(command, Command::Get(_))
+            && (lacks_memory(first) || first.own_bytes() > self.working_memory.small_bytes())
+    }
+}
+
+impl View<'_> {
+    /// Like [`View::read`], but the cold pages that it keeps must fit its headroom too.
+    pub fn read_bounded(&self, command: &Command<'_>) -> Outcome {
+        let (load_max, headroom) = (self.store.read_load_max(), self.headroom().0 as usize);
+        let bytes = load_max.min(headroom).max(PINNED_BYTES_MIN);
+        // After OOM the read runs again with more headroom.
+        let failure =
+            if bytes < load_max { Failure::OUT_OF_MEMORY } else { Failure::TooMuchToRead };
+        cold::within(bytes, || self.read(command)).unwrap_or(Outcome::Failed(failure))
+    }
+
+    /// The final outcome of a read whose `first` one came from [`View::read`].
+    pub fn read_large(&self, command: &Command<'_>, first: Outcome) -> Result<Outcome, Shortage> {
+        let mut outcome = first;
+        if lacks_memory(&outcome) {
+            let memory = &self.store.working_memory;
+            memory.compute(&mut |bytes| {
+                let reserved_by_others = memory.used().saturating_sub(bytes);
+                let reserved_bytes = bytes.min(memory.result_bytes_max(reserved_by_others));
+                outcome = View { reserved_bytes, ..*self }.read_bounded(command);
+                !lacks_memory(&outcome)
+            })?;
+        }
+        Ok(outcome)
+    }
+
+    /// The outcome of [`View::read_large`], with the memory for its reply.
+    #[cold]
+    pub fn read_for_client(
+        &self,
+        command: &Command<'_>,
+        first: Outcome,
+        may_wait: bool,
+    ) -> Result<(Outcome, Reserved), Shortage> {
+        let outcome = self.read_large(command, first)?;
+        let reserved = self.store.working_memory.admit_reply(outcome.own_bytes(), may_wait)?;
+        Ok((outcome, reserved))
+    }
+}
+
+fn lacks_memory(outcome: &Outcome) -> bool {
+    matches!(outcome, Outcome::Failed(Failure::OUT_OF_MEMORY))
+}

@@ -1,0 +1,266 @@
+//! The records of one slot that the log has applied: a map, and a *delta* of the writes made while
+//! the map was shared.
+//!
+//! A snapshot shares the maps of all slots, and a walk over names shares that of one. Copying a map
+//! before its first write would take as many steps as it has records, and after a snapshot has
+//! begun every writer would pay that in the same moments. A write to a shared map therefore goes
+//! into the delta. After the last share is dropped, the next write folds the delta into the map, or
+//! [`Store::fold_deltas`](crate::Store::fold_deltas) does.
+//!
+//! Left out: removals in the delta. Only tombstones are ever removed, when a checkpoint makes them
+//! superfluous, and for that a shared map is copied.
+
+use nodesync_base::types::Record;
+
+use super::map::Map;
+
+/// The records of one slot that the log has applied, copied on write. A clone shares them.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Base {
+    /// Changes only while no snapshot and no reader shares it.
+    map: Map,
+    /// Records that replace those of the same keys in `map`. Never an empty map.
+    delta: Option<Box<Map>>,
+    /// The number of keys whose present record is no tombstone.
+    keys: u64,
+}
+
+/// 1 for a record that DBSIZE counts, even if it has just expired. Otherwise 0.
+pub(crate) fn key_count(record: Option<&Record>) -> u64 {
+    record.is_some_and(Record::has_value).into()
+}
+
+impl Base {
+    /// The number of its keys, without tombstones.
+    pub fn keys(&self) -> u64 {
+        self.keys
+    }
+
+    /// True if it has a delta, and nothing shares its map any more.
+    pub fn may_fold(&self) -> bool {
+        self.delta.is_some() && !self.is_shared()
+    }
+
+    /// The record of a key.
+    pub fn get(&self, key: &[u8]) -> Option<&Record> {
+        let newer = self.delta.as_ref().and_then(|delta| delta.get(key));
+        newer.or_else(|| self.map.get(key))
+    }
+
+    /// The map, and the delta if there is one.
+    pub fn maps(&self) -> (&Map, Option<&Map>) {
+        (&self.map, self.delta.as_deref())
+    }
+
+    /// True if the map is shared: a write goes into the delta.
+    pub fn is_shared(&self) -> bool {
+        self.map.is_shared()
+    }
+
+    /// The record of every key.
+    pub fn iter(&self) -> impl Iterator<Item = &Record> {
+        let delta = self.delta.as_deref();
+        // The key of a stub costs another cache miss, so it is read only for a delta.
+        let is_replaced = move |it: &Record| delta.is_some_and(|delta| delta.contains(it.key()));
+        let kept = self.map.iter().filter(move |record| !is_replaced(record));
+        kept.chain(delta.into_iter().flat_map(Map::iter))
+    }
+
+    /// The records that nobody else shares with this slot, and those of the delta.
+    pub fn into_records(self) -> impl Iterator<Item = Record> {
+        let own = Some(self.map).filter(|map| !map.is_shared());
+        own.into_iter().chain(self.delta.map(|delta| *delta)).flat_map(Map::into_records)
+    }
+
+    /// A share of the map as it is now, and the delta.
+    pub fn parts(&self) -> (Map, impl Iterator<Item = &Record>) {
+        (self.map.clone(), self.delta.iter().flat_map(|delta| delta.iter()))
+    }
+
+    /// All records as one map, which stays as it is while it is shared.
+    pub fn share(&mut self, freed: &mut Vec<Record>) -> Map {
+        // An earlier snapshot may still share the map: then this copies it.
+        self.fold(freed);
+        self.map.clone()
+    }
+
+    /// Puts a record in; returns the record of its key that it replaces. Other records that are
+    /// replaced now go to `freed`.
+    #[inline]
+    pub fn put(&mut self, record: Record, freed: &mut Vec<Record>) -> Option<Record> {
+        self.keys += key_count(Some(&record));
+        let put = if self.delta.is_none() { self.map.put_in_place(record) } else { Err(record) };
+        let replaced = put.unwrap_or_else(|record| self.put_beside_snapshot(record, freed));
+        self.keys -= key_count(replaced.as_ref());
+        replaced
+    }
+
+    /// Puts a record into a base that is shared, still has a delta, or has no table yet.
+    #[inline(never)]
+    fn put_beside_snapshot(&mut self, record: Record, freed: &mut Vec<Record>) -> Option<Record> {
+        // Not shared, or no longer: a snapshot that held the map has been written. The slot's write
+        // lock keeps new shares away, so the count cannot rise under us.
+        if !self.is_shared() {
+            self.fold(freed);
+            return self.map.put(record);
+        }
+        // A snapshot shares the map: it must not see this write. The delta's record is the key's
+        // present one; the map's only if the delta has none.
+        let shared = self.map.get(record.key()).cloned();
+        self.delta.get_or_insert_default().put(record).or(shared)
+    }
+
+    /// Takes the record of a key out, to be changed and put in again under the same lock. Nobody
+    /// else holds it then, unless the map is shared or a client reads it.
+    pub fn take(&mut self, key: &[u8], freed: &mut Vec<Record>) -> Option<Record> {
+        if !self.is_shared() {
+            return self.remove(key, freed);
+        }
+        let newer = self.delta.as_mut().and_then(|delta| delta.remove(key));
+        let shared = self.map.get(key);
+        if newer.is_some() {
+            // The map's older record is the present one again, until the next `put`.
+            self.keys = self.keys + key_count(shared) - key_count(newer.as_ref());
+        }
+        newer.or_else(|| shared.cloned())
+    }
+
+    /// Removes the record of a key. A shared map is copied for it.
+    pub fn remove(&mut self, key: &[u8], freed: &mut Vec<Record>) -> Option<Record> {
+        self.fold(freed);
+        let removed = self.map.remove(key);
+        self.keys -= key_count(removed.as_ref());
+        removed
+    }
+
+    /// Moves the delta into the map; the records that it replaces go to `freed`.
+    pub fn fold(&mut self, freed: &mut Vec<Record>) {
+        if let Some(delta) = self.delta.take() {
+            delta.prefetch();
+            freed.extend(delta.into_records().filter_map(|record| self.map.put(record)));
+        }
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.map.is_empty() && self.delta.is_none()
+    }
+}
+
+impl From<Map> for Base {
+    fn from(map: Map) -> Base {
+        let keys = map.iter().filter(|record| record.has_value()).count() as u64;
+        Base { map, delta: None, keys }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use nodesync_base::types::Version;
+    use proptest::prelude::*;
+
+    use super::*;
+
+    fn record(key: u8, version: u64) -> Record {
+        Record::new(Version(version), &[key], Some(&[key; 3]))
+    }
+
+    fn versions<'r>(records: impl Iterator<Item = &'r Record>) -> BTreeMap<u8, u64> {
+        records.map(|record| (record.key()[0], record.version().0)).collect()
+    }
+
+    #[test]
+    fn a_shared_map_is_not_copied_for_a_write_and_takes_it_in_later() {
+        let (mut base, mut freed) = (Base::default(), Vec::new());
+        for key in 0..9 {
+            assert!(base.put(record(key, 1), &mut freed).is_none());
+        }
+        let shared = base.share(&mut freed);
+        assert_eq!(base.put(record(3, 2), &mut freed).unwrap().version(), Version(1));
+        assert_eq!(base.put(record(3, 3), &mut freed).unwrap().version(), Version(2));
+        assert!(base.put(record(9, 4), &mut freed).is_none());
+        assert!(base.is_shared() && shared.is_shared());
+        assert_eq!(versions(shared.iter()), (0..9).map(|key| (key, 1)).collect());
+        assert!(freed.is_empty());
+        drop(shared);
+
+        assert!(base.put(record(0, 5), &mut freed).is_some());
+        assert!(base.delta.is_none());
+        let new = BTreeMap::from([(0, 5), (3, 3), (9, 4)]);
+        assert_eq!(versions(base.map.iter()), (1..9).map(|key| (key, 1)).chain(new).collect());
+        assert_eq!(versions(freed.iter()), BTreeMap::from([(3, 1)]));
+    }
+
+    #[derive(Clone, Debug)]
+    enum Step {
+        Put(u8),
+        Delete(u8),
+        TakeAndPut(u8),
+        Remove(u8),
+        Share,
+        /// Lets go of one of the shared maps.
+        Drop(usize),
+    }
+
+    fn step() -> impl Strategy<Value = Step> {
+        prop_oneof![
+            6 => (0..8_u8).prop_map(Step::Put),
+            2 => (0..8_u8).prop_map(Step::Delete),
+            2 => (0..8_u8).prop_map(Step::TakeAndPut),
+            1 => (0..8_u8).prop_map(Step::Remove),
+            2 => Just(Step::Share),
+            2 => any::<usize>().prop_map(Step::Drop),
+        ]
+    }
+
+    proptest! {
+        #[test]
+        fn it_is_a_map_and_what_was_shared_stays(steps in prop::collection::vec(step(), 0..60)) {
+            let (mut base, mut plain) = (Base::default(), BTreeMap::new());
+            let (mut shared, mut freed) = (Vec::new(), Vec::new());
+            for (version, step) in (1..).zip(steps) {
+                let (was, is) = match step {
+                    Step::Put(key) => {
+                        (base.put(record(key, version), &mut freed), plain.insert(key, version))
+                    }
+                    Step::Delete(key) => {
+                        let tombstone = Record::new(Version(version), &[key], None);
+                        (base.put(tombstone, &mut freed), plain.insert(key, version))
+                    }
+                    Step::TakeAndPut(key) => {
+                        let taken = base.take(&[key], &mut freed);
+                        base.put(record(key, version), &mut freed);
+                        (taken, plain.insert(key, version))
+                    }
+                    Step::Remove(key) => (base.remove(&[key], &mut freed), plain.remove(&key)),
+                    Step::Share => {
+                        shared.push((base.share(&mut freed), plain.clone()));
+                        (None, None)
+                    }
+                    Step::Drop(_) if shared.is_empty() => (None, None),
+                    Step::Drop(which) => {
+                        shared.swap_remove(which % shared.len());
+                        (None, None)
+                    }
+                };
+                prop_assert_eq!(was.map(|record| record.version().0), is);
+                for key in 0..8 {
+                    let held = base.get(&[key]).map(|record| record.version().0);
+                    prop_assert_eq!(held.as_ref(), plain.get(&key));
+                }
+                let (map, delta) = base.parts();
+                let mut seen = versions(map.iter());
+                seen.extend(versions(delta));
+                prop_assert_eq!(&seen, &plain);
+                prop_assert_eq!(&versions(base.iter()), &plain);
+                prop_assert_eq!(base.iter().count(), plain.len());
+                let keys = base.iter().filter(|record| record.has_value()).count();
+                prop_assert_eq!(base.keys(), keys as u64);
+                for (map, then) in &shared {
+                    prop_assert_eq!(&versions(map.iter()), then);
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,133 @@
+//! One pass over many keys before each is read or written under its own lock. A look-up waits for
+//! memory six times: for the slot, the table's head, its tags, its pointer, the record's head and
+//! its value. A processor cannot begin the next look-up across a lock. Here all keys take each step
+//! together, so their waits overlap. The pass has no other effect.
+
+use std::array;
+use std::borrow::Borrow;
+use std::hint::black_box;
+
+use nodesync_base::types::{Record, Write};
+use nodesync_base::values::{self, Aim};
+use nodesync_commands::Command;
+
+use super::map::Map;
+use super::slot::slot_of;
+use crate::Store;
+
+/// The number of keys that take their steps together: more than a processor waits for at once.
+pub(crate) const GROUP: usize = 16;
+
+/// Fewer keys than this are not worth a pass.
+const KEYS_MIN: usize = 4;
+
+/// A key, and the entries that a command needs of its collection.
+type Target<'a> = (&'a [u8], Aim<'a>);
+
+impl Store {
+    /// Visits the writes, each once it and the record that it may replace are in the cache.
+    pub(crate) fn prefetched<'a>(&self, writes: &'a [Write]) -> impl Iterator<Item = &'a Write> {
+        writes.chunks(GROUP).flat_map(|group| {
+            let writes: [_; GROUP] = array::from_fn(|at| group.get(at));
+            // Another thread has made them.
+            read(&writes, Write::touch);
+            read(&writes, Write::touch_rest);
+            let targets = writes.map(|write| (write.map_or(&[][..], Write::key), Aim::Nothing));
+            self.prefetch(&targets[..group.len()]);
+            group
+        })
+    }
+
+    /// Brings the records that these runs of encoded commands are about to touch into the cache.
+    pub fn prefetch_commands<'a>(&self, runs: impl IntoIterator<Item = &'a [u8]>) {
+        let commands = runs.into_iter().flat_map(Command::decode_all);
+        self.prefetch_keys_of(commands.map_while(Result::ok));
+    }
+
+    /// The same for commands that are decoded.
+    pub(crate) fn prefetch_keys_of<'a>(&self, commands: impl Iterator<Item: Borrow<Command<'a>>>) {
+        let mut targets = [Target::default(); GROUP];
+        let mut len = 0;
+        for command in commands {
+            let aim = aim(command.borrow());
+            command.borrow().for_each_key(&mut |key| {
+                targets[len] = (key, aim);
+                len += 1;
+                if len == GROUP {
+                    self.prefetch(&targets);
+                    len = 0;
+                }
+            });
+        }
+        self.prefetch(&targets[..len]);
+    }
+
+    /// Brings the records of these keys into the cache.
+    pub fn prefetch_keys(&self, keys: &[&[u8]]) {
+        for group in keys.chunks(GROUP) {
+            let targets: [Target<'_>; GROUP] =
+                array::from_fn(|at| (group.get(at).copied().unwrap_or_default(), Aim::Nothing));
+            self.prefetch(&targets[..group.len()]);
+        }
+    }
+
+    /// Looks up at most [`GROUP`] keys, step by step.
+    fn prefetch(&self, targets: &[Target<'_>]) {
+        if targets.len() < KEYS_MIN {
+            return;
+        }
+        let locks: [_; GROUP] = array::from_fn(|at| Some(&self.slots[slot_of(targets.get(at)?.0)]));
+        read(&locks, |lock| lock.is_locked().into());
+        // No lock is waited for, so they need no order. A key whose slot is busy is left out.
+        let slots = locks.map(|lock| lock?.try_read());
+        let slots = slots.each_ref().map(Option::as_deref);
+        prefetch_in(slots.map(|slot| Some(slot?.base.maps().0)), targets, self.has_cold());
+        prefetch_in(slots.map(|slot| slot?.base.maps().1), targets, false);
+        prefetch_in(slots.map(|slot| slot?.overlay.map()), targets, false);
+        read(&slots.map(|slot| slot?.overlay.only()), Record::touch);
+    }
+}
+
+/// Looks each key up in its map, if it has one.
+fn prefetch_in(maps: [Option<&Map>; GROUP], targets: &[Target<'_>], expects_clean: bool) {
+    if maps.iter().all(Option::is_none) {
+        return;
+    }
+    read(&maps, |map| map.len() ^ usize::from(map.is_shared()));
+    // Most tables are so small that this reads nearly all of them.
+    read(&maps, |map| map.iter().next().map_or(0, Record::touch_pointer));
+    let mut records: [_; GROUP] = array::from_fn(|at| maps[at]?.candidate(targets[at].0));
+    read(&records, Record::touch_pointer);
+    read(&records, Record::touch);
+    if expects_clean {
+        follow_clean(&mut records);
+    }
+    read(&records, Record::touch_rest);
+    let aims = records.iter().zip(targets).filter(|(_, (_, aim))| !matches!(aim, Aim::Nothing));
+    values::prefetch(aims.filter_map(|(record, (_, aim))| {
+        Some((record.filter(|it| !it.is_stub())?.collection()?, *aim))
+    }));
+}
+
+/// Replaces each clean record by its plain one, which is two steps further.
+#[inline(never)]
+fn follow_clean(records: &mut [Option<&Record>; GROUP]) {
+    read(records, |record| record.plain().touch_pointer() ^ values::touch(record.key()));
+    *records = records.map(|record| record.map(Record::plain));
+    read(records, Record::touch);
+}
+
+/// Takes one step for each key. Nothing depends on what is read, so the processor does not wait.
+fn read<T: Copy>(things: &[Option<T>; GROUP], touch: impl Fn(T) -> usize) {
+    black_box(things.iter().flatten().fold(0, |sum, thing| sum ^ touch(*thing)));
+}
+
+/// The entries of a collection that a command begins with.
+fn aim<'a>(command: &Command<'a>) -> Aim<'a> {
+    match command {
+        Command::EditCollection(it) => it.edit.aim(),
+        Command::QueryCollection(it) => it.query.aim(),
+        Command::TsWrite(_) | Command::TsMAdd(_) | Command::TsGet(_) => Aim::Front,
+        _ => Aim::Nothing,
+    }
+}

@@ -1,0 +1,187 @@
+//! The overlays of all slots: takes eventual writes, and finds those that a command must bring into
+//! the log.
+
+use std::collections::{BTreeMap, HashSet};
+use std::sync::atomic::Ordering;
+
+use nodesync_base::types::{Database, Record, Rejected, Version, Write};
+use nodesync_base::values::cold;
+use nodesync_commands::{Command, Exec, KeyPattern, Merge};
+
+use super::slot::{slot_of, slots_of};
+use crate::Store;
+
+/// The most patterns of SORT with which the keys of the overlay are compared.
+const PATTERNS_MAX: usize = 64;
+
+/// Merges may take the working memory divided by this, …
+const MERGES_PARTS: usize = 8;
+
+/// … and this many bytes in any case.
+const MERGES_LEN_MIN: usize = 4 << 20;
+
+/// Adds the patterns of a SORT, or of those in a transaction, to those of their databases. A
+/// listing, such as KEYS or DBSIZE, counts as the pattern `*`.
+fn add_patterns<'a>(command: &Command<'a>, all: &mut BTreeMap<Database, Vec<KeyPattern<'a>>>) {
+    let mut add = |command: &Command<'a>| {
+        if let Command::Sort(sort) = command
+            && sort.has_patterns()
+        {
+            all.entry(Database::of(sort.key)).or_default().extend(sort.patterns());
+        } else if command.is_listing() && !command.is_eventual_size() {
+            all.entry(command.without_database().0).or_default().extend(KeyPattern::of(b"*"));
+        }
+    };
+    match command {
+        Command::Exec(Exec { commands, .. }) => {
+            Command::decode_all(commands).flatten().for_each(|command| add(&command));
+        }
+        command => add(command),
+    }
+}
+
+impl Store {
+    /// Puts stamped writes into the overlay, one after the other, each only if it is newer than its
+    /// key's newest record: a copy of a write that the log has applied leaves nothing behind.
+    /// Returns for each write whether its key existed just before it, as eventual readers see it.
+    ///
+    /// Each write is a moment of its own, also where several came from one command.
+    pub fn put_overlay(&self, writes: &[Write]) -> Vec<bool> {
+        let mut existed = Vec::with_capacity(writes.len());
+        existed.extend(self.prefetched(writes).map(|write| self.put_overlay_one(write)));
+        existed
+    }
+
+    fn put_overlay_one(&self, write: &Write) -> bool {
+        let record = write.clone();
+        let mut slot = self.slots[slot_of(write.key())].write();
+        let floor = self.floor_of(Database::of(write.key()));
+        let newest = slot.newest(write.key(), floor);
+        let existed = newest.is_some_and(|record| record.is_live(self.time()));
+        // Last writer wins; for a key without a record the floor decides. An equal version is the
+        // same write: it came before, or the log has applied it already.
+        // While the cluster follows a source the log drops the write, and may have done so already.
+        if record.version() <= newest.map_or(floor, Record::version) || self.is_following() {
+            self.drained_by.fetch_max(self.applied() + 1, Ordering::Relaxed);
+            return existed;
+        }
+        let replaced = slot.overlay.put(record);
+        if self.key_orders.are_used() && existed != write.has_value() {
+            self.note_name(&slot, write.key());
+        }
+        if replaced.is_none() {
+            // Counted before the lock is released: a reader that finds the record in its slot has
+            // acquired that lock after this, so it never finds a count below what it can see.
+            self.overlaid.fetch_add(1, Ordering::Relaxed);
+        }
+        drop(slot);
+        drop(replaced);
+        existed
+    }
+
+    /// Encoded merges to be put in front of encoded commands that go through the log, so that these
+    /// commands see what eventual reads see on this node: one merge for each key that they name, or
+    /// may find by a listing, a link or a pattern of SORT, and whose newest write the log has not
+    /// applied yet. Also the highest version among them. Cheap while the overlay is empty.
+    pub fn undrained(&self, commands: &[u8]) -> (Vec<u8>, Version) {
+        let (mut merges, mut newest) = (Vec::new(), Version::default());
+        // A session's own writes are counted before their answer, so a session that looks for its
+        // own writes never stops here by mistake.
+        if self.overlaid() == 0 {
+            return (merges, newest);
+        }
+        let (mut met, mut patterns) = (HashSet::new(), BTreeMap::new());
+        // A malformed command is reported where it is applied.
+        for command in Command::decode_all(commands).map_while(Result::ok) {
+            command.for_each_key(&mut |key| {
+                if met.insert(key) {
+                    newest = newest.max(self.push_undrained(key, &mut merges));
+                }
+            });
+            add_patterns(&command, &mut patterns);
+            command.for_each_linking(&mut |linking| {
+                let Some(linked) = cold::without_reads(|| self.linked_keys(linking)) else {
+                    // The links of a stub may lead to any key.
+                    return linking.for_each_key(&mut |key| {
+                        patterns.entry(Database::of(key)).or_default().extend(KeyPattern::of(b"*"));
+                    });
+                };
+                // A second merge of the same write changes nothing.
+                for key in linked {
+                    newest = newest.max(self.push_undrained(&key, &mut merges));
+                }
+            });
+        }
+        for (database, patterns) in patterns {
+            for write in self.overlaid_by(database, &patterns) {
+                if !met.contains(write.key()) {
+                    newest = newest.max(self.push_undrained(write.key(), &mut merges));
+                }
+            }
+        }
+        (merges, newest)
+    }
+
+    /// The writes in the overlay whose keys one of these patterns of SORT may name.
+    fn overlaid_by(&self, database: Database, patterns: &[KeyPattern<'_>]) -> Vec<Record> {
+        let mut writes = Vec::new();
+        for place in slots_of(database) {
+            writes.extend(self.slots[place].read().overlay.iter().cloned());
+        }
+        // With very many patterns it takes less time to send all writes along.
+        if patterns.len() <= PATTERNS_MAX {
+            writes
+                .retain(|it| patterns.iter().any(|own| own.may_name(Database::split(it.key()).1)));
+        }
+        writes
+    }
+
+    /// Checks the length of a proposal's merges. No limit refuses them in the log, which gets them
+    /// again at each election.
+    ///
+    /// # Errors
+    /// `Busy`: once the writes have drained, no merges are needed.
+    pub fn admit_merges(&self, len: usize) -> Result<(), Rejected> {
+        let fits = len <= MERGES_LEN_MIN.max(self.working_memory.max() / MERGES_PARTS);
+        if fits { Ok(()) } else { Err(Rejected::Busy) }
+    }
+
+    fn push_undrained(&self, key: &[u8], merges: &mut Vec<u8>) -> Version {
+        let slot = self.slots[slot_of(key)].read();
+        let Some(record) = slot.undrained(key, self.floor_of(Database::of(key))).cloned() else {
+            return Version::default();
+        };
+        drop(slot);
+        let version = record.version();
+        Command::Merge(Merge { write: record }).encode(merges);
+        version
+    }
+
+    /// Counts `count` records that have left the overlays.
+    pub(crate) fn count_forgotten(&self, count: usize) {
+        if count > 0 {
+            // Only the writer gets here, and no thread knows a higher index.
+            self.drained_by.store(self.applied() + 1, Ordering::Relaxed);
+            // Pairs with the acquire in `is_drained`.
+            self.overlaid.fetch_sub(count as u64, Ordering::Release);
+        }
+    }
+
+    /// True if the published sizes include all eventual writes that this node has answered.
+    fn is_drained(&self) -> bool {
+        self.overlaid.load(Ordering::Acquire) == 0
+            && self.drained_by.load(Ordering::Relaxed) <= self.applied()
+    }
+
+    /// The number of keys in a database. With `is_newest`, those that eventual readers find.
+    pub(crate) fn count_keys(&self, database: Database, is_newest: bool) -> u64 {
+        if !is_newest || self.is_drained() {
+            return self.stats_of(database).keys;
+        }
+        // The published size lags behind the slots until an entry ends, so only the slots count.
+        // All are locked, in ascending order: a RENAME must not move a key past the count.
+        let slots: Vec<_> = slots_of(database).map(|slot| self.slots[slot].read()).collect();
+        let floor = self.floor_of(database);
+        slots.into_iter().map(|slot| slot.newest_keys(floor)).sum()
+    }
+}

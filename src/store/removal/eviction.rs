@@ -1,0 +1,171 @@
+//! Eviction in the store: the records from which the leader chooses (`service/evictor.rs`), and the
+//! removal of its victims on every replica.
+//!
+//! An evicted key leaves a tombstone with its version, as an expired key does, so that no older
+//! eventual write brings it back. Each eviction also raises the floor of the databases that evict,
+//! and forgets their tombstones up to it, so that these leave the budget of tombstones to the other
+//! databases. The floor also refuses an absent member's old eventual write to any other missing key
+//! of such a database, as if the key had been evicted at once.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use nodesync_base::types::{
+    Database, DeclaredPolicies, Evictable, EvictionPolicies, EvictionPolicy, Metadata, Outcome,
+    Record, SharedPolicies, Version,
+};
+use nodesync_commands::{DeclarePolicy, Event, Evict, Keyspace, SetEvictionPolicy};
+
+use crate::apply::batch::Batch;
+use crate::records::slot::{slot_number, slots_of};
+use crate::{Stats, Store};
+
+/// The most tombstones that one eviction forgets. Frozen for feature level 8.
+const PURGED_MAX: usize = 16 << 10;
+
+/// The most records that a sample takes from one slot. One hash tag may hold all keys.
+const SAMPLED_MAX: usize = 32 << 10;
+
+/// A database that evicts.
+#[derive(Clone, Copy, Debug)]
+pub struct EvictingDatabase {
+    /// Its number.
+    pub database: Database,
+    /// Its policy.
+    pub policy: EvictionPolicy,
+    /// The number of keys that the policy allows to evict.
+    pub keys: u64,
+}
+
+impl Store {
+    /// The eviction policies as of the last applied entry; whoever holds this sees later ones too.
+    pub fn policies(&self) -> &SharedPolicies {
+        &self.metadata.policies
+    }
+
+    /// The policies that the nodes have in their settings.
+    pub fn declared_policies(&self) -> Arc<DeclaredPolicies> {
+        self.metadata.declared_policies.get()
+    }
+
+    /// The number of keys evicted since the process started.
+    pub fn evicted(&self) -> u64 {
+        self.evicted.load(Ordering::Relaxed)
+    }
+
+    /// The databases in which eviction can free memory.
+    pub fn evicting_databases(&self) -> impl Iterator<Item = EvictingDatabase> {
+        self.slots.used().filter_map(|(database, _)| {
+            let policy =
+                Some(self.metadata.policies.of(database)).filter(|policy| policy.evicts())?;
+            let Stats { keys, expires, .. } = self.stats_of(database);
+            let keys = if policy.allows(false) { keys } else { expires };
+            (keys > 0).then_some(EvictingDatabase { database, policy, keys })
+        })
+    }
+
+    /// About the memory of the keys that their policies allow to evict.
+    pub fn evictable_bytes(&self) -> u64 {
+        let bytes = |evicting: EvictingDatabase| {
+            let stats = self.stats_of(evicting.database);
+            stats.memory() / stats.keys.max(1) * evicting.keys
+        };
+        self.evicting_databases().map(bytes).sum()
+    }
+
+    /// Whether eviction can free memory.
+    #[inline]
+    pub fn evictable(&self) -> Evictable {
+        // Only the source of REPLICAOF evicts, or its next write might miss a key.
+        if !self.metadata.policies.any_evicts() || self.is_following() {
+            Evictable::Off
+        } else if self.evicting_databases().next().is_none() {
+            Evictable::NoKeys
+        } else {
+            Evictable::Keys
+        }
+    }
+
+    /// Calls `visit` with the records of one slot, in any order. Of a very large slot it takes a
+    /// part, which `random` chooses. The writer waits meanwhile.
+    pub fn sample(&self, database: Database, slot: u16, random: u64, visit: impl FnMut(&Record)) {
+        let place = slots_of(database).start + usize::from(slot);
+        if !self.occupied.contains(place) {
+            return;
+        }
+        let slot = self.slots[place].read();
+        let left_out = slot.base.maps().0.len().saturating_sub(SAMPLED_MAX);
+        let first = random as usize % (left_out + 1);
+        slot.base.iter().skip(first).take(SAMPLED_MAX).for_each(visit);
+    }
+}
+
+impl Batch<'_> {
+    /// Changes the policies.
+    pub(crate) fn set_policy(&self, set: &SetEvictionPolicy) -> Outcome {
+        let policies = self.store.policies();
+        if set.is_initial && !policies.get().is_default() {
+            return Outcome::Nil;
+        }
+        policies.change(|policies| policies.change(&set.change));
+        Outcome::Done
+    }
+
+    /// Records the setting of a node, and applies it if it is an edit.
+    #[cold]
+    pub(crate) fn declare_policy(&self, declared: &DeclarePolicy) -> Outcome {
+        let setting = declared.setting.as_ref();
+        // Under the lock: an evictor that sees the record must see the new policies.
+        self.store.metadata.declared_policies.change(|all| {
+            if !all.declare(declared.node, setting) {
+                return Outcome::Nil;
+            }
+            self.store.policies().set(Arc::new(EvictionPolicies::of(setting)));
+            Outcome::Done
+        })
+    }
+
+    /// Evicts the victims that are still as the leader has found them, and forgets tombstones.
+    pub(crate) fn evict(&mut self, evict: &Evict<'_>) -> Outcome {
+        // No leader puts it into a transaction, whose tombstones are in no slot yet.
+        if self.stage.is_some() {
+            return Outcome::Nil;
+        }
+        let mut evicted = 0;
+        for &(key, version) in &evict.victims {
+            // The destination of a frozen slot may have its records already.
+            let is_served = self.layout.as_ref().is_none_or(|it| it.serves(slot_number(key)));
+            // The key may have been written, or its policy changed, since the leader chose it.
+            let policy = self.store.metadata.policies.of(Database::of(key));
+            let is_victim =
+                |it: Record| it.version() == version && policy.allows(it.deadline().is_some());
+            if is_served && !self.store.is_locked(key) && self.live(key).is_some_and(is_victim) {
+                self.put(Event::Evicted, Record::new(version, key, None));
+                evicted += 1;
+            }
+        }
+        // Relaxed: no other memory depends on this counter.
+        self.store.evicted.fetch_add(evicted, Ordering::Relaxed);
+        // Later strong writes must stay above the floor.
+        self.purge_evicting(self.store.floor_up_to(evict.floor.min(self.accounting.version)));
+        Outcome::Integer(evicted.cast_signed())
+    }
+
+    /// Raises the floor of each database that evicts, and forgets its oldest tombstones.
+    fn purge_evicting(&mut self, floor: Version) {
+        let evicts = |database: &Database| self.store.metadata.policies.of(*database).evicts();
+        let databases: Vec<Database> = self.accounting.databases().filter(evicts).collect();
+        let mut left = PURGED_MAX;
+        for database in databases {
+            // A database without such tombstones keeps its floor, and so takes all late writes.
+            if self.accounting.tombstones.up_to(database, floor).next().is_none() {
+                continue;
+            }
+            self.accounting.raise_floor_of(database, floor);
+            self.store.publish_floors(self.accounting);
+            let keeps_history = self.level.rules().has_deletion_history;
+            left -=
+                self.store.forget_tombstones(self.accounting, database, floor, left, keeps_history);
+        }
+    }
+}

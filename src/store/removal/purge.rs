@@ -1,0 +1,95 @@
+//! The removal of tombstones once the floor has made them superfluous: the floor
+//! refuses every write that they would refuse. `replica/eventual/floor.rs` chooses the floor.
+
+use std::collections::BTreeSet;
+use std::sync::atomic::Ordering;
+
+use nodesync_base::types::{Database, Purge, Record, Version};
+use nodesync_raft::replica::TombstoneMemory;
+
+use crate::Store;
+use crate::accounting::keyspace::Accounting;
+use crate::records::slot::slot_of;
+
+impl Store {
+    /// The tombstones as of the last applied entry.
+    pub fn tombstone_memory(&self) -> TombstoneMemory {
+        let bytes = self.tombstone_bytes.load(Ordering::Relaxed);
+        let completions = self.completions.read().encoded_len_max();
+        TombstoneMemory {
+            bytes,
+            snapshot_bytes: bytes + self.history_bytes.load(Ordering::Relaxed) + completions,
+            is_purge_unfinished: self.is_purge_unfinished.load(Ordering::Relaxed),
+            latest: self.latest(),
+        }
+    }
+
+    /// Raises the floor of all databases, and forgets tombstones up to it.
+    pub(crate) fn purge(&self, accounting: &mut Accounting, floor: Version, purge: Purge) {
+        let (floor, mut left) = match purge {
+            Purge::Unbounded => (self.floor_up_to(floor), usize::MAX),
+            Purge::Bounded(count) => {
+                self.shield_deferred_writes(accounting);
+                (floor, count as usize)
+            }
+        };
+        accounting.raise_floor(floor);
+        let (floor, keeps_history) = (accounting.totals.floor, purge != Purge::Unbounded);
+        self.publish_floors(accounting);
+        for database in accounting.databases().collect::<Vec<_>>() {
+            left -= self.forget_tombstones(accounting, database, floor, left, keeps_history);
+        }
+        // Relaxed: a hint for the leader, on which no other memory depends.
+        self.is_purge_unfinished.store(left == 0, Ordering::Relaxed);
+    }
+
+    /// Gives a tombstone at the present floor to each missing key whose eventual write waits for a
+    /// transaction. Higher floors do not refuse that write then. So they need not wait for the
+    /// transaction, which stays in doubt for as long as another group is down.
+    fn shield_deferred_writes(&self, accounting: &mut Accounting) {
+        for key in self.deferred_keys() {
+            let place = slot_of(&key);
+            let (mut slot, mut freed) = (self.slots[place].write(), Vec::new());
+            if slot.base.get(&key).is_none() {
+                let tombstone = Record::new(accounting.floor_of(Database::of(&key)), &key, None);
+                accounting.add(&tombstone);
+                self.occupied.mark(place);
+                slot.base.put(tombstone, &mut freed);
+            }
+            accounting.garbage.add(freed);
+        }
+    }
+
+    /// Forgets the oldest tombstones of a database up to `floor`. Returns their number.
+    ///
+    /// The floor must be published first: at no moment may a reader take an overlay's write, older
+    /// than the deletion, for the newest. The removal's write lock is released after that store, so
+    /// a reader that misses the tombstone under that lock sees the new floor.
+    ///
+    /// `keeps_history` selects the rules of feature level 9: the deletions enter the history, and
+    /// the tombstones that shield deferred writes stay.
+    pub(crate) fn forget_tombstones(
+        &self,
+        accounting: &mut Accounting,
+        database: Database,
+        floor: Version,
+        count_max: usize,
+        keeps_history: bool,
+    ) -> usize {
+        let shielded = if keeps_history { self.deferred_keys() } else { BTreeSet::new() };
+        let superfluous =
+            accounting.tombstones.up_to(database, floor).filter(|(_, key)| !shielded.contains(key));
+        let superfluous: Vec<_> = superfluous.take(count_max).cloned().collect();
+        // The history comes first, so that a reader finds a deletion in one place or the other.
+        if keeps_history && !superfluous.is_empty() {
+            self.note_deletions(superfluous.iter().map(|(version, key)| (&key[..], *version)));
+        }
+        let (count, mut freed) = (superfluous.len(), Vec::new());
+        for (_, key) in superfluous {
+            let removed = self.slots[slot_of(&key)].write().base.remove(&key, &mut freed);
+            accounting.remove(&removed.expect("every tombstone of the accounting is in its slot"));
+        }
+        accounting.garbage.add(freed);
+        count
+    }
+}
