@@ -3,7 +3,6 @@
 //! The cluster is sound and idle, and only its links take time. So a node has done all that it can
 //! before the next message comes, and the counts are exact.
 
-use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -13,10 +12,9 @@ use nodesync_protocol::Limits;
 use nodesync_raft::replica::{Message, Settings};
 
 use crate::checks::ending::SERVICE_MAX;
-use crate::clients::requests::{encode, take_all};
-use crate::node::sessions::encoded;
 use crate::options::Options;
 use crate::plan::{Plan, Travel};
+use crate::resp::{encode, encoded, take_all};
 use crate::state::SimEvent;
 use crate::trace::Trace;
 use crate::world::World;
@@ -105,8 +103,7 @@ impl Meter {
             for index in committed + 1..=last {
                 self.depths.entry((group, index)).or_insert(self.commits + 1);
             }
-            let Some(Reverse(next)) = world.queue.peek() else { continue };
-            let SimEvent::Arrive(packet) = &*next.event else { continue };
+            let Some((_, SimEvent::Arrive(packet))) = world.scheduler.peek() else { continue };
             let number = match &packet.envelope.message {
                 Message::Heartbeat(heartbeat) if heartbeat.read_round > 0 => heartbeat.read_round,
                 Message::ReadIndex { position } => *position,
@@ -185,7 +182,7 @@ impl Bench {
         };
         idealize(&mut plan);
         let mut world = World::new(rng, plan, Trace::new(0, false), &options, None);
-        world.calm = true;
+        world.nemesis.calm_down();
         world.wait("the cluster serves", SERVICE_MAX, |world| {
             world.all_serve_under_the_highest() && world.oracle.members.level() == Level::NEWEST
         });
@@ -193,7 +190,7 @@ impl Bench {
         encode(["FUNCTION", "LOAD", LIBRARY].map(Vec::from).into_iter(), &mut load);
         let connection = world.connect_client(loader).unwrap();
         world.send_bytes(connection, &load, false);
-        world.run_until(world.now + Duration::from_secs(1));
+        world.pass(Duration::from_secs(1));
         let client = world.add_reader(node);
         let mut bench = Bench { world, client, meter: Meter::default() };
         // The first read of a term may need an entry, and the first EVAL stores its script.
@@ -204,22 +201,23 @@ impl Bench {
 
     fn step(&mut self) {
         self.meter.observe(std::slice::from_ref(&self.world));
-        self.world.run_for(self.world.now + SERVICE_MAX, self.world.steps + 1);
-        assert_eq!(self.world.failure, None);
+        self.world
+            .run_for(self.world.scheduler.now() + SERVICE_MAX, self.world.scheduler.steps() + 1);
+        assert_eq!(self.world.journal.failure(), None);
     }
 
     fn pass(&mut self, micros: u64) {
-        let until = self.world.now + Duration::from_micros(micros);
-        while self.world.queue.peek().is_some_and(|Reverse(next)| next.at <= until) {
+        let until = self.world.scheduler.now() + Duration::from_micros(micros);
+        while self.world.scheduler.peek().is_some_and(|(at, _)| at <= until) {
             self.step();
         }
-        self.world.now = until;
+        self.world.scheduler.set_time(until);
     }
 
     /// Sends each piece when the node has dealt with the one before, and long before a commit.
     fn cost(&mut self, pieces: &[String]) -> Cost {
         let (begun, commits, rounds) =
-            (self.world.now, self.meter.commits, self.meter.read_rounds());
+            (self.world.scheduler.now(), self.meter.commits, self.meter.read_rounds());
         let connection = self.world.connect_client(self.client).unwrap();
         for piece in pieces {
             self.world.send_bytes(connection, &bytes_of(piece), false);
@@ -231,12 +229,12 @@ impl Bench {
                 Some(replies) => break replies,
                 None => self.step(),
             }
-            assert!(self.world.now < begun + SERVICE_MAX, "no replies to {pieces:?}");
+            assert!(self.world.scheduler.now() < begun + SERVICE_MAX, "no replies to {pieces:?}");
         };
         for (command, reply) in commands.into_iter().zip(replies) {
             assert_eq!(reply.is_err(), command == MALFORMED, "{reply:?} in {pieces:?}");
         }
-        let hops = (self.world.now.0 - begun.0) / HOP_MICROS;
+        let hops = (self.world.scheduler.now().0 - begun.0) / HOP_MICROS;
         // The round of a read that has gone through the log may still be under way.
         self.pass(4 * HOP_MICROS);
         let read_rounds = self.meter.read_rounds() - rounds;

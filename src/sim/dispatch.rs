@@ -3,7 +3,7 @@
 //! An event of a process is dropped if that process is gone. While the process is stopped (SIGSTOP)
 //! its events wait.
 
-use std::cmp::Reverse;
+use std::time::Duration;
 
 use nodesync_base::clock::Now;
 
@@ -12,24 +12,25 @@ use crate::state::SimEvent;
 use crate::world::World;
 
 impl World {
+    /// Lets the world go on for this long, or until an invariant is broken.
+    pub fn pass(&mut self, time: Duration) {
+        self.run_until(self.scheduler.now() + time);
+    }
+
     /// Lets the world go on until `until`, or until an invariant is broken.
     pub fn run_until(&mut self, until: Now) {
         self.run_for(until, u64::MAX);
-        self.now = self.now.max(until);
+        self.scheduler.set_time(self.scheduler.now().max(until));
     }
 
     /// Lets the world go on until `until`, until it has made `steps` steps in all, or until an
     /// invariant is broken.
     pub fn run_for(&mut self, until: Now, steps: u64) {
-        while self.failure.is_none()
-            && self.steps < steps
-            && let Some(Reverse(next)) = self.queue.peek()
-            && next.at <= until
-            && let Some(Reverse(next)) = self.queue.pop()
+        while !self.has_failed()
+            && self.scheduler.steps() < steps
+            && let Some(event) = self.scheduler.pop(until)
         {
-            self.now = next.at;
-            self.steps += 1;
-            self.happen(*next.event);
+            self.happen(event);
             if self.plan.has(Feature::Tiering) {
                 self.check_blocking_reads();
             }
@@ -80,7 +81,7 @@ impl World {
             SimEvent::ChunkArrives(packet) => self.chunk_arrives(&packet),
             SimEvent::SnapshotVerified { node, .. } => self.snapshot_verified(node),
             SimEvent::Repair { node, life, message } => self.run_repair(node, life, message),
-            SimEvent::StopCheck { node, patience, .. } => self.stop_check(node, patience),
+            SimEvent::StopCheck { node, checks_left, .. } => self.stop_check(node, checks_left),
             SimEvent::ClientBytes { connection, bytes, .. } => self.client_bytes(connection, bytes),
             SimEvent::Sweep { node, .. } => self.sweep(node),
             SimEvent::Follow { node, .. } => self.follow(node),
@@ -123,7 +124,7 @@ impl World {
             std::mem::swap(&mut first, &mut last);
         }
         for event in first.into_iter().chain(last) {
-            self.schedule(self.now, event);
+            self.scheduler.at_once(event);
         }
     }
 

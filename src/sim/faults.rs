@@ -80,7 +80,7 @@ pub enum FaultStep {
     Unblock(usize, usize),
     Block(usize, usize),
     Resume(usize),
-    HasRoom(usize),
+    FreeDisk(usize),
     Clock(usize),
     AllClocks,
     SlowDown,

@@ -49,23 +49,23 @@ fn attempt(seed: u64, options: &Options, trace: Trace) -> Result<Report, Box<Vio
     };
     let mut world = World::new(rng, plan, trace, options, None);
     // A panic may leave the world in any state. That is sound: only its trace is read afterwards.
-    let report = catch_unwind(AssertUnwindSafe(|| live(&mut world))).unwrap_or_else(|panic| {
-        world.failure = Some(failure_of(&*panic));
-        Report::default()
-    });
-    let recording = world.recording.take().unwrap_or_default();
-    match world.failure.take() {
-        None => Ok(Report { lines: world.trace.into_lines(), recording, ..report }),
-        Some((invariant, how)) => Err(Box::new(Violation {
+    let result = match catch_unwind(AssertUnwindSafe(|| live(&mut world))) {
+        Ok(report) => world.journal.failure().cloned().map_or(Ok(report), Err),
+        Err(panic) => Err(failure_of(&*panic)),
+    };
+    let (lines, recording) = world.journal.finish();
+    match result {
+        Ok(report) => Ok(Report { lines, recording, ..report }),
+        Err((invariant, how)) => Err(Box::new(Violation {
             seed,
             features,
-            at_micros: world.age_micros(),
+            at_micros: world.scheduler.age_micros(),
             invariant,
             how,
             plan: format!("{:?}", world.plan),
-            struck: world.struck,
-            steps: world.steps,
-            lines: world.trace.into_lines(),
+            struck: world.nemesis.struck().to_vec(),
+            steps: world.scheduler.steps(),
+            lines,
             recording,
         })),
     }

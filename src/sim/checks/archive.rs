@@ -8,8 +8,9 @@ use nodesync_storage::archive::{Catalog, Span};
 use nodesync_storage::testing::restore::restored_digest;
 
 use crate::features::Feature;
+use crate::state::clock::SKEW_MICROS;
 use crate::state::oracle::hash;
-use crate::world::{SKEW_MICROS, World};
+use crate::world::World;
 
 const KEEPS: &str = "the archive keeps each state for its retention";
 
@@ -20,7 +21,10 @@ impl World {
     /// Remembers the state after an entry that a node has just applied.
     pub fn note_state_for_archive(&mut self, node: usize, index: Index) {
         if let (Some(archive), Some(process)) = (&mut self.archive, &self.nodes[node].process) {
-            archive.states.entry(index).or_insert_with(|| (self.now, process.writer.digest()));
+            archive
+                .states
+                .entry(index)
+                .or_insert_with(|| (self.scheduler.now(), process.writer.digest()));
         }
     }
 
@@ -43,8 +47,11 @@ impl World {
 
     /// Calls [`World::check_restores`], if it is time.
     pub fn check_restores_now_and_then(&mut self) {
-        if let Some(archive) = self.archive.as_mut().filter(|it| self.now >= it.next_check) {
-            archive.next_check = self.now + CHECK_INTERVAL * if self.calm { 5 } else { 1 };
+        if let Some(archive) =
+            self.archive.as_mut().filter(|it| self.scheduler.now() >= it.next_check)
+        {
+            archive.next_check =
+                self.scheduler.now() + CHECK_INTERVAL * if self.nemesis.is_calm() { 5 } else { 1 };
             self.check_restores();
         }
     }
@@ -59,7 +66,7 @@ impl World {
         // One clock dates a snapshot, and another one judges its age.
         let skew = Duration::from_micros(2 * SKEW_MICROS.unsigned_abs() + 2_000);
         let (spans, states) = (catalog.spans(), &archive.states);
-        let since = self.now + skew - archive.schedule.keep;
+        let since = self.scheduler.now() + skew - archive.schedule.keep;
         let is_held = |index: &Index| spans.iter().any(|span| holds(span, *index));
         let recent = states.iter().rev().take_while(|(_, (applied, _))| *applied >= since);
         let recent: Vec<Index> = recent.map(|(index, _)| *index).collect();
@@ -110,7 +117,7 @@ impl World {
 
     /// Judges an archive that has caught up.
     pub fn check_archive(&mut self) {
-        let Some(catalog) = self.catalog().filter(|_| self.failure.is_none()) else { return };
+        let Some(catalog) = self.catalog().filter(|_| !self.has_failed()) else { return };
         self.check_restore(&catalog, catalog.last());
         if has_gap(&catalog) && self.archive.as_ref().is_some_and(|it| !it.has_reported_gap) {
             self.fail("a gap in the archive is reported", format!("{:?}", catalog.spans()));

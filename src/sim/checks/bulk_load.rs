@@ -10,8 +10,9 @@ use nodesync_storage::testing::cold::noise;
 
 use super::ending::{RECOVERY_MAX, SERVICE_MAX};
 use crate::linearizability::Seen;
+use crate::state::node::SimNode;
 use crate::state::residency::TierSettings;
-use crate::world::{SimNode, World};
+use crate::world::World;
 
 /// The memory of a node beside twice its data, in bytes.
 const FREE_BYTES: u64 = 160_000;
@@ -42,7 +43,7 @@ impl World {
     /// Plays the whole scene, if the plan has it.
     pub fn load_more_than_memory(&mut self) {
         let is_on = self.plan.has_bulk_load && self.oracle.members.level().rules().has_tiering;
-        if self.failure.is_some() || !is_on {
+        if self.has_failed() || !is_on {
             return;
         }
         // A disk may have been full a moment ago, and its node measures it only once a second.
@@ -84,7 +85,7 @@ impl World {
             self.set_tier_settings(node, settings);
             self.step(node, vec![Input::MemoryBound(self.memory_max(node))]);
         }
-        self.run_until(self.now + 3 * self.plan.settings.heartbeat_interval);
+        self.pass(3 * self.plan.settings.heartbeat_interval);
     }
 
     fn write_bulk(&mut self, client: usize, count: u64) {
@@ -106,7 +107,7 @@ impl World {
     /// After each entry of a bulk load.
     pub fn check_resident_bytes(&mut self, node: usize) {
         let SimNode { tier, process: Some(process), .. } = &self.nodes[node] else { return };
-        if !self.calm || tier.disk_max == 0 {
+        if !self.nemesis.is_calm() || tier.disk_max == 0 {
             return;
         }
         // The apply thread waits only between entries, and one may hold a whole pipeline.
@@ -130,17 +131,20 @@ impl World {
                 return self.fail("replies make sense", format!("#{node}: {}", get(number)));
             }
         }
-        self.run_until(self.now + 2 * self.plan.settings.heartbeat_interval);
+        self.pass(2 * self.plan.settings.heartbeat_interval);
         let promoted = store.tiering.promotions.load(Relaxed) - before;
         let is_cold = |it: &u64| store.stored(key(*it).as_bytes()).is_some_and(|it| it.is_stub());
         // One key may share its short hash with another.
         if promoted > 1 {
             return self.fail("a scan displaces nothing", format!("#{node}: {promoted} promoted"));
         }
-        let (Some(hot), limit) = ((0..count).find(is_cold), self.now + SERVICE_MAX) else { return };
-        while self.failure.is_none() && is_cold(&hot) {
+        let (Some(hot), limit) = ((0..count).find(is_cold), self.scheduler.now() + SERVICE_MAX)
+        else {
+            return;
+        };
+        while !self.has_failed() && is_cold(&hot) {
             self.call(client, &get(hot)).ok();
-            if self.now > limit {
+            if self.scheduler.now() > limit {
                 self.fail("a hot value returns to memory", format!("#{node}: {}", key(hot)));
             }
         }

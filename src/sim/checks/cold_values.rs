@@ -8,8 +8,9 @@ use nodesync_store::{Applied, Store};
 
 use super::ending::RECOVERY_MAX;
 use crate::features::Feature;
+use crate::state::node::SimNode;
 use crate::trace::{mix, mix_bytes};
-use crate::world::{SimNode, World};
+use crate::world::World;
 
 /// The promise that each failed read of a sound disk breaks.
 const STAYS_READABLE: &str = "a cold value stays readable";

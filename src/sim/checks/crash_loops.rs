@@ -16,7 +16,7 @@ const PROMISE: &str = "a node finds the cause of its crash loop";
 impl World {
     /// In calm, one node crashes again and again: in an index, and then at an entry.
     pub fn leave_crash_loops(&mut self) {
-        if self.failure.is_some() || !self.plan.has(Feature::CrashLoops) {
+        if self.has_failed() || !self.plan.has(Feature::CrashLoops) {
             return;
         }
         self.wait_for_idle_logs();
@@ -64,22 +64,23 @@ impl World {
 
     /// Restarts a node. Returns the crashes that it leaves; `None` if the start gets complete.
     fn start_traced(&mut self, node: usize, crashes: Crashes, hazard: Hazard) -> Option<Crashes> {
-        let (start, limit) = (Arc::new(TracedStart::new(crashes, hazard)), self.now + RECOVERY_MAX);
+        let (start, limit) =
+            (Arc::new(TracedStart::new(crashes, hazard)), self.scheduler.now() + RECOVERY_MAX);
         self.kill(node);
         self.nodes[node].traced_start = Some(Arc::clone(&start));
         self.start(node);
         self.wake_search(node);
-        while self.failure.is_none() && start.wreck.get().is_none() {
+        while !self.has_failed() && start.wreck.get().is_none() {
             let process = self.nodes[node].process.as_ref()?;
             let (status, store) = (process.shell.replica().status(), process.writer.store());
             let behind = |goal| store.indexes_behind(goal);
             if start.trace.has_caught_up(&status, process.found.1, store.applied(), behind) {
                 return None;
             }
-            if self.now > limit {
+            if self.scheduler.now() > limit {
                 self.fail("a start gets complete", format!("#{node}{}", self.describe()));
             }
-            self.run_until(self.now + GLANCE);
+            self.pass(GLANCE);
         }
         start.wreck.get().cloned()
     }

@@ -11,9 +11,11 @@ use crate::faults::Slowness;
 use crate::linearizability::{self, Operation, Verdict};
 use crate::options::Options;
 use crate::report::Report;
+use crate::state::clock::SKEW_MICROS;
+use crate::state::node::SimNode;
 use crate::state::{Death, RequestState, SimEvent};
 use crate::trace::mix_bytes;
-use crate::world::{SKEW_MICROS, SimNode, World};
+use crate::world::World;
 
 /// In calm, the highest node must lead and all requests must have ended within this time. A rotten
 /// snapshot takes long: a leader waits 40 election time-outs before it doubts its own snapshot.
@@ -28,9 +30,9 @@ const SEARCH_BUDGET: usize = 200_000;
 impl World {
     /// The whole run. A broken promise is in `failure` afterwards.
     pub fn live(&mut self, options: &Options) -> Report {
-        let end = self.now + self.plan.quiet + self.plan.trouble;
+        let end = self.scheduler.now() + self.plan.quiet + self.plan.trouble;
         self.run_for(end, options.steps.unwrap_or(u64::MAX));
-        let steps = self.steps;
+        let steps = self.scheduler.steps();
         self.calm_down();
         self.await_healing();
         self.wait("the highest node leads, all serve, all requests end", RECOVERY_MAX, |world| {
@@ -39,7 +41,7 @@ impl World {
         self.wait("each pipelined request ends", RECOVERY_MAX, World::are_pipelines_answered);
         self.wait("queries are answered", SERVICE_MAX, |world| world.searchers.are_content());
         self.wait("time series are read", RECOVERY_MAX, |world| world.samplers.are_content());
-        if self.failure.is_none() {
+        if !self.has_failed() {
             self.serve_fresh_requests();
             self.serve_waiting_clients();
             self.share_jobs();
@@ -100,10 +102,10 @@ impl World {
         let answered =
             requests.iter().filter(|r| matches!(r.state, RequestState::Done { .. })).count();
         Report {
-            trace_hash: self.trace.hash(),
+            trace_hash: self.journal.trace().hash(),
             nodes: self.nodes.len(),
-            faults: self.struck.len() as u64,
-            events: self.steps,
+            faults: self.nemesis.struck().len() as u64,
+            events: self.scheduler.steps(),
             commits: self.oracle.commits(),
             terms_led: self.oracle.terms_led(),
             snapshots: self.oracle.snapshots(),
@@ -118,10 +120,10 @@ impl World {
 
     /// Heals everything: links, disks, clocks; and starts all nodes.
     pub fn calm_down(&mut self) {
-        self.calm = true;
+        self.nemesis.calm_down();
         self.note(0, [40, 0, 0], || "---- calm ----".to_owned());
         // Slow seeds become fast enough for the bounds below.
-        self.slowness = Slowness::NONE;
+        self.nemesis.set_slowness(Slowness::NONE);
         self.plan.travel.delay_min_micros = self.plan.travel.delay_min_micros.min(500);
         self.plan.travel.delay_spread_micros = self.plan.travel.delay_spread_micros.min(500);
         self.plan.sync_micros = self.plan.sync_micros.min(2_000);
@@ -134,7 +136,7 @@ impl World {
             self.nodes[node].disk.files.heal();
             self.set_tier_settings(node, self.nodes[node].tier.unbounded());
             self.set_clock(node, SKEW_MICROS);
-            self.schedule(self.now, SimEvent::Start(node));
+            self.scheduler.at_once(SimEvent::Start(node));
             for peer in 0..self.nodes.len() {
                 self.unblock_all(node, peer);
             }
@@ -142,14 +144,14 @@ impl World {
     }
 
     /// Lets the world go on until `done`. Fails the promise `what` if that takes too long.
-    pub fn wait(&mut self, what: &'static str, patience: Duration, done: impl Fn(&World) -> bool) {
-        let limit = self.now + patience;
-        while self.failure.is_none() && !done(self) {
-            if self.now >= limit {
+    pub fn wait(&mut self, what: &'static str, timeout: Duration, done: impl Fn(&World) -> bool) {
+        let limit = self.scheduler.now() + timeout;
+        while !self.has_failed() && !done(self) {
+            if self.scheduler.now() >= limit {
                 let how = self.describe();
-                return self.fail(what, format!("not within {patience:?}:{how}"));
+                return self.fail(what, format!("not within {timeout:?}:{how}"));
             }
-            self.run_until(self.now + Duration::from_millis(20));
+            self.pass(Duration::from_millis(20));
         }
     }
 
@@ -185,7 +187,7 @@ impl World {
 
     /// All nodes lose power at once. Each finds the state that it had applied on its own disk.
     pub fn recover_from_disk(&mut self) {
-        if self.failure.is_some() {
+        if self.has_failed() {
             return;
         }
         let (index, digest) = match &self.nodes[0].process {
@@ -258,7 +260,7 @@ impl World {
     /// for.
     pub fn judge(&mut self, histories: BTreeMap<Vec<u8>, Vec<Operation>>) -> u64 {
         let mut undecided = 0;
-        if self.failure.is_some() {
+        if self.has_failed() {
             return undecided;
         }
         for (key, history) in histories {

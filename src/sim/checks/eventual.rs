@@ -15,6 +15,7 @@ use nodesync_store::slot::slot_number;
 use crate::clients::cache::CACHES;
 use crate::faults::Fault;
 use crate::features::Feature;
+use crate::state::ids::position_of;
 use crate::state::{RequestState, SimConnection, SimRequest, Versions, raise, version};
 use crate::world::World;
 
@@ -83,7 +84,7 @@ impl World {
         }
         raise(&mut self.promises.memory[node], writes);
         for write in writes.iter() {
-            self.promises.taken[node].entry(write.version()).or_insert(self.now);
+            self.promises.taken[node].entry(write.version()).or_insert(self.scheduler.now());
             self.promises.note(write);
             if self.stamper_of(write.version()) == Some(node) {
                 self.promises.stampers.entry(write.version()).or_insert(life);
@@ -197,8 +198,8 @@ impl World {
         let unhealthy = [Fault::SlowDisk, Fault::StallDisk, Fault::DiskFull, Fault::Pause];
         let may_be_slow = unhealthy.iter().any(|fault| self.plan.faults.contains(fault))
             || self.plan.has(Feature::Slowness);
-        let strict = !wiped && !may_be_slow && !self.has_leapt;
-        let now = self.now;
+        let strict = !wiped && !may_be_slow && !self.nemesis.has_leapt();
+        let now = self.scheduler.now();
         let mut late = None;
         // An acknowledged write is lost if no memory, no disk and no committed entry has it or a
         // newer one to its key.
@@ -240,7 +241,7 @@ impl World {
         if self.plan.has(Feature::Tombstones) {
             self.coverage.exercise(Feature::Tombstones);
         }
-        let absent: Vec<usize> = absent.iter().map(|id| self.position(*id)).collect();
+        let absent: Vec<usize> = absent.iter().map(|id| position_of(*id)).collect();
         self.promises.absentees.extend(absent);
     }
 
@@ -351,7 +352,7 @@ impl World {
     fn stamper_of(&self, version: Version) -> Option<usize> {
         let owner = self.oracle.origins.get(&version.origin()).map(|(id, _)| *id);
         let founder = || self.oracle.members.of_origin(version.origin());
-        owner.or_else(founder).map(|id| self.position(id))
+        owner.or_else(founder).map(|id| position_of(id))
     }
 
     /// True if a write was stamped by a process that died before it could answer, and then again by

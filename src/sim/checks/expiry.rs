@@ -25,7 +25,7 @@ const TTL_MS: u64 = 40;
 impl World {
     /// Reads keys after their expiries, while no sweeper runs.
     pub fn read_expired_keys(&mut self) {
-        if self.failure.is_some() {
+        if self.has_failed() {
             return;
         }
         self.wait_for_idle_logs();
@@ -36,15 +36,15 @@ impl World {
             // The first call of a script logs its text, and so brings the time.
             let _ = self.call(client, read);
             self.write_and_outlive(client, write);
-            let (begun, reply) = (self.now, self.call(client, read));
+            let (begun, reply) = (self.scheduler.now(), self.call(client, read));
             let is_found = matches!(&reply, Ok(Seen::Value(_)))
                 || matches!(&reply, Ok(Seen::List(names)) if !names.is_empty());
             // A read does not wait for a log that has stalled.
-            if is_found && self.now.since(begun) < self.plan.settings.disk_timeout {
+            if is_found && self.scheduler.now().since(begun) < self.plan.settings.disk_timeout {
                 self.fail("a read after an expiry misses the key", format!("#{node}: {read}"));
             }
         }
-        if self.plan.has(Feature::StuckLogs) && self.failure.is_none() {
+        if self.plan.has(Feature::StuckLogs) && !self.has_failed() {
             self.read_without_ticks();
         }
         self.stall_sweeps(false);
@@ -57,7 +57,7 @@ impl World {
         self.wait_for_idle_logs();
         self.stick_logs(true);
         let is_served = (0..5).any(|_| {
-            self.run_until(self.now + Duration::from_millis(500));
+            self.pass(Duration::from_millis(500));
             matches!(self.call(client, "GET overdue"), Ok(Seen::Value(_) | Seen::Nil))
         });
         if !is_served {

@@ -33,7 +33,7 @@ struct Worker {
 impl World {
     /// Some runs give jobs to workers at all nodes. The first node has two of them.
     pub fn share_jobs(&mut self) {
-        if self.failure.is_some() || self.nodes.len() == 1 || !self.rng.chance(1, 3) {
+        if self.has_failed() || self.nodes.len() == 1 || !self.rng.chance(1, 3) {
             return;
         }
         let (kind, wait) = match self.rng.below(4) {
@@ -59,7 +59,7 @@ impl World {
                     worker.request = self.send_requests(worker.client, parts, false).next();
                 }
             }
-            self.run_until(self.now + YIELD_MAX);
+            self.pass(YIELD_MAX);
             is_smooth = self.give_job(producer, (kind, &key), &mut workers);
             if !is_smooth {
                 break;
@@ -85,9 +85,9 @@ impl World {
         let put = Action::Queue(kind, QueueStep::Put(vec![self.load.value()]));
         self.send_requests(producer, vec![(key.to_vec(), put)], false);
         // The clock of a node that yields may run fast by a tenth.
-        let limit = self.now + YIELD_MAX * 9 / 10 - STEP;
-        while self.now < limit && self.failure.is_none() {
-            self.run_until(self.now + STEP);
+        let limit = self.scheduler.now() + YIELD_MAX * 9 / 10 - STEP;
+        while self.scheduler.now() < limit && !self.has_failed() {
+            self.pass(STEP);
             let has_job = |worker: &&mut Worker| match worker
                 .request
                 .map(|request| &self.load.requests[request].state)

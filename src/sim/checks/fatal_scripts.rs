@@ -4,8 +4,8 @@
 use std::time::Duration;
 
 use super::ending::RECOVERY_MAX;
-use crate::clients::requests::take_all;
 use crate::features::Feature;
+use crate::resp::take_all;
 use crate::world::World;
 
 /// Increments a key. With an argument it then calls TIME, which is fatal in the simulator.
@@ -23,7 +23,7 @@ impl World {
     pub fn survive_a_fatal_script(&mut self) {
         let can_delegate =
             self.nodes.len() >= 3 && self.oracle.members.level().rules().has_pipelines;
-        if self.failure.is_some() || !self.plan.has(Feature::FatalScripts) || !can_delegate {
+        if self.has_failed() || !self.plan.has(Feature::FatalScripts) || !can_delegate {
             return;
         }
         self.wait_for_idle_logs();
@@ -79,7 +79,7 @@ impl World {
             self.send_line(rival, "INCR contested");
             self.send_line(client, line);
             let pause = Duration::from_micros(self.rng.below(2_000));
-            self.run_until(self.now + pause);
+            self.pass(pause);
         }
         self.wait("fresh requests end", RECOVERY_MAX, |world| {
             let mut bytes = world.load.clients[client].replies.clone();

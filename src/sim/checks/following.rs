@@ -10,11 +10,11 @@ use nodesync_base::rng::Rng;
 use nodesync_base::types::{Database, Progress, UnixTime};
 
 use super::ending::{RECOVERY_MAX, SERVICE_MAX};
-use crate::clients::requests::parse;
 use crate::features::Feature;
 use crate::linearizability::Seen;
 use crate::options::Options;
 use crate::report::Report;
+use crate::resp::parse;
 use crate::state::SimEvent;
 use crate::state::source::{COUNTERS, LEASES, Name, PAIR, SourceCall, SourceModel};
 use crate::state::source_objects::OBJECT_KEYS;
@@ -30,11 +30,11 @@ const CALLERS: usize = 3;
 
 impl World {
     /// Starts the source, and the clients of the cluster.
-    pub fn begin_source(&mut self) {
-        let mut source = SourceModel::new(Rng::new(!self.fault_seed), self.plan.features);
+    pub fn begin_source(&mut self, seed: u64) {
+        let mut source = SourceModel::new(Rng::new(seed), self.plan.features);
         source.callers = (0..CALLERS).map(|_| (self.add_reader(0), None)).collect();
         self.source = Some(source);
-        self.schedule(self.now, SimEvent::Source);
+        self.scheduler.at_once(SimEvent::Source);
     }
 
     /// The source executes a command, and one client of the cluster has its turn.
@@ -42,10 +42,13 @@ impl World {
         let time = UnixTime(self.wall(0) / 1000);
         let Some(source) = self.source.as_mut().filter(|source| !source.is_quiet) else { return };
         source.execute(time);
-        if !self.calm && source.rng.chance(1, FAULT_EVERY) {
+        if !self.nemesis.is_calm() && source.rng.chance(1, FAULT_EVERY) {
             source.generation += 1;
             match source.rng.below(4) {
-                0 => source.down_until = self.now + Duration::from_millis(source.rng.below(800)),
+                0 => {
+                    source.down_until =
+                        self.scheduler.now() + Duration::from_millis(source.rng.below(800))
+                }
                 1 => source.change_id(true),
                 2 => source.change_id(false),
                 _ => {}
@@ -53,7 +56,7 @@ impl World {
         }
         let pause = Duration::from_micros(1 + source.rng.below(PAUSE_MICROS));
         let caller = source.rng.below(CALLERS as u64) as usize;
-        self.schedule(self.now + pause, SimEvent::Source);
+        self.scheduler.after(pause, SimEvent::Source);
         self.caller_turn(caller);
     }
 
@@ -162,9 +165,9 @@ impl World {
 
     /// The whole run. A broken promise is in `failure` afterwards.
     pub fn live_following(&mut self, options: &Options) -> Report {
-        let end = self.now + self.plan.quiet + self.plan.trouble;
+        let end = self.scheduler.now() + self.plan.quiet + self.plan.trouble;
         self.run_for(end, options.steps.unwrap_or(u64::MAX));
-        let steps = self.steps;
+        let steps = self.scheduler.steps();
         self.calm_down();
         self.await_healing();
         self.wait("the highest node leads, and follows the source", RECOVERY_MAX, |world| {
@@ -203,7 +206,7 @@ impl World {
     /// After REPLICAOF NO ONE, another node at once counts on from the source's last value.
     fn end_following(&mut self) {
         // Calls that are under way end first.
-        self.run_until(self.now + 2 * self.plan.request_timeout);
+        self.pass(2 * self.plan.request_timeout);
         self.wait("all nodes catch up with the source", RECOVERY_MAX, World::all_have_caught_up);
         let count = self.source.as_ref().map_or(0, |source| source.data[&COUNTERS[0]].0);
         let last = self.nodes.len() - 1;

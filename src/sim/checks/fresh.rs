@@ -6,12 +6,11 @@ use std::time::Duration;
 
 use super::ending::{RECOVERY_MAX, SERVICE_MAX};
 use crate::bank::Reply;
-use crate::clients::requests::{parse, take_all};
 use crate::faults::Fault;
 use crate::linearizability::queue::QueueKind::List;
 use crate::linearizability::queue::QueueStep;
 use crate::linearizability::{Action, Condition, Seen};
-use crate::node::sessions::encoded;
+use crate::resp::{encoded, parse, take_all};
 use crate::state::{KeyAction, QUEUES, RequestState};
 use crate::world::World;
 
@@ -65,7 +64,7 @@ impl World {
             }
         }
         let left = self.try_fresh(fresh, |_, _| false);
-        if !left.is_empty() && self.failure.is_none() {
+        if !left.is_empty() && !self.has_failed() {
             self.fail("fresh requests are served", format!("{left:?}"));
         }
         self.serve_slow_scripts();
@@ -74,7 +73,7 @@ impl World {
     /// At each node a client waits for an element, and gets it soon after a client of another node
     /// has put it in.
     pub fn serve_waiting_clients(&mut self) {
-        let (begun, count) = (self.now, self.nodes.len());
+        let (begun, count) = (self.scheduler.now(), self.nodes.len());
         let key = |node| format!("{}-fresh-{node}", QUEUES[0]).into_bytes();
         let mut waiting = Vec::new();
         for node in 0..count {
@@ -83,7 +82,7 @@ impl World {
             let parts = vec![(key(node), Action::Queue(List, step))];
             waiting.extend(self.send_requests(client, parts, false));
         }
-        self.run_until(self.now + WAIT / 8);
+        self.pass(WAIT / 8);
         let mut puts = Vec::new();
         for node in 0..count {
             let client = self.add_client((node + 1) % count);
@@ -113,7 +112,7 @@ impl World {
 
     /// A slow script is served beside writers, and then beside fields that expire.
     fn serve_slow_scripts(&mut self) {
-        if self.plan.slow_script_every == 0 || !self.has_scripts() || self.failure.is_some() {
+        if self.plan.slow_script_every == 0 || !self.has_scripts() || self.has_failed() {
             return;
         }
         let every = std::mem::replace(&mut self.plan.slow_script_every, 1);
@@ -132,23 +131,23 @@ impl World {
                 number += 1;
                 world.send_line(*client, &rival(number));
             }
-            world.run_until(world.now + RIVAL_PAUSE);
+            world.pass(RIVAL_PAUSE);
         };
         (0..8).for_each(|_| compete(self));
         for _ in 0..ATTEMPTS {
             let node = self.rng.below(self.nodes.len() as u64) as usize;
-            let (client, limit) = (self.add_reader(node), self.now + SERVICE_MAX);
+            let (client, limit) = (self.add_reader(node), self.scheduler.now() + SERVICE_MAX);
             let reply = |world: &World| parse(&world.load.clients[client].replies).map(|it| it.0);
             self.send_line(client, &format!("EVAL {SLOW_SCRIPT} 0"));
-            while self.failure.is_none() && self.now < limit && reply(self).is_none() {
+            while !self.has_failed() && self.scheduler.now() < limit && reply(self).is_none() {
                 compete(self);
             }
-            if self.failure.is_some() {
+            if self.has_failed() {
                 return;
             }
             if matches!(reply(self), Some(Ok(Seen::Integer(_)))) {
                 // The later checks need a cluster at rest.
-                return self.run_until(self.now + self.plan.request_timeout);
+                return self.pass(self.plan.request_timeout);
             }
             replies.push(reply(self));
         }
@@ -210,7 +209,7 @@ impl World {
         for (key, kind) in self.load.queues() {
             let look = Action::Queue(kind, QueueStep::Look);
             let left = self.try_fresh(vec![(client, vec![(key, look)], false)], |_, _| false);
-            if self.failure.is_some() {
+            if self.has_failed() {
                 return;
             }
             if !left.is_empty() {
@@ -233,7 +232,7 @@ impl World {
                 sent.push((requests, (client, parts, eventual)));
             }
             self.wait("fresh requests end", SERVICE_MAX, |world| world.load.all_ended());
-            if self.failure.is_some() {
+            if self.has_failed() {
                 return fresh;
             }
             for (mut requests, again) in sent {
@@ -248,7 +247,7 @@ impl World {
             if fresh.is_empty() {
                 break;
             }
-            self.run_until(self.now + PAUSE);
+            self.pass(PAUSE);
         }
         fresh
     }
@@ -257,14 +256,14 @@ impl World {
     /// or a refusal that names the disk; all other clients get results.
     pub fn serve_with_one_full_disk(&mut self) {
         let fits = self.nodes.len() >= 3 && self.plan.segment_bytes <= SEGMENT_MAX;
-        if self.failure.is_some() || !self.plan.faults.contains(&Fault::DiskFull) || !fits {
+        if self.has_failed() || !self.plan.faults.contains(&Fault::DiskFull) || !fits {
             return;
         }
         // An operator may still wait for the end of a member. A newcomer has no vote, and a node
         // that had trouble takes no leadership over.
         self.wait("all nodes are fit to lead", RECOVERY_MAX, |world| {
             let all_vote = world.oracle.members.voters() == world.nodes.len()
-                && world.asked.iter().all(|(until, _)| *until < world.now);
+                && world.requested.are_settled(world.scheduler.now());
             let processes =
                 world.nodes.iter().enumerate().filter_map(|(node, machine)| {
                     Some((machine.process.as_ref()?, world.local(node)))
@@ -287,12 +286,12 @@ impl World {
                 self.send_requests(*client, vec![(key, set(value))], false);
             }
             self.wait("fresh requests end", SERVICE_MAX, |world| world.load.all_ended());
-            if self.failure.is_some() {
+            if self.has_failed() {
                 return;
             }
         }
         if is_full(self) {
-            self.run_until(self.now + 4 * self.plan.settings.election_timeout);
+            self.pass(4 * self.plan.settings.election_timeout);
             // On a slow network the filling has left some behind, and no majority serves quickly.
             self.wait("all nodes but the full one have caught up", RECOVERY_MAX, |world| {
                 let others = world.nodes.iter().enumerate().filter(|(node, _)| *node != full);
@@ -321,7 +320,7 @@ impl World {
         });
         let broken = refused.map(|at| format!("{:?}", self.load.requests[*at]));
         let broken = broken.or_else(|| (!left.is_empty()).then(|| format!("{left:?}")));
-        if let Some(how) = broken.filter(|_| self.failure.is_none()) {
+        if let Some(how) = broken.filter(|_| !self.has_failed()) {
             self.fail("a node with a full disk answers", format!("#{full} is full: {how}"));
         }
     }

@@ -9,7 +9,8 @@ use nodesync_storage::testing::cold::noise;
 use super::ending::RECOVERY_MAX;
 use crate::clients::memory::logical_memory;
 use crate::features::Feature;
-use crate::world::{SimNode, World};
+use crate::state::node::SimNode;
+use crate::world::World;
 
 /// The disks have space for about this many bytes of new data, and for a segment of it.
 const DATA_BYTES: u64 = 10_000;
@@ -26,7 +27,7 @@ const ATTEMPTS: u32 = 5;
 impl World {
     /// Fills all disks, deletes the data, and writes again.
     pub fn recover_from_full_disks(&mut self) {
-        if self.failure.is_some() || !self.plan.has(Feature::FullDisks) {
+        if self.has_failed() || !self.plan.has(Feature::FullDisks) {
             return;
         }
         // Below this level a leader does not learn the headroom of its followers.
@@ -63,13 +64,13 @@ impl World {
     /// Fills the disk of another node than the client's, and writes more log than fits into memory.
     fn write_beside_a_full_disk(&mut self, node: usize, client: usize) {
         let full = &self.nodes[(node + 1) % self.nodes.len()];
-        let has_other_majority = self.oracle.members.voters() >= 3 && self.failure.is_none();
+        let has_other_majority = self.oracle.members.voters() >= 3 && !self.has_failed();
         let Some(process) = full.process.as_ref().filter(|_| has_other_majority) else { return };
         let data = logical_memory(&process.writer.store());
         let free = FREE_BYTES + data / 8;
         full.disk.files.set_capacity(Some(full.disk.files.used_bytes()));
         self.plan.calm_memory_max = data + free;
-        self.run_until(self.now + SETTLING);
+        self.pass(SETTLING);
         let value_len = (self.plan.limits.request_bytes_max / 2).min(400);
         let line = format!("SET churn {}", "x".repeat(value_len));
         for count in 0..2 * free / value_len as u64 {
@@ -107,7 +108,7 @@ impl World {
         });
         let capacity = needs.max();
         self.nodes.iter().for_each(|machine| machine.disk.files.set_capacity(capacity));
-        self.run_until(self.now + SETTLING);
+        self.pass(SETTLING);
         capacity.unwrap_or(0)
     }
 
@@ -117,7 +118,7 @@ impl World {
             if self.call(client, line).is_ok() {
                 return Ok(());
             }
-            self.run_until(self.now + SETTLING);
+            self.pass(SETTLING);
         }
         self.call(client, line).map(drop)
     }

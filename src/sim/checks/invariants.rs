@@ -14,10 +14,12 @@ use nodesync_store::{Applied, ApplyError, Snapshot};
 use super::overlap::count_dependencies;
 use crate::clients::memory::bounded_size;
 use crate::features::Feature;
+use crate::state::ids::position_of;
+use crate::state::node::SimNode;
 use crate::state::oracle::{Committed, hash, hash_applied, versions_before};
 use crate::trace::{mix, mix_bytes};
 use crate::words;
-use crate::world::{SimNode, World};
+use crate::world::World;
 
 /// Each of a node's 32 rounds in flight may end a claim. One more may end, and one begin.
 const PENDING_CLAIMS_MAX: usize = 34;
@@ -40,7 +42,7 @@ impl World {
             let how = format!("{voter} voted in term {term} for {first}, then for {vote}");
             self.fail("a node votes once in a term", how);
         }
-        self.after_vote(self.position(voter));
+        self.after_vote(position_of(voter));
     }
 
     /// A node has lost its directory. Its votes for itself are void: they counted only in its own
@@ -305,7 +307,7 @@ impl World {
         let stalled = if takes_many { self.oracle.waiting_snapshots_max } else { 0 };
         let snapshots = self.oracle.snapshot_bytes * (8 + stalled) + self.nodes[node].spilled_bytes;
         // A segment grows to hold an upload.
-        let has_uploads = self.calm && self.plan.has(Feature::LongRequests);
+        let has_uploads = self.nemesis.is_calm() && self.plan.has(Feature::LongRequests);
         let entry_max = if has_uploads { self.oracle.entry_bytes_max.max(ONE) } else { ONE };
         let segments = 20 * self.plan.segment_bytes.max(entry_max as u64);
         let log =

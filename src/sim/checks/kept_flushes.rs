@@ -30,7 +30,7 @@ impl World {
         let client = self.add_reader(node);
         let is_done = |world: &mut World, line: &str| {
             let replies = world.pipeline(client, &["SELECT 12".into(), line.into()]);
-            world.failure.is_none() && replies.iter().all(Result::is_ok)
+            !world.has_failed() && replies.iter().all(Result::is_ok)
         };
         let has_first = is_done(self, "SET in-snapshot 1");
         self.snapshot_all(node);
@@ -67,10 +67,10 @@ impl World {
     }
 
     fn cut_power_during_a_snapshot(&mut self, node: usize) {
-        self.run_until(self.now + SETTLING);
+        self.pass(SETTLING);
         self.step(node, vec![Input::TakeSnapshot]);
         let micros = self.rng.below(2 * (self.plan.snapshot_micros + self.plan.sync_micros));
-        self.run_until(self.now + Duration::from_micros(micros));
+        self.pass(Duration::from_micros(micros));
         self.die(node, Death::PowerCut);
         self.note_loss(node, false);
         self.start(node);
@@ -80,13 +80,13 @@ impl World {
 
     /// Runs until a node's log relies on a snapshot of all that is committed now.
     fn snapshot_all(&mut self, node: usize) {
-        let (index, limit) = (self.oracle.commits(), self.now + RECOVERY_MAX);
-        while self.failure.is_none()
-            && self.now < limit
+        let (index, limit) = (self.oracle.commits(), self.scheduler.now() + RECOVERY_MAX);
+        while !self.has_failed()
+            && self.scheduler.now() < limit
             && self.nodes[node].disk.synced.snapshot.index < index
         {
             self.step(node, vec![Input::TakeSnapshot]);
-            self.run_until(self.now + Duration::from_millis(50));
+            self.pass(Duration::from_millis(50));
         }
         self.nodes[node].disk.remove_older_snapshots();
     }

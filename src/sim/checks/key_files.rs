@@ -11,7 +11,7 @@ impl World {
     pub fn check_key_files(&mut self, node: usize, meta: SnapshotMeta) {
         if self.plan.snapshot_limits.is_none()
             || !self.plan.reads_back(meta.index)
-            || self.has_flipped_bit(node)
+            || self.nodes[node].has_flipped_bit()
         {
             return;
         }

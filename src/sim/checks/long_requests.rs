@@ -8,9 +8,8 @@ use std::time::Duration;
 use nodesync_base::clock::Now;
 
 use super::ending::{RECOVERY_MAX, SERVICE_MAX};
-use crate::clients::requests::take_all;
 use crate::features::Feature;
-use crate::node::sessions::encoded;
+use crate::resp::{encoded, take_all};
 use crate::state::uploads::UPLOAD_BUDGET_BYTES;
 use crate::world::World;
 
@@ -63,14 +62,14 @@ impl World {
         }
         self.wait_for_idle_logs();
         // A member that has just started must hear of all its peers first.
-        self.run_until(self.now + self.plan.settings.election_timeout);
+        self.pass(self.plan.settings.election_timeout);
         let count = self.nodes.len();
         let holder = self.rng.below(count as u64) as usize;
         let first = self.begin_upload(holder);
         self.wait(SERVED, SERVICE_MAX, |world| world.reserved_for_uploads(holder) > 0);
         let rivals: Vec<_> = (0..3).map(|at| self.begin_upload((holder + at) % count)).collect();
         let fault_at = self.within_heartbeats(8);
-        while self.failure.is_none() && self.now < fault_at {
+        while !self.has_failed() && self.scheduler.now() < fault_at {
             self.run_and_check_uploads(None);
         }
         let failed = self.strike_upload(&first);
@@ -124,8 +123,8 @@ impl World {
             NodePauses => self.nodes[node].paused = true,
             NodeIsCutOff => {
                 for peer in (0..count).filter(|peer| *peer != node) {
-                    self.block(node, peer);
-                    self.block(peer, node);
+                    self.network.block(node, peer);
+                    self.network.block(peer, node);
                 }
             }
         }
@@ -134,9 +133,9 @@ impl World {
 
     /// Runs until all these uploads are done.
     fn finish_uploads(&mut self, mut uploads: Vec<Upload>, failed: Option<usize>) {
-        let limit = self.now + RECOVERY_MAX;
-        while self.failure.is_none() && !uploads.is_empty() {
-            if self.now > limit {
+        let limit = self.scheduler.now() + RECOVERY_MAX;
+        while !self.has_failed() && !uploads.is_empty() {
+            if self.scheduler.now() > limit {
                 let nodes: Vec<usize> = uploads.iter().map(|upload| upload.node).collect();
                 return self.fail(SERVED, format!("uploads wait at {nodes:?}{}", self.describe()));
             }
@@ -147,7 +146,7 @@ impl World {
 
     /// Sends the tail when it is due, and begins anew after an error. `None` once it is done.
     fn continue_upload(&mut self, mut upload: Upload) -> Option<Upload> {
-        if self.now < upload.tail_at {
+        if self.scheduler.now() < upload.tail_at {
             return Some(upload);
         }
         let Some(connection) = self.load.clients[upload.client].connection else {
@@ -165,7 +164,7 @@ impl World {
     /// Runs for a moment. The members that hear each other must stay within one share together,
     /// and a `failed` member within its own.
     fn run_and_check_uploads(&mut self, failed: Option<usize>) {
-        self.run_until(self.now + CHECK_INTERVAL);
+        self.pass(CHECK_INTERVAL);
         let reserved: Vec<usize> =
             (0..self.nodes.len()).map(|node| self.reserved_for_uploads(node)).collect();
         let apart = failed.map_or(0, |node| reserved[node]);

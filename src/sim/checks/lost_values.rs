@@ -26,7 +26,7 @@ impl World {
             && self.plan.has(Feature::Repair)
             && !self.plan.has(Feature::Replicaof)
             && self.oracle.members.level().rules().has_tiering;
-        if self.failure.is_some() || !is_on || self.rng.chance(1, 2) {
+        if self.has_failed() || !is_on || self.rng.chance(1, 2) {
             return;
         }
         self.wait_for_idle_logs();
@@ -63,20 +63,22 @@ impl World {
         self.nodes.iter_mut().for_each(|node| node.disk.is_doomed = true);
         self.send_line(client, EDIT);
         let node = self.rng.below(self.nodes.len() as u64) as usize;
-        let (awaits_decision, limit) = (self.rng.chance(1, 2), self.now + SERVICE_MAX);
-        while let Some(process) = self.nodes[node].process.as_ref().filter(|_| self.now < limit) {
+        let (awaits_decision, limit) = (self.rng.chance(1, 2), self.scheduler.now() + SERVICE_MAX);
+        while let Some(process) =
+            self.nodes[node].process.as_ref().filter(|_| self.scheduler.now() < limit)
+        {
             let promises = process.writer.store().promises();
             let promises = if awaits_decision { promises.decided() } else { promises };
-            if promises.last_index() > 0 || self.failure.is_some() {
+            if promises.last_index() > 0 || self.has_failed() {
                 break;
             }
-            self.run_until(self.now + Duration::from_micros(300));
+            self.pass(Duration::from_micros(300));
         }
         self.end_doom(node);
         self.die(node, Death::PowerCut);
         self.note_loss(node, false);
         self.start(node);
-        self.run_until(self.now + Duration::from_secs(1));
+        self.pass(Duration::from_secs(1));
     }
 
     /// The edit is acknowledged, so the nodes must wait until the fault passes.
@@ -86,7 +88,7 @@ impl World {
         (0..self.nodes.len()).for_each(|node| self.kill(node));
         self.nodes.iter_mut().for_each(|node| node.disk.is_doomed = true);
         (0..self.nodes.len()).for_each(|node| self.start(node));
-        self.run_until(self.now + Duration::from_secs(3));
+        self.pass(Duration::from_secs(3));
     }
 
     fn end_doom(&mut self, node: usize) {

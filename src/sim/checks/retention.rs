@@ -19,17 +19,11 @@ impl World {
         let disk = &self.nodes[node].disk;
         let read = disk.read_entries(wanted);
         if let Err(error) = &read
-            && !self.may_have_lost_entries(node)
+            && !self.nodes[node].may_have_lost_entries()
         {
             self.fail("the disk holds each evicted entry", format!("{wanted:?}: {error}"));
         }
         read.ok()
-    }
-
-    /// True if its disk was full, or a bit has flipped in a sealed segment.
-    fn may_have_lost_entries(&self, node: usize) -> bool {
-        let machine = &self.nodes[node];
-        machine.disk.was_full || machine.rotten.iter().any(|name| name.starts_with("wal-"))
     }
 
     /// After the sync of a job: the disk has the oldest entry that the replica counts on.
@@ -61,7 +55,7 @@ impl World {
         let may_give_way = self.plan.settings.retained_log_max.is_some()
             || self.plan.snapshots_failed > 0
             || self.nodes[from].disk.was_small
-            || self.may_have_lost_entries(from);
+            || self.nodes[from].may_have_lost_entries();
         let Some(process) = self.nodes[from].process.as_ref().filter(|_| !may_give_way) else {
             return;
         };

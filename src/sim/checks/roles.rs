@@ -9,8 +9,9 @@ use super::ending::RECOVERY_MAX;
 use super::fresh::set;
 use crate::faults::Fault;
 use crate::features::Feature;
+use crate::state::node::Duty;
 use crate::state::{Death, SimEvent, raise};
-use crate::world::{Duty, World};
+use crate::world::World;
 
 /// The floor passes a deletion within this many checkpoints.
 const CHECKPOINTS_MAX: u32 = 30;
@@ -73,23 +74,23 @@ impl World {
         }
         self.wait("all nodes follow the highest again", RECOVERY_MAX, |world| {
             world.all_serve_under_the_highest()
-                && world.asked.iter().all(|(until, _)| *until < world.now)
+                && world.requested.are_settled(world.scheduler.now())
         });
         if self.plan.has(Feature::Maintenance) {
             self.assign(highest, Duty::Maintenance);
             self.write_at(highest, "a member in maintenance serves");
-            self.run_until(self.now + 2 * self.plan.settings.takeover_delay);
+            self.pass(2 * self.plan.settings.takeover_delay);
         }
         if self.plan.has(Feature::Standbys) {
             self.assign(highest, Duty::Standby);
             self.write_at(highest, "a standby serves");
             self.assign(highest, Duty::FullStandby);
-            self.run_until(self.now + self.plan.settings.election_timeout);
+            self.pass(self.plan.settings.election_timeout);
             self.write_at(highest - 1, "a full standby stops no write");
             self.die(highest, Death::Killed);
             self.note_loss(highest, false);
             self.pass_a_deletion(highest - 1);
-            self.schedule(self.now, SimEvent::Start(highest));
+            self.scheduler.at_once(SimEvent::Start(highest));
         }
         self.assign(highest, Duty::Voter);
         self.wait("the highest node returns", RECOVERY_MAX, World::all_serve_under_the_highest);
@@ -104,7 +105,7 @@ impl World {
     /// A new client of this node writes, in the eventual mode if the run has it.
     fn write_at(&mut self, node: usize, promise: &'static str) {
         // A cluster that follows a source takes no client's write.
-        if self.failure.is_some() || self.source.is_some() {
+        if self.has_failed() || self.source.is_some() {
             return;
         }
         let client = self.add_client(node);
@@ -121,19 +122,19 @@ impl World {
         // Versions that are ahead of the clocks keep their tombstones in any case.
         let may_be_ahead = self.plan.faults.contains(&Fault::ClocksAhead);
         let Some(process) = &self.nodes[leader].process else { return };
-        if self.failure.is_some() || self.source.is_some() || may_be_ahead {
+        if self.has_failed() || self.source.is_some() || may_be_ahead {
             return;
         }
         let (store, client) = (process.writer.store(), self.add_reader(leader));
         self.call(client, "DEL passed").ok();
         let deleted = store.version(b"passed");
         for _ in 0..CHECKPOINTS_MAX {
-            if self.failure.is_some() || store.floor_of(Database::of(b"passed")) >= deleted {
+            if self.has_failed() || store.floor_of(Database::of(b"passed")) >= deleted {
                 return;
             }
             // An idle log gets no checkpoint.
             self.call(client, "SET busy 1").ok();
-            self.run_until(self.now + self.plan.settings.checkpoint_interval);
+            self.pass(self.plan.settings.checkpoint_interval);
         }
         self.fail("tombstones go while a standby is dead", self.describe());
     }

@@ -45,7 +45,7 @@ impl World {
         let is_first = self.plan.has_searchers() && self.searchers.history.is_empty();
         if is_first && process.writer.applied().index == self.sown {
             let _observer = self.nodes[leader].disk.files.observe();
-            self.searchers.history.push((self.now, searchable(&process.writer)));
+            self.searchers.history.push((self.scheduler.now(), searchable(&process.writer)));
             self.searchers.entries.push(self.sown);
         }
     }
@@ -59,7 +59,7 @@ impl World {
         self.searchers.applied = index;
         let (state, history) = (searchable(&process.writer), &mut self.searchers.history);
         if history.last().is_none_or(|(_, last)| *last != state) {
-            history.push((self.now, state));
+            history.push((self.scheduler.now(), state));
             self.searchers.entries.push(index);
         }
     }

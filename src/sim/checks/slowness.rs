@@ -7,9 +7,9 @@ use nodesync_base::clock::Now;
 use nodesync_base::types::Term;
 
 use super::ending::SERVICE_MAX;
-use crate::clients::requests::parse;
 use crate::faults::Slowness;
 use crate::features::Feature;
+use crate::resp::parse;
 use crate::world::World;
 
 /// The time for which the fault lasts, unless a failover takes longer.
@@ -66,31 +66,32 @@ impl World {
         self.wait("all nodes agree", SERVICE_MAX, World::all_agree);
         let highest = self.nodes.len() - 1;
         self.note(highest, [41, fault as u64, 0], || format!("SLOW: {slowness:?}, {fault:?}"));
-        self.slowness = slowness;
-        self.run_until(self.now + MEASURING);
+        self.nemesis.set_slowness(slowness);
+        self.pass(MEASURING);
         let client =
             self.add_reader(if fault == GrayFault::NeededFollowerPauses { highest } else { 0 });
         let gap_max =
             8 * (self.plan.settings.election_timeout + slowness.round_trip) + 12 * slowness.sync;
-        let (first_term, began, mut errors) = (self.latest_term(), self.now, Vec::new());
+        let (first_term, began, mut errors) =
+            (self.latest_term(), self.scheduler.now(), Vec::new());
         let (mut commits, mut committed_at) = (self.oracle.commits(), began);
         self.send_line(client, "DEL slow");
-        while self.failure.is_none() && self.now <= began + DURATION.max(gap_max + STEP) {
+        while !self.has_failed() && self.scheduler.now() <= began + DURATION.max(gap_max + STEP) {
             self.drive_gray_fault(fault, began);
-            self.run_until(self.now + STEP);
+            self.pass(STEP);
             if let Some((reply, _)) = parse(&self.load.clients[client].replies) {
                 errors.extend(reply.err());
                 self.load.clients[client].replies.clear();
                 self.send_line(client, "DEL slow");
             }
             if self.oracle.commits() > commits {
-                (commits, committed_at) = (self.oracle.commits(), self.now);
+                (commits, committed_at) = (self.oracle.commits(), self.scheduler.now());
             }
             if self.latest_term() > first_term + TERMS_MAX {
                 let how = format!("{slowness:?}, {fault:?}: over {TERMS_MAX} new terms");
                 self.fail("a slow group holds few elections", how);
             }
-            if self.now.since(committed_at) > gap_max {
+            if self.scheduler.now().since(committed_at) > gap_max {
                 let how = format!("{slowness:?}, {fault:?}: no commit for {gap_max:?}");
                 self.fail("a slow group keeps committing", how + &self.describe());
             }
@@ -108,7 +109,7 @@ impl World {
     /// Brings the nodes into the state that the fault has at this moment.
     fn drive_gray_fault(&mut self, fault: GrayFault, began: Now) {
         let (settings, highest) = (&self.plan.settings, self.nodes.len() - 1);
-        let (timeout, age) = (settings.election_timeout, self.now.since(began));
+        let (timeout, age) = (settings.election_timeout, self.scheduler.now().since(began));
         let is_in = |lasts: Duration, rests: Duration| {
             age.as_micros() % (lasts + rests).as_micros() < lasts.as_micros()
         };
@@ -118,7 +119,7 @@ impl World {
         match fault {
             GrayFault::Death => self.set_running(highest, false),
             GrayFault::Stall => {
-                let stall = 2 * settings.disk_timeout + 5 * self.slowness.sync;
+                let stall = 2 * settings.disk_timeout + 5 * self.nemesis.slowness().sync;
                 self.nodes[highest].disk_stalled_until = began + stall;
             }
             GrayFault::NeededFollowerPauses => {

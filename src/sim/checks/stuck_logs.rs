@@ -28,14 +28,14 @@ impl World {
     /// own, so reads may fail.
     fn read_under_a_new_leader(&mut self) {
         self.wait_for_idle_logs();
-        let (leader, limit) = (self.nodes.len() - 1, self.now + SERVICE_MAX);
+        let (leader, limit) = (self.nodes.len() - 1, self.scheduler.now() + SERVICE_MAX);
         self.send_for_key(leader, set("committed".into()));
-        while self.failure.is_none() && !self.load.all_ended() && self.now < limit {
-            self.run_until(self.now + GLANCE);
+        while !self.has_failed() && !self.load.all_ended() && self.scheduler.now() < limit {
+            self.pass(GLANCE);
         }
         self.stick_logs(true);
         self.kill(leader);
-        self.run_until(self.now + self.plan.settings.election_timeout * 4);
+        self.pass(self.plan.settings.election_timeout * 4);
         (0..leader).for_each(|node| self.send_for_key(node, Action::Get));
         self.wait("fresh requests end", SERVICE_MAX, |world| world.load.all_ended());
         self.stick_logs(false);
@@ -51,7 +51,7 @@ impl World {
         nodes.clone().for_each(|node| self.send_for_key(node, Action::Get));
         let settings = &self.plan.settings;
         let stall = settings.disk_timeout + settings.election_timeout * 4;
-        self.run_until(self.now + stall);
+        self.pass(stall);
         self.coverage.exercise(Feature::StuckLogs);
         let read = |node| (self.add_client(node), vec![(KEY.to_vec(), Action::Get)], false);
         let reads = nodes.map(read).collect();
@@ -70,7 +70,7 @@ impl World {
             let mut all = processes.map(|process| process.shell.replica().status());
             world.all_serve_under_the_highest()
                 && world.all_drained()
-                && world.asked.iter().all(|(until, _)| *until < world.now)
+                && world.requested.are_settled(world.scheduler.now())
                 && all.all(|it| it.durable == it.last && it.commit == it.last && !it.disk_full)
         });
     }

@@ -31,14 +31,13 @@ impl World {
         }
         self.wait("all nodes follow the highest again", RECOVERY_MAX, |world| {
             world.all_serve_under_the_highest()
-                && world.asked.iter().all(|(until, _)| *until < world.now)
+                && world.requested.are_settled(world.scheduler.now())
                 && world.oracle.members.level().rules().has_deletion_history
                 && world.all_drained()
         });
         // A follower may lose results, because a snapshot can overtake their entries.
         let node = self.nodes.len() - 1;
-        let Some(process) = self.nodes[node].process.as_ref().filter(|_| self.failure.is_none())
-        else {
+        let Some(process) = self.nodes[node].process.as_ref().filter(|_| !self.has_failed()) else {
             return;
         };
         let store = process.writer.store();
@@ -68,7 +67,7 @@ impl World {
             self.fail("WATCH ignores the deletions of other keys", format!("#{node}"));
         }
         self.plan.calm_memory_max = 0;
-        self.schedule(self.now, SimEvent::Start(0));
+        self.scheduler.at_once(SimEvent::Start(0));
         self.wait("the dead member returns", RECOVERY_MAX, World::all_serve_under_the_highest);
         // Until then an idle log gets checkpoints.
         self.call(worker, "DEL next-job").ok();
@@ -81,19 +80,23 @@ impl World {
         let pause = self.plan.settings.election_timeout * 3;
         // A node that hears no peer stamps writes itself. Its heartbeats keep it alive.
         for peer in 1..=leader {
-            self.link(peer, holder).loses = Some(|_| true);
-            self.link(holder, peer).loses = Some(|it| matches!(it.message, Message::Spread(_)));
+            self.network.set_loss(peer, holder, Some(|_| true));
+            self.network.set_loss(
+                holder,
+                peer,
+                Some(|it| matches!(it.message, Message::Spread(_))),
+            );
         }
-        self.run_until(self.now + pause);
+        self.pass(pause);
         let [writer, worker] = [holder, leader].map(|node| self.add_reader(node));
         let is_acknowledged = self.call(writer, "WITH eventual SET undrained 1").is_ok();
-        (1..=leader).for_each(|peer| self.link(peer, holder).loses = None);
-        self.run_until(self.now + pause);
+        (1..=leader).for_each(|peer| self.network.set_loss(peer, holder, None));
+        self.pass(pause);
         // Only an eventual write takes the versions of the log to the time of day.
         self.call(worker, "WITH eventual SET later 1").ok();
         self.call(worker, &deletion(0)).ok();
-        self.run_until(self.now + pause);
-        (1..=leader).for_each(|peer| self.link(holder, peer).loses = None);
+        self.pass(pause);
+        (1..=leader).for_each(|peer| self.network.set_loss(holder, peer, None));
         self.wait("the held write drains", RECOVERY_MAX, |world| {
             world.all_serve_under_the_highest() && world.all_drained()
         });

@@ -1,8 +1,7 @@
 //! The clients that send [bursts](crate::state::bursts).
 
-use super::requests::take_all;
 use crate::features::Feature;
-use crate::node::sessions::encoded;
+use crate::resp::{encoded, take_all};
 use crate::state::bursts::Burst;
 use crate::world::World;
 
@@ -14,7 +13,7 @@ impl World {
     pub fn tend_bursts(&mut self, node: usize) {
         self.judge_burst();
         // A restore of another group would take the string back in time. So groups wait for calm.
-        let may_begin = !self.calm
+        let may_begin = !self.nemesis.is_calm()
             && self.membership.is_none()
             && self.bursts.open.is_none()
             && self.oracle.members.level().rules().has_memory_limit;

@@ -15,7 +15,8 @@ use nodesync_store::testing::replay::{repeat, values};
 use nodesync_store::{Change, Writer};
 
 use crate::nemesis::seeding::is_sown;
-use crate::node::sessions::{RecordingView, converse, encoded, server_info};
+use crate::node::sessions::{RecordingView, converse, server_info};
+use crate::resp::encoded;
 use crate::state::SimEvent;
 use crate::state::feed_readers::{FeedCall, FeedReader, FeedReply, Told, parse, told};
 use crate::world::World;
@@ -42,7 +43,7 @@ impl World {
         let pause = Duration::from_micros(1 + rng.below(PAUSE_MICROS));
         let at = rng.below(self.feed_readers.readers.len() as u64) as usize;
         let (leaves, to) = (rng.chance(1, 20), rng.below(self.nodes.len() as u64) as usize);
-        self.schedule(self.now + pause, SimEvent::ReadFeed);
+        self.scheduler.after(pause, SimEvent::ReadFeed);
         let FeedReader { node, life, ref driver, call, .. } = self.feed_readers.readers[at];
         if leaves || driver.is_none() || self.life(node) != Some(life) {
             // A reply on its way is lost.

@@ -13,7 +13,7 @@ const REGISTERS: u64 = 3;
 impl World {
     /// A client uses a register or a queue in a document, two documents at once, or sketches.
     pub fn use_documents(&mut self, client: usize) {
-        let own_time = self.now.0 / 500_000;
+        let own_time = self.scheduler.now().0 / 500_000;
         let (key, action) = match self.rng.below(10) {
             0..5 => {
                 // A register must be set before it can be increased, so it lives longer than a key.

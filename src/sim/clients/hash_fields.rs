@@ -14,7 +14,7 @@ use crate::world::World;
 impl World {
     /// A client uses a field with a deadline.
     pub fn use_fields(&mut self, client: usize) {
-        let (own_time, number) = (self.now.0 / 500_000, self.rng.below(4));
+        let (own_time, number) = (self.scheduler.now().0 / 500_000, self.rng.below(4));
         let field = format!("f{own_time}/{number}");
         // Every other hash has a counter, which has no deadline.
         let action = match number == 0 && own_time.is_multiple_of(2) {
@@ -27,7 +27,7 @@ impl World {
     /// Counts the hashes with expiring fields that a node's latest entry has written.
     pub fn count_expiring_fields(&mut self, node: usize) {
         let Some(process) = &self.nodes[node].process else { return };
-        if !self.plan.has(Feature::FieldExpiry) || self.calm {
+        if !self.plan.has(Feature::FieldExpiry) || self.nemesis.is_calm() {
             return;
         }
         let store = process.writer.store();

@@ -13,7 +13,8 @@ use nodesync_store::Store;
 
 use crate::features::Feature;
 use crate::state::TAGS;
-use crate::world::{Duty, World};
+use crate::state::node::Duty;
+use crate::world::World;
 
 /// The length of the greedy client's values.
 const VALUE_LEN: u32 = 4_000;
@@ -49,12 +50,16 @@ impl World {
             return 1;
         }
         // A source has little data, so the bound falls below it in every third second.
-        let is_squeezed = self.source.is_some() && (self.age_micros() / 1_000_000) % 3 == 2;
-        if is_squeezed && self.plan.has(Feature::Maxmemory) && !self.calm {
+        let is_squeezed =
+            self.source.is_some() && (self.scheduler.age_micros() / 1_000_000) % 3 == 2;
+        if is_squeezed && self.plan.has(Feature::Maxmemory) && !self.nemesis.is_calm() {
             return 1;
         }
-        let lowest =
-            if self.calm { self.plan.calm_memory_max } else { self.plan.settings.memory_max };
+        let lowest = if self.nemesis.is_calm() {
+            self.plan.calm_memory_max
+        } else {
+            self.plan.settings.memory_max
+        };
         lowest + lowest / 10 * node as u64
     }
 
@@ -66,8 +71,10 @@ impl World {
             process.shell.replica().committed_members().level().rules().has_memory_limit;
         let mut inputs = vec![process.measure_store()];
         let is_following = self.plan.has(Feature::Replicaof);
-        inputs
-            .extend((self.calm || is_following).then(|| Input::MemoryBound(self.memory_max(node))));
+        inputs.extend(
+            (self.nemesis.is_calm() || is_following)
+                .then(|| Input::MemoryBound(self.memory_max(node))),
+        );
         self.step(node, inputs);
         self.send_hints(node);
         if self.plan.has(Feature::Bursts) {
@@ -79,7 +86,7 @@ impl World {
         // fill all the room for pending requests, and the check of the disks expects less.
         let must_wait =
             self.membership.is_some() && Arc::strong_count(&self.greedy_inbox) > UNANSWERED_MAX;
-        if self.calm || !knows_limits || is_entering || must_wait || is_following {
+        if self.nemesis.is_calm() || !knows_limits || is_entering || must_wait || is_following {
             return;
         }
         let Some(request) = self.greedy_request(node, &store) else { return };

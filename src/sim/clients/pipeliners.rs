@@ -7,10 +7,10 @@ use std::time::Duration;
 use nodesync_base::types::{Database, Outcome};
 use nodesync_commands::{Command, Get};
 
-use super::requests::{encode, take_all};
 use crate::features::Feature;
 use crate::linearizability::Seen;
 use crate::pipelines::Pipeline;
+use crate::resp::{encode, take_all};
 use crate::serializability::End;
 use crate::state::SimEvent;
 use crate::state::pipeliners::{PIPELINERS, workload};
@@ -30,19 +30,19 @@ impl World {
     pub fn begin_pipeliners(&mut self) {
         self.pipeliners.workload = workload(1, self.plan.features, 0);
         self.pipeliners.clients = (0..PIPELINERS).map(|_| self.add_reader(0)).collect();
-        self.schedule(self.now, SimEvent::PipelinerTurn);
+        self.scheduler.at_once(SimEvent::PipelinerTurn);
     }
 
     /// One of them sends further requests, or hangs up with requests in flight.
     pub fn pipeliner_turn(&mut self) {
-        if self.calm {
+        if self.nemesis.is_calm() {
             return;
         }
         let hop_micros = self.plan.travel.delay_min_micros + self.plan.sync_micros;
         let rest_micros = if self.pipeliners.is_served { PAUSE_MICROS } else { BACKOFF_MICROS };
         let longest = if self.rng.chance(1, RUSH_TURNS) { rest_micros } else { hop_micros };
         let pause = Duration::from_micros(1 + self.rng.below(longest));
-        self.schedule(self.now + pause, SimEvent::PipelinerTurn);
+        self.scheduler.after(pause, SimEvent::PipelinerTurn);
         let nth = self.rng.below(PIPELINERS as u64) as usize;
         let client = self.pipeliners.clients[nth];
         match self.load.clients[client].connection {

@@ -10,7 +10,8 @@ use nodesync_protocol::{Push, Session};
 use nodesync_service::{Listeners, SessionDriver};
 
 use crate::mutant::Mutant;
-use crate::node::sessions::{RecordingView, converse, encoded, server_info};
+use crate::node::sessions::{RecordingView, converse, server_info};
+use crate::resp::encoded;
 use crate::state::SimEvent;
 use crate::state::audience::{RelayPacket, Talk, Talker, messages, text};
 use crate::world::World;
@@ -32,7 +33,7 @@ impl World {
         let at = rng.below(self.audience.talkers.len() as u64) as usize;
         let (choice, topic) = (rng.below(20), rng.below(TOPICS.len() as u64) as usize);
         let (messages, node) = (1 + rng.below(3), rng.below(self.nodes.len() as u64) as usize);
-        self.schedule(self.now + pause, SimEvent::Talk);
+        self.scheduler.after(pause, SimEvent::Talk);
         let Talker { node: own, life, ref driver, .. } = self.audience.talkers[at];
         if driver.is_none() || self.life(own) != Some(life) {
             if self.connect_talker(at, node) {
@@ -127,17 +128,18 @@ impl World {
 
     /// A publication travels to another node, or gets lost.
     fn relay(&mut self, from: usize, to: usize, relayed: Relayed) {
-        let link = &self.links[from * self.nodes.len() + to];
-        let (travel, is_calm, rng) = (&self.plan.travel, self.calm, &mut self.audience.rng);
-        if !link.up || link.blocks > 0 || (!is_calm && rng.chance(travel.lost, 1000)) {
+        let Some(life) = self.network.reachable_life(from, to) else { return };
+        let (travel, is_calm, rng) =
+            (&self.plan.travel, self.nemesis.is_calm(), &mut self.audience.rng);
+        if !is_calm && rng.chance(travel.lost, 1000) {
             return;
         }
-        let packet = RelayPacket { from, to, life: link.life, relayed, is_calm };
+        let packet = RelayPacket { from, to, life, relayed, is_calm };
         let copies = if !is_calm && rng.chance(travel.doubled, 1000) { 2 } else { 1 };
         let mut arrivals = Vec::new();
         for _ in 0..copies {
             let micros = travel.delay_min_micros + rng.below(travel.delay_spread_micros);
-            let mut at = self.now + Duration::from_micros(micros);
+            let mut at = self.scheduler.now() + Duration::from_micros(micros);
             // The reader of a connection that has broken may still have bytes, while the next
             // connection is in use.
             if !is_calm && rng.chance(1, 100) {
@@ -150,7 +152,7 @@ impl World {
             arrivals.push(at);
         }
         for at in arrivals {
-            self.schedule(at, SimEvent::Relayed(packet.clone()));
+            self.scheduler.at(at, SimEvent::Relayed(packet.clone()));
         }
     }
 

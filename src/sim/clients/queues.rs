@@ -12,12 +12,12 @@ use crate::state::{QUEUES, SimEvent, in_own_database};
 use crate::world::World;
 
 /// A client that waits for an element may leave within this time.
-const PATIENCE_MILLIS: u64 = 60;
+const LEAVE_WITHIN_MS: u64 = 60;
 
 impl World {
     /// A client uses a queue, or a counter in a hash.
     pub fn use_collections(&mut self, client: usize) {
-        let own_time = self.now.0 / 500_000;
+        let own_time = self.scheduler.now().0 / 500_000;
         // It has begun to work on an element.
         if let Some((kind, key, name)) = self.load.clients[client].work.take() {
             let step = QueueStep::ending(kind, name, self.rng.chance(2, 3));
@@ -48,8 +48,8 @@ impl World {
             && self.rng.chance(1, 4)
             && let Some(connection) = self.load.clients[client].connection
         {
-            let at = self.soon(PATIENCE_MILLIS);
-            self.schedule(at, SimEvent::HangUp { connection, request: sent.start });
+            let at = self.soon(LEAVE_WITHIN_MS);
+            self.scheduler.at(at, SimEvent::HangUp { connection, request: sent.start });
         }
     }
 

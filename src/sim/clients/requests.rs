@@ -12,6 +12,7 @@ use crate::features::Feature;
 use crate::linearizability::queue::QueueKind::Stream;
 use crate::linearizability::queue::QueueStep::{Await, AwaitWork, Look};
 use crate::linearizability::{Action, Seen};
+use crate::resp::{encode, parse};
 use crate::state::documents::{self, is_document};
 use crate::state::{
     KeyAction, MIXED, MONEY, PAIR, RequestState, SKETCHES, SimClient, SimEvent, SimRequest, TYPED,
@@ -21,7 +22,7 @@ use crate::words;
 use crate::world::World;
 
 /// A client hangs up when its first reply has not come within this many request time-outs.
-const PATIENCE: u32 = 3;
+const HANG_UP_TIMEOUTS: u32 = 3;
 
 /// The beginning of the name of a counter that all clients increment.
 const BUSY: &[u8] = b"k-busy";
@@ -29,11 +30,11 @@ const BUSY: &[u8] = b"k-busy";
 impl World {
     /// A client may send its next requests.
     pub fn client_turn(&mut self, client: usize) {
-        if self.calm {
+        if self.nemesis.is_calm() {
             return;
         }
         let think = Duration::from_micros(1 + self.rng.below(2 * self.plan.think_micros));
-        self.schedule(self.now + think, SimEvent::ClientTurn(client));
+        self.scheduler.after(think, SimEvent::ClientTurn(client));
         let node = self.load.clients[client].node;
         let up = self.nodes[node].process.as_ref().is_some_and(|process| !process.stopping);
         if !up && self.rng.chance(1, 10) {
@@ -48,7 +49,7 @@ impl World {
             return self.rush_to_busy_key(client);
         }
         if self.rng.chance(self.plan.eventual_share, 4) {
-            let parts = self.load.eventual_parts(client, self.now.0, &mut self.rng);
+            let parts = self.load.eventual_parts(client, self.scheduler.now().0, &mut self.rng);
             self.send_requests(client, parts, true);
             return;
         }
@@ -72,7 +73,7 @@ impl World {
 
     /// A client uses a key with a deadline, WATCH, or a transaction over two keys.
     fn use_time_or_transactions(&mut self, client: usize) {
-        let own_time = self.now.0 / 500_000;
+        let own_time = self.scheduler.now().0 / 500_000;
         // Any EXEC ends what an earlier WATCH of the connection guards.
         let mut open = self.load.clients[client].open.iter();
         let is_busy = open.any(|&request| self.load.requests[request].is_transaction());
@@ -106,21 +107,21 @@ impl World {
 
     /// False in calm if each load of the library was refused: every request must succeed then.
     fn calls_functions(&self, node: usize) -> bool {
-        let process = self.nodes[node].process.as_ref().filter(|_| self.calm);
+        let process = self.nodes[node].process.as_ref().filter(|_| self.nemesis.is_calm());
         self.plan.has(Feature::Functions)
             && process.is_none_or(|it| it.writer.store().libraries().function(b"any").is_some())
     }
 
     /// A client moves money by a script, or looks at it.
     fn move_money(&mut self, client: usize) {
-        let key = [MONEY, (self.now.0 / 500_000).to_string().as_bytes()].concat();
+        let key = [MONEY, (self.scheduler.now().0 / 500_000).to_string().as_bytes()].concat();
         let action = if self.rng.chance(1, 3) { Action::Get } else { Action::Increment(1) };
         self.send_requests(client, vec![(key, action)], false);
     }
 
     /// A client and the next two increment the same key at the same time.
     fn rush_to_busy_key(&mut self, first: usize) {
-        let key = [BUSY, (self.now.0 / 1_000_000).to_string().as_bytes()].concat();
+        let key = [BUSY, (self.scheduler.now().0 / 1_000_000).to_string().as_bytes()].concat();
         for next in first..first + 3 {
             let client = next % self.plan.clients;
             if (self.load.clients[client].open.len() as u64) < self.plan.pipeline {
@@ -138,7 +139,10 @@ impl World {
         if self.plan.eventual_share > 0 && self.rng.chance(1, 10) {
             return MIXED.to_vec();
         }
-        in_own_database(client, &format!("k{}-{}", self.now.0 / 500_000, self.rng.below(3)))
+        in_own_database(
+            client,
+            &format!("k{}-{}", self.scheduler.now().0 / 500_000, self.rng.below(3)),
+        )
     }
 
     /// A new client of a node.
@@ -160,7 +164,7 @@ impl World {
         }
         let first = self.load.requests.len();
         // No history of a key could be judged beside the searchers' flushes.
-        if self.plan.flushes_documents && !self.calm {
+        if self.plan.flushes_documents && !self.nemesis.is_calm() {
             parts.retain(|(key, _)| Database::of(key) != Database::ZERO);
             if parts.is_empty() {
                 return first..first;
@@ -187,7 +191,7 @@ impl World {
             && self.rng.chance(1, 4)
             && !is_watched(&parts[0].0, &parts[0].1);
         if loads {
-            encode(script_calls::load(self.now.0 / 300_000).into_iter(), &mut bytes);
+            encode(script_calls::load(self.scheduler.now().0 / 300_000).into_iter(), &mut bytes);
         }
         let selected = &mut self.load.clients[client].database;
         let mut skipped: Vec<usize> = parts
@@ -229,8 +233,8 @@ impl World {
             self.load.clients[client].open.push_back(number);
         }
         self.send_bytes(connection, &bytes, pieces);
-        let at = self.now + self.plan.request_timeout * PATIENCE;
-        self.schedule(at, SimEvent::HangUp { connection, request: first });
+        let at = self.scheduler.now() + self.plan.request_timeout * HANG_UP_TIMEOUTS;
+        self.scheduler.at(at, SimEvent::HangUp { connection, request: first });
         first..self.load.requests.len()
     }
 
@@ -355,7 +359,7 @@ impl World {
             _ => return,
         };
         // Money also moves by scripts, and any run may share jobs by a stream in calm.
-        if self.plan.has(feature) && !self.calm {
+        if self.plan.has(feature) && !self.nemesis.is_calm() {
             self.coverage.exercise(feature);
         }
     }
@@ -526,63 +530,4 @@ fn encode_typed(key: &[u8], action: &Action, out: &mut Vec<u8>) -> usize {
     };
     commands.iter().for_each(|words| encode(words.iter().map(|word| word.to_vec()), out));
     commands.len() - 1
-}
-
-/// Appends a request in RESP.
-pub fn encode(words: impl Iterator<Item = Vec<u8>>, out: &mut Vec<u8>) {
-    let words: Vec<Vec<u8>> = words.collect();
-    out.extend(format!("*{}\r\n", words.len()).bytes());
-    for word in words {
-        out.extend(format!("${}\r\n", word.len()).bytes());
-        out.extend(word);
-        out.extend_from_slice(b"\r\n");
-    }
-}
-
-/// The first reply and its length, if all of it has come. `Err` is an error reply.
-pub fn parse(bytes: &[u8]) -> Option<(Result<Seen, String>, usize)> {
-    let end = bytes.windows(2).position(|pair| pair == b"\r\n")?;
-    let (line, len) = (std::str::from_utf8(&bytes[1..end]).ok()?, end + 2);
-    let reply = match bytes[0] {
-        b'+' => Ok(Seen::Done),
-        b':' => line.parse().map(Seen::Integer).map_err(|_| line.to_owned()),
-        b'$' if line == "-1" => Ok(Seen::Nil),
-        b'$' => {
-            let value_len: usize = line.parse().ok()?;
-            let value = bytes.get(len..len + value_len)?;
-            bytes.get(len + value_len..len + value_len + 2)?;
-            return Some((Ok(Seen::Value(value.to_vec())), len + value_len + 2));
-        }
-        b'*' if line == "-1" => Ok(Seen::Nil),
-        b'*' => {
-            let (mut items, mut end) = (Vec::new(), len);
-            for _ in 0..line.parse::<usize>().ok()? {
-                let (item, len) = parse(&bytes[end..])?;
-                end += len;
-                items.push(item);
-            }
-            let item = |item: Result<Seen, String>| match item {
-                Err(error) if error.starts_with("WRONGTYPE ") => Ok(Seen::Failed),
-                item => item,
-            };
-            return Some((
-                items.into_iter().map(item).collect::<Result<_, _>>().map(Seen::List),
-                end,
-            ));
-        }
-        _ => Err(line.to_owned()),
-    };
-    Some((reply, len))
-}
-
-/// Takes the first `count` replies out of these bytes, if all of them have come.
-pub fn take_all(bytes: &mut Vec<u8>, count: usize) -> Option<Vec<Result<Seen, String>>> {
-    let (mut replies, mut end) = (Vec::new(), 0);
-    for _ in 0..count {
-        let (reply, len) = parse(&bytes[end..])?;
-        replies.push(reply);
-        end += len;
-    }
-    bytes.drain(..end);
-    Some(replies)
 }

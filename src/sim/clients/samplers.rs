@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use nodesync_base::rng::Rng;
 
-use super::requests::parse;
 use crate::features::Feature;
+use crate::journal::Broken;
 use crate::linearizability::Seen;
-use crate::node::sessions::encoded;
-use crate::state::compactions::{Broken, Readings, check_together, points};
+use crate::resp::{encoded, parse};
+use crate::state::compactions::{Readings, check_together, points};
 use crate::state::samplers::{Expected, Family, Point, RULES, Sampler};
 use crate::state::{SimEvent, TAGS};
 use crate::world::World;
@@ -43,30 +43,30 @@ impl World {
             let client = self.add_reader(0);
             self.samplers.all.push(Sampler { client, ..Sampler::default() });
         }
-        self.schedule(self.now, SimEvent::SamplerTurn);
+        self.scheduler.at_once(SimEvent::SamplerTurn);
     }
 
     /// A sampler looks for its replies, or sends its next pipeline.
     pub fn sampler_turn(&mut self) {
-        if self.calm && self.samplers.are_content() {
+        if self.nemesis.is_calm() && self.samplers.are_content() {
             return;
         }
         let pause = Duration::from_micros(1 + self.rng.below(PAUSE_MICROS));
-        self.schedule(self.now + pause, SimEvent::SamplerTurn);
+        self.scheduler.after(pause, SimEvent::SamplerTurn);
         let at = self.rng.below(SAMPLERS) as usize;
         if !self.samplers.all[at].expected.is_empty() {
             return self.look_for_samples(at);
         }
         let families = &mut self.samplers.families;
         let latest = families.len().saturating_sub(1);
-        let position = if self.calm { self.samplers.verified } else { latest };
+        let position = if self.nemesis.is_calm() { self.samplers.verified } else { latest };
         let known = families.get(position).map_or(0, |family| family.acknowledged.len());
         let requests = match families.get_mut(position) {
-            Some(family) if self.calm => read_together(family, false),
+            Some(family) if self.nemesis.is_calm() => read_together(family, false),
             Some(family) if family.time < TIME_MAX => {
                 (0..=self.rng.below(4)).flat_map(|_| draw(family, &mut self.rng)).collect()
             }
-            _ if self.calm || at > 0 => return,
+            _ if self.nemesis.is_calm() || at > 0 => return,
             _ => self.create_family(),
         };
         (self.samplers.all[at].family, self.samplers.all[at].known) = (position, known);
@@ -79,7 +79,11 @@ impl World {
         let tags = 1 + self.rng.below(TAGS.len() as u64);
         let names = [["s", "S"], ["d", "D"], ["e", "E"]].map(|pair| {
             pair.map(|it| {
-                format!("ts{place}.{}{it}{}", self.now.0, TAGS[self.rng.below(tags) as usize])
+                format!(
+                    "ts{place}.{}{it}{}",
+                    self.scheduler.now().0,
+                    TAGS[self.rng.below(tags) as usize]
+                )
             })
         });
         let source = &names[0][0];
@@ -109,7 +113,8 @@ impl World {
         self.note(self.load.clients[client].node, [90, 0, 0], || format!("is asked {lines:?}"));
         let bytes: Vec<u8> = lines.iter().flat_map(|line| encoded(line)).collect();
         self.send_bytes(connection, &bytes, false);
-        (self.samplers.all[at].sent_at, self.samplers.all[at].expected) = (self.now, expected);
+        (self.samplers.all[at].sent_at, self.samplers.all[at].expected) =
+            (self.scheduler.now(), expected);
     }
 
     fn look_for_samples(&mut self, at: usize) {
@@ -117,7 +122,9 @@ impl World {
         let client = &mut self.load.clients[sampler.client];
         let mut rest = &client.replies[..];
         let replies: Option<Vec<_>> = sampler.expected.iter().map(|_| take(&mut rest)).collect();
-        if replies.is_none() && client.connection.is_some() && self.now < sampler.sent_at + PATIENCE
+        if replies.is_none()
+            && client.connection.is_some()
+            && self.scheduler.now() < sampler.sent_at + PATIENCE
         {
             return;
         }
@@ -169,7 +176,7 @@ impl World {
                     }
                     readings.see_source(&families[position], source)?;
                     let verified = &mut self.samplers.verified;
-                    *verified += usize::from(self.calm && position == *verified);
+                    *verified += usize::from(self.nemesis.is_calm() && position == *verified);
                 }
                 _ => {}
             }

@@ -4,10 +4,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::requests::parse;
 use crate::features::Feature;
 use crate::linearizability::Seen;
-use crate::node::sessions::encoded;
+use crate::resp::{encoded, parse};
 use crate::state::search::{
     Answer, Filter, INDEXES, KEYS, OpenCursor, Query, QueryKind, Searcher, key,
 };
@@ -33,16 +32,16 @@ impl World {
             self.load.clients[client].is_inspector = true;
             self.searchers.all.push(Searcher { client, lacks_index: true, ..Searcher::default() });
         }
-        self.schedule(self.now, SimEvent::SearcherTurn);
+        self.scheduler.at_once(SimEvent::SearcherTurn);
     }
 
     /// A searcher looks for its replies, or sends its next pipeline.
     pub fn searcher_turn(&mut self) {
-        if self.calm && self.searchers.are_content() {
+        if self.nemesis.is_calm() && self.searchers.are_content() {
             return;
         }
         let pause = Duration::from_micros(1 + self.rng.below(PAUSE_MICROS));
-        self.schedule(self.now + pause, SimEvent::SearcherTurn);
+        self.scheduler.after(pause, SimEvent::SearcherTurn);
         // A cluster that holds data refuses REPLICAOF. Afterwards it refuses the searchers' writes.
         if self.source.as_ref().is_some_and(|source| !source.is_followed) {
             return;
@@ -57,7 +56,7 @@ impl World {
     }
 
     fn send_search_requests(&mut self, at: usize) {
-        let query = (self.calm || self.rng.chance(1, 2)).then(|| self.draw_query());
+        let query = (self.nemesis.is_calm() || self.rng.chance(1, 2)).then(|| self.draw_query());
         let lines = query.map_or_else(|| self.draw_changes(at), |query| vec![line_of(query)]);
         let client = self.searchers.all[at].client;
         if self.load.clients[client].connection.is_none() || self.rng.chance(1, 4) {
@@ -70,7 +69,8 @@ impl World {
         let bytes: Vec<u8> = lines.iter().flat_map(|line| encoded(line)).collect();
         self.send_bytes(connection, &bytes, false);
         let searcher = &mut self.searchers.all[at];
-        (searcher.sent_at, searcher.awaited, searcher.query) = (self.now, lines.len(), query);
+        (searcher.sent_at, searcher.awaited, searcher.query) =
+            (self.scheduler.now(), lines.len(), query);
     }
 
     /// Asks for the next page, also after a read that has failed.
@@ -83,7 +83,7 @@ impl World {
             return searcher.cursor = None;
         };
         let line = format!("FT.CURSOR READ {} {}", INDEXES[query.index].0, cursor.id);
-        (searcher.sent_at, searcher.awaited) = (self.now, 1);
+        (searcher.sent_at, searcher.awaited) = (self.scheduler.now(), 1);
         let node = client.node;
         self.note(node, [62, 0, 0], || format!("is asked {line:?}"));
         self.send_bytes(connection, &encoded(&line), false);
@@ -97,7 +97,7 @@ impl World {
             return QueryKind::Search;
         }
         match self.rng.below(12) {
-            0 if !self.calm => QueryKind::Drop,
+            0 if !self.nemesis.is_calm() => QueryKind::Drop,
             0..4 => QueryKind::Search,
             bits => QueryKind::Cursor { is_grouped: bits & 1 == 1, is_descending: bits & 2 == 2 },
         }
@@ -191,7 +191,7 @@ impl World {
         let client = &mut self.load.clients[client];
         let Some((reply, len)) = parse(&client.replies) else {
             match client.connection {
-                Some(_) if self.now < sent_at + PATIENCE => return,
+                Some(_) if self.scheduler.now() < sent_at + PATIENCE => return,
                 Some(connection) => self.close_connection(connection),
                 None => {}
             }
@@ -234,9 +234,13 @@ impl World {
             _ => return self.fail("a query finds each key once", format!("{query:?}: {reply:?}")),
         };
         let searcher = &mut self.searchers.all[at];
-        (searcher.is_content, searcher.lacks_index) = (self.calm, found.is_none());
+        (searcher.is_content, searcher.lacks_index) = (self.nemesis.is_calm(), found.is_none());
         let sent_at = searcher.cursor.take().map_or(sent_at, |cursor| cursor.opened_at);
-        self.searchers.answers.push(Answer { query, during: [sent_at, self.now], found });
+        self.searchers.answers.push(Answer {
+            query,
+            during: [sent_at, self.scheduler.now()],
+            found,
+        });
         // With several groups the federation judges them, by the histories of all.
         if self.membership.is_none() {
             self.judge_own_answers();

@@ -3,10 +3,9 @@
 
 use std::time::Duration;
 
-use super::requests::take_all;
 use crate::features::Feature;
 use crate::linearizability::Seen;
-use crate::node::sessions::encoded;
+use crate::resp::{encoded, take_all};
 use crate::state::temporary::TemporaryStep;
 use crate::state::{SimEvent, TAGS};
 use crate::world::World;
@@ -26,7 +25,7 @@ impl World {
         let client = self.add_client(0);
         self.load.clients[client].is_inspector = true;
         (self.searchers.temporary.client, self.searchers.temporary.is_busy) = (client, true);
-        self.schedule(self.now, SimEvent::TemporaryTurn);
+        self.scheduler.at_once(SimEvent::TemporaryTurn);
     }
 
     /// The client looks for its replies, or sends its next pipeline.
@@ -35,14 +34,16 @@ impl World {
             return;
         }
         let pause = Duration::from_micros(1 + self.rng.below(PAUSE_MICROS));
-        self.schedule(self.now + pause, SimEvent::TemporaryTurn);
+        self.scheduler.after(pause, SimEvent::TemporaryTurn);
         let user = &mut self.searchers.temporary;
         let (client, awaited) = (user.client, user.awaited);
         let connection = self.load.clients[client].connection;
         if awaited > 0 {
             match take_all(&mut self.load.clients[client].replies, awaited) {
                 Some(replies) => self.judge_temporary(&replies),
-                None if connection.is_some() && self.now < user.sent_at + PATIENCE => return,
+                None if connection.is_some() && self.scheduler.now() < user.sent_at + PATIENCE => {
+                    return;
+                }
                 None => {}
             }
         }
@@ -51,7 +52,7 @@ impl World {
         }
         self.searchers.temporary.awaited = 0;
         // A full memory may refuse each new index.
-        if self.calm && self.searchers.temporary.step == TemporaryStep::Create {
+        if self.nemesis.is_calm() && self.searchers.temporary.step == TemporaryStep::Create {
             return self.searchers.temporary.is_busy = false;
         }
         let node = self.rng.below(self.nodes.len() as u64) as usize;
@@ -62,14 +63,14 @@ impl World {
         let bytes: Vec<u8> = lines.iter().flat_map(|line| encoded(line)).collect();
         self.send_bytes(connection, &bytes, false);
         let user = &mut self.searchers.temporary;
-        (user.sent_at, user.awaited) = (self.now, lines.len());
+        (user.sent_at, user.awaited) = (self.scheduler.now(), lines.len());
     }
 
     fn temporary_lines(&mut self) -> Vec<String> {
         let user = &mut self.searchers.temporary;
         if user.step == TemporaryStep::Create {
             let place = self.membership.as_ref().map_or(0, |membership| membership.place);
-            user.name = format!("tmp{place}.{}", self.now.0);
+            user.name = format!("tmp{place}.{}", self.scheduler.now().0);
         }
         let name = &user.name;
         let [kept, old @ ..] = TAGS.map(|tag| format!("{name}:{tag}"));
@@ -103,14 +104,15 @@ impl World {
         let how = format!("{user:?}: {replies:?}");
         match (user.step, replies) {
             (TemporaryStep::Create, [.., Ok(Seen::Done)]) if replies.iter().all(Result::is_ok) => {
-                let until = self.now + Duration::from_micros(self.rng.below(USE_MICROS));
+                let until =
+                    self.scheduler.now() + Duration::from_micros(self.rng.below(USE_MICROS));
                 (user.step, user.used_at) = (TemporaryStep::Use(until), user.sent_at);
             }
             (TemporaryStep::Use(_) | TemporaryStep::Idle, [Err(error)])
                 if error.ends_with("no such index") || error == "Unknown index name" =>
             {
                 user.step = TemporaryStep::Rewrite;
-                if self.now < user.used_at + IDLE_TIME {
+                if self.scheduler.now() < user.used_at + IDLE_TIME {
                     self.fail("a temporary index outlasts each use", how);
                 }
             }
@@ -118,7 +120,7 @@ impl World {
                 if reply.is_ok() {
                     user.used_at = user.sent_at;
                 }
-                if self.calm || self.now >= until {
+                if self.nemesis.is_calm() || self.scheduler.now() >= until {
                     user.step = TemporaryStep::Idle;
                 }
             }
@@ -130,7 +132,7 @@ impl World {
             }
             // A document that moves to another group after the drop counts as written.
             (TemporaryStep::AwaitDeletion, [Ok(Seen::Integer(1..)), _])
-                if has_groups && self.now > user.used_at + 4 * IDLE_TIME =>
+                if has_groups && self.scheduler.now() > user.used_at + 4 * IDLE_TIME =>
             {
                 user.step = TemporaryStep::Create;
             }

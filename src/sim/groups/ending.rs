@@ -16,8 +16,9 @@ use crate::linearizability::queue::QueueStep;
 use crate::linearizability::{Action, Operation};
 use crate::report::Report;
 use crate::state::RequestState;
+use crate::state::clock::{SKEW_MICROS, exact_wall};
 use crate::trace::mix;
-use crate::world::{SKEW_MICROS, World};
+use crate::world::World;
 
 /// The time that new groups need to enter the cluster if no fault strikes.
 const ENTRY: Duration = Duration::from_secs(2);
@@ -196,7 +197,7 @@ impl Federation {
     /// True if the time of a log is ahead of all sound clocks. Its group rightly refuses moves.
     pub fn has_log_ahead(&self) -> bool {
         let world = &self.worlds[0];
-        let wall = world.wall(0).saturating_add_signed(SKEW_MICROS - world.nodes[0].skew_micros);
+        let wall = exact_wall(world.scheduler.now()).saturating_add_signed(SKEW_MICROS);
         self.ownership.states.iter().any(|state| state.store().time().0 > wall / 1_000 + 100)
     }
 

@@ -1,6 +1,5 @@
 //! The cluster: its worlds, stepped by their earliest event, and all that lies between them.
 
-use std::cmp::Reverse;
 use std::mem;
 use std::time::Duration;
 
@@ -25,9 +24,10 @@ use crate::pipelines::Pipelines;
 use crate::plan::{Plan, for_scenario};
 use crate::report::GroupCoverage;
 use crate::scenario::Scenario;
+use crate::scheduler::BEGINNING;
 use crate::state::{Address, Membership, pipeliners};
 use crate::trace::Trace;
-use crate::world::{BEGINNING, World};
+use crate::world::World;
 
 /// The time between two turns of operators and inspectors.
 pub const TURN: Duration = Duration::from_millis(20);
@@ -159,7 +159,7 @@ impl Federation {
     /// Lets the next event happen. False if none is due by `until`.
     pub fn take_step(&mut self, until: Now) -> bool {
         let first = |(place, world): (usize, &World)| {
-            world.queue.peek().map(|Reverse(next)| (next.at, Some(place)))
+            world.scheduler.peek().map(|(at, _)| (at, Some(place)))
         };
         let events = self.worlds.iter().enumerate().filter_map(first);
         let next = events.chain(self.links.next_at().map(|at| (at, None))).min();
@@ -167,7 +167,7 @@ impl Federation {
         (self.now, self.steps) = (at, self.steps + 1);
         match place {
             Some(place) => {
-                self.act(place, |world| world.run_for(at, world.steps + 1));
+                self.act(place, |world| world.run_for(at, world.scheduler.steps() + 1));
                 self.wake_tellers(place);
             }
             None => self.deliver(),
@@ -178,7 +178,7 @@ impl Federation {
     /// Lets something happen in one group, and then carries out its effects on the others.
     pub fn act<T>(&mut self, place: usize, act: impl FnOnce(&mut World) -> T) -> T {
         let world = &mut self.worlds[place];
-        world.now = self.now;
+        world.scheduler.set_time(self.now);
         // All groups write one history, in which no two moments and no two values are equal.
         world.load.swap_counters(&mut self.counters);
         mem::swap(&mut world.pipeliners.workload, &mut self.pipelines);
@@ -205,9 +205,8 @@ impl Federation {
     /// Adds a headline to the trace of a group.
     pub fn note(&mut self, place: usize, text: impl FnOnce() -> String) {
         let world = &mut self.worlds[place];
-        world.now = self.now;
-        let age = world.age_micros();
-        world.trace.note(age, [60, 0, 0], || format!("{place}/all {}", text()));
+        world.scheduler.set_time(self.now);
+        world.journal.note_group(world.scheduler.age_micros(), text);
     }
 
     /// True in one of `every` calls; never for 0.
@@ -224,13 +223,13 @@ impl Federation {
     /// Reports a broken invariant, unless another one was broken before.
     pub fn fail(&mut self, invariant: &'static str, how: String) {
         if !self.has_failed() {
-            self.worlds[0].now = self.now;
+            self.worlds[0].scheduler.set_time(self.now);
             self.worlds[0].fail(invariant, how);
         }
     }
 
     /// True once an invariant is broken.
     pub fn has_failed(&self) -> bool {
-        self.worlds.iter().any(|world| world.failure.is_some())
+        self.worlds.iter().any(World::has_failed)
     }
 }

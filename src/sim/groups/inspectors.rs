@@ -11,9 +11,8 @@ use nodesync_service::groups::GroupInput;
 use super::federation::Federation;
 use super::state::inspectors::Expected::{self, AllConstants, Any, Exactly};
 use super::state::inspectors::{Purpose, Task};
-use crate::clients::requests::parse;
 use crate::linearizability::Seen;
-use crate::node::sessions::encoded;
+use crate::resp::{encoded, parse};
 use crate::state::{Address, CONSTANTS, TAGS, constants, is_unserved};
 
 /// The deadline of the constants, in milliseconds since 1970: years after the end of any run.

@@ -77,7 +77,8 @@ impl Federation {
             (cut.from, cut.to) == (from.group, to.group) && cut.nodes >> from.node & 1 == 1
         };
         let free_at = self.links.cuts.iter().filter(holds).map(|cut| cut.until).max();
-        let [there, back] = [from, to].map(|end| self.worlds[end.group].slowness.round_trip / 2);
+        let [there, back] =
+            [from, to].map(|end| self.worlds[end.group].nemesis.slowness().round_trip / 2);
         free_at.unwrap_or_default().max(self.now) + there.max(back) + Duration::from_micros(micros)
     }
 

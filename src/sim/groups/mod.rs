@@ -116,22 +116,25 @@ pub fn attempt(seed: u64, options: &Options, trace: &Trace) -> Result<Report, Bo
         Some(scenario) => cluster.play(scenario),
         None => cluster.live(),
     };
+    let mut panicked = None;
     let report = catch_unwind(AssertUnwindSafe(live)).unwrap_or_else(|panic| {
-        cluster.worlds[0].failure = Some(failure_of(&*panic));
+        panicked = Some(failure_of(&*panic));
         Report::default()
     });
     let Federation { worlds, plan, steps, .. } = &cluster;
-    let lines = Trace::merged_lines(worlds.iter().map(|world| world.trace.clone()));
-    let Some((invariant, how)) = worlds.iter().find_map(|world| world.failure.clone()) else {
+    let lines = Trace::merged_lines(worlds.iter().map(|world| world.journal.trace().clone()));
+    let failure = worlds.iter().find_map(|world| world.journal.failure().cloned());
+    let Some((invariant, how)) = panicked.or(failure) else {
         return Ok(Report { lines, ..report });
     };
-    let mut struck: Vec<_> = worlds.iter().flat_map(|world| world.struck.clone()).collect();
+    let mut struck: Vec<_> =
+        worlds.iter().flat_map(|world| world.nemesis.struck().to_vec()).collect();
     struck.sort_by_key(|struck| struck.at_micros);
     let plans: Vec<_> = worlds.iter().map(|world| &world.plan).collect();
     Err(Box::new(Violation {
         seed,
         features: options.features_of(seed),
-        at_micros: worlds.iter().map(|world| world.age_micros()).max().unwrap_or(0),
+        at_micros: worlds.iter().map(|world| world.scheduler.age_micros()).max().unwrap_or(0),
         invariant,
         how,
         plan: format!("{plan:?} {plans:?}"),

@@ -126,7 +126,7 @@ impl Federation {
         self.tellers.begin_anew(place);
 
         let former = &self.worlds[place];
-        let (plan, trace) = (former.plan.clone(), former.trace.clone());
+        let (plan, trace) = (former.plan.clone(), former.journal.trace().clone());
         let at_ms = (former.wall(0) / 1_000).max(layout.groups[&layout.own].founding.at_ms + 1);
         let (founding, index) = (Founding { id: self.rng.bits() | 1, at_ms }, backup.meta().index);
         let backup = backup.refounded(founding, index);

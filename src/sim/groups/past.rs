@@ -10,6 +10,7 @@ use nodesync_storage::archive::{LogIdentity, entry_time};
 
 use super::federation::Federation;
 use super::state::past::{Commit, Past};
+use crate::state::clock::exact_wall;
 use crate::state::{CONSTANTS, constants};
 
 /// The restores of a run from histories that end at different moments.
@@ -46,8 +47,7 @@ impl Federation {
             GroupStep::Clear(command) if has_cleared => Some(command.clone()),
             _ => None,
         });
-        let time =
-            UnixTime(world.wall(0).saturating_add_signed(-world.nodes[0].skew_micros) / 1000);
+        let time = UnixTime(exact_wall(world.scheduler.now()) / 1000);
         let has_constants = self.inspectors.has_constants;
         past.commits.push(Commit { place, entry: entry.clone(), time, flush, has_constants });
     }

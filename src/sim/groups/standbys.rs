@@ -6,8 +6,8 @@ use super::ending::ATTEMPTS;
 use super::federation::Federation;
 use crate::checks::ending::{RECOVERY_MAX, SERVICE_MAX};
 use crate::features::Feature;
+use crate::state::node::Duty;
 use crate::state::{Address, Death, SimEvent};
-use crate::world::Duty;
 
 impl Federation {
     /// Plays the scene in calm, if the run changes roles.
@@ -31,7 +31,7 @@ impl Federation {
             }
             self.move_without_standbys();
             for &place in &places {
-                self.act(place, |world| world.schedule(world.now, SimEvent::Start(0)));
+                self.act(place, |world| world.scheduler.at_once(SimEvent::Start(0)));
             }
         }
         self.assign(&places, Duty::Voter, Duty::Voter);

@@ -1,13 +1,11 @@
 //! The faults that know of groups. Each world adds its own.
 
-use std::cmp::Reverse;
-use std::mem;
 use std::time::Duration;
 
 use super::federation::Federation;
 use super::state::links::Cut;
 use crate::faults::FaultStep;
-use crate::state::{Death, Scheduled, SimEvent};
+use crate::state::{Death, SimEvent};
 
 impl Federation {
     /// Links between groups may break or be cut in this turn.
@@ -48,7 +46,7 @@ impl Federation {
             let at = self.now + Duration::from_micros(self.rng.below(2) * self.rng.below(5_000));
             let world = &mut self.worlds[group];
             if let Some(leader) = world.leader() {
-                world.schedule(at, SimEvent::FaultStep(FaultStep::Crash(leader)));
+                world.scheduler.at(at, SimEvent::FaultStep(FaultStep::Crash(leader)));
             }
         }
     }
@@ -70,10 +68,8 @@ impl Federation {
         self.now += time;
         self.links.postpone(time);
         for world in &mut self.worlds {
-            let later =
-                |Reverse(it): Reverse<Scheduled>| Reverse(Scheduled { at: it.at + time, ..it });
-            world.queue = mem::take(&mut world.queue).into_iter().map(later).collect();
-            world.has_leapt = true;
+            world.scheduler.postpone(time);
+            world.nemesis.note_leap();
         }
     }
 }

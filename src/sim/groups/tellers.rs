@@ -7,9 +7,9 @@ use nodesync_base::types::{Key, Rejected};
 
 use super::federation::Federation;
 use crate::bank::{ACCOUNTS, HOT, Job, Reply, Request, command};
-use crate::clients::requests::{encode, take_all};
 use crate::features::Feature;
 use crate::linearizability::Seen;
+use crate::resp::{encode, take_all};
 use crate::serializability::End;
 use crate::state::{MIXED, TAGS, tagged};
 

@@ -19,7 +19,10 @@ impl World {
             self.plan.has(Feature::Repair) && self.oracle.members.level().rules().has_tiering;
         let rots = self.plan.faults.contains(&Fault::Rot);
         let every = if rots { DAMAGE_AMID_ROT_EVERY } else { DAMAGE_EVERY };
-        if self.calm || !has_repair || !self.rng.chance(1, every) || !self.may_lose_directory(node)
+        if self.nemesis.is_calm()
+            || !has_repair
+            || !self.rng.chance(1, every)
+            || !self.may_lose_directory(node)
         {
             return;
         }

@@ -181,11 +181,6 @@ impl World {
         self.start_again(node, 1_000);
     }
 
-    /// True if the node has another cluster's directory.
-    pub fn is_foreign(&self, node: usize) -> bool {
-        self.nodes[node].own.is_some()
-    }
-
     /// The node has noticed that its directory is foreign, and has stopped. The operator gives it
     /// its own one back.
     pub fn remove_foreign(&mut self, node: usize) {

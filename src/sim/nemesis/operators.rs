@@ -15,20 +15,22 @@ use nodesync_service::{ReplyTo, Request};
 
 use crate::features::Feature;
 use crate::node::sweeps::Nobody;
+use crate::state::ids::position_of;
+use crate::state::node::SimNode;
 use crate::state::{Death, SimDisk, SimEvent};
 use crate::words;
-use crate::world::{SimNode, World, local};
+use crate::world::World;
 
 /// The time between two looks of the operators.
 const LOOK: Duration = Duration::from_millis(50);
 
 /// An operator waits this long for a change.
-const PATIENCE: Duration = Duration::from_secs(1);
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl World {
     /// The operators look at the cluster, and perhaps change it.
     pub fn operate(&mut self) {
-        self.schedule(self.now + LOOK, SimEvent::Operate);
+        self.scheduler.after(LOOK, SimEvent::Operate);
         for node in 0..self.nodes.len() {
             let member = self.oracle.members.get(self.nodes[node].id);
             let (directory, is_member) = (member.map(|m| m.directory), member.is_some());
@@ -39,11 +41,14 @@ impl World {
             }
             self.upgrade(node);
             // A removed node that nobody has told of it may go on for a while.
-            if !self.nodes[node].is_out && !is_member && (self.calm || self.rng.chance(1, 20)) {
+            if !self.nodes[node].is_out
+                && !is_member
+                && (self.nemesis.is_calm() || self.rng.chance(1, 20))
+            {
                 self.take_out(node);
             }
         }
-        let every = if self.calm { 4 } else { self.plan.change_every };
+        let every = if self.nemesis.is_calm() { 4 } else { self.plan.change_every };
         if every > 0 && self.rng.chance(1, every) {
             self.change_members();
         }
@@ -73,11 +78,13 @@ impl World {
         });
         let Some(commands) = commands else { return };
         // A leader may append it until its client gives up, and a little later.
-        self.asked.retain(|(until, _)| *until > self.now);
-        self.asked
-            .extend(control::members_in(&commands).map(|list| (self.now + 2 * PATIENCE, list)));
+        self.requested.add(
+            self.scheduler.now(),
+            self.scheduler.now() + 2 * CHANGE_TIMEOUT,
+            control::members_in(&commands),
+        );
         self.note(asked, [34, 0, 0], || format!("is asked to {}", words::change(change)));
-        let deadline = now + PATIENCE;
+        let deadline = now + CHANGE_TIMEOUT;
         let reply_to = ReplyTo { inbox: Arc::new(Nobody), ticket: 0, deadline };
         self.turn(asked, |process, now| {
             let handle = process.shell.ask(now, Request::Write(commands), reply_to);
@@ -91,7 +98,7 @@ impl World {
         let out = |node: &&SimNode| node.is_out && self.oracle.members.get(node.id).is_none();
         let newcomer = self.nodes.iter().find(out).map(|node| (node.id, node.incarnation));
         if let Some((id, directory)) = newcomer
-            && (self.calm || self.rng.chance(1, 2))
+            && (self.nemesis.is_calm() || self.rng.chance(1, 2))
         {
             let is_standby = self.plan.has(Feature::Standbys) && self.rng.chance(1, 2);
             return Some(MemberChange::Add { id, directory, address: String::new(), is_standby });
@@ -103,7 +110,7 @@ impl World {
 
     /// True if the cluster survives the faults with one voter less.
     pub(super) fn may_lose_voter(&self) -> bool {
-        !self.calm
+        !self.nemesis.is_calm()
             && self.seed_has_spread()
             && self.all_are_sound()
             && self.oracle.members.voters() > 1
@@ -112,7 +119,7 @@ impl World {
     /// True if no voter of any list has lost anything.
     fn all_are_sound(&self) -> bool {
         self.lists().iter().flat_map(|list| list.voter_ids()).all(|id| {
-            let node = &self.nodes[self.position(id)];
+            let node = &self.nodes[position_of(id)];
             node.founded && node.ghosts.is_empty() && node.is_sound() && node.own.is_none()
         })
     }
@@ -121,8 +128,8 @@ impl World {
     /// may go by soon.
     pub fn lists(&self) -> Vec<&Members> {
         let own = self.nodes.iter().map(|node| &node.members).filter(|list| list.voters() > 0);
-        let asked = self.asked.iter().filter(|(until, _)| *until > self.now);
-        own.chain(asked.map(|(_, list)| list)).chain([&self.oracle.members]).collect()
+
+        own.chain(self.requested.open(self.scheduler.now())).chain([&self.oracle.members]).collect()
     }
 
     /// A machine is no member any more: its process ends, and its directory is deleted.
@@ -148,7 +155,7 @@ impl World {
         if replica.peers_revision() != process.peers_revision {
             process.peers_revision = replica.peers_revision();
             let peers: Vec<NodeId> = replica.peers().collect();
-            let now = local(self.now, self.nodes[node].rate_ppm);
+            let now = self.local(node);
             if let Some(process) = &mut self.nodes[node].process {
                 process.detector.follow(now, peers);
             }
@@ -156,7 +163,7 @@ impl World {
         let Some(process) = &self.nodes[node].process else { return };
         let members = process.shell.replica().members();
         if members.level() > Level::FIRST {
-            self.oracle.raised_at.get_or_insert(self.now);
+            self.oracle.raised_at.get_or_insert(self.scheduler.now());
         }
         // With frequent changes, another list of the same epoch may replace an uncommitted one.
         let is_replaced = self.plan.changes_roles() && *members != self.nodes[node].members;

@@ -5,18 +5,22 @@ use nodesync_base::types::{Member, MemberChange, MemberRole};
 
 use crate::features::Feature;
 use crate::mutant::Mutant;
-use crate::world::{Duty, World};
+use crate::state::ids::position_of;
+use crate::state::node::Duty;
+use crate::world::World;
 
 impl World {
     /// At each look of the operators: perhaps asks a node to change the role of a member.
     pub(super) fn change_roles(&mut self) {
         // A scenario has no time of trouble, and chooses the roles itself.
-        let may_change = self.calm || !self.plan.trouble.is_zero();
-        if !may_change || !self.rng.chance(1, if self.calm { 3 } else { 8 }) {
+        let may_change = self.nemesis.is_calm() || !self.plan.trouble.is_zero();
+        if !may_change || !self.rng.chance(1, if self.nemesis.is_calm() { 3 } else { 8 }) {
             return;
         }
         let due = || self.oracle.members.iter().find_map(|member| self.due_change(member));
-        let Some(change) = (if self.calm { due() } else { self.draw_role() }) else { return };
+        let Some(change) = (if self.nemesis.is_calm() { due() } else { self.draw_role() }) else {
+            return;
+        };
         let asked = self.rng.below(self.nodes.len() as u64) as usize;
         self.ask_for_role(asked, change);
     }
@@ -41,16 +45,14 @@ impl World {
         }
         if members.is_demoted(id) {
             // Damage that no start has found yet would become that of a voter.
-            return self.nodes[self.position(id)]
-                .is_sound()
-                .then_some(MemberChange::EndStandby(id));
+            return self.nodes[position_of(id)].is_sound().then_some(MemberChange::EndStandby(id));
         }
         self.may_lose_voter().then_some(MemberChange::Demote(id))
     }
 
     /// The change that brings a member closer to its duty.
     fn due_change(&self, member: &Member) -> Option<MemberChange> {
-        let (id, duty) = (member.id, self.nodes[self.position(member.id)].duty);
+        let (id, duty) = (member.id, self.nodes[position_of(member.id)].duty);
         let is_on = duty == Duty::Maintenance;
         match (matches!(duty, Duty::Standby | Duty::FullStandby), member.role.is_demoted()) {
             (true, false) => Some(MemberChange::Demote(id)),
@@ -78,7 +80,7 @@ impl World {
     /// True if no member is demoted or in maintenance, or may be so soon.
     pub fn has_plain_roles(&self) -> bool {
         let members = &self.oracle.members;
-        let mut open = self.asked.iter().filter(|(until, _)| *until > self.now);
-        members.is_plain() && open.all(|(_, it)| it.epoch() <= members.epoch() || it.is_plain())
+        let mut open = self.requested.open(self.scheduler.now());
+        members.is_plain() && open.all(|it| it.epoch() <= members.epoch() || it.is_plain())
     }
 }

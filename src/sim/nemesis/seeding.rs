@@ -8,8 +8,9 @@ use nodesync_raft::replica::{HardState, WalRecord};
 use nodesync_store::{Snapshot, Writer};
 
 use crate::state::SimDisk;
+use crate::state::clock::SKEW_MICROS;
 use crate::state::oracle::{Committed, hash};
-use crate::world::{SKEW_MICROS, World};
+use crate::world::World;
 
 /// One of this many runs begins with a seed.
 const SEEDED_RUNS: u64 = 4;

@@ -3,38 +3,31 @@
 use std::time::Duration;
 
 use nodesync_base::clock::Now;
-use nodesync_base::rng::Rng;
 use nodesync_base::types::{Member, Members};
 
 use crate::faults::{Fault, FaultStep, Slowness, Struck};
 use crate::features::Feature;
 use crate::name_of;
+use crate::state::clock::SKEW_MICROS;
+use crate::state::ids::position_of;
+use crate::state::nemesis::Strike;
+use crate::state::node::SimNode;
 use crate::state::{Death, SimDisk, SimEvent};
-use crate::trace::mix;
-use crate::world::{SKEW_MICROS, SimNode, World};
+use crate::world::World;
 
 impl World {
     /// One fault strikes, and the next one is scheduled.
     pub fn fault(&mut self) {
-        if self.calm {
-            return;
-        }
-        let number = self.faults;
-        self.faults += 1;
-        // Each fault has its own stream of random numbers. So a run that leaves one fault out stays
-        // the same up to that fault, and `shrink` can drop faults one by one.
-        let own = Rng::new(mix(self.fault_seed, number));
-        let rng = std::mem::replace(&mut self.rng, own);
-        let pause = Duration::from_micros(1 + self.rng.below(2 * self.plan.fault_every_micros));
-        self.schedule(self.now + pause, SimEvent::Fault);
-        let kinds = self.plan.faults.len() as u64;
-        let spared = self.only.as_ref().is_some_and(|only| !only.contains(&number));
-        if kinds > 0 && !spared {
-            let fault = self.plan.faults[self.rng.below(kinds) as usize];
-            self.struck.push(Struck { number, fault, at_micros: self.age_micros() });
+        let age_micros = self.scheduler.age_micros();
+        let drawn = self.nemesis.draw(&self.plan.faults, self.plan.fault_every_micros, age_micros);
+        let Some(Strike { struck, rng, pause }) = drawn else { return };
+        self.scheduler.after(pause, SimEvent::Fault);
+        if let Some(Struck { number, fault, .. }) = struck {
+            // The fault draws from its own generator, so it uses up no number of the world's.
+            let usual = std::mem::replace(&mut self.rng, rng);
             self.strike(number, fault);
+            self.rng = usual;
         }
-        self.rng = rng;
     }
 
     fn strike(&mut self, number: u64, fault: Fault) {
@@ -76,7 +69,7 @@ impl World {
     /// A moment within the next `millis`. Short spans are more likely.
     pub fn soon(&mut self, millis: u64) -> Now {
         let bound = 1 + self.rng.below(millis * 1_000);
-        self.now + Duration::from_micros(1 + self.rng.below(bound))
+        self.scheduler.now() + Duration::from_micros(1 + self.rng.below(bound))
     }
 
     /// The node that leads. If several believe so, the one of the latest term.
@@ -92,8 +85,8 @@ impl World {
     fn block_for_a_while(&mut self, links: &[(usize, usize)]) {
         let end = self.soon(4_000);
         for &(from, to) in links.iter().filter(|(from, to)| from != to) {
-            self.block(from, to);
-            self.schedule(end, SimEvent::FaultStep(FaultStep::Unblock(from, to)));
+            self.network.block(from, to);
+            self.scheduler.at(end, SimEvent::FaultStep(FaultStep::Unblock(from, to)));
         }
     }
 
@@ -122,38 +115,38 @@ impl World {
         if from == to {
             return;
         }
-        let mut at = self.now;
+        let mut at = self.scheduler.now();
         for _ in 0..=self.rng.below(10) {
             at += Duration::from_micros(self.rng.below(100_000));
-            self.schedule(at, SimEvent::FaultStep(FaultStep::Block(from, to)));
+            self.scheduler.at(at, SimEvent::FaultStep(FaultStep::Block(from, to)));
             at += Duration::from_micros(self.rng.below(100_000));
-            self.schedule(at, SimEvent::FaultStep(FaultStep::Unblock(from, to)));
+            self.scheduler.at(at, SimEvent::FaultStep(FaultStep::Unblock(from, to)));
         }
     }
 
     /// A vote has left its node. A crash now shows whether the vote is durable (§5.2).
     pub fn after_vote(&mut self, node: usize) {
-        let strikes = !self.calm && self.plan.faults.contains(&Fault::CrashVoters);
+        let strikes = !self.nemesis.is_calm() && self.plan.faults.contains(&Fault::CrashVoters);
         if strikes && self.rng.chance(1, 5) {
-            self.schedule(self.now, SimEvent::FaultStep(FaultStep::Crash(node)));
+            self.scheduler.at_once(SimEvent::FaultStep(FaultStep::Crash(node)));
         }
     }
 
     /// A node has begun to lead, or has learnt of its first commits. A leader that dies at these
     /// moments leaves the most unfinished work behind.
     pub fn after_leading(&mut self, node: usize) {
-        let strikes = !self.calm && self.plan.faults.contains(&Fault::CrashLeaders);
+        let strikes = !self.nemesis.is_calm() && self.plan.faults.contains(&Fault::CrashLeaders);
         if strikes && self.rng.chance(2, 5) {
             let now = self.rng.chance(2, 3);
             let micros = if now { 0 } else { self.rng.below(4 * self.plan.sync_micros) };
-            let at = self.now + Duration::from_micros(micros);
-            self.schedule(at, SimEvent::FaultStep(FaultStep::Crash(node)));
+            let at = self.scheduler.now() + Duration::from_micros(micros);
+            self.scheduler.at(at, SimEvent::FaultStep(FaultStep::Crash(node)));
         }
     }
 
     /// Plans a power cut while a node recovers, by chance. True if it has planned one.
     pub fn interrupt_start(&mut self, node: usize) -> bool {
-        let strikes = !self.calm && self.plan.faults.contains(&Fault::Crash);
+        let strikes = !self.nemesis.is_calm() && self.plan.faults.contains(&Fault::Crash);
         let interrupted = strikes && self.rng.chance(1, 6);
         if interrupted {
             let files = &self.nodes[node].disk.files;
@@ -174,8 +167,8 @@ impl World {
         self.note_loss(node, false);
         if ran {
             // A supervisor starts it again at once, or an operator does so later.
-            let patience = if self.rng.chance(2, 3) { 50 } else { 3_000 };
-            self.start_again(node, patience);
+            let delay_max_ms = if self.rng.chance(2, 3) { 50 } else { 3_000 };
+            self.start_again(node, delay_max_ms);
         }
     }
 
@@ -189,7 +182,7 @@ impl World {
         let may_lose = |list: &Members| {
             // A learner may get its vote at any moment, before anybody knows of its loss.
             let votes = |member: &&Member| member.is_voter() || member.id == self.nodes[node].id;
-            let voters = || list.iter().filter(votes).map(|member| self.position(member.id));
+            let voters = || list.iter().filter(votes).map(|member| position_of(member.id));
             let losing = voters().map(|at| (at, &self.nodes[at])).filter(loses).count();
             voters().all(|at| self.nodes[at].founded) && losing <= (voters().count() - 1) / 2
         };
@@ -226,14 +219,14 @@ impl World {
         if self.nodes[node].process.is_some() && !self.nodes[node].paused {
             self.nodes[node].paused = true;
             let end = self.soon(3_000);
-            self.schedule(end, SimEvent::FaultStep(FaultStep::Resume(node)));
+            self.scheduler.at(end, SimEvent::FaultStep(FaultStep::Resume(node)));
         }
     }
 
     /// The disk has room for a little more, or for nothing.
     fn fill_disk(&mut self, node: usize) {
         let end = self.soon(3_000);
-        self.schedule(end, SimEvent::FaultStep(FaultStep::HasRoom(node)));
+        self.scheduler.at(end, SimEvent::FaultStep(FaultStep::FreeDisk(node)));
         let files = &self.nodes[node].disk.files;
         let room = self.rng.below(2 * self.plan.segment_bytes);
         files.set_capacity(Some(files.used_bytes() + room));
@@ -243,7 +236,7 @@ impl World {
         const JUMP_MICROS: i64 = 3_000_000;
         self.set_clock(node, JUMP_MICROS);
         let end = self.soon(3_000);
-        self.schedule(end, SimEvent::FaultStep(FaultStep::Clock(node)));
+        self.scheduler.at(end, SimEvent::FaultStep(FaultStep::Clock(node)));
     }
 
     /// All clocks are ahead together, so the nodes confirm each other's time.
@@ -252,28 +245,29 @@ impl World {
         let ahead = AHEAD_S[self.rng.below(AHEAD_S.len() as u64) as usize] * 1_000_000;
         for node in 0..self.nodes.len() {
             self.set_clock(node, SKEW_MICROS);
-            self.nodes[node].skew_micros += ahead;
+            self.nodes[node].clock.jump(ahead);
         }
         let end = self.soon(3_000);
-        self.schedule(end, SimEvent::FaultStep(FaultStep::AllClocks));
+        self.scheduler.at(end, SimEvent::FaultStep(FaultStep::AllClocks));
     }
 
     /// A fault goes on, or ends.
     pub fn fault_step(&mut self, step: FaultStep) {
         match step {
             // The calm has freed all links, and spares all nodes.
-            FaultStep::Unblock(..) | FaultStep::Block(..) | FaultStep::Crash(_) if self.calm => {}
+            FaultStep::Unblock(..) | FaultStep::Block(..) | FaultStep::Crash(_)
+                if self.nemesis.is_calm() => {}
             FaultStep::Crash(node) if self.nodes[node].process.is_some() => {
                 self.crash(node, Death::PowerCut);
             }
             FaultStep::Crash(_) => {}
             FaultStep::Unblock(from, to) => self.unblock(from, to),
-            FaultStep::Block(from, to) => self.block(from, to),
+            FaultStep::Block(from, to) => self.network.block(from, to),
             FaultStep::Resume(node) if self.nodes[node].paused => self.resume(node),
             FaultStep::Resume(_) => {}
-            FaultStep::SlowDown if self.calm => {}
+            FaultStep::SlowDown if self.nemesis.is_calm() => {}
             FaultStep::SlowDown => {
-                self.slowness = Slowness::draw(&mut self.rng);
+                self.nemesis.set_slowness(Slowness::draw(&mut self.rng));
                 self.coverage.exercise(Feature::Slowness);
             }
             FaultStep::Clock(node) => self.set_clock(node, SKEW_MICROS),
@@ -281,8 +275,8 @@ impl World {
                 (0..self.nodes.len()).for_each(|node| self.set_clock(node, SKEW_MICROS));
             }
             // It has freed all disks too, and its checks fill them again.
-            FaultStep::HasRoom(_) if self.calm => {}
-            FaultStep::HasRoom(node) => self.nodes[node].disk.files.set_capacity(None),
+            FaultStep::FreeDisk(_) if self.nemesis.is_calm() => {}
+            FaultStep::FreeDisk(node) => self.nodes[node].disk.files.set_capacity(None),
         }
     }
 }

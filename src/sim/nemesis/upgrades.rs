@@ -11,8 +11,9 @@ use nodesync_base::types::{Database, Entry, Level, Payload};
 use nodesync_commands::Command;
 
 use crate::features::Feature;
+use crate::scheduler::BEGINNING;
 use crate::state::Death;
-use crate::world::{BEGINNING, World};
+use crate::world::World;
 
 /// The leader may not know yet that a peer runs an older program now. After this time it does, or
 /// it does not hear the peer.
@@ -22,17 +23,21 @@ impl World {
     /// Chooses the program for the next start of a node.
     pub fn choose_program(&mut self, node: usize) {
         let is_raised = self.oracle.raised_at.is_some();
-        let is_old = self.plan.old_programs && !is_raised && !self.calm && self.rng.chance(2, 3);
+        let is_old = self.plan.old_programs
+            && !is_raised
+            && !self.nemesis.is_calm()
+            && self.rng.chance(2, 3);
         let newest = self.deployed_level();
         let machine = &mut self.nodes[node];
         machine.program = if is_old { Level::FIRST } else { newest };
-        machine.started_at = self.now;
+        machine.started_at = self.scheduler.now();
     }
 
     /// The feature level of the program that the operators install now.
     fn deployed_level(&self) -> Level {
-        let age = self.now.since(BEGINNING);
-        let release = self.plan.old_releases.iter().find(|it| age < it.until && !self.calm);
+        let age = self.scheduler.now().since(BEGINNING);
+        let release =
+            self.plan.old_releases.iter().find(|it| age < it.until && !self.nemesis.is_calm());
         release.map_or(Level::NEWEST, |release| release.level)
     }
 
@@ -50,9 +55,9 @@ impl World {
     /// group's first release is over.
     pub fn upgrade(&mut self, node: usize) {
         let is_old = self.nodes[node].program < self.deployed_level();
-        let age = self.now.since(BEGINNING);
+        let age = self.scheduler.now().since(BEGINNING);
         let is_released = self.plan.old_releases.first().is_some_and(|it| age >= it.until);
-        let is_due = self.calm || is_released && self.rng.chance(1, 4);
+        let is_due = self.nemesis.is_calm() || is_released && self.rng.chance(1, 4);
         if is_old && is_due && self.nodes[node].process.is_some() {
             self.exit(node, "is upgraded");
         }

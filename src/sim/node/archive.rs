@@ -16,8 +16,9 @@ use nodesync_storage::archive::upload::{
 use nodesync_store::Store;
 
 use crate::state::archive::ArchiveThreads;
+use crate::state::node::SimNode;
 use crate::state::{LoopInbox, SimDisk, SimEvent};
-use crate::world::{SKEW_MICROS, SimNode, World};
+use crate::world::World;
 
 /// A node during one step of its uploaders.
 struct Member<'a> {
@@ -65,7 +66,7 @@ impl World {
     pub fn start_archiving(&mut self, node: usize) {
         if let Some(life) = self.life(node).filter(|_| self.archive.is_some()) {
             self.step(node, vec![Input::HoldLog(0)]);
-            self.schedule(self.now, SimEvent::Archive { node, life });
+            self.scheduler.at_once(SimEvent::Archive { node, life });
         }
     }
 
@@ -79,35 +80,37 @@ impl World {
         let (Some(life), Some(archive)) = (self.life(node), &mut self.archive) else { return };
         let round_micros = archive.schedule.round.as_micros() as u64;
         // A late step writes a head or deletes an object by outdated knowledge.
-        let is_late = is_busy && !self.calm && archive.rng.chance(1, 200);
+        let is_late = is_busy && !self.nemesis.is_calm() && archive.rng.chance(1, 200);
         let usual_max = if is_busy { round_micros / 20 } else { round_micros };
         let delay_max = if is_late { 20 * round_micros } else { usual_max };
         let delay = Duration::from_micros(1 + archive.rng.below(delay_max));
-        self.schedule(self.now + delay, SimEvent::Archive { node, life });
+        self.scheduler.after(delay, SimEvent::Archive { node, life });
     }
 
     /// Decides how the store treats the next calls of a node.
     fn disturb_archive(&mut self, node: usize) {
         let Some(archive) = &mut self.archive else { return };
         let rng = &mut archive.rng;
-        if self.now >= archive.outage.0 && rng.chance(1, 200 * self.nodes.len() as u64) {
-            let end = self.now + Duration::from_millis(rng.below(3_000));
+        if self.scheduler.now() >= archive.outage.0 && rng.chance(1, 200 * self.nodes.len() as u64)
+        {
+            let end = self.scheduler.now() + Duration::from_millis(rng.below(3_000));
             archive.outage = (end, rng.chance(1, 2).then_some(node));
         }
-        let is_down = self.now < archive.outage.0 && archive.outage.1.is_none_or(|it| it == node);
-        archive.objects.set_down(is_down && !self.calm);
-        archive
-            .objects
-            .set_failures(rng.bits(), if self.calm { 0 } else { archive.failure_percent });
+        let is_down =
+            self.scheduler.now() < archive.outage.0 && archive.outage.1.is_none_or(|it| it == node);
+        archive.objects.set_down(is_down && !self.nemesis.is_calm());
+        archive.objects.set_failures(
+            rng.bits(),
+            if self.nemesis.is_calm() { 0 } else { archive.failure_percent },
+        );
     }
 
     /// The view of a node that belongs to the cluster, and knows its id.
     fn member_view(&self, node: usize) -> Option<MemberView> {
         let process = self.nodes[node].process.as_ref()?;
-        let (replica, skew) = (process.shell.replica(), self.nodes[node].skew_micros);
+        let replica = process.shell.replica();
         // A retention of seconds means nothing to a clock that jumps by more.
-        let wall =
-            self.wall(node).saturating_add_signed(skew.clamp(-SKEW_MICROS, SKEW_MICROS) - skew);
+        let wall = self.nodes[node].clock.without_jumps().wall(self.scheduler.now());
         // The founding of a foreign directory has no time, and its entries are made up.
         let founding = replica.greeting().founding.filter(|founding| founding.at_ms > 0)?;
         let (wall, store) = (UnixTime(wall / 1000), process.writer.store());

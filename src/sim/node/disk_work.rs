@@ -60,14 +60,13 @@ impl World {
             return;
         }
         // The faults of a disk: slow, or stalled until a later time.
-        let slow = self.now < self.nodes[node].disk_slow_until;
+        let slow = self.scheduler.now() < self.nodes[node].disk_slow_until;
         let factor = if slow { 50 } else { 1 };
         let micros = self.plan.sync_micros / 2 + self.rng.below(self.plan.sync_micros);
-        let from = self.now.max(self.nodes[node].disk_stalled_until) + self.slowness.sync;
-        self.schedule(
-            from + Duration::from_micros(micros * factor),
-            SimEvent::Synced { node, life },
-        );
+        let from = self.scheduler.now().max(self.nodes[node].disk_stalled_until)
+            + self.nemesis.slowness().sync;
+        self.scheduler
+            .at(from + Duration::from_micros(micros * factor), SimEvent::Synced { node, life });
     }
 
     /// A sync ends. The messages that waited for it leave, then the replica learns of it.
@@ -114,7 +113,7 @@ impl World {
     fn log_is_full(&mut self, node: usize) {
         let Some(life) = self.life(node) else { return };
         self.nodes[node].disk.was_full = true;
-        self.schedule(self.now + FULL_RETRY, SimEvent::SyncAgain { node, life });
+        self.scheduler.after(FULL_RETRY, SimEvent::SyncAgain { node, life });
         let Some(storage) = self.storage(node) else { return };
         if !std::mem::replace(&mut storage.log_full, true) {
             self.step(node, vec![Input::DiskFull(true)]);
@@ -127,10 +126,10 @@ impl World {
         let Some(process) = &mut machine.process else { return };
         // `synced` may have come too early for this. A real node waits for the snapshot's record.
         machine.disk.remove_older_snapshots();
-        if process.storage.measure_at.is_some_and(|at| self.now < at) {
+        if process.storage.measure_at.is_some_and(|at| self.scheduler.now() < at) {
             return;
         }
-        process.storage.measure_at = Some(self.now + MEASURE_INTERVAL);
+        process.storage.measure_at = Some(self.scheduler.now() + MEASURE_INTERVAL);
         match machine.disk.trim_and_measure() {
             Ok(_) if self.mutant == Some(Mutant::NoDiskReserve) => {}
             Ok(space) => {
@@ -147,8 +146,9 @@ impl World {
         let Some(job) = self.nodes[node].disk.spare_wanted() else { return };
         let Some(storage) = self.storage(node) else { return };
         storage.spare = Some(job);
-        let at = self.now + Duration::from_micros(self.rng.below(self.plan.snapshot_micros));
-        self.schedule(at, SimEvent::MakeSpare { node, life });
+        let at =
+            self.scheduler.now() + Duration::from_micros(self.rng.below(self.plan.snapshot_micros));
+        self.scheduler.at(at, SimEvent::MakeSpare { node, life });
     }
 
     /// A spare segment is made. After there was no room, another attempt begins.
@@ -171,7 +171,7 @@ impl World {
             Err(error) if is_full(&error) && may_wait && !failed_before => {}
             Err(error) if is_full(&error) => {
                 storage.spare_failed = true;
-                self.schedule(self.now + SPARE_RETRY, SimEvent::MakeSpare { node, life });
+                self.scheduler.after(SPARE_RETRY, SimEvent::MakeSpare { node, life });
                 if !failed_before {
                     self.step(node, vec![Input::DiskFull(true)]);
                 }
@@ -210,12 +210,13 @@ impl World {
         let Some(storage) = self.storage(node) else { return };
         storage.snapshots.push_back(snapshot);
         let at = self.in_snapshot_time();
-        self.schedule(at, SimEvent::SnapshotWritten { node, life });
+        self.scheduler.at(at, SimEvent::SnapshotWritten { node, life });
     }
 
     /// The time at which work on a snapshot that begins now ends.
     fn in_snapshot_time(&mut self) -> Now {
-        self.now + Duration::from_micros(500 + self.rng.below(self.plan.snapshot_micros))
+        self.scheduler.now()
+            + Duration::from_micros(500 + self.rng.below(self.plan.snapshot_micros))
     }
 
     /// A snapshot of the node's own state has been written, or could not be.
@@ -225,7 +226,7 @@ impl World {
             return;
         };
         let meta = snapshot.meta();
-        let fails = !self.calm && self.rng.chance(self.plan.snapshots_failed, 1000);
+        let fails = !self.nemesis.is_calm() && self.rng.chance(self.plan.snapshots_failed, 1000);
         let (now, delay) = (self.local(node), self.plan.settings.snapshot_retry_delay);
         if let Some(Storage { snapshot_pause: pause, .. }) = self.storage(node) {
             *pause = fails.then(|| SnapshotPause::after(*pause, now, delay));
@@ -287,7 +288,7 @@ impl World {
         if let Some(part) = complete {
             process.storage.parts.push_back((from, chunk.meta, part));
             let at = self.in_snapshot_time();
-            self.schedule(at, SimEvent::SnapshotVerified { node, life });
+            self.scheduler.at(at, SimEvent::SnapshotVerified { node, life });
         } else if lacks_space {
             self.step(node, vec![Input::NoSpaceForSnapshot(chunk.total)]);
         }
@@ -338,14 +339,14 @@ impl World {
         if let Some(process) = &mut self.nodes[from].process {
             let term = process.shell.replica().status().term;
             process.storage.outgoing.insert(to, (term, snapshot));
-            self.schedule(self.now, SimEvent::SendChunk { from, to, life, generation });
+            self.scheduler.at_once(SimEvent::SendChunk { from, to, life, generation });
         }
     }
 
     /// The thread of a link reads evicted entries and sends them. Now and then the read fails.
     pub fn send_stored(&mut self, from: usize, append: StoredAppend) {
         let wanted = append.entries;
-        let fails = !self.calm && self.rng.chance(self.plan.snapshots_failed, 20_000);
+        let fails = !self.nemesis.is_calm() && self.rng.chance(self.plan.snapshots_failed, 20_000);
         match self.read_stored(from, wanted) {
             Some(entries) if !fails => {
                 let bytes = entries.iter().map(|entry| entry.encoded_len()).sum();
@@ -359,21 +360,21 @@ impl World {
     /// The thread of a link sends the next chunk of a snapshot, or has sent the last one.
     pub fn send_chunk(&mut self, from: usize, to: usize, generation: u64) {
         let (Some(life), peer) = (self.life(from), self.nodes[to].id) else { return };
-        let fails = !self.calm && self.rng.chance(self.plan.snapshots_failed, 5_000);
+        let fails = !self.nemesis.is_calm() && self.rng.chance(self.plan.snapshots_failed, 5_000);
         // The connection breaks in the middle of the snapshot.
         if fails {
             self.break_link(from, to);
         }
-        let is_connected = self.is_connected(from, to, generation);
+        let is_connected = self.network.is_connected(from, to, generation);
         let Some(storage) = self.storage(from) else { return };
         let Some((term, snapshot)) = storage.outgoing.get_mut(&to) else { return };
         let sent = match (is_connected, snapshot.next(*term)) {
             (true, Ok(Some(chunk))) => {
-                let is_slow = !self.calm || chunk.offset < SLOW_BYTES_MAX;
+                let is_slow = !self.nemesis.is_calm() || chunk.offset < SLOW_BYTES_MAX;
                 self.check_transfer(from, to, &chunk);
-                self.dispatch_chunk(from, to, generation, chunk);
-                let at = if is_slow { self.in_snapshot_time() } else { self.now };
-                return self.schedule(at, SimEvent::SendChunk { from, to, life, generation });
+                self.dispatch_chunk(from, to, chunk);
+                let at = if is_slow { self.in_snapshot_time() } else { self.scheduler.now() };
+                return self.scheduler.at(at, SimEvent::SendChunk { from, to, life, generation });
             }
             (true, Ok(None)) => true,
             _ => false,

@@ -7,7 +7,8 @@ use nodesync_raft::replica::LogRead;
 use nodesync_raft::testing::MemoryDisk;
 use nodesync_storage::archive::flushed::{KeptFlushes, NodeState};
 
-use crate::world::{SimNode, World};
+use crate::state::node::SimNode;
+use crate::world::World;
 
 impl World {
     /// A new process finds its kept states. They never expire, because clocks jump.

@@ -44,7 +44,7 @@ impl World {
         let sleep = thread.as_mut().and_then(|thread| self.step_follower(node, thread));
         if let Some(process) = &mut self.nodes[node].process {
             process.follow = thread.filter(|_| sleep.is_some());
-            self.schedule(self.now + sleep.unwrap_or(IDLE), SimEvent::Follow { node, life });
+            self.scheduler.after(sleep.unwrap_or(IDLE), SimEvent::Follow { node, life });
         }
     }
 
@@ -95,7 +95,7 @@ impl World {
         let FollowThread { follower, connection, .. } = thread;
         let Some(source) = &mut self.source else { return };
         match (need, connection.as_mut().filter(|it| it.generation == source.generation)) {
-            (Need::Connect { .. }, _) if self.now < source.down_until => {
+            (Need::Connect { .. }, _) if self.scheduler.now() < source.down_until => {
                 follower.lost("the connection is refused");
             }
             (Need::Connect { from }, _) => {

@@ -281,21 +281,21 @@ impl World {
         let has_work = thread.seen != revisions(process)
             || thread.groups.lags(&process.writer.store())
             || !thread.inbox.0.lock().is_empty();
-        let due = || thread.due.map(|at| self.globally(node, at).max(self.now));
-        let (at, life) = (has_work.then_some(self.now).or_else(due), process.life);
+        let due = || thread.due.map(|at| self.globally(node, at).max(self.scheduler.now()));
+        let (at, life) = (has_work.then_some(self.scheduler.now()).or_else(due), process.life);
         let thread = self.nodes[node].process.as_mut().and_then(|it| it.groups.as_mut());
         if let (Some(at), Some(thread)) = (at, thread)
             && thread.turn_at.is_none_or(|turn_at| at < turn_at)
         {
             thread.turn_at = Some(at);
             let late = Duration::from_micros(1 + self.rng.below(self.plan.wake_micros));
-            self.schedule(at + late, SimEvent::Groups { node, life });
+            self.scheduler.at(at + late, SimEvent::Groups { node, life });
         }
     }
 
     /// The thread wakes up.
     pub fn work_for_groups(&mut self, node: usize) {
-        let (now, process) = (self.now, self.nodes[node].process.as_mut());
+        let (now, process) = (self.scheduler.now(), self.nodes[node].process.as_mut());
         let Some(thread) = process.and_then(|it| it.groups.as_mut()) else { return };
         // An earlier turn has done the work of this one.
         if thread.turn_at.take_if(|turn_at| *turn_at <= now).is_none() {

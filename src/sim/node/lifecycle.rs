@@ -9,9 +9,10 @@ use nodesync_store::{Snapshot, Writer};
 
 use crate::features::Feature;
 use crate::mutant::Mutant;
+use crate::state::clock::SKEW_MICROS;
 use crate::state::{Death, Process, SimConnection, SimEvent, Unfinished, Unreadable};
 use crate::words;
-use crate::world::{SKEW_MICROS, SimNode, World};
+use crate::world::World;
 
 /// The budget of a node with [`Feature::WorkingMemory`].
 const WORKING_BYTES: usize = 256 << 10;
@@ -39,7 +40,7 @@ impl World {
         };
         // The start has ended before the moment for which its interruption was planned.
         self.nodes[node].disk.files.kill();
-        self.forget_damage(node);
+        self.nodes[node].forget_damage();
         self.check_found(node);
         self.copy_directory(node);
         let Some(incarnation) = self.claim(node) else { return };
@@ -48,7 +49,7 @@ impl World {
         let writer = self.load_store(node, snapshot, &mut recovered);
         self.note_durable(node);
         self.note_start(node);
-        if !self.calm && self.rng.chance(1, 4) {
+        if !self.nemesis.is_calm() && self.rng.chance(1, 4) {
             // The machine has restarted as well, and has set its clock.
             self.set_clock(node, SKEW_MICROS);
         }
@@ -84,8 +85,8 @@ impl World {
         self.install(node, process);
         self.record_status(node);
         for peer in (0..self.nodes.len()).filter(|&peer| peer != node) {
-            let at = self.now + Duration::from_micros(self.rng.below(2_000));
-            self.schedule(at, SimEvent::Connect { from: node, to: peer, life: boot });
+            let at = self.scheduler.now() + Duration::from_micros(self.rng.below(2_000));
+            self.scheduler.at(at, SimEvent::Connect { from: node, to: peer, life: boot });
         }
         self.want_spare(node);
         self.schedule_sweep(node, Duration::from_millis(1));
@@ -94,20 +95,11 @@ impl World {
         self.set_tier_settings(node, self.nodes[node].tier);
     }
 
-    /// A start has found all that it needs, but it has read no cold value.
-    fn forget_damage(&mut self, node: usize) {
-        let SimNode { disk, rotten, .. } = &mut self.nodes[node];
-        disk.has_failed_reads = !disk.files.damaged_files().is_empty();
-        if disk.salvaged.is_none() {
-            rotten.clear();
-        }
-    }
-
     /// Reads the log and its snapshot. The whole log is compared with its model first.
     fn open_directory(&mut self, node: usize) -> Result<(Recovered, Option<Snapshot>), Unreadable> {
         let (log_id, segment_bytes) = (self.nodes[node].incarnation, self.plan.segment_bytes);
         self.draw_tier_settings(node);
-        self.nodes[node].disk.may_salvage = self.is_rotten(node);
+        self.nodes[node].disk.may_salvage = self.nodes[node].is_rotten();
         let disk = &mut self.nodes[node].disk;
         let (_, snapshot) = disk.open(log_id, segment_bytes)?;
         let options = WalOptions { segment_bytes, ..WalOptions::new(log_id) };
@@ -168,7 +160,7 @@ impl World {
         let _ = disk.snapshots().remove_redundant(disk.synced.snapshot, disk.synced.last_index());
         self.start_groups(node);
         if let Some(life) = self.life(node).filter(|_| self.plan.has(Feature::Replicaof)) {
-            self.schedule(self.now, SimEvent::Follow { node, life });
+            self.scheduler.at_once(SimEvent::Follow { node, life });
         }
     }
 
@@ -210,7 +202,7 @@ impl World {
         match why {
             // If a file is rotten, records may be missing: a rotten last batch looks like a torn
             // write, if no later segment has begun.
-            Unreadable::Forgotten(how) if !self.is_rotten(node) => {
+            Unreadable::Forgotten(how) if !self.nodes[node].is_rotten() => {
                 let how = format!("{id}: {how}");
                 self.fail("what was synced is found again, and nothing else", how);
             }
@@ -225,24 +217,13 @@ impl World {
                 self.start_again(node, 1_000);
             }
             // Bits have flipped, and the node has noticed. It starts again with an empty directory.
-            _ if self.is_rotten(node) => {
+            _ if self.nodes[node].is_rotten() => {
                 self.die(node, Death::Killed);
                 self.wipe(node);
                 self.start_again(node, 1_000);
             }
             _ => self.fail("what was written can be read", format!("{id}: {why}")),
         }
-    }
-
-    /// True if the disk still has a damaged file.
-    fn is_rotten(&self, node: usize) -> bool {
-        self.has_flipped_bit(node) || !self.nodes[node].disk.files.damaged_files().is_empty()
-    }
-
-    /// True if the disk still has a file in which a bit has flipped.
-    pub fn has_flipped_bit(&self, node: usize) -> bool {
-        let SimNode { disk, rotten, .. } = &self.nodes[node];
-        rotten.iter().any(|name| disk.has(name))
     }
 
     /// The process dies, in the middle of whatever its threads are doing.
@@ -283,7 +264,7 @@ impl World {
             return;
         }
         let at = self.soon(millis);
-        self.schedule(at, SimEvent::Start(node));
+        self.scheduler.at(at, SimEvent::Start(node));
     }
 
     /// The process is asked to stop: it hands over the leadership and finishes what is under way.
@@ -293,7 +274,7 @@ impl World {
             return;
         }
         let life = process.life;
-        self.schedule(self.now, SimEvent::StopCheck { node, life, patience: 50 });
+        self.scheduler.at_once(SimEvent::StopCheck { node, life, checks_left: 50 });
         self.step(node, vec![Input::Stop]);
         // Nobody waits for an element any more.
         for connection in 0..self.connections.len() {
@@ -304,15 +285,15 @@ impl World {
         }
     }
 
-    /// A stopping process checks whether it has finished. When its patience is over it ends anyway.
-    pub fn stop_check(&mut self, node: usize, patience: u32) {
+    /// A stopping process checks whether it has finished. After the last check it ends anyway.
+    pub fn stop_check(&mut self, node: usize, checks_left: u32) {
         let Some(process) = &self.nodes[node].process else { return };
         let is_forwarding = process.groups.as_ref().is_some_and(|thread| !thread.groups.is_idle());
         let idle = process.shell.is_idle() && process.pops.borrow().is_idle() && !is_forwarding;
-        if patience > 0 && !idle {
-            let (life, patience) = (process.life, patience - 1);
-            let at = self.now + Duration::from_millis(20);
-            return self.schedule(at, SimEvent::StopCheck { node, life, patience });
+        if checks_left > 0 && !idle {
+            let (life, checks_left) = (process.life, checks_left - 1);
+            let at = self.scheduler.now() + Duration::from_millis(20);
+            return self.scheduler.at(at, SimEvent::StopCheck { node, life, checks_left });
         }
         if !idle {
             self.load.lossy.insert((node, process.life));

@@ -48,7 +48,7 @@ impl World {
             client_loop.ready.insert(connection);
         }
         let late = Duration::from_micros(self.rng.below(self.plan.wake_micros));
-        self.schedule_loop(node, place, self.now + delay + late);
+        self.schedule_loop(node, place, self.scheduler.now() + delay + late);
     }
 
     /// Wakes the connections that wait for the progress of a node.
@@ -70,7 +70,7 @@ impl World {
             (0..process.loops.len()).filter(|&place| has_answers(&process.loops[place])).collect();
         for place in woken {
             let late = Duration::from_micros(self.rng.below(self.plan.wake_micros));
-            self.schedule_loop(node, place, self.now + late);
+            self.schedule_loop(node, place, self.scheduler.now() + late);
         }
     }
 
@@ -80,14 +80,14 @@ impl World {
         let Some(client_loop) = self.loop_mut(node, place) else { return };
         if client_loop.turn_at.is_none_or(|turn_at| at < turn_at) {
             client_loop.turn_at = Some(at);
-            self.schedule(at, SimEvent::LoopTurn { node, life, client_loop: place });
+            self.scheduler.at(at, SimEvent::LoopTurn { node, life, client_loop: place });
         }
     }
 
     /// A loop takes its turn: it takes answers in, serves the connections that may go on, and sends
     /// their requests coalesced.
     pub fn loop_turn(&mut self, node: usize, place: usize) {
-        let now = self.now;
+        let now = self.scheduler.now();
         let Some(client_loop) = self.loop_mut(node, place) else { return };
         // An earlier turn may have done the work of this one, and have asked for a later one. The
         // turns of a paused node come late.
@@ -131,7 +131,7 @@ impl World {
         };
         // Sleep until the first request is overdue, or a delay ends.
         let late = Duration::from_micros(1 + self.rng.below(self.plan.wake_micros));
-        let at = self.globally(node, deadline).max(self.now) + late;
+        let at = self.globally(node, deadline).max(self.scheduler.now()) + late;
         self.schedule_loop(node, place, at);
     }
 
@@ -239,7 +239,7 @@ impl World {
         if let Some(client_loop) = self.loop_mut(node, place) {
             client_loop.coalescer.reuse(requesters);
         }
-        self.schedule_loop(node, place, self.now);
+        self.schedule_loop(node, place, self.scheduler.now());
     }
 
     /// Remembers the stamped writes of a client of this node until it has its answer.

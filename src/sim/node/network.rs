@@ -9,50 +9,27 @@
 //! the replica relies on neither. It relies on one property of a stream: a `Forward` arrives at
 //! most once. Otherwise a leader could refuse one copy as not done and append the other one.
 
-use std::rc::Rc;
 use std::time::Duration;
 
 use nodesync_raft::replica::detector::Liveness;
 use nodesync_raft::replica::{Chunk, Envelope, Input, Message, Pull};
 
-use crate::state::{ChunkPacket, Packet, SimEvent, SimLink};
+use crate::state::ids::position_of;
+use crate::state::{Packet, SimEvent};
 use crate::words;
 use crate::world::World;
 
-/// A link with this many messages under way pulls no more of them.
-const BACKLOG_MAX: usize = 64;
-
 impl World {
-    /// One direction between two nodes.
-    pub fn link(&mut self, from: usize, to: usize) -> &mut SimLink {
-        let nodes = self.nodes.len();
-        &mut self.links[from * nodes + to]
-    }
-
-    fn is_blocked(&mut self, from: usize, to: usize) -> bool {
-        self.link(from, to).blocks > 0
-    }
-
     /// Gives a message to its link.
     pub fn send(&mut self, envelope: Envelope) {
-        let (from, to) = (self.position(envelope.from), self.position(envelope.to));
         let recorded = self.record_sent(&envelope);
-        let link = self.link(from, to);
-        if !link.up || link.loses.is_some_and(|loses| loses(&envelope)) {
-            return;
-        }
-        let (life, generation) = (link.life, link.generation);
-        let packet = Packet { from, to, life, generation, envelope, recorded };
-        if link.blocks > 0 {
-            // TCP keeps what it cannot deliver.
-            link.parked.push(packet);
-            return;
-        }
-        if !self.calm && self.rng.chance(self.plan.travel.lost, 1000) {
+        let Some(packet) = self.network.accept(envelope, recorded) else { return };
+        if !self.nemesis.is_calm() && self.rng.chance(self.plan.travel.lost, 1000) {
             return;
         }
         let is_forward = matches!(packet.envelope.message, Message::Forward(_));
-        if !self.calm && !is_forward && self.rng.chance(self.plan.travel.doubled, 1000) {
+        if !self.nemesis.is_calm() && !is_forward && self.rng.chance(self.plan.travel.doubled, 1000)
+        {
             let recorded = self.record_sent(&packet.envelope);
             self.dispatch(Packet { recorded, ..packet.clone() });
         }
@@ -61,36 +38,32 @@ impl World {
 
     /// Records a message that leaves its node. Returns its place in the recording.
     fn record_sent(&mut self, envelope: &Envelope) -> Option<usize> {
-        let ends = [self.position(envelope.from), self.position(envelope.to)];
-        let age = self.age_micros();
-        self.recording.as_mut().map(|recording| recording.sent(age, ends, envelope))
+        let ends = [position_of(envelope.from), position_of(envelope.to)];
+        let age = self.scheduler.age_micros();
+        self.journal.recording().map(|recording| recording.sent(age, ends, envelope))
     }
 
     /// Lets a message travel to the end of its link.
     fn dispatch(&mut self, packet: Packet) {
-        let travel = self.plan.travel.clone();
+        let travel = &self.plan.travel;
         let mut micros = travel.delay_min_micros + self.rng.below(travel.delay_spread_micros);
-        if !self.calm && self.rng.chance(travel.spikes, 1000) {
+        if !self.nemesis.is_calm() && self.rng.chance(travel.spikes, 1000) {
             micros += self.rng.below(travel.spike_micros);
         }
-        let mut at = self.now + self.slowness.round_trip / 2 + Duration::from_micros(micros);
+        let earliest = self.scheduler.now()
+            + self.nemesis.slowness().round_trip / 2
+            + Duration::from_micros(micros);
         // A stream keeps the order. The replica must not rely on it, so some seeds do not.
-        let in_order = self.calm || !travel.reorder;
-        let link = self.link(packet.from, packet.to);
-        if in_order {
-            at = at.max(link.latest);
-        }
-        link.latest = link.latest.max(at);
-        link.backlog += 1;
-        self.schedule(at, SimEvent::Arrive(packet));
+        let in_order = self.nemesis.is_calm() || !travel.reorder;
+        let at = self.network.depart(&packet, earliest, in_order);
+        self.scheduler.at(at, SimEvent::Arrive(packet));
     }
 
     /// A message comes to the end of its link.
     pub fn arrive(&mut self, packet: Packet) {
+        self.network.arrive(&packet);
         let Packet { from, to, life, generation, envelope, recorded } = packet;
-        let link = self.link(from, to);
-        link.backlog = link.backlog.saturating_sub(1);
-        let is_current = link.generation == generation;
+        let is_current = self.network.generation(from, to) == generation;
         // The process that the link was connected to is gone. The peer's system resets the link.
         if self.life(to) != Some(life) {
             if is_current {
@@ -102,8 +75,8 @@ impl World {
         if !is_current && self.rng.chance(1, 2) {
             return;
         }
-        let age = self.age_micros();
-        if let (Some(recording), Some(place)) = (&mut self.recording, recorded) {
+        let age = self.scheduler.age_micros();
+        if let (Some(recording), Some(place)) = (self.journal.recording(), recorded) {
             recording.arrived(age, place);
         }
         self.note(to, [10, from as u64, envelope.term], || {
@@ -125,11 +98,11 @@ impl World {
     /// Sends news to the detector thread, behind the earlier ones.
     fn send_to_detector(&mut self, node: usize, peer: usize, refused: bool) {
         let late = Duration::from_micros(self.rng.below(self.plan.wake_micros));
-        let now = self.now;
+        let now = self.scheduler.now();
         let Some(process) = &mut self.nodes[node].process else { return };
         process.detector_news_at = process.detector_news_at.max(now + late);
         let (at, life) = (process.detector_news_at, process.life);
-        self.schedule(at, SimEvent::DetectorNews { node, life, peer, refused });
+        self.scheduler.at(at, SimEvent::DetectorNews { node, life, peer, refused });
     }
 
     /// The detector thread takes news from its queue.
@@ -147,117 +120,89 @@ impl World {
 
     /// A node tries to connect to a peer.
     pub fn connect(&mut self, from: usize, to: usize) {
-        if self.link(from, to).up {
+        if self.network.peer_life(from, to).is_some() {
             return;
         }
         let life = self.life(from).unwrap_or(0);
         let retry = Duration::from_micros(20_000 + self.rng.below(80_000));
         // The attempt times out: that is no sign that the peer is gone.
-        if self.is_blocked(from, to) || self.is_blocked(to, from) {
-            self.schedule(self.now + retry, SimEvent::Connect { from, to, life });
+        if self.network.is_blocked(from, to) || self.network.is_blocked(to, from) {
+            self.scheduler.after(retry, SimEvent::Connect { from, to, life });
             return;
         }
         let peer = self.nodes[to].id;
         // The port refuses: the machine is up, and no process listens.
         let Some(peer_life) = self.life(to) else {
-            self.schedule(self.now + retry, SimEvent::Connect { from, to, life });
+            self.scheduler.after(retry, SimEvent::Connect { from, to, life });
             self.note(from, [11, to as u64, 0], || format!("is refused by {peer}"));
             self.send_to_detector(from, to, true);
             return;
         };
         if !self.greet(from, to) {
-            self.schedule(self.now + retry, SimEvent::Connect { from, to, life });
+            self.scheduler.after(retry, SimEvent::Connect { from, to, life });
             return;
         }
-        let now = self.now;
-        let link = self.link(from, to);
-        let (generation, backlog) = (link.generation + 1, 0);
-        *link = SimLink {
-            up: true,
-            generation,
-            life: peer_life,
-            latest: now,
-            backlog,
-            ..SimLink::default()
-        };
+        let generation = self.network.connect(from, to, peer_life, self.scheduler.now());
         self.note(from, [12, to as u64, generation], || format!("is connected to {peer}"));
         self.step(from, vec![Input::LinkUp(peer)]);
     }
 
     /// The owner of a connection finds it dead.
     pub fn link_broken(&mut self, from: usize, to: usize, generation: u64) {
-        let link = self.link(from, to);
-        if !link.up || link.generation != generation {
+        if !self.network.is_connected(from, to, generation) {
             return;
         }
-        link.up = false;
-        link.generation += 1;
-        link.parked.clear();
-        link.parked_chunks.clear();
+        self.network.disconnect(from, to);
         self.note(from, [13, to as u64, generation], || format!("loses its link to #{to}"));
         if let Some(life) = self.life(from) {
-            let at = self.now + Duration::from_micros(self.rng.below(5_000));
-            self.schedule(at, SimEvent::Connect { from, to, life });
+            let at = self.scheduler.now() + Duration::from_micros(self.rng.below(5_000));
+            self.scheduler.at(at, SimEvent::Connect { from, to, life });
         }
     }
 
     /// Breaks a connection, if there is one.
     pub fn break_link(&mut self, from: usize, to: usize) {
-        let generation = self.link(from, to).generation;
+        let generation = self.network.generation(from, to);
         self.link_broken(from, to, generation);
     }
 
     /// A process has ended. Its own links are gone, and its peers soon find theirs dead.
     pub fn links_of_the_dead(&mut self, dead: usize) {
         for peer in (0..self.nodes.len()).filter(|&peer| peer != dead) {
-            let link = self.link(dead, peer);
-            link.up = false;
-            link.generation += 1;
-            link.parked.clear();
-            link.parked_chunks.clear();
+            self.network.disconnect(dead, peer);
             // A blocked link hides the end of the process until it is free again.
-            if !self.is_blocked(dead, peer) && !self.is_blocked(peer, dead) {
-                let generation = self.link(peer, dead).generation;
-                let at = self.now + Duration::from_micros(50 + self.rng.below(1_000));
-                self.schedule(at, SimEvent::LinkBroken { from: peer, to: dead, generation });
+            if !self.network.is_blocked(dead, peer) && !self.network.is_blocked(peer, dead) {
+                let generation = self.network.generation(peer, dead);
+                let at = self.scheduler.now() + Duration::from_micros(50 + self.rng.below(1_000));
+                self.scheduler.at(at, SimEvent::LinkBroken { from: peer, to: dead, generation });
             }
         }
     }
 
-    /// Blocks a link once more. It is free again after as many calls of `unblock`.
-    pub fn block(&mut self, from: usize, to: usize) {
-        self.link(from, to).blocks += 1;
-    }
-
-    /// Takes one block away. The last one lets the kept messages travel, unless the connection has
-    /// timed out in the meantime.
+    /// Ends one of the faults that block a link.
     pub fn unblock(&mut self, from: usize, to: usize) {
-        let timed_out = self.rng.chance(1, 3);
-        let link = self.link(from, to);
-        link.blocks = link.blocks.saturating_sub(1);
-        if link.blocks > 0 {
-            return;
-        }
-        let parked = std::mem::take(&mut link.parked);
-        let chunks = std::mem::take(&mut link.parked_chunks);
-        if timed_out {
-            self.break_link(from, to);
-        } else {
-            for packet in parked {
-                self.dispatch(packet);
-            }
-            for chunk in chunks {
-                self.schedule(self.now, SimEvent::ChunkArrives(chunk));
-            }
+        self.remove_blocks(from, to, 1);
+    }
+
+    /// Ends all faults that block a link.
+    pub fn unblock_all(&mut self, from: usize, to: usize) {
+        if self.network.is_blocked(from, to) {
+            self.remove_blocks(from, to, u32::MAX);
         }
     }
 
-    /// Takes all blocks away.
-    pub fn unblock_all(&mut self, from: usize, to: usize) {
-        let blocks = &mut self.link(from, to).blocks;
-        if *blocks > 0 {
-            *blocks = 1;
-            self.unblock(from, to);
+    /// The parked packets of a freed link travel, unless its connection has timed out meanwhile.
+    fn remove_blocks(&mut self, from: usize, to: usize, count: u32) {
+        let has_timed_out = self.rng.chance(1, 3);
+        let Some(parked) = self.network.unblock(from, to, count) else { return };
+        if has_timed_out {
+            return self.break_link(from, to);
+        }
+        for packet in parked.messages {
+            self.dispatch(packet);
+        }
+        for chunk in parked.chunks {
+            self.scheduler.at_once(SimEvent::ChunkArrives(chunk));
         }
     }
 
@@ -271,12 +216,11 @@ impl World {
         let (now, peer) = (self.local(from), self.nodes[to].id);
         let bytes_max = self.plan.append_bytes_max;
         loop {
-            let link = self.link(from, to);
-            let (up, generation, full) = (link.up, link.generation, link.backlog >= BACKLOG_MAX);
-            if !up {
+            if self.network.peer_life(from, to).is_none() {
                 return;
             }
-            if full {
+            let generation = self.network.generation(from, to);
+            if self.network.is_full(from, to) {
                 return self.schedule_pull(from, to, Duration::from_millis(1));
             }
             let Some(process) = &mut self.nodes[from].process else { return };
@@ -289,26 +233,15 @@ impl World {
         }
     }
 
-    /// True while the connection that `generation` names is up.
-    pub fn is_connected(&mut self, from: usize, to: usize, generation: u64) -> bool {
-        let link = self.link(from, to);
-        link.up && link.generation == generation
-    }
-
     /// Lets a chunk of a snapshot travel. It waits while the link is blocked.
-    pub fn dispatch_chunk(&mut self, from: usize, to: usize, generation: u64, chunk: Chunk) {
+    pub fn dispatch_chunk(&mut self, from: usize, to: usize, chunk: Chunk) {
         let spread = self.plan.travel.delay_spread_micros;
         let delay = self.plan.travel.delay_min_micros + self.rng.below(spread);
-        let mut at = self.now + self.slowness.round_trip / 2 + Duration::from_micros(delay);
-        let link = self.link(from, to);
-        at = at.max(link.latest);
-        link.latest = at;
-        let life = link.life;
-        let packet = ChunkPacket { from, to, life, generation, chunk: Rc::new(chunk) };
-        if link.blocks > 0 {
-            link.parked_chunks.push(packet);
-        } else {
-            self.schedule(at, SimEvent::ChunkArrives(packet));
+        let earliest = self.scheduler.now()
+            + self.nemesis.slowness().round_trip / 2
+            + Duration::from_micros(delay);
+        if let Some((at, packet)) = self.network.accept_chunk(from, to, chunk, earliest) {
+            self.scheduler.at(at, SimEvent::ChunkArrives(packet));
         }
     }
 }

@@ -34,7 +34,7 @@ impl World {
             has_asked
         });
         jobs.into_iter().for_each(|(key, job)| self.submit_read(node, job, ReadOwner::Pops(key)));
-        if has_asked == Some(true) && !self.calm && self.rng.chance(1, 4) {
+        if has_asked == Some(true) && !self.nemesis.is_calm() && self.rng.chance(1, 4) {
             self.lose_waiting_client(node);
         }
         self.wake_pops(node);
@@ -61,7 +61,7 @@ impl World {
         if !leaving.is_empty() {
             let event = leaving.swap_remove(self.rng.below(leaving.len() as u64) as usize);
             let at = self.soon(5);
-            self.schedule(at, event);
+            self.scheduler.at(at, event);
         }
     }
 
@@ -83,12 +83,14 @@ impl World {
         let next_at = process.pops.borrow().next_at();
         let life = process.life;
         served.into_iter().for_each(|connection| self.has_turn_soon(connection));
-        let Some(at) = next_at.map(|at| self.globally(node, at).max(self.now)) else { return };
+        let Some(at) = next_at.map(|at| self.globally(node, at).max(self.scheduler.now())) else {
+            return;
+        };
         let Some(process) = &mut self.nodes[node].process else { return };
         if process.pops_at.is_none_or(|pops_at| at < pops_at) {
             process.pops_at = Some(at);
             let late = Duration::from_micros(self.rng.below(self.plan.wake_micros));
-            self.schedule(at + late, SimEvent::Pop { node, life });
+            self.scheduler.at(at + late, SimEvent::Pop { node, life });
         }
     }
 

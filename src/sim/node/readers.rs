@@ -20,10 +20,11 @@ impl World {
     /// Hands a job to the readers of a node.
     pub fn submit_read(&mut self, node: usize, job: ReaderJob, owner: ReadOwner) {
         let Some(life) = self.life(node) else { return };
-        let is_slow = !self.calm && self.rng.chance(1, if job.is_in_batch() { 2 } else { 8 });
+        let is_slow =
+            !self.nemesis.is_calm() && self.rng.chance(1, if job.is_in_batch() { 2 } else { 8 });
         let micros = 1 + self.rng.below(if is_slow { SLOW_READ_MICROS } else { READ_MICROS });
         let event = SimEvent::ColdRead { node, life, job, owner };
-        self.schedule(self.now + Duration::from_micros(micros), event);
+        self.scheduler.after(Duration::from_micros(micros), event);
     }
 
     /// A reader runs a job, and wakes its owner.

@@ -15,6 +15,7 @@ use nodesync_store::{GoodCopy, Snapshot, SnapshotError};
 
 use crate::features::Feature;
 use crate::state::SimEvent;
+use crate::state::ids::position_of;
 use crate::world::World;
 
 /// The time for one pass of the scrubber: the default of `--scrub-every`.
@@ -41,14 +42,14 @@ impl World {
         let piece_bytes = 128 << (2 * self.rng.below(4));
         let repair = Repair::new(store, Arc::default(), scrubber, salvaged, life, piece_bytes);
         process.storage.repair = Some(Box::new(repair));
-        self.schedule(self.now, SimEvent::Repair { node, life, message: None });
+        self.scheduler.at_once(SimEvent::Repair { node, life, message: None });
     }
 
     /// The thread takes a peer's message, or wakes up by itself.
     pub fn run_repair(&mut self, node: usize, life: u64, message: Option<(NodeId, Bytes)>) {
         self.check_failed_reads(node);
         let Some(mut repair) = self.storage(node).and_then(|it| it.repair.take()) else { return };
-        let is_pressed = !self.calm && self.rng.chance(1, 20);
+        let is_pressed = !self.nemesis.is_calm() && self.rng.chance(1, 20);
         let log = self.nodes[node].disk.log_scrubber();
         let mut host = SimHost { world: self, log, node, is_pressed, failure: None };
         let mut pause = None;
@@ -63,7 +64,7 @@ impl World {
         if let Some(why) = failure {
             self.exit(node, &why);
         } else if let Some(pause) = pause {
-            self.schedule(self.now + pause, SimEvent::Repair { node, life, message: None });
+            self.scheduler.after(pause, SimEvent::Repair { node, life, message: None });
         }
     }
 }
@@ -103,19 +104,20 @@ impl Host<MemoryDisk> for SimHost<'_> {
     /// Unless the world is calm, messages are lost, doubled and reordered.
     fn send(&mut self, to: NodeId, message: Bytes) {
         let world = &mut *self.world;
-        let (from, node) = (world.nodes[self.node].id, world.position(to));
-        let link = world.link(self.node, node);
-        let (life, mut copies) = (link.life, u32::from(link.up && link.blocks == 0));
+        let (from, node) = (world.nodes[self.node].id, position_of(to));
+        let life = world.network.reachable_life(self.node, node);
+        let mut copies = 1;
         let travel = world.plan.travel.clone();
-        if !world.calm && world.rng.chance(travel.lost, 1000) {
+        if !world.nemesis.is_calm() && world.rng.chance(travel.lost, 1000) {
             copies = 0;
-        } else if !world.calm && world.rng.chance(1, 10) {
+        } else if !world.nemesis.is_calm() && world.rng.chance(1, 10) {
             copies *= 2;
         }
+        let Some(life) = life else { return };
         for _ in 0..copies {
             let micros = travel.delay_min_micros + world.rng.below(travel.delay_spread_micros);
             let event = SimEvent::Repair { node, life, message: Some((from, message.clone())) };
-            world.schedule(world.now + Duration::from_micros(micros), event);
+            world.scheduler.after(Duration::from_micros(micros), event);
         }
     }
 

@@ -32,7 +32,10 @@ impl World {
     pub fn draw_tier_settings(&mut self, node: usize) {
         if self.plan.has(Feature::Tiering) {
             let drawn = TierSettings::draw(&mut self.rng, self.plan.settings.memory_max);
-            self.set_tier_settings(node, if self.calm { drawn.unbounded() } else { drawn });
+            self.set_tier_settings(
+                node,
+                if self.nemesis.is_calm() { drawn.unbounded() } else { drawn },
+            );
         }
     }
 
@@ -90,10 +93,12 @@ impl World {
         let warming = cold.policy.warming_job(&store);
         // Without `maxdisk` nothing waits for a snapshot, and those of the log suffice.
         if machine.tier.disk_max > 0 {
-            let is_due = self.calm || self.now >= cold.advised_at || cold.policy.must_wait(&store);
+            let is_due = self.nemesis.is_calm()
+                || self.scheduler.now() >= cold.advised_at
+                || cold.policy.must_wait(&store);
             let takes_snapshot = advice == Advice::Snapshot && is_due;
             if takes_snapshot {
-                cold.advised_at = self.now + ADVISED_PAUSE;
+                cold.advised_at = self.scheduler.now() + ADVISED_PAUSE;
             }
             let measured = process.measure_store();
             if takes_snapshot {
@@ -119,7 +124,7 @@ impl World {
         if !self.plan.has(Feature::Tiering) {
             return;
         }
-        if !self.calm && self.rng.chance(1, CHANGE_EVERY) {
+        if !self.nemesis.is_calm() && self.rng.chance(1, CHANGE_EVERY) {
             self.draw_tier_settings(node);
         }
         self.damage_now_and_then(node);
@@ -132,11 +137,11 @@ impl World {
         self.tend(node);
         self.check_failed_reads(node);
         let machine = &mut self.nodes[node];
-        let is_due = |at| self.now >= at;
+        let is_due = |at| self.scheduler.now() >= at;
         let Some(process) = machine.process.as_mut().filter(|it| is_due(it.cold.collect_at)) else {
             return;
         };
-        process.cold.collect_at = self.now + COLLECT_INTERVAL;
+        process.cold.collect_at = self.scheduler.now() + COLLECT_INTERVAL;
         let (snapshots, status) = (machine.disk.snapshots(), process.shell.replica().status());
         // `synced` may have come too early for this. A real node waits for the snapshot's record.
         let relied_on = machine.disk.synced.snapshot.index;
@@ -165,7 +170,7 @@ impl World {
         let Some(process) = machine.process.as_mut().filter(|_| is_on) else { return };
         process.cold.ended.push_back(is_written.then(|| machine.disk.snapshots().take_stubs()));
         // Replaced records keep their files until then. Elsewhere the next snapshot is soon enough.
-        if self.calm && machine.tier.disk_max > 0 {
+        if self.nemesis.is_calm() && machine.tier.disk_max > 0 {
             drop(process.writer.store().fold_deltas());
         }
         if std::mem::take(&mut process.cold.is_waiting) {
@@ -178,7 +183,7 @@ impl World {
     }
 
     /// Makes room for the next entry. False if the apply thread must wait for a snapshot.
-    pub fn make_room(&mut self, node: usize) -> bool {
+    pub fn free_memory(&mut self, node: usize) -> bool {
         let is_full = |world: &World| {
             let process = world.nodes[node].process.as_ref();
             process.is_some_and(|it| it.cold.policy.must_wait(&it.writer.store()))
@@ -186,7 +191,7 @@ impl World {
         if self.nodes[node].tier.disk_max == 0 {
             return true;
         }
-        if self.calm || is_full(self) {
+        if self.nemesis.is_calm() || is_full(self) {
             self.tend(node);
         }
         // If snapshots fail, only the deletions in later entries can help.
@@ -218,7 +223,7 @@ impl World {
         let Some(process) = machine.process.as_mut().filter(|_| is_on) else { return };
         let has_level = process.writer.members().is_some_and(|it| it.level().rules().has_tiering);
         // A server spills far less, so no reserve of disk space allows for this.
-        let has_space = !self.calm || machine.disk.files.free_bytes().is_none();
+        let has_space = !self.nemesis.is_calm() || machine.disk.files.free_bytes().is_none();
         if has_level && has_space && self.rng.chance(machine.tier.spill_share, 4) {
             let before = machine.disk.files.used_bytes();
             spill_changed(&mut process.writer, &*machine.disk.snapshots().spill());

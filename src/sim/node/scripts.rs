@@ -227,9 +227,9 @@ impl World {
         let every = self.plan.slow_script_every;
         let is_slow = every > 0 && self.rng.chance(1, every);
         let micros = if is_slow { SLOW_MICROS + self.rng.below(SLOW_MICROS) } else { 0 };
-        let Some(life) = self.life(node) else { return };
         self.accept_delegated(node, clock);
-        let mut slow = self.slow_rounds.remove(&(node, life)).unwrap_or_default();
+        let Some(process) = &mut self.nodes[node].process else { return };
+        let mut slow = std::mem::take(&mut process.slow_round);
         let busy_until = slow.until;
         let (suspends_early, mut has_suspended) = (self.plan.has(Feature::SuspendedScripts), false);
         let ended = self.turn(node, |process, now| {
@@ -264,13 +264,15 @@ impl World {
             self.die(node, Death::Killed);
             return self.note_loss(node, false);
         }
-        if slow.until > busy_until && !self.calm {
+        if slow.until > busy_until && !self.nemesis.is_calm() {
             self.coverage.exercise(Feature::SlowScripts);
         }
-        if suspends_early && has_suspended && !self.calm {
+        if suspends_early && has_suspended && !self.nemesis.is_calm() {
             self.coverage.exercise(Feature::SuspendedScripts);
         }
-        self.slow_rounds.insert((node, life), slow);
+        if let Some(process) = &mut self.nodes[node].process {
+            process.slow_round = slow;
+        }
         for connection in ended.unwrap_or_default() {
             self.coverage.scripts += 1;
             self.has_turn_soon(connection);
@@ -301,10 +303,11 @@ impl World {
         let has_work = scripts.has_round()
             || !process.script_inbox.0.lock().is_empty()
             || !process.delegated_rounds.0.lock().is_empty();
-        let overdue = scripts.deadline().map(|at| self.globally(node, at).max(self.now));
-        let (mut at, life) = (has_work.then_some(self.now).or(overdue), process.life);
-        if let Some(slow) = self.slow_rounds.get(&(node, life)).filter(|it| it.until > Now(0)) {
-            at = Some(self.globally(node, slow.until).max(self.now));
+        let overdue =
+            scripts.deadline().map(|at| self.globally(node, at).max(self.scheduler.now()));
+        let (mut at, life) = (has_work.then_some(self.scheduler.now()).or(overdue), process.life);
+        if process.slow_round.until > Now(0) {
+            at = Some(self.globally(node, process.slow_round.until).max(self.scheduler.now()));
         }
         drop(scripts);
         if let (Some(at), Some(process)) = (at, &mut self.nodes[node].process)
@@ -312,7 +315,7 @@ impl World {
         {
             process.scripts_at = Some(at);
             let late = Duration::from_micros(1 + self.rng.below(self.plan.wake_micros));
-            self.schedule(at + late, SimEvent::Script { node, life });
+            self.scheduler.at(at + late, SimEvent::Script { node, life });
         }
     }
 }

@@ -33,13 +33,17 @@ impl World {
         let (life, has_news) = (process.life, process.writer.store().indexes().take_news());
         let mut threads = process.search.borrow_mut();
         let begins_indexing = has_news && !std::mem::replace(&mut threads.is_indexing, true);
-        let due = threads.jobs.iter().map(|(at, ..)| self.globally(node, *at).max(self.now)).min();
+        let due = threads
+            .jobs
+            .iter()
+            .map(|(at, ..)| self.globally(node, *at).max(self.scheduler.now()))
+            .min();
         let due = due.filter(|due| threads.job_at.is_none_or(|job_at| *due < job_at));
         threads.job_at = due.or(threads.job_at);
         drop(threads);
         if let Some(at) = due {
             let late = Duration::from_micros(1 + self.rng.below(self.plan.wake_micros));
-            self.schedule(at + late, SimEvent::Search { node, life });
+            self.scheduler.at(at + late, SimEvent::Search { node, life });
         }
         if begins_indexing {
             self.schedule_indexer(node, life);
@@ -95,7 +99,7 @@ impl World {
         if has_worked {
             self.schedule_indexer(node, life);
         } else if waits {
-            self.schedule(self.now + RETRY_PAUSE, SimEvent::Index { node, life });
+            self.scheduler.after(RETRY_PAUSE, SimEvent::Index { node, life });
         } else if self.nodes[node].traced_start.is_none() {
             // A node in a crash loop may lack its indexes.
             self.check_indexes(node);
@@ -141,7 +145,7 @@ impl World {
     }
 
     fn schedule_indexer(&mut self, node: usize, life: u64) {
-        let at = self.now + Duration::from_micros(1 + self.rng.below(TURN_MICROS));
-        self.schedule(at, SimEvent::Index { node, life });
+        let at = self.scheduler.now() + Duration::from_micros(1 + self.rng.below(TURN_MICROS));
+        self.scheduler.at(at, SimEvent::Index { node, life });
     }
 }

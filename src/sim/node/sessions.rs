@@ -241,18 +241,6 @@ pub fn converse(driver: &mut SessionDriver, view: &RecordingView<'_>) -> Vec<u8>
     output
 }
 
-/// A request in RESP, from its words.
-pub fn encoded(line: &str) -> Vec<u8> {
-    let count = line.split(' ').count();
-    let (mut text, mut digits) =
-        (String::with_capacity(line.len() + 16 * count), itoa::Buffer::new());
-    text.extend(["*", digits.format(count), "\r\n"]);
-    for word in line.split(' ') {
-        text.extend(["$", digits.format(word.len()), "\r\n", word, "\r\n"]);
-    }
-    text.into_bytes()
-}
-
 /// The facts and limits that all sessions of a node share.
 pub fn server_info(node: NodeId, limits: &Limits) -> Arc<ServerInfo> {
     Arc::new(ServerInfo { limits: limits.clone(), ..ServerInfo::new(node, "simulated") })
@@ -295,7 +283,7 @@ impl World {
             driver: Some(Box::new(driver)),
             waits_for: WaitsFor::Bytes,
             inbox: Vec::new(),
-            latest: [self.now; 2],
+            latest: [self.scheduler.now(); 2],
             incremented: None,
             written: BTreeMap::new(),
             left: Vec::new(),
@@ -313,7 +301,7 @@ impl World {
             let at = self.travel_time(connection, 0);
             let SimConnection { node, life, .. } = self.connections[connection];
             let bytes = part.to_vec();
-            self.schedule(at, SimEvent::ClientBytes { node, life, connection, bytes });
+            self.scheduler.at(at, SimEvent::ClientBytes { node, life, connection, bytes });
         }
     }
 
@@ -321,7 +309,7 @@ impl World {
     fn travel_time(&mut self, connection: usize, way: usize) -> Now {
         let micros = 1 + self.rng.below(self.plan.client_micros);
         let latest = &mut self.connections[connection].latest[way];
-        *latest = (self.now + Duration::from_micros(micros)).max(*latest);
+        *latest = (self.scheduler.now() + Duration::from_micros(micros)).max(*latest);
         *latest
     }
 
@@ -437,15 +425,15 @@ impl World {
             return false;
         }
         let at = self.travel_time(number, 1);
-        self.schedule(at, SimEvent::Replies { connection: number, bytes });
+        self.scheduler.at(at, SimEvent::Replies { connection: number, bytes });
         // A slow client: the node's send buffer is full, and the connection waits for room.
-        let slow = !self.calm && self.rng.chance(self.plan.slow_clients, 100);
+        let slow = !self.nemesis.is_calm() && self.rng.chance(self.plan.slow_clients, 100);
         if slow {
             let SimConnection { node, life, waits_for, .. } = &mut self.connections[number];
-            *waits_for = WaitsFor::Room;
+            *waits_for = WaitsFor::SendBuffer;
             let event = SimEvent::RepliesTaken { node: *node, life: *life, connection: number };
             let at = self.soon(500);
-            self.schedule(at, event);
+            self.scheduler.at(at, event);
         }
         slow
     }

@@ -79,7 +79,7 @@ impl World {
     /// Lets the sweep thread sleep for this long.
     pub fn schedule_sweep(&mut self, node: usize, sleep: Duration) {
         if let Some(life) = self.life(node) {
-            self.schedule(self.now + sleep, SimEvent::Sweep { node, life });
+            self.scheduler.after(sleep, SimEvent::Sweep { node, life });
         }
     }
 }

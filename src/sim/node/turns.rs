@@ -14,6 +14,7 @@ use nodesync_store::{GoodCopy, LookAhead, Snapshot};
 
 use crate::features::Feature;
 use crate::mutant::Mutant;
+use crate::state::ids::position_of;
 use crate::state::{Process, SimEvent, Timer};
 use crate::world::World;
 use crate::{Decision, Decisions, words};
@@ -60,7 +61,7 @@ impl World {
                 return self.fail("the replica finds no broken invariant", broken);
             }
             // The operator's mistake is noticed.
-            Some(Failure::Unusable(Unusable::Foreign { .. })) if self.is_foreign(node) => {
+            Some(Failure::Unusable(Unusable::Foreign { .. })) if self.nodes[node].is_foreign() => {
                 return self.remove_foreign(node);
             }
             Some(Failure::Unusable(Unusable::Removed(id)))
@@ -104,7 +105,7 @@ impl World {
                 Decision::Post(envelope) => self.post(node, envelope),
                 Decision::Apply(work) => self.hand_to_apply(node, work),
                 Decision::Pull(peer) => {
-                    let to = self.position(peer);
+                    let to = position_of(peer);
                     let process = self.nodes[node].process.as_mut();
                     if process.is_some_and(|process| process.pulls.insert(to)) {
                         let delay = Duration::from_micros(self.rng.below(self.plan.wake_micros));
@@ -119,7 +120,7 @@ impl World {
             // come in between, as they do without the lock.
             let late = Duration::from_micros(self.rng.below(self.plan.wake_micros));
             let after = Box::new(after);
-            self.schedule(self.now + late, SimEvent::Complete { node, life, after });
+            self.scheduler.after(late, SimEvent::Complete { node, life, after });
         }
     }
 
@@ -153,8 +154,9 @@ impl World {
 
     pub fn schedule_apply(&mut self, node: usize) {
         let Some(life) = self.life(node) else { return };
-        let at = self.now + Duration::from_micros(1 + self.rng.below(self.plan.apply_micros));
-        self.schedule(at, SimEvent::Apply { node, life });
+        let at = self.scheduler.now()
+            + Duration::from_micros(1 + self.rng.below(self.plan.apply_micros));
+        self.scheduler.at(at, SimEvent::Apply { node, life });
     }
 
     /// The apply thread takes the next work from its queue.
@@ -234,7 +236,7 @@ impl World {
             entries.iter().for_each(|entry| start.meet_entry(entry.index));
         }
         for (at, entry) in entries.iter().enumerate() {
-            if may_wait && !self.make_room(node) {
+            if may_wait && !self.free_memory(node) {
                 let Some(process) = &mut self.nodes[node].process else { break };
                 process.apply_queue.push_front(ApplyWork::Entries(entries[at..].to_vec()));
                 process.cold.is_waiting = true;
@@ -366,9 +368,9 @@ impl World {
             let Some(at) = deadline.filter(|at| slot.is_none_or(|due| *at < due)) else { continue };
             *slot = Some(at);
             let life = process.life;
-            let at = self.globally(node, at).max(self.now);
+            let at = self.globally(node, at).max(self.scheduler.now());
             let late = Duration::from_micros(1 + self.rng.below(self.plan.wake_micros));
-            self.schedule(at + late, SimEvent::Timer { node, life, timer });
+            self.scheduler.at(at + late, SimEvent::Timer { node, life, timer });
         }
     }
 }

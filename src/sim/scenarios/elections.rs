@@ -3,6 +3,7 @@
 use nodesync_raft::replica::{Envelope, Input, Message};
 
 use super::stage::{ELECTIONS, FOLLOWER, LEADER, SUCCESSOR};
+use crate::state::ids::position_of;
 use crate::world::World;
 
 impl World {
@@ -50,7 +51,7 @@ impl World {
         self.expect(LEADER, "SET key 1", "OK");
         self.pass(ELECTIONS);
         self.place_foreign(LEADER);
-        self.demand_case("the directory is in place", self.is_foreign(LEADER));
+        self.demand_case("the directory is in place", self.nodes[LEADER].is_foreign());
         (FOLLOWER..=LEADER).for_each(|node| self.start(node));
         self.pass(ELECTIONS);
         self.expect(FOLLOWER, "GET key", r#""1""#);
@@ -62,7 +63,7 @@ impl World {
         let candidates = [FOLLOWER, SUCCESSOR].map(|node| self.nodes[node].id);
         for to in candidates {
             let envelope = Envelope { from, to, term, message: Message::Campaign };
-            self.step(self.position(to), vec![Input::Message(envelope)]);
+            self.step(position_of(to), vec![Input::Message(envelope)]);
         }
         self.pass(ELECTIONS);
         let have_run =

@@ -35,7 +35,7 @@ impl World {
     pub(super) fn demote_with_undrained_write(&mut self) {
         let id = self.nodes[FOLLOWER].id;
         let links = [SUCCESSOR, LEADER].map(|peer| [(FOLLOWER, peer), (peer, FOLLOWER)]).concat();
-        links.iter().for_each(|&(from, to)| self.block(from, to));
+        links.iter().for_each(|&(from, to)| self.network.block(from, to));
         // The follower stamps the write itself once it has given up on its leader.
         self.pass(ELECTIONS);
         self.expect(FOLLOWER, "WITH eventual SET key 1", "OK");

@@ -80,8 +80,8 @@ impl World {
 
     pub(super) fn delegate_to_dying_leader(&mut self) {
         let (client, rival) = (self.add_reader(FOLLOWER), self.add_reader(LEADER));
-        let limit = self.now + SERVICE_MAX;
-        while self.delegated.is_empty() && self.failure.is_none() && self.now < limit {
+        let limit = self.scheduler.now() + SERVICE_MAX;
+        while self.delegated.is_empty() && !self.has_failed() && self.scheduler.now() < limit {
             self.send_line(rival, "INCR contested");
             self.send_line(client, "EVAL return(redis.call('INCR',KEYS[1])) 1 contested");
             self.run_to(Duration::from_millis(2), |world| !world.delegated.is_empty());

@@ -19,7 +19,7 @@ impl World {
         self.endure_without_errors(long_links, GrayFault::Death);
         // This failover takes longer than a request waits.
         self.endure(Slowness::MAX, GrayFault::Death);
-        self.slowness = Slowness::MAX;
+        self.nemesis.set_slowness(Slowness::MAX);
         for node in FOLLOWER..=LEADER {
             self.expect(node, "SET key 1", "OK");
             self.expect(node, "GET key", r#""1""#);
@@ -60,11 +60,11 @@ impl World {
     }
 
     /// Restarts the highest node, which must lead again within this time.
-    fn restart_leader(&mut self, patience: Duration) {
+    fn restart_leader(&mut self, timeout: Duration) {
         self.kill(LEADER);
         self.wait(HOLDS, MOMENT, |world| world.leader() == Some(SUCCESSOR));
         self.start(LEADER);
-        self.wait(HOLDS, patience, |world| world.leader() == Some(LEADER));
+        self.wait(HOLDS, timeout, |world| world.leader() == Some(LEADER));
     }
 
     fn endure_without_errors(&mut self, slowness: Slowness, fault: GrayFault) {
@@ -75,10 +75,10 @@ impl World {
     }
 
     fn expect_refusal_at_once(&mut self, node: usize) {
-        let began = self.now;
+        let began = self.scheduler.now();
         self.expect(node, "SET key 1", "CLUSTERDOWN");
-        if self.now.since(began) > MOMENT {
-            self.fail(HOLDS, format!("the refusal takes {:?}", self.now.since(began)));
+        if self.scheduler.now().since(began) > MOMENT {
+            self.fail(HOLDS, format!("the refusal takes {:?}", self.scheduler.now().since(began)));
         }
     }
 }

@@ -34,15 +34,11 @@ impl World {
         self.pass(5 * MOMENT);
     }
 
-    pub(super) fn pass(&mut self, time: Duration) {
-        self.run_until(self.now + time);
-    }
-
-    /// Runs up to the very event that makes `done` true, but not much longer than `patience`.
-    pub(super) fn run_to(&mut self, patience: Duration, done: impl Fn(&World) -> bool) {
-        let limit = self.now + patience;
-        while !done(self) && self.failure.is_none() && self.now < limit {
-            self.run_for(limit + SERVICE_MAX, self.steps + 1);
+    /// Runs up to the very event that makes `done` true, but not much longer than `timeout`.
+    pub(super) fn run_to(&mut self, timeout: Duration, done: impl Fn(&World) -> bool) {
+        let limit = self.scheduler.now() + timeout;
+        while !done(self) && !self.has_failed() && self.scheduler.now() < limit {
+            self.run_for(limit + SERVICE_MAX, self.scheduler.steps() + 1);
         }
     }
 

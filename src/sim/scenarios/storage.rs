@@ -10,7 +10,7 @@ use super::stage::{ELECTIONS, FOLLOWER, LEADER, MOMENT, SUCCESSOR};
 use crate::checks::ending::SERVICE_MAX;
 use crate::linearizability::Seen;
 use crate::node::repair::SHORT_SCRUB_INTERVAL;
-use crate::node::sessions::encoded;
+use crate::resp::encoded;
 use crate::scenario::HOLDS;
 use crate::state::Death;
 use crate::state::residency::TierSettings;

@@ -1,10 +1,8 @@
 //! The invariants of time series with compaction rules, by a model of their aggregation.
 
+use crate::journal::Broken;
 use crate::linearizability::Seen;
 use crate::state::samplers::{Family, Point, RULES};
-
-/// An invariant, and how it was broken.
-pub type Broken = (&'static str, String);
 
 const IS_AGGREGATED: &str = "a destination is the aggregation of its source";
 const IS_KEPT: &str = "a series has each acknowledged sample once";

@@ -15,8 +15,8 @@ pub enum WaitsFor {
     Bytes,
     /// The answer to an exclusive request. Until then the client's bytes stay in the socket.
     Answer,
-    /// Room for replies: the client takes them slowly.
-    Room,
+    /// Space for replies: the client takes them slowly.
+    SendBuffer,
 }
 
 /// A client's connection.

@@ -1,14 +1,13 @@
 //! The events of a world.
 
 use bytes::Bytes;
-use nodesync_base::clock::Now;
 use nodesync_base::types::{Key, NodeId};
 use nodesync_raft::replica::Alarm;
 use nodesync_service::AfterStep;
 use nodesync_store::ReaderJob;
 
 use super::audience::RelayPacket;
-use super::link::{ChunkPacket, Packet};
+use super::network::{ChunkPacket, Packet};
 use crate::faults::FaultStep;
 
 /// A deadline that a thread of a process waits for.
@@ -81,8 +80,8 @@ pub enum SimEvent {
     SnapshotVerified { node: usize, life: u64 },
     /// The thread that repairs wakes up, or gets the message of a peer.
     Repair { node: usize, life: u64, message: Option<(NodeId, Bytes)> },
-    /// A stopping process checks whether it has finished. It does so at most `patience` times more.
-    StopCheck { node: usize, life: u64, patience: u32 },
+    /// A stopping process checks whether it has finished. It ends anyway after the last check.
+    StopCheck { node: usize, life: u64, checks_left: u32 },
     /// Bytes of a client come to its node.
     ClientBytes { node: usize, life: u64, connection: usize, bytes: Vec<u8> },
     /// The sweep thread wakes up.
@@ -172,37 +171,5 @@ impl SimEvent {
             | SimEvent::SendChunk { from: node, life, .. } => Some((*node, *life)),
             _ => None,
         }
-    }
-}
-
-/// An event with its place in the queue.
-#[derive(Debug)]
-pub struct Scheduled {
-    pub at: Now,
-    /// Grows with each event that is scheduled.
-    pub sequence: u64,
-    /// Boxed, because the queue moves its items many times.
-    pub event: Box<SimEvent>,
-}
-
-impl PartialEq for Scheduled {
-    fn eq(&self, other: &Scheduled) -> bool {
-        self.sequence == other.sequence
-    }
-}
-
-impl Eq for Scheduled {}
-
-impl PartialOrd for Scheduled {
-    fn partial_cmp(&self, other: &Scheduled) -> Option<std::cmp::Ordering> {
-        Some(self.cmp(other))
-    }
-}
-
-impl Ord for Scheduled {
-    /// Orders by time. Events of one moment happen in the order in which they were scheduled, so
-    /// that the same seed gives the same run.
-    fn cmp(&self, other: &Scheduled) -> std::cmp::Ordering {
-        (self.at, self.sequence).cmp(&(other.at, other.sequence))
     }
 }

@@ -6,19 +6,24 @@ pub mod audience;
 pub mod bursts;
 pub mod call_reader;
 mod client_loop;
+pub mod clock;
 pub mod compactions;
 mod connection;
 mod disk;
 pub mod documents;
 mod events;
 pub mod feed_readers;
-mod link;
+pub mod ids;
 mod log_model;
 mod membership;
+pub mod nemesis;
+mod network;
+pub mod node;
 pub mod oracle;
 pub mod pipeliners;
 mod process;
 mod promises;
+pub mod requested_members;
 pub mod residency;
 pub mod samplers;
 pub mod search;
@@ -35,13 +40,13 @@ pub use connection::{SimConnection, WaitsFor};
 pub use disk::{
     Death, DirectoryCopy, IncomingSnapshot, OwnDirectory, SimDisk, Unfinished, Unreadable,
 };
-pub use events::{ReadOwner, Scheduled, SimEvent, Timer};
-pub use link::{ChunkPacket, Packet, SimLink};
+pub use events::{ReadOwner, SimEvent, Timer};
 pub use log_model::LogModel;
 pub use membership::{
     Address, CONSTANTS, FORWARDED, GroupInbox, GroupThread, Membership, Sent, TAGS, constants,
     tagged,
 };
+pub use network::{ChunkPacket, Network, Packet};
 pub use process::{Process, SlowRound};
 pub use promises::{Promises, Versions, raise, version};
 pub use storage::{SnapshotPause, Storage};

@@ -100,6 +100,7 @@ pub struct Process {
     pub scripts_at: Option<Now>,
     /// … and their ends, until the connections take them.
     pub job_ends: RefCell<Vec<(usize, JobEnd)>>,
+    pub slow_round: SlowRound,
     pub search: RefCell<SearchThreads>,
     /// Its thread for groups, if there are several.
     pub groups: Option<Box<GroupThread>>,
@@ -209,6 +210,7 @@ impl Process {
             scripts: RefCell::new(Scripts::new(plan.request_timeout)),
             script_inbox: Arc::default(),
             scripts_at: None,
+            slow_round: SlowRound::default(),
             job_ends: RefCell::default(),
             search: RefCell::default(),
             groups: None,

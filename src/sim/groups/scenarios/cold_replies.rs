@@ -22,7 +22,7 @@ impl Federation {
             TierSettings { mode: TieringMode::Always, spill_share: 4, ..TierSettings::default() };
         self.act(B, |world| {
             // In calm no operator changes these settings again.
-            world.calm = true;
+            world.nemesis.calm_down();
             (0..world.nodes.len()).for_each(|node| world.set_tier_settings(node, all_cold));
         });
         let value = "x".repeat(VALUE_LEN);

@@ -6,13 +6,13 @@ use nodesync_base::rng::Rng;
 
 use super::stage::{A, B};
 use crate::checks::ending::SERVICE_MAX;
-use crate::clients::requests::take_all;
 use crate::costs::{
     MULTI_WITH_SCRIPT, Meter, REPEATS, SCRIPT, WATCHED_SCRIPT, bytes_of, idealize, repeated,
 };
 use crate::groups::federation::Federation;
 use crate::linearizability::Seen;
 use crate::options::Options;
+use crate::resp::take_all;
 use crate::scenario::Scenario;
 use crate::trace::Trace;
 
@@ -88,7 +88,7 @@ fn exchange(cluster: &mut Federation, commands: &str) -> (Meter, Vec<Seen>) {
             return (meter, replies.into_iter().flatten().collect());
         }
         assert!(cluster.take_step(limit), "no replies to {commands}");
-        assert_eq!(cluster.worlds.iter().find_map(|world| world.failure.as_ref()), None);
+        assert_eq!(cluster.worlds.iter().find_map(|world| world.journal.failure()), None);
     }
 }
 

@@ -73,7 +73,7 @@ impl Federation {
 
     /// Sets all clocks of B ahead, or back.
     pub(super) fn shift_clocks(&mut self, millis: i64) {
-        self.worlds[B].nodes.iter_mut().for_each(|node| node.skew_micros += millis * 1_000);
+        self.worlds[B].nodes.iter_mut().for_each(|node| node.clock.jump(millis * 1_000));
         self.pass(WHILE / 2);
     }
 
@@ -98,7 +98,9 @@ impl Federation {
     fn bound_memory(&mut self, bytes: u64) {
         let world = &mut self.worlds[B];
         // In calm, each heartbeat tells the replica of this bound, and no greedy client works.
-        (world.calm, world.plan.settings.memory_max, world.plan.calm_memory_max) = (true, 1, bytes);
+        world.nemesis.calm_down();
+        world.plan.settings.memory_max = 1;
+        world.plan.calm_memory_max = bytes;
         self.pass(WHILE / 2);
     }
 

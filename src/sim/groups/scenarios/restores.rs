@@ -11,14 +11,14 @@ use crate::bank::Job;
 use crate::checks::ending::SERVICE_MAX;
 use crate::groups::federation::Federation;
 use crate::state::Address;
-use crate::world::SKEW_MICROS;
+use crate::state::clock::SKEW_MICROS;
 
 impl Federation {
     /// The clocks of B are ahead, so a cut by time takes effects without their causes at B.
     pub(super) fn restore_with_skewed_clocks(&mut self) {
         for (place, world) in self.worlds.iter_mut().enumerate() {
             let skew = if place == B { SKEW_MICROS } else { -SKEW_MICROS };
-            world.nodes.iter_mut().for_each(|node| node.skew_micros = skew);
+            world.nodes.iter_mut().for_each(|node| node.clock.set_skew(skew));
         }
         self.pass(Duration::from_secs(1));
         self.hold_contest();

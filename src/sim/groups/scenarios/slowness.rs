@@ -27,7 +27,7 @@ impl Federation {
     }
 
     fn slow_down(&mut self, places: &[usize], slowness: Slowness) {
-        places.iter().for_each(|place| self.worlds[*place].slowness = slowness);
+        places.iter().for_each(|place| self.worlds[*place].nemesis.set_slowness(slowness));
         self.expect(A, "SET measured{a} 1", "OK");
         self.expect(B, "SET measured{b} 1", "OK");
         self.pass(Duration::from_secs(2));

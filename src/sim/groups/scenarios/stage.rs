@@ -7,12 +7,12 @@ use nodesync_store::slot::slot_number;
 
 use crate::bank::Reply;
 use crate::checks::ending::SERVICE_MAX;
-use crate::clients::requests::take_all;
 use crate::groups::federation::{Federation, TURN};
 use crate::groups::state::links::Cut;
-use crate::node::sessions::encoded;
-pub use crate::scenario::{HOLDS, OCCURS};
+use crate::resp::{encoded, take_all};
 use crate::state::{Address, TAGS};
+
+pub use crate::scenario::{HOLDS, OCCURS};
 
 /// The places of the groups. They own the keys with the tags `{a}`, `{b}` and `{c}`.
 pub const A: usize = 0;
