@@ -135,7 +135,8 @@ const RESERVED: &[Reserved] = &[
             "src/store/optimistic/fields.rs",
             "src/store/records/undrained.rs",
             "src/sim/linearizability/",
-            "src/sim/state/oracle.rs",
+            "src/sim/oracle/log.rs",
+            "src/sim/oracle/requests.rs",
         ],
     },
     Reserved {

@@ -96,8 +96,8 @@ impl Meter {
     /// Looks at the logs, and at the message that arrives next in each group.
     pub fn observe(&mut self, worlds: &[World]) {
         for (group, world) in worlds.iter().enumerate() {
-            let leader = world.nodes[LEADER].process.as_ref().unwrap();
-            let (committed, last) = (world.oracle.commits(), leader.log_model.last_index());
+            let log = world.oracle.replicas[LEADER].log();
+            let (committed, last) = (world.oracle.commits(), log.last_index());
             let depth = self.depths.get(&(group, committed)).copied().unwrap_or(0);
             self.commits = self.commits.max(depth);
             for index in committed + 1..=last {
@@ -184,7 +184,7 @@ impl Bench {
         let mut world = World::new(rng, plan, Trace::new(0, false), &options, None);
         world.nemesis.calm_down();
         world.wait("the cluster serves", SERVICE_MAX, |world| {
-            world.all_serve_under_the_highest() && world.oracle.members.level() == Level::NEWEST
+            world.all_serve_under_the_highest() && world.oracle.members().level() == Level::NEWEST
         });
         let (loader, mut load) = (world.add_reader(node), Vec::new());
         encode(["FUNCTION", "LOAD", LIBRARY].map(Vec::from).into_iter(), &mut load);

@@ -8,7 +8,11 @@ use std::time::Duration;
 use nodesync_base::clock::Now;
 
 use crate::features::Feature;
+use crate::oracle::cold_values::check_blocking_reads;
 use crate::state::SimEvent;
+use crate::workloads::pipeliners::Pipeliners;
+use crate::workloads::samplers::Samplers;
+use crate::workloads::temporary::TemporaryUser;
 use crate::world::World;
 
 impl World {
@@ -32,7 +36,7 @@ impl World {
         {
             self.happen(event);
             if self.plan.has(Feature::Tiering) {
-                self.check_blocking_reads();
+                self.journal.check(check_blocking_reads(&self.nodes));
             }
             if self.plan.features.has_pipeliners() {
                 self.hear_pipeliners();
@@ -99,9 +103,9 @@ impl World {
             SimEvent::Talk => self.talk(),
             SimEvent::ReadFeed => self.read_feed(),
             SimEvent::SearcherTurn => self.searcher_turn(),
-            SimEvent::TemporaryTurn => self.temporary_turn(),
-            SimEvent::PipelinerTurn => self.pipeliner_turn(),
-            SimEvent::SamplerTurn => self.sampler_turn(),
+            SimEvent::TemporaryTurn => self.take_turn(|it| &mut it.temporary, TemporaryUser::turn),
+            SimEvent::PipelinerTurn => self.lend(|it| &mut it.pipeliners, Pipeliners::turn),
+            SimEvent::SamplerTurn => self.take_turn(|it| &mut it.samplers, Samplers::turn),
             SimEvent::Relayed(packet) => self.relayed(packet),
             SimEvent::ClientTurn(client) => self.client_turn(client),
             SimEvent::HangUp { connection, request } => {

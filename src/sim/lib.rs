@@ -26,8 +26,9 @@
 //!
 //! ## Files
 //!
-//! The modules form layers. Each imports only modules that stand above it in this table. Handlers
-//! and checks are methods of `World`, in one file for each subject.
+//! The modules form layers. Each imports only modules that stand above it in this table. So the
+//! scheduler, the network, the checks of the oracle and the workloads do not know `World`. Its
+//! methods are the handlers that connect these parts, and the scripts that lead it through a run.
 //!
 //! | layer | module | content |
 //! |---|---|---|
@@ -36,15 +37,18 @@
 //! | | `faults`, `mutant` | the kinds of faults; deliberate bugs |
 //! | | `scenario` | the rare cases that scripted runs play |
 //! | | `options`, `plan` | the choices of the caller; sizes, timings and limits that a seed draws |
-//! | state | `state/` | processes, disks, links, clients, events, and the memory of the checks |
+//! | state | `state/` | machines, clocks, processes, disks, links, requests, the nemesis |
+//! | | `scheduler` | virtual time and the event queue |
 //! | results | `words`, `recording` | events as phrases, and as values for a diagram |
-//! | | `report` | the result of a run |
-//! | world | `world` | `World`: all of the above, virtual time, the event queue |
-//! | handlers | `dispatch` | takes the next event and calls its handler |
-//! | | `node/` | the threads of a node, and the network between nodes |
+//! | | `journal`, `report` | the record of a run; its result |
+//! | checks | `oracle/` | the invariants of each step, and the histories that they need |
+//! | clients | `resp`, `workloads/` | clients of indexes, time series, pipelines and CHANGES |
+//! | world | `world` | `World`: owns all of the above |
+//! | handlers | `dispatch` | the event loop: takes the next event and calls its handler |
+//! | | `node/` | the threads of a node |
 //! | | `nemesis/` | faults, changes of members, upgrades |
-//! | | `clients/` | clients of keys, queues, documents, indexes, scripts, Pub/Sub and CHANGES |
-//! | checks | `checks/` | the invariants of each step; calm and judgement |
+//! | | `clients/` | clients of keys, queues, documents, scripts and Pub/Sub |
+//! | | `checks/` | the calls of the oracle; the scripts of calm and judgement |
 //! | whole runs | `costs` | a test that counts the commits and read rounds of pipelines |
 //! | | `scenarios/` | the scripts of the scenarios of one group |
 //! | | `groups/` | several worlds as the groups of one cluster |
@@ -91,7 +95,7 @@
 //! though it goes on at other nodes; a node forgets changes only for want of memory.
 //!
 //! No outcome depends on where a value lives, and no client loop reads the disk. A cold value stays
-//! readable, or is healed from a peer (`checks/cold_values.rs`, `checks/bulk_load.rs`).
+//! readable, or is healed from a peer (`oracle/cold_values.rs`, `checks/bulk_load.rs`).
 //!
 //! In some runs the cluster follows a model of Redis instead (`checks/following.rs`). Each store
 //! then holds exactly what the source had at its offset, and no reader sees a part of a full copy.
@@ -158,6 +162,7 @@ mod mutant;
 mod nemesis;
 mod node;
 mod options;
+mod oracle;
 pub mod pipelines;
 mod plan;
 mod recording;
@@ -173,6 +178,7 @@ mod shrink;
 mod state;
 mod trace;
 mod words;
+mod workloads;
 mod world;
 
 pub use decisions::{Decision, Decisions, LogJob};

@@ -184,6 +184,16 @@ impl Plan {
         self.features.has(feature)
     }
 
+    /// True if the seed lets tombstones end by their age.
+    pub fn has_short_horizon(&self) -> bool {
+        self.settings.tombstone_horizon < Duration::from_secs(60)
+    }
+
+    /// True unless requests must be shorter than a script.
+    pub fn has_scripts(&self) -> bool {
+        self.limits.request_bytes_max >= 1 << 10
+    }
+
     /// True if operators change the roles of members.
     pub fn changes_roles(&self) -> bool {
         self.has(Feature::Standbys) || self.has(Feature::Maintenance)

@@ -1,75 +1,84 @@
-//! The world: nodes, links, clients, virtual time, and a queue of events. Its handlers are in files
-//! of their own, and `dispatch` calls them.
+//! The world owns the parts of one simulated group. `dispatch` is its event loop.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 use std::time::Duration;
 
 use nodesync_base::clock::Now;
 use nodesync_base::rng::Rng;
-use nodesync_base::types::{Index, NodeId, RequestId};
 
 use crate::faults::FaultStep;
 use crate::features::Feature;
 use crate::journal::Journal;
 use crate::mutant::Mutant;
 use crate::options::{Options, TraceDetail};
+use crate::oracle::Oracle;
 use crate::plan::Plan;
 use crate::recording::Recording;
 use crate::report::Coverage;
 use crate::scheduler::{BEGINNING, Scheduler};
 use crate::state::archive::SimArchive;
 use crate::state::audience::Audience;
-use crate::state::bursts::Bursts;
 use crate::state::clock::{SKEW_MICROS, SimClock};
-use crate::state::feed_readers::FeedReaders;
 use crate::state::ids::id_of;
 use crate::state::nemesis::Nemesis;
 use crate::state::node::SimNode;
-use crate::state::oracle::Oracle;
-use crate::state::pipeliners::Pipeliners;
 use crate::state::requested_members::RequestedMembers;
-use crate::state::samplers::Samplers;
-use crate::state::search::Searchers;
 use crate::state::source::SourceModel;
-use crate::state::{LoopInbox, Membership, Network, Promises, SimConnection, SimEvent, Workload};
+use crate::state::{Membership, Network, SimConnection, SimEvent, Workload};
 use crate::trace::Trace;
+use crate::workloads::bursts::Bursts;
+use crate::workloads::feed_readers::FeedReaders;
+use crate::workloads::greedy::GreedyClient;
+use crate::workloads::pipeliners::Pipeliners;
+use crate::workloads::samplers::Samplers;
+use crate::workloads::searchers::Searchers;
+use crate::workloads::source_clients::SourceClients;
+use crate::workloads::temporary::TemporaryUser;
 
-/// A simulated cluster with its clients, its faults and its checks.
+/// A simulated group with its clients, its faults and its checks.
+///
+/// No part refers to the world. A handler takes an event, asks the parts that it concerns, and
+/// schedules further events.
 #[derive(Debug)]
 pub struct World {
-    pub scheduler: Scheduler,
-    pub rng: Rng,
+    // The choices of the seed and of the caller.
     pub plan: Plan,
+    pub mutant: Option<Mutant>,
+    /// Shared by most handlers, so one more draw changes the rest of each run.
+    pub rng: Rng,
+
+    // The group, and its surroundings.
+    pub scheduler: Scheduler,
     pub nodes: Vec<SimNode>,
     pub network: Network,
-    pub nemesis: Nemesis,
-    pub requested: RequestedMembers,
-    pub load: Workload,
     pub connections: Vec<SimConnection>,
-    pub audience: Audience,
-    pub feed_readers: FeedReaders,
-    pub searchers: Searchers,
-    /// Each unanswered request of the greedy clients (`clients/memory.rs`) holds this inbox.
-    pub greedy_inbox: Arc<LoopInbox>,
-    pub bursts: Bursts,
-    pub pipeliners: Pipeliners,
-    pub samplers: Samplers,
-    pub oracle: Oracle,
-    pub promises: Promises,
-    pub journal: Journal,
-    pub mutant: Option<Mutant>,
-    /// The last index of the state that the cluster was founded from; 0 if there was none.
-    pub sown: Index,
-    pub coverage: Coverage,
-    /// The proposals that the scripts of a leader have got from followers.
-    pub delegated: BTreeSet<RequestId>,
     /// Its part in a cluster of several groups.
     pub membership: Option<Membership>,
     /// The Redis that the cluster follows, in a run with [`Feature::Replicaof`].
     pub source: Option<SourceModel>,
     /// The archive, in a run with [`Feature::Archive`].
     pub archive: Option<SimArchive>,
+
+    // Faults and operators.
+    pub nemesis: Nemesis,
+    pub requested: RequestedMembers,
+
+    // Clients.
+    pub load: Workload,
+    pub audience: Audience,
+    pub feed_readers: FeedReaders,
+    pub searchers: Searchers,
+    pub temporary: TemporaryUser,
+    pub source_clients: SourceClients,
+    pub greedy: GreedyClient,
+    pub bursts: Bursts,
+    pub pipeliners: Pipeliners,
+    pub samplers: Samplers,
+
+    // Checks and results.
+    pub oracle: Oracle,
+    pub journal: Journal,
+    pub coverage: Coverage,
 }
 
 impl World {
@@ -82,7 +91,6 @@ impl World {
         membership: Option<Membership>,
     ) -> World {
         let size = plan.nodes;
-        let founders: Vec<NodeId> = (0..plan.founders.min(size)).map(id_of).collect();
         let node = |at: usize| SimNode { id: id_of(at), ..SimNode::default() };
         let load = Workload::new(&plan, &mut rng);
         // Faults and some clients have generators of their own, which all derive from this seed.
@@ -100,19 +108,18 @@ impl World {
             audience: Audience::new(0),
             feed_readers: FeedReaders::new(0),
             searchers: Searchers::default(),
-            greedy_inbox: Arc::default(),
+            temporary: TemporaryUser::default(),
+            source_clients: SourceClients::default(),
+            greedy: GreedyClient::new(membership.is_some()),
             bursts: Bursts::default(),
             pipeliners: Pipeliners::default(),
             samplers: Samplers::default(),
-            oracle: Oracle::new(founders),
-            promises: Promises::new(size),
+            oracle: Oracle::new(&plan),
             rng,
             plan,
             journal: Journal::new(trace, recording, membership.as_ref().map(|it| it.place)),
             mutant: options.mutant,
-            sown: 0,
             coverage: Coverage::default(),
-            delegated: BTreeSet::new(),
             membership,
             source: None,
             archive: None,
@@ -133,7 +140,7 @@ impl World {
         }
         // A cluster that holds data refuses REPLICAOF, and a flush would take the sown keys.
         if !self.plan.has(Feature::Replicaof) && !self.plan.flushes_documents {
-            self.sow();
+            self.seed_cluster();
         }
         for client in 0..self.load.clients.len() {
             let at = self.scheduler.now() + Duration::from_micros(self.rng.below(500_000));
@@ -146,16 +153,16 @@ impl World {
             self.archive = Some(SimArchive::new(Feature::Archive.parameters(side_seed)));
         }
         if self.plan.has(Feature::TemporaryIndexes) {
-            self.begin_temporary_indexes();
+            self.lend(|it| &mut it.temporary, TemporaryUser::begin);
         }
         if self.plan.has_searchers() {
-            self.begin_search();
+            self.lend(|it| &mut it.searchers, Searchers::begin);
         }
         if self.plan.features.has_pipeliners() {
-            self.begin_pipeliners();
+            self.lend(|it| &mut it.pipeliners, Pipeliners::begin);
         }
         if self.plan.has(Feature::TimeSeries) {
-            self.begin_samplers();
+            self.lend(|it| &mut it.samplers, Samplers::begin);
         }
         self.scheduler.after(self.plan.quiet, SimEvent::Fault);
         // A slow group does little, so the other features get the first half of the trouble.
@@ -201,7 +208,7 @@ impl World {
 
     /// The life of a node's running process.
     pub fn life(&self, node: usize) -> Option<u64> {
-        self.nodes[node].process.as_ref().map(|process| process.life)
+        self.nodes[node].life()
     }
 
     /// Adds an event of a node to the trace: in numbers for the hash, in words for the reader.

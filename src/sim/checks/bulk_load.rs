@@ -10,6 +10,7 @@ use nodesync_storage::testing::cold::noise;
 
 use super::ending::{RECOVERY_MAX, SERVICE_MAX};
 use crate::linearizability::Seen;
+use crate::oracle::cold_values::{BULK_PIPELINE_LEN, BULK_VALUE_LEN};
 use crate::state::node::SimNode;
 use crate::state::residency::TierSettings;
 use crate::world::World;
@@ -17,17 +18,12 @@ use crate::world::World;
 /// The memory of a node beside twice its data, in bytes.
 const FREE_BYTES: u64 = 160_000;
 
-const VALUE_LEN: u64 = 3_000;
-
-/// The writes of one pipeline.
-const PIPELINE_LEN: usize = 8;
-
 fn key(number: u64) -> String {
     format!("bulk-{number}")
 }
 
 fn value(number: u64) -> String {
-    noise(number as usize, VALUE_LEN as usize)
+    noise(number as usize, BULK_VALUE_LEN as usize)
 }
 
 fn set(number: u64) -> String {
@@ -42,7 +38,7 @@ fn value_file_bytes(node: &SimNode) -> u64 {
 impl World {
     /// Plays the whole scene, if the plan has it.
     pub fn load_more_than_memory(&mut self) {
-        let is_on = self.plan.has_bulk_load && self.oracle.members.level().rules().has_tiering;
+        let is_on = self.plan.has_bulk_load && self.oracle.members().level().rules().has_tiering;
         if self.has_failed() || !is_on {
             return;
         }
@@ -55,7 +51,7 @@ impl World {
         let Some(process) = &self.nodes[0].process else { return };
         let (data, files) = (process.writer.store().measure().bytes, &self.nodes);
         let files_before = Vec::from_iter(files.iter().map(value_file_bytes));
-        let count = (2 * data + FREE_BYTES) * 5 / 4 / VALUE_LEN;
+        let count = (2 * data + FREE_BYTES) * 5 / 4 / BULK_VALUE_LEN;
         self.plan.limits.request_bytes_max = 1 << 20;
         let node = self.rng.below(self.nodes.len() as u64) as usize;
         let client = self.add_reader(node);
@@ -63,13 +59,13 @@ impl World {
         self.bound_all(2 * data + FREE_BYTES, u64::MAX);
         self.write_bulk(client, count);
         self.read_bulk(client, node, count);
-        self.bound_all(2 * data + FREE_BYTES, count * VALUE_LEN);
+        self.bound_all(2 * data + FREE_BYTES, count * BULK_VALUE_LEN);
         self.delete_at_maxdisk(client, count);
         // A kept state pins the files of its snapshot.
         if !self.plan.keeps_flushes() {
             self.wait("deleted values leave the disk", RECOVERY_MAX, |world| {
                 let mut nodes = world.nodes.iter().zip(&files_before);
-                let left_max = 2 * data + count * VALUE_LEN / 4;
+                let left_max = 2 * data + count * BULK_VALUE_LEN / 4;
                 nodes.all(|(node, before)| value_file_bytes(node) <= before + left_max)
             });
         }
@@ -89,7 +85,7 @@ impl World {
     }
 
     fn write_bulk(&mut self, client: usize, count: u64) {
-        for lines in Vec::from_iter((0..count).map(set)).chunks(PIPELINE_LEN) {
+        for lines in Vec::from_iter((0..count).map(set)).chunks(BULK_PIPELINE_LEN) {
             for (line, reply) in lines.iter().zip(self.pipeline(client, lines)) {
                 // A request may time out while it waits.
                 let result = match reply {
@@ -101,20 +97,6 @@ impl World {
                     return self.fail("a bulk load slows down, and is not refused", how);
                 }
             }
-        }
-    }
-
-    /// After each entry of a bulk load.
-    pub fn check_resident_bytes(&mut self, node: usize) {
-        let SimNode { tier, process: Some(process), .. } = &self.nodes[node] else { return };
-        if !self.nemesis.is_calm() || tier.disk_max == 0 {
-            return;
-        }
-        // The apply thread waits only between entries, and one may hold a whole pipeline.
-        let resident = process.writer.store().data_memory();
-        if resident > tier.memory_max / 16 * 15 + PIPELINE_LEN as u64 * VALUE_LEN {
-            let how = format!("#{node}: {resident} bytes with {tier:?}");
-            self.fail("resident values stay within maxmemory", how);
         }
     }
 

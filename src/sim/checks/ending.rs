@@ -4,17 +4,21 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use nodesync_base::clock::Now;
+use nodesync_base::types::Index;
 use nodesync_raft::replica::RoleName;
 use nodesync_store::Writer;
 
 use crate::faults::Slowness;
+use crate::features::Feature;
 use crate::linearizability::{self, Operation, Verdict};
 use crate::options::Options;
+use crate::oracle::Oracle;
+use crate::oracle::cold_values::{IS_HEALED, are_healed, check_residency};
+use crate::oracle::states::{check_equal, check_founding_state};
 use crate::report::Report;
 use crate::state::clock::SKEW_MICROS;
 use crate::state::node::SimNode;
 use crate::state::{Death, RequestState, SimEvent};
-use crate::trace::mix_bytes;
 use crate::world::World;
 
 /// In calm, the highest node must lead and all requests must have ended within this time. A rotten
@@ -34,12 +38,12 @@ impl World {
         self.run_for(end, options.steps.unwrap_or(u64::MAX));
         let steps = self.scheduler.steps();
         self.calm_down();
-        self.await_healing();
+        self.wait(IS_HEALED, RECOVERY_MAX, |world| are_healed(&world.nodes));
         self.wait("the highest node leads, all serve, all requests end", RECOVERY_MAX, |world| {
             world.all_serve_under_the_highest() && world.load.all_ended()
         });
         self.wait("each pipelined request ends", RECOVERY_MAX, World::are_pipelines_answered);
-        self.wait("queries are answered", SERVICE_MAX, |world| world.searchers.are_content());
+        self.wait("queries are answered", SERVICE_MAX, |world| world.are_queries_answered());
         self.wait("time series are read", RECOVERY_MAX, |world| world.samplers.are_content());
         if !self.has_failed() {
             self.serve_fresh_requests();
@@ -77,11 +81,12 @@ impl World {
             world.all_changes_are_told() && world.all_agree()
         });
         self.compare_states();
-        self.check_changes();
-        self.check_seed();
-        self.check_newest();
-        self.check_order();
-        self.judge_pipelines();
+        self.journal.check(self.oracle.changes.check_sum(&self.nodes[0]));
+        self.journal.check(check_founding_state(&self.nodes[0], self.oracle.log.founding_index()));
+        self.journal.check(self.oracle.eventual.check_newest(&self.nodes[0]));
+        let Oracle { eventual, log, .. } = &self.oracle;
+        self.journal.check(eventual.check_order(&self.nodes, &self.load, log));
+        self.journal.check(self.pipeliners.judge(&self.nodes[0]));
         // The end of all processes is no excuse for what they have lost before.
         let histories = self.load.histories();
         self.recover_from_disk();
@@ -96,6 +101,33 @@ impl World {
         self.check_archive();
     }
 
+    /// True if each node knows that the archive can restore `index` or a later state, and that it
+    /// is complete until `wall_ms`.
+    pub fn has_archived(&self, index: Index, wall_ms: u64) -> bool {
+        let mut processes = self.nodes.iter().filter_map(|node| node.process.as_ref());
+        self.archive.is_none()
+            || processes.all(|process| {
+                let Some(threads) = &process.archive else { return false };
+                let (progress, head) = (threads.snapshots.progress(), threads.entries.head());
+                let base = progress.newest.map_or(0, |name| name.index);
+                progress.is_restorable
+                    && head.is_some_and(|it| {
+                        it.after <= base
+                            && it.last >= index
+                            && threads.entries.current_until().0 >= wall_ms
+                    })
+            })
+    }
+
+    /// Judges an archive that has caught up.
+    pub fn check_archive(&mut self) {
+        if !self.has_failed()
+            && let Some(archive) = &self.archive
+        {
+            self.journal.check(self.oracle.archive.check_final(archive, &mut self.coverage));
+        }
+    }
+
     /// The numbers of the run so far.
     pub fn report(&self) -> Report {
         let requests = &self.load.requests;
@@ -107,13 +139,13 @@ impl World {
             faults: self.nemesis.struck().len() as u64,
             events: self.scheduler.steps(),
             commits: self.oracle.commits(),
-            terms_led: self.oracle.terms_led(),
-            snapshots: self.oracle.snapshots(),
-            restored: self.oracle.restored,
+            terms_led: self.oracle.elections.terms_led(),
+            snapshots: self.oracle.states.snapshots(),
+            restored: self.oracle.states.restored(),
             requests: requests.len() as u64,
             answered: answered as u64,
             coverage: self.coverage.clone(),
-            eventual: self.promises.acknowledged(),
+            eventual: self.oracle.eventual.acknowledged(),
             ..Report::default()
         }
     }
@@ -159,7 +191,8 @@ impl World {
     pub fn describe(&self) -> String {
         let nodes = self.nodes.iter().map(|node| {
             let status = node.process.as_ref().map(|process| process.shell.replica().status());
-            let standing = node.process.as_ref().map(|process| &process.log_model.hard.standing);
+            let log = self.oracle.replicas[node.position()].log();
+            let standing = node.process.as_ref().map(|_| &log.hard.standing);
             let archive = node.process.as_ref().and_then(|process| process.archive.as_ref());
             let archive = archive.map(|threads| format!(" {threads:?}")).unwrap_or_default();
             format!("\n    {} {standing:?} {status:?}{archive}", node.id)
@@ -172,7 +205,7 @@ impl World {
     pub fn all_serve_under_the_highest(&self) -> bool {
         // The alive node with the highest id leads, and here all nodes are alive.
         let highest = self.nodes.last().map(|node| node.id);
-        if self.oracle.members.voters() < self.nodes.len() || !self.has_plain_roles() {
+        if self.oracle.members().voters() < self.nodes.len() || !self.has_plain_roles() {
             return false;
         }
         self.nodes.iter().all(|node| {
@@ -231,29 +264,30 @@ impl World {
         let reached = |node: &SimNode| {
             let process = node.process.as_ref()?;
             let status = process.shell.replica().status();
+            let handed = self.oracle.replicas[node.position()].handed();
             // Idle: all committed entries are applied, and all entries durable.
-            let idle =
-                process.writer.applied().index == process.handed && status.durable == status.last;
-            idle.then_some((process.handed, process.digest))
+            let idle = process.writer.applied().index == handed && status.durable == status.last;
+            idle.then_some((handed, self.oracle.states.digest_of(node.position())))
         };
         let first = reached(&self.nodes[0]);
         first.is_some_and(|(index, _)| index == self.oracle.commits())
             && self.nodes.iter().all(|node| reached(node) == first)
     }
 
-    /// Compares the snapshots of all states, byte for byte.
+    /// True if every eventual write is in the log.
+    pub fn all_drained(&self) -> bool {
+        self.nodes.iter().filter_map(|node| node.process.as_ref()).all(|process| {
+            let backlog = process.shell.replica().status().backlog;
+            backlog.0 == 0 && process.writer.store().overlaid() == 0
+        })
+    }
+
+    /// Compares the states of nodes that have applied the same entries.
     pub fn compare_states(&mut self) {
-        self.check_residency();
-        let mut hashes = Vec::new();
-        for process in self.nodes.iter().filter_map(|node| node.process.as_ref()) {
-            let mut bytes = Vec::new();
-            hashes.push(
-                process.writer.snapshot().write(&mut bytes).map(|_| mix_bytes(0, &bytes)).ok(),
-            );
+        if self.plan.has(Feature::Tiering) {
+            self.journal.check(check_residency(&self.nodes));
         }
-        if hashes.windows(2).any(|pair| pair[0] != pair[1]) {
-            self.fail("all nodes hold the same state", format!("{hashes:?}"));
-        }
+        self.journal.check(check_equal(&self.nodes));
     }
 
     /// Judges the history of each key. Returns the number of those that the budget was too small

@@ -39,7 +39,7 @@ impl World {
         let (kind, wait) = match self.rng.below(4) {
             0 => (SortedSet, QueueStep::Await(WAIT_MILLIS)),
             1 => (List, QueueStep::AwaitWork(WAIT_MILLIS)),
-            2 if self.has_scripts() => (Stream, QueueStep::AwaitWork(WAIT_MILLIS)),
+            2 if self.plan.has_scripts() => (Stream, QueueStep::AwaitWork(WAIT_MILLIS)),
             _ => (List, QueueStep::Await(WAIT_MILLIS)),
         };
         let key = format!("{}-shared", QUEUES[kind as usize]).into_bytes();

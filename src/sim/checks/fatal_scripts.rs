@@ -22,7 +22,7 @@ impl World {
     /// In calm, a client of the first node sends a fatal call on a busy key, among harmless ones.
     pub fn survive_a_fatal_script(&mut self) {
         let can_delegate =
-            self.nodes.len() >= 3 && self.oracle.members.level().rules().has_pipelines;
+            self.nodes.len() >= 3 && self.oracle.members().level().rules().has_pipelines;
         if self.has_failed() || !self.plan.has(Feature::FatalScripts) || !can_delegate {
             return;
         }

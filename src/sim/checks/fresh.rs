@@ -112,7 +112,7 @@ impl World {
 
     /// A slow script is served beside writers, and then beside fields that expire.
     fn serve_slow_scripts(&mut self) {
-        if self.plan.slow_script_every == 0 || !self.has_scripts() || self.has_failed() {
+        if self.plan.slow_script_every == 0 || !self.plan.has_scripts() || self.has_failed() {
             return;
         }
         let every = std::mem::replace(&mut self.plan.slow_script_every, 1);
@@ -262,7 +262,7 @@ impl World {
         // An operator may still wait for the end of a member. A newcomer has no vote, and a node
         // that had trouble takes no leadership over.
         self.wait("all nodes are fit to lead", RECOVERY_MAX, |world| {
-            let all_vote = world.oracle.members.voters() == world.nodes.len()
+            let all_vote = world.oracle.members().voters() == world.nodes.len()
                 && world.requested.are_settled(world.scheduler.now());
             let processes =
                 world.nodes.iter().enumerate().filter_map(|(node, machine)| {

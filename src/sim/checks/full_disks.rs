@@ -31,7 +31,7 @@ impl World {
             return;
         }
         // Below this level a leader does not learn the headroom of its followers.
-        if !self.oracle.members.level().rules().has_health_in_heartbeats {
+        if !self.oracle.members().level().rules().has_health_in_heartbeats {
             return;
         }
         let capacity = self.shrink_disks();
@@ -64,7 +64,7 @@ impl World {
     /// Fills the disk of another node than the client's, and writes more log than fits into memory.
     fn write_beside_a_full_disk(&mut self, node: usize, client: usize) {
         let full = &self.nodes[(node + 1) % self.nodes.len()];
-        let has_other_majority = self.oracle.members.voters() >= 3 && !self.has_failed();
+        let has_other_majority = self.oracle.members().voters() >= 3 && !self.has_failed();
         let Some(process) = full.process.as_ref().filter(|_| has_other_majority) else { return };
         let data = logical_memory(&process.writer.store());
         let free = FREE_BYTES + data / 8;

@@ -22,7 +22,7 @@ const SETTLING: Duration = Duration::from_millis(1_500);
 impl World {
     /// Flushes a database of its own, and finds its keys in the leader's directory.
     pub fn undo_a_flush(&mut self) {
-        if !self.plan.has(Feature::KeptFlushes) || !self.oracle.members.level().rules().has_undo {
+        if !self.plan.has(Feature::KeptFlushes) || !self.oracle.members().level().rules().has_undo {
             return;
         }
         self.wait_for_idle_logs();

@@ -56,7 +56,7 @@ impl World {
     pub fn take_turns_for_long_requests(&mut self) {
         // Below this level heartbeats carry no tickets.
         if !self.plan.has(Feature::LongRequests)
-            || !self.oracle.members.level().rules().has_request_tickets
+            || !self.oracle.members().level().rules().has_request_tickets
         {
             return;
         }

@@ -8,7 +8,7 @@ use nodesync_commands::Command;
 use nodesync_raft::testing::ReadFault;
 use nodesync_storage::read_promises;
 use nodesync_storage::testing::cold::noise;
-use nodesync_store::{Applied, Writer};
+use nodesync_store::Writer;
 
 use super::ending::{RECOVERY_MAX, SERVICE_MAX};
 use crate::features::Feature;
@@ -25,7 +25,7 @@ impl World {
         let is_on = self.plan.has(Feature::Tiering)
             && self.plan.has(Feature::Repair)
             && !self.plan.has(Feature::Replicaof)
-            && self.oracle.members.level().rules().has_tiering;
+            && self.oracle.members().level().rules().has_tiering;
         if self.has_failed() || !is_on || self.rng.chance(1, 2) {
             return;
         }
@@ -117,18 +117,6 @@ impl World {
                 let _ = cold.load();
                 process.writer.heal(cold);
             }
-        }
-    }
-
-    /// Each node, in each of its lives, agrees with the first one on whether an entry is void.
-    pub fn check_void(&mut self, node: usize, index: Index, applied: &Applied) {
-        let is_void = matches!(applied, Applied::Void);
-        if is_void && self.oracle.committed(index).is_some_and(|it| it.digest.is_none()) {
-            self.oracle.void.push(index);
-            self.coverage.void_entries += 1;
-        }
-        if is_void != self.oracle.void.contains(&index) {
-            self.fail("a void entry has run nowhere", format!("#{node} at {index}: {applied:?}"));
         }
     }
 

@@ -1,71 +1,21 @@
 //! The promises about standbys and maintenance. The voters depend on no standby, and the leadership
 //! avoids a member in maintenance.
 
-use nodesync_base::types::{Database, Entry, MemberRole, Payload, Write};
-use nodesync_commands::Command;
-use nodesync_raft::replica::{Event, Input};
+use nodesync_base::types::Database;
+use nodesync_raft::replica::Input;
 
 use super::ending::RECOVERY_MAX;
 use super::fresh::set;
 use crate::faults::Fault;
 use crate::features::Feature;
 use crate::state::node::Duty;
-use crate::state::{Death, SimEvent, raise};
+use crate::state::{Death, SimEvent};
 use crate::world::World;
 
 /// The floor passes a deletion within this many checkpoints.
 const CHECKPOINTS_MAX: u32 = 30;
 
 impl World {
-    /// After each step: a standby holds neither an eventual write nor a claim, and does not lead.
-    pub(super) fn check_role(&mut self, node: usize) {
-        let machine = &self.nodes[node];
-        let Some(process) = &machine.process else { return };
-        if self.oracle.members.is_in_maintenance(machine.id) {
-            self.coverage.exercise(Feature::Maintenance);
-        }
-        let replica = process.shell.replica();
-        let is_standby = |id: &_| replica.members().role(*id) == Some(MemberRole::Standby);
-        if let Some(holder) = replica.claim_holders().into_iter().find(is_standby) {
-            return self.fail("no write waits for a standby", format!("{holder} has a claim"));
-        }
-        if self.oracle.members.role(machine.id) != Some(MemberRole::Standby) {
-            return;
-        }
-        self.coverage.exercise(Feature::Standbys);
-        let (held, _) = replica.queue_sizes().backlog;
-        // An older copy of its directory may be that of a voter.
-        if held > 0 && self.coverage.rolled_back == 0 {
-            self.fail("a standby holds no eventual write", format!("#{node} holds {held}"));
-        } else if replica.is_leader() {
-            self.fail("a standby never leads", format!("#{node}"));
-        }
-    }
-
-    /// Notes the deletions of an applied batch: at a standby, eventual ones go through the log.
-    pub(super) fn note_logged_deletions(&mut self, node: usize, entry: &Entry) {
-        let Payload::Batch { proposal, .. } = &entry.payload else { return };
-        let Some(process) = &self.nodes[node].process else { return };
-        let store = process.writer.store();
-        for command in Command::decode_all(&proposal.commands).map_while(Result::ok) {
-            let Command::Del(del) = command else { continue };
-            for key in del.keys {
-                raise(&mut self.promises.deletions, &[Write::new(store.version(key), key, None)]);
-            }
-        }
-    }
-
-    /// Only a leader in trouble hands over to a member in maintenance.
-    pub fn check_successor(&mut self, node: usize, event: &Event) {
-        let (Event::Transfer { to }, Some(process)) = (event, &self.nodes[node].process) else {
-            return;
-        };
-        let replica = process.shell.replica();
-        if replica.members().is_in_maintenance(*to) && replica.is_fit(self.local(node)) {
-            self.fail("a member in maintenance gets no leadership", format!("#{node} to {to}"));
-        }
-    }
-
     /// In calm, the highest node goes into maintenance, becomes a standby, and returns.
     pub(super) fn serve_in_other_roles(&mut self) {
         let highest = self.nodes.len() - 1;

@@ -32,7 +32,7 @@ impl World {
         self.wait("all nodes follow the highest again", RECOVERY_MAX, |world| {
             world.all_serve_under_the_highest()
                 && world.requested.are_settled(world.scheduler.now())
-                && world.oracle.members.level().rules().has_deletion_history
+                && world.oracle.members().level().rules().has_deletion_history
                 && world.all_drained()
         });
         // A follower may lose results, because a snapshot can overtake their entries.
@@ -42,7 +42,7 @@ impl World {
         };
         let store = process.writer.store();
         self.plan.calm_memory_max = logical_memory(&store) + FREE_BYTES;
-        if !self.has_short_horizon() {
+        if !self.plan.has_short_horizon() {
             self.purge_beside_an_undrained_write();
         }
         self.die(0, Death::Killed);

@@ -1,18 +1,11 @@
-//! Simulated clients. `requests` sends commands and reads replies; the other files add workloads.
+//! The clients' side of the event loop. `requests` sends the commands whose history must be
+//! linearizable, and `turns` runs the [workloads](crate::workloads).
 
-mod bursts;
-pub mod cache;
-mod changes;
 mod documents;
 mod hash_fields;
-mod heavy_transactions;
-mod large_values;
 pub mod memory;
-mod pipeliners;
 mod pubsub;
 mod queues;
 pub mod requests;
-mod samplers;
 mod script_calls;
-mod searchers;
-mod temporary;
+mod turns;

@@ -37,7 +37,7 @@ impl World {
             }
             2 => Set,
             3 => SortedSet,
-            4..7 if self.plan.has(Feature::Streams) && self.has_scripts() => Stream,
+            4..7 if self.plan.has(Feature::Streams) && self.plan.has_scripts() => Stream,
             _ => List,
         };
         let key = in_own_database(client, &format!("{}{own_time}", QUEUES[kind as usize]));

@@ -59,7 +59,7 @@ impl World {
         match self.rng.below(16) {
             0..4 => return self.use_time_or_transactions(client),
             4..8 => return self.use_collections(client),
-            8..10 if self.has_scripts() => return self.move_money(client),
+            8..10 if self.plan.has_scripts() => return self.move_money(client),
             10..12 if self.plan.has(Feature::FieldExpiry) => return self.use_fields(client),
             _ => {}
         }
@@ -98,11 +98,6 @@ impl World {
                 self.send_requests(client, vec![(PAIR.to_vec(), action)], false);
             }
         }
-    }
-
-    /// True unless requests must be shorter than a script.
-    pub fn has_scripts(&self) -> bool {
-        self.plan.limits.request_bytes_max >= 1 << 10
     }
 
     /// False in calm if each load of the library was refused: every request must succeed then.
@@ -177,7 +172,7 @@ impl World {
         let writes = parts.iter().any(|(_, action)| *action != Action::Get);
         let needs_script = [MONEY, SKETCHES].iter().any(|name| parts[0].0.starts_with(name));
         let quarters = if parts[0].0.starts_with(BUSY) { 3 } else { 1 };
-        let by_scripts = self.has_scripts() && (needs_script || self.rng.chance(quarters, 4));
+        let by_scripts = self.plan.has_scripts() && (needs_script || self.rng.chance(quarters, 4));
         let means = match by_scripts {
             true if self.calls_functions(node) => Means::Functions,
             true => Means::Scripts,
@@ -299,7 +294,8 @@ impl World {
         let client = self.connections[connection].client;
         if self.load.clients[client].is_inspector {
             self.load.clients[client].replies.extend_from_slice(bytes);
-            return self.take_pipelined_replies(client);
+            return self
+                .take_turn(|it| &mut it.pipeliners, |it, world| it.take_replies(world, client));
         }
         let mut replies = std::mem::take(&mut self.load.clients[client].replies);
         replies.extend_from_slice(bytes);

@@ -34,7 +34,7 @@ impl Federation {
             let at = self.any_node();
             self.act(at.group, |world| world.send_burst(at.node, tag, FREE_BYTES / 6));
             self.wait("fresh requests end", RECOVERY_MAX, |cluster| {
-                cluster.worlds[at.group].bursts.open.is_none()
+                cluster.worlds[at.group].bursts.are_answered()
             });
         }
         self.prepare_together();

@@ -10,10 +10,10 @@ use nodesync_store::Writer;
 use super::federation::Federation;
 use super::ownership::words;
 use crate::bank::Job;
-use crate::checks::cold_values::IS_HEALED;
 use crate::checks::ending::{RECOVERY_MAX, SERVICE_MAX};
 use crate::linearizability::queue::QueueStep;
 use crate::linearizability::{Action, Operation};
+use crate::oracle::cold_values::{IS_HEALED, are_healed};
 use crate::report::Report;
 use crate::state::RequestState;
 use crate::state::clock::{SKEW_MICROS, exact_wall};
@@ -82,7 +82,7 @@ impl Federation {
             };
             (0..cluster.worlds.len()).all(is_upgraded)
         });
-        self.wait(IS_HEALED, RECOVERY_MAX, |it| it.worlds.iter().all(World::is_healed));
+        self.wait(IS_HEALED, RECOVERY_MAX, |it| it.worlds.iter().all(|it| are_healed(&it.nodes)));
         self.settle();
     }
 

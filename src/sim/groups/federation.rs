@@ -25,8 +25,9 @@ use crate::plan::{Plan, for_scenario};
 use crate::report::GroupCoverage;
 use crate::scenario::Scenario;
 use crate::scheduler::BEGINNING;
-use crate::state::{Address, Membership, pipeliners};
+use crate::state::{Address, Membership};
 use crate::trace::Trace;
+use crate::workloads::pipeliners::workload;
 use crate::world::World;
 
 /// The time between two turns of operators and inspectors.
@@ -79,7 +80,7 @@ impl Federation {
         let mut cluster = Federation {
             now: BEGINNING,
             tellers: Tellers::new(plan.tellers, groups),
-            pipelines: pipeliners::workload(groups, features, 0),
+            pipelines: workload(groups, features, 0),
             plan,
             rng,
             options: options.clone(),
@@ -181,9 +182,9 @@ impl Federation {
         world.scheduler.set_time(self.now);
         // All groups write one history, in which no two moments and no two values are equal.
         world.load.swap_counters(&mut self.counters);
-        mem::swap(&mut world.pipeliners.workload, &mut self.pipelines);
+        world.pipeliners.swap_workload(&mut self.pipelines);
         let result = act(world);
-        mem::swap(&mut world.pipeliners.workload, &mut self.pipelines);
+        world.pipeliners.swap_workload(&mut self.pipelines);
         world.load.swap_counters(&mut self.counters);
         (0..world.nodes.len()).for_each(|node| world.wake_groups(node));
         let Membership { outbox, committed, .. } = self.membership(place);

@@ -122,7 +122,8 @@ impl Federation {
             format!("i{}{name}{tag}", self.inspectors.tasks)
         });
         // An eventual write that comes too late is lost, in one group as well.
-        let is_promised = self.worlds.iter().all(|world| !world.tombstones_end_early());
+        let is_promised =
+            self.worlds.iter().all(|world| !world.oracle.eventual.tombstones_end_early());
         let is_eventual = self.rng.chance(1, 2) && is_promised && !self.options.strong_only;
         let mode = if is_eventual { EVENTUAL } else { "" };
         let number = |number| Exactly(Seen::Integer(number));

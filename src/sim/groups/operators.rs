@@ -102,7 +102,7 @@ impl Federation {
             return;
         };
         self.restart_pipeliners();
-        self.worlds.iter_mut().for_each(|world| world.searchers.temporary.start_over());
+        self.worlds.iter_mut().for_each(|world| world.temporary.start_over());
         self.worlds.iter_mut().for_each(|world| world.samplers.forget());
         self.act(place, |it| (0..it.nodes.len()).for_each(|node| it.die(node, Death::PowerCut)));
         self.disconnect(place);

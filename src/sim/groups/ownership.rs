@@ -12,7 +12,7 @@ use nodesync_store::slot::slot_number;
 
 use super::federation::Federation;
 use super::state::ownership::Given;
-use crate::state::{Versions, version};
+use crate::oracle::eventual::{Versions, version};
 
 /// The steps of groups in encoded commands, except for those that only carry commands of clients.
 fn steps_in(commands: &[u8]) -> Vec<GroupStep> {
@@ -105,14 +105,14 @@ impl Federation {
     /// A portion that is about to be given, and the versions of its keys with eventual writes.
     fn portion(&self, place: usize, Leaving { slots, to, .. }: Leaving) -> (Given, Versions) {
         let (store, promises) =
-            (self.ownership.states[place].store(), &self.worlds[place].promises);
+            (self.ownership.states[place].store(), &self.worlds[place].oracle.eventual);
         let time = store.time();
-        let written = promises.committed.keys().chain(promises.acked.keys());
+        let written = promises.committed().keys().chain(promises.acked().keys());
         let mut versions = Versions::new();
         let mut doubtful = Vec::new();
         for key in written.filter(|key| slots.contains(slot_number(key))) {
             let latest = store.version(key);
-            let is_acked = promises.acked.get(key).is_some_and(|acked| acked.contains(&latest));
+            let is_acked = promises.acked().get(key).is_some_and(|acked| acked.contains(&latest));
             if latest.origin() != Version::LOG && !is_acked {
                 doubtful.push(key.clone());
             }
@@ -170,7 +170,7 @@ impl Federation {
         let is_removed = |node: &usize| world.is_removed(*node);
         let removed: Vec<&Versions> = (0..world.nodes.len())
             .filter(is_removed)
-            .flat_map(|node| [&world.promises.memory[node], &world.promises.disk[node]])
+            .flat_map(|node| world.oracle.eventual.held_by(node))
             .collect();
         let left_behind = |(key, acked): (&Key, &Vec<Version>)| {
             let taken = store.version(key).max(version(&self.ownership.handed_on[place], key));
@@ -179,8 +179,8 @@ impl Federation {
                 acked.iter().find(|it| **it > excused && slots.contains(slot_number(key)))?;
             Some(format!("group {place}, {key:?}: {lost:?}, but the log has {taken:?}"))
         };
-        let broken = world.promises.acked.iter().find_map(left_behind);
-        if let Some(how) = broken.filter(|_| !world.tombstones_end_early()) {
+        let broken = world.oracle.eventual.acked().iter().find_map(left_behind);
+        if let Some(how) = broken.filter(|_| !world.oracle.eventual.tombstones_end_early()) {
             self.fail("no acknowledged eventual write stays behind", how);
         }
     }

@@ -1,16 +1,14 @@
 //! [Mixed pipelines](crate::pipelines) on the keys of all groups.
 
-use std::mem;
-
 use super::federation::Federation;
 use crate::linearizability::Seen;
-use crate::state::pipeliners::workload;
+use crate::workloads::pipeliners::workload;
 use crate::world::World;
 
 impl Federation {
     /// Compares the messages that the nodes of a group have just delivered with the committed data.
     pub fn hear_pipeliners(&mut self, place: usize) {
-        for message in mem::take(&mut self.worlds[place].pipeliners.messages) {
+        for message in self.worlds[place].pipeliners.take_messages() {
             if let Some(key) = self.pipelines.hear(&message)
                 && let Some(list) = self.settled_list(&key)
             {

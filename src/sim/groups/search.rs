@@ -3,16 +3,16 @@
 use super::federation::Federation;
 use super::state::transactions::DocumentWrite;
 use crate::checks::ending::SERVICE_MAX;
-use crate::checks::search::{History, agrees, is_covered, misfit, promise, window};
+use crate::oracle::search::{History, agrees, count_answer, is_covered, misfit, promise, window};
 use crate::state::search::Answer;
 
 impl Federation {
     /// Judges the latest answers.
     pub fn judge_answers(&mut self) {
         for place in 0..self.worlds.len() {
-            for answer in std::mem::take(&mut self.worlds[place].searchers.answers) {
+            for answer in self.worlds[place].searchers.take_answers() {
                 let histories: Vec<History<'_>> =
-                    self.worlds.iter().map(|world| &world.searchers.history[..]).collect();
+                    self.worlds.iter().map(|world| world.oracle.documents.history()).collect();
                 // A restored group has a new history, which lacks what the query may have seen.
                 let members = self.worlds.iter().filter_map(|world| world.membership.as_ref());
                 if members.map(|it| it.since).any(|since| since >= answer.during[0]) {
@@ -23,7 +23,10 @@ impl Federation {
                     None if let Some(how) = self.fracture(&answer) => {
                         self.fail("a query sees a transaction whole", how);
                     }
-                    None => self.worlds[place].count_answer(&answer),
+                    None => {
+                        let world = &mut self.worlds[place];
+                        count_answer(&answer, &world.plan, &mut world.coverage);
+                    }
                 }
             }
         }
@@ -48,19 +51,19 @@ impl Federation {
     /// Whether an answer has a write. `None` unless all states that explain the answer agree.
     fn is_seen(&self, answer: &Answer, write: &DocumentWrite) -> Option<bool> {
         let place = (0..self.worlds.len()).find(|place| self.log_of(*place) == write.log)?;
-        let (own, number) = (&self.worlds[place].searchers, write.number);
+        let (own, number) = (&self.worlds[place].oracle.documents, write.number);
         let first_with = match write.entry {
             None => usize::MAX,
             Some(entry) => {
-                let at = own.entries.binary_search(&entry).ok()?;
+                let at = own.position(entry)?;
                 let document =
-                    |at: usize| own.history[at].1.keys[number].as_ref().map(|it| &it.document);
+                    |at: usize| own.history()[at].1.keys[number].as_ref().map(|it| &it.document);
                 (document(at.checked_sub(1)?) != document(at)).then_some(at)?
             }
         };
         let mut verdict = None;
         for (holder, world) in self.worlds.iter().enumerate() {
-            let history = &world.searchers.history;
+            let history = world.oracle.documents.history();
             for at in window(answer, history) {
                 let held = history[at].1.keys[number].as_ref();
                 let is_seen = at >= first_with;
@@ -77,7 +80,7 @@ impl Federation {
     /// Each searcher of a group that is still in the cluster gets an answer.
     pub fn search_in_calm(&mut self) {
         self.wait("queries are answered", SERVICE_MAX, |cluster| {
-            cluster.remaining().iter().all(|place| cluster.worlds[*place].searchers.are_content())
+            cluster.remaining().iter().all(|place| cluster.worlds[*place].are_queries_answered())
         });
     }
 }

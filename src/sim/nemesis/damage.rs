@@ -16,7 +16,7 @@ impl World {
     /// Has the next read of a value file fail, by chance. A majority keeps sound disks.
     pub fn damage_now_and_then(&mut self, node: usize) {
         let has_repair =
-            self.plan.has(Feature::Repair) && self.oracle.members.level().rules().has_tiering;
+            self.plan.has(Feature::Repair) && self.oracle.members().level().rules().has_tiering;
         let rots = self.plan.faults.contains(&Fault::Rot);
         let every = if rots { DAMAGE_AMID_ROT_EVERY } else { DAMAGE_EVERY };
         if self.nemesis.is_calm()

@@ -127,7 +127,7 @@ impl World {
         machine.rotten.clear();
         self.spoil_disk(node);
         self.note_loss(node, true);
-        self.forget_candidacies(node);
+        self.oracle.elections.forget_candidacies(self.nodes[node].id);
     }
 
     /// Power fails, of one node or of all, and one node is started with the directory of another

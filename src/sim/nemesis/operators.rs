@@ -32,7 +32,7 @@ impl World {
     pub fn operate(&mut self) {
         self.scheduler.after(LOOK, SimEvent::Operate);
         for node in 0..self.nodes.len() {
-            let member = self.oracle.members.get(self.nodes[node].id);
+            let member = self.oracle.members().get(self.nodes[node].id);
             let (directory, is_member) = (member.map(|m| m.directory), member.is_some());
             let is_let_in = directory == Some(self.nodes[node].incarnation);
             if self.nodes[node].is_out && is_let_in {
@@ -59,7 +59,7 @@ impl World {
 
     /// True if the committed list of members lacks this node, which may not know that.
     pub fn is_removed(&self, node: usize) -> bool {
-        self.oracle.members.get(self.nodes[node].id).is_none()
+        self.oracle.members().get(self.nodes[node].id).is_none()
     }
 
     /// Asks any node to add or remove a member.
@@ -95,7 +95,7 @@ impl World {
 
     /// A change that leaves a cluster which survives what the faults may do to it.
     fn draw_change(&mut self) -> Option<MemberChange> {
-        let out = |node: &&SimNode| node.is_out && self.oracle.members.get(node.id).is_none();
+        let out = |node: &&SimNode| node.is_out && self.oracle.members().get(node.id).is_none();
         let newcomer = self.nodes.iter().find(out).map(|node| (node.id, node.incarnation));
         if let Some((id, directory)) = newcomer
             && (self.nemesis.is_calm() || self.rng.chance(1, 2))
@@ -103,17 +103,17 @@ impl World {
             let is_standby = self.plan.has(Feature::Standbys) && self.rng.chance(1, 2);
             return Some(MemberChange::Add { id, directory, address: String::new(), is_standby });
         }
-        let size = self.oracle.members.ids().count() as u64;
-        let chosen = self.oracle.members.ids().nth(self.rng.below(size.max(1)) as usize)?;
+        let size = self.oracle.members().ids().count() as u64;
+        let chosen = self.oracle.members().ids().nth(self.rng.below(size.max(1)) as usize)?;
         self.may_lose_voter().then_some(MemberChange::Remove(chosen))
     }
 
     /// True if the cluster survives the faults with one voter less.
     pub(super) fn may_lose_voter(&self) -> bool {
         !self.nemesis.is_calm()
-            && self.seed_has_spread()
+            && self.oracle.log.seed_has_spread()
             && self.all_are_sound()
-            && self.oracle.members.voters() > 1
+            && self.oracle.members().voters() > 1
     }
 
     /// True if no voter of any list has lost anything.
@@ -129,7 +129,9 @@ impl World {
     pub fn lists(&self) -> Vec<&Members> {
         let own = self.nodes.iter().map(|node| &node.members).filter(|list| list.voters() > 0);
 
-        own.chain(self.requested.open(self.scheduler.now())).chain([&self.oracle.members]).collect()
+        own.chain(self.requested.open(self.scheduler.now()))
+            .chain([self.oracle.members()])
+            .collect()
     }
 
     /// A machine is no member any more: its process ends, and its directory is deleted.
@@ -143,9 +145,7 @@ impl World {
         machine.ghosts.clear();
         (machine.is_out, machine.founded) = (true, false);
         machine.members = Members::default();
-        let id = machine.id;
-        self.oracle.votes.retain(|(voter, _), _| *voter != id);
-        self.oracle.voted.remove(&id);
+        self.oracle.elections.forget_voter(machine.id);
     }
 
     /// Notes the list that a replica goes by.
@@ -163,7 +163,7 @@ impl World {
         let Some(process) = &self.nodes[node].process else { return };
         let members = process.shell.replica().members();
         if members.level() > Level::FIRST {
-            self.oracle.raised_at.get_or_insert(self.scheduler.now());
+            self.oracle.log.note_raised_level(self.scheduler.now());
         }
         // With frequent changes, another list of the same epoch may replace an uncommitted one.
         let is_replaced = self.plan.changes_roles() && *members != self.nodes[node].members;

@@ -17,7 +17,7 @@ impl World {
         if !may_change || !self.rng.chance(1, if self.nemesis.is_calm() { 3 } else { 8 }) {
             return;
         }
-        let due = || self.oracle.members.iter().find_map(|member| self.due_change(member));
+        let due = || self.oracle.members().iter().find_map(|member| self.due_change(member));
         let Some(change) = (if self.nemesis.is_calm() { due() } else { self.draw_role() }) else {
             return;
         };
@@ -37,7 +37,7 @@ impl World {
 
     fn draw_role(&mut self) -> Option<MemberChange> {
         let id = self.nodes[self.rng.below(self.nodes.len() as u64) as usize].id;
-        let members = &self.oracle.members;
+        let members = self.oracle.members();
         if !self.plan.has(Feature::Standbys)
             || self.plan.has(Feature::Maintenance) && self.rng.chance(1, 2)
         {
@@ -64,7 +64,7 @@ impl World {
 
     /// True if each member has its duty, and all nodes know that and follow the right leader.
     pub fn all_do_their_duty(&self) -> bool {
-        let members = &self.oracle.members;
+        let members = self.oracle.members();
         let is_settled = |member: &Member| {
             matches!(member.role, MemberRole::Voter | MemberRole::Standby)
                 && self.due_change(member).is_none()
@@ -79,7 +79,7 @@ impl World {
 
     /// True if no member is demoted or in maintenance, or may be so soon.
     pub fn has_plain_roles(&self) -> bool {
-        let members = &self.oracle.members;
+        let members = self.oracle.members();
         let mut open = self.requested.open(self.scheduler.now());
         members.is_plain() && open.all(|it| it.epoch() <= members.epoch() || it.is_plain())
     }

@@ -76,7 +76,7 @@ impl World {
     pub fn leader(&self) -> Option<usize> {
         let leaders = self.running().into_iter().filter_map(|node| {
             let process = self.nodes[node].process.as_ref()?;
-            process.shell.replica().is_leader().then_some((process.reached.0, node))
+            process.shell.replica().is_leader().then_some((self.oracle.replicas[node].term(), node))
         });
         leaders.max().map(|(_, node)| node)
     }
@@ -186,7 +186,9 @@ impl World {
             let losing = voters().map(|at| (at, &self.nodes[at])).filter(loses).count();
             voters().all(|at| self.nodes[at].founded) && losing <= (voters().count() - 1) / 2
         };
-        !self.nodes[node].is_out && self.seed_has_spread() && self.lists().into_iter().all(may_lose)
+        !self.nodes[node].is_out
+            && self.oracle.log.seed_has_spread()
+            && self.lists().into_iter().all(may_lose)
     }
 
     /// Power fails, and the directory is lost.

@@ -22,7 +22,7 @@ const NEWS_MAX: Duration = Duration::from_secs(3);
 impl World {
     /// Chooses the program for the next start of a node.
     pub fn choose_program(&mut self, node: usize) {
-        let is_raised = self.oracle.raised_at.is_some();
+        let is_raised = self.oracle.log.raised_at().is_some();
         let is_old = self.plan.old_programs
             && !is_raised
             && !self.nemesis.is_calm()
@@ -71,7 +71,7 @@ impl World {
         }
         let started_at = self.nodes[node].started_at;
         // Before the first raise no entry may need more than the first level.
-        let was_known = self.oracle.raised_at.is_none_or(|at| started_at + NEWS_MAX < at);
+        let was_known = self.oracle.log.raised_at().is_none_or(|at| started_at + NEWS_MAX < at);
         // Only a program of the first level can take the leader by surprise: no other comes back.
         if was_known || known > Level::FIRST {
             let how = format!("#{node} knows level {known}, not entry {}", entry.index);

@@ -15,6 +15,7 @@ use nodesync_storage::archive::upload::{
 };
 use nodesync_store::Store;
 
+use crate::oracle::archive::check_archived_entries;
 use crate::state::archive::ArchiveThreads;
 use crate::state::node::SimNode;
 use crate::state::{LoopInbox, SimDisk, SimEvent};
@@ -76,8 +77,20 @@ impl World {
         let is_busy = self.step_uploaders(node).unwrap_or(false);
         // A failed removal is repeated by the next one.
         let _ = self.nodes[node].disk.snapshots().remove_unpinned();
-        self.check_restores_now_and_then();
-        let (Some(life), Some(archive)) = (self.life(node), &mut self.archive) else { return };
+        let Some(archive) = &mut self.archive else { return };
+        let now = self.scheduler.now();
+        if self.oracle.archive.take_turn(now, self.nemesis.is_calm())
+            && let Some(catalog) = archive.catalog()
+        {
+            self.journal.check(self.oracle.archive.check_restores(
+                &catalog,
+                archive.schedule.keep,
+                now,
+                &mut archive.rng,
+                &mut self.coverage,
+            ));
+        }
+        let Some(life) = self.nodes[node].life() else { return };
         let round_micros = archive.schedule.round.as_micros() as u64;
         // A late step writes a head or deletes an object by outdated knowledge.
         let is_late = is_busy && !self.nemesis.is_calm() && archive.rng.chance(1, 200);
@@ -150,8 +163,14 @@ impl World {
         let inputs = member.inputs;
         if has_uploaded {
             archive.log = Some(log);
+            let after = before.map_or(0, |head| head.last);
+            self.journal.check(check_archived_entries(
+                archive,
+                after,
+                &self.oracle.log,
+                &self.oracle.states,
+            ));
             self.note(node, [60, view.commit, 0], || format!("uploads after {before:?}"));
-            self.check_archived_entries(before.map_or(0, |head| head.last));
         }
         if !inputs.is_empty() {
             self.step(node, inputs);

@@ -11,6 +11,7 @@ use nodesync_raft::wal::{WalError, is_full};
 use nodesync_store::{Snapshot, SnapshotError};
 
 use crate::mutant::Mutant;
+use crate::oracle::disks::{check_key_files, check_transfer};
 use crate::state::{ChunkPacket, IncomingSnapshot, SimEvent, SnapshotPause, Storage};
 use crate::world::World;
 use crate::{LogJob, words};
@@ -77,7 +78,7 @@ impl World {
             // A failed sync is final: the system may have dropped the unsynced pages.
             Err(error) => return self.exit(node, &error.to_string()),
         };
-        self.note_durable(node);
+        self.oracle.eventual.note_durable(&self.nodes[node]);
         let last = jobs.last().map_or(0, |job| job.number);
         self.check_reach(node, last);
         // A durable voter has caught up: its lost directories count no longer.
@@ -206,7 +207,8 @@ impl World {
         if applied != meta {
             return self.fail("a snapshot is of its index", format!("{meta:?} at {applied:?}"));
         }
-        self.check_snapshot(node, &snapshot);
+        let machine = &self.nodes[node];
+        self.journal.check(self.oracle.states.check_snapshot(machine, &snapshot, &self.plan));
         let Some(storage) = self.storage(node) else { return };
         storage.snapshots.push_back(snapshot);
         let at = self.in_snapshot_time();
@@ -242,7 +244,8 @@ impl World {
                 self.note(node, [7, meta.index, 0], || {
                     format!("has snapshot {}", words::meta(&meta))
                 });
-                self.check_key_files(node, meta);
+                let machine = &self.nodes[node];
+                self.journal.check(check_key_files(machine, meta, &self.plan, &mut self.coverage));
                 self.save_flushes(node, meta.index);
                 self.tidy_snapshots(node);
                 self.step(node, vec![Input::SnapshotTaken { meta, bytes }]);
@@ -260,7 +263,7 @@ impl World {
         let Some(storage) = self.storage(node) else { return };
         storage.new_snapshots += 1;
         let waiting = storage.new_snapshots;
-        self.oracle.waiting_snapshots_max = self.oracle.waiting_snapshots_max.max(waiting);
+        self.oracle.bounds.note_waiting_snapshots(waiting);
     }
 
     /// A chunk of a snapshot comes to its node. The last one makes the snapshot ready to be
@@ -350,7 +353,7 @@ impl World {
         match self.read_stored(from, wanted) {
             Some(entries) if !fails => {
                 let bytes = entries.iter().map(|entry| entry.encoded_len()).sum();
-                self.oracle.stored_append_max = self.oracle.stored_append_max.max(bytes);
+                self.oracle.bounds.note_stored_append(bytes);
                 self.post(from, append.complete(entries));
             }
             _ => self.step(from, vec![Input::EntriesUnreadable(wanted.last)]),
@@ -371,7 +374,7 @@ impl World {
         let sent = match (is_connected, snapshot.next(*term)) {
             (true, Ok(Some(chunk))) => {
                 let is_slow = !self.nemesis.is_calm() || chunk.offset < SLOW_BYTES_MAX;
-                self.check_transfer(from, to, &chunk);
+                self.journal.check(check_transfer(&self.nodes[from], peer, &chunk, &self.plan));
                 self.dispatch_chunk(from, to, chunk);
                 let at = if is_slow { self.in_snapshot_time() } else { self.scheduler.now() };
                 return self.scheduler.at(at, SimEvent::SendChunk { from, to, life, generation });

@@ -94,6 +94,7 @@ impl World {
     fn use_source(&mut self, thread: &mut FollowThread, need: Need, clock: UnixTime) {
         let FollowThread { follower, connection, .. } = thread;
         let Some(source) = &mut self.source else { return };
+        let highest = self.oracle.source.applied();
         match (need, connection.as_mut().filter(|it| it.generation == source.generation)) {
             (Need::Connect { .. }, _) if self.scheduler.now() < source.down_until => {
                 follower.lost("the connection is refused");
@@ -110,8 +111,8 @@ impl World {
             (Need::Item, Some(connection)) => {
                 follower.take_item(connection.items.pop_front(), clock);
             }
-            (Need::Bytes { applied, .. }, _) if applied > source.applied => {
-                let how = format!("offset {applied}, and nodes have applied {}", source.applied);
+            (Need::Bytes { applied, .. }, _) if applied > highest => {
+                let how = format!("offset {applied}, and nodes have applied {}", highest);
                 self.fail("a source is told only of what is committed", how);
             }
             (Need::Bytes { .. }, Some(connection)) => {

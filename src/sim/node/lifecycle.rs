@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use nodesync_base::types::{Index, Members, NodeId, Term};
+use nodesync_base::types::Members;
 use nodesync_raft::replica::{Input, Recovered, Settings};
 use nodesync_raft::wal::{WalError, WalOptions};
 use nodesync_store::{Snapshot, Writer};
@@ -41,14 +41,12 @@ impl World {
         // The start has ended before the moment for which its interruption was planned.
         self.nodes[node].disk.files.kill();
         self.nodes[node].forget_damage();
-        self.check_found(node);
+        self.journal.check(self.oracle.elections.check_recovered_vote(&self.nodes[node]));
         self.copy_directory(node);
         let Some(incarnation) = self.claim(node) else { return };
         self.spoil_recovered(node, &mut recovered);
-        let digest = self.digest_at(recovered.snapshot.index);
         let writer = self.load_store(node, snapshot, &mut recovered);
-        self.note_durable(node);
-        self.note_start(node);
+        self.oracle.note_start(&self.nodes[node], &recovered);
         if !self.nemesis.is_calm() && self.rng.chance(1, 4) {
             // The machine has restarted as well, and has set its clock.
             self.set_clock(node, SKEW_MICROS);
@@ -61,7 +59,7 @@ impl World {
         let settings = Settings {
             id,
             members: self.snapshot_members(node, &writer),
-            heard_members: self.oracle.members.clone(),
+            heard_members: self.oracle.members().clone(),
             boot,
             boots: self.nodes[node].boots.clone(),
             directory: self.nodes[node].incarnation,
@@ -79,9 +77,8 @@ impl World {
             format!("STARTS boot {boot}, {hard}, snapshot {handed}, last {last}")
         };
         self.note(node, [1, boot, handed], what);
-        self.forget_unsynced(id, last, recovered.hard.term);
         let (now, rng) = (self.local(node), self.rng.fork());
-        let process = Process::new(now, settings, recovered, writer, digest, &self.plan, rng);
+        let process = Process::new(now, settings, recovered, writer, &self.plan, rng);
         self.install(node, process);
         self.record_status(node);
         for peer in (0..self.nodes.len()).filter(|&peer| peer != node) {
@@ -140,19 +137,18 @@ impl World {
         members.cloned().unwrap_or_else(|| self.founders())
     }
 
-    /// Gives a node its process, which knows what it has to wait for: see [`World::check_start`].
+    /// Gives a node its process, and starts the threads of that process.
     fn install(&mut self, node: usize, mut process: Process) {
-        // The start may have left entries on the disk.
-        process.log_model.entries.clone_from(&self.nodes[node].disk.synced.entries);
         if self.plan.has(Feature::WorkingMemory) {
             let suspends = self.plan.has(Feature::SuspendedScripts);
             let bytes = if suspends { SUSPENDING_WORKING_BYTES } else { WORKING_BYTES };
             process.writer.store().working_memory().set_max(bytes);
         }
-        let is_hasty = self.mutant == Some(Mutant::ReadyAtOnce);
-        let committed_before = self.oracle.commits();
-        self.nodes[node].process = Some(Process { committed_before, is_hasty, ..process });
-        self.check_recovered_members(node);
+        process.is_hasty = self.mutant == Some(Mutant::ReadyAtOnce);
+        let members = self.snapshot_members(node, &process.writer);
+        self.nodes[node].process = Some(process);
+        let history = &self.oracle.replicas[node];
+        self.journal.check(history.check_recovered_members(&self.nodes[node], members));
         self.start_repair(node);
         self.open_kept_flushes(node);
         // In a server's order: the kept states pin their snapshots before the others are removed.
@@ -167,15 +163,6 @@ impl World {
     pub fn founders(&self) -> Members {
         let founders = self.nodes.iter().take(self.plan.founders).map(|node| node.id);
         Members::founders(&founders.collect::<Vec<_>>())
-    }
-
-    /// The only member leads before its term is durable, because no other node can see that term.
-    /// So it may begin the term again, and what it had not synced is as if it had never been.
-    fn forget_unsynced(&mut self, id: NodeId, last: Index, term: Term) {
-        if self.oracle.members.ids().eq([id]) {
-            self.oracle.entries.retain(|(index, _), _| *index <= last);
-            self.oracle.leaders.retain(|led, _| *led <= term);
-        }
     }
 
     /// The incarnation of the node's directory, by which its peers know it. The first record of a

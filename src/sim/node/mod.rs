@@ -1,5 +1,6 @@
 //! The threads of a simulated node, around the server's own code. Each wakes up by an event.
 
+mod apply;
 mod archive;
 mod disk_work;
 mod flushes;

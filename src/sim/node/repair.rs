@@ -14,6 +14,7 @@ use nodesync_storage::{Scrubber, Snapshots};
 use nodesync_store::{GoodCopy, Snapshot, SnapshotError};
 
 use crate::features::Feature;
+use crate::oracle::cold_values::check_failed_reads;
 use crate::state::SimEvent;
 use crate::state::ids::position_of;
 use crate::world::World;
@@ -47,7 +48,7 @@ impl World {
 
     /// The thread takes a peer's message, or wakes up by itself.
     pub fn run_repair(&mut self, node: usize, life: u64, message: Option<(NodeId, Bytes)>) {
-        self.check_failed_reads(node);
+        self.journal.check(check_failed_reads(&self.nodes[node], &self.plan));
         let Some(mut repair) = self.storage(node).and_then(|it| it.repair.take()) else { return };
         let is_pressed = !self.nemesis.is_calm() && self.rng.chance(1, 20);
         let log = self.nodes[node].disk.log_scrubber();

@@ -14,6 +14,7 @@ use nodesync_storage::testing::cold::spill_changed;
 use nodesync_store::{Advice, PolicyInput, ResidencyPolicy, Writer};
 
 use crate::features::Feature;
+use crate::oracle::cold_values::check_failed_reads;
 use crate::state::ReadOwner;
 use crate::state::residency::TierSettings;
 use crate::world::World;
@@ -135,7 +136,7 @@ impl World {
         }
         self.send_hints(node);
         self.tend(node);
-        self.check_failed_reads(node);
+        self.journal.check(check_failed_reads(&self.nodes[node], &self.plan));
         let machine = &mut self.nodes[node];
         let is_due = |at| self.scheduler.now() >= at;
         let Some(process) = machine.process.as_mut().filter(|it| is_due(it.cold.collect_at)) else {

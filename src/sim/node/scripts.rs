@@ -283,16 +283,10 @@ impl World {
     /// Gives that thread the rounds that followers have delegated.
     fn accept_delegated(&mut self, node: usize, clock: UnixTime) {
         let Some(process) = &self.nodes[node].process else { return };
-        let mut copy = None;
         for (arrived, proposal) in std::mem::take(&mut *process.delegated_rounds.0.lock()) {
             let server_info = server_info(self.nodes[node].id, &self.plan.limits);
             process.scripts.borrow_mut().accept(arrived, &proposal, &server_info, clock);
-            if !self.delegated.insert(proposal.id) {
-                copy = Some(proposal.id);
-            }
-        }
-        if let Some(id) = copy {
-            self.fail("delegated scripts reach one leader, once", format!("#{node}: {id:?}"));
+            self.journal.check(self.oracle.requests.check_delegated(node, proposal.id));
         }
     }
 

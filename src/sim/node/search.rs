@@ -13,6 +13,7 @@ use nodesync_storage::IndexFiles;
 use nodesync_store::{SaveContext, Store};
 
 use crate::features::Feature;
+use crate::oracle::search::check_indexes;
 use crate::search::run_once;
 use crate::state::{FORWARDED, SimEvent};
 use crate::world::World;
@@ -102,7 +103,7 @@ impl World {
             self.scheduler.after(RETRY_PAUSE, SimEvent::Index { node, life });
         } else if self.nodes[node].traced_start.is_none() {
             // A node in a crash loop may lack its indexes.
-            self.check_indexes(node);
+            self.journal.check(check_indexes(&self.nodes[node], &mut self.coverage));
         }
     }
 

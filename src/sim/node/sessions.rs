@@ -2,7 +2,6 @@
 //! pieces, and some clients take their replies slowly. `loops` gives each connection its turns.
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -285,7 +284,6 @@ impl World {
             inbox: Vec::new(),
             latest: [self.scheduler.now(); 2],
             incremented: None,
-            written: BTreeMap::new(),
             left: Vec::new(),
         });
         Some(number)
@@ -394,8 +392,12 @@ impl World {
     }
 
     fn check_local_reads(&mut self, number: usize, reads: &[(Key, Outcome)]) {
-        if !reads.is_empty() {
-            self.check_start(self.connections[number].node);
+        let node = self.connections[number].node;
+        if !reads.is_empty()
+            && let Some(process) = &mut self.nodes[node].process
+            && !std::mem::replace(&mut process.serves, true)
+        {
+            self.journal.check(self.oracle.replicas[node].check_first_read(&self.nodes[node]));
         }
         for (key, outcome) in reads {
             self.check_read(number, key, outcome);
@@ -446,7 +448,10 @@ impl World {
             return;
         }
         if let ClientAnswer::Stamped { .. } = &answer {
-            self.check_stamped(number, writes);
+            let node = &self.nodes[self.connections[number].node];
+            let layout = self.membership.as_ref().and_then(|it| it.layout.as_deref());
+            let eventual = &mut self.oracle.eventual;
+            self.journal.check(eventual.check_acknowledged(node, number, writes, layout));
         }
         // The increment of an eventual session has read the value that it has changed. So the sum
         // tells which value that was.

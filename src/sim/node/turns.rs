@@ -5,15 +5,14 @@
 use std::time::Duration;
 
 use nodesync_base::clock::Now;
-use nodesync_base::types::Entry;
-use nodesync_commands::Event;
 use nodesync_raft::replica::detector::Liveness;
-use nodesync_raft::replica::{Alarm, Envelope, Input, Unusable};
-use nodesync_service::{AfterStep, Answer, Answers, ApplyWork, Failure};
-use nodesync_store::{GoodCopy, LookAhead, Snapshot};
+use nodesync_raft::replica::{Alarm, Envelope, Event, Input, Unusable};
+use nodesync_service::{AfterStep, Answer, Failure};
 
 use crate::features::Feature;
-use crate::mutant::Mutant;
+use crate::oracle::Oracle;
+use crate::oracle::elections::vote_in;
+use crate::oracle::roles::check_successor;
 use crate::state::ids::position_of;
 use crate::state::{Process, SimEvent, Timer};
 use crate::world::World;
@@ -65,7 +64,7 @@ impl World {
                 return self.remove_foreign(node);
             }
             Some(Failure::Unusable(Unusable::Removed(id)))
-                if self.oracle.members.get(id).is_none() =>
+                if self.oracle.members().get(id).is_none() =>
             {
                 return self.take_out(node);
             }
@@ -75,14 +74,24 @@ impl World {
             }
             None => {}
         }
+        let now = self.scheduler.now();
         for event in std::mem::take(&mut after.events) {
             self.note(node, [3, 0, 0], || format!("-- {}", words::event(&event)));
-            self.note_absentees(&event);
-            self.check_successor(node, &event);
+            if let Event::TombstonesPurged { absent } = &event {
+                self.oracle.eventual.note_absentees(absent);
+                if self.plan.has(Feature::Tombstones) {
+                    self.coverage.exercise(Feature::Tombstones);
+                }
+            }
+            self.journal.check(check_successor(&self.nodes[node], &event, now));
         }
         // Before any message of this turn leaves: the versions that have left earlier are a lower
         // bound for the new ones, and this turn's messages carry the new ones.
-        after.taken.iter().for_each(|taken| self.note_taken(node, taken));
+        for taken in &after.taken {
+            let Oracle { eventual, log, .. } = &mut self.oracle;
+            self.journal.check(eventual.check_taken(&self.nodes[node], taken, log, now));
+            self.note_stamped(node, taken);
+        }
         // Reads that go ahead at once do so at the index that the store has applied.
         let applied = self.nodes[node].process.as_ref().map(|process| process.writer.applied());
         for (reply_to, answer) in after.answers.iter() {
@@ -95,8 +104,7 @@ impl World {
             match decision {
                 Decision::Persist(job) => {
                     let (number, records) = (job.number, &job.records);
-                    dropped = self.dropped_writes(node, records);
-                    self.check_records(node, records);
+                    dropped = self.check_records(node, records);
                     self.note(node, [10, number, 0], || {
                         format!("writes job {number}: {}", words::records(records))
                     });
@@ -114,7 +122,7 @@ impl World {
                 }
             }
         }
-        self.check_dropped(node, &dropped);
+        self.journal.check(self.oracle.eventual.check_dropped(&self.nodes[node], &dropped));
         if let Some(life) = self.life(node).filter(|_| !after.is_empty()) {
             // The thread may be held up between its turn and the rest of it. Turns of other threads
             // come in between, as they do without the lock.
@@ -133,173 +141,20 @@ impl World {
 
     /// A message leaves its process.
     pub fn post(&mut self, node: usize, envelope: Envelope) {
-        self.check_vote(&envelope);
-        self.check_versions(node, &envelope);
+        if let Some(vote) = vote_in(&envelope) {
+            self.journal.check(self.oracle.elections.check_vote(
+                envelope.from,
+                envelope.term,
+                vote,
+            ));
+            self.after_vote(node);
+        }
+        self.oracle.eventual.note_sent(node, &envelope, &self.oracle.log);
         let (to, term) = (envelope.to, envelope.term);
         self.note(node, [4, u64::from(to.0), term], || {
             format!("says to {}", words::envelope(to, &envelope))
         });
         self.send(envelope);
-    }
-
-    /// Queues work for the apply thread.
-    fn hand_to_apply(&mut self, node: usize, work: ApplyWork) {
-        self.check_apply(node, &work);
-        let Some(process) = &mut self.nodes[node].process else { return };
-        process.apply_queue.push_back(work);
-        if !std::mem::replace(&mut process.apply_is_busy, true) {
-            self.schedule_apply(node);
-        }
-    }
-
-    pub fn schedule_apply(&mut self, node: usize) {
-        let Some(life) = self.life(node) else { return };
-        let at = self.scheduler.now()
-            + Duration::from_micros(1 + self.rng.below(self.plan.apply_micros));
-        self.scheduler.at(at, SimEvent::Apply { node, life });
-    }
-
-    /// The apply thread takes the next work from its queue.
-    pub fn apply_next(&mut self, node: usize) {
-        let process = self.nodes[node].process.as_mut();
-        let Some(process) = process.filter(|it| !it.cold.is_waiting) else { return };
-        let work = process.apply_queue.pop_front();
-        process.apply_is_busy = !process.apply_queue.is_empty();
-        let work = work.and_then(|work| process.cold.held.admit(work, &process.writer));
-        self.apply_work(node, work, true);
-    }
-
-    /// The apply thread replaces damaged values, and goes on with the work that they have held up.
-    pub fn heal(&mut self, node: usize, copies: Vec<GoodCopy>) {
-        let Some(process) = &mut self.nodes[node].process else { return };
-        for good in copies {
-            self.coverage.healed_keys += u64::from(process.writer.take_copy(good));
-        }
-        while let Some(process) = &mut self.nodes[node].process
-            && let Some(work) = process.cold.held.retry(&process.writer)
-        {
-            self.apply_work(node, Some(work), false);
-            if self.nodes[node].process.as_ref().is_some_and(|it| it.writer.blocked().is_some()) {
-                break;
-            }
-        }
-    }
-
-    /// Work that `is_queued` may go back into the queue, to wait for memory.
-    fn apply_work(&mut self, node: usize, work: Option<ApplyWork>, is_queued: bool) {
-        let now = self.local(node);
-        let Some(process) = &mut self.nodes[node].process else { return };
-        let mut answers = Answers::default();
-        match work {
-            Some(ApplyWork::Entries(entries)) => {
-                self.apply_entries(node, &entries, is_queued, &mut answers)
-            }
-            Some(ApplyWork::Stored(wanted)) => match self.read_stored(node, wanted) {
-                Some(entries) => self.apply_entries(node, &entries, is_queued, &mut answers),
-                None => self.exit(node, "the log cannot be replayed"),
-            },
-            Some(ApplyWork::Read(index, reply_to)) => {
-                process.parked_reads.park(now, index, reply_to, &mut answers);
-            }
-            Some(ApplyWork::RefuseReads(reason)) => {
-                process.parked_reads.refuse(reason, &mut answers);
-            }
-            Some(ApplyWork::Restore(snapshot)) => {
-                self.restore(node, *snapshot, &mut answers);
-                self.wake_for_progress(node);
-            }
-            Some(ApplyWork::Snapshot(meta)) => self.take_snapshot(node, meta),
-            None => {}
-        }
-        let Some(process) = &mut self.nodes[node].process else { return };
-        process.parked_reads.wake(process.writer.applied().index, &mut answers);
-        let busy = process.apply_is_busy && is_queued;
-        if self.plan.has(Feature::Eviction) {
-            self.note_evictable(node);
-        }
-        answers.deliver();
-        self.wake_loops(node);
-        self.wake_search(node);
-        if busy {
-            self.schedule_apply(node);
-        }
-    }
-
-    fn apply_entries(
-        &mut self,
-        node: usize,
-        entries: &[Entry],
-        may_wait: bool,
-        answers: &mut Answers,
-    ) {
-        if let Some(start) = &self.nodes[node].traced_start {
-            entries.iter().for_each(|entry| start.meet_entry(entry.index));
-        }
-        for (at, entry) in entries.iter().enumerate() {
-            if may_wait && !self.free_memory(node) {
-                let Some(process) = &mut self.nodes[node].process else { break };
-                process.apply_queue.push_front(ApplyWork::Entries(entries[at..].to_vec()));
-                process.cold.is_waiting = true;
-                self.note(node, [53, entry.index, 0], || "waits for its snapshot".to_owned());
-                break;
-            }
-            self.strike_doomed_value(node, entry);
-            self.load_ahead(node, entries);
-            self.apply_entry(node, entry, answers);
-            if let Some(process) = &mut self.nodes[node].process
-                && process.writer.blocked().is_some()
-            {
-                process.cold.held.put_back(entries, &process.writer);
-                break;
-            }
-            self.check_resident_bytes(node);
-            self.spill_now_and_then(node);
-        }
-        self.load_ahead(node, &[]);
-        self.wake_for_progress(node);
-    }
-
-    /// The apply thread replaces the store by a peer's snapshot.
-    fn restore(&mut self, node: usize, snapshot: Snapshot, answers: &mut Answers) {
-        let meta = snapshot.meta();
-        let (digest, spoilt) = (self.digest_at(meta.index), self.spoil_snapshot(snapshot));
-        self.note(node, [6, meta.index, 0], || format!("restores {}", words::meta(&meta)));
-        let Some(process) = &mut self.nodes[node].process else { return };
-        process.writer.restore(spoilt);
-        process.digest = digest;
-        process.snapshot = meta.index;
-        let Process { shell, writer, cold, .. } = process;
-        cold.policy.forget_state(&writer.store());
-        cold.look_ahead = LookAhead::default();
-        let dropped_snapshots = cold.held.clear();
-        shell.restored(writer.latest(), |id| writer.lost_result(id), answers);
-        self.publish_changes(node);
-        dropped_snapshots.iter().for_each(|_| self.step(node, vec![Input::SnapshotFailed]));
-    }
-
-    /// Passes the changes of the latest entry or snapshot to blocked clients and to the feed, as
-    /// `node/workers/apply.rs` does.
-    pub fn publish_changes(&mut self, node: usize) {
-        let Some(Process { writer, pops, feed, storage, .. }) = &mut self.nodes[node].process
-        else {
-            return;
-        };
-        if let Some(kept) = &storage.kept_flushes {
-            kept.note(writer);
-        }
-        let (index, changes) = (writer.applied().index, writer.changes());
-        // A server also checks all blocked clients after a flush. Simulated clients flush only a
-        // database in which no client blocks.
-        if changes.iter().any(|change| change.event == Event::Load) {
-            pops.get_mut().all_changed();
-        } else if self.mutant != Some(Mutant::FilledUnseen) {
-            pops.get_mut().changed(changes.iter().map(|change| &change.key));
-        }
-        if writer.changes_are_bare() {
-            feed.restart(index);
-        } else {
-            drop(feed.add(index, changes));
-        }
     }
 
     /// A thread wakes up for a deadline, which may have moved in the meantime.

@@ -67,7 +67,7 @@ impl World {
         }
         self.pass(ELECTIONS);
         let have_run =
-            candidates.iter().all(|id| self.oracle.votes.get(&(*id, term + 1)) == Some(id));
+            candidates.iter().all(|id| self.oracle.elections.vote(*id, term + 1) == Some(*id));
         self.demand_case("both nodes vote for themselves", have_run);
     }
 }

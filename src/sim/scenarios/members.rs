@@ -41,10 +41,10 @@ impl World {
         self.expect(FOLLOWER, "WITH eventual SET key 1", "OK");
         self.ask_for_role(LEADER, MemberChange::Demote(id));
         self.pass(ELECTIONS);
-        self.demand_case("the follower is demoted", self.oracle.members.is_demoted(id));
+        self.demand_case("the follower is demoted", self.oracle.members().is_demoted(id));
         links.iter().for_each(|&(from, to)| self.unblock(from, to));
         self.wait("a demoted member drains", SERVICE_MAX, |world| {
-            world.oracle.members.role(id) == Some(MemberRole::Standby)
+            world.oracle.members().role(id) == Some(MemberRole::Standby)
         });
         self.expect(LEADER, "GET key", r#""1""#);
     }

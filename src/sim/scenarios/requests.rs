@@ -7,7 +7,9 @@ use nodesync_raft::replica::Input;
 use super::stage::{ELECTIONS, FOLLOWER, LEADER, MOMENT, SUCCESSOR};
 use crate::checks::ending::SERVICE_MAX;
 use crate::linearizability::{Action, Condition, Seen};
+use crate::oracle::Oracle;
 use crate::scenario::HOLDS;
+use crate::workloads::cluster::Cluster;
 use crate::world::World;
 
 impl World {
@@ -49,7 +51,8 @@ impl World {
             world.send_requests(client, vec![(own_key, set(b'a')), (b"e".into(), set(b'b'))], true);
             world.wait("fresh requests end", SERVICE_MAX, |world| world.load.all_ended());
         });
-        self.check_order();
+        let Oracle { eventual, log, .. } = &self.oracle;
+        self.journal.check(eventual.check_order(&self.nodes, &self.load, log));
         self.without_majority(|world| {
             let write = format!("WITH eventual MSET one {0} two {0}", "x".repeat(len));
             world.expect(FOLLOWER, &write, "UNKNOWN");
@@ -81,12 +84,15 @@ impl World {
     pub(super) fn delegate_to_dying_leader(&mut self) {
         let (client, rival) = (self.add_reader(FOLLOWER), self.add_reader(LEADER));
         let limit = self.scheduler.now() + SERVICE_MAX;
-        while self.delegated.is_empty() && !self.has_failed() && self.scheduler.now() < limit {
+        while !self.oracle.requests.has_delegated()
+            && !self.has_failed()
+            && self.scheduler.now() < limit
+        {
             self.send_line(rival, "INCR contested");
             self.send_line(client, "EVAL return(redis.call('INCR',KEYS[1])) 1 contested");
-            self.run_to(Duration::from_millis(2), |world| !world.delegated.is_empty());
+            self.run_to(Duration::from_millis(2), |world| world.oracle.requests.has_delegated());
         }
-        self.demand_case("a round is delegated", !self.delegated.is_empty());
+        self.demand_case("a round is delegated", self.oracle.requests.has_delegated());
         self.kill(LEADER);
         self.pass(ELECTIONS);
     }
@@ -114,11 +120,5 @@ impl World {
         self.hang_up(idle);
         self.wait("elements are put back", SERVICE_MAX, World::pops_are_idle);
         self.expect(LEADER, "LPOP jobs 2", r#"["job"]"#);
-    }
-
-    fn hang_up(&mut self, client: usize) {
-        if let Some(connection) = self.load.clients[client].connection {
-            self.close_connection(connection);
-        }
     }
 }

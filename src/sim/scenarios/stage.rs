@@ -29,7 +29,9 @@ impl World {
     }
 
     pub(super) fn await_level(&mut self, level: Level) {
-        self.wait("the feature level rises", SERVICE_MAX, |it| it.oracle.members.level() == level);
+        self.wait("the feature level rises", SERVICE_MAX, |it| {
+            it.oracle.members().level() == level
+        });
         self.wait("the highest founder leads", SERVICE_MAX, |it| it.leader() == Some(LEADER));
         self.pass(5 * MOMENT);
     }

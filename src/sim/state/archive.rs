@@ -1,16 +1,14 @@
-//! The archive of a world, the threads that write to it, and the facts that its checks remember.
+//! The archive of a world, and the threads that write to it.
 
-use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
 use nodesync_base::clock::Now;
 use nodesync_base::rng::Rng;
-use nodesync_base::types::Index;
 use nodesync_service::RequestHandle;
-use nodesync_storage::archive::LogFolder;
 use nodesync_storage::archive::upload::{EntryUploader, Schedule, SnapshotUploader};
+use nodesync_storage::archive::{Catalog, LogFolder};
 use nodesync_storage::testing::SimObjects;
 
 use super::client_loop::LoopInbox;
@@ -27,11 +25,6 @@ pub struct SimArchive {
     pub outage: (Now, Option<usize>),
     /// The id of the log, once a node has uploaded anything.
     pub log: Option<u64>,
-    /// For each index: when a node first applied it, and the digest of the state there.
-    pub states: BTreeMap<Index, (Now, u64)>,
-    /// Indexes that could be restored at earlier checks.
-    pub promised: Vec<Index>,
-    pub next_check: Now,
     /// True once any node has reported a gap.
     pub has_reported_gap: bool,
 }
@@ -52,11 +45,13 @@ impl SimArchive {
             rng,
             outage: (Now(0), None),
             log: None,
-            states: BTreeMap::new(),
-            promised: Vec::new(),
-            next_check: Now(0),
             has_reported_gap: false,
         }
+    }
+
+    /// The content of the archive, read without faults.
+    pub fn catalog(&self) -> Option<Catalog> {
+        Some(Catalog::read(self.folder()?).expect("the head comes first"))
     }
 
     /// The log's folder as it is now, without faults.

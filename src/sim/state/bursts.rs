@@ -2,8 +2,6 @@
 //! node must propose parts of it again. Each reply is the string's length, so it shows which of the
 //! earlier commands were done, and how often.
 
-use std::collections::BTreeMap;
-
 use super::workload::is_unserved;
 use crate::linearizability::Seen;
 
@@ -15,17 +13,6 @@ const ROUNDS: u64 = 8;
 
 /// A burst first deletes the strings of this many earlier ones, which may have been broken off.
 const LEFTOVERS: u64 = 4;
-
-/// The bursts of a group.
-#[derive(Debug, Default)]
-pub struct Bursts {
-    /// The client at each node.
-    pub clients: BTreeMap<usize, usize>,
-    /// The burst that waits for replies, with its client.
-    pub open: Option<(usize, Burst)>,
-    /// The number of bursts so far.
-    pub count: u64,
-}
 
 /// The commands of one burst.
 #[derive(Debug)]

@@ -6,8 +6,6 @@ use nodesync_base::clock::Now;
 use nodesync_base::types::Key;
 use nodesync_service::{RequestTag, SessionDriver};
 
-use super::promises::Versions;
-
 /// The event without which a connection does not go on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WaitsFor {
@@ -36,8 +34,6 @@ pub struct SimConnection {
     pub latest: [Now; 2],
     /// The key that an eventual session increments, while that is under way.
     pub incremented: Option<(RequestTag, Key)>,
-    /// The newest eventual writes that were acknowledged on this connection.
-    pub written: Versions,
     /// The requests without a reply, once it is closed.
     pub left: Vec<usize>,
 }

@@ -1,41 +1,8 @@
-//! Clients that follow the changes of keys, and the changes that they must learn of. They have
-//! random numbers of their own, as the audience has.
+//! The calls of CHANGES, and their replies as a client reads them.
 
-use std::collections::BTreeMap;
-use std::fmt;
-
-use nodesync_base::rng::Rng;
 use nodesync_base::types::{Database, Index, UnixTime};
 use nodesync_commands::Event;
-use nodesync_service::SessionDriver;
 use nodesync_store::Change;
-
-/// The number of readers. Their connections come and go.
-const READERS: usize = 4;
-
-/// All readers of a run.
-#[derive(Debug)]
-pub struct FeedReaders {
-    pub rng: Rng,
-    pub readers: Vec<FeedReader>,
-    /// The changes of each entry, as the first node that has applied it noted them.
-    pub changes: BTreeMap<Index, Vec<Change>>,
-}
-
-/// A client that calls CHANGES again and again.
-#[derive(Default)]
-pub struct FeedReader {
-    /// The node and the process that it is connected to.
-    pub node: usize,
-    pub life: u64,
-    /// `None` while it has no connection.
-    pub driver: Option<Box<SessionDriver>>,
-    /// The index to go on from, and the node that has returned it. `None`: begin at the present
-    /// one.
-    pub position: Option<(Index, usize)>,
-    /// The call that has no reply yet.
-    pub call: Option<FeedCall>,
-}
 
 /// A call of CHANGES.
 #[derive(Clone, Copy, Debug)]
@@ -55,26 +22,6 @@ pub enum FeedReply {
     Page(Index, Vec<Told>),
     /// The changes are no longer kept. The earliest index that is.
     Compacted(Index),
-}
-
-impl fmt::Debug for FeedReader {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "reader at #{}, {:?}: {:?}", self.node, self.position, self.call)
-    }
-}
-
-impl FeedReaders {
-    /// Readers without connections.
-    pub fn new(seed: u64) -> FeedReaders {
-        let readers = (0..READERS).map(|_| FeedReader::default()).collect();
-        FeedReaders { rng: Rng::new(seed), readers, changes: BTreeMap::new() }
-    }
-
-    /// The changes behind the entry `since`, up to the entry `last`.
-    pub fn changes_between(&self, since: Index, last: Index) -> impl Iterator<Item = &Change> {
-        let entries = self.changes.range(since.saturating_add(1)..);
-        entries.take_while(move |(index, _)| **index <= last).flat_map(|(_, changes)| changes)
-    }
 }
 
 impl FeedCall {

@@ -1,5 +1,5 @@
-//! The parts of a world: processes, disks, links, clients, events, and the facts that checks
-//! remember. No file here knows the world.
+//! The models in a world: machines, processes, disks, links, clients and events. No file here
+//! knows the world.
 
 pub mod archive;
 pub mod audience;
@@ -7,7 +7,6 @@ pub mod bursts;
 pub mod call_reader;
 mod client_loop;
 pub mod clock;
-pub mod compactions;
 mod connection;
 mod disk;
 pub mod documents;
@@ -19,10 +18,7 @@ mod membership;
 pub mod nemesis;
 mod network;
 pub mod node;
-pub mod oracle;
-pub mod pipeliners;
 mod process;
-mod promises;
 pub mod requested_members;
 pub mod residency;
 pub mod samplers;
@@ -48,7 +44,6 @@ pub use membership::{
 };
 pub use network::{ChunkPacket, Network, Packet};
 pub use process::{Process, SlowRound};
-pub use promises::{Promises, Versions, raise, version};
 pub use storage::{SnapshotPause, Storage};
 pub use workload::{
     KeyAction, MIXED, MONEY, PAIR, QUEUES, RequestState, SKETCHES, SimClient, SimRequest, TYPED,

@@ -10,6 +10,7 @@ use nodesync_raft::testing::MemoryDisk;
 use super::clock::SimClock;
 use super::disk::{DirectoryCopy, OwnDirectory, SimDisk};
 use super::events::SimEvent;
+use super::ids::position_of;
 use super::log_model::LogModel;
 use super::process::Process;
 use super::residency::TierSettings;
@@ -78,7 +79,24 @@ pub enum Duty {
     FullStandby,
 }
 
+impl std::fmt::Display for SimNode {
+    /// Names the node by its position, as the trace does.
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "#{}", self.position())
+    }
+}
+
 impl SimNode {
+    /// Its position among the nodes of its world.
+    pub fn position(&self) -> usize {
+        position_of(self.id)
+    }
+
+    /// The life of its running process.
+    pub fn life(&self) -> Option<u64> {
+        self.process.as_ref().map(|process| process.life)
+    }
+
     /// False if damage to its files may have cost it data.
     pub fn is_sound(&self) -> bool {
         self.rotten.is_empty() && !self.disk.has_failed_reads

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use nodesync_base::clock::Now;
 use nodesync_base::rng::Rng;
-use nodesync_base::types::{Index, Level, NodeId, Proposal, Publication, Term};
+use nodesync_base::types::{Index, Level, NodeId, Proposal, Publication};
 use nodesync_protocol::JobEnd;
 use nodesync_raft::replica::detector::FailureDetector;
 use nodesync_raft::replica::{Input, Recovered, Replica, Settings};
@@ -20,7 +20,6 @@ use nodesync_store::{StoreMemory, Writer};
 use super::archive::ArchiveThreads;
 use super::call_reader::CallReader;
 use super::client_loop::{ClientLoop, LoopInbox};
-use super::log_model::LogModel;
 use super::membership::GroupThread;
 use super::residency::ColdWork;
 use super::search::SearchThreads;
@@ -69,12 +68,6 @@ pub struct Process {
     pub detector: FailureDetector,
     /// The replica's peers that the detector watches.
     pub peers_revision: u64,
-    /// The records that the replica has decided so far, durable or not.
-    pub log_model: LogModel,
-    /// Hash of every applied entry and its results; see `Oracle::digest_at`.
-    pub digest: u64,
-    /// The last committed entry that was handed to the apply thread.
-    pub handed: Index,
     /// The queue of the apply thread.
     pub apply_queue: VecDeque<ApplyWork>,
     pub apply_is_busy: bool,
@@ -136,18 +129,9 @@ pub struct Process {
     pub stopping: bool,
     /// The time at which the latest news reaches the detector thread.
     pub detector_news_at: Now,
-    pub led: bool,
-    /// The last index of its log when it began to lead.
-    pub led_from: Index,
-    /// Term and commit index after the previous step.
-    pub reached: (Term, Index),
     /// The first and last index of the log that it found at its start.
     pub found: (Index, Index),
-    /// The number of committed entries in the cluster when it began, …
-    pub committed_before: Index,
-    /// … true while it waits for nothing because no leader has told it of them, …
-    pub is_untold: bool,
-    /// … and true once it answers clients from its own state.
+    /// True once it answers clients from its own state.
     pub serves: bool,
     /// The mutant that does not wait until it may.
     pub is_hasty: bool,
@@ -165,21 +149,20 @@ fn prepare_writer(writer: &mut Writer, plan: &Plan) {
 }
 
 impl Process {
-    /// A process that begins at `now` with the content of its disk. `digest` belongs to the state
-    /// of `writer`.
+    /// A process that begins at `now` with the content of its disk.
     pub fn new(
         now: Now,
         settings: Settings,
         recovered: Recovered,
         mut writer: Writer,
-        digest: u64,
         plan: &Plan,
         rng: Rng,
     ) -> Process {
         let peers: Vec<_> = settings.peers().collect();
         let detector = FailureDetector::new(now, settings.election_timeout, peers);
-        let (log_model, handed) = (LogModel::new(&recovered), recovered.snapshot.index);
-        let (life, last, term) = (settings.boot, recovered.last_index(), recovered.hard.term);
+        let snapshot = recovered.snapshot.index;
+        let life = settings.boot;
+        let last = recovered.last_index();
         prepare_writer(&mut writer, plan);
         let replica = Replica::new(now, settings, recovered, rng, &CommandClassifier);
         let (mut shell, delegated_rounds) =
@@ -193,12 +176,9 @@ impl Process {
             loops: (0..plan.loops).map(|_| ClientLoop::new(plan)).collect(),
             feed: Feed::new(plan.feed_bytes_max, writer.applied().index),
             writer,
-            snapshot: handed,
+            snapshot,
             detector,
             peers_revision: 0,
-            log_model,
-            digest,
-            handed,
             apply_queue: VecDeque::new(),
             apply_is_busy: false,
             cold: ColdWork::default(),
@@ -233,12 +213,7 @@ impl Process {
             storage: Storage::default(),
             stopping: false,
             detector_news_at: Now(0),
-            led: false,
-            led_from: 0,
-            reached: (term, handed),
-            found: (handed + 1, last),
-            committed_before: 0,
-            is_untold: false,
+            found: (snapshot + 1, last),
             serves: false,
             is_hasty: false,
         }

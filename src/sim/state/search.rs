@@ -1,4 +1,4 @@
-//! The state of runs with search: a node's jobs, the searchers, and the history of the documents.
+//! The state of runs with search: a node's jobs, documents, queries and answers.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -10,7 +10,7 @@ use nodesync_service::{SearchEnd, SearchJob};
 use nodesync_store::CacheSaver;
 
 use super::membership::TAGS;
-use super::temporary::{ExpiryThread, TemporaryUser};
+use super::temporary::ExpiryThread;
 
 /// The number of keys that searchers write. Their index takes more turns than a query works itself.
 pub const KEYS: usize = 30;
@@ -113,15 +113,6 @@ impl QueryKind {
     }
 }
 
-/// A cursor that a searcher reads.
-#[derive(Debug)]
-pub struct OpenCursor {
-    pub id: i64,
-    pub opened_at: Now,
-    /// The numbers of the keys so far, each with its field `n`.
-    pub rows: Vec<(usize, Option<u64>)>,
-}
-
 /// The answer to a query.
 #[derive(Debug)]
 pub struct Answer {
@@ -130,44 +121,4 @@ pub struct Answer {
     pub during: [Now; 2],
     /// The numbers of the found keys, each with its field `n`; `None` for "no such index".
     pub found: Option<BTreeMap<usize, Option<u64>>>,
-}
-
-/// A client that writes documents, changes indexes and queries them, one pipeline at a time.
-#[derive(Debug, Default)]
-pub struct Searcher {
-    /// Its place among the clients of its world.
-    pub client: usize,
-    pub sent_at: Now,
-    /// The number of replies that it waits for.
-    pub awaited: usize,
-    /// The query among them, which is alone then.
-    pub query: Option<Query>,
-    /// The cursor of that query, between its first page and its last.
-    pub cursor: Option<OpenCursor>,
-    /// True at first, and after "no such index".
-    pub lacks_index: bool,
-    /// True once a query that it has sent in calm is answered.
-    pub is_content: bool,
-}
-
-/// The searchers of a world, and the facts by which their answers are judged.
-#[derive(Debug, Default)]
-pub struct Searchers {
-    pub all: Vec<Searcher>,
-    pub temporary: TemporaryUser,
-    /// The answers that are not judged yet.
-    pub answers: Vec<Answer>,
-    /// Each state, with the time at which the first node had it.
-    pub history: Vec<(Now, Searchable)>,
-    /// The entry that has brought each of these states.
-    pub entries: Vec<u64>,
-    /// The latest entry that a node has applied.
-    pub applied: u64,
-}
-
-impl Searchers {
-    /// True if each has had an answer in calm.
-    pub fn are_content(&self) -> bool {
-        !self.temporary.is_busy && self.all.iter().all(|searcher| searcher.is_content)
-    }
 }

@@ -71,12 +71,6 @@ pub struct SourceModel {
     pub down_until: Now,
     /// True once its clients and those of the cluster have stopped.
     pub is_quiet: bool,
-    /// The highest offset that any node has applied.
-    pub applied: u64,
-    /// True once REPLICAOF has had its OK.
-    pub is_followed: bool,
-    /// The clients of the cluster, with their calls under way.
-    pub callers: Vec<(usize, Option<SourceCall>)>,
 }
 
 /// A connection to the source.
@@ -118,9 +112,6 @@ impl SourceModel {
             generation: 0,
             down_until: Now(0),
             is_quiet: false,
-            applied: 0,
-            is_followed: false,
-            callers: Vec::new(),
         }
     }
 

@@ -1,4 +1,4 @@
-//! The state of runs with temporary indexes: a leader's work on them, and their client.
+//! A leader's work on temporary indexes.
 
 use std::sync::Arc;
 
@@ -25,42 +25,4 @@ impl Inbox for KeptAnswer {
     }
 
     fn wake(&self) {}
-}
-
-/// The client that uses one temporary index after the other.
-#[derive(Debug, Default)]
-pub struct TemporaryUser {
-    pub client: usize,
-    /// The name of the index, and the beginning of its keys.
-    pub name: String,
-    pub step: TemporaryStep,
-    /// The number of replies that it waits for.
-    pub awaited: usize,
-    pub sent_at: Now,
-    /// The time at which it has sent the latest command that has found the index.
-    pub used_at: Now,
-    /// True from the beginning of the run until an index has gone in calm.
-    pub is_busy: bool,
-}
-
-impl TemporaryUser {
-    /// Forgets its index, which a restored group may lack.
-    pub fn start_over(&mut self) {
-        (self.step, self.awaited) = (TemporaryStep::Create, 0);
-    }
-}
-
-/// The next request of that client.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum TemporaryStep {
-    #[default]
-    Create,
-    /// It queries the index until this time.
-    Use(Now),
-    /// It waits until the index is gone.
-    Idle,
-    /// It writes one document again.
-    Rewrite,
-    /// It waits until the other documents are gone.
-    AwaitDeletion,
 }

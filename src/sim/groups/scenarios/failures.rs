@@ -176,13 +176,17 @@ impl Federation {
     pub(super) fn take_snapshots_in_doubt(&mut self) {
         self.leave_in_doubt(MSET, "OK", 6 * SECOND);
         let (taken, installed) =
-            (self.worlds[B].oracle.snapshots(), self.worlds[B].oracle.restored);
+            (self.worlds[B].oracle.states.snapshots(), self.worlds[B].oracle.states.restored());
         self.kill(Address { group: B, node: 1 });
-        while self.worlds[B].oracle.snapshots() < taken + 3 && !self.has_failed() {
+        while self.worlds[B].oracle.states.snapshots() < taken + 3 && !self.has_failed() {
             self.expect(B, &format!("SET filling{{b}} {}", "x".repeat(2_000)), "OK");
         }
         self.revive(B);
-        self.demand(OCCURS, "a snapshot is installed", self.worlds[B].oracle.restored > installed);
+        self.demand(
+            OCCURS,
+            "a snapshot is installed",
+            self.worlds[B].oracle.states.restored() > installed,
+        );
         self.demand_path("snapshots with a transaction in doubt");
         (0..=LEADER).for_each(|node| self.kill(Address { group: B, node }));
         self.revive(B);

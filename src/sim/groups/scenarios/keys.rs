@@ -7,9 +7,9 @@ use nodesync_store::{Snapshot, Writer};
 
 use super::stage::{A, B, C, HOLDS, MSET, OCCURS, follower};
 use crate::checks::ending::{RECOVERY_MAX, SERVICE_MAX};
-use crate::clients::cache::CACHES;
 use crate::features::Feature;
 use crate::groups::federation::Federation;
+use crate::oracle::evictions::CACHES;
 use crate::state::Death;
 use crate::world::World;
 
@@ -238,7 +238,7 @@ impl Federation {
     /// The number of changes of a key that the nodes of B have noted. CHANGES, keyspace
     /// notifications and the invalidations of caches are all made of these.
     fn changes_of(&self, key: &str) -> usize {
-        let changes = self.worlds[B].feed_readers.changes_between(0, Index::MAX);
+        let changes = self.worlds[B].oracle.changes.between(0, Index::MAX);
         changes.filter(|change| change.key[..] == *key.as_bytes()).count()
     }
 

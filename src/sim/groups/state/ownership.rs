@@ -11,7 +11,7 @@ use nodesync_service::{ChangeSource, Stale, TrackedKeys, stale_after};
 use nodesync_store::slot::slot_number;
 use nodesync_store::{Change, SlotCopy, Snapshot, Writer};
 
-use crate::state::Versions;
+use crate::oracle::eventual::Versions;
 
 /// The encoded value and the deadline of each key.
 pub type Records = BTreeMap<Key, (Vec<u8>, Option<UnixTime>)>;

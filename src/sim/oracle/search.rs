@@ -19,10 +19,13 @@ use nodesync_store::slot::slot_number;
 use nodesync_store::{Store, Writer};
 
 use crate::features::Feature;
+use crate::journal::Checked;
+use crate::plan::Plan;
+use crate::report::Coverage;
+use crate::state::node::SimNode;
 use crate::state::search::{
     Answer, Document, Filter, HeldKey, INDEXES, KEYS, QueryKind, Searchable, key,
 };
-use crate::world::World;
 
 /// The name of the promise that [`misfit`] checks for an answer.
 pub fn promise(answer: &Answer) -> &'static str {
@@ -37,96 +40,106 @@ pub fn promise(answer: &Answer) -> &'static str {
 /// The states of one group, each with the time at which the first node had it.
 pub type History<'a> = &'a [(Now, Searchable)];
 
-impl World {
+/// The documents of one group after each entry that has changed them.
+///
+/// Invariant: `history` and `entries` have the same length, and both are in the order of the log.
+#[derive(Debug, Default)]
+pub struct DocumentHistory {
+    /// Each state, with the time at which the first node had it.
+    history: Vec<(Now, Searchable)>,
+    /// The entry that has brought each of these states.
+    entries: Vec<u64>,
+    /// The latest entry that a node has applied.
+    applied: u64,
+}
+
+impl DocumentHistory {
     /// Begins the history with the state that the cluster was founded from, once a leader has it.
     /// With full disks, a leader serves reads before its first entry is committed.
-    pub fn note_founding_state(&mut self, leader: usize) {
-        let Some(process) = &self.nodes[leader].process else { return };
-        let is_first = self.plan.has_searchers() && self.searchers.history.is_empty();
-        if is_first && process.writer.applied().index == self.sown {
-            let _observer = self.nodes[leader].disk.files.observe();
-            self.searchers.history.push((self.scheduler.now(), searchable(&process.writer)));
-            self.searchers.entries.push(self.sown);
+    pub fn note_founding_state(&mut self, leader: &SimNode, index: Index, now: Now) {
+        let Some(process) = &leader.process else { return };
+        if self.history.is_empty() && process.writer.applied().index == index {
+            let _observer = leader.disk.files.observe();
+            self.history.push((now, searchable(&process.writer)));
+            self.entries.push(index);
         }
     }
 
     /// A node has applied an entry. The first one adds the state to the history.
-    pub fn note_searchable(&mut self, node: usize, index: Index) {
-        let Some(process) = &self.nodes[node].process else { return };
-        if !self.plan.has_searchers() || index <= self.searchers.applied {
+    pub fn note_applied(&mut self, node: &SimNode, index: Index, now: Now) {
+        let Some(process) = &node.process else { return };
+        if index <= self.applied {
             return;
         }
-        self.searchers.applied = index;
-        let (state, history) = (searchable(&process.writer), &mut self.searchers.history);
+        self.applied = index;
+        let (state, history) = (searchable(&process.writer), &mut self.history);
         if history.last().is_none_or(|(_, last)| *last != state) {
-            history.push((self.scheduler.now(), state));
-            self.searchers.entries.push(index);
+            history.push((now, state));
+            self.entries.push(index);
         }
     }
 
-    /// The thread `index` of a node has nothing left to do.
-    pub fn check_indexes(&mut self, node: usize) {
-        let Some(process) = &self.nodes[node].process else { return };
-        let store = process.writer.store();
-        let _observer = self.nodes[node].disk.files.observe();
-        let mut expected = BTreeMap::new();
-        for definition in store.catalog().definitions().filter(|it| it.idle_time.is_none()) {
-            let keys = (0..KEYS).map(|number| key(number).into_bytes());
-            let keys = keys.filter(|key| {
-                definition.covers(key) && document(&store, key).is_some_and(|it| !it.is_series)
-            });
-            let versions: BTreeMap<_, _> =
-                keys.map(|key| (key.clone(), store.version(&key))).collect();
-            expected.insert(definition.words(), versions);
-        }
-        let mut held = BTreeMap::new();
-        for derived in store.indexes().all().iter().filter(|it| it.definition().idle_time.is_none())
-        {
-            let index = derived.unfinished().index;
-            let versions = index.records().map(|it| (it.key().to_vec(), it.version())).collect();
-            held.insert(derived.definition().words(), versions);
-        }
-        assert_eq!(store.indexes().failures(), [], "#{node} has caught a panic");
-        self.coverage.indexes_compared += held.len() as u64;
-        if held != expected {
-            let shown = |it: BTreeMap<_, BTreeMap<Vec<u8>, _>>| {
-                let named =
-                    |(key, version): (Vec<u8>, _)| (key.escape_ascii().to_string(), version);
-                it.into_values().map(|it| Vec::from_iter(it.into_iter().map(named))).collect()
-            };
-            let [held, expected]: [Vec<_>; 2] = [held, expected].map(shown);
-            self.fail("an index equals the data", format!("#{node}: {held:?}, not {expected:?}"));
-        }
-        if store.indexes().cache_stats().loads > 0 {
-            for derived in store.indexes().all() {
-                if let Some(how) = difference_to_a_build(&derived.unfinished().index, &store) {
-                    self.fail("a loaded index equals a built one", format!("#{node}: {how}"));
-                }
-            }
-        }
+    /// All states so far.
+    pub fn history(&self) -> History<'_> {
+        &self.history
     }
 
-    /// Counts an answer with documents for its feature.
-    pub fn count_answer(&mut self, answer: &Answer) {
-        let feature = match answer.query.kind {
-            QueryKind::Search => Feature::Search,
-            QueryKind::Hybrid => Feature::HybridSearch,
-            QueryKind::Cursor { .. } | QueryKind::Drop => Feature::SearchBatches,
-            QueryKind::Labels => Feature::Labels,
+    /// The position of the state that this entry has brought, if it has changed anything.
+    pub fn position(&self, entry: Index) -> Option<usize> {
+        self.entries.binary_search(&entry).ok()
+    }
+}
+
+/// The thread `index` of a node has nothing left to do.
+pub fn check_indexes(node: &SimNode, coverage: &mut Coverage) -> Checked {
+    let Some(process) = &node.process else { return Ok(()) };
+    let store = process.writer.store();
+    let _observer = node.disk.files.observe();
+    let mut expected = BTreeMap::new();
+    for definition in store.catalog().definitions().filter(|it| it.idle_time.is_none()) {
+        let keys = (0..KEYS).map(|number| key(number).into_bytes());
+        let keys = keys.filter(|key| {
+            definition.covers(key) && document(&store, key).is_some_and(|it| !it.is_series)
+        });
+        let versions: BTreeMap<_, _> = keys.map(|key| (key.clone(), store.version(&key))).collect();
+        expected.insert(definition.words(), versions);
+    }
+    let mut held = BTreeMap::new();
+    for derived in store.indexes().all().iter().filter(|it| it.definition().idle_time.is_none()) {
+        let index = derived.unfinished().index;
+        let versions = index.records().map(|it| (it.key().to_vec(), it.version())).collect();
+        held.insert(derived.definition().words(), versions);
+    }
+    assert_eq!(store.indexes().failures(), [], "{node} has caught a panic");
+    coverage.indexes_compared += held.len() as u64;
+    if held != expected {
+        let shown = |it: BTreeMap<_, BTreeMap<Vec<u8>, _>>| {
+            let named = |(key, version): (Vec<u8>, _)| (key.escape_ascii().to_string(), version);
+            it.into_values().map(|it| Vec::from_iter(it.into_iter().map(named))).collect()
         };
-        if self.plan.has(feature) && answer.found.as_ref().is_some_and(|it| !it.is_empty()) {
-            self.coverage.exercise(feature);
-        }
+        let [held, expected]: [Vec<_>; 2] = [held, expected].map(shown);
+        return Err(("an index equals the data", format!("{node}: {held:?}, not {expected:?}")));
     }
-
-    /// Judges the answers in a cluster of one group.
-    pub fn judge_own_answers(&mut self) {
-        for answer in std::mem::take(&mut self.searchers.answers) {
-            self.count_answer(&answer);
-            if let Some(how) = misfit(&answer, &[&self.searchers.history]) {
-                self.fail(promise(&answer), how);
+    if store.indexes().cache_stats().loads > 0 {
+        for derived in store.indexes().all() {
+            if let Some(how) = difference_to_a_build(&derived.unfinished().index, &store) {
+                return Err(("a loaded index equals a built one", format!("{node}: {how}")));
             }
         }
+    }
+    Ok(())
+}
+
+/// Counts an answer with documents for its feature.
+pub fn count_answer(answer: &Answer, plan: &Plan, coverage: &mut Coverage) {
+    let feature = match answer.query.kind {
+        QueryKind::Search => Feature::Search,
+        QueryKind::Hybrid => Feature::HybridSearch,
+        QueryKind::Cursor { .. } | QueryKind::Drop => Feature::SearchBatches,
+        QueryKind::Labels => Feature::Labels,
+    };
+    if plan.has(feature) && answer.found.as_ref().is_some_and(|it| !it.is_empty()) {
+        coverage.exercise(feature);
     }
 }
 

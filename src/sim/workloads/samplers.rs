@@ -1,19 +1,20 @@
 //! Samplers create time series with compaction rules, add and delete samples in every way, rename
-//! either end, and read both ends. `state/compactions.rs` judges the replies.
+//! either end, and read both ends. `compactions.rs` judges the replies.
 
 use std::mem;
 use std::time::Duration;
 
+use nodesync_base::clock::Now;
 use nodesync_base::rng::Rng;
 
+use super::cluster::Cluster;
+use super::compactions::{Readings, check_together, points};
 use crate::features::Feature;
-use crate::journal::Broken;
+use crate::journal::Checked;
 use crate::linearizability::Seen;
 use crate::resp::{encoded, parse};
-use crate::state::compactions::{Readings, check_together, points};
-use crate::state::samplers::{Expected, Family, Point, RULES, Sampler};
+use crate::state::samplers::{Family, Point, RULES};
 use crate::state::{SimEvent, TAGS};
-use crate::world::World;
 
 const SAMPLERS: u64 = 3;
 
@@ -21,7 +22,7 @@ const SAMPLERS: u64 = 3;
 const PAUSE_MICROS: u64 = 12_000;
 
 /// A sampler hangs up after this time without all replies.
-const PATIENCE: Duration = Duration::from_millis(2_500);
+const REPLY_TIMEOUT: Duration = Duration::from_millis(2_500);
 
 /// A family gets no further samples after this timestamp, so that its ranges stay short.
 const TIME_MAX: u64 = 150;
@@ -36,120 +37,146 @@ const RANGES: &str = "local\tr={}for\ti,k\tin\tipairs(KEYS)do\t\
 /// Commands, each with the meaning of its reply.
 type Requests = Vec<(String, Expected)>;
 
-impl World {
+/// What the reply to a command tells.
+#[derive(Clone, Debug)]
+enum Expected {
+    Nothing,
+    /// The later commands are in the right database.
+    Selected,
+    /// This family exists.
+    Created(Box<Family>),
+    /// This sample is added.
+    Added(Point),
+    /// The samples of the source.
+    Source,
+    /// Those of this rule's destination, with its open bucket if the flag is true.
+    Destination(usize, bool),
+    /// The ranges at all names, of one point in time. Only the second rule's have LATEST.
+    All,
+}
+
+/// One client.
+#[derive(Debug, Default)]
+struct Sampler {
+    client: usize,
+    sent_at: Now,
+    /// One for each command of its pipeline.
+    expected: Vec<Expected>,
+    /// The position of that pipeline's family, …
+    family: usize,
+    /// … and the number of its samples that were acknowledged before.
+    known: usize,
+}
+
+/// The clients of a world. Their keys are in all groups.
+///
+/// Invariant: a sampler has at most one pipeline in flight, with one expectation for each command.
+#[derive(Debug, Default)]
+pub struct Samplers {
+    all: Vec<Sampler>,
+    families: Vec<Family>,
+    /// The number of families that were read in calm.
+    verified: usize,
+}
+
+impl Samplers {
+    /// True once each family was read in calm.
+    pub fn are_content(&self) -> bool {
+        self.verified == self.families.len() && self.all.iter().all(|it| it.expected.is_empty())
+    }
+
+    /// A restore takes some keys back in time, so the clients begin anew with other keys.
+    pub fn forget(&mut self) {
+        (self.families, self.verified) = (Vec::new(), 0);
+        self.all.iter_mut().for_each(|sampler| sampler.expected.fill(Expected::Nothing));
+    }
+
     /// Adds the samplers, and schedules their first turn.
-    pub fn begin_samplers(&mut self) {
+    pub fn begin(&mut self, cluster: &mut impl Cluster) {
         for _ in 0..SAMPLERS {
-            let client = self.add_reader(0);
-            self.samplers.all.push(Sampler { client, ..Sampler::default() });
+            let client = cluster.new_client(0);
+            self.all.push(Sampler { client, ..Sampler::default() });
         }
-        self.scheduler.at_once(SimEvent::SamplerTurn);
+        cluster.wake_after(Duration::ZERO, SimEvent::SamplerTurn);
     }
 
     /// A sampler looks for its replies, or sends its next pipeline.
-    pub fn sampler_turn(&mut self) {
-        if self.nemesis.is_calm() && self.samplers.are_content() {
-            return;
+    pub fn turn(&mut self, cluster: &mut impl Cluster) -> Checked {
+        if cluster.is_calm() && self.are_content() {
+            return Ok(());
         }
-        let pause = Duration::from_micros(1 + self.rng.below(PAUSE_MICROS));
-        self.scheduler.after(pause, SimEvent::SamplerTurn);
-        let at = self.rng.below(SAMPLERS) as usize;
-        if !self.samplers.all[at].expected.is_empty() {
-            return self.look_for_samples(at);
+        let pause = Duration::from_micros(1 + cluster.rng().below(PAUSE_MICROS));
+        cluster.wake_after(pause, SimEvent::SamplerTurn);
+        let at = cluster.rng().below(SAMPLERS) as usize;
+        if !self.all[at].expected.is_empty() {
+            return self.look_for_replies(cluster, at);
         }
-        let families = &mut self.samplers.families;
+        let families = &mut self.families;
         let latest = families.len().saturating_sub(1);
-        let position = if self.nemesis.is_calm() { self.samplers.verified } else { latest };
+        let position = if cluster.is_calm() { self.verified } else { latest };
         let known = families.get(position).map_or(0, |family| family.acknowledged.len());
         let requests = match families.get_mut(position) {
-            Some(family) if self.nemesis.is_calm() => read_together(family, false),
+            Some(family) if cluster.is_calm() => read_together(family, false),
             Some(family) if family.time < TIME_MAX => {
-                (0..=self.rng.below(4)).flat_map(|_| draw(family, &mut self.rng)).collect()
+                (0..=cluster.rng().below(4)).flat_map(|_| draw(family, cluster.rng())).collect()
             }
-            _ if self.nemesis.is_calm() || at > 0 => return,
-            _ => self.create_family(),
+            _ if cluster.is_calm() || at > 0 => return Ok(()),
+            _ => create_family(cluster),
         };
-        (self.samplers.all[at].family, self.samplers.all[at].known) = (position, known);
-        self.send_samples(at, requests);
+        (self.all[at].family, self.all[at].known) = (position, known);
+        self.send(cluster, at, requests);
+        Ok(())
     }
 
-    fn create_family(&mut self) -> Requests {
-        let place = self.membership.as_ref().map_or(0, |membership| membership.place);
-        // With few tags, both ends of a rule are often in one group.
-        let tags = 1 + self.rng.below(TAGS.len() as u64);
-        let names = [["s", "S"], ["d", "D"], ["e", "E"]].map(|pair| {
-            pair.map(|it| {
-                format!(
-                    "ts{place}.{}{it}{}",
-                    self.scheduler.now().0,
-                    TAGS[self.rng.below(tags) as usize]
-                )
-            })
-        });
-        let source = &names[0][0];
-        let mut lines = vec![format!("TS.CREATE {source} DUPLICATE_POLICY SUM CHUNK_SIZE 48")];
-        for ((aggregator, duration), [key, _]) in RULES.iter().zip(&names[1..]) {
-            lines.push(format!("TS.CREATE {key}"));
-            lines.push(format!("TS.CREATERULE {source} {key} AGGREGATION {aggregator} {duration}"));
+    fn send(&mut self, cluster: &mut impl Cluster, at: usize, mut requests: Requests) {
+        let client = self.all[at].client;
+        if !cluster.is_connected(client) || cluster.rng().chance(1, 8) {
+            cluster.hang_up(client);
+            cluster.move_to_any_node(client);
         }
-        let is_growing = self.rng.chance(1, 2);
-        let family = Family { names, is_growing, time: 0, acknowledged: Vec::new(), sent_sum: 0 };
-        transaction(lines, Expected::Created(Box::new(family)))
-    }
-
-    fn send_samples(&mut self, at: usize, mut requests: Requests) {
-        let client = self.samplers.all[at].client;
-        if self.load.clients[client].connection.is_none() || self.rng.chance(1, 8) {
-            if let Some(connection) = self.load.clients[client].connection {
-                self.close_connection(connection);
-            }
-            self.load.clients[client].node = self.rng.below(self.nodes.len() as u64) as usize;
-        }
-        let Some(connection) = self.connect_client(client) else { return };
-        // The searchers of a single group may flush database 0.
-        let select = format!("SELECT {}", u8::from(self.membership.is_none()));
-        requests.insert(0, (select, Expected::Selected));
-        let (lines, expected): (Vec<_>, Vec<_>) = requests.into_iter().unzip();
-        self.note(self.load.clients[client].node, [90, 0, 0], || format!("is asked {lines:?}"));
-        let bytes: Vec<u8> = lines.iter().flat_map(|line| encoded(line)).collect();
-        self.send_bytes(connection, &bytes, false);
-        (self.samplers.all[at].sent_at, self.samplers.all[at].expected) =
-            (self.scheduler.now(), expected);
-    }
-
-    fn look_for_samples(&mut self, at: usize) {
-        let sampler = &mut self.samplers.all[at];
-        let client = &mut self.load.clients[sampler.client];
-        let mut rest = &client.replies[..];
-        let replies: Option<Vec<_>> = sampler.expected.iter().map(|_| take(&mut rest)).collect();
-        if replies.is_none()
-            && client.connection.is_some()
-            && self.scheduler.now() < sampler.sent_at + PATIENCE
-        {
+        if !cluster.dial(client) {
             return;
         }
-        let (expected, node) = (mem::take(&mut sampler.expected), client.node);
-        client.replies.clear();
-        match (replies, client.connection) {
-            (Some(replies), _) => {
-                self.note(node, [91, 0, 0], || format!("answers {}", Seen::List(replies.clone())));
-                if let Err((invariant, how)) = self.judge_samples(at, expected, &replies) {
-                    self.fail(invariant, how);
-                }
-            }
-            (None, Some(connection)) => self.close_connection(connection),
-            (None, None) => {}
-        }
+        // The searchers of a single group may flush database 0.
+        let select = format!("SELECT {}", u8::from(cluster.group().is_none()));
+        requests.insert(0, (select, Expected::Selected));
+        let (lines, expected): (Vec<_>, Vec<_>) = requests.into_iter().unzip();
+        cluster.trace(client, [90, 0, 0], || format!("is asked {lines:?}"));
+        let bytes: Vec<u8> = lines.iter().flat_map(|line| encoded(line)).collect();
+        cluster.write(client, &bytes, false);
+        (self.all[at].sent_at, self.all[at].expected) = (cluster.now(), expected);
     }
 
-    fn judge_samples(
+    fn look_for_replies(&mut self, cluster: &mut impl Cluster, at: usize) -> Checked {
+        let sampler = &mut self.all[at];
+        let client = sampler.client;
+        let mut rest = &cluster.received(client)[..];
+        let replies: Option<Vec<_>> = sampler.expected.iter().map(|_| take(&mut rest)).collect();
+        let may_come =
+            cluster.is_connected(client) && cluster.now() < sampler.sent_at + REPLY_TIMEOUT;
+        if replies.is_none() && may_come {
+            return Ok(());
+        }
+        let expected = mem::take(&mut sampler.expected);
+        cluster.received(client).clear();
+        let Some(replies) = replies else {
+            // Late replies would be taken for those of the next pipeline.
+            cluster.hang_up(client);
+            return Ok(());
+        };
+        cluster.trace(client, [91, 0, 0], || format!("answers {}", Seen::List(replies.clone())));
+        self.judge(cluster, at, expected, &replies)
+    }
+
+    fn judge(
         &mut self,
+        cluster: &mut impl Cluster,
         at: usize,
         expected: Vec<Expected>,
         replies: &[Seen],
-    ) -> Result<(), Broken> {
-        let Sampler { family: position, known, .. } = self.samplers.all[at];
-        let (families, mut readings) = (&mut self.samplers.families, Readings::default());
+    ) -> Checked {
+        let Sampler { family: position, known, .. } = self.all[at];
+        let (families, mut readings) = (&mut self.families, Readings::default());
         if let Some(family) = families.get(position) {
             readings.added.extend(family.acknowledged.iter().take(known));
         }
@@ -172,17 +199,37 @@ impl World {
                 (Expected::All, Seen::List(all)) if !all.contains(&Seen::Failed) => {
                     let source = check_together(all)?;
                     if !source.is_empty() {
-                        self.coverage.exercise(Feature::TimeSeries);
+                        cluster.coverage().exercise(Feature::TimeSeries);
                     }
                     readings.see_source(&families[position], source)?;
-                    let verified = &mut self.samplers.verified;
-                    *verified += usize::from(self.nemesis.is_calm() && position == *verified);
+                    let verified = &mut self.verified;
+                    *verified += usize::from(cluster.is_calm() && position == *verified);
                 }
                 _ => {}
             }
         }
         Ok(())
     }
+}
+
+fn create_family(cluster: &mut impl Cluster) -> Requests {
+    let place = cluster.group().unwrap_or(0);
+    // With few tags, both ends of a rule are often in one group.
+    let tags = 1 + cluster.rng().below(TAGS.len() as u64);
+    let names = [["s", "S"], ["d", "D"], ["e", "E"]].map(|pair| {
+        pair.map(|it| {
+            format!("ts{place}.{}{it}{}", cluster.now().0, TAGS[cluster.rng().below(tags) as usize])
+        })
+    });
+    let source = &names[0][0];
+    let mut lines = vec![format!("TS.CREATE {source} DUPLICATE_POLICY SUM CHUNK_SIZE 48")];
+    for ((aggregator, duration), [key, _]) in RULES.iter().zip(&names[1..]) {
+        lines.push(format!("TS.CREATE {key}"));
+        lines.push(format!("TS.CREATERULE {source} {key} AGGREGATION {aggregator} {duration}"));
+    }
+    let is_growing = cluster.rng().chance(1, 2);
+    let family = Family { names, is_growing, time: 0, acknowledged: Vec::new(), sent_sum: 0 };
+    transaction(lines, Expected::Created(Box::new(family)))
 }
 
 /// Takes a whole reply. A missing key is `Nil`, and any other error is `Failed`.

@@ -1,17 +1,18 @@
 //! Searchers create, alter and drop indexes, change their documents in every way, and query them,
-//! in the seeds that have search. `checks/search.rs` judges the answers.
+//! in the seeds that have search. `oracle/search.rs` judges the answers.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use nodesync_base::clock::Now;
+
+use super::cluster::Cluster;
 use crate::features::Feature;
+use crate::journal::Checked;
 use crate::linearizability::Seen;
 use crate::resp::{encoded, parse};
-use crate::state::search::{
-    Answer, Filter, INDEXES, KEYS, OpenCursor, Query, QueryKind, Searcher, key,
-};
+use crate::state::search::{Answer, Filter, INDEXES, KEYS, Query, QueryKind, key};
 use crate::state::{SimEvent, is_unserved};
-use crate::world::World;
 
 /// The number of searchers in a world.
 const SEARCHERS: usize = 4;
@@ -20,158 +21,148 @@ const SEARCHERS: usize = 4;
 const PAUSE_MICROS: u64 = 6_000;
 
 /// A searcher hangs up after this time without all replies.
-const PATIENCE: Duration = Duration::from_millis(1_500);
+const REPLY_TIMEOUT: Duration = Duration::from_millis(1_500);
 
 const DOCUMENT_TAGS: [&str; 2] = ["red", "blue"];
 
-impl World {
+/// A cursor that a searcher reads.
+#[derive(Debug)]
+struct OpenCursor {
+    id: i64,
+    opened_at: Now,
+    /// The numbers of the keys so far, each with its field `n`.
+    rows: Vec<(usize, Option<u64>)>,
+}
+
+/// A client that writes documents, changes indexes and queries them, one pipeline at a time.
+#[derive(Debug, Default)]
+struct Searcher {
+    /// Its place among the clients of its world.
+    client: usize,
+    sent_at: Now,
+    /// The number of replies that it waits for.
+    awaited: usize,
+    /// The query among them, which is alone then.
+    query: Option<Query>,
+    /// The cursor of that query, between its first page and its last.
+    cursor: Option<OpenCursor>,
+    /// True at first, and after "no such index".
+    lacks_index: bool,
+    /// True once a query that it has sent in calm is answered.
+    is_content: bool,
+}
+
+/// The searchers of one group.
+///
+/// Invariant: a query is alone in its pipeline, so each answer has the times of its own request.
+#[derive(Debug, Default)]
+pub struct Searchers {
+    all: Vec<Searcher>,
+    /// The answers that are not judged yet.
+    answers: Vec<Answer>,
+}
+
+impl Searchers {
     /// Adds the searchers, and schedules their first turn.
-    pub fn begin_search(&mut self) {
+    pub fn begin(&mut self, cluster: &mut impl Cluster) {
         for _ in 0..SEARCHERS {
-            let client = self.add_client(0);
-            self.load.clients[client].is_inspector = true;
-            self.searchers.all.push(Searcher { client, lacks_index: true, ..Searcher::default() });
+            let client = cluster.new_client(0);
+            self.all.push(Searcher { client, lacks_index: true, ..Searcher::default() });
         }
-        self.scheduler.at_once(SimEvent::SearcherTurn);
+        cluster.wake_after(Duration::ZERO, SimEvent::SearcherTurn);
+    }
+
+    /// True if each has had an answer in calm.
+    pub fn are_content(&self) -> bool {
+        self.all.iter().all(|searcher| searcher.is_content)
+    }
+
+    /// Takes the answers that are not judged yet.
+    pub fn take_answers(&mut self) -> Vec<Answer> {
+        std::mem::take(&mut self.answers)
     }
 
     /// A searcher looks for its replies, or sends its next pipeline.
-    pub fn searcher_turn(&mut self) {
-        if self.nemesis.is_calm() && self.searchers.are_content() {
-            return;
+    pub fn turn(&mut self, cluster: &mut impl Cluster, may_send: bool) -> Checked {
+        let pause = Duration::from_micros(1 + cluster.rng().below(PAUSE_MICROS));
+        cluster.wake_after(pause, SimEvent::SearcherTurn);
+        if !may_send {
+            return Ok(());
         }
-        let pause = Duration::from_micros(1 + self.rng.below(PAUSE_MICROS));
-        self.scheduler.after(pause, SimEvent::SearcherTurn);
-        // A cluster that holds data refuses REPLICAOF. Afterwards it refuses the searchers' writes.
-        if self.source.as_ref().is_some_and(|source| !source.is_followed) {
-            return;
-        }
-        let at = self.rng.below(SEARCHERS as u64) as usize;
-        match self.searchers.all[at] {
-            Searcher { awaited: 1.., .. } => self.look_for_search_replies(at),
-            Searcher { cursor: Some(_), .. } => self.read_search_cursor(at),
-            Searcher { is_content: false, .. } => self.send_search_requests(at),
+        let at = cluster.rng().below(SEARCHERS as u64) as usize;
+        match self.all[at] {
+            Searcher { awaited: 1.., .. } => self.look_for_replies(cluster, at)?,
+            Searcher { cursor: Some(_), .. } => self.read_cursor(cluster, at),
+            Searcher { is_content: false, .. } => self.send(cluster, at),
             _ => {}
         }
+        Ok(())
     }
 
-    fn send_search_requests(&mut self, at: usize) {
-        let query = (self.nemesis.is_calm() || self.rng.chance(1, 2)).then(|| self.draw_query());
-        let lines = query.map_or_else(|| self.draw_changes(at), |query| vec![line_of(query)]);
-        let client = self.searchers.all[at].client;
-        if self.load.clients[client].connection.is_none() || self.rng.chance(1, 4) {
-            let old = self.load.clients[client].connection;
-            old.into_iter().for_each(|connection| self.close_connection(connection));
-            self.load.clients[client].node = self.rng.below(self.nodes.len() as u64) as usize;
+    fn send(&mut self, cluster: &mut impl Cluster, at: usize) {
+        let query = (cluster.is_calm() || cluster.rng().chance(1, 2)).then(|| draw_query(cluster));
+        let lines =
+            query.map_or_else(|| self.draw_changes(cluster, at), |query| vec![line_of(query)]);
+        let client = self.all[at].client;
+        if !cluster.is_connected(client) || cluster.rng().chance(1, 4) {
+            cluster.hang_up(client);
+            cluster.move_to_any_node(client);
         }
-        let Some(connection) = self.connect_client(client) else { return };
-        self.note(self.load.clients[client].node, [62, 0, 0], || format!("is asked {lines:?}"));
+        if !cluster.dial(client) {
+            return;
+        }
+        cluster.trace(client, [62, 0, 0], || format!("is asked {lines:?}"));
         let bytes: Vec<u8> = lines.iter().flat_map(|line| encoded(line)).collect();
-        self.send_bytes(connection, &bytes, false);
-        let searcher = &mut self.searchers.all[at];
-        (searcher.sent_at, searcher.awaited, searcher.query) =
-            (self.scheduler.now(), lines.len(), query);
+        cluster.write(client, &bytes, false);
+        let searcher = &mut self.all[at];
+        (searcher.sent_at, searcher.awaited, searcher.query) = (cluster.now(), lines.len(), query);
     }
 
     /// Asks for the next page, also after a read that has failed.
-    fn read_search_cursor(&mut self, at: usize) {
-        let searcher = &mut self.searchers.all[at];
-        let client = &self.load.clients[searcher.client];
-        let (Some(connection), Some(cursor), Some(query)) =
-            (client.connection, &searcher.cursor, searcher.query)
+    fn read_cursor(&mut self, cluster: &mut impl Cluster, at: usize) {
+        let searcher = &mut self.all[at];
+        let client = searcher.client;
+        let (true, Some(cursor), Some(query)) =
+            (cluster.is_connected(client), &searcher.cursor, searcher.query)
         else {
             return searcher.cursor = None;
         };
         let line = format!("FT.CURSOR READ {} {}", INDEXES[query.index].0, cursor.id);
-        (searcher.sent_at, searcher.awaited) = (self.scheduler.now(), 1);
-        let node = client.node;
-        self.note(node, [62, 0, 0], || format!("is asked {line:?}"));
-        self.send_bytes(connection, &encoded(&line), false);
-    }
-
-    fn draw_query_kind(&mut self) -> QueryKind {
-        if self.plan.has(Feature::HybridSearch) && self.rng.chance(1, 2) {
-            return QueryKind::Hybrid;
-        }
-        if !self.plan.has(Feature::SearchBatches) {
-            return QueryKind::Search;
-        }
-        match self.rng.below(12) {
-            0 if !self.nemesis.is_calm() => QueryKind::Drop,
-            0..4 => QueryKind::Search,
-            bits => QueryKind::Cursor { is_grouped: bits & 1 == 1, is_descending: bits & 2 == 2 },
-        }
-    }
-
-    fn draw_query(&mut self) -> Query {
-        let filter = match self.rng.below(4) {
-            0 => Filter::Tag(DOCUMENT_TAGS[self.rng.below(2) as usize]),
-            1 => Filter::AtLeast(self.load.moment().saturating_sub(self.rng.below(500))),
-            _ => Filter::All,
-        };
-        if self.draws_series() {
-            return Query { index: 0, filter, kind: QueryKind::Labels };
-        }
-        Query { index: usize::from(self.rng.chance(1, 4)), filter, kind: self.draw_query_kind() }
-    }
-
-    /// True if the next request concerns time series, and not documents.
-    fn draws_series(&mut self) -> bool {
-        self.plan.has(Feature::Labels) && (!self.plan.has_documents() || self.rng.chance(1, 2))
-    }
-
-    /// Commands that change time series, at the same keys as the documents.
-    fn draw_series_changes(&mut self) -> Vec<String> {
-        let [a, b] = [(); 2].map(|()| key(self.rng.below(KEYS as u64) as usize));
-        let (tag, millis) = (DOCUMENT_TAGS[self.rng.below(2) as usize], 1 + self.rng.below(400));
-        let time = self.load.moment();
-        let add = |key: &str| format!("TS.ADD {key} {time} 1 LABELS of searchers t {tag}");
-        let line = match self.rng.below(32) {
-            0..3 => return (0..KEYS).map(|number| add(&key(number))).collect(),
-            3..7 => format!("TS.ALTER {a} LABELS of searchers t {tag}"),
-            7 => format!("TS.ALTER {a} LABELS of searchers"),
-            8 if self.plan.flushes_documents && self.rng.chance(1, 4) => "FLUSHDB".into(),
-            8..10 => format!("DEL {a}"),
-            10..14 => format!("RENAME {a} {b}"),
-            14 => format!("COPY {a} {b} REPLACE"),
-            15..17 => format!("PEXPIRE {a} {millis}"),
-            17 => format!("SET {a} no-series PX {millis}"),
-            18..24 => return vec!["MULTI".into(), add(&a), add(&b), "EXEC".into()],
-            24..27 => format!("TS.MADD {a} {time} 1 {b} {time} 1"),
-            _ => return vec![format!("DEL {a}"), add(&a)],
-        };
-        vec![line]
+        (searcher.sent_at, searcher.awaited) = (cluster.now(), 1);
+        cluster.trace(client, [62, 0, 0], || format!("is asked {line:?}"));
+        cluster.write(client, &encoded(&line), false);
     }
 
     /// Commands that change documents or indexes. Their replies do not matter: the history has
     /// what they have done.
-    fn draw_changes(&mut self, at: usize) -> Vec<String> {
-        if self.draws_series() {
-            return self.draw_series_changes();
+    fn draw_changes(&mut self, cluster: &mut impl Cluster, at: usize) -> Vec<String> {
+        if draws_series(cluster) {
+            return draw_series_changes(cluster);
         }
-        let [a, b] = [(); 2].map(|()| key(self.rng.below(KEYS as u64) as usize));
-        let (index, _) = INDEXES[self.rng.below(2) as usize];
-        let (tag, millis) = (DOCUMENT_TAGS[self.rng.below(2) as usize], 1 + self.rng.below(400));
-        let number = self.load.moment();
+        let [a, b] = [(); 2].map(|()| key(cluster.rng().below(KEYS as u64) as usize));
+        let (index, _) = INDEXES[cluster.rng().below(2) as usize];
+        let (tag, millis) =
+            (DOCUMENT_TAGS[cluster.rng().below(2) as usize], 1 + cluster.rng().below(400));
+        let number = cluster.moment();
         let (mut vector, mut schema) = (String::new(), String::from("n NUMERIC t TAG"));
-        if self.plan.has(Feature::HybridSearch) {
-            vector = format!(" v {}", self.rng.below(10));
+        if cluster.plan().has(Feature::HybridSearch) {
+            vector = format!(" v {}", cluster.rng().below(10));
             schema += " v VECTOR FLAT 6 TYPE UINT8 DIM 1 DISTANCE_METRIC L2";
         }
         let put = |key: &str| format!("HSET {key} n {number} t {tag}{vector}");
-        let line = match self.rng.below(64) {
+        let line = match cluster.rng().below(64) {
             // Faults leave time for few requests, so one of them brings a whole build.
-            _ if self.searchers.all[at].lacks_index => {
+            _ if self.all[at].lacks_index => {
                 let create =
                     |(name, prefix)| format!("FT.CREATE {name} PREFIX 1 {prefix} SCHEMA {schema}");
                 let documents = (0..KEYS).map(|number| put(&key(number)));
-                self.searchers.all[at].lacks_index = false;
+                self.all[at].lacks_index = false;
                 return documents.chain(INDEXES.map(create)).collect();
             }
             0..8 => format!("FT.ALTER {index} SCHEMA ADD f{number} TEXT"),
-            8 if self.rng.chance(1, 3) => format!("FT.DROPINDEX {index} DD"),
+            8 if cluster.rng().chance(1, 3) => format!("FT.DROPINDEX {index} DD"),
             8 => format!("FT.DROPINDEX {index}"),
-            9 if self.plan.flushes_documents && self.rng.chance(1, 2) => "FLUSHDB".into(),
+            9 if cluster.plan().flushes_documents && cluster.rng().chance(1, 2) => "FLUSHDB".into(),
             9..12 => format!("DEL {a}"),
             12..16 | 40..44 => format!("RENAME {a} {b}"),
             16..18 => format!("COPY {a} {b} REPLACE"),
@@ -186,21 +177,20 @@ impl World {
         vec![line]
     }
 
-    fn look_for_search_replies(&mut self, at: usize) {
-        let Searcher { client, sent_at, awaited, query, .. } = self.searchers.all[at];
-        let client = &mut self.load.clients[client];
-        let Some((reply, len)) = parse(&client.replies) else {
-            match client.connection {
-                Some(_) if self.scheduler.now() < sent_at + PATIENCE => return,
-                Some(connection) => self.close_connection(connection),
-                None => {}
+    fn look_for_replies(&mut self, cluster: &mut impl Cluster, at: usize) -> Checked {
+        let Searcher { client, sent_at, awaited, query, .. } = self.all[at];
+        let Some((reply, len)) = parse(cluster.received(client)) else {
+            if cluster.is_connected(client) && cluster.now() < sent_at + REPLY_TIMEOUT {
+                return Ok(());
             }
-            self.searchers.all[at].cursor = None;
-            return self.searchers.all[at].awaited = 0;
+            cluster.hang_up(client);
+            self.all[at].cursor = None;
+            self.all[at].awaited = 0;
+            return Ok(());
         };
-        client.replies.drain(..len);
-        self.searchers.all[at].awaited = awaited - 1;
-        let Some(query) = query else { return };
+        cluster.received(client).drain(..len);
+        self.all[at].awaited = awaited - 1;
+        let Some(query) = query else { return Ok(()) };
         let found = match &reply {
             Ok(Seen::Done) if query.kind == QueryKind::Drop => Some(BTreeMap::new()),
             Ok(Seen::List(items))
@@ -210,42 +200,92 @@ impl World {
                 Some(found)
             }
             // A drop that fails promises nothing.
-            Err(_) if query.kind == QueryKind::Drop => return,
+            Err(_) if query.kind == QueryKind::Drop => return Ok(()),
             Ok(Seen::List(items))
                 if let QueryKind::Cursor { is_descending, .. } = query.kind
-                    && let Some(cursor) =
-                        add_page(&mut self.searchers.all[at], items, is_descending) =>
+                    && let Some(cursor) = add_page(&mut self.all[at], items, is_descending) =>
             {
                 if cursor.id != 0 {
-                    return;
+                    return Ok(());
                 }
                 Some(cursor.rows.iter().copied().collect())
             }
             Ok(Seen::List(items)) if query.kind == QueryKind::Hybrid => match fused_in(items) {
                 None => {
-                    return self
-                        .fail("a hybrid query ranks all documents together", format!("{items:?}"));
+                    return Err((
+                        "a hybrid query ranks all documents together",
+                        format!("{items:?}"),
+                    ));
                 }
                 found => found,
             },
             Ok(Seen::List(items)) if let Some(found) = found_in(items) => Some(found),
             Err(error) if error.ends_with("no such index") => None,
-            Err(error) if is_unserved(error) => return,
-            _ => return self.fail("a query finds each key once", format!("{query:?}: {reply:?}")),
+            Err(error) if is_unserved(error) => return Ok(()),
+            _ => return Err(("a query finds each key once", format!("{query:?}: {reply:?}"))),
         };
-        let searcher = &mut self.searchers.all[at];
-        (searcher.is_content, searcher.lacks_index) = (self.nemesis.is_calm(), found.is_none());
+        let searcher = &mut self.all[at];
+        (searcher.is_content, searcher.lacks_index) = (cluster.is_calm(), found.is_none());
         let sent_at = searcher.cursor.take().map_or(sent_at, |cursor| cursor.opened_at);
-        self.searchers.answers.push(Answer {
-            query,
-            during: [sent_at, self.scheduler.now()],
-            found,
-        });
-        // With several groups the federation judges them, by the histories of all.
-        if self.membership.is_none() {
-            self.judge_own_answers();
-        }
+        self.answers.push(Answer { query, during: [sent_at, cluster.now()], found });
+        Ok(())
     }
+}
+
+fn draw_query_kind(cluster: &mut impl Cluster) -> QueryKind {
+    if cluster.plan().has(Feature::HybridSearch) && cluster.rng().chance(1, 2) {
+        return QueryKind::Hybrid;
+    }
+    if !cluster.plan().has(Feature::SearchBatches) {
+        return QueryKind::Search;
+    }
+    match cluster.rng().below(12) {
+        0 if !cluster.is_calm() => QueryKind::Drop,
+        0..4 => QueryKind::Search,
+        bits => QueryKind::Cursor { is_grouped: bits & 1 == 1, is_descending: bits & 2 == 2 },
+    }
+}
+
+fn draw_query(cluster: &mut impl Cluster) -> Query {
+    let filter = match cluster.rng().below(4) {
+        0 => Filter::Tag(DOCUMENT_TAGS[cluster.rng().below(2) as usize]),
+        1 => Filter::AtLeast(cluster.moment().saturating_sub(cluster.rng().below(500))),
+        _ => Filter::All,
+    };
+    if draws_series(cluster) {
+        return Query { index: 0, filter, kind: QueryKind::Labels };
+    }
+    Query { index: usize::from(cluster.rng().chance(1, 4)), filter, kind: draw_query_kind(cluster) }
+}
+
+/// True if the next request concerns time series, and not documents.
+fn draws_series(cluster: &mut impl Cluster) -> bool {
+    cluster.plan().has(Feature::Labels)
+        && (!cluster.plan().has_documents() || cluster.rng().chance(1, 2))
+}
+
+/// Commands that change time series, at the same keys as the documents.
+fn draw_series_changes(cluster: &mut impl Cluster) -> Vec<String> {
+    let [a, b] = [(); 2].map(|()| key(cluster.rng().below(KEYS as u64) as usize));
+    let (tag, millis) =
+        (DOCUMENT_TAGS[cluster.rng().below(2) as usize], 1 + cluster.rng().below(400));
+    let time = cluster.moment();
+    let add = |key: &str| format!("TS.ADD {key} {time} 1 LABELS of searchers t {tag}");
+    let line = match cluster.rng().below(32) {
+        0..3 => return (0..KEYS).map(|number| add(&key(number))).collect(),
+        3..7 => format!("TS.ALTER {a} LABELS of searchers t {tag}"),
+        7 => format!("TS.ALTER {a} LABELS of searchers"),
+        8 if cluster.plan().flushes_documents && cluster.rng().chance(1, 4) => "FLUSHDB".into(),
+        8..10 => format!("DEL {a}"),
+        10..14 => format!("RENAME {a} {b}"),
+        14 => format!("COPY {a} {b} REPLACE"),
+        15..17 => format!("PEXPIRE {a} {millis}"),
+        17 => format!("SET {a} no-series PX {millis}"),
+        18..24 => return vec!["MULTI".into(), add(&a), add(&b), "EXEC".into()],
+        24..27 => format!("TS.MADD {a} {time} 1 {b} {time} 1"),
+        _ => return vec![format!("DEL {a}"), add(&a)],
+    };
+    vec![line]
 }
 
 fn line_of(Query { index, filter, kind }: Query) -> String {

@@ -1,0 +1,78 @@
+//! Eviction takes only the keys that it may, and they stay away.
+
+use std::collections::BTreeMap;
+
+use nodesync_base::types::{Database, Entry, Index, Key, Lifetime, Outcome, Payload, Version};
+use nodesync_commands::{Command, Event, Ttl};
+use nodesync_store::Store;
+
+use crate::features::Feature;
+use crate::journal::Checked;
+use crate::report::Coverage;
+use crate::state::node::SimNode;
+
+/// The databases that may evict.
+pub const CACHES: [Database; 2] = [Database(9), Database(10)];
+
+/// The writes to the keys of caches.
+///
+/// Invariant: the versions of a key rise with the index, also across its evictions.
+#[derive(Debug, Default)]
+pub struct CacheHistory {
+    /// For each key of a cache: the version of each write, by its index.
+    cached: BTreeMap<Key, BTreeMap<Index, Version>>,
+}
+
+impl CacheHistory {
+    /// Checks the changes of the entry that a node has applied.
+    pub fn check_evictions(
+        &mut self,
+        node: &SimNode,
+        entry: &Entry,
+        allowed: &[Key],
+        coverage: &mut Coverage,
+    ) -> Checked {
+        let Some(process) = &node.process else { return Ok(()) };
+        let (store, index) = (process.writer.store(), entry.index);
+        let mut broken = None;
+        for change in process.writer.changes() {
+            let (key, how) = (&change.key, || format!("{node}: {:?} at {index}", change.key));
+            if change.event == Event::Evicted {
+                coverage.exercise(Feature::Eviction);
+                if !allowed.contains(key) {
+                    broken = Some(("only an unchanged key of a cache is evicted", how()));
+                }
+            } else if change.value.is_some() && CACHES.contains(&Database::of(key)) {
+                // Versions of a key that has a value only rise, also across its evictions.
+                let (writes, version) =
+                    (self.cached.entry(key.clone()).or_default(), store.version(key));
+                if writes.range(..index).next_back().is_some_and(|(_, last)| *last > version) {
+                    broken = Some(("no older write brings an evicted key back", how()));
+                }
+                writes.insert(index, version);
+            }
+        }
+        broken.map_or(Ok(()), Err)
+    }
+}
+
+/// The keys that an entry may evict at a node: those that it names, that were not written
+/// since, that are not locked, and that their policies allow.
+pub fn allowed_victims(store: &Store, entry: &Entry) -> Vec<Key> {
+    let Payload::Batch { proposal, .. } = &entry.payload else {
+        return Vec::new();
+    };
+    let Some(Ok(Command::Evict(evict))) = Command::decode_all(&proposal.commands).next() else {
+        return Vec::new();
+    };
+    let is_allowed = |key: &[u8]| {
+        let (database, times) = (Database::of(key), store.read(&Command::Ttl(Ttl { key })));
+        let has_expiry = matches!(times, Outcome::Lifetime(Lifetime { deadline: Some(_), .. }));
+        let policy = store.policies().of(database).name();
+        CACHES.contains(&database)
+            && !store.is_locked(key)
+            && (policy.starts_with("allkeys-") || policy.starts_with("volatile-") && has_expiry)
+    };
+    let unchanged = evict.victims.iter().filter(|(key, version)| store.version(key) == *version);
+    unchanged.filter(|(key, _)| is_allowed(key)).map(|(key, _)| Key::from(*key)).collect()
+}
