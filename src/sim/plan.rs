@@ -64,7 +64,7 @@ pub struct Plan {
     pub sync_micros: u64,
     pub apply_micros: u64,
     pub snapshot_micros: u64,
-    /// Of 1000 snapshots, the number that find no room on the disk.
+    /// Of 1000 snapshots, the number that find no space on the disk.
     pub snapshots_failed: u64,
     /// `None` for those of a server, within which every simulated snapshot is an image.
     pub snapshot_limits: Option<nodesync_storage::Limits>,
@@ -125,7 +125,9 @@ impl Plan {
         plan.faults.retain(|fault| !options.without.contains(fault));
         if options.gentle {
             plan.travel = Travel { lost: 0, doubled: 0, spikes: 0, reorder: false, ..plan.travel };
-            (plan.slow_clients, plan.snapshots_failed, plan.rate_ppm_max) = (0, 0, 0);
+            plan.slow_clients = 0;
+            plan.snapshots_failed = 0;
+            plan.rate_ppm_max = 0;
         }
         if options.strong_only {
             plan.eventual_share = 0;
@@ -232,12 +234,14 @@ impl Plan {
         // It takes a dozen snapshots at each node.
         self.has_bulk_load = self.has(Feature::Tiering) && seed.is_multiple_of(8);
         if self.has(Feature::EntryCache) {
-            (self.settings.log_cache_bytes, self.settings.apply_backlog_bytes) = (100, 4_000);
+            self.settings.log_cache_bytes = 100;
+            self.settings.apply_backlog_bytes = 4_000;
         }
         if [Feature::KeyFiles, Feature::ValueFiles, Feature::Tiering].iter().any(|it| self.has(*it))
         {
             let mut rng = Feature::KeyFiles.parameters(seed);
-            let (file_bytes, lap_bytes_min) = (256 << rng.below(8), 16 << rng.below(5));
+            let file_bytes = 256 << rng.below(8);
+            let lap_bytes_min = 16 << rng.below(5);
             // With tiering all values lie in blocks, and hundreds of files would slow a run down.
             let file_bytes = if self.has(Feature::Tiering) { 4 * file_bytes } else { file_bytes };
             self.snapshot_limits = Some(nodesync_storage::Limits { file_bytes, lap_bytes_min });
@@ -259,7 +263,8 @@ impl Plan {
         }
         if self.has(Feature::Maxmemory) || self.has(Feature::Eviction) || self.has(Feature::Bursts)
         {
-            (self.settings.memory_max, self.settings.memory_reserve_min) = (MEMORY_MAX, 0);
+            self.settings.memory_max = MEMORY_MAX;
+            self.settings.memory_reserve_min = 0;
         }
         if self.has(Feature::Tombstones) {
             let mut rng = Feature::Tombstones.parameters(seed);
@@ -291,12 +296,14 @@ impl Plan {
         }
         if self.features.has_pipeliners() {
             // Early faults or old programs would keep many clusters at the first feature level.
-            (self.quiet, self.old_programs) = (self.quiet.max(Duration::from_secs(1)), false);
+            self.quiet = self.quiet.max(Duration::from_secs(1));
+            self.old_programs = false;
             self.notifying_node = self.has(Feature::ClusterFeed).then_some(0);
         }
         if self.has(Feature::TimeSeries) {
             self.limits.request_bytes_max = self.limits.request_bytes_max.max(1 << 20);
-            (self.quiet, self.old_programs) = (self.quiet.max(Duration::from_secs(1)), false);
+            self.quiet = self.quiet.max(Duration::from_secs(1));
+            self.old_programs = false;
         }
         if self.has(Feature::Replicaof) {
             self.clients = 0;

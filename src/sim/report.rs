@@ -47,7 +47,7 @@ pub struct Report {
     pub requests: u64,
     /// Requests that ended with their results.
     pub answered: u64,
-    /// The paths through the service room that the run took.
+    /// The paths through the service that the run took.
     pub coverage: Coverage,
     /// Eventual writes that were acknowledged and not lost within their first second.
     pub eventual: u64,
@@ -82,7 +82,7 @@ impl Report {
     }
 }
 
-/// Counts the paths through the service room that a run took. A test demands that a few seeds take
+/// Counts the paths through the service that a run took. A test demands that a few seeds take
 /// all of them, so that no later change loses one unnoticed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Coverage {

@@ -5,8 +5,8 @@ use crate::linearizability::Seen;
 /// A request in RESP, from its words.
 pub fn encoded(line: &str) -> Vec<u8> {
     let count = line.split(' ').count();
-    let (mut text, mut digits) =
-        (String::with_capacity(line.len() + 16 * count), itoa::Buffer::new());
+    let mut text = String::with_capacity(line.len() + 16 * count);
+    let mut digits = itoa::Buffer::new();
     text.extend(["*", digits.format(count), "\r\n"]);
     for word in line.split(' ') {
         text.extend(["$", digits.format(word.len()), "\r\n", word, "\r\n"]);
@@ -28,7 +28,8 @@ pub fn encode(words: impl Iterator<Item = Vec<u8>>, out: &mut Vec<u8>) {
 /// The first reply and its length, if all of it has come. `Err` is an error reply.
 pub fn parse(bytes: &[u8]) -> Option<(Result<Seen, String>, usize)> {
     let end = bytes.windows(2).position(|pair| pair == b"\r\n")?;
-    let (line, len) = (std::str::from_utf8(&bytes[1..end]).ok()?, end + 2);
+    let line = std::str::from_utf8(&bytes[1..end]).ok()?;
+    let len = end + 2;
     let reply = match bytes[0] {
         b'+' => Ok(Seen::Done),
         b':' => line.parse().map(Seen::Integer).map_err(|_| line.to_owned()),
@@ -41,7 +42,8 @@ pub fn parse(bytes: &[u8]) -> Option<(Result<Seen, String>, usize)> {
         }
         b'*' if line == "-1" => Ok(Seen::Nil),
         b'*' => {
-            let (mut items, mut end) = (Vec::new(), len);
+            let mut items = Vec::new();
+            let mut end = len;
             for _ in 0..line.parse::<usize>().ok()? {
                 let (item, len) = parse(&bytes[end..])?;
                 end += len;
@@ -63,7 +65,8 @@ pub fn parse(bytes: &[u8]) -> Option<(Result<Seen, String>, usize)> {
 
 /// Takes the first `count` replies out of these bytes, if all of them have come.
 pub fn take_all(bytes: &mut Vec<u8>, count: usize) -> Option<Vec<Result<Seen, String>>> {
-    let (mut replies, mut end) = (Vec::new(), 0);
+    let mut replies = Vec::new();
+    let mut end = 0;
     for _ in 0..count {
         let (reply, len) = parse(&bytes[end..])?;
         replies.push(reply);

@@ -36,7 +36,8 @@ fn attempt(seed: u64, options: &Options, trace: Trace) -> Result<Report, Box<Vio
     if options.group_count() > 1 {
         return groups::attempt(seed, options, &trace);
     }
-    let (mut rng, features) = (Rng::new(seed), options.features_of(seed));
+    let mut rng = Rng::new(seed);
+    let features = options.features_of(seed);
     let mut plan = Plan::draw(&mut rng, options);
     plan.enable(features, seed, None);
     if let Some(scenario) = options.scenario {

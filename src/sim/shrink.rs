@@ -73,7 +73,8 @@ impl Shrinker<'_> {
         // A failure of another kind is another bug, or a consequence: it would lead astray.
         let same = failure.filter(|failure| failure.invariant == self.violation.invariant);
         let Some(violation) = same else { return false };
-        (self.options, self.violation) = (options, violation);
+        self.options = options;
+        self.violation = violation;
         true
     }
 
@@ -117,7 +118,8 @@ impl Shrinker<'_> {
     /// Ends the trouble earlier, by bisection. A run that fails after n steps need not fail after
     /// n + 1; the search assumes it does, and may miss a smaller run.
     fn fewer_steps(&mut self) {
-        let (mut passes, mut fails) = (0, self.steps());
+        let mut passes = 0;
+        let mut fails = self.steps();
         self.attempt(|options| options.steps = Some(fails));
         // Within two per cent: the last steps cost as many runs as all others.
         while fails - passes > 1 + fails / 50 && !self.ended {
@@ -164,14 +166,16 @@ impl Shrinker<'_> {
     /// Names the faults that strike instead of the kinds that do not, if the run stays the same.
     /// The crashes of [`Fault::CrashVoters`] have no numbers, so that kind stays named.
     fn in_few_words(&mut self) {
-        let (options, violation) = (self.options.clone(), self.violation.clone());
+        let options = self.options.clone();
+        let violation = self.violation.clone();
         let struck = self.struck();
         self.attempt(|options| {
             options.only = Some(struck.iter().copied().collect());
             options.without.retain(|kind| *kind == Fault::CrashVoters);
         });
         if self.struck().len() > struck.len() || self.violation.steps > violation.steps {
-            (self.options, self.violation) = (options, violation);
+            self.options = options;
+            self.violation = violation;
         }
     }
 

@@ -48,7 +48,8 @@ impl Trace {
 
     /// The kept lines of the traces of several groups, by their times.
     pub fn merged_lines(traces: impl IntoIterator<Item = Trace>) -> Vec<String> {
-        let (mut lines, mut keep) = (Vec::new(), 0);
+        let mut lines = Vec::new();
+        let mut keep = 0;
         for trace in traces {
             keep = trace.keep;
             lines.extend(trace.lines);

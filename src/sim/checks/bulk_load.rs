@@ -49,7 +49,8 @@ impl World {
         });
         self.wait_for_idle_logs();
         let Some(process) = &self.nodes[0].process else { return };
-        let (data, files) = (process.writer.store().measure().bytes, &self.nodes);
+        let data = process.writer.store().measure().bytes;
+        let files = &self.nodes;
         let files_before = Vec::from_iter(files.iter().map(value_file_bytes));
         let count = (2 * data + FREE_BYTES) * 5 / 4 / BULK_VALUE_LEN;
         self.plan.limits.request_bytes_max = 1 << 20;

@@ -20,8 +20,10 @@ impl World {
             return;
         }
         self.wait_for_idle_logs();
-        let (leader, node) = (self.nodes.len() - 1, self.rng.below(self.nodes.len() as u64));
-        let (client, node) = (self.add_reader(leader), node as usize);
+        let leader = self.nodes.len() - 1;
+        let node = self.rng.below(self.nodes.len() as u64);
+        let client = self.add_reader(leader);
+        let node = node as usize;
         // The feature level may not know indexes.
         if self.insist(client, "FT.CREATE fatal PREFIX 1 fatal: SCHEMA t TAG").is_ok() {
             self.crash_in_indexes(node);
@@ -33,7 +35,8 @@ impl World {
     /// The node must start without indexes after exactly two crashes.
     fn crash_in_indexes(&mut self, node: usize) {
         self.wait_for_idle_logs();
-        let (hazard, mut crashes) = (Hazard::Index, Crashes::default());
+        let hazard = Hazard::Index;
+        let mut crashes = Crashes::default();
         for count in 0..=2 {
             let next = self.start_traced(node, crashes.clone(), hazard);
             let is_last = count == 2;
@@ -49,7 +52,8 @@ impl World {
     /// The node must name the entry after its second crash, and not sooner.
     fn crash_at_the_last_entry(&mut self, node: usize) {
         self.wait_for_idle_logs();
-        let (entry, mut crashes) = (self.oracle.commits(), Crashes::default());
+        let entry = self.oracle.commits();
+        let mut crashes = Crashes::default();
         for expected in [None, Some(entry)] {
             crashes = self.start_traced(node, crashes, Hazard::Entry(entry)).unwrap_or_default();
             // A snapshot spares the node that entry.
@@ -64,15 +68,16 @@ impl World {
 
     /// Restarts a node. Returns the crashes that it leaves; `None` if the start gets complete.
     fn start_traced(&mut self, node: usize, crashes: Crashes, hazard: Hazard) -> Option<Crashes> {
-        let (start, limit) =
-            (Arc::new(TracedStart::new(crashes, hazard)), self.scheduler.now() + RECOVERY_MAX);
+        let start = Arc::new(TracedStart::new(crashes, hazard));
+        let limit = self.scheduler.now() + RECOVERY_MAX;
         self.kill(node);
         self.nodes[node].traced_start = Some(Arc::clone(&start));
         self.start(node);
         self.wake_search(node);
         while !self.has_failed() && start.wreck.get().is_none() {
             let process = self.nodes[node].process.as_ref()?;
-            let (status, store) = (process.shell.replica().status(), process.writer.store());
+            let status = process.shell.replica().status();
+            let store = process.writer.store();
             let behind = |goal| store.indexes_behind(goal);
             if start.trace.has_caught_up(&status, process.found.1, store.applied(), behind) {
                 return None;

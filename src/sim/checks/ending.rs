@@ -55,7 +55,7 @@ impl World {
             self.serve_in_other_roles();
         }
         self.serve_with_one_full_disk();
-        // A snapshot that found no room is sent again when the leader doubts it.
+        // A snapshot that found no space is sent again when the leader doubts it.
         self.wait("all nodes follow the highest again", RECOVERY_MAX, |world| {
             world.all_serve_under_the_highest()
         });
@@ -96,7 +96,8 @@ impl World {
 
     /// The archive catches up, and is judged.
     pub fn await_archive(&mut self) {
-        let (index, wall_ms) = (self.oracle.commits(), self.wall(0) / 1000);
+        let index = self.oracle.commits();
+        let wall_ms = self.wall(0) / 1000;
         self.wait("the archive catches up", RECOVERY_MAX, |it| it.has_archived(index, wall_ms));
         self.check_archive();
     }
@@ -108,7 +109,8 @@ impl World {
         self.archive.is_none()
             || processes.all(|process| {
                 let Some(threads) = &process.archive else { return false };
-                let (progress, head) = (threads.snapshots.progress(), threads.entries.head());
+                let progress = threads.snapshots.progress();
+                let head = threads.entries.head();
                 let base = progress.newest.map_or(0, |name| name.index);
                 progress.is_restorable
                     && head.is_some_and(|it| {
@@ -231,7 +233,8 @@ impl World {
             self.die(node, Death::PowerCut);
         }
         for node in 0..self.nodes.len() {
-            let (log_id, segment_bytes) = (self.nodes[node].incarnation, self.plan.segment_bytes);
+            let log_id = self.nodes[node].incarnation;
+            let segment_bytes = self.plan.segment_bytes;
             // Without tiering a start reads every block.
             self.nodes[node].disk.reset_snapshots(self.plan.snapshot_limits);
             self.nodes[node].disk.may_salvage = false;

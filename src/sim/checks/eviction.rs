@@ -23,7 +23,8 @@ impl World {
         };
         let bound = logical_memory(&process.writer.store()) + CACHE_BYTES;
         let node = self.rng.below(self.nodes.len() as u64) as usize;
-        let (client, cache) = (self.add_reader(node), CACHES[0]);
+        let client = self.add_reader(node);
+        let cache = CACHES[0];
         let policy = format!("CONFIG SET maxmemory-policy {cache}:allkeys-lru");
         // The cluster may be below the feature level, or the result may be lost.
         if self.call(client, &policy).is_err() {

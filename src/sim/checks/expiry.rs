@@ -36,7 +36,8 @@ impl World {
             // The first call of a script logs its text, and so brings the time.
             let _ = self.call(client, read);
             self.write_and_outlive(client, write);
-            let (begun, reply) = (self.scheduler.now(), self.call(client, read));
+            let begun = self.scheduler.now();
+            let reply = self.call(client, read);
             let is_found = matches!(&reply, Ok(Seen::Value(_)))
                 || matches!(&reply, Ok(Seen::List(names)) if !names.is_empty());
             // A read does not wait for a log that has stalled.

@@ -48,7 +48,8 @@ impl World {
             workers.push(Worker { client: self.add_client(node), request: None, jobs: 0 });
         }
         let producer = self.add_client(0);
-        let (mut is_smooth, mut has_left) = (true, false);
+        let mut is_smooth = true;
+        let mut has_left = false;
         for _ in 0..JOBS * workers.len() {
             for worker in &mut workers {
                 if worker.request.is_none_or(|request| !self.is_open(request)) {

@@ -28,7 +28,8 @@ impl World {
         }
         self.wait_for_idle_logs();
         let leader = self.nodes.len() - 1;
-        let (client, rival) = (self.add_reader(0), self.add_reader(leader));
+        let client = self.add_reader(0);
+        let rival = self.add_reader(leader);
         let before = self.coverage.delegations;
         let is_delegated = (0..BURSTS_MAX).any(|_| {
             let replies = self.call_beside_rival(client, rival, &[CALL; 20]);
@@ -43,7 +44,8 @@ impl World {
     }
 
     fn send_fatal_call(&mut self, client: usize, rival: usize) {
-        let (fatal, mut lines) = (format!("{CALL} fatal"), [CALL; 2 * NEIGHBOURS + 1]);
+        let fatal = format!("{CALL} fatal");
+        let mut lines = [CALL; 2 * NEIGHBOURS + 1];
         lines[NEIGHBOURS] = &fatal;
         let mut replies = self.call_beside_rival(client, rival, &lines);
         let running = self.running();

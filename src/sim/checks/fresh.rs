@@ -73,7 +73,8 @@ impl World {
     /// At each node a client waits for an element, and gets it soon after a client of another node
     /// has put it in.
     pub fn serve_waiting_clients(&mut self) {
-        let (begun, count) = (self.scheduler.now(), self.nodes.len());
+        let begun = self.scheduler.now();
+        let count = self.nodes.len();
         let key = |node| format!("{}-fresh-{node}", QUEUES[0]).into_bytes();
         let mut waiting = Vec::new();
         for node in 0..count {
@@ -125,7 +126,8 @@ impl World {
     /// A client of any node calls the script, while a client of each node sends `rival` commands.
     fn contest(&mut self, rival: fn(u64) -> String) {
         let rivals: Vec<usize> = (0..self.nodes.len()).map(|node| self.add_reader(node)).collect();
-        let (mut number, mut replies) = (0, Vec::new());
+        let mut number = 0;
+        let mut replies = Vec::new();
         let mut compete = |world: &mut World| {
             for client in &rivals {
                 number += 1;
@@ -136,7 +138,8 @@ impl World {
         (0..8).for_each(|_| compete(self));
         for _ in 0..ATTEMPTS {
             let node = self.rng.below(self.nodes.len() as u64) as usize;
-            let (client, limit) = (self.add_reader(node), self.scheduler.now() + SERVICE_MAX);
+            let client = self.add_reader(node);
+            let limit = self.scheduler.now() + SERVICE_MAX;
             let reply = |world: &World| parse(&world.load.clients[client].replies).map(|it| it.0);
             self.send_line(client, &format!("EVAL {SLOW_SCRIPT} 0"));
             while !self.has_failed() && self.scheduler.now() < limit && reply(self).is_none() {

@@ -40,7 +40,8 @@ impl World {
             (self.plan.segment_bytes as usize / 20).min(self.plan.limits.request_bytes_max / 2);
         // Value files are compressed, so equal letters would hardly fill a disk.
         let set = |key: usize| format!("SET hoard-{key} {}", noise(key, value_len));
-        let (client, mut keys) = (self.add_reader(node), 0);
+        let client = self.add_reader(node);
+        let mut keys = 0;
         while self.insist(client, &set(keys)).is_ok() {
             keys += 1;
             if (keys * value_len) as u64 > 2 * capacity {
@@ -52,7 +53,8 @@ impl World {
         let deletions = (0..=keys).map(|key| format!("DEL hoard-{key}"));
         for line in deletions.chain((0..=keys / 8).map(set)) {
             if let Err(error) = self.insist(client, &line) {
-                let (nodes, files) = (self.describe(), self.describe_files());
+                let nodes = self.describe();
+                let files = self.describe_files();
                 let how = format!("{line:.20} of {keys} keys: {error}{nodes}{files}");
                 return self.fail("deletions recover from full disks", how);
             }

@@ -80,7 +80,8 @@ impl World {
 
     /// Runs until a node's log relies on a snapshot of all that is committed now.
     fn snapshot_all(&mut self, node: usize) {
-        let (index, limit) = (self.oracle.commits(), self.scheduler.now() + RECOVERY_MAX);
+        let index = self.oracle.commits();
+        let limit = self.scheduler.now() + RECOVERY_MAX;
         while !self.has_failed()
             && self.scheduler.now() < limit
             && self.nodes[node].disk.synced.snapshot.index < index
@@ -97,7 +98,8 @@ impl World {
 
     /// Fails unless the kept files lead to a flush of both keys, which names its user.
     fn replay_flush(&self, node: usize) -> Result<(), Box<dyn Error>> {
-        let (files, mut writer) = (&self.nodes[node].disk.files, Writer::new());
+        let files = &self.nodes[node].disk.files;
+        let mut writer = Writer::new();
         let file = self.flush_file(node).ok_or("no file has its entries")?;
         drop(writer.restore(nodesync_storage::load(files.clone(), file.base)?));
         let mut entries = EntryFile::new(Cursor::new(files.read(&file.to_string())?));

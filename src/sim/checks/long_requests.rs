@@ -108,7 +108,8 @@ impl World {
     /// Draws a fault for this upload. Returns its node, if the fault strikes the whole node.
     fn strike_upload(&mut self, upload: &Upload) -> Option<usize> {
         use UploadFault::*;
-        let (node, count) = (upload.node, self.nodes.len());
+        let node = upload.node;
+        let count = self.nodes.len();
         let mut faults = vec![ClientStalls, ClientHangsUp];
         // The other uploads need a majority.
         if count >= 3 {

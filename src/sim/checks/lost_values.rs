@@ -63,7 +63,8 @@ impl World {
         self.nodes.iter_mut().for_each(|node| node.disk.is_doomed = true);
         self.send_line(client, EDIT);
         let node = self.rng.below(self.nodes.len() as u64) as usize;
-        let (awaits_decision, limit) = (self.rng.chance(1, 2), self.scheduler.now() + SERVICE_MAX);
+        let awaits_decision = self.rng.chance(1, 2);
+        let limit = self.scheduler.now() + SERVICE_MAX;
         while let Some(process) =
             self.nodes[node].process.as_ref().filter(|_| self.scheduler.now() < limit)
         {
@@ -113,7 +114,8 @@ impl World {
             {
                 let fault = ReadFault { is_reported: false, len_max: u64::MAX, reads: None };
                 machine.disk.files.fail_next_read(fault);
-                (machine.disk.is_doomed, machine.disk.has_failed_reads) = (false, true);
+                machine.disk.is_doomed = false;
+                machine.disk.has_failed_reads = true;
                 let _ = cold.load();
                 process.writer.heal(cold);
             }

@@ -75,7 +75,8 @@ impl World {
         if self.has_failed() || self.source.is_some() || may_be_ahead {
             return;
         }
-        let (store, client) = (process.writer.store(), self.add_reader(leader));
+        let store = process.writer.store();
+        let client = self.add_reader(leader);
         self.call(client, "DEL passed").ok();
         let deleted = store.version(b"passed");
         for _ in 0..CHECKPOINTS_MAX {

@@ -72,9 +72,11 @@ impl World {
             self.add_reader(if fault == GrayFault::NeededFollowerPauses { highest } else { 0 });
         let gap_max =
             8 * (self.plan.settings.election_timeout + slowness.round_trip) + 12 * slowness.sync;
-        let (first_term, began, mut errors) =
-            (self.latest_term(), self.scheduler.now(), Vec::new());
-        let (mut commits, mut committed_at) = (self.oracle.commits(), began);
+        let first_term = self.latest_term();
+        let began = self.scheduler.now();
+        let mut errors = Vec::new();
+        let mut commits = self.oracle.commits();
+        let mut committed_at = began;
         self.send_line(client, "DEL slow");
         while !self.has_failed() && self.scheduler.now() <= began + DURATION.max(gap_max + STEP) {
             self.drive_gray_fault(fault, began);
@@ -85,7 +87,8 @@ impl World {
                 self.send_line(client, "DEL slow");
             }
             if self.oracle.commits() > commits {
-                (commits, committed_at) = (self.oracle.commits(), self.scheduler.now());
+                commits = self.oracle.commits();
+                committed_at = self.scheduler.now();
             }
             if self.latest_term() > first_term + TERMS_MAX {
                 let how = format!("{slowness:?}, {fault:?}: over {TERMS_MAX} new terms");
@@ -108,8 +111,10 @@ impl World {
 
     /// Brings the nodes into the state that the fault has at this moment.
     fn drive_gray_fault(&mut self, fault: GrayFault, began: Now) {
-        let (settings, highest) = (&self.plan.settings, self.nodes.len() - 1);
-        let (timeout, age) = (settings.election_timeout, self.scheduler.now().since(began));
+        let settings = &self.plan.settings;
+        let highest = self.nodes.len() - 1;
+        let timeout = settings.election_timeout;
+        let age = self.scheduler.now().since(began);
         let is_in = |lasts: Duration, rests: Duration| {
             age.as_micros() % (lasts + rests).as_micros() < lasts.as_micros()
         };

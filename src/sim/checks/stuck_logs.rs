@@ -28,7 +28,8 @@ impl World {
     /// own, so reads may fail.
     fn read_under_a_new_leader(&mut self) {
         self.wait_for_idle_logs();
-        let (leader, limit) = (self.nodes.len() - 1, self.scheduler.now() + SERVICE_MAX);
+        let leader = self.nodes.len() - 1;
+        let limit = self.scheduler.now() + SERVICE_MAX;
         self.send_for_key(leader, set("committed".into()));
         while !self.has_failed() && !self.load.all_ended() && self.scheduler.now() < limit {
             self.pass(GLANCE);

@@ -76,7 +76,8 @@ impl World {
 
     /// Tombstones outgrow their budget while only a live follower holds an eventual write.
     fn purge_beside_an_undrained_write(&mut self) {
-        let (holder, leader) = (0, self.nodes.len() - 1);
+        let holder = 0;
+        let leader = self.nodes.len() - 1;
         let pause = self.plan.settings.election_timeout * 3;
         // A node that hears no peer stamps writes itself. Its heartbeats keep it alive.
         for peer in 1..=leader {

@@ -14,7 +14,8 @@ use crate::world::World;
 impl World {
     /// A client uses a field with a deadline.
     pub fn use_fields(&mut self, client: usize) {
-        let (own_time, number) = (self.scheduler.now().0 / 500_000, self.rng.below(4));
+        let own_time = self.scheduler.now().0 / 500_000;
+        let number = self.rng.below(4);
         let field = format!("f{own_time}/{number}");
         // Every other hash has a counter, which has no deadline.
         let action = match number == 0 && own_time.is_multiple_of(2) {

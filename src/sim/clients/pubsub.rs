@@ -31,8 +31,10 @@ impl World {
         let rng = &mut self.audience.rng;
         let pause = Duration::from_micros(1 + rng.below(PAUSE_MICROS));
         let at = rng.below(self.audience.talkers.len() as u64) as usize;
-        let (choice, topic) = (rng.below(20), rng.below(TOPICS.len() as u64) as usize);
-        let (messages, node) = (1 + rng.below(3), rng.below(self.nodes.len() as u64) as usize);
+        let choice = rng.below(20);
+        let topic = rng.below(TOPICS.len() as u64) as usize;
+        let messages = 1 + rng.below(3);
+        let node = rng.below(self.nodes.len() as u64) as usize;
         self.scheduler.after(pause, SimEvent::Talk);
         let Talker { node: own, life, ref driver, .. } = self.audience.talkers[at];
         if driver.is_none() || self.life(own) != Some(life) {
@@ -119,7 +121,8 @@ impl World {
         self.deliver(node, &publication);
         let Some(process) = &mut self.nodes[node].process else { return };
         process.published += 1;
-        let (boot, number) = (process.life, process.published);
+        let boot = process.life;
+        let number = process.published;
         for to in (0..self.nodes.len()).filter(|&to| to != node) {
             let publication = publication.clone();
             self.relay(node, to, Relayed { boot, number, publication });
@@ -129,8 +132,9 @@ impl World {
     /// A publication travels to another node, or gets lost.
     fn relay(&mut self, from: usize, to: usize, relayed: Relayed) {
         let Some(life) = self.network.reachable_life(from, to) else { return };
-        let (travel, is_calm, rng) =
-            (&self.plan.travel, self.nemesis.is_calm(), &mut self.audience.rng);
+        let travel = &self.plan.travel;
+        let is_calm = self.nemesis.is_calm();
+        let rng = &mut self.audience.rng;
         if !is_calm && rng.chance(travel.lost, 1000) {
             return;
         }

@@ -166,7 +166,8 @@ impl World {
             }
         }
         let Some(connection) = self.connect_client(client) else { return first..first };
-        let (node, life) = (self.connections[connection].node, self.connections[connection].life);
+        let node = self.connections[connection].node;
+        let life = self.connections[connection].life;
         let pieces = self.rng.chance(1, 5);
         let alone = self.load.clients[client].open.is_empty() && !pieces;
         let writes = parts.iter().any(|(_, action)| *action != Action::Get);
@@ -206,7 +207,8 @@ impl World {
         let group = (one_batch && !eventual && self.membership.is_none()).then_some(first as u64);
         for ((key, action), skipped) in parts.into_iter().zip(skipped) {
             let is_watched = is_watched(&key, &action);
-            let (number, invoked) = (self.load.requests.len(), self.load.moment());
+            let number = self.load.requests.len();
+            let invoked = self.load.moment();
             let state = RequestState::Open;
             let request = SimRequest {
                 client,
@@ -260,7 +262,8 @@ impl World {
         if client.connection != Some(connection) {
             return;
         }
-        (client.connection, client.has_left_watch) = (None, false);
+        client.connection = None;
+        client.has_left_watch = false;
         // The rest of a reply is lost with its client, and so are the elements in it.
         let is_in_reply = !std::mem::take(&mut client.replies).is_empty();
         for request in std::mem::take(&mut client.open) {
@@ -299,7 +302,8 @@ impl World {
         }
         let mut replies = std::mem::take(&mut self.load.clients[client].replies);
         replies.extend_from_slice(bytes);
-        let (mut start, mut watched) = (0, Vec::new());
+        let mut start = 0;
+        let mut watched = Vec::new();
         while let Some((reply, len)) = parse(&replies[start..]) {
             start += len;
             if let Some(&front) = self.load.clients[client].open.front()

@@ -75,8 +75,8 @@ pub fn call(key: &[u8], action: &Action, command: &[Vec<u8>], means: Means) -> V
     };
     let function = FUNCTIONS.iter().find(|(_, text, _)| *text == words[1]);
     if let Some((name, _, flags)) = function.filter(|_| means == Means::Functions) {
-        (words[0], words[1]) =
-            (if flags.is_empty() { &b"FCALL"[..] } else { b"FCALL_RO" }, name.as_bytes());
+        words[0] = if flags.is_empty() { &b"FCALL"[..] } else { b"FCALL_RO" };
+        words[1] = name.as_bytes();
     }
     words.into_iter().map(<[u8]>::to_vec).collect()
 }

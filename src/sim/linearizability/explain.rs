@@ -28,9 +28,8 @@ impl Trials {
     /// True if the search proves the operations impossible.
     fn fails(&mut self, operations: &[Operation]) -> bool {
         // Give up a long search early: other reductions may be decided sooner.
-        let patience = self.left.min(1_000 + 8 * operations.len());
-        let (verdict, visited, _) =
-            search(&mut PreparedHistory::new(operations.to_vec()), patience);
+        let budget = self.left.min(1_000 + 8 * operations.len());
+        let (verdict, visited, _) = search(&mut PreparedHistory::new(operations.to_vec()), budget);
         // Preparing the history has its cost, too.
         self.left = self.left.saturating_sub(visited + operations.len() + 1);
         verdict == Verdict::Impossible

@@ -89,7 +89,9 @@ impl World {
         }
         let chosen = self.rng.below(machine.copies.len() as u64) as usize;
         let machine = &self.nodes[node];
-        let (id, directory, boot) = (machine.id, machine.incarnation, machine.boot + 1);
+        let id = machine.id;
+        let directory = machine.incarnation;
+        let boot = machine.boot + 1;
         let greeting = machine.copies[chosen].greeting(id, directory, boot);
         let proves = |peer: &usize| {
             let met = self.nodes[*peer].disk.synced.hard.met.get(&machine.id);
@@ -122,7 +124,9 @@ impl World {
     ) {
         let machine = &mut self.nodes[node];
         machine.ghosts.push(std::mem::replace(&mut machine.disk, disk).synced);
-        (machine.boots, machine.has_log, machine.rolled_back) = (boots, has_log, false);
+        machine.boots = boots;
+        machine.has_log = has_log;
+        machine.rolled_back = false;
         machine.copies.clear();
         machine.rotten.clear();
         self.spoil_disk(node);
@@ -190,7 +194,9 @@ impl World {
         let Some(own) = machine.own.take() else { return };
         let OwnDirectory { disk, incarnation, boots, has_log } = *own;
         machine.disk = disk;
-        (machine.incarnation, machine.boots, machine.has_log) = (incarnation, boots, has_log);
+        machine.incarnation = incarnation;
+        machine.boots = boots;
+        machine.has_log = has_log;
         machine.ghosts.pop();
         machine.disk.files.heal();
         // What it has stamped meanwhile, alone, is lost with the foreign directory.

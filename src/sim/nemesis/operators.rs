@@ -33,7 +33,8 @@ impl World {
         self.scheduler.after(LOOK, SimEvent::Operate);
         for node in 0..self.nodes.len() {
             let member = self.oracle.members().get(self.nodes[node].id);
-            let (directory, is_member) = (member.map(|m| m.directory), member.is_some());
+            let directory = member.map(|m| m.directory);
+            let is_member = member.is_some();
             let is_let_in = directory == Some(self.nodes[node].incarnation);
             if self.nodes[node].is_out && is_let_in {
                 self.nodes[node].is_out = false;
@@ -143,7 +144,8 @@ impl World {
         let machine = &mut self.nodes[node];
         // Nobody counts on it any more.
         machine.ghosts.clear();
-        (machine.is_out, machine.founded) = (true, false);
+        machine.is_out = true;
+        machine.founded = false;
         machine.members = Members::default();
         self.oracle.elections.forget_voter(machine.id);
     }

@@ -52,7 +52,8 @@ impl World {
 
     /// The change that brings a member closer to its duty.
     fn due_change(&self, member: &Member) -> Option<MemberChange> {
-        let (id, duty) = (member.id, self.nodes[position_of(member.id)].duty);
+        let id = member.id;
+        let duty = self.nodes[position_of(member.id)].duty;
         let is_on = duty == Duty::Maintenance;
         match (matches!(duty, Duty::Standby | Duty::FullStandby), member.role.is_demoted()) {
             (true, false) => Some(MemberChange::Demote(id)),

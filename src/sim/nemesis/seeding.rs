@@ -29,7 +29,8 @@ impl World {
         }
         let founders = self.plan.founders.min(self.nodes.len());
         let node = rng.below(founders as u64) as usize;
-        let (last, term) = (1 + rng.below(30), 1 + rng.below(5));
+        let last = 1 + rng.below(30);
+        let term = 1 + rng.below(5);
         // Older than all that the nodes will write, whatever their clocks say.
         let wall = self.wall(node) - 2 * SKEW_MICROS.unsigned_abs();
         let mut writer = Writer::new();
@@ -68,7 +69,8 @@ impl World {
         let disk = SimDisk::holding(machine.incarnation, self.plan.segment_bytes, &records);
         let written = disk.map(|disk| {
             let written = disk.write(snapshot);
-            (machine.disk, machine.has_log) = (disk, true);
+            machine.disk = disk;
+            machine.has_log = true;
             written
         });
         if !matches!(written, Some(Ok(_))) {

@@ -225,13 +225,13 @@ impl World {
         }
     }
 
-    /// The disk has room for a little more, or for nothing.
+    /// The disk has space for a little more, or for nothing.
     fn fill_disk(&mut self, node: usize) {
         let end = self.soon(3_000);
         self.scheduler.at(end, SimEvent::FaultStep(FaultStep::FreeDisk(node)));
         let files = &self.nodes[node].disk.files;
-        let room = self.rng.below(2 * self.plan.segment_bytes);
-        files.set_capacity(Some(files.used_bytes() + room));
+        let space = self.rng.below(2 * self.plan.segment_bytes);
+        files.set_capacity(Some(files.used_bytes() + space));
     }
 
     fn jump_clock(&mut self, node: usize) {

@@ -353,7 +353,8 @@ impl World {
         if let Some(kept) = &storage.kept_flushes {
             kept.note(writer);
         }
-        let (index, changes) = (writer.applied().index, writer.changes());
+        let index = writer.applied().index;
+        let changes = writer.changes();
         // A server also checks all blocked clients after a flush. Simulated clients flush only a
         // database in which no client blocks.
         if changes.iter().any(|change| change.event == Event::Load) {

@@ -126,7 +126,8 @@ impl World {
         let wall = self.nodes[node].clock.without_jumps().wall(self.scheduler.now());
         // The founding of a foreign directory has no time, and its entries are made up.
         let founding = replica.greeting().founding.filter(|founding| founding.at_ms > 0)?;
-        let (wall, store) = (UnixTime(wall / 1000), process.writer.store());
+        let wall = UnixTime(wall / 1000);
+        let store = process.writer.store();
         let view = MemberView::new(self.local(node), wall, founding, &replica.status(), &store);
         Some(MemberView { is_stopping: process.stopping, written: wall, ..view })
     }
@@ -135,9 +136,10 @@ impl World {
     fn step_uploaders(&mut self, node: usize) -> Option<bool> {
         let is_reading = self.await_archive_read(node).is_some();
         let view = self.member_view(node)?;
-        let (archive, SimNode { process, disk, .. }) =
-            (self.archive.as_mut()?, &mut self.nodes[node]);
-        let (process, log) = (process.as_mut()?, view.identity.founding.id);
+        let archive = self.archive.as_mut()?;
+        let SimNode { process, disk, .. } = &mut self.nodes[node];
+        let process = process.as_mut()?;
+        let log = view.identity.founding.id;
         let threads = process.archive.get_or_insert_with(|| {
             let folder = LogFolder::new(Arc::new(archive.objects.clone()), log);
             Box::new(ArchiveThreads {
@@ -152,10 +154,11 @@ impl World {
             store: process.writer.store(),
             inputs: Vec::new(),
         };
-        let (before, bytes) = (threads.entries.head(), archive.objects.uploaded_bytes());
+        let before = threads.entries.head();
+        let bytes = archive.objects.uploaded_bytes();
         let next = if is_reading { Next::Step } else { threads.entries.step(&view, &mut member) };
-        let (head, has_uploaded) =
-            (threads.entries.head(), archive.objects.uploaded_bytes() > bytes);
+        let head = threads.entries.head();
+        let has_uploaded = archive.objects.uploaded_bytes() > bytes;
         let other =
             head.map_or(Next::Pause, |head| threads.snapshots.step(&view, &head, &mut member));
         archive.has_reported_gap |= head.is_some_and(|head| head.gap_time.is_some())
@@ -183,7 +186,8 @@ impl World {
 
     fn begin_archive_read(&mut self, node: usize) {
         self.turn(node, |process, now| {
-            let (inbox, deadline) = (Arc::<LoopInbox>::default(), now + Duration::from_millis(40));
+            let inbox = Arc::<LoopInbox>::default();
+            let deadline = now + Duration::from_millis(40);
             let reply_to = ReplyTo { inbox: Arc::clone(&inbox) as _, ticket: 0, deadline };
             let handle = process.shell.ask(now, Request::Read, reply_to);
             if let Some(threads) = &mut process.archive {

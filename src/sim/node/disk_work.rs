@@ -110,7 +110,7 @@ impl World {
         self.step(node, inputs);
     }
 
-    /// The log has found no room. It tries again, and tells the replica once.
+    /// The log has found no space. It tries again, and tells the replica once.
     fn log_is_full(&mut self, node: usize) {
         let Some(life) = self.life(node) else { return };
         self.nodes[node].disk.was_full = true;
@@ -152,7 +152,7 @@ impl World {
         self.scheduler.at(at, SimEvent::MakeSpare { node, life });
     }
 
-    /// A spare segment is made. After there was no room, another attempt begins.
+    /// A spare segment is made. After there was no space, another attempt begins.
     pub fn make_spare(&mut self, node: usize) {
         let Some(life) = self.life(node) else { return };
         let Some(storage) = self.storage(node) else { return };
@@ -181,12 +181,12 @@ impl World {
         }
     }
 
-    /// There was no room for a spare segment. Since then the log may have gained one: a segment
+    /// There was no space for a spare segment. Since then the log may have gained one: a segment
     /// that it needs no longer.
     fn look_for_spare(&mut self, node: usize) {
         let has_spare = self.nodes[node].disk.has_spare();
         let Some(storage) = self.storage(node) else { return };
-        // The log has room again.
+        // The log has space again.
         if has_spare && std::mem::take(&mut storage.spare_failed) {
             self.step(node, vec![Input::DiskFull(false)]);
         }
@@ -197,7 +197,8 @@ impl World {
     pub fn take_snapshot(&mut self, node: usize, meta: SnapshotMeta) {
         self.prepare_snapshot(node);
         let Some(process) = &mut self.nodes[node].process else { return };
-        let (life, applied) = (process.life, process.writer.applied());
+        let life = process.life;
+        let applied = process.writer.applied();
         if process.writer.store().open_transactions().iter().any(|open| open.is_prepared) {
             self.coverage.groups.count("snapshots with a transaction in doubt");
         }
@@ -229,7 +230,8 @@ impl World {
         };
         let meta = snapshot.meta();
         let fails = !self.nemesis.is_calm() && self.rng.chance(self.plan.snapshots_failed, 1000);
-        let (now, delay) = (self.local(node), self.plan.settings.snapshot_retry_delay);
+        let now = self.local(node);
+        let delay = self.plan.settings.snapshot_retry_delay;
         if let Some(Storage { snapshot_pause: pause, .. }) = self.storage(node) {
             *pause = fails.then(|| SnapshotPause::after(*pause, now, delay));
         }
@@ -250,7 +252,7 @@ impl World {
                 self.tidy_snapshots(node);
                 self.step(node, vec![Input::SnapshotTaken { meta, bytes }]);
             }
-            // It has found no room, or must copy a value that is not healed yet.
+            // It has found no space, or must copy a value that is not healed yet.
             Err(error) if is_full(&error) || error.kind() == ErrorKind::InvalidData => {
                 self.step(node, vec![Input::SnapshotFailed]);
             }
@@ -280,7 +282,8 @@ impl World {
         }
         // A new connection begins its snapshot anew.
         if generation > *current {
-            (*current, *incoming) = (generation, None);
+            *current = generation;
+            *incoming = None;
         }
         let taken = IncomingSnapshot::take(incoming, machine.disk.snapshots(), peer, chunk);
         let lacks_space = taken.as_ref().is_err_and(is_full);
@@ -315,7 +318,7 @@ impl World {
             Err(SnapshotError::Io(error)) if !is_full(&error) => {
                 self.exit(node, &error.to_string())
             }
-            // Damaged, or no room: the leader will send it again.
+            // Damaged, or no space: the leader will send it again.
             Err(_) => {}
         }
     }

@@ -16,7 +16,8 @@ impl World {
         let SimNode { process, disk, .. } = &mut self.nodes[node];
         if let Some(process) = process {
             let keep_seconds = if self.plan.keeps_flushes() { u64::MAX } else { 0 };
-            let (files, relied_on) = (disk.files.clone(), disk.synced.snapshot.index);
+            let files = disk.files.clone();
+            let relied_on = disk.synced.snapshot.index;
             process.storage.kept_flushes =
                 KeptFlushes::open(files, disk.snapshots(), relied_on, keep_seconds).ok();
         }

@@ -30,15 +30,19 @@ impl World {
     /// The follow thread of a node begins, or wakes up.
     pub fn follow(&mut self, node: usize) {
         let Some(process) = &mut self.nodes[node].process else { return };
-        let (life, is_following) = (process.life, process.writer.store().is_following());
+        let life = process.life;
+        let is_following = process.writer.store().is_following();
         let level = process.shell.replica().committed_members().level();
         let mut thread = process.follow.take();
         if thread.is_none() && is_following && self.leads(node) {
             // The small requests of some plans would stop the link.
             let limits = Limits { request_bytes_max: 1 << 20, ..self.plan.limits.clone() };
             let translator = Translator::new(server_info(self.nodes[node].id, &limits), level);
-            let (follower, inbox) = (Follower::new(translator), Arc::default());
-            let (proposal, request, connection) = (None, None, None);
+            let follower = Follower::new(translator);
+            let inbox = Arc::default();
+            let proposal = None;
+            let request = None;
+            let connection = None;
             thread = Some(FollowThread { follower, inbox, proposal, request, connection });
         }
         let sleep = thread.as_mut().and_then(|thread| self.step_follower(node, thread));
@@ -57,8 +61,8 @@ impl World {
         if let Some(commands) = thread.proposal.take() {
             let deadline = self.local(node) + self.plan.request_timeout;
             let inbox = Arc::clone(&thread.inbox) as Arc<dyn Inbox>;
-            let (request, reply_to) =
-                (Request::Write(commands), ReplyTo { inbox, ticket: 0, deadline });
+            let request = Request::Write(commands);
+            let reply_to = ReplyTo { inbox, ticket: 0, deadline };
             let handle = self.turn(node, |it, now| it.shell.ask(now, request, reply_to))?;
             thread.request = Some((handle, deadline));
         }

@@ -66,7 +66,8 @@ fn spoil_step(mutant: Mutant, store: &Store, layout: &Layout, step: GroupStep) -
         (Mutant::DeadlineDropped, GroupStep::Learn(_)) => {
             let slots = layout.arriving.filter(|arriving| arriving.ready.is_some())?.slots;
             let keys = constants().map(|key| CONSTANTS.qualify(key.as_bytes()));
-            let (expiry, when) = (Expiry::Never, ExpireWhen::Always);
+            let expiry = Expiry::Never;
+            let when = ExpireWhen::Always;
             let persist = |key: Vec<u8>| {
                 Command::Expire(Expire { key: &key, expiry, when, get: false }).to_vec()
             };
@@ -128,7 +129,8 @@ pub fn decide_alone(
     since: &mut BTreeMap<TransactionId, Now>,
 ) {
     let Some(mutant) = mutant.filter(|_| node.is_leader()) else { return };
-    let (store, now) = (node.store(), node.now());
+    let store = node.store();
+    let now = node.now();
     let frozen = store.layout().and_then(|layout| layout.frozen());
     let prepared = store.open_transactions().into_iter().filter(|open| open.is_prepared);
     let (mut ids, abort): (Vec<_>, _) =

@@ -282,7 +282,8 @@ impl World {
             || thread.groups.lags(&process.writer.store())
             || !thread.inbox.0.lock().is_empty();
         let due = || thread.due.map(|at| self.globally(node, at).max(self.scheduler.now()));
-        let (at, life) = (has_work.then_some(self.scheduler.now()).or_else(due), process.life);
+        let at = has_work.then_some(self.scheduler.now()).or_else(due);
+        let life = process.life;
         let thread = self.nodes[node].process.as_mut().and_then(|it| it.groups.as_mut());
         if let (Some(at), Some(thread)) = (at, thread)
             && thread.turn_at.is_none_or(|turn_at| at < turn_at)
@@ -295,7 +296,8 @@ impl World {
 
     /// The thread wakes up.
     pub fn work_for_groups(&mut self, node: usize) {
-        let (now, process) = (self.scheduler.now(), self.nodes[node].process.as_mut());
+        let now = self.scheduler.now();
+        let process = self.nodes[node].process.as_mut();
         let Some(thread) = process.and_then(|it| it.groups.as_mut()) else { return };
         // An earlier turn has done the work of this one.
         if thread.turn_at.take_if(|turn_at| *turn_at <= now).is_none() {
@@ -329,14 +331,18 @@ impl World {
 
     /// One turn of the thread.
     fn turn_for_groups(&mut self, node: usize) -> Option<Output> {
-        let (group, first) = (self.membership.as_ref()?.place, self.nodes[0].id);
+        let group = self.membership.as_ref()?.place;
+        let first = self.nodes[0].id;
         let address_of = &|id: NodeId| Address { group, node: (id.0 - first.0) as usize }.text();
-        let (id, limits) = (self.nodes[node].id, self.plan.limits.clone());
+        let id = self.nodes[node].id;
+        let limits = self.plan.limits.clone();
         let notifies = self.plan.notifying_node == Some(node);
         let server_info = &|| with_notifications(server_info(id, &limits), notifies);
-        let (clock, mutant) = (UnixTime(self.wall(node) / 1_000), self.mutant);
+        let clock = UnixTime(self.wall(node) / 1_000);
+        let mutant = self.mutant;
         self.turn(node, |process, now| {
-            let (seen, store) = (revisions(process), &process.writer.store());
+            let seen = revisions(process);
+            let store = &process.writer.store();
             let Process { shell, scripts, search, pops, groups, writer, feed, .. } = process;
             let GroupThread {
                 groups,
@@ -355,8 +361,10 @@ impl World {
                 // Slots may have come or gone.
                 pops.get_mut().all_changed();
             }
-            let (inputs, mut all) = (mem::take(&mut *inbox.0.lock()), Output::default());
-            let (scripts, output) = (scripts.get_mut(), &mut all);
+            let inputs = mem::take(&mut *inbox.0.lock());
+            let mut all = Output::default();
+            let scripts = scripts.get_mut();
+            let output = &mut all;
             let turn = &mut Turn {
                 shell,
                 scripts,

@@ -17,9 +17,11 @@ impl World {
             *thread = ExpiryThread::default();
             return false;
         }
-        let (timeout, batch_len_max) = (self.plan.request_timeout, self.batch_len_max());
+        let timeout = self.plan.request_timeout;
+        let batch_len_max = self.batch_len_max();
         let has_thread = self.turn(node, |process, now| {
-            let (store, thread) = (process.writer.store(), &mut process.search.get_mut().expiry);
+            let store = process.writer.store();
+            let thread = &mut process.search.get_mut().expiry;
             let mut answer = None;
             if let Some((handle, deadline, inbox)) = &thread.asked {
                 answer = inbox.0.lock().take();
@@ -46,7 +48,8 @@ impl World {
             };
             let request = thread.expiry.next(&context, answer);
             thread.asked = request.map(|request| {
-                let (inbox, deadline) = (Arc::<KeptAnswer>::default(), now + timeout);
+                let inbox = Arc::<KeptAnswer>::default();
+                let deadline = now + timeout;
                 let reply_to =
                     ReplyTo { inbox: Arc::<KeptAnswer>::clone(&inbox), ticket: 0, deadline };
                 (process.shell.ask(now, request, reply_to), deadline, inbox)

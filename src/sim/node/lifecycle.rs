@@ -77,7 +77,8 @@ impl World {
             format!("STARTS boot {boot}, {hard}, snapshot {handed}, last {last}")
         };
         self.note(node, [1, boot, handed], what);
-        let (now, rng) = (self.local(node), self.rng.fork());
+        let now = self.local(node);
+        let rng = self.rng.fork();
         let process = Process::new(now, settings, recovered, writer, &self.plan, rng);
         self.install(node, process);
         self.record_status(node);
@@ -94,7 +95,8 @@ impl World {
 
     /// Reads the log and its snapshot. The whole log is compared with its model first.
     fn open_directory(&mut self, node: usize) -> Result<(Recovered, Option<Snapshot>), Unreadable> {
-        let (log_id, segment_bytes) = (self.nodes[node].incarnation, self.plan.segment_bytes);
+        let log_id = self.nodes[node].incarnation;
+        let segment_bytes = self.plan.segment_bytes;
         self.draw_tier_settings(node);
         self.nodes[node].disk.may_salvage = self.nodes[node].is_rotten();
         let disk = &mut self.nodes[node].disk;
@@ -278,7 +280,8 @@ impl World {
         let is_forwarding = process.groups.as_ref().is_some_and(|thread| !thread.groups.is_idle());
         let idle = process.shell.is_idle() && process.pops.borrow().is_idle() && !is_forwarding;
         if checks_left > 0 && !idle {
-            let (life, checks_left) = (process.life, checks_left - 1);
+            let life = process.life;
+            let checks_left = checks_left - 1;
             let at = self.scheduler.now() + Duration::from_millis(20);
             return self.scheduler.at(at, SimEvent::StopCheck { node, life, checks_left });
         }

@@ -133,7 +133,8 @@ fn at_offset_of(source: &Source, commands: &[u8]) -> Option<Vec<u8>> {
     if batch.from == source.progress {
         return None;
     }
-    (batch.link, batch.from) = (source.link, source.progress.clone());
+    batch.link = source.link;
+    batch.from = source.progress.clone();
     Some(FollowStep::Apply(batch).command().to_vec())
 }
 

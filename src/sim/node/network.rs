@@ -101,13 +101,15 @@ impl World {
         let now = self.scheduler.now();
         let Some(process) = &mut self.nodes[node].process else { return };
         process.detector_news_at = process.detector_news_at.max(now + late);
-        let (at, life) = (process.detector_news_at, process.life);
+        let at = process.detector_news_at;
+        let life = process.life;
         self.scheduler.at(at, SimEvent::DetectorNews { node, life, peer, refused });
     }
 
     /// The detector thread takes news from its queue.
     pub fn detector_news(&mut self, node: usize, peer: usize, refused: bool) {
-        let (now, peer) = (self.local(node), self.nodes[peer].id);
+        let now = self.local(node);
+        let peer = self.nodes[peer].id;
         let Some(process) = &mut self.nodes[node].process else { return };
         if refused {
             process.detector.refused(peer);
@@ -213,7 +215,8 @@ impl World {
         if let Some(process) = &mut self.nodes[from].process {
             process.pulls.remove(&to);
         }
-        let (now, peer) = (self.local(from), self.nodes[to].id);
+        let now = self.local(from);
+        let peer = self.nodes[to].id;
         let bytes_max = self.plan.append_bytes_max;
         loop {
             if self.network.peer_life(from, to).is_none() {

@@ -43,7 +43,8 @@ impl World {
 
     /// A node has applied an entry, whose pops may change the turns.
     pub fn note_pops(&mut self, node: usize, entry: &Entry) {
-        let (now, id) = (self.local(node), self.nodes[node].id);
+        let now = self.local(node);
+        let id = self.nodes[node].id;
         let Some(process) = &self.nodes[node].process else { return };
         let proposer = other_proposer(entry, own_request(entry, id, process.life));
         process.pops.borrow_mut().note_pops(now, proposer, process.writer.pop_attempts());
@@ -52,7 +53,8 @@ impl World {
     /// A client that waits for an element leaves soon, while one is on its way.
     fn lose_waiting_client(&mut self, node: usize) {
         let waits = |client: &SimClient| {
-            let (connection, request) = (client.connection?, *client.open.front()?);
+            let connection = client.connection?;
+            let request = *client.open.front()?;
             let is_here = self.connections[connection].node == node;
             (is_here && self.load.requests[request].awaits_element())
                 .then_some(SimEvent::HangUp { connection, request })

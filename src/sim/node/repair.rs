@@ -33,7 +33,8 @@ impl World {
         let now = self.local(node);
         let has_damage = self.plan.has(Feature::Repair);
         let Some(process) = &mut self.nodes[node].process else { return };
-        let (store, life) = (process.writer.store(), process.life);
+        let store = process.writer.store();
+        let life = process.life;
         if process.writer.is_torn() {
             process.shell.step(now, Input::Repair(RepairInput::NeedsState(true)));
         }
@@ -105,7 +106,8 @@ impl Host<MemoryDisk> for SimHost<'_> {
     /// Unless the world is calm, messages are lost, doubled and reordered.
     fn send(&mut self, to: NodeId, message: Bytes) {
         let world = &mut *self.world;
-        let (from, node) = (world.nodes[self.node].id, position_of(to));
+        let from = world.nodes[self.node].id;
+        let node = position_of(to);
         let life = world.network.reachable_life(self.node, node);
         let mut copies = 1;
         let travel = world.plan.travel.clone();
@@ -144,7 +146,8 @@ impl Host<MemoryDisk> for SimHost<'_> {
     }
 
     fn install(&mut self, state: FetchedState<MemoryDisk>) -> bool {
-        let (node, from) = (self.node, state.from);
+        let node = self.node;
+        let from = state.from;
         // One thread writes all snapshots, in order.
         while self.world.storage(node).is_some_and(|it| !it.snapshots.is_empty()) {
             self.world.snapshot_written(node);

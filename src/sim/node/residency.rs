@@ -90,7 +90,8 @@ impl World {
         let (Some(advice), Some(process)) = (advice.flatten(), &mut machine.process) else {
             return;
         };
-        let (store, cold) = (process.writer.store(), &mut process.cold);
+        let store = process.writer.store();
+        let cold = &mut process.cold;
         let warming = cold.policy.warming_job(&store);
         // Without `maxdisk` nothing waits for a snapshot, and those of the log suffice.
         if machine.tier.disk_max > 0 {
@@ -143,7 +144,8 @@ impl World {
             return;
         };
         process.cold.collect_at = self.scheduler.now() + COLLECT_INTERVAL;
-        let (snapshots, status) = (machine.disk.snapshots(), process.shell.replica().status());
+        let snapshots = machine.disk.snapshots();
+        let status = process.shell.replica().status();
         // `synced` may have come too early for this. A real node waits for the snapshot's record.
         let relied_on = machine.disk.synced.snapshot.index;
         if std::mem::replace(&mut process.cold.tidied, relied_on) != relied_on {
@@ -183,7 +185,7 @@ impl World {
         }
     }
 
-    /// Makes room for the next entry. False if the apply thread must wait for a snapshot.
+    /// Frees memory for the next entry. False if the apply thread must wait for a snapshot.
     pub fn free_memory(&mut self, node: usize) -> bool {
         let is_full = |world: &World| {
             let process = world.nodes[node].process.as_ref();

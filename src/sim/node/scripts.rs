@@ -191,13 +191,15 @@ fn take_turn(
         }
         return true;
     }
-    let (scripts, store) = (scripts.get_mut(), writer.store());
+    let scripts = scripts.get_mut();
+    let store = writer.store();
     for (ticket, answer) in std::mem::take(&mut *script_inbox.0.lock()) {
         slow.handles.remove(&ticket);
         scripts.answered(now, &store, ticket, answer);
     }
     let script_time = Cell::new(script_time);
-    let (is_leader, has_leader) = (shell.replica().is_leader(), shell.replica().leader().is_some());
+    let is_leader = shell.replica().is_leader();
+    let has_leader = shell.replica().leader().is_some();
     let moment = Rc::new(Moment {
         store,
         now: Cell::new(now),
@@ -209,7 +211,8 @@ fn take_turn(
         is_standby: shell.is_standby(),
         interpreter: Rc::default(),
     });
-    let (node, inbox) = (Rc::clone(&moment) as Rc<dyn ScriptNode>, Arc::clone(script_inbox) as _);
+    let node = Rc::clone(&moment) as Rc<dyn ScriptNode>;
+    let inbox = Arc::clone(script_inbox) as _;
     scripts.work(&node, &mut Turn { shell, inbox, now, moment: &moment, slow });
     // A suspended script keeps this moment. It has had its time, and takes none when it resumes.
     moment.script_time.set(Duration::ZERO);
@@ -231,7 +234,8 @@ impl World {
         let Some(process) = &mut self.nodes[node].process else { return };
         let mut slow = std::mem::take(&mut process.slow_round);
         let busy_until = slow.until;
-        let (suspends_early, mut has_suspended) = (self.plan.has(Feature::SuspendedScripts), false);
+        let suspends_early = self.plan.has(Feature::SuspendedScripts);
+        let mut has_suspended = false;
         let ended = self.turn(node, |process, now| {
             process.scripts_at = None;
             if !take_turn(
@@ -299,7 +303,8 @@ impl World {
             || !process.delegated_rounds.0.lock().is_empty();
         let overdue =
             scripts.deadline().map(|at| self.globally(node, at).max(self.scheduler.now()));
-        let (mut at, life) = (has_work.then_some(self.scheduler.now()).or(overdue), process.life);
+        let mut at = has_work.then_some(self.scheduler.now()).or(overdue);
+        let life = process.life;
         if process.slow_round.until > Now(0) {
             at = Some(self.globally(node, process.slow_round.until).max(self.scheduler.now()));
         }

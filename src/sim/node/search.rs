@@ -31,7 +31,8 @@ impl World {
     /// Lets the threads wake up when there is work for them.
     pub fn wake_search(&mut self, node: usize) {
         let Some(process) = &self.nodes[node].process else { return };
-        let (life, has_news) = (process.life, process.writer.store().indexes().take_news());
+        let life = process.life;
+        let has_news = process.writer.store().indexes().take_news();
         let mut threads = process.search.borrow_mut();
         let begins_indexing = has_news && !std::mem::replace(&mut threads.is_indexing, true);
         let due = threads
@@ -58,18 +59,21 @@ impl World {
 
     /// The jobs of a node that are due run once.
     pub fn run_searches(&mut self, node: usize) {
-        let (now, patience) = (self.local(node), self.plan.request_timeout);
+        let now = self.local(node);
+        let timeout = self.plan.request_timeout;
         let batch_len_max = self.batch_len_max();
         let Some(process) = &mut self.nodes[node].process else { return };
-        let (store, threads) = (process.writer.store(), process.search.get_mut());
+        let store = process.writer.store();
+        let threads = process.search.get_mut();
         threads.job_at = None;
         let cursors = threads
             .cursors
             .get_or_insert_with(|| RefCell::new(Cursors::new(self.rng.bits(), usize::MAX)));
         let due: Vec<_> = threads.jobs.extract_if(.., |(at, ..)| *at <= now).collect();
-        let (mut connections, mut calls) = (Vec::new(), Vec::new());
+        let mut connections = Vec::new();
+        let mut calls = Vec::new();
         for (_, way, mut job) in due {
-            match run_once(&mut job, &store, cursors, now, patience, batch_len_max) {
+            match run_once(&mut job, &store, cursors, now, timeout, batch_len_max) {
                 SearchProgress::Later(at) => {
                     self.coverage.queries_parked += 1;
                     threads.jobs.push((at, way, job));
@@ -92,7 +96,8 @@ impl World {
     pub fn run_indexer(&mut self, node: usize) {
         self.tend_index_cache(node);
         let Some(process) = &mut self.nodes[node].process else { return };
-        let (life, has_worked) = (process.life, process.writer.store().work_on_indexes());
+        let life = process.life;
+        let has_worked = process.writer.store().work_on_indexes();
         let awaits_repair = (process.writer.store().indexes().all().iter())
             .any(|index| matches!(index.failure(), Some(IndexFailure::DocumentDamaged(_))));
         let waits = awaits_repair || process.writer.store().indexes().awaits_replay();
@@ -124,7 +129,8 @@ impl World {
     fn tend_index_cache(&mut self, node: usize) {
         let now = self.local(node);
         let Some(process) = &mut self.nodes[node].process else { return };
-        let (store, threads) = (process.writer.store(), process.search.get_mut());
+        let store = process.writer.store();
+        let threads = process.search.get_mut();
         if store.applied() >= process.shell.replica().awaited() {
             store.indexes().end_replay();
         }

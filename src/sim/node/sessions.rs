@@ -264,10 +264,8 @@ impl World {
         } else {
             (&self.plan.limits, self.plan.request_timeout)
         };
-        let (mut info, store) = (
-            server_info(self.nodes[node].id, limits),
-            self.nodes[node].process.as_ref()?.writer.store(),
-        );
+        let mut info = server_info(self.nodes[node].id, limits);
+        let store = self.nodes[node].process.as_ref()?.writer.store();
         Arc::make_mut(&mut info).access =
             Access::new(store.users().clone(), store.shared_catalog());
         let info = with_notifications(info, self.plan.notifying_node == Some(node));
@@ -314,7 +312,7 @@ impl World {
     /// Bytes have come from a client.
     pub fn client_bytes(&mut self, connection: usize, bytes: Vec<u8>) {
         self.connections[connection].inbox.extend(bytes);
-        // While a connection waits for an answer or for room, nothing reads its socket.
+        // While a connection waits for an answer or for its send buffer, nothing reads its socket.
         if self.connections[connection].waits_for == WaitsFor::Bytes {
             self.has_turn_soon(connection);
         }
@@ -339,7 +337,8 @@ impl World {
             let view = RecordingView::new(clocks, process, &store).of_connection(number);
             let coalescer = &process.loops.get(*client_loop)?.coalescer;
             let next = on_loop(|| driver.next_overlapping(&view, coalescer, number));
-            let (requester, in_flight) = (driver.requester(number), driver.in_flight());
+            let requester = driver.requester(number);
+            let in_flight = driver.in_flight();
             let RecordingView { incremented, local_reads, reads, .. } = view;
             self.submit_reads(number, reads);
             self.wake_scripts(node);
@@ -428,7 +427,7 @@ impl World {
         }
         let at = self.travel_time(number, 1);
         self.scheduler.at(at, SimEvent::Replies { connection: number, bytes });
-        // A slow client: the node's send buffer is full, and the connection waits for room.
+        // A slow client: the node's send buffer is full, and the connection waits for space.
         let slow = !self.nemesis.is_calm() && self.rng.chance(self.plan.slow_clients, 100);
         if slow {
             let SimConnection { node, life, waits_for, .. } = &mut self.connections[number];
@@ -493,7 +492,8 @@ impl World {
     /// Either end has closed a connection.
     pub fn close_connection(&mut self, number: usize) {
         let SimConnection { node, life, ref mut driver, .. } = self.connections[number];
-        let (driver, clocks) = (driver.take(), (self.local(node), self.wall(node)));
+        let driver = driver.take();
+        let clocks = (self.local(node), self.wall(node));
         if let (Some(mut driver), Some(process)) = (driver, &self.nodes[node].process)
             && process.life == life
         {

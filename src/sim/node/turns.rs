@@ -33,7 +33,8 @@ impl World {
     pub fn turn<T>(&mut self, node: usize, act: impl FnOnce(&mut Process, Now) -> T) -> Option<T> {
         let now = self.local(node);
         let process = self.nodes[node].process.as_mut()?;
-        let (mut decisions, mut after) = (Decisions::default(), AfterStep::default());
+        let mut decisions = Decisions::default();
+        let mut after = AfterStep::default();
         let before = process.awaited_state();
         process.shell.begin_turn();
         let result = act(process, now);
@@ -103,7 +104,8 @@ impl World {
         for decision in decisions {
             match decision {
                 Decision::Persist(job) => {
-                    let (number, records) = (job.number, &job.records);
+                    let number = job.number;
+                    let records = &job.records;
                     dropped = self.check_records(node, records);
                     self.note(node, [10, number, 0], || {
                         format!("writes job {number}: {}", words::records(records))
@@ -150,7 +152,8 @@ impl World {
             self.after_vote(node);
         }
         self.oracle.eventual.note_sent(node, &envelope, &self.oracle.log);
-        let (to, term) = (envelope.to, envelope.term);
+        let to = envelope.to;
+        let term = envelope.term;
         self.note(node, [4, u64::from(to.0), term], || {
             format!("says to {}", words::envelope(to, &envelope))
         });
@@ -159,7 +162,8 @@ impl World {
 
     /// A thread wakes up for a deadline, which may have moved in the meantime.
     pub fn timer(&mut self, node: usize, timer: Timer) {
-        let (now, wall) = (self.local(node), self.wall(node));
+        let now = self.local(node);
+        let wall = self.wall(node);
         let Some(process) = &mut self.nodes[node].process else { return };
         process.timers[timer.place()] = None;
         let inputs = match timer {

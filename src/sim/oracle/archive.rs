@@ -62,7 +62,8 @@ impl ArchiveHistory {
     ) -> Checked {
         // One clock dates a snapshot, and another one judges its age.
         let skew = Duration::from_micros(2 * SKEW_MICROS.unsigned_abs() + 2_000);
-        let (spans, states) = (catalog.spans(), &self.states);
+        let spans = catalog.spans();
+        let states = &self.states;
         let since = now + skew - keep;
         let is_held = |index: &Index| spans.iter().any(|span| holds(span, *index));
         let recent = states.iter().rev().take_while(|(_, (applied, _))| *applied >= since);

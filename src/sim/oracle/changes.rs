@@ -49,7 +49,8 @@ impl ChangeHistory {
     /// All changes since the beginning add up to the state.
     pub fn check_sum(&self, node: &SimNode) -> Checked {
         let Some(process) = &node.process else { return Ok(()) };
-        let (copy, mut held) = (self.repeated(), values(&process.writer));
+        let copy = self.repeated();
+        let mut held = values(&process.writer);
         // What the cluster was founded from is in no change.
         held.retain(|key, _| !is_founding_key(key));
         let copy = copy.map(|copy| values(&copy)).unwrap_or_default();

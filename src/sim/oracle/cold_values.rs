@@ -59,7 +59,8 @@ pub fn check_residency(nodes: &[SimNode]) -> Checked {
     for node in nodes {
         let Some(process) = &node.process else { continue };
         let store = process.writer.store();
-        let (records, counted) = (store.base_records(), store.residency());
+        let records = store.base_records();
+        let counted = store.residency();
         let sum = |of: fn(&Record) -> usize| records.iter().map(of).sum::<usize>() as u64;
         let found =
             [sum(|it| it.is_cold().into()), sum(Record::cold_bytes), sum(Record::stub_bytes)];

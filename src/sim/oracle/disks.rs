@@ -68,7 +68,8 @@ pub fn check_transfer(from: &SimNode, to: NodeId, chunk: &Chunk, plan: &Plan) ->
     let Some(process) = from.process.as_ref().filter(|_| !may_give_way) else {
         return Ok(());
     };
-    let (status, reach) = (process.shell.replica().status(), process.shell.replica().log_reach());
+    let status = process.shell.replica().status();
+    let reach = process.shell.replica().log_reach();
     let peer = status.peers.iter().find(|peer| peer.id == to);
     let is_awaited = matches!(peer.and_then(|peer| peer.progress), Some((_, "snapshot")));
     if is_awaited && status.term == chunk.term && reach > chunk.meta.index {
@@ -88,7 +89,8 @@ pub fn check_key_files(
     if plan.snapshot_limits.is_none() || !plan.reads_back(meta.index) || node.has_flipped_bit() {
         return Ok(());
     }
-    let (id, disk) = (node.id, &node.disk);
+    let id = node.id;
+    let disk = &node.disk;
     let _observer = disk.files.observe();
     let verify = |meta| nodesync_storage::visit(disk.files.clone(), meta, &mut |_| true).err();
     let relied_on = Some(disk.synced.snapshot).filter(|it| it.index > 0);

@@ -33,10 +33,12 @@ impl CacheHistory {
         coverage: &mut Coverage,
     ) -> Checked {
         let Some(process) = &node.process else { return Ok(()) };
-        let (store, index) = (process.writer.store(), entry.index);
+        let store = process.writer.store();
+        let index = entry.index;
         let mut broken = None;
         for change in process.writer.changes() {
-            let (key, how) = (&change.key, || format!("{node}: {:?} at {index}", change.key));
+            let key = &change.key;
+            let how = || format!("{node}: {:?} at {index}", change.key);
             if change.event == Event::Evicted {
                 coverage.exercise(Feature::Eviction);
                 if !allowed.contains(key) {
@@ -44,8 +46,8 @@ impl CacheHistory {
                 }
             } else if change.value.is_some() && CACHES.contains(&Database::of(key)) {
                 // Versions of a key that has a value only rise, also across its evictions.
-                let (writes, version) =
-                    (self.cached.entry(key.clone()).or_default(), store.version(key));
+                let writes = self.cached.entry(key.clone()).or_default();
+                let version = store.version(key);
                 if writes.range(..index).next_back().is_some_and(|(_, last)| *last > version) {
                     broken = Some(("no older write brings an evicted key back", how()));
                 }
@@ -66,7 +68,8 @@ pub fn allowed_victims(store: &Store, entry: &Entry) -> Vec<Key> {
         return Vec::new();
     };
     let is_allowed = |key: &[u8]| {
-        let (database, times) = (Database::of(key), store.read(&Command::Ttl(Ttl { key })));
+        let database = Database::of(key);
+        let times = store.read(&Command::Ttl(Ttl { key }));
         let has_expiry = matches!(times, Outcome::Lifetime(Lifetime { deadline: Some(_), .. }));
         let policy = store.policies().of(database).name();
         CACHES.contains(&database)

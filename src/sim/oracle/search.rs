@@ -72,7 +72,8 @@ impl DocumentHistory {
             return;
         }
         self.applied = index;
-        let (state, history) = (searchable(&process.writer), &mut self.history);
+        let state = searchable(&process.writer);
+        let history = &mut self.history;
         if history.last().is_none_or(|(_, last)| *last != state) {
             history.push((now, state));
             self.entries.push(index);
@@ -146,9 +147,10 @@ pub fn count_answer(answer: &Answer, plan: &Plan, coverage: &mut Coverage) {
 /// Names a query that an index answers otherwise than a new index of its records does.
 fn difference_to_a_build(index: &nodesync_search::Index, store: &Store) -> Option<String> {
     let definition = index.definition();
-    let (numbers, tags) = (definition.field_id(b"n")?, definition.field_id(b"t")?);
-    let (mut built, mut queries) =
-        (nodesync_search::Index::new(definition.clone()), vec![Query::All]);
+    let numbers = definition.field_id(b"n")?;
+    let tags = definition.field_id(b"t")?;
+    let mut built = nodesync_search::Index::new(definition.clone());
+    let mut queries = vec![Query::All];
     queries.extend(["red", "blue"].map(|tag| Query::Tags(tags, vec![Pattern::Word(tag.into())])));
     for record in index.records() {
         built.put(record.clone(), store.time());
@@ -190,7 +192,8 @@ fn document(store: &Store, key: &[u8]) -> Option<Document> {
 
 fn searchable(writer: &Writer) -> Searchable {
     let store = writer.store();
-    let (layout, catalog) = (store.layout(), store.catalog());
+    let layout = store.layout();
+    let catalog = store.catalog();
     let held = |number| {
         let key = key(number).into_bytes();
         let prepared = store.hold_locks().prepared_for(|locked| locked == key).first().copied();

@@ -61,7 +61,8 @@ impl SourceHistory {
         };
         let strings = PAIR.into_iter().chain(COUNTERS).chain(LEASES);
         let held = strings.chain(OBJECT_KEYS.map(|key| (0, key.name))).filter_map(find).collect();
-        let (expected, keys) = (model.history.get(&offset), store.stats().keys as usize);
+        let expected = model.history.get(&offset);
+        let keys = store.stats().keys as usize;
         if expected.is_none_or(|expected| *expected != held || expected.len() != keys) {
             let how = format!("{node} at {offset}: {keys} keys, {held:?}, not {expected:?}");
             return Err(("a store holds what its source had at its offset", how));

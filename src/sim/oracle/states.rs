@@ -124,7 +124,8 @@ impl StateHistory {
     pub fn check_snapshot(&mut self, node: &SimNode, snapshot: &Snapshot, plan: &Plan) -> Checked {
         const PROMISE: &str = "equal states have equal snapshots";
         let Some(process) = &node.process else { return Ok(()) };
-        let (meta, store) = (snapshot.meta(), process.writer.store());
+        let meta = snapshot.meta();
+        let store = process.writer.store();
         self.snapshots.entry(meta.index).or_default();
         // The check of the disk needs the length of the longest one.
         let may_be_longest =

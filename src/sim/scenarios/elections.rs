@@ -59,7 +59,8 @@ impl World {
 
     /// The leader hands over to both followers at once, as if an earlier attempt had been held up.
     pub(super) fn split_the_vote(&mut self) {
-        let (from, term) = (self.nodes[LEADER].id, self.nodes[LEADER].disk.synced.hard.term);
+        let from = self.nodes[LEADER].id;
+        let term = self.nodes[LEADER].disk.synced.hard.term;
         let candidates = [FOLLOWER, SUCCESSOR].map(|node| self.nodes[node].id);
         for to in candidates {
             let envelope = Envelope { from, to, term, message: Message::Campaign };

@@ -17,7 +17,8 @@ impl World {
     }
 
     fn addition_of(&self, newcomer: usize) -> MemberChange {
-        let (id, directory) = (self.nodes[newcomer].id, self.nodes[newcomer].incarnation);
+        let id = self.nodes[newcomer].id;
+        let directory = self.nodes[newcomer].incarnation;
         MemberChange::Add { id, directory, address: String::new(), is_standby: false }
     }
 

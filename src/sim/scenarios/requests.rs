@@ -82,7 +82,8 @@ impl World {
     }
 
     pub(super) fn delegate_to_dying_leader(&mut self) {
-        let (client, rival) = (self.add_reader(FOLLOWER), self.add_reader(LEADER));
+        let client = self.add_reader(FOLLOWER);
+        let rival = self.add_reader(LEADER);
         let limit = self.scheduler.now() + SERVICE_MAX;
         while !self.oracle.requests.has_delegated()
             && !self.has_failed()
@@ -111,7 +112,8 @@ impl World {
         let idle = self.send_from_new_client(FOLLOWER, "BLPOP nothing 0");
         let client = self.send_from_new_client(FOLLOWER, "BLPOP jobs 0");
         self.pass(MOMENT);
-        let (before, popped) = (self.oracle.commits(), self.coverage.popped);
+        let before = self.oracle.commits();
+        let popped = self.coverage.popped;
         self.send_from_new_client(LEADER, "RPUSH jobs job");
         // One entry pushes, and the next one pops.
         self.run_to(SERVICE_MAX, |world| world.oracle.commits() >= before + 2);

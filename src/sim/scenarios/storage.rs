@@ -64,8 +64,8 @@ impl World {
             "OK",
         );
         self.pass(MOMENT);
-        let (files, log_id) =
-            (self.nodes[FOLLOWER].disk.files.fork(), self.nodes[FOLLOWER].incarnation);
+        let files = self.nodes[FOLLOWER].disk.files.fork();
+        let log_id = self.nodes[FOLLOWER].incarnation;
         let _ = files.remove(&self.newest_segment(FOLLOWER));
         if Wal::open(files.into(), WalOptions::new(log_id)).is_ok_and(|(log, _)| !log.is_new()) {
             self.fail("a start notices a missing segment", self.newest_segment(FOLLOWER));
@@ -144,7 +144,8 @@ impl World {
 
     /// The leader's values go to the disk after each entry if it `spills`, or else with snapshots.
     fn keep_values_cold(&mut self, spills: bool) {
-        let (mode, spill_share) = (TieringMode::Always, if spills { 4 } else { 0 });
+        let mode = TieringMode::Always;
+        let spill_share = if spills { 4 } else { 0 };
         self.set_tier_settings(LEADER, TierSettings { mode, spill_share, ..Default::default() });
     }
 }

@@ -192,7 +192,8 @@ impl SimDisk {
         // A crash may lose the jobs that were being written, and may keep them. Nothing else is
         // right.
         if found != self.synced && Some(&found) != self.doubtful.as_ref() {
-            let (synced, doubtful) = (&self.synced, &self.doubtful);
+            let synced = &self.synced;
+            let doubtful = &self.doubtful;
             let how = format!("found {found}, synced {synced}, perhaps {doubtful:?}");
             return Err(Unreadable::Forgotten(how));
         }

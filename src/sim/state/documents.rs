@@ -139,7 +139,8 @@ pub fn result(action: &Action, reply: Seen) -> Option<Seen> {
         }
         (Action::Queue(_, QueueStep::Look), text) => {
             let (first, second) = text.unwrap_or("[[],[]]").split_once("],[")?;
-            let (first, second) = (first.strip_prefix("[[")?, second.strip_suffix("]]")?);
+            let first = first.strip_prefix("[[")?;
+            let second = second.strip_suffix("]]")?;
             (first == second).then(|| Seen::List(vec![elements(first)]))
         }
         (Action::Queue(..), text) => Some(elements(text.unwrap_or_default())),

@@ -62,7 +62,7 @@ pub enum SimEvent {
     Pull { from: usize, to: usize, life: u64 },
     /// A write of the log is synced.
     Synced { node: usize, life: u64 },
-    /// The log found no room, and tries again.
+    /// The log found no space, and tries again.
     SyncAgain { node: usize, life: u64 },
     /// A spare segment is made.
     MakeSpare { node: usize, life: u64 },

@@ -50,7 +50,8 @@ pub fn parse(bytes: &[u8]) -> Option<FeedReply> {
         return Some(FeedReply::Compacted(oldest.trim_end().parse().ok()?));
     }
     // No value of a simulated client holds a line break.
-    let (mut lines, mut items) = (text.split_terminator("\r\n"), Vec::new());
+    let mut lines = text.split_terminator("\r\n");
+    let mut items = Vec::new();
     while let Some(line) = lines.next() {
         match line.split_at_checked(1)? {
             ("*", _) => {}

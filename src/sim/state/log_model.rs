@@ -60,7 +60,8 @@ impl LogModel {
         match record {
             WalRecord::Hard(hard) => self.hard = hard.clone(),
             WalRecord::Entry(entry) => {
-                let (index, last) = (entry.index, self.last_index());
+                let index = entry.index;
+                let last = self.last_index();
                 if index <= self.snapshot.index.max(self.commit) || index > last + 1 {
                     let LogModel { snapshot, commit, .. } = self;
                     return Err(format!(
@@ -102,7 +103,8 @@ impl LogModel {
 impl fmt::Display for LogModel {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let LogModel { hard, snapshot, held, clock, .. } = self;
-        let (last, held) = (self.last_index(), held.len());
+        let last = self.last_index();
+        let held = held.len();
         let term = self.term_at(last);
         write!(f, "{hard:?}, {snapshot:?}, entries to {last} ({term:?}), {held} held, {clock:?}")
     }

@@ -85,7 +85,8 @@ pub struct GroupThread {
 impl GroupThread {
     /// A thread whose first turn is due at once.
     pub fn new(settings: GroupSettings) -> GroupThread {
-        let (extends, groups) = (settings.extends.is_some(), Groups::new(settings));
+        let extends = settings.extends.is_some();
+        let groups = Groups::new(settings);
         let (inbox, turn_at, seen, seen_since, spoilt_since, hold) = Default::default();
         GroupThread {
             groups,

@@ -165,8 +165,8 @@ impl Process {
         let last = recovered.last_index();
         prepare_writer(&mut writer, plan);
         let replica = Replica::new(now, settings, recovered, rng, &CommandClassifier);
-        let (mut shell, delegated_rounds) =
-            (Shell::new(replica, writer.store()), Arc::<DelegatedInbox>::default());
+        let mut shell = Shell::new(replica, writer.store());
+        let delegated_rounds = Arc::<DelegatedInbox>::default();
         shell.set_delegate(Arc::clone(&delegated_rounds) as _);
         Process {
             life,

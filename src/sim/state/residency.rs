@@ -30,7 +30,8 @@ pub struct TierSettings {
 impl TierSettings {
     /// Any settings for a cluster whose data has this bound; 0 for none.
     pub fn draw(rng: &mut Rng, data_max: u64) -> TierSettings {
-        let (memory_max, spill_share) = (16_000 << rng.below(3), rng.below(5));
+        let memory_max = 16_000 << rng.below(3);
+        let spill_share = rng.below(5);
         let cache = TierSettings { mode: TieringMode::On, memory_max, disk_max: 0, spill_share };
         match rng.below(6) {
             0 => TierSettings::default(),

@@ -93,7 +93,7 @@ pub struct Query {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum QueryKind {
     Search,
-    /// FT.HYBRID. Both rankings have the filter, and room for all documents.
+    /// FT.HYBRID. Both rankings have the filter, and a window for all documents.
     Hybrid,
     /// FT.AGGREGATE WITHCURSOR. It has one row for each document, in the order of the keys.
     Cursor {

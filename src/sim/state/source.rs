@@ -184,7 +184,8 @@ impl SourceModel {
 
     /// Answers PSYNC.
     pub fn psync(&mut self, from: Option<&Position>) -> (Resync, SourceConnection) {
-        let (id, former) = (format!("{:040x}", self.id.0), format!("{:040x}", self.id.0 - 1));
+        let id = format!("{:040x}", self.id.0);
+        let former = format!("{:040x}", self.id.0 - 1);
         let is_kept = |from: &&Position| {
             let is_former = from.id == former && self.id.1.is_some_and(|end| from.offset <= end);
             (from.id == id || is_former) && self.offset() - from.offset <= self.backlog_bytes
@@ -200,7 +201,8 @@ impl SourceModel {
 
     fn full_copy(&mut self) -> VecDeque<Item> {
         let key = |(&(database, name), &(value, expiry)): (&Name, &(u64, Option<UnixTime>))| {
-            let (database, value) = (Database(database), Content::String(value.to_string().into()));
+            let database = Database(database);
+            let value = Content::String(value.to_string().into());
             Item::Key(Key { database, name: name.into(), expiry, value, has_more: false })
         };
         let strings =
@@ -212,7 +214,8 @@ impl SourceModel {
         // A master repeats SELECT after a copy. A replica cannot, and names the database instead.
         self.selected = self.selected.filter(|_| self.rng.chance(1, 2));
         if let Some(database) = self.selected {
-            let (name, value) = ("repl-stream-db".into(), database.to_string().into());
+            let name = "repl-stream-db".into();
+            let value = database.to_string().into();
             items.push_front(Item::Aux { name, value });
         }
         items

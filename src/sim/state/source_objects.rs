@@ -56,7 +56,8 @@ impl SourceObjects {
 
     /// Writes a key. Returns the command for the source's stream, and the new digest of the value.
     pub fn write(&mut self, key: ObjectKey, expiry: UnixTime) -> (String, u64) {
-        let (store, index) = (self.0.store(), self.0.applied().index + 1);
+        let store = self.0.store();
+        let index = self.0.applied().index + 1;
         let digest = || Some(store.newest(key.name.as_bytes())?.object()?.digest());
         let is_edit = digest().is_some() && !index.is_multiple_of(4);
         let line = key.commands[usize::from(is_edit)]

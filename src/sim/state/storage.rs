@@ -31,9 +31,9 @@ pub struct Storage {
     pub repair: Option<Box<Repair<MemoryDisk>>>,
     /// A spare segment being made.
     pub spare: Option<SpareJob<MemoryDisk>>,
-    /// The last spare segment found no room.
+    /// The last spare segment found no space.
     pub spare_failed: bool,
-    /// The last write of the log found no room.
+    /// The last write of the log found no space.
     pub log_full: bool,
     /// The pause after the snapshots that the simulator has failed in a row.
     pub snapshot_pause: Option<SnapshotPause>,

@@ -240,7 +240,8 @@ impl Workload {
     /// A command on a key whose values have a time to live. None of them makes a value of another
     /// one: each value vanishes as it was set.
     pub fn lease(&mut self, rng: &mut Rng) -> Action {
-        let (value, when) = (self.value(), Condition::Absent);
+        let value = self.value();
+        let when = Condition::Absent;
         match rng.below(10) {
             0..4 => Action::Get,
             4..7 => Action::Lease { value, millis: [5, 30, 300][rng.below(3) as usize] },
@@ -261,7 +262,8 @@ impl Workload {
 
     /// A command on a queue.
     pub fn queue_step(&mut self, kind: QueueKind, rng: &mut Rng) -> QueueStep {
-        let (millis, is_list) = ([5, 30, 100][rng.below(3) as usize], kind == QueueKind::List);
+        let millis = [5, 30, 100][rng.below(3) as usize];
+        let is_list = kind == QueueKind::List;
         let is_stream = kind == QueueKind::Stream;
         match rng.below(12) {
             0..4 => {
@@ -366,7 +368,8 @@ impl Workload {
                 }
                 None => {
                     group.map(|group| groups.insert(group, history.len()));
-                    let (invoked, actions) = (request.invoked, vec![action]);
+                    let invoked = request.invoked;
+                    let actions = vec![action];
                     history.push(Operation { invoked, returned, actions });
                 }
             }

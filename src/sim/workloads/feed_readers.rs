@@ -181,7 +181,7 @@ impl FeedReaders {
     }
 
     /// The node no longer has the changes that a reader asks for. That is right only if they never
-    /// were in its memory, or have no room there.
+    /// were in its memory, or do not fit there.
     fn begin_anew(
         &mut self,
         at: usize,

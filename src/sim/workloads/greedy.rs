@@ -109,7 +109,8 @@ impl GreedyClient {
         let count = 1 + cluster.rng().below(10);
         // All keys of a request share a slot.
         let tags = self.tags;
-        let (tag, names) = (tags[count as usize % tags.len()], KEYS / tags.len() as u64);
+        let tag = tags[count as usize % tags.len()];
+        let names = KEYS / tags.len() as u64;
         let keys: Vec<String> =
             (0..count).map(|_| format!("greedy-{}{tag}", cluster.rng().below(names))).collect();
         let keys: Vec<&[u8]> = keys.iter().map(String::as_bytes).collect();
@@ -126,7 +127,8 @@ impl GreedyClient {
             2 if cluster.group().is_none() => {
                 let found = store.libraries().digest();
                 let effects = LibraryEffects { found, changes: Vec::new(), allows_oom: true };
-                let (watched, libraries) = (Vec::new(), Some(effects.into()));
+                let watched = Vec::new();
+                let libraries = Some(effects.into());
                 Command::Scripted(Scripted::Effects { watched, commands, libraries }).to_vec()
             }
             1 | 2 => Command::Exec(Exec { watched: Vec::new(), commands }).to_vec(),
@@ -146,7 +148,8 @@ impl GreedyClient {
         let is_short =
             cluster.plan().settings.memory_max > 0 || cluster.plan().has(Feature::FullDisks);
         let (types, count) = if is_short { (2, 4) } else { (PLAIN_TYPES, 10) };
-        let (prefix, mut commands) = (["greedy-large", self.tags[0]].concat(), Vec::new());
+        let prefix = ["greedy-large", self.tags[0]].concat();
+        let mut commands = Vec::new();
         for _ in 0..EDITS {
             let request = if suggestions && (!collections || cluster.rng().chance(1, 2)) {
                 cluster.coverage().exercise(Feature::Suggestions);
@@ -183,7 +186,8 @@ impl GreedyClient {
 
     fn cache_key(&self, cluster: &mut impl Cluster) -> Vec<u8> {
         let database = CACHES[cluster.rng().below(2) as usize];
-        let (number, tags) = (cluster.rng().below(CACHE_KEYS) as usize, self.tags);
+        let number = cluster.rng().below(CACHE_KEYS) as usize;
+        let tags = self.tags;
         database.qualify(format!("cached-{number}{}", tags[number % tags.len()]).as_bytes())
     }
 
@@ -202,7 +206,8 @@ impl GreedyClient {
             return Ok(());
         };
         let store = process.writer.store();
-        let (size, own) = (bounded_size(&store), proposal.commands.len() as u64 * PLAIN_GROWTH);
+        let size = bounded_size(&store);
+        let own = proposal.commands.len() as u64 * PLAIN_GROWTH;
         let read = |key: Vec<u8>| store.read(&Command::Get(Get { key: &key }));
         let mut pairs = self.tags.iter().map(|tag| marks(tag).map(read));
         let torn = pairs.find(|[first, last]| first != last);

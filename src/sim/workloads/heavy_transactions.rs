@@ -32,7 +32,8 @@ fn encoded(words: &[&str]) -> Vec<u8> {
 /// The number of heavy writes, if the command is one of these transactions.
 fn heavy_writes(command: &Command<'_>) -> Option<usize> {
     let Command::Exec(exec) = command else { return None };
-    let (mut commands, mut is_heavy) = (Command::decode_all(exec.commands).flatten(), false);
+    let mut commands = Command::decode_all(exec.commands).flatten();
+    let mut is_heavy = false;
     commands.next()?.for_each_key(&mut |key| is_heavy = key.starts_with(KEY.as_bytes()));
     is_heavy.then(|| commands.filter(Command::is_write).count())
 }

@@ -87,7 +87,8 @@ impl Samplers {
 
     /// A restore takes some keys back in time, so the clients begin anew with other keys.
     pub fn forget(&mut self) {
-        (self.families, self.verified) = (Vec::new(), 0);
+        self.families = Vec::new();
+        self.verified = 0;
         self.all.iter_mut().for_each(|sampler| sampler.expected.fill(Expected::Nothing));
     }
 
@@ -123,7 +124,8 @@ impl Samplers {
             _ if cluster.is_calm() || at > 0 => return Ok(()),
             _ => create_family(cluster),
         };
-        (self.all[at].family, self.all[at].known) = (position, known);
+        self.all[at].family = position;
+        self.all[at].known = known;
         self.send(cluster, at, requests);
         Ok(())
     }
@@ -144,7 +146,8 @@ impl Samplers {
         cluster.trace(client, [90, 0, 0], || format!("is asked {lines:?}"));
         let bytes: Vec<u8> = lines.iter().flat_map(|line| encoded(line)).collect();
         cluster.write(client, &bytes, false);
-        (self.all[at].sent_at, self.all[at].expected) = (cluster.now(), expected);
+        self.all[at].sent_at = cluster.now();
+        self.all[at].expected = expected;
     }
 
     fn look_for_replies(&mut self, cluster: &mut impl Cluster, at: usize) -> Checked {
@@ -176,7 +179,8 @@ impl Samplers {
         replies: &[Seen],
     ) -> Checked {
         let Sampler { family: position, known, .. } = self.all[at];
-        let (families, mut readings) = (&mut self.families, Readings::default());
+        let families = &mut self.families;
+        let mut readings = Readings::default();
         if let Some(family) = families.get(position) {
             readings.added.extend(family.acknowledged.iter().take(known));
         }
@@ -237,7 +241,8 @@ fn take(bytes: &mut &[u8]) -> Option<Seen> {
     let (whole, (reply, len)) = (*bytes, parse(bytes)?);
     *bytes = &whole[len..];
     let end = whole.iter().position(|byte| *byte == b'\r')?;
-    let (line, mut items) = (&whole[1..end], &whole[end + 2..len]);
+    let line = &whole[1..end];
+    let mut items = &whole[end + 2..len];
     Some(match whole[0] {
         b'*' => Seen::List(std::iter::from_fn(|| take(&mut items)).collect()),
         // RESP2 has the value of a sample as a simple string.
@@ -253,7 +258,8 @@ fn draw(family: &mut Family, rng: &mut Rng) -> Requests {
     match rng.below(10) {
         0..2 => read_together(family, rng.chance(1, 2)),
         2..4 if family.is_growing => {
-            let (rule, is_latest) = (rng.below(2) as usize, rng.chance(1, 2));
+            let rule = rng.below(2) as usize;
+            let is_latest = rng.chance(1, 2);
             let read = (range(&source, false), Expected::Source);
             let line = range(&family.names[1 + rule][0], is_latest);
             vec![read.clone(), (line, Expected::Destination(rule, is_latest)), read]
@@ -272,7 +278,8 @@ fn draw(family: &mut Family, rng: &mut Rng) -> Requests {
 
 fn draw_write(family: &mut Family, rng: &mut Rng) -> (String, Expected) {
     let (time, value) = draw_sample(family, rng);
-    let ([source, renamed], side) = (&family.names[0], rng.below(2) as usize);
+    let [source, renamed] = &family.names[0];
+    let side = rng.below(2) as usize;
     let line = match rng.below(8) {
         _ if family.is_growing => {
             return (format!("TS.ADD {source} {time} {value}"), Expected::Added((time, value)));

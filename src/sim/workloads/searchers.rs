@@ -115,7 +115,9 @@ impl Searchers {
         let bytes: Vec<u8> = lines.iter().flat_map(|line| encoded(line)).collect();
         cluster.write(client, &bytes, false);
         let searcher = &mut self.all[at];
-        (searcher.sent_at, searcher.awaited, searcher.query) = (cluster.now(), lines.len(), query);
+        searcher.sent_at = cluster.now();
+        searcher.awaited = lines.len();
+        searcher.query = query;
     }
 
     /// Asks for the next page, also after a read that has failed.
@@ -128,7 +130,8 @@ impl Searchers {
             return searcher.cursor = None;
         };
         let line = format!("FT.CURSOR READ {} {}", INDEXES[query.index].0, cursor.id);
-        (searcher.sent_at, searcher.awaited) = (cluster.now(), 1);
+        searcher.sent_at = cluster.now();
+        searcher.awaited = 1;
         cluster.trace(client, [62, 0, 0], || format!("is asked {line:?}"));
         cluster.write(client, &encoded(&line), false);
     }
@@ -141,10 +144,11 @@ impl Searchers {
         }
         let [a, b] = [(); 2].map(|()| key(cluster.rng().below(KEYS as u64) as usize));
         let (index, _) = INDEXES[cluster.rng().below(2) as usize];
-        let (tag, millis) =
-            (DOCUMENT_TAGS[cluster.rng().below(2) as usize], 1 + cluster.rng().below(400));
+        let tag = DOCUMENT_TAGS[cluster.rng().below(2) as usize];
+        let millis = 1 + cluster.rng().below(400);
         let number = cluster.moment();
-        let (mut vector, mut schema) = (String::new(), String::from("n NUMERIC t TAG"));
+        let mut vector = String::new();
+        let mut schema = String::from("n NUMERIC t TAG");
         if cluster.plan().has(Feature::HybridSearch) {
             vector = format!(" v {}", cluster.rng().below(10));
             schema += " v VECTOR FLAT 6 TYPE UINT8 DIM 1 DISTANCE_METRIC L2";
@@ -225,7 +229,8 @@ impl Searchers {
             _ => return Err(("a query finds each key once", format!("{query:?}: {reply:?}"))),
         };
         let searcher = &mut self.all[at];
-        (searcher.is_content, searcher.lacks_index) = (cluster.is_calm(), found.is_none());
+        searcher.is_content = cluster.is_calm();
+        searcher.lacks_index = found.is_none();
         let sent_at = searcher.cursor.take().map_or(sent_at, |cursor| cursor.opened_at);
         self.answers.push(Answer { query, during: [sent_at, cluster.now()], found });
         Ok(())
@@ -267,8 +272,8 @@ fn draws_series(cluster: &mut impl Cluster) -> bool {
 /// Commands that change time series, at the same keys as the documents.
 fn draw_series_changes(cluster: &mut impl Cluster) -> Vec<String> {
     let [a, b] = [(); 2].map(|()| key(cluster.rng().below(KEYS as u64) as usize));
-    let (tag, millis) =
-        (DOCUMENT_TAGS[cluster.rng().below(2) as usize], 1 + cluster.rng().below(400));
+    let tag = DOCUMENT_TAGS[cluster.rng().below(2) as usize];
+    let millis = 1 + cluster.rng().below(400);
     let time = cluster.moment();
     let add = |key: &str| format!("TS.ADD {key} {time} 1 LABELS of searchers t {tag}");
     let line = match cluster.rng().below(32) {
@@ -388,7 +393,8 @@ fn found_in(items: &[Seen]) -> Option<BTreeMap<usize, Option<u64>>> {
 /// each follows from its document's two ranks among all of them.
 fn fused_in(items: &[Seen]) -> Option<BTreeMap<usize, Option<u64>>> {
     let [_, Seen::Integer(total), _, Seen::List(results), ..] = items else { return None };
-    let (mut found, mut rows) = (BTreeMap::new(), Vec::new());
+    let mut found = BTreeMap::new();
+    let mut rows = Vec::new();
     for result in results {
         let Seen::List(row) = result else { return None };
         let [_, Seen::Value(name), _, Seen::Value(score), _, Seen::Value(vector), fields @ ..] =

@@ -58,7 +58,8 @@ pub struct TemporaryUser {
 impl TemporaryUser {
     /// Forgets its index, which a restored group may lack.
     pub fn start_over(&mut self) {
-        (self.step, self.awaited) = (TemporaryStep::Create, 0);
+        self.step = TemporaryStep::Create;
+        self.awaited = 0;
     }
 
     /// True until its last index has gone in calm.
@@ -80,7 +81,8 @@ impl TemporaryUser {
         }
         let pause = Duration::from_micros(1 + cluster.rng().below(PAUSE_MICROS));
         cluster.wake_after(pause, SimEvent::TemporaryTurn);
-        let (client, awaited) = (self.client, self.awaited);
+        let client = self.client;
+        let awaited = self.awaited;
         let may_come = cluster.is_connected(client) && cluster.now() < self.sent_at + REPLY_TIMEOUT;
         if awaited > 0 {
             match take_all(cluster.received(client), awaited) {
@@ -107,7 +109,8 @@ impl TemporaryUser {
         cluster.trace(client, [62, 0, 0], || format!("is asked {lines:?}"));
         let bytes: Vec<u8> = lines.iter().flat_map(|line| encoded(line)).collect();
         cluster.write(client, &bytes, false);
-        (self.sent_at, self.awaited) = (cluster.now(), lines.len());
+        self.sent_at = cluster.now();
+        self.awaited = lines.len();
         Ok(())
     }
 
@@ -151,7 +154,8 @@ impl TemporaryUser {
         match (self.step, replies) {
             (TemporaryStep::Create, [.., Ok(Seen::Done)]) if replies.iter().all(Result::is_ok) => {
                 let until = cluster.now() + Duration::from_micros(cluster.rng().below(USE_MICROS));
-                (self.step, self.used_at) = (TemporaryStep::Use(until), self.sent_at);
+                self.step = TemporaryStep::Use(until);
+                self.used_at = self.sent_at;
             }
             (TemporaryStep::Use(_) | TemporaryStep::Idle, [Err(error)])
                 if error.ends_with("no such index") || error == "Unknown index name" =>
