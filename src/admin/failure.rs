@@ -4,6 +4,7 @@ use std::fmt::Display;
 use std::io;
 use std::path::Path;
 
+use nodesync_node::DAMAGE_REMEDY;
 use nodesync_node::config::{CallError, ConnectionArgs, ConnectionInfo, Denial};
 use nodesync_raft::wal::{DataDirError, WalError};
 use nodesync_storage::LoadError;
@@ -138,6 +139,10 @@ impl Failure {
     pub fn log(dir: &Path) -> impl FnOnce(WalError) -> Failure {
         move |error| match error {
             WalError::Full | WalError::Io(_) => Failure::at(dir)(error),
+            WalError::Corrupt { .. } => Failure::data(format!(
+                "{}: {error}. Acknowledged data may be lost here. {DAMAGE_REMEDY}",
+                dir.display()
+            )),
             error => Failure::data(format!("{}: {error}", dir.display())),
         }
     }

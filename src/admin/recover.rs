@@ -97,19 +97,23 @@ pub fn run(args: RecoverArgs) -> Result<(), Failure> {
 
 /// Reads the directory. If its log is damaged, the second result has the part that is dropped.
 fn read(config: &Config, drops_damaged: bool) -> Result<Option<(Survivor, SalvagedLog)>, Failure> {
-    let fault = match Survivor::read(&config.dir) {
-        Ok(Some(survivor)) if drops_damaged && survivor.last == 0 => "the log is missing".into(),
-        Ok(None) if drops_damaged => "the identity is missing".into(),
-        Err(failure) if drops_damaged => failure.text,
-        read => return Ok(read?.map(|survivor| (survivor, SalvagedLog::default()))),
+    let intact = |survivor| (survivor, SalvagedLog::default());
+    if !drops_damaged {
+        return Ok(Survivor::read(&config.dir)?.map(intact));
+    }
+    // The operator has chosen the remedy already, so the message gives no advice.
+    let describe = |error| Failure::data(format!("{}: {error}", config.dir.display()));
+    let fault = match Survivor::read_with(&config.dir, describe) {
+        Ok(Some(survivor)) if survivor.last > 0 => return Ok(Some(intact(survivor))),
+        Ok(Some(_)) => "the log is missing".into(),
+        Ok(None) => "the identity is missing".into(),
+        Err(failure) => failure.text,
     };
     let rest = damage::read_log(config)?;
     if rest.is_some() {
         println!(
-            "Damaged: {}.\nWrites in unreadable parts of the log cannot be listed. They are LOST \
-             unless the snapshot has them.",
-            // The advice after it is for those who have not chosen this command.
-            fault.split(". Acknowledged").next().unwrap_or_default()
+            "Damaged: {fault}.\nWrites in unreadable parts of the log cannot be listed. They are \
+             LOST unless the snapshot has them."
         );
     }
     Ok(rest)

@@ -34,8 +34,16 @@ pub struct Survivor {
 impl Survivor {
     /// Reads the directory's log. `None` if no node has started from it.
     pub fn read(dir: &Path) -> Result<Option<Survivor>, Failure> {
+        Survivor::read_with(dir, Failure::log(dir))
+    }
+
+    /// Reads the directory. `describe` makes the failure for a log that cannot be used.
+    pub fn read_with(
+        dir: &Path,
+        describe: impl FnOnce(WalError) -> Failure,
+    ) -> Result<Option<Survivor>, Failure> {
         let Some(survey) = Survey::of(dir)? else { return Ok(None) };
-        let (log, recovered) = survey.log().map_err(Failure::log(dir))?;
+        let (log, recovered) = survey.log().map_err(describe)?;
         Survivor::new(dir, survey, log, recovered).map(Some)
     }
 

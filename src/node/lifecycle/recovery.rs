@@ -28,9 +28,10 @@ use crate::threading::stop::Fatal;
 /// The pieces of key files that wait between the two threads of a start.
 const PIECES_AHEAD: usize = 16;
 
-const DAMAGE_REMEDY: &str = "Move this node's data directory away and start it with an empty one, \
-                             so that it learns from its peers. Only if no member is sound, \
-                             `nodesync recover --drop-damaged` saves the rest";
+/// The advice to an operator whose data directory is damaged.
+pub const DAMAGE_REMEDY: &str = "Move this node's data directory away and start it with an empty \
+                                 one, so that it learns from its peers. Only if no member is \
+                                 sound, `nodesync recover --drop-damaged` saves the rest";
 
 /// A node's durable state, opened.
 pub struct Recovery {
@@ -289,9 +290,10 @@ pub fn data_dir_error(error: &DataDirError) -> Fatal {
 fn wal_error(config: &Config, error: &WalError) -> Fatal {
     let text = format!("{}: {error}", config.dir.display());
     match error {
-        WalError::Corrupt { .. } | WalError::NewerFormat { .. } | WalError::OlderFormat { .. } => {
-            Fatal::Data(text)
+        WalError::Corrupt { .. } => {
+            Fatal::Data(format!("{text}. Acknowledged data may be lost here. {DAMAGE_REMEDY}"))
         }
+        WalError::NewerFormat { .. } | WalError::OlderFormat { .. } => Fatal::Data(text),
         WalError::Full | WalError::Io(_) => Fatal::Io(text),
     }
 }

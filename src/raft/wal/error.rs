@@ -9,11 +9,7 @@ use thiserror::Error;
 #[derive(Debug, Error)]
 pub enum WalError {
     /// The disk has lost or changed synced bytes. Nothing on it has been altered.
-    #[error(
-        "{file}: damaged at offset {offset}: {what}. Acknowledged data may be lost here: move this \
-         node's data directory away and start with an empty one, so that it learns from its peers. \
-         Only if no member is sound, `nodesync recover --drop-damaged` saves the rest"
-    )]
+    #[error("{file}: damaged at offset {offset}: {what}")]
     Corrupt {
         /// The segment's file name.
         file: String,
