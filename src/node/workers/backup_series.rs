@@ -16,6 +16,7 @@ use nodesync_base::types::{Founding, UnixTime};
 use nodesync_raft::wal::{Disk, FileDisk, UNFINISHED};
 use nodesync_storage::Expendable;
 use nodesync_storage::archive::objects::{self, Object, ObjectStore};
+use nodesync_storage::archive::upload::LocationRecord;
 use nodesync_store::BackupFile;
 
 use crate::config::BackupPlan;
@@ -49,9 +50,8 @@ impl<'a> Series<'a> {
         founding: Founding,
     ) -> io::Result<Series<'a>> {
         let record = FileDisk::new(&shared.config.dir).read(RECORD).unwrap_or_default();
-        let record = String::from_utf8_lossy(&record);
-        let mut id = record.lines().next().and_then(Founding::parse_id).unwrap_or(founding.id);
-        let addresses = Vec::from_iter(record.lines().skip(1).map(String::from));
+        let LocationRecord { number, addresses } = LocationRecord::parse(&record);
+        let mut id = number.unwrap_or(founding.id);
         if shared.location().has_left(&addresses) {
             log::warn!(target: "NodeSync", "This node has moved, and keeps its earlier backups");
             id = getrandom::u64().map_err(io::Error::other)?;
@@ -87,7 +87,7 @@ impl<'a> Series<'a> {
             return;
         }
         let path = self.shared.config.dir.join(RECORD);
-        let record = format!("{:016x}\n{}\n", self.id, addresses.join("\n"));
+        let record = LocationRecord::format(self.id, &addresses);
         // A full disk must not prevent a backup, so the next call tries again.
         if replace(&path, 0, 0o600, |file| file.write_all(record.as_bytes())).is_ok() {
             self.addresses = addresses;

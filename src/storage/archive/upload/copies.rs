@@ -7,7 +7,7 @@
 use std::io::{self, ErrorKind};
 
 use super::audit::unless_lost;
-use super::member::{LocalData, Location};
+use super::member::{LocalData, Location, LocationRecord};
 use crate::archive::folder::LogFolder;
 use crate::archive::names::{self, Note};
 
@@ -33,9 +33,7 @@ impl AddressRecord {
         let own = local.location();
         let path = path(folder, own.directory);
         let text = unless_lost(folder.store.read(&path))?.unwrap_or_default();
-        let text = String::from_utf8_lossy(&text);
-        let mut lines = text.lines().map(String::from);
-        let (boot, stored) = (lines.next().and_then(|it| it.parse().ok()), Vec::from_iter(lines));
+        let LocationRecord { number: boot, addresses: stored } = LocationRecord::parse(&text);
         if own.has_left(&stored) {
             // The two have parted before either had a record, so this one may be the original.
             if boot.is_some_and(|it| matches!(own.boots.binary_search(&it), Err(1..)))
@@ -51,7 +49,8 @@ impl AddressRecord {
             );
             return Err(folder.error(ErrorKind::InvalidData, &path, &reason));
         }
-        (self.is_checked, self.stored) = (true, stored);
+        self.is_checked = true;
+        self.stored = stored;
         Ok(())
     }
 
@@ -59,7 +58,7 @@ impl AddressRecord {
     pub fn update(&mut self, folder: &LogFolder, local: &dyn LocalData) -> io::Result<()> {
         let Location { directory, boots, addresses } = local.location();
         if addresses != self.stored {
-            let text = format!("{}\n{}\n", boots.last().unwrap_or(&0), addresses.join("\n"));
+            let text = LocationRecord::format(boots.last().copied().unwrap_or(0), &addresses);
             folder.put(&path(folder, directory), &[text.into()])?;
             self.stored = addresses;
         }

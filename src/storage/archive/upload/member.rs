@@ -132,6 +132,32 @@ impl Location {
     }
 }
 
+/// The stored addresses of a [`Location`], from which a later start learns whether it has moved.
+///
+/// As text it is the number in 16 hexadecimal digits, and then one address on each line.
+#[derive(Debug, Default)]
+pub struct LocationRecord {
+    /// A number that the writer keeps with the addresses. `None` if it is missing or damaged.
+    pub number: Option<u64>,
+    /// The addresses of the group.
+    pub addresses: Vec<String>,
+}
+
+impl LocationRecord {
+    /// The text of a record.
+    pub fn format(number: u64, addresses: &[String]) -> String {
+        format!("{number:016x}\n{}\n", addresses.join("\n"))
+    }
+
+    /// Reads a record. An empty text has neither a number nor addresses.
+    pub fn parse(text: &[u8]) -> LocationRecord {
+        let text = String::from_utf8_lossy(text);
+        let mut lines = text.lines();
+        let number = lines.next().and_then(Founding::parse_id);
+        LocationRecord { number, addresses: lines.map(String::from).collect() }
+    }
+}
+
 /// A member's own log and snapshots.
 pub trait LocalData {
     /// About `bytes_max` of committed entries from `first` on: at least one, if there is any.

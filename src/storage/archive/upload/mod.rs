@@ -28,5 +28,5 @@ mod tests;
 
 pub use audit::unless_lost;
 pub use entries::EntryUploader;
-pub use member::{LocalData, Location, MemberView, Next, Schedule};
+pub use member::{LocalData, Location, LocationRecord, MemberView, Next, Schedule};
 pub use snapshots::{SnapshotProgress, SnapshotUploader};
