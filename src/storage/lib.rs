@@ -61,7 +61,7 @@ mod write;
 
 pub use files::{FileSource, Limits, LoadError, StoredFile, Tiering};
 pub use index_files::IndexFiles;
-pub use part::{Pace, SnapshotReader, SnapshotWriter};
+pub use part::{Pace, SnapshotWriter};
 pub use pin::Pinned;
 pub use promise_file::read_promises;
 pub use read::{Pieces, ReadAhead, find_unreadable, load, load_spilling, verify, visit};

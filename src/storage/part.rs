@@ -10,7 +10,7 @@ use std::io::{self, Read, Write};
 use std::sync::Arc;
 
 use nodesync_base::types::Index;
-use nodesync_raft::wal::{Disk, UNFINISHED, data_file_name};
+use nodesync_raft::wal::{Disk, FileReader, UNFINISHED, data_file_name};
 use xxhash_rust::xxh3::Xxh3;
 
 use super::files::{FileSink, NewFile, StoredFile};
@@ -24,22 +24,6 @@ const DISCARD_BYTES: u64 = 1 << 20;
 
 /// Called after each write of a snapshot. It may rest, or end the snapshot with an error.
 pub type Pace<'a> = &'a dyn Fn() -> io::Result<()>;
-
-/// A snapshot as a stream of bytes.
-#[derive(Debug)]
-pub struct SnapshotReader<D: Disk> {
-    disk: Arc<D>,
-    file: D::File,
-    offset: u64,
-}
-
-impl<D: Disk> Read for SnapshotReader<D> {
-    fn read(&mut self, bytes: &mut [u8]) -> io::Result<usize> {
-        let len = self.disk.read_at(&self.file, self.offset, bytes)?;
-        self.offset += len as u64;
-        Ok(len)
-    }
-}
 
 /// A snapshot that is being written. Dropping it removes its file unless that is finished.
 #[derive(Debug)]
@@ -77,10 +61,10 @@ impl<D: Disk> SnapshotWriter<D> {
     ///
     /// # Errors
     /// The disk's.
-    pub fn read(&self) -> io::Result<SnapshotReader<D>> {
+    pub fn read(&self) -> io::Result<FileReader<D>> {
         let name = self.name.as_deref().unwrap_or_default();
         let file = self.disk.open(name)?;
-        Ok(SnapshotReader { disk: Arc::clone(&self.disk), file, offset: 0 })
+        Ok(FileReader::new(Arc::clone(&self.disk), file))
     }
 
     /// Reads the file once, and frees its space on the way. So its values can go into other files
@@ -93,9 +77,9 @@ impl<D: Disk> SnapshotWriter<D> {
     ///
     /// # Errors
     /// The disk's.
-    pub fn read_last(&self, len: u64) -> io::Result<SnapshotReader<D>> {
+    pub fn read_last(&self, len: u64) -> io::Result<FileReader<D>> {
         let mut reader = self.read()?;
-        reader.offset = self.offset.saturating_sub(len);
+        reader.set_offset(self.offset.saturating_sub(len));
         Ok(reader)
     }
 }
@@ -131,6 +115,7 @@ impl<D: Disk> Drop for SnapshotWriter<D> {
     }
 }
 
+/// Reads a file through its writer, and frees the bytes that it has read.
 struct Drain<D: Disk> {
     part: SnapshotWriter<D>,
     offset: u64,

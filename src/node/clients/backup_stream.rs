@@ -5,9 +5,8 @@ use std::time::Duration;
 
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, bounded};
 use nodesync_base::types::SnapshotMeta;
-use nodesync_raft::wal::FileDisk;
+use nodesync_raft::wal::{FileDisk, FileReader};
 use nodesync_service::groups::SnapshotBytes;
-use nodesync_storage::SnapshotReader;
 
 /// The bytes of one piece. The thread that sends it serves other clients too.
 pub const PIECE_BYTES: usize = 64 << 10;
@@ -24,7 +23,7 @@ pub enum BackupPart {
     /// The next bytes.
     Piece(Vec<u8>),
     /// All remaining bytes, in a file without a name.
-    Spilled(SnapshotReader<FileDisk>),
+    Spilled(FileReader<FileDisk>),
     /// The reason why no more bytes come.
     Failed(io::Error),
 }
@@ -36,7 +35,7 @@ pub struct BackupStream {
     pub meta: SnapshotMeta,
     total: u64,
     parts: Receiver<BackupPart>,
-    spilled: Option<SnapshotReader<FileDisk>>,
+    spilled: Option<FileReader<FileDisk>>,
     /// The bytes from `buffer_offset` on. Those of the latest read stay, because another group
     /// repeats a call whose response was lost.
     buffer: Vec<u8>,

@@ -4,8 +4,10 @@
 //! would survive a power cut; `write_at` promises nothing until `sync` has returned; a sector of
 //! 512 bytes is either written or not.
 
+mod file_reader;
 mod unlinked;
 
+pub use file_reader::FileReader;
 pub use unlinked::{UnlinkedFile, keep_whole};
 
 use std::fmt::Debug;

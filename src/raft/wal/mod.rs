@@ -75,7 +75,7 @@ mod tests;
 pub use data_dir::{
     Crashes, DataDir, DataDirError, FileWatch, LOCK, PreloadMark, StartTrace, Survey,
 };
-pub use disk::{Disk, FileDisk, UnlinkedFile, keep_whole};
+pub use disk::{Disk, FileDisk, FileReader, UnlinkedFile, keep_whole};
 pub use error::{WalError, naming};
 pub use identity::Identity;
 pub use offline::OfflineLog;

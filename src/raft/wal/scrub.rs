@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-use super::disk::Disk;
+use super::disk::{Disk, FileReader};
 use super::frame::{self, FrameCheck, Place};
 use super::segment::{self, Start};
 
@@ -57,7 +57,10 @@ impl<D: Disk> LogScrubber<D> {
         let name = segment::name(number);
         let read = match self.disk.open_to_read(&name) {
             // A read may have met a direct write, which repeats the last block.
-            Ok(file) => self.read(&file, number, end).or_else(|_| self.read(&file, number, end)),
+            Ok(file) => {
+                let mut reader = FileReader::new(Arc::clone(&self.disk), file);
+                self.read(&mut reader, number, end).or_else(|_| self.read(&mut reader, number, end))
+            }
             // The process may be out of file descriptors.
             Err(error) if error.kind() != ErrorKind::NotFound => return Ok(0),
             Err(error) => Err(error),
@@ -73,16 +76,18 @@ impl<D: Disk> LogScrubber<D> {
         }
     }
 
-    fn read(&self, file: &D::File, number: u64, end: u64) -> io::Result<()> {
+    fn read(&self, reader: &mut FileReader<D>, number: u64, end: u64) -> io::Result<()> {
         // The next start may read the device, so the page cache proves nothing.
-        self.disk.forget(file, 0, end);
-        let stream = FileStream { disk: &*self.disk, file, offset: 0 }.take(end);
+        self.disk.forget(reader.file(), 0, end);
+        let file_len = self.disk.len(reader.file())?;
+        reader.set_offset(0);
+        let stream = reader.take(end);
         let mut input = BufReader::with_capacity(READ_LEN.min(end as usize), stream);
         let damage = |offset| io::Error::other(format!("damaged at offset {offset}"));
         let mut head = [0; segment::HEADER_LEN];
         input.read_exact(&mut head)?;
         let Start::Header(header) = Start::of(&head) else { return Err(damage(0)) };
-        if self.disk.len(file)? < header.len {
+        if file_len < header.len {
             return Err(io::Error::other("the file was cut"));
         }
         let place = Place { log_id: self.log_id, segment: number };
@@ -102,19 +107,5 @@ impl<D: Disk> LogScrubber<D> {
             offset += len;
         }
         Ok(())
-    }
-}
-
-struct FileStream<'a, D: Disk> {
-    disk: &'a D,
-    file: &'a D::File,
-    offset: u64,
-}
-
-impl<D: Disk> Read for FileStream<'_, D> {
-    fn read(&mut self, bytes: &mut [u8]) -> io::Result<usize> {
-        let len = self.disk.read_at(self.file, self.offset, bytes)?;
-        self.offset += len as u64;
-        Ok(len)
     }
 }

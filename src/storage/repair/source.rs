@@ -12,12 +12,12 @@ use nodesync_base::clock::Now;
 use nodesync_base::codec::ByteForm;
 use nodesync_base::types::{NodeId, Record};
 use nodesync_base::values::cold;
-use nodesync_raft::wal::Disk;
+use nodesync_raft::wal::{Disk, FileReader};
 use nodesync_store::Snapshot;
 
 use super::host::Host;
 use super::message::{BUCKETS_MAX, RepairMessage, Request, Response, bucket_of, bucket_sums, pack};
-use crate::{SnapshotReader, SnapshotWriter};
+use crate::SnapshotWriter;
 
 /// A session ends after this time without a call.
 const IDLE_MAX: Duration = Duration::from_secs(30);
@@ -41,7 +41,7 @@ enum SourceStage<D: Disk> {
     Closed,
     Comparing(Box<Comparison>),
     /// Dropping the writer removes the file.
-    Sending(SnapshotWriter<D>, SnapshotReader<D>),
+    Sending(SnapshotWriter<D>, FileReader<D>),
 }
 
 struct Comparison {
