@@ -15,7 +15,7 @@ use nodesync_base::types::{Date, Founding, MemberChange, NodeId, Unchangeable, j
 use nodesync_client::tls::{Certificates, Demand, NotAfter, Tls};
 use nodesync_protocol::ServerInfo;
 use nodesync_raft::replica::{Input, Status};
-use nodesync_raft::wal::{DataDir, FileDisk, LogScrubber, StartTrace};
+use nodesync_raft::wal::{DataDir, FileDisk, FileWatch, LogScrubber, StartTrace};
 use nodesync_raft::wire::handshake;
 use nodesync_script::STACK_BYTES_MIN;
 use nodesync_service::Feed;
@@ -156,6 +156,14 @@ pub(crate) struct Shared {
 }
 
 impl Shared {
+    /// Stops the node if its data directory was removed or replaced. Returns true if so.
+    pub fn stop_if_directory_lost(&self) -> bool {
+        let Some(lost) = FileWatch::new(&self.config.dir, self.boot).lost() else { return false };
+        // Writes into deleted files succeed, but the data is lost when the process ends.
+        self.stop.fail(Fatal::Io(lost));
+        true
+    }
+
     /// Waits until the log has its id. `None` if the node stops first.
     pub fn await_founding(&self) -> Option<Founding> {
         loop {

@@ -11,7 +11,7 @@ use crossbeam_channel::{Receiver, bounded};
 use nodesync_base::clock::Now;
 use nodesync_base::types::NodeId;
 use nodesync_raft::replica::{Input, RepairInput, RepairStatus};
-use nodesync_raft::wal::{FileDisk, FileWatch, LogScrubber};
+use nodesync_raft::wal::{FileDisk, LogScrubber};
 use nodesync_storage::Scrubber;
 use nodesync_storage::repair::{FetchedState, Host, Repair, RepairEvent};
 use nodesync_store::{GoodCopy, Snapshot};
@@ -19,7 +19,6 @@ use nodesync_store::{GoodCopy, Snapshot};
 use crate::process::files::{FileSnapshots, OutgoingSnapshot};
 use crate::state::queues::{ApplyJob, SnapshotHold, SnapshotWork};
 use crate::state::shared::Shared;
-use crate::threading::stop::Fatal;
 
 const INTERVAL: Duration = Repair::<FileDisk>::INTERVAL;
 
@@ -94,10 +93,8 @@ impl Host<FileDisk> for NodeHost<'_> {
 
     fn step(&mut self, input: RepairInput) {
         // A whole directory that has gone takes no new segment either.
-        if input == RepairInput::LogDamaged
-            && let Some(lost) = FileWatch::new(&self.shared.config.dir, self.shared.boot).lost()
-        {
-            return self.shared.stop.fail(Fatal::Io(lost));
+        if input == RepairInput::LogDamaged && self.shared.stop_if_directory_lost() {
+            return;
         }
         self.shared.core.step([Input::Repair(input)]);
     }

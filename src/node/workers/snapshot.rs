@@ -159,10 +159,7 @@ pub fn run(shared: &Shared, work: &Receiver<SnapshotWork>) {
             mem::take(&mut held).free(&mut held);
             // The allocator looks for pages to give back only when it is called.
             mimalloc::collect(false);
-            // Writes into deleted files succeed, but the data is lost when the process ends.
-            if let Some(lost) = watch.lost() {
-                shared.stop.fail(Fatal::Io(lost));
-            }
+            shared.stop_if_directory_lost();
             note_sizes(shared, &watch);
         }
     }
