@@ -258,7 +258,7 @@ impl DiskState {
         *self.used_bytes.get_or_init(|| named.map(|content| content.seen.len() as u64).sum())
     }
 
-    fn has_room(&self, len: u64) -> io::Result<()> {
+    fn has_space(&self, len: u64) -> io::Result<()> {
         if len > 0 && self.capacity_bytes.is_some_and(|limit| self.used_bytes() + len > limit) {
             return Err(io::Error::new(ErrorKind::StorageFull, "the disk is full"));
         }
@@ -379,7 +379,7 @@ impl Disk for MemoryDisk {
 
     fn create(&self, name: &str, len: u64) -> io::Result<()> {
         let mut state = self.0.lock();
-        state.has_room(len)?;
+        state.has_space(len)?;
         state.change(Some(InDoubt::Create(name.to_owned(), len as usize)))?;
         state.add(name, len as usize);
         Ok(())
@@ -448,7 +448,7 @@ impl Disk for MemoryDisk {
         if end > len && (!content.grows || offset > len) {
             return Err(io::Error::other("a write beyond the end of a preallocated file"));
         }
-        state.has_room(end.saturating_sub(len))?;
+        state.has_space(end.saturating_sub(len))?;
         // A write that the stop interrupts may reach the disk: `power_cut` decides.
         if (done.is_ok() || interrupted)
             && let Some(content) = state.files.get_mut(file)

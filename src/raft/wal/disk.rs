@@ -42,7 +42,7 @@ pub trait Disk: Send + Sync {
 
     /// Makes a file of `len` zeros whose blocks are allocated, so that writing into it changes no
     /// metadata and a sync has none to write. On an error no file is left; `StorageFull` and
-    /// `QuotaExceeded` mean that there was no room.
+    /// `QuotaExceeded` mean that there was no space.
     fn create(&self, name: &str, len: u64) -> io::Result<()>;
 
     /// As [`Disk::create`], for a file that is written once. Its blocks are only reserved, so the

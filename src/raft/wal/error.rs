@@ -44,8 +44,8 @@ pub enum WalError {
         /// The format known here.
         supported: u8,
     },
-    /// The disk has no room for another segment. Nothing is lost: the batch waits in memory, and
-    /// `commit` may be called again when there is room.
+    /// The disk has no space for another segment. Nothing is lost: the batch waits in memory, and
+    /// `commit` may be called again when there is space.
     #[error("no space on the disk for another log segment")]
     Full,
     /// The disk failed. Only a restart can tell which bytes are on it.

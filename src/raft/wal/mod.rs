@@ -41,11 +41,11 @@
 //! - After a failed write or sync the state of the file is unknown, so the log refuses all further
 //!   work; a failed sync is never retried. A full disk is the exception: it shows while a segment
 //!   is being made, before anything depends on that segment, and `commit` may be called again.
-//!   (This holds on a file system that writes in place. One that copies on write reserves no room.)
+//!   (This holds on a file system that writes in place. Copy-on-write reserves no space.)
 //! - At most one write is in flight, from one thread.
 //!
 //! # Left out
-//! Compression; several logs in one file (the format has room: each record carries its group).
+//! Compression; several logs in one file (the format allows it: each record carries its group).
 //! A start repairs no damage. A running node replaces a damaged segment by a snapshot (`scrub.rs`),
 //! and a tool saves the rest of a damaged log (`salvage.rs`).
 
@@ -383,8 +383,8 @@ impl<D: Disk> Wal<D> {
         self.commit_leaving(frame::CLOSE_LEN)
     }
 
-    /// Commits the batch and leaves at least `room` bytes free in its segment.
-    fn commit_leaving(&mut self, room: usize) -> Result<(), WalError> {
+    /// Commits the batch and leaves at least `reserve` bytes free in its segment.
+    fn commit_leaving(&mut self, reserve: usize) -> Result<(), WalError> {
         // A failed fsync marks the pages clean on Linux: a second one would report success for
         // bytes that never reached the disk.
         if self.failed {
@@ -393,7 +393,7 @@ impl<D: Disk> Wal<D> {
         if self.pending_bytes() == 0 {
             return Ok(());
         }
-        let committed = self.commit_batch(room);
+        let committed = self.commit_batch(reserve);
         self.failed = matches!(committed, Err(WalError::Io(_)));
         // A follower can do with a snapshot, but no write can do without space.
         if let (Err(WalError::Full), Some(after)) = (&committed, &mut self.retained_after) {
@@ -412,7 +412,7 @@ impl<D: Disk> Wal<D> {
         if !self.is_new() {
             self.record_range()?;
             frame::put_close(&mut self.batch.frames, self.options.group);
-            // The commit has left room for the close record: closing works on a full disk.
+            // The commit has left space for the close record: closing works on a full disk.
             self.commit_leaving(0)?;
         }
         Ok(())
@@ -427,7 +427,7 @@ impl<D: Disk> Wal<D> {
         self.spares.fit(bytes)
     }
 
-    /// True if there is a spare segment, so that the next roll needs no room.
+    /// True if there is a spare segment, so that the next roll needs no space.
     pub fn has_spare(&self) -> bool {
         self.spares.is_ready()
     }
@@ -438,12 +438,12 @@ impl<D: Disk> Wal<D> {
         self.spares.wanted(self.current.as_ref()?.end > self.segments.back()?.len / 2)
     }
 
-    fn commit_batch(&mut self, room: usize) -> Result<(), WalError> {
-        let rolls = !self.fits(room) || self.leaves_bulk_segment();
+    fn commit_batch(&mut self, reserve: usize) -> Result<(), WalError> {
+        let rolls = !self.fits(reserve) || self.leaves_bulk_segment();
         if rolls {
             // A commit that adds a segment must be free to drop one, or a busy log would only grow.
             self.unlinked = UnlinkedFile::default();
-            self.roll(room)?;
+            self.roll(reserve)?;
         }
         self.write_batch()?;
         if rolls {
@@ -479,12 +479,12 @@ impl<D: Disk> Wal<D> {
         Ok(())
     }
 
-    /// True if the current segment has room for the batch, and for `room` bytes after it.
-    fn fits(&self, room: usize) -> bool {
+    /// True if the current segment has space for the batch, and for `reserve` bytes after it.
+    fn fits(&self, reserve: usize) -> bool {
         let (Some(current), Some(segment)) = (&self.current, self.segments.back()) else {
             return false;
         };
-        let need = self.pending_bytes() + room;
+        let need = self.pending_bytes() + reserve;
         let is_damaged = segment.number <= self.scrub.lock().damaged;
         !self.is_outdated && !is_damaged && current.end + need as u64 <= segment.len
     }
@@ -495,7 +495,7 @@ impl<D: Disk> Wal<D> {
             && self.has_spare()
     }
 
-    /// Makes the file of a bulk segment with room for `need` bytes, if the load calls for one.
+    /// Makes the file of a bulk segment with space for `need` bytes, if the load calls for one.
     fn make_bulk_file(&self, need: u64) -> Option<(String, u64)> {
         let len = self.options.segment_bytes;
         if need > len || !self.lengths.begin_bulk(len, self.disk.free_bytes()) {
@@ -505,13 +505,13 @@ impl<D: Disk> Wal<D> {
         self.spares.reserve(len).ok()
     }
 
-    /// Begins a segment with room for the batch and `room` bytes after it, and writes the preamble
-    /// into it.
-    fn roll(&mut self, room: usize) -> Result<(), WalError> {
+    /// Begins a segment with space for the batch and `reserve` bytes after it, and writes the
+    /// preamble into it.
+    fn roll(&mut self, reserve: usize) -> Result<(), WalError> {
         let number = self.segments.back().map_or(1, |segment| segment.number + 1);
         let mut preamble = self.restated(number);
-        let need = preamble.len() + self.pending_bytes() + room;
-        // Making the file is the only step that needs new room. Until it has its name, nothing
+        let need = preamble.len() + self.pending_bytes() + reserve;
+        // Making the file is the only step that needs new space. Until it has its name, nothing
         // refers to it, so a full disk leaves the log as it was.
         let bulk_file = self.make_bulk_file(need as u64);
         let is_bulk = bulk_file.is_some();
@@ -543,7 +543,7 @@ impl<D: Disk> Wal<D> {
         Ok(())
     }
 
-    /// Room for the header of segment `number`, and the restated state, which precedes the records
+    /// Space for the header of segment `number`, and the restated state, which precedes the records
     /// of its first batch and belongs to that batch.
     fn restated(&self, number: u64) -> Vec<u8> {
         let WalOptions { log_id, group, .. } = self.options;

@@ -77,7 +77,7 @@ fn numbers_in(name: &str, suffix: &str) -> Option<(u64, u64)> {
     number(first).zip(number(second))
 }
 
-/// True if the error means that there was no room on the disk.
+/// True if the error means that there was no space on the disk.
 pub fn is_full(error: &io::Error) -> bool {
     matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded)
 }

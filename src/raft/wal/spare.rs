@@ -78,7 +78,7 @@ impl<D: Disk> Spares<D> {
         Ok(())
     }
 
-    /// A file of zeros or old frames with room for `len` bytes, to be renamed to a segment: a
+    /// A file of zeros or old frames with space for `len` bytes, to be renamed to a segment: a
     /// spare, or a new file if no spare is large enough. Returns its name and length. On an error
     /// nothing has changed.
     pub(super) fn take_or_make(&self, len: u64, is_first: bool) -> io::Result<(String, u64)> {
@@ -113,7 +113,7 @@ impl<D: Disk> Spares<D> {
     /// Keeps the file `name` of `len` bytes as a spare, or removes it.
     pub(super) fn recycle(&self, name: &str, len: u64) -> io::Result<UnlinkedFile> {
         let mut inventory = self.inventory.lock();
-        // An oversized segment would keep its room for good: only standard lengths are recycled.
+        // An oversized segment would keep its space for good: only standard lengths are recycled.
         if len != self.len || inventory.ready.len() >= self.count_max {
             drop(inventory);
             return self.disk.unlink(name);

@@ -140,8 +140,8 @@ mod tests {
         let (mut gathered, mut piece) = (Gathered::default(), Vec::new());
         while long.put_pieces(1, &mut piece) {
             assert_eq!(gathered.take(&piece[HEAD_LEN..], LEN), Ok(Some(None)));
-            let has_room_for_all = gathered.bytes.capacity() >= LEN;
-            assert_eq!(has_room_for_all, gathered.bytes.len() > LONG_LEN);
+            let has_full_capacity = gathered.bytes.capacity() >= LEN;
+            assert_eq!(has_full_capacity, gathered.bytes.len() > LONG_LEN);
             piece.clear();
         }
         assert_eq!(gathered.take(&piece[HEAD_LEN..], LEN), Ok(Some(Some(vec![7; LEN].into()))));

@@ -36,7 +36,7 @@ fn a_full_disk_loses_nothing_and_the_commit_may_be_tried_again() {
 }
 
 #[test]
-fn a_log_that_could_commit_has_room_to_close() {
+fn a_log_that_could_commit_has_space_to_close() {
     for len in 550..700 {
         let disk = Arc::new(MemoryDisk::new());
         disk.set_capacity(Some(1024));
