@@ -10,7 +10,7 @@
 //! is opaque to it. For the few facts that admission needs it asks a [`replica::Classifier`], which
 //! `nodesync-service` implements.
 //!
-//! Begin with [`replica::Replica::step`], then read the essay in `replica/raft/mod.rs`.
+//! Begin with Raft itself in `replica/raft/mod.rs`, then read [`replica::Replica::step`].
 
 #![warn(clippy::unwrap_used)]
 

@@ -34,7 +34,7 @@ use nodesync::wire::{self, Frame, LongMessage};
 /// Variants outside of commands that came after the last release, each with the file that guards
 /// it: a node may write one only above [`Level::RELEASED`]. (A command states its level itself.)
 const UNRELEASED: &[&str] = &[
-    "Timing",     // raft/replica/latency.rs
+    "Timing",     // raft/replica/dispatch/heartbeats.rs
     "CommitTime", // service/groups/latency_poll.rs
 ];
 

@@ -1,6 +1,6 @@
 //! The conditions that a leader reports of its group's leadership.
 
-use nodesync_raft::replica::raft::flapping::ELECTIONS_WINDOW;
+use nodesync_raft::replica::ELECTIONS_WINDOW;
 
 use super::condition::{Condition, ConditionKind as Kind};
 use super::report::{PeerReport, Report};

@@ -12,13 +12,13 @@
 //!    (`src/node/server_commands/members.rs:change_members`), which proposes the next list of
 //!    members (`src/base/types/members.rs:after`). `src/service/driver/events.rs:change_members`
 //!    waits until it is committed.
-//! 3. The leader appends the list unless `src/raft/replica/raft/membership.rs:members_refusal` has
+//! 3. The leader appends the list unless `src/raft/replica/dispatch/members.rs:members_refusal` has
 //!    a reason. Every replica uses the list in its log
-//!    (`src/raft/replica/raft/membership.rs:meet_members`), and `src/node/peers/roster.rs:follow`
+//!    (`src/raft/replica/dispatch/members.rs:meet_members`), and `src/node/peers/roster.rs:follow`
 //!    makes the links.
-//! 4. The newcomer finds its directory in the list (`src/raft/replica/joining.rs:join_by_list`) and
-//!    learns the log. When it has caught up, the leader proposes its vote
-//!    (`src/raft/replica/raft/membership.rs:propose_own_change`).
+//! 4. The newcomer finds its directory in the list
+//!    (`src/raft/replica/dispatch/members.rs:join_by_list`) and learns the log. When it has caught
+//!    up, the leader proposes its vote (`src/raft/replica/dispatch/members.rs:propose_own_change`).
 
 use std::net::TcpStream;
 use std::time::{Duration, Instant};

@@ -29,7 +29,8 @@ use std::time::Duration;
 use nodesync_base::clock::Now;
 use nodesync_base::types::{Index, Key, NodeId, Payload, Proposal, RequestId, control};
 
-use super::{Classifier, Effects, Replica};
+use super::Classifier;
+use super::log::Log;
 
 /// The time of a claim that names none. A proposal that has waited this long passes such claims.
 const HOLD: Duration = Duration::from_millis(50);
@@ -42,6 +43,8 @@ const HELD_BYTES_MAX: usize = 64 << 20;
 const SEARCHED_BYTES_MAX: usize = 256 << 10;
 
 /// The claims at a leader, and the proposals that wait for their ends.
+///
+/// Invariant: each waiting proposal belongs to one granted claim, and is offered again at its end.
 #[derive(Debug)]
 pub struct Claims {
     leader: NodeId,
@@ -74,10 +77,10 @@ struct Claim {
 
 /// A proposal that waits for no claim.
 #[derive(Debug)]
-struct Ready {
-    proposal: Proposal,
+pub(super) struct Ready {
+    pub proposal: Proposal,
     /// True if its entry gets the time of the entry before it.
-    keeps_time: bool,
+    pub keeps_time: bool,
 }
 
 /// The holder, the keys and the time of the claim at the head of a proposal. No time ends a claim.
@@ -94,8 +97,13 @@ fn claim_in(proposal: &Proposal) -> Option<(Holder, Vec<&[u8]>, Duration)> {
 impl Claims {
     /// The state of a new leader: nothing is claimed.
     pub fn new(leader: NodeId, classifier: &'static dyn Classifier) -> Claims {
-        let (granted, latest, unanswered) = Default::default();
-        Claims { leader, classifier, granted, latest, unanswered }
+        Claims {
+            leader,
+            classifier,
+            granted: Vec::new(),
+            latest: BTreeMap::new(),
+            unanswered: Vec::new(),
+        }
     }
 
     /// True unless a proposal can be appended as it is. Nearly all can.
@@ -113,12 +121,13 @@ impl Claims {
         self.granted.iter().map(|claim| claim.holder.node).collect()
     }
 
-    fn holds_everything(&self) -> bool {
+    /// True while a script has claimed everything.
+    pub(super) fn holds_everything(&self) -> bool {
         self.granted.iter().any(|claim| claim.keys.is_empty())
     }
 
     /// Takes a new proposal. Adds the proposals to append now to `ready`, in order.
-    fn offer(&mut self, now: Now, proposal: Proposal, ready: &mut Vec<Ready>) {
+    pub(super) fn offer(&mut self, now: Now, proposal: Proposal, ready: &mut Vec<Ready>) {
         let id = proposal.id;
         if let Some((holder, _, time)) = claim_in(&proposal) {
             let latest = self.latest.entry(holder).or_insert(id);
@@ -142,14 +151,19 @@ impl Claims {
     }
 
     /// Ends the claims whose time is over.
-    fn release(&mut self, now: Now, ready: &mut Vec<Ready>) {
+    pub(super) fn release(&mut self, now: Now, ready: &mut Vec<Ready>) {
         self.end_where(now, &|claim| claim.until <= now, ready);
     }
 
     /// Voids the claims of a node that may be dead: it would never end them.
-    fn forget(&mut self, now: Now, node: NodeId, ready: &mut Vec<Ready>) {
+    pub(super) fn forget(&mut self, now: Now, node: NodeId, ready: &mut Vec<Ready>) {
         self.latest.retain(|holder, _| holder.node != node);
         self.end_where(now, &|claim| claim.holder.node == node, ready);
+    }
+
+    /// Ends all claims.
+    pub(super) fn end_all(&mut self, now: Now, ready: &mut Vec<Ready>) {
+        self.end_where(now, &|_| true, ready);
     }
 
     fn end_where(&mut self, now: Now, is_over: &dyn Fn(&Claim) -> bool, ready: &mut Vec<Ready>) {
@@ -212,94 +226,37 @@ impl Claims {
     }
 }
 
-impl Replica {
-    /// Takes a proposal that [concerns](Claims::concern) claims.
-    pub(super) fn offer_to_claims(&mut self, now: Now, proposal: Proposal, effects: &mut Effects) {
-        let node = proposal.id.node;
-        self.change_claims(now, effects, |claims, ready| claims.offer(now, proposal, ready));
-        // A claim from before the demotion ends at the latest when its node has drained.
-        if self.members().is_demoted(node) {
-            self.void_claims(now, node, effects);
-        }
+// The leader's own claims, which need no entry.
+impl Claims {
+    /// Lets a claim wait until the writes to its keys after `commit` are committed too.
+    pub(super) fn await_writes(&mut self, claim: Proposal, log: &Log, commit: Index) {
+        let index = self.last_write(&claim, log, commit, log.last_index());
+        self.unanswered.push((claim, index));
     }
 
-    /// Appends the proposals whose wait for a claim is over.
-    pub(super) fn release_claims(&mut self, now: Now, effects: &mut Effects) {
-        self.change_claims(now, effects, |claims, ready| claims.release(now, ready));
-    }
-
-    /// Appends the proposals that wait for the claims of a suspected or demoted peer.
-    pub(super) fn void_claims(&mut self, now: Now, of: NodeId, effects: &mut Effects) {
-        self.change_claims(now, effects, |claims, ready| claims.forget(now, of, ready));
-    }
-
-    /// Ends all claims, and appends all that has waited for them.
-    pub(super) fn end_claims(&mut self, now: Now, effects: &mut Effects) {
-        self.change_claims(now, effects, |claims, ready| claims.end_where(now, &|_| true, ready));
-    }
-
-    /// True while this node leads, and a script has claimed everything.
-    pub(super) fn is_everything_claimed(&mut self) -> bool {
-        self.leader_state().is_some_and(|leader| leader.claims.holds_everything())
-    }
-
-    /// Lets `change` work on a leader's claims, and passes on the proposals that it finds ready.
-    fn change_claims(
-        &mut self,
-        now: Now,
-        effects: &mut Effects,
-        change: impl FnOnce(&mut Claims, &mut Vec<Ready>),
-    ) {
-        let Some(leader) = self.leader_state() else { return };
-        let mut ready = Vec::new();
-        change(&mut leader.claims, &mut ready);
-        ready.into_iter().for_each(|it| self.pass_on(now, it, effects));
-    }
-
-    fn pass_on(&mut self, now: Now, ready: Ready, effects: &mut Effects) {
-        let Ready { mut proposal, keeps_time } = ready;
-        if proposal.id.node == self.settings.id && control::is_lone_claim(&proposal.commands) {
-            let index = self.last_write(&proposal, self.commit, self.log.last_index());
-            let Some(leader) = self.leader_state() else { return };
-            leader.claims.unanswered.push((proposal, index));
-            return self.answer_own_claims(effects);
-        }
-        if control::delegated_in(&proposal.commands).is_some() {
-            let Some(returned) = self.accept_delegated(now, proposal, effects) else { return };
-            proposal = returned;
-        }
-        let stamp = if keeps_time { self.timeless_stamp(now) } else { self.entry_stamp(now) };
-        self.append_proposal(stamp, proposal, effects);
-    }
-
-    /// Reports the leader's own claims whose keys have no uncommitted writes.
-    pub(super) fn answer_own_claims(&mut self, effects: &mut Effects) {
-        let commit = self.commit;
-        while let Some(leader) = self.leader_state()
-            && let Some(at) = leader.claims.unanswered.iter().position(|(_, at)| *at <= commit)
-        {
-            let (proposal, _) = leader.claims.unanswered.remove(at);
-            leader.uncommitted.remove(&proposal.id);
-            self.pending.committed(proposal.id);
-            effects.claimed.push(proposal);
-        }
-    }
-
-    /// The index that a store at `applied` must reach for a claim of [`Effects::claimed`].
-    pub fn index_for_claim(&self, claim: &Proposal, applied: Index) -> Index {
-        self.last_write(claim, applied.max(self.log.cache_base()), self.commit)
+    /// Takes a claim whose keys have no uncommitted writes any more.
+    pub(super) fn take_settled(&mut self, commit: Index) -> Option<Proposal> {
+        let at = self.unanswered.iter().position(|(_, index)| *index <= commit)?;
+        Some(self.unanswered.remove(at).0)
     }
 
     /// The last entry after `known` and up to `last` that may write a claimed key, or else `known`.
     /// The entries of this node's scripts do not count: the scripts know their own writes.
-    fn last_write(&self, claim: &Proposal, known: Index, last: Index) -> Index {
+    pub(super) fn last_write(
+        &self,
+        claim: &Proposal,
+        log: &Log,
+        known: Index,
+        last: Index,
+    ) -> Index {
         let keys = control::claim_in(&claim.commands).unwrap_or_default();
         if keys.is_empty() || last <= known {
             return known;
         }
         debug_assert!(keys.is_sorted(), "a node sorts the keys of its own claims");
-        let (is_claimed, mut bytes) = (|key: &[u8]| keys.binary_search(&key).is_ok(), 0);
-        let found = self.log.range(known + 1, last).rfind(|entry| {
+        let is_claimed = |key: &[u8]| keys.binary_search(&key).is_ok();
+        let mut bytes = 0;
+        let found = log.range(known + 1, last).rfind(|entry| {
             let Payload::Batch { proposal: Proposal { id, commands, .. }, .. } = &entry.payload
             else {
                 return false;
@@ -308,7 +265,7 @@ impl Replica {
                 return false;
             }
             bytes += commands.len();
-            let is_own = || id.node == self.settings.id && self.classifier.is_round(commands);
+            let is_own = || id.node == self.leader && self.classifier.is_round(commands);
             bytes > SEARCHED_BYTES_MAX
                 || !is_own() && self.classifier.waits_for_claim(commands, &is_claimed)
         });
@@ -376,7 +333,8 @@ mod tests {
 
     #[test]
     fn a_write_does_not_wait_for_one_short_claim_after_the_other() {
-        let (claims, mut ready) = (&mut Claims::new(LEADER, &WordClassifier), Vec::new());
+        let claims = &mut Claims::new(LEADER, &WordClassifier);
+        let mut ready = Vec::new();
         assert_eq!(offer(claims, (1, 1), &[short(&[b"hot"])]), [1]);
         assert_eq!(offer(claims, (2, 2), &[short(&[b"hot"])]), NONE);
         assert_eq!(offer(claims, (3, 3), &[set(b"hot")]), NONE);
@@ -447,7 +405,8 @@ mod tests {
 
     #[test]
     fn nothing_waits_for_a_claim_that_nobody_will_end() {
-        let (claims, mut ready) = (&mut Claims::new(LEADER, &WordClassifier), Vec::new());
+        let claims = &mut Claims::new(LEADER, &WordClassifier);
+        let mut ready = Vec::new();
         for node in 1..=4 {
             offer(claims, (node, node.into()), &[claim(&[])]);
         }
@@ -465,8 +424,8 @@ mod tests {
 
     #[test]
     fn the_proposals_that_wait_have_a_bound() {
-        let (claims, value) =
-            (&mut Claims::new(LEADER, &WordClassifier), vec![0; HELD_BYTES_MAX / 2]);
+        let claims = &mut Claims::new(LEADER, &WordClassifier);
+        let value = vec![0; HELD_BYTES_MAX / 2];
         assert_eq!(offer(claims, (1, 1), &[claim(&[b"a"])]), [1]);
         assert_eq!(offer(claims, (2, 2), &[set(b"a"), value.clone()]), NONE);
         assert_eq!(offer(claims, (2, 3), &[set(b"a"), value]), [2, 3]);

@@ -8,7 +8,7 @@
 //! time the link can write. [`Effects::pull`] only names the peers that have something to fetch.
 //!
 //! Every other message leaves through [`Effects::send`] or [`Effects::after_persist`]: heartbeats,
-//! votes, acknowledgements. One append does too: `probe_behind_snapshot` in `raft/snapshot.rs` puts
+//! votes, acknowledgements. One append does too: `probe_after_snapshots` in `raft/snapshot.rs` puts
 //! an empty one into `send`, because nothing is pulled for a follower that installs a snapshot.
 //!
 //! Bulk is pulled and not pushed, because the batch forms at the last moment. A link pulls when it
@@ -200,7 +200,7 @@ pub enum Input {
     BufferBounds(BufferBounds),
     /// `maxdisk` has changed to this. A measurement follows.
     DiskBound(u64),
-    /// The disk has no room for further log segments, or has room again.
+    /// The disk has no space for further log segments, or has space again.
     DiskFull(bool),
     /// The space of the disk; `None` if its file system reports no size. Reported about once a
     /// second, and after each snapshot.

@@ -13,17 +13,20 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use nodesync_base::clock::Now;
-use nodesync_base::types::{NodeId, Proposal, RequestId, control};
+use nodesync_base::types::{Index, NodeId, Proposal, RequestId, control};
 
-use super::{DelegatedResult, Effects, ReadId, Replica};
+use super::accepted::AcceptedProposals;
+use super::{DelegatedResult, Effects, ReadId};
 
 /// The leader returns calls that it has not run by then: a slow script of its own clients must not
 /// hold up other nodes.
 pub const DELEGATION_TIMEOUT: Duration = Duration::from_millis(400);
 
 /// The delegated proposals at a leader.
+///
+/// Invariant: the scripts get each id at most once.
 #[derive(Debug, Default)]
-pub struct Delegations {
+pub(super) struct Delegations {
     /// The latest one of each node.
     latest: BTreeMap<NodeId, RequestId>,
     /// The proposals that the scripts have, each with its deadline.
@@ -33,88 +36,69 @@ pub struct Delegations {
 }
 
 impl Delegations {
-    /// Ends the waits of a leader that steps down.
-    pub(super) fn abandon(self, effects: &mut Effects) {
-        effects.reads.extend(self.appended.into_iter().map(|(_, read)| (read, 0)));
-    }
-}
-
-impl Replica {
-    /// Gives a delegated proposal to this leader's scripts. Otherwise returns the proposal to
-    /// append in its place.
-    pub(super) fn accept_delegated(
+    /// Gives a delegated proposal to the scripts of this `leader`. Otherwise returns the proposal
+    /// to append in its place.
+    pub fn accept(
         &mut self,
         now: Now,
+        leader: NodeId,
         proposal: Proposal,
         effects: &mut Effects,
     ) -> Option<Proposal> {
-        let (id, own) = (proposal.id, self.settings.id);
-        let delegations = &mut self.leader_state()?.delegations;
+        let id = proposal.id;
         // Later rounds rely on the writes "of this id", so no id may run twice. The calls are sent
         // in one term only, so a leader need not remember those of its earlier terms.
-        let may_be_copy = delegations.latest.get(&id.node).is_some_and(|latest| id <= *latest);
-        if may_be_copy || id.node == own {
+        let may_be_copy = self.latest.get(&id.node).is_some_and(|latest| id <= *latest);
+        if may_be_copy || id.node == leader {
             return Some(returned(&proposal));
         }
-        delegations.latest.insert(id.node, id);
-        delegations.running.push((returned(&proposal), now + DELEGATION_TIMEOUT));
+        self.latest.insert(id.node, id);
+        self.running.push((returned(&proposal), now + DELEGATION_TIMEOUT));
         effects.delegated.push((now, proposal));
         None
     }
 
-    /// Appends the result of a delegated proposal.
-    pub(super) fn finish_delegated(
+    /// Takes in a result of the scripts. Returns the proposal to append, unless it comes too late.
+    pub fn finish(
         &mut self,
-        now: Now,
         result: DelegatedResult,
+        is_admitted: bool,
         effects: &mut Effects,
-    ) {
+    ) -> Option<Proposal> {
         let DelegatedResult { id, commands, read } = result;
-        let is_admitted = self.may_append() && self.growth_refusal(&commands, effects).is_none();
-        let Some(leader) = self.leader_state() else { return effects.reads.push((read, 0)) };
-        let Delegations { running, appended, .. } = &mut leader.delegations;
-        let Some(at) = running.iter().position(|(proposal, _)| proposal.id == id) else {
-            return effects.reads.push((read, 0));
+        let Some(at) = self.running.iter().position(|(proposal, _)| proposal.id == id) else {
+            // It was returned meanwhile, or this node has stepped down.
+            effects.reads.push((read, 0));
+            return None;
         };
-        let (mut proposal, _) = running.remove(at);
+        let (mut proposal, _) = self.running.remove(at);
         if is_admitted {
             proposal.commands = commands;
         }
-        appended.push((id, read));
-        self.replace_delegated(now, proposal, effects);
+        self.appended.push((id, read));
+        Some(proposal)
     }
 
-    /// Returns the proposals that the scripts have not run in time.
-    pub(super) fn return_overdue_delegations(&mut self, now: Now, effects: &mut Effects) {
-        while let Some(leader) = self.leader_state()
-            && leader.delegations.running.first().is_some_and(|(_, deadline)| *deadline <= now)
-        {
-            let (proposal, _) = leader.delegations.running.remove(0);
-            self.replace_delegated(now, proposal, effects);
-        }
-    }
-
-    fn replace_delegated(&mut self, now: Now, proposal: Proposal, effects: &mut Effects) {
-        let Some(leader) = self.leader_state() else { return };
-        leader.uncommitted.remove(&proposal.id);
-        if leader.transfer.is_some() {
-            leader.held.push(proposal);
-            return self.report_delegations(effects);
-        }
-        self.append_batch(now, proposal, effects);
+    /// Takes the proposal to append in place of calls that the scripts have not run in time.
+    pub fn take_overdue(&mut self, now: Now) -> Option<Proposal> {
+        let (_, deadline) = self.running.first()?;
+        (*deadline <= now).then(|| self.running.remove(0).0)
     }
 
     /// Grants the reads that wait for results which are committed or refused by now.
-    pub(super) fn report_delegations(&mut self, effects: &mut Effects) {
-        let commit = self.commit;
-        let Some(leader) = self.leader_state() else { return };
-        leader.delegations.appended.retain(|(id, read)| {
-            let is_uncommitted = leader.uncommitted.contains(id);
+    pub fn report(&mut self, accepted: &AcceptedProposals, commit: Index, effects: &mut Effects) {
+        self.appended.retain(|(id, read)| {
+            let is_uncommitted = accepted.contains(*id);
             if !is_uncommitted {
                 effects.reads.push((*read, commit));
             }
             is_uncommitted
         });
+    }
+
+    /// Ends the waits of a leader that steps down.
+    pub fn abandon(self, effects: &mut Effects) {
+        effects.reads.extend(self.appended.into_iter().map(|(_, read)| (read, 0)));
     }
 }
 

@@ -73,12 +73,15 @@ impl EvictedEntries {
     /// Adds the next entry, which leaves a cache of `cache_bytes`.
     pub fn push(&mut self, entry: &Entry, cache_bytes: usize) {
         debug_assert_eq!(entry.index, self.last_index() + 1);
-        let (last, term, bytes) = (entry.index, entry.term, entry.encoded_len());
+        let last = entry.index;
+        let term = entry.term;
+        let bytes = entry.encoded_len();
         if let Some(run) = self.runs.back_mut()
             && run.term == term
             && run.bytes + bytes <= cache_bytes.min(RUN_BYTES_MAX)
         {
-            (run.last, run.bytes) = (last, run.bytes + bytes);
+            run.last = last;
+            run.bytes = run.bytes + bytes;
             return;
         }
         self.push_run(last, term, bytes);
@@ -122,7 +125,8 @@ impl EvictedEntries {
             *self = EvictedEntries::after(base);
         }
         while !reader.is_empty() {
-            let (last, term) = (reader.u64("index")?, reader.u64("term")?);
+            let last = reader.u64("index")?;
+            let term = reader.u64("term")?;
             if last <= self.last_index() {
                 return Err(Malformed("runs out of order"));
             }
@@ -161,7 +165,8 @@ impl EvictedEntries {
 
     /// The length of the entries after `after` and up to `last`, as far as they are here.
     pub fn bytes_between(&self, after: Index, last: Index) -> u64 {
-        let (first, last) = (after.max(self.base.index) + 1, last.min(self.last_index()));
+        let first = after.max(self.base.index) + 1;
+        let last = last.min(self.last_index());
         match (self.run_of(first), self.run_of(last)) {
             (Some(from), Some(to)) if first <= last => self.runs[to].end() - self.runs[from].offset,
             _ => 0,

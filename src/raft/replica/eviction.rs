@@ -11,31 +11,17 @@
 //!
 //! Once nothing is left to evict, the rules of `memory.rs` hold again.
 //!
-//! With tiering, writes wait in the same way until values have left the memory (`tiering.rs`).
+//! With tiering, writes wait in the same way until values have left the memory.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
 use nodesync_base::clock::Now;
-use nodesync_base::types::{Evictable, MemoryLimit, Proposal, Rejected, Version, control};
-
-use super::memory::COPIES;
-use super::{Effects, Replica};
+use nodesync_base::types::{Proposal, Version};
 
 /// A proposal that has waited this long is refused. That bounds the queue, and comes before the
 /// default time-out of its client.
-const PATIENCE: Duration = Duration::from_secs(8);
-
-/// What a replica knows of eviction.
-#[derive(Debug, Default)]
-pub(crate) struct Eviction {
-    /// The state of this node's store.
-    pub evictable: Evictable,
-    /// At a leader: the proposals that wait, each with the end of its patience.
-    waiting: VecDeque<(Proposal, Now)>,
-    /// The memory that the next waiting write needs, in bytes.
-    wanted: u64,
-}
+const WAIT_MAX: Duration = Duration::from_secs(8);
 
 /// What the leader's evictor must know of the replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -46,101 +32,60 @@ pub struct MemoryPressure {
     pub drained: Version,
 }
 
-impl Replica {
-    /// The input of the evictor. `None` unless this node leads and may evict now.
-    pub fn memory_pressure(&mut self) -> Option<MemoryPressure> {
-        let limit = self.memory_limit();
-        if !limit.is_set() || !self.may_append() || self.stopping {
-            return None;
-        }
-        let limit = limit.soft.saturating_sub(self.eviction.wanted);
-        Some(MemoryPressure { limit, drained: self.drained_by_live() })
+/// The proposals that wait for memory at a leader.
+///
+/// Invariant: they leave in the order of their arrival.
+#[derive(Debug, Default)]
+pub(super) struct EvictionQueue {
+    /// Each with the end of its wait.
+    waiting: VecDeque<(Proposal, Now)>,
+    wanted: u64,
+    tiering_waits: u64,
+}
+
+impl EvictionQueue {
+    pub fn is_empty(&self) -> bool {
+        self.waiting.is_empty()
     }
 
-    /// True if a write of this length will fit after evictions, if it does not fit already.
-    pub(super) fn can_evict_for(&self, len: usize) -> bool {
-        let (needed, max) = (COPIES * len as u64, self.settings.memory_max);
-        let helps = match self.eviction.evictable {
-            Evictable::Off => return false,
-            Evictable::Keys => true,
-            // The entries under way may bring keys to evict, and a snapshot frees the log.
-            Evictable::NoKeys => self.measured_data() + needed < self.memory_limit().soft,
-        };
-        // A write that can never fit must not empty the cache.
-        let fits_disk = self.tier.memory.is_none_or(|tier| needed <= tier.disk_max);
-        let may_fit = (max == 0 || needed <= max) && fits_disk;
-        let may_log = !self.quorum_is_lost() && !self.disk_full;
-        helps && may_fit && may_log && self.committed_members().level().rules().has_eviction
+    /// Adds a proposal. `is_for_tiering` says that it waits for values to leave the memory.
+    pub fn push(&mut self, now: Now, proposal: Proposal, is_for_tiering: bool) {
+        self.tiering_waits += u64::from(is_for_tiering);
+        self.waiting.push_back((proposal, now + WAIT_MAX));
     }
 
-    /// The limit for a new entry.
-    pub(super) fn entry_memory_limit(&self) -> MemoryLimit {
-        let limit = self.memory_limit();
-        if self.can_evict_for(0) { MemoryLimit { soft: u64::MAX, ..limit } } else { limit }
+    /// The length of the first proposal.
+    pub fn first_len(&self) -> Option<usize> {
+        self.waiting.front().map(|(proposal, _)| proposal.commands.len())
     }
 
-    /// True if a write of this length must wait. Then the evictor frees memory for it.
-    pub(super) fn awaits_eviction(&mut self, len: usize) -> bool {
-        if !self.can_evict_for(len) {
-            return false;
-        }
-        let needed = COPIES * len as u64;
-        // This leader's own estimate is earlier than the heartbeat of a follower that is full.
-        let must_wait = self.is_any_member_full()
-            || self.measured_data() + self.unmeasured() + needed > self.memory_limit().soft;
-        if must_wait {
-            self.eviction.wanted = self.eviction.wanted.max(needed);
-        }
-        must_wait
+    /// Takes the first proposal, unless it `must_wait` and still has time for that.
+    pub fn pop(&mut self, now: Now, must_wait: bool) -> Option<Proposal> {
+        let (proposal, _) = self.waiting.pop_front_if(|(_, until)| !must_wait || now >= *until)?;
+        Some(proposal)
     }
 
-    /// Holds back a proposal that must wait, or returns it.
-    pub(super) fn hold_for_eviction(&mut self, now: Now, proposal: Proposal) -> Option<Proposal> {
-        let commands = &proposal.commands;
-        // Small writes must not overtake a large one for ever.
-        let is_short = !self.eviction.waiting.is_empty()
-            || self.awaits_eviction(commands.len())
-            || self.awaits_demotion();
-        // An eviction waits for a claim of everything, so the end of that claim must not wait.
-        if !is_short
-            || !self.classifier.grows(commands)
-            || control::long_claim_in(commands).is_some()
-        {
-            return Some(proposal);
-        }
-        self.tier.write_waits += u64::from(self.awaits_demotion());
-        self.eviction.waiting.push_back((proposal, now + PATIENCE));
-        None
+    pub fn clear(&mut self) {
+        self.waiting.clear();
     }
 
-    /// Appends or refuses the proposals whose wait is over. Each step ends with it.
-    #[inline]
-    pub(super) fn release_for_eviction(&mut self, now: Now, effects: &mut Effects) {
-        self.eviction.wanted = 0;
-        if !self.eviction.waiting.is_empty() {
-            self.release_waiting(now, effects);
-        }
+    /// The memory that the next waiting write needs, in bytes.
+    pub fn wanted(&self) -> u64 {
+        self.wanted
     }
 
-    fn release_waiting(&mut self, now: Now, effects: &mut Effects) {
-        // Their nodes send them to the next leader.
-        if !self.is_leader() {
-            return self.eviction.waiting.clear();
-        }
-        while let Some((proposal, until)) = self.eviction.waiting.pop_front() {
-            let lacks_room = self.may_append() && self.awaits_eviction(proposal.commands.len());
-            let must_wait = lacks_room || !self.may_append() || self.awaits_demotion();
-            if must_wait && now < until {
-                return self.eviction.waiting.push_front((proposal, until));
-            }
-            if must_wait && !lacks_room && self.tier.memory.is_some() {
-                // The disk is only slow, so a later attempt may succeed.
-                self.refuse_held(proposal.id, Rejected::Busy, effects);
-            } else if must_wait || self.memory_refusal(&proposal.commands).is_some() {
-                self.refuse_held(proposal.id, self.oom_reason(), effects);
-            } else {
-                self.append_admitted(now, proposal, effects);
-            }
-        }
+    /// Notes that a write waits for this much memory.
+    pub fn want(&mut self, bytes: u64) {
+        self.wanted = self.wanted.max(bytes);
+    }
+
+    /// Forgets the demand. The writes that still wait renew it in the same step.
+    pub fn reset_wanted(&mut self) {
+        self.wanted = 0;
+    }
+
+    /// The number of proposals that have waited for values to leave the memory.
+    pub fn tiering_waits(&self) -> u64 {
+        self.tiering_waits
     }
 }

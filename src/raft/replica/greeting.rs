@@ -45,14 +45,18 @@
 //! have all lost their memory too; a process that is itself set back, with its machine's memory;
 //! and anything in a cluster of one.
 
+use std::collections::BTreeMap;
+use std::time::Duration;
+
 use nodesync_base::clock::Now;
 use nodesync_base::types::{Founding, Index, Level, Members, NodeId, conflict};
 
-use super::raft::Role;
-use super::{
-    Cause, Claim, Effects, Event, Greeting, HardState, Heartbeat, Met, Replica, Settings, Standing,
-    Unusable, WalRecord, quorum,
-};
+use super::peers::Peers;
+use super::raft::{DurableStanding, Raft};
+use super::{Claim, Effects, Greeting, HardState, Met, Settings, Standing, Unusable, quorum};
+
+/// The interval at which the node writes down how far its peers hold the log, if that has grown.
+const HELD_WRITE_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Why a peer is turned away.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -159,96 +163,97 @@ impl Greeting {
         members: Members,
     ) -> Greeting {
         let greeting =
-            DurableStanding::of(node, hard).greeting(hard.founding, (directory, boots), last);
+            DurableStanding::of(node, hard).greeting(hard.founding, directory, boots, last);
         Greeting { members, ..greeting }
     }
-}
 
-/// What a node may say of its directory's promises, given a hard state.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct DurableStanding {
-    claim: Claim,
-    /// The start in which the directory last had to catch up. That has made good for what was lost
-    /// before.
-    first_boot: u64,
-}
-
-impl DurableStanding {
-    pub fn of(node: NodeId, hard: &HardState) -> DurableStanding {
-        let first_boot = hard.met.get(&node).map_or(0, |own| own.boot);
-        DurableStanding { claim: Claim::of(&hard.standing), first_boot }
-    }
-
-    fn greeting(
-        self,
-        founding: Option<Founding>,
-        (directory, boots): (u64, &[u64]),
-        last: Index,
-    ) -> Greeting {
-        let boots = boots.iter().copied().filter(|boot| *boot >= self.first_boot).collect();
-        Greeting { founding, directory, boots, last, claim: self.claim, ..Greeting::default() }
-    }
-}
-
-impl Replica {
-    /// What this node says of its directory.
-    pub fn greeting(&self) -> Greeting {
-        let Settings { id, directory, boots, .. } = &self.settings;
+    /// The greeting of this running node.
+    pub(super) fn own(raft: &Raft, settings: &Settings) -> Greeting {
+        let hard = raft.hard();
         // Say only what is on the disk: a crash may undo the rest, and the next greeting must not
         // contradict this one. But a node that knows of forgotten promises says so at once.
-        let durable_standing = match self.hard.standing {
-            Standing::RolledBack => DurableStanding::of(*id, &self.hard),
-            _ => self.durable_standing,
+        let standing = match hard.standing {
+            Standing::RolledBack => DurableStanding::of(raft.id(), hard),
+            _ => raft.durability().standing(),
         };
-        let greeting =
-            durable_standing.greeting(self.hard.founding, (*directory, boots), self.durable);
-        let Settings { level_known, level_max, .. } = self.settings;
-        Greeting { members: self.committed_members().clone(), level_known, level_max, ..greeting }
+        Greeting {
+            members: raft.committed_members().clone(),
+            level_known: settings.level_known,
+            level_max: settings.level_max,
+            ..standing.greeting(hard.founding, settings.directory, &settings.boots, raft.durable())
+        }
     }
+}
 
-    /// The reason for turning `peer` away, if there is one. The two exchange no message until a
-    /// greeting was accepted and stepped as [`Input::Greeted`](super::Input::Greeted).
-    pub fn objection(&self, peer: NodeId, greeting: &Greeting) -> Option<Objection> {
-        if let Some((ours, theirs)) = conflict(self.hard.founding, greeting.founding) {
+impl Objection {
+    /// The reason for turning `peer` away, if there is one.
+    pub(super) fn against(
+        peer: NodeId,
+        greeting: &Greeting,
+        raft: &Raft,
+        peers: &Peers,
+    ) -> Option<Objection> {
+        if let Some((ours, theirs)) = conflict(raft.hard().founding, greeting.founding) {
             return Some(Objection::Foreign { ours, theirs });
         }
-        let level = self.committed_members().level();
+        let level = raft.level();
         if greeting.level_known < level {
             return Some(Objection::Outdated(greeting.level_known, level));
         }
         // The peer may know a later list of members that names it.
-        let knows_more = greeting.members.epoch() > self.committed_members().epoch();
-        if !self.peers.contains_key(&peer) && !knows_more {
+        let knows_more = greeting.members.epoch() > raft.committed_members().epoch();
+        if !peers.contains(peer) && !knows_more {
             let is_new = greeting.claim == Claim::New;
             return Some(if is_new { Objection::Stranger } else { Objection::Removed });
         }
-        let proof = self.hard.met.get(&peer)?.contradicts(greeting)?;
+        let proof = raft.hard().met.get(&peer)?.contradicts(greeting)?;
         Some(Objection::RolledBack(proof))
     }
+}
 
-    /// Takes in a greeting that was accepted.
-    pub(super) fn greeted(&mut self, peer: NodeId, greeting: &Greeting, effects: &mut Effects) {
-        if self.objection(peer, greeting).is_some() {
-            return;
+/// The facts from greetings that the hard state does not hold.
+///
+/// Invariant: a directory of a founded cluster is remembered only once this node knows that the
+/// cluster is its own.
+#[derive(Debug)]
+pub(super) struct Greetings {
+    /// Peers that belong to another cluster, with its id.
+    foreign: BTreeMap<NodeId, u64>,
+    /// Greetings from founded clusters, while this node does not know which one is its own.
+    early: BTreeMap<NodeId, Greeting>,
+    /// The sum of all [`Met::held`] at their latest write. It shows whether any of them has grown.
+    held_written: Index,
+    held_checked_at: Now,
+}
+
+impl Greetings {
+    pub fn new(now: Now) -> Greetings {
+        Greetings {
+            foreign: BTreeMap::new(),
+            early: BTreeMap::new(),
+            held_written: 0,
+            held_checked_at: now,
         }
-        self.membership.hear(&greeting.members);
-        self.membership.note_level(peer, greeting.level_max.min(greeting.level_known));
+    }
+
+    /// Takes in a greeting that was accepted. Returns the new memory of the peer, if it differs.
+    pub fn accept(&mut self, peer: NodeId, greeting: &Greeting, hard: &HardState) -> Option<Met> {
         self.foreign.remove(&peer);
         self.early.remove(&peer);
         // The peer may have a foreign directory. If this node remembered that one, it would later
         // refuse the right one.
-        if self.hard.founding.is_none() && greeting.founding.is_some() {
+        if hard.founding.is_none() && greeting.founding.is_some() {
             self.early.insert(peer, greeting.clone());
-            return;
+            return None;
         }
         // The peer knows that it has forgotten promises, but perhaps its disk does not yet. If a
         // crash makes it forget that too, the memory here must find the older copy again.
         if greeting.claim == Claim::Nothing {
-            return;
+            return None;
         }
-        let Some(&boot) = greeting.boots.last() else { return };
+        let boot = *greeting.boots.last()?;
         let directory = greeting.directory;
-        let known = self.hard.met.get(&peer).copied().unwrap_or_default();
+        let known = hard.met.get(&peer).copied().unwrap_or_default();
         // What a node has held before it was rolled back, or lost its directory, is forgotten.
         let keeps = directory == known.directory && !known.is_outdated(greeting);
         let held = if keeps { known.held } else { 0 };
@@ -257,102 +262,51 @@ impl Replica {
         let beginning = if greeting.founding.is_some() { greeting.last.min(1) } else { 0 };
         let held = held.max(beginning);
         let met = Met { directory, boot, held };
-        if met != known {
-            self.hard.met.insert(peer, met);
-            effects.persist.push(WalRecord::Hard(self.hard.clone()));
-        }
+        (met != known).then_some(met)
     }
 
-    /// Takes in the greetings that came before this node has learnt its cluster id.
-    pub(super) fn greeted_early(&mut self, effects: &mut Effects) {
-        for (peer, greeting) in std::mem::take(&mut self.early) {
-            self.greeted(peer, &greeting, effects);
-        }
+    /// The clusters of the peers that have greeted before this node has learnt its own.
+    pub fn early_foundings(&self) -> Vec<(NodeId, Founding)> {
+        self.early.iter().filter_map(|(peer, it)| Some((*peer, it.founding?))).collect()
     }
 
-    /// Takes in that `peer` belongs to another cluster, which may count on this node.
-    pub(super) fn met_foreigner(
+    /// Takes the greetings of those peers, to judge them again.
+    pub fn take_early(&mut self) -> BTreeMap<NodeId, Greeting> {
+        std::mem::take(&mut self.early)
+    }
+
+    /// Takes in that `peer` belongs to another cluster. Returns the reason to stop, if that shows
+    /// that this node has the wrong directory.
+    pub fn note_foreigner(
         &mut self,
         peer: NodeId,
-        (theirs, counts_on_us): (Founding, bool),
-        effects: &mut Effects,
-    ) {
-        let Some(ours) = self.hard.founding else { return };
-        // This node was started without its directory and without peers, and has founded a cluster
-        // alone. It gives that cluster up only in its first start, and only for an older cluster.
-        let is_new = self.settings.boots.len() == 1 && ours.at_ms > theirs.at_ms;
-        if counts_on_us && is_new && self.members().ids().eq([self.settings.id]) {
-            let id = self.settings.id;
-            effects.unusable.get_or_insert(Unusable::Stray { id, theirs });
-        }
+        theirs: Founding,
+        raft: &Raft,
+        peers: &Peers,
+    ) -> Option<Unusable> {
+        let ours = raft.hard().founding?;
         // Standbys that were recovered as a new cluster must not outvote the voters.
-        if !self.peers.contains_key(&peer) || self.is_standby(peer) || ours.id == theirs.id {
-            return;
+        if peers.get(peer)?.is_standby() || ours.id == theirs.id {
+            return None;
         }
         self.foreign.insert(peer, theirs.id);
         let agreed = self.foreign.values().filter(|id| **id == theirs.id).count();
         // A single foreign peer may itself have the wrong directory. A majority of the members has
         // the right one.
-        if agreed >= quorum::majority(self.members().voters()) {
-            effects.unusable.get_or_insert(Unusable::Foreign { ours, theirs });
-        }
+        let is_majority = agreed >= quorum::majority(raft.members().voters());
+        is_majority.then_some(Unusable::Foreign { ours, theirs })
     }
 
-    /// Takes in that `peer` has proof of an older copy: this node has forgotten promises.
-    pub(super) fn rolled_back(&mut self, now: Now, peer: NodeId, effects: &mut Effects) {
-        if self.peers.contains_key(&peer) {
-            self.forget_rights(now, Event::RolledBack { by: peer }, effects);
-        }
-    }
-
-    /// Takes in that `peer` knows a later list of members without this node.
-    pub(super) fn removed(&mut self, peer: NodeId, effects: &mut Effects) {
-        if self.peers.contains_key(&peer) {
-            effects.unusable.get_or_insert(Unusable::Removed(self.settings.id));
-        }
-    }
-
-    /// A follower has committed more than this leader's log holds. By Leader Completeness (Raft
-    /// §5.4) no sound majority can have elected this node: this node or one of its voters has
-    /// forgotten what it acknowledged.
-    pub(super) fn outrun(&mut self, now: Now, peer: NodeId, commit: Index, effects: &mut Effects) {
-        let last = self.log.last_index();
-        self.forget_rights(now, Event::Outrun { peer, commit, last }, effects);
-    }
-
-    /// Gives up the rights of a full member until this node has caught up (`joining.rs`).
-    fn forget_rights(&mut self, now: Now, why: Event, effects: &mut Effects) {
-        if self.hard.standing == Standing::RolledBack {
+    /// At each heartbeat: from time to time, writes down how far the peers hold the log.
+    pub fn persist_held(&mut self, now: Now, raft: &Raft, effects: &mut Effects) {
+        if now.since(self.held_checked_at) <= HELD_WRITE_INTERVAL {
             return;
         }
-        if self.is_leader() {
-            self.step_down(now, Cause::Outrun, effects);
-        }
-        effects.events.push(why);
-        // A new name, so that only answers from after this moment count.
-        self.settings.incarnation = self.rng.bits() | 1;
-        self.joining = Default::default();
-        self.hard.standing = Standing::RolledBack;
-        effects.persist.push(WalRecord::Hard(self.hard.clone()));
-        self.role = Role::follower(now);
-        self.reset_election_alarm(now);
-    }
-
-    /// Notes that this directory has to catch up in this start. Its greetings list no earlier start
-    /// from now on.
-    pub(super) fn note_catching_up(&mut self) {
-        let Settings { id, directory, boot, .. } = self.settings;
-        self.hard.met.insert(id, Met { directory, boot, held: 0 });
-    }
-
-    /// Notes how far the directory of `peer` holds the committed log, from its heartbeat.
-    pub(super) fn note_held(&mut self, peer: NodeId, heartbeat: &Heartbeat) {
-        let held = heartbeat.matched.min(self.commit);
-        // A late heartbeat may come from a lost directory, and tells nothing of the new one.
-        if let Some(met) = self.hard.met.get_mut(&peer)
-            && met.directory == heartbeat.incarnation
-        {
-            met.held = met.held.max(held);
+        self.held_checked_at = now;
+        let held = raft.hard().met.values().map(|met| met.held).fold(0, Index::saturating_add);
+        if held > self.held_written {
+            self.held_written = held;
+            raft.persist_hard_state(effects);
         }
     }
 }

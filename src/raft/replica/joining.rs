@@ -57,16 +57,21 @@
 //! says so, and refuses its clients at once (`watch_directories`).
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use nodesync_base::clock::Now;
-use nodesync_base::types::{Index, NodeId, Term};
+use nodesync_base::types::{Founding, Index, NodeId, Term};
 
-use super::raft::Role;
-use super::{Effects, Event, Greeting, Heartbeat, PeerState, Replica, Standing, WalRecord};
+use super::peers::{Peer, Peers};
+use super::raft::Raft;
+use super::{Effects, Event, Heartbeat, Standing};
 
 /// The answers of the other members, and the goal of catching up.
+///
+/// Invariant: the answers and the goal come from heartbeats that name the present incarnation.
 #[derive(Clone, Debug, Default)]
-pub struct Joining {
+pub(super) struct Joining {
+    incarnation: u64,
     answers: BTreeMap<NodeId, MemberAnswer>,
     /// While catching up: the leader's term, and its last index when it was first heard.
     goal: Option<(Term, Index)>,
@@ -91,185 +96,167 @@ struct MemberAnswer {
     relies_on_nothing: bool,
 }
 
-impl Replica {
-    /// The members whose answers a blank or rolled-back node still waits for; none at any other
-    /// node.
-    pub fn unanswered(&self) -> Vec<NodeId> {
-        if self.takes_part() {
-            return Vec::new();
-        }
-        let answers = &self.joining.answers;
-        self.peers().filter(|peer| !answers.contains_key(peer)).collect()
+/// The conclusion from the answers of all members.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum JoinAs {
+    /// The directory has never promised anything. The other members have these incarnations.
+    Founder(BTreeMap<NodeId, u64>),
+    /// A forgotten vote or acknowledgement is of this term at most.
+    Returner(Term),
+}
+
+impl Joining {
+    /// The state of a node that has asked nobody yet under this name.
+    pub fn new(incarnation: u64) -> Joining {
+        Joining { incarnation, ..Joining::default() }
     }
 
-    /// Takes in a heartbeat at a node that is not a full member yet.
-    pub(super) fn hear_while_joining(
+    pub fn incarnation(&self) -> u64 {
+        self.incarnation
+    }
+
+    /// The members whose answers a blank or rolled-back node still waits for; none at any other
+    /// node.
+    pub fn unanswered(&self, raft: &Raft, peers: &Peers) -> Vec<NodeId> {
+        if raft.takes_part() {
+            return Vec::new();
+        }
+        let answers = &self.answers;
+        peers.ids().filter(|peer| !answers.contains_key(peer)).collect()
+    }
+
+    /// True if this node is no full member yet, and the heartbeat answers its incarnation. Any
+    /// other heartbeat may have been sent before this directory existed.
+    pub fn is_answer(&self, heartbeat: &Heartbeat, raft: &Raft) -> bool {
+        !raft.is_voter() && heartbeat.answers == Some(self.incarnation)
+    }
+
+    /// Takes in an answer to a blank or rolled-back node. Returns true if all have answered.
+    pub fn note_answer(
         &mut self,
-        now: Now,
         from: NodeId,
         term: Term,
         heartbeat: &Heartbeat,
-        effects: &mut Effects,
-    ) {
-        // A heartbeat that answers another incarnation was sent before this directory existed.
-        if self.is_voter() || heartbeat.answers != Some(self.settings.incarnation) {
-            return;
-        }
-        if self.hard.standing == Standing::CatchingUp {
-            // The goal is the log of a leader of the entered term or a later one; a still later
-            // leader sets a new goal.
-            let has_goal = self.joining.goal.is_some_and(|(goal_term, _)| goal_term >= term);
-            if heartbeat.leader == Some(from) && term >= self.hard.term && !has_goal {
-                self.joining.goal = Some((term, heartbeat.last));
-                // On an idle cluster no later event would trigger this check.
-                self.try_to_finish_catching_up(effects);
-            }
-            return;
-        }
-        let relies_on_nothing =
-            !heartbeat.admitted || heartbeat.founder == Some(self.settings.incarnation);
+        raft: &Raft,
+    ) -> bool {
+        debug_assert!(self.is_answer(heartbeat, raft));
+        let relies_on_nothing = !heartbeat.admitted || heartbeat.founder == Some(self.incarnation);
+        let is_seed = raft.hard().standing == Standing::Blank && raft.log().last_index() > 0;
         // Catching up would give the seed's state up: wait until this member's directory is empty.
-        if self.is_seed() && !relies_on_nothing {
-            self.joining.answers.remove(&from);
-            return;
+        if is_seed && !relies_on_nothing {
+            self.answers.remove(&from);
+            return false;
         }
-        let incarnation = heartbeat.incarnation;
-        let answer = MemberAnswer { term, incarnation, relies_on_nothing };
-        self.joining.answers.insert(from, answer);
+        let answer = MemberAnswer { term, incarnation: heartbeat.incarnation, relies_on_nothing };
+        self.answers.insert(from, answer);
         // Any single member may rely on a forgotten promise, so all must have answered.
-        if self.have_all_answered() {
-            self.decide_standing(now, effects);
-        }
+        let members = raft.committed_members();
+        let has_answered = |id| id == raft.id() || self.answers.contains_key(&id);
+        members.get(raft.id()).is_some() && members.ids().all(has_answered)
     }
 
-    fn have_all_answered(&self) -> bool {
-        let (members, own) = (self.committed_members(), self.settings.id);
-        let answered = |id| id == own || self.joining.answers.contains_key(&id);
-        members.get(own).is_some() && members.ids().all(answered)
-    }
-
-    /// True if this node has a state that it is about to found a cluster from.
-    fn is_seed(&self) -> bool {
-        self.hard.standing == Standing::Blank && self.log.last_index() > 0
-    }
-
-    /// False if a node whose log ends at `last` certainly lacks committed entries.
-    pub(super) fn may_lead_with(&self, last: Index) -> bool {
-        last > 0 || self.hard.met.values().all(|met| met.held == 0)
-    }
-
-    /// Founds a cluster of one: there is no member to hear.
-    pub(super) fn found_alone(&mut self, now: Now, effects: &mut Effects) {
-        if self.hard.standing == Standing::Blank && self.is_sole_member() {
-            self.decide_standing(now, effects);
-        }
-    }
-
-    fn is_sole_member(&self) -> bool {
-        self.committed_members().ids().eq([self.settings.id])
-    }
-
-    /// A newcomer stores the log as soon as a committed list of members names its directory.
-    pub(super) fn join_by_list(&mut self, now: Now, effects: &mut Effects) {
-        let own = self.committed_members().get(self.settings.id);
-        let is_named = own.is_some_and(|member| {
-            member.directory != 0 && member.directory == self.settings.incarnation
-        });
-        if self.hard.standing == Standing::Blank && is_named {
-            self.hard.standing = Standing::CatchingUp;
-            self.note_catching_up();
-            effects.persist.push(WalRecord::Hard(self.hard.clone()));
-            effects.events.push(Event::LetIn);
-            self.role = Role::follower(now);
-            self.reset_election_alarm(now);
-        }
-    }
-
-    /// Decides between founding and catching up, once all members have answered.
-    fn decide_standing(&mut self, now: Now, effects: &mut Effects) {
+    /// Decides between founding and catching up, once all members have answered. `foundings` are
+    /// the clusters of the peers. `None` if this node must wait for an operator.
+    pub fn decide(
+        &mut self,
+        foundings: &[(NodeId, Founding)],
+        raft: &Raft,
+        effects: &mut Effects,
+    ) -> Option<JoinAs> {
         // A rolled-back directory is no founder, whatever the others say: it has made promises.
-        let is_blank = self.hard.standing == Standing::Blank;
+        let is_blank = raft.hard().standing == Standing::Blank;
         // One peer has a seed, and another the directory of an old cluster. Whichever this node
         // joined, the other could not continue.
-        if is_blank && self.are_clusters_mixed(effects) {
-            return;
+        if is_blank && self.are_clusters_mixed(foundings, effects) {
+            return None;
         }
-        let answers = &self.joining.answers;
-        if is_blank && answers.values().all(|answer| answer.relies_on_nothing) {
-            // The cluster id comes from a seed, or from a member that has already founded the
-            // cluster with this node.
-            let founding = self.early.values().find_map(|greeting| greeting.founding);
-            let founders = answers.iter().map(|(peer, answer)| (*peer, answer.incarnation));
-            self.hard.standing = Standing::Voter { founders: founders.collect() };
-            effects.events.push(Event::Founded);
-            self.learn_founding(founding, effects);
-        } else {
-            // A forgotten vote or acknowledgement is of this term at most. The vote for itself
-            // spends the vote but elects no leader: a node that catches up never campaigns.
-            let term = answers.values().map(|answer| answer.term).max().unwrap_or(0);
-            self.enter_term(term.max(self.hard.term), Some(self.settings.id));
-            self.hard.standing = Standing::CatchingUp;
-            self.note_catching_up();
-            effects.events.push(Event::CatchingUp);
+        if is_blank && self.answers.values().all(|answer| answer.relies_on_nothing) {
+            let founders = self.answers.iter().map(|(peer, answer)| (*peer, answer.incarnation));
+            return Some(JoinAs::Founder(founders.collect()));
         }
-        effects.persist.push(WalRecord::Hard(self.hard.clone()));
-        // Patience begins now, so that rank decides who campaigns first, not the order of founding.
-        self.role = Role::follower(now);
-        self.reset_election_alarm(now);
+        let term = self.answers.values().map(|answer| answer.term).max().unwrap_or(0);
+        Some(JoinAs::Returner(term))
     }
 
     /// True if the peers of this blank node belong to different clusters. Reports that once.
-    fn are_clusters_mixed(&mut self, effects: &mut Effects) -> bool {
-        let founding_of = |(peer, greeting): (&NodeId, &Greeting)| {
-            greeting.founding.map(|founding| (*peer, founding.id))
-        };
-        let peers: Vec<(NodeId, u64)> = self.early.iter().filter_map(founding_of).collect();
+    fn are_clusters_mixed(
+        &mut self,
+        foundings: &[(NodeId, Founding)],
+        effects: &mut Effects,
+    ) -> bool {
+        let peers: Vec<_> = foundings.iter().map(|(peer, founding)| (*peer, founding.id)).collect();
         let are_mixed = peers.iter().any(|(_, id)| *id != peers[0].1);
-        if are_mixed && !std::mem::replace(&mut self.joining.is_mixed, are_mixed) {
+        if are_mixed && !self.is_mixed {
             effects.events.push(Event::ClustersMixed { peers });
         }
-        self.joining.is_mixed = are_mixed;
+        self.is_mixed = are_mixed;
         are_mixed
+    }
+
+    /// True if a committed list of members names this node's directory as that of a newcomer.
+    pub fn is_listed(&self, raft: &Raft) -> bool {
+        let own = raft.committed_members().get(raft.id());
+        own.is_some_and(|member| member.directory != 0 && member.directory == self.incarnation)
+    }
+
+    /// Takes in an answer to a node that catches up. Returns true if it sets a new goal.
+    pub fn note_goal(
+        &mut self,
+        from: NodeId,
+        term: Term,
+        heartbeat: &Heartbeat,
+        raft: &Raft,
+    ) -> bool {
+        debug_assert!(self.is_answer(heartbeat, raft));
+        // The goal is the log of a leader of the entered term or a later one; a still later leader
+        // sets a new goal.
+        let has_goal = self.goal.is_some_and(|(goal_term, _)| goal_term >= term);
+        let is_new = heartbeat.leader == Some(from) && term >= raft.term() && !has_goal;
+        if is_new {
+            self.goal = Some((term, heartbeat.last));
+        }
+        is_new
+    }
+
+    /// True if this node catches up, and its durable log has reached the goal.
+    pub fn has_caught_up(&self, raft: &Raft) -> bool {
+        // `matched` is about the log of this term's leader, so the goal must be too.
+        self.goal.is_some_and(|(term, last)| term == raft.term() && raft.matched() >= last)
+            && raft.hard().standing == Standing::CatchingUp
     }
 
     /// Notices that no leader can be elected: so many members have lost their directories that the
     /// others are no majority.
-    pub(super) fn watch_directories(&mut self, now: Now, effects: &mut Effects) {
-        let has_lost = |peer: &PeerState| {
-            peer.heartbeat.as_ref().is_some_and(|heartbeat| heartbeat.admitted && !heartbeat.voter)
+    pub fn watch_directories(
+        &mut self,
+        now: Now,
+        reply_timeout: Duration,
+        raft: &Raft,
+        peers: &Peers,
+        effects: &mut Effects,
+    ) {
+        let has_lost = |peer: &Peer| {
+            peer.heartbeat().is_some_and(|heartbeat| heartbeat.admitted && !heartbeat.voter)
         };
-        let peers = self.peers.iter().filter(|(_, peer)| has_lost(peer)).map(|(id, _)| *id);
+        let others = peers.iter().filter(|(_, peer)| has_lost(peer)).map(|(id, _)| *id);
         let own =
-            (!self.is_voter() && self.hard.standing != Standing::Blank).then_some(self.settings.id);
-        let mut lost: Vec<NodeId> = peers.chain(own).collect();
+            (!raft.is_voter() && raft.hard().standing != Standing::Blank).then_some(raft.id());
+        let mut lost: Vec<NodeId> = others.chain(own).collect();
         lost.sort_unstable();
-        if self.leader().is_some() || self.is_majority(|id| !lost.contains(&id)) {
-            (self.joining.stuck_since, self.joining.is_stuck) = (None, false);
+        if raft.leader().is_some() || raft.is_majority(|id| !lost.contains(&id)) {
+            self.stuck_since = None;
+            self.is_stuck = false;
             return;
         }
-        let since = *self.joining.stuck_since.get_or_insert(now);
-        let is_stuck = now.since(since) >= self.timeouts.reply * STUCK_TIMEOUTS;
-        if is_stuck && !std::mem::replace(&mut self.joining.is_stuck, is_stuck) {
+        let since = *self.stuck_since.get_or_insert(now);
+        let is_stuck = now.since(since) >= reply_timeout * STUCK_TIMEOUTS;
+        if is_stuck && !std::mem::replace(&mut self.is_stuck, is_stuck) {
             effects.events.push(Event::DirectoriesLost { members: lost });
         }
     }
 
-    /// True if a leader may be there or be elected: a majority is alive, and has its directories.
-    pub(super) fn may_be_led(&self) -> bool {
-        self.quorum_is_alive() && !self.joining.is_stuck
-    }
-
-    /// Makes a node that catches up a full member, once its durable log reaches the goal.
-    pub(super) fn try_to_finish_catching_up(&mut self, effects: &mut Effects) {
-        let Some((term, last)) = self.joining.goal else { return };
-        if self.hard.standing != Standing::CatchingUp || term != self.hard.term {
-            return;
-        }
-        // `verified` is about the log of this term's leader, `durable` about this node's own disk.
-        if self.verified.min(self.durable) >= last {
-            self.hard.standing = Standing::Voter { founders: BTreeMap::new() };
-            effects.persist.push(WalRecord::Hard(self.hard.clone()));
-            effects.events.push(Event::CaughtUp);
-        }
+    /// True if that has lasted.
+    pub fn is_stuck(&self) -> bool {
+        self.is_stuck
     }
 }

@@ -9,10 +9,8 @@
 use std::time::Duration;
 
 use nodesync_base::clock::Now;
-use nodesync_base::types::NodeId;
 
-use super::raft::Role;
-use super::{Replica, Timing};
+use super::Timing;
 
 /// A longer silence is an outage, and no timeout grows to cover it.
 pub(super) const PAUSE_MAX: Duration = Duration::from_secs(3);
@@ -28,7 +26,7 @@ const WINDOW: Duration = Duration::from_millis(500);
 
 /// The longest of some durations. It halves with each half-life.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Peak<const HALF_LIFE_SECONDS: u64> {
+struct Peak<const HALF_LIFE_SECONDS: u64> {
     value: Duration,
     since: Now,
 }
@@ -38,7 +36,8 @@ type Pauses = Peak<30>;
 
 impl<const HALF_LIFE_SECONDS: u64> Peak<HALF_LIFE_SECONDS> {
     pub fn at(self, now: Now) -> Duration {
-        let (age, half_life) = (now.0.saturating_sub(self.since.0), HALF_LIFE_SECONDS * 1_000_000);
+        let age = now.0.saturating_sub(self.since.0);
+        let half_life = HALF_LIFE_SECONDS * 1_000_000;
         let micros = self.value.as_micros() as u64 >> (age / half_life).min(63);
         // Linear within a half-life: floats could give another simulation on another machine.
         Duration::from_micros(micros - micros * (age % half_life) / (2 * half_life))
@@ -72,7 +71,8 @@ impl RoundTrip {
         if now < self.window_ends {
             self.least = Some((former, present.min(sample)));
         } else {
-            (self.least, self.window_ends) = (Some((present, sample)), now + WINDOW);
+            self.least = Some((present, sample));
+            self.window_ends = now + WINDOW;
         }
     }
 }
@@ -80,8 +80,8 @@ impl RoundTrip {
 /// The measurements of a peer.
 #[derive(Clone, Debug, Default)]
 pub(super) struct PeerLatency {
-    pub round_trip: RoundTrip,
-    pub pauses: Pauses,
+    round_trip: RoundTrip,
+    pauses: Pauses,
     /// Its latest timing, and the arrival. An older program sends none.
     timing: Option<(Timing, Now)>,
     /// The arrival of the latest heartbeat of its present process.
@@ -99,103 +99,132 @@ impl PeerLatency {
         self.timing.map(|(it, _)| Duration::from_micros(it.quorum_round_trip_micros.into()))
     }
 
+    pub fn round_trip(&self) -> Duration {
+        self.round_trip.get()
+    }
+
+    /// Its longest recent pause.
+    pub fn pause(&self, now: Now) -> Duration {
+        self.pauses.at(now)
+    }
+
+    /// The [`Timing::echo`] for a heartbeat to this peer.
+    pub fn echo(&self, now: Now) -> u64 {
+        // As in NTP, the time for which the echo has waited here is no part of the round trip.
+        let recent = self.timing.filter(|(_, at)| now.since(*at) < WINDOW);
+        recent.map_or(0, |(timing, at)| (Now(timing.sent) + now.since(at)).0)
+    }
+
+    /// Takes in a heartbeat that was due `interval` after the former one. Returns its delay, unless
+    /// that is too long for a pause.
+    pub fn measure(
+        &mut self,
+        now: Now,
+        timing: Option<Timing>,
+        interval: Duration,
+    ) -> Option<Duration> {
+        if let Some(timing) = timing {
+            self.timing = Some((timing, now));
+            // An echo from the future is for an earlier process, whose clock began earlier.
+            if (1..=now.0).contains(&timing.echo) {
+                self.round_trip.note(now, now.since(Now(timing.echo)));
+            }
+        }
+        let due = self.heard_at.replace(now).unwrap_or(now) + interval;
+        if now <= due || now.since(due) >= PAUSE_MAX {
+            return None;
+        }
+        self.pauses.note(now, now.since(due));
+        Some(now.since(due))
+    }
+
     /// Notes that its process has ended. The silence until the next one is no pause.
     pub fn forget_process(&mut self) {
-        (self.timing, self.heard_at) = (None, None);
+        self.timing = None;
+        self.heard_at = None;
     }
 }
 
 /// The measurements that belong to no single peer.
+///
+/// Invariant: no sync counts as longer than `SYNC_MAX`, and no pause as longer than `PAUSE_MAX`.
 #[derive(Debug, Default)]
 pub(super) struct OwnLatency {
-    pub pauses: Pauses,
-    /// The pauses that leaders have survived. A successor would get the load that causes them.
-    pub leader_pauses: Pauses,
+    pauses: Pauses,
+    leader_pauses: Pauses,
     latest_sync: Duration,
     /// Disks that stall together do not recover at the very same moment.
     syncs: Peak<1>,
     /// The beginning of the sync under way.
-    pub syncing_since: Option<Now>,
+    syncing_since: Option<Now>,
     /// A running node raises its next alarm by then.
-    pub alarm_due: Option<Now>,
+    alarm_due: Option<Now>,
 }
 
 impl OwnLatency {
+    /// Notes the beginning of a sync, unless one is under way.
+    pub fn begin_sync(&mut self, now: Now) {
+        self.syncing_since.get_or_insert(now);
+    }
+
     /// Notes the end of the sync under way.
-    pub fn note_sync(&mut self, now: Now) {
+    pub fn end_sync(&mut self, now: Now) {
         let Some(since) = self.syncing_since.take() else { return };
         self.latest_sync = now.since(since).min(SYNC_MAX);
         self.syncs.note(now, self.latest_sync);
     }
 
     /// The duration of the finished syncs.
-    pub fn finished_sync(&self, now: Now) -> Duration {
+    fn finished_sync(&self, now: Now) -> Duration {
         self.latest_sync.max(self.syncs.at(now))
     }
-}
 
-impl Replica {
     /// The duration of this node's syncs. The one under way counts too, so that the timeouts grow
     /// during the first slow sync already. A wait for disk space is no sync.
-    pub(super) fn own_sync(&self, now: Now) -> Duration {
-        let since = self.latency.syncing_since.filter(|_| !self.disk_full).unwrap_or(now);
-        now.since(since).min(SYNC_MAX).max(self.latency.finished_sync(now))
+    pub fn sync(&self, now: Now, disk_is_full: bool) -> Duration {
+        let since = self.syncing_since.filter(|_| !disk_is_full).unwrap_or(now);
+        now.since(since).min(SYNC_MAX).max(self.finished_sync(now))
     }
 
-    /// The timing for a heartbeat to this peer, if its program reads one. The first election needs
-    /// it, so it does not wait for the cluster's feature level.
-    pub(super) fn timing(&self, now: Now, to: NodeId) -> Option<Timing> {
-        if !self.level_of(to).min(self.settings.level_max).rules().has_timings {
+    /// The duration of a peer's syncs. If it reports none, its disk is taken to be like ours.
+    pub fn sync_of(&self, now: Now, peer: &PeerLatency) -> Duration {
+        peer.sync().unwrap_or_else(|| self.finished_sync(now))
+    }
+
+    /// This node's longest recent pause.
+    pub fn pause(&self, now: Now) -> Duration {
+        self.pauses.at(now)
+    }
+
+    /// The longest recent pause that a leader has survived. A successor would get the load that has
+    /// caused it.
+    pub fn leader_pause(&self, now: Now) -> Duration {
+        self.leader_pauses.at(now)
+    }
+
+    pub fn note_leader_pause(&mut self, now: Now, pause: Duration) {
+        debug_assert!(pause < PAUSE_MAX);
+        self.leader_pauses.note(now, pause);
+    }
+
+    /// Notes the moment by which a running node raises its next alarm.
+    pub fn expect_alarm(&mut self, at: Now) {
+        self.alarm_due = Some(at);
+    }
+
+    /// At an alarm: the time for which this node has stood still, if that exceeds `tolerance`.
+    pub fn measure_pause(&mut self, now: Now, tolerance: Duration) -> Option<Duration> {
+        let pause = now.since(self.alarm_due?);
+        if pause <= tolerance {
             return None;
         }
-        // As in NTP, the time for which the echo has waited here is no part of the round trip.
-        let theirs = self.peers.get(&to)?.latency.timing.filter(|(_, at)| now.since(*at) < WINDOW);
-        Some(Timing {
-            sent: now.0,
-            echo: theirs.map_or(0, |(timing, at)| (Now(timing.sent) + now.since(at)).0),
-            sync_micros: self.own_sync(now).as_micros() as u32,
-            quorum_round_trip_micros: self.timeouts.quorum_round_trip.as_micros() as u32,
-        })
-    }
-
-    /// Measures a peer by a heartbeat that has just arrived.
-    pub(super) fn measure_peer(&mut self, now: Now, from: NodeId, timing: Option<Timing>) {
-        let is_leader = self.leader() == Some(from);
-        let Some(peer) = self.peers.get_mut(&from).map(|peer| &mut peer.latency) else { return };
-        let due = peer.heard_at.replace(now).unwrap_or(now) + self.settings.heartbeat_interval;
-        if due < now && now.since(due) < PAUSE_MAX {
-            peer.pauses.note(now, now.since(due));
-            if is_leader {
-                self.latency.leader_pauses.note(now, now.since(due));
-            }
-        }
-        let Some(timing) = timing else { return };
-        peer.timing = Some((timing, now));
-        // An echo from the future is for an earlier process, whose clock began earlier.
-        if (1..=now.0).contains(&timing.echo) {
-            peer.round_trip.note(now, now.since(Now(timing.echo)));
-        }
-    }
-
-    /// At an alarm: notices that this node has stood still. Messages and finished syncs may wait
-    /// to be read, so that time counts neither as a peer's silence nor as a stall of the disk.
-    pub(super) fn measure_own_pause(&mut self, now: Now) {
-        let pause = now.since(self.latency.alarm_due.unwrap_or(now));
-        if pause <= self.settings.heartbeat_interval {
-            return;
-        }
-        self.latency.alarm_due = Some(now);
+        self.alarm_due = Some(now);
         if pause < PAUSE_MAX {
-            self.latency.pauses.note(now, pause);
+            self.pauses.note(now, pause);
         }
-        let skip = |since: &mut Now| *since = now.min(*since + pause);
-        self.latency.syncing_since.iter_mut().for_each(skip);
-        self.jobs.iter_mut().for_each(|job| skip(&mut job.requested_at));
-        match &mut self.role {
-            Role::Leader(it) => it.progress.values_mut().for_each(|it| skip(&mut it.heard_at)),
-            Role::Follower(follower) => skip(&mut follower.heard_at),
-            Role::PreCandidate(_) | Role::Candidate(_) => {}
-        }
+        // The sync may have ended long ago, while its report waited to be read.
+        self.syncing_since = self.syncing_since.map(|since| now.min(since + pause));
+        Some(pause)
     }
 }
 

@@ -68,6 +68,11 @@ impl Log {
         self.bytes_taken
     }
 
+    /// That length, without the entries in memory after `index`.
+    pub fn bytes_taken_upto(&self, index: Index) -> u64 {
+        self.bytes_taken - self.bytes_between(index.max(self.cache_base()), self.last_index())
+    }
+
     /// The index before the first entry.
     pub fn base_index(&self) -> Index {
         self.evicted.base.index
@@ -122,7 +127,8 @@ impl Log {
     /// About `bytes_max` of the entries in memory from `first` up to `last`, and their length.
     #[inline]
     pub fn cached_from(&self, first: Index, last: Index, bytes_max: usize) -> (Vec<Entry>, usize) {
-        let (mut entries, mut bytes) = (Vec::new(), 0);
+        let mut entries = Vec::new();
+        let mut bytes = 0;
         if first <= last {
             for entry in self.range(first, last) {
                 if !entries.is_empty() && bytes + entry.encoded_len() > bytes_max {
@@ -263,8 +269,10 @@ mod tests {
             theirs in prop::collection::vec(0u64..2, 0..8),
         ) {
             let prefix = terms(&[], &prefix, 0);
-            let (ours, theirs) = (terms(&prefix, &ours, 0), terms(&prefix, &theirs, 1));
-            let (leader, follower) = (log(&ours), log(&theirs));
+            let ours = terms(&prefix, &ours, 0);
+            let theirs = terms(&prefix, &theirs, 1);
+            let leader = log(&ours);
+            let follower = log(&theirs);
             let mut distinct = [ours, theirs].concat();
             distinct.sort_unstable();
             distinct.dedup();

@@ -123,7 +123,7 @@ pub struct Heartbeat {
     pub memory_full: bool,
     /// The size of data that the sender has memory for.
     pub memory_limit: MemoryLimit,
-    /// True while the sender's disk has no room for the log, or for the leader's snapshot.
+    /// True while the sender's disk has no space for the log, or for the leader's snapshot.
     pub disk_full: bool,
     /// The *receiver's* incarnation when the sender founded the cluster with it.
     pub founder: Option<u64>,
@@ -166,7 +166,7 @@ pub struct Timing {
 
 impl Heartbeat {
     /// True if the sender cannot take a snapshot now. A blank node does not know yet whether it has
-    /// lost promises; a full disk has no room for one.
+    /// lost promises; a full disk has no space for one.
     pub fn drops_snapshots(&self) -> bool {
         !self.admitted || self.disk_full
     }

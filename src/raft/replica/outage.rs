@@ -3,65 +3,75 @@
 //! Silence may be a pause, so requests wait through a short one. Refused connections and lost
 //! directories prove that no leader can come, so then requests are refused at once.
 
-use nodesync_base::clock::Now;
-use nodesync_base::types::{Rejected, Unknown};
+use std::time::Duration;
 
-use super::{Effects, Replica};
+use nodesync_base::clock::Now;
+use nodesync_base::types::NodeId;
+
+use super::peers::Peers;
+use super::raft::Raft;
+use super::{Effects, Event};
 
 /// If a log may hold a request, it waits this long for a lost majority, in election timeouts: 3 s
 /// by default, enough for a supervisor to start the processes again.
-const HOPE_TIMEOUTS: u32 = 10;
+const GRACE_TIMEOUTS: u32 = 10;
 
-/// A time in which no leader is possible.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Outage {
-    since: Now,
-    /// False while it may be a pause.
+/// Tracks the times in which no leader is possible.
+///
+/// Invariant: an outage that has counted as lasting does so until it ends.
+#[derive(Debug, Default)]
+pub(super) struct OutageWatch {
+    /// The beginning of the present outage.
+    since: Option<Now>,
     is_lasting: bool,
+    /// The stamper that was reported when the majority was lost.
+    reported_stamper: Option<NodeId>,
 }
 
-impl Replica {
-    /// True if requests should not wait for a majority.
-    pub(super) fn quorum_is_lost(&self) -> bool {
-        self.outage.is_some_and(|outage| outage.is_lasting) && !self.may_be_led()
+impl OutageWatch {
+    pub fn has_begun(&self) -> bool {
+        self.since.is_some()
     }
 
-    /// True if proposals stay out of all logs. If the outage lasts, they then get CLUSTERDOWN,
-    /// which clients retry elsewhere, instead of UNKNOWN.
-    pub(super) fn holds_proposals(&self) -> bool {
-        self.outage.is_some() && !self.may_be_led()
+    /// True during an outage that cannot be a pause any more.
+    pub fn is_lasting(&self) -> bool {
+        self.is_lasting
     }
 
-    /// Follows the beginning and the end of an outage.
-    pub(super) fn watch_quorum(&mut self, now: Now, effects: &mut Effects) {
-        let had_outage = self.outage.is_some();
-        self.outage = (!self.may_be_led()).then(|| {
-            let outage = self.outage.unwrap_or(Outage { since: now, is_lasting: false });
-            let may_run = |id| self.peers.get(&id).is_none_or(|peer| !peer.is_gone);
-            let is_silence = !self.quorum_is_alive() && self.is_majority(may_run);
-            let is_pause = is_silence && now.since(outage.since) < self.timeouts.outage;
-            Outage { is_lasting: outage.is_lasting || !is_pause, ..outage }
-        });
-        self.report_quorum(effects);
-        if let Some(Outage { since, is_lasting: true }) = self.outage {
-            self.refuse_pending(now, since, effects);
-        } else if had_outage && self.outage.is_none() && self.pending.has_unsent() {
-            self.submit_pending(now, effects);
+    /// Notes that no leader is possible now. Mere silence counts as a pause for `pause_max`.
+    pub fn note(&mut self, now: Now, pause_max: Duration, raft: &Raft, peers: &Peers) {
+        let since = *self.since.get_or_insert(now);
+        let is_silence = !peers.quorum_is_alive(raft) && raft.is_majority(|id| !peers.is_gone(id));
+        let is_pause = is_silence && now.since(since) < pause_max;
+        self.is_lasting |= !is_pause;
+    }
+
+    /// Notes that a leader is possible.
+    pub fn end(&mut self) {
+        self.since = None;
+        self.is_lasting = false;
+    }
+
+    /// True while the requests that a log may hold should still wait: a majority that returns soon
+    /// brings their results.
+    pub fn is_in_grace_period(&self, now: Now, election_timeout: Duration) -> bool {
+        self.since.is_some_and(|since| now.since(since) < election_timeout * GRACE_TIMEOUTS)
+    }
+
+    /// Reports the loss of the majority, once for each stamper.
+    pub fn report_loss(&mut self, stamper: Option<NodeId>, effects: &mut Effects) {
+        let before = std::mem::replace(&mut self.reported_stamper, stamper);
+        if let Some(stamper) = stamper
+            && before != Some(stamper)
+        {
+            effects.events.push(Event::QuorumLost { stamper });
         }
     }
 
-    /// Refuses the pending requests. Those that a log may hold wait a little longer: a majority
-    /// that returns soon brings their results.
-    fn refuse_pending(&mut self, now: Now, since: Now, effects: &mut Effects) {
-        let reason = Rejected::NoQuorum;
-        if now.since(since) < self.settings.election_timeout * HOPE_TIMEOUTS {
-            let writes = self.pending.refuse_unsent();
-            effects.refuse.extend(writes.into_iter().map(|id| (id, reason.into())));
-        } else {
-            effects.refuse.extend(self.pending.cut_off(reason, Unknown::QuorumLost));
+    /// Reports the return of the majority, if its loss was reported.
+    pub fn report_return(&mut self, effects: &mut Effects) {
+        if self.reported_stamper.take().is_some() {
+            effects.events.push(Event::QuorumBack);
         }
-        // A read has no effect, so refusing it is always safe.
-        let reads = self.follower_reads.take_all();
-        effects.refuse_reads.extend(reads.into_iter().map(|id| (id, reason)));
     }
 }

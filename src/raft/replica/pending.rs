@@ -40,7 +40,7 @@ impl Cancelled {
     pub fn outcome(self, server: Option<NodeId>) -> Unserved {
         match (self, server) {
             (Cancelled::Unsent, None) => Rejected::NoLeader.into(),
-            // A server was known, but the request was never sent: there was no room for it.
+            // A server was known, but the request was never sent: there was no space for it.
             (Cancelled::Unsent, Some(_)) => Rejected::Busy.into(),
             // The request may be in a log by now, so "not done" would be a lie.
             (Cancelled::Sent | Cancelled::NotPending, _) => Unknown::TimedOut.into(),
@@ -87,7 +87,9 @@ impl PendingProposals {
     /// The bytes of the longest pending request, and of those with claims; and the number of the
     /// latter. Visits all requests.
     pub fn exempt(&self) -> (usize, usize) {
-        let (mut longest, mut of_claims, mut claims) = (0, 0, 0);
+        let mut longest = 0;
+        let mut of_claims = 0;
+        let mut claims = 0;
         for commands in self.proposals.values().map(|pending| &pending.commands) {
             if control::claim_in(commands).is_some() || control::long_claim_in(commands).is_some() {
                 of_claims += commands.len();
@@ -131,7 +133,8 @@ impl PendingProposals {
     pub fn take_unsent(&mut self, now: Now, bytes_max: usize) -> Vec<Proposal> {
         // All requests below the floor are answered, so the state machine may forget their ids.
         let Some((&floor, _)) = self.proposals.first_key_value() else { return Vec::new() };
-        let (mut proposals, mut bytes) = (Vec::new(), 0);
+        let mut proposals = Vec::new();
+        let mut bytes = 0;
         for (&seq, pending) in self.proposals.range_mut(self.unsent_from..) {
             if !proposals.is_empty() && bytes + pending.commands.len() > bytes_max {
                 break;
@@ -158,13 +161,13 @@ impl PendingProposals {
         }
     }
 
-    /// True if the oldest request was sent longer than `patience` ago. Long requests have
+    /// True if the oldest request was sent longer than `timeout` ago. Long requests have
     /// more time.
-    pub fn is_overdue(&self, now: Now, patience: Duration) -> bool {
-        let patience = patience + time_for(self.bytes);
+    pub fn is_overdue(&self, now: Now, timeout: Duration) -> bool {
+        let timeout = timeout + time_for(self.bytes);
         let oldest = self.proposals.first_key_value();
         oldest.is_some_and(|(&seq, pending)| {
-            seq < self.unsent_from && now.since(pending.sent_at) > patience
+            seq < self.unsent_from && now.since(pending.sent_at) > timeout
         })
     }
 
@@ -189,7 +192,8 @@ impl PendingProposals {
     /// Removes the requests that were never sent, because there will be no leader for them: they
     /// are certainly not done. The others stay, because a log may hold them.
     pub fn refuse_unsent(&mut self) -> Vec<RequestId> {
-        let (node, boot) = (self.node, self.boot);
+        let node = self.node;
+        let boot = self.boot;
         let unsent = self.proposals.extract_if(.., |_, pending| pending.sent_count == 0);
         let refused: Vec<_> = unsent.collect();
         self.bytes -= refused.iter().map(|(_, pending)| pending.commands.len()).sum::<usize>();
@@ -199,7 +203,8 @@ impl PendingProposals {
     /// Removes all requests, because this node does not see their results. Each comes with its
     /// answer: `unknown` for a request that was sent, because it may be done.
     pub fn cut_off(&mut self, reason: Rejected, unknown: Unknown) -> Vec<(RequestId, Unserved)> {
-        let (node, boot) = (self.node, self.boot);
+        let node = self.node;
+        let boot = self.boot;
         let proposals = std::mem::take(&mut self.proposals).into_iter();
         self.bytes = 0;
         let answer = |(seq, pending): (u64, PendingProposal)| {
@@ -346,14 +351,14 @@ mod tests {
 
     #[test]
     fn only_a_sent_request_can_be_overdue() {
-        let patience = Duration::from_micros(100);
+        let timeout = Duration::from_micros(100);
         let mut pending = pending(2);
-        assert!(!pending.is_overdue(Now(1000), patience));
+        assert!(!pending.is_overdue(Now(1000), timeout));
         pending.take_unsent(Now(1000), 1);
         // A microsecond more for each ten bytes.
-        assert!(!pending.is_overdue(Now(1102), patience));
-        assert!(pending.is_overdue(Now(1103), patience));
+        assert!(!pending.is_overdue(Now(1102), timeout));
+        assert!(pending.is_overdue(Now(1103), timeout));
         assert!(pending.committed(id(1)));
-        assert!(!pending.is_overdue(Now(9000), patience));
+        assert!(!pending.is_overdue(Now(9000), timeout));
     }
 }

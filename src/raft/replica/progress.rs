@@ -22,7 +22,10 @@ use nodesync_base::types::Index;
 /// The time that installing a snapshot may take, as a multiple of the time to answer an append.
 const INSTALL_FACTOR: u32 = 40;
 
-/// The time that `bytes` may take to reach a peer and its disk, beside the usual patience: 10 MB/s.
+/// A follower at most this many entries behind has nearly caught up: the rest takes a moment.
+const NEARLY_ENTRIES: u64 = 1024;
+
+/// The time that `bytes` may take to reach a peer and its disk, beside the usual timeout: 10 MB/s.
 /// Without it a long value would be sent again and again while it is still on its way.
 pub fn time_for(bytes: usize) -> Duration {
     Duration::from_micros(bytes as u64 / 10)
@@ -274,7 +277,8 @@ impl Progress {
         // Its fetch may have begun at the first request, and needs the entries from there on.
         let is_repeated = self.fetch == FetchProgress::Requested;
         let first = self.catches_up_from.filter(|first| is_repeated && *first >= base);
-        (self.catches_up_from, self.fetch) = (first.or(Some(index)), FetchProgress::Requested);
+        self.catches_up_from = first.or(Some(index));
+        self.fetch = FetchProgress::Requested;
         self.state = ProgressState::Probe { waiting: false };
         self.sent(now, 0, 0, 0);
     }
@@ -307,18 +311,18 @@ impl Progress {
     }
 
     /// True if a message is under way whose answer is overdue. Long entries have more time.
-    pub fn is_overdue(&self, now: Now, patience: Duration) -> bool {
-        let (under_way, patience) = match &self.state {
-            ProgressState::Probe { waiting } => (*waiting, patience + time_for(self.latest_bytes)),
+    pub fn is_overdue(&self, now: Now, timeout: Duration) -> bool {
+        let (under_way, timeout) = match &self.state {
+            ProgressState::Probe { waiting } => (*waiting, timeout + time_for(self.latest_bytes)),
             ProgressState::Replicate { inflight, inflight_bytes } => {
-                (!inflight.is_empty(), patience + time_for(*inflight_bytes))
+                (!inflight.is_empty(), timeout + time_for(*inflight_bytes))
             }
             // Another transfer would begin before a large snapshot is loaded, and so on for ever.
             ProgressState::Snapshot { sent, .. } => {
-                (*sent, (patience * INSTALL_FACTOR).max(time_for(self.latest_bytes)))
+                (*sent, (timeout * INSTALL_FACTOR).max(time_for(self.latest_bytes)))
             }
         };
-        under_way && now.since(self.moved_at) > patience
+        under_way && now.since(self.moved_at) > timeout
     }
 
     /// The last index of the snapshot that the follower is getting, if there is one.
@@ -335,6 +339,23 @@ impl Progress {
             ProgressState::Snapshot { index, sent: true } => Some(index),
             _ => None,
         }
+    }
+
+    /// True if the follower gets entries, and lacks only a few of a log that ends at `last`.
+    pub fn has_nearly_caught_up(&self, last: Index) -> bool {
+        let is_replicating = matches!(self.state, ProgressState::Replicate { .. });
+        is_replicating && last.saturating_sub(self.matched) <= NEARLY_ENTRIES
+    }
+
+    /// True if the follower has been ready to lead for this long.
+    pub fn is_ready_for(&self, now: Now, delay: Duration) -> bool {
+        self.ready_since.is_some_and(|since| now.since(since) >= delay)
+    }
+
+    /// True if the follower is being probed, and does not continue from a snapshot just sent.
+    pub fn has_returned(&self) -> bool {
+        matches!(self.state, ProgressState::Probe { .. })
+            && (self.catches_up_from.is_none() || self.fetch != FetchProgress::Unasked)
     }
 
     /// The state's name, for INFO and NODES.
@@ -414,14 +435,15 @@ mod tests {
 
     #[test]
     fn a_long_append_is_not_overdue_while_it_may_be_on_its_way() {
-        let (patience, long) = (Duration::from_millis(300), 64 << 20);
+        let timeout = Duration::from_millis(300);
+        let long = 64 << 20;
         let mut probing = Progress::new(Now(0), 5);
         let mut replicating = probing.clone();
         replicating.acknowledged(Now(0), 5);
         for progress in [&mut probing, &mut replicating] {
             progress.sent(Now(0), 6, long, 0);
-            assert!(!progress.is_overdue(Now(6_000_000), patience), "{:?}", progress.state);
-            assert!(progress.is_overdue(Now(8_000_000), patience), "{:?}", progress.state);
+            assert!(!progress.is_overdue(Now(6_000_000), timeout), "{:?}", progress.state);
+            assert!(progress.is_overdue(Now(8_000_000), timeout), "{:?}", progress.state);
         }
     }
 

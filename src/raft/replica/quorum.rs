@@ -13,28 +13,6 @@ pub fn reached_by_majority<T: Ord + Copy + Default>(positions: &mut [T]) -> T {
     positions.get(majority(positions.len()) - 1).copied().unwrap_or_default()
 }
 
-/// The state of an election.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum VoteResult {
-    /// A majority has granted its vote.
-    Won,
-    /// Too many have refused: no majority can grant any more.
-    Lost,
-    /// Still undecided.
-    Pending,
-}
-
-/// Counts the votes of `members`, of which `granted` and `refused` have answered.
-pub fn count_votes(members: usize, granted: usize, refused: usize) -> VoteResult {
-    if granted >= majority(members) {
-        VoteResult::Won
-    } else if members - refused.min(members) < majority(members) {
-        VoteResult::Lost
-    } else {
-        VoteResult::Pending
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -57,19 +35,6 @@ mod tests {
             let at = |p: u64| positions.iter().filter(|&&x| x >= p).count();
             prop_assert!(at(reached) >= majority(positions.len()));
             prop_assert!(at(reached + 1) < majority(positions.len()));
-        }
-    }
-
-    #[test]
-    fn an_election_is_lost_exactly_when_the_remaining_votes_cannot_win_it() {
-        for members in 1..8 {
-            for granted in 0..=members {
-                for refused in 0..=members - granted {
-                    let result = count_votes(members, granted, refused);
-                    assert_eq!(result == VoteResult::Won, granted >= majority(members));
-                    assert_eq!(result == VoteResult::Lost, members - refused < majority(members));
-                }
-            }
         }
     }
 }

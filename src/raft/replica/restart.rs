@@ -1,7 +1,7 @@
 //! A node that has just started: the entries that its store must have applied before the node
 //! serves clients.
 //!
-//! Recovery brings a snapshot and the log behind it. Until that log is applied the store shows an
+//! Recovery brings a snapshot and the log after it. Until that log is applied the store shows an
 //! old state, and the cluster may have gone on while the node was away. So the node has a *goal*:
 //!
 //! - **The end of the first leader's log** that this process hears, or the first entry of its own
@@ -15,16 +15,20 @@
 //!
 //! A goal that is committed here stays: later entries are the ordinary lag of a follower.
 
+use std::time::Duration;
+
 use nodesync_base::clock::Now;
 use nodesync_base::types::{Index, Term};
 
-use super::Replica;
+use super::raft::Raft;
 
 /// A node that hears no leader for this many reply timeouts serves what it has, even if a
 /// majority seems to be alive.
 const LEADERLESS_TIMEOUTS: u32 = 10;
 
 /// The entries that a started node waits for.
+///
+/// Invariant: a goal that is committed never changes.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Restart {
     started: Now,
@@ -46,52 +50,48 @@ impl Restart {
     pub fn new(now: Now) -> Restart {
         Restart { started: now, goal: Goal::Unknown }
     }
-}
 
-impl Replica {
     /// The index that the store must have applied before this node knows the state of its cluster;
     /// `Index::MAX` while that is not known.
-    pub fn awaited(&self) -> Index {
-        match self.restart.goal {
+    pub fn awaited(&self, raft: &Raft) -> Index {
+        match self.goal {
             // It may have forgotten anything (joining.rs).
-            _ if !self.is_voter() => Index::MAX,
-            _ if self.state_fetch.needs_state => Index::MAX,
+            _ if !raft.is_voter() => Index::MAX,
             Goal::Unknown => Index::MAX,
-            Goal::Own if !self.may_lead_with(self.log.last_index()) => Index::MAX,
-            Goal::Own => self.commit,
+            Goal::Own if !raft.may_lead_with(raft.log().last_index()) => Index::MAX,
+            Goal::Own => raft.commit(),
             Goal::Leader { last, .. } => last,
         }
     }
 
     /// An index at or after each entry that was committed before this process began, if it knows
     /// one. Its own log does not tell: a node may apply an entry before its disk has it.
-    pub(super) fn log_end_at_start(&self) -> Option<Index> {
-        match self.restart.goal {
-            Goal::Leader { last, .. } if self.is_voter() => Some(last),
+    pub fn log_end_at_start(&self, raft: &Raft) -> Option<Index> {
+        match self.goal {
+            Goal::Leader { last, .. } if raft.is_voter() => Some(last),
             _ => None,
         }
     }
 
-    fn is_goal_committed(&self) -> bool {
-        matches!(self.restart.goal, Goal::Leader { last, .. } if last <= self.commit)
+    fn is_goal_committed(&self, raft: &Raft) -> bool {
+        matches!(self.goal, Goal::Leader { last, .. } if last <= raft.commit())
     }
 
     /// The log of this term's leader ends at `last`.
-    pub(super) fn meet_leader(&mut self, last: Index) {
-        let term = self.hard.term;
-        let is_known = matches!(self.restart.goal, Goal::Leader { term: of, .. } if of >= term);
-        if !is_known && !self.is_goal_committed() {
-            self.restart.goal = Goal::Leader { term, last };
+    pub fn meet_leader(&mut self, last: Index, raft: &Raft) {
+        let term = raft.term();
+        let is_known = matches!(self.goal, Goal::Leader { term: of, .. } if of >= term);
+        if !is_known && !self.is_goal_committed(raft) {
+            self.goal = Goal::Leader { term, last };
         }
     }
 
     /// Gives up waiting for a leader that cannot come.
-    pub(super) fn watch_restart(&mut self, now: Now) {
-        let patience = LEADERLESS_TIMEOUTS * self.timeouts.reply;
-        let is_overdue = now.since(self.restart.started) >= patience;
-        let is_leaderless = self.leader().is_none() && (!self.may_be_led() || is_overdue);
-        if is_leaderless && !self.is_goal_committed() {
-            self.restart.goal = Goal::Own;
+    pub fn watch(&mut self, now: Now, may_be_led: bool, reply_timeout: Duration, raft: &Raft) {
+        let is_overdue = now.since(self.started) >= LEADERLESS_TIMEOUTS * reply_timeout;
+        let is_leaderless = raft.leader().is_none() && (!may_be_led || is_overdue);
+        if is_leaderless && !self.is_goal_committed(raft) {
+            self.goal = Goal::Own;
         }
     }
 }

@@ -11,12 +11,12 @@
 //! The disk's headroom counts retained segments as free space, and the bound is a part of that
 //! headroom. So all holds have ended before a write is refused.
 
-use nodesync_base::types::{Index, NodeId, SnapshotMeta};
+use nodesync_base::types::{Index, NodeId};
 
-use super::detector::Liveness;
-use super::raft::Role;
-use super::raft::snapshot::RETENTION_LOGS_MAX;
-use super::{Effects, PeerState, Replica, WalRecord};
+use super::log::Log;
+use super::peers::{Peer, Peers};
+use super::raft::Raft;
+use super::{Effects, Settings, WalRecord};
 
 /// The default bound is this many times the data, because a transfer takes longer with more data, …
 const DATA_FACTOR: u64 = 4;
@@ -29,6 +29,8 @@ const DEFAULT_BYTES_MIN: u64 = 1 << 30;
 const HEADROOM_PART: u64 = 4;
 
 /// The part of the log that can be read from the disk.
+///
+/// Invariant: the disk is never told to drop an entry after the latest snapshot.
 #[derive(Debug, Default)]
 pub(super) struct LogRetention {
     /// The disk may have dropped the entries up to here.
@@ -40,7 +42,7 @@ pub(super) struct LogRetention {
     /// A follower waits for a snapshot that covers this index.
     unsendable: Index,
     /// The hold of the archive.
-    pub(super) archived: Option<Index>,
+    archived: Option<Index>,
     /// The base of the log at the start.
     first_base: Index,
     /// The store reads the entries up to here from the disk.
@@ -49,93 +51,122 @@ pub(super) struct LogRetention {
     bytes: u64,
 }
 
+/// The lengths of the retained entries at which holds end.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct HoldBounds {
+    present: u64,
+    /// For the hold of an absent peer.
+    absent: u64,
+}
+
+impl HoldBounds {
+    /// The bounds of a node with this much `data`, and this disk `space` for retained entries.
+    pub fn new(settings: &Settings, data: u64, space: u64) -> HoldBounds {
+        let default = data.saturating_mul(DATA_FACTOR).max(DEFAULT_BYTES_MIN);
+        let present = settings.retained_log_max.unwrap_or(default).min(space);
+        let absent = (data / 2).max(settings.log_retain_bytes as u64).min(present);
+        HoldBounds { present, absent }
+    }
+}
+
+/// The part of a disk's headroom that retained entries may take.
+pub(super) fn space_for_holds(headroom: Option<u64>) -> u64 {
+    headroom.map_or(u64::MAX, |headroom| headroom / HEADROOM_PART)
+}
+
 impl LogRetention {
-    /// The retention of a node that starts with entries after `base`. Only the disk holds those up
-    /// to `cache_base`.
-    pub(super) fn new(base: Index, snapshot: Index, cache_base: Index) -> LogRetention {
+    /// The retention of a node that starts with this log.
+    pub fn new(log: &Log) -> LogRetention {
+        let base = log.base_index();
+        let snapshot = log.snapshot().index;
         LogRetention {
             dropped: base,
             // The write-ahead log opens with this request.
             requested: Some(base).filter(|base| *base < snapshot),
             first_base: base,
-            replayed_upto: if cache_base > snapshot { cache_base } else { 0 },
+            replayed_upto: if log.cache_base() > snapshot { log.cache_base() } else { 0 },
             ..LogRetention::default()
         }
     }
-}
 
-impl Replica {
     /// The index after which this node's disk keeps all entries.
-    pub fn log_reach(&self) -> Index {
-        self.retention.dropped.max(self.log.base_index())
+    pub fn reach(&self, log: &Log) -> Index {
+        self.dropped.max(log.base_index())
     }
 
     /// The length of the entries that the disk keeps although a snapshot covers them.
-    pub fn retained_bytes(&self) -> u64 {
-        self.retention.bytes
+    pub fn bytes(&self) -> u64 {
+        self.bytes
     }
 
-    /// The disk space for retained entries. Pinned files of older snapshots may take as much again.
-    pub fn retention_space(&self) -> u64 {
-        // A quota may be lower than the free space that the file system reports.
-        if self.snapshot_backoff.has_failed() {
-            return 0;
-        }
-        self.disk_headroom().map_or(u64::MAX, |headroom| headroom / HEADROOM_PART)
+    /// The index after which the archive needs the entries.
+    pub fn archive_hold(&self) -> Option<Index> {
+        self.archived
     }
 
-    /// Makes `snapshot` the latest one. The entries up to `keep_after` leave the memory, and also
-    /// the log unless they are held.
-    pub(super) fn compact_log(&mut self, snapshot: SnapshotMeta, mut keep_after: Index) {
-        if let Some(held) = self.lowest_hold(snapshot.index) {
-            let (last, cache) = (keep_after.min(self.durable), self.settings.log_cache_bytes);
-            self.log.evict(last, cache, &|_, _| true);
-            keep_after = keep_after.min(held);
-        }
-        self.log.compact(snapshot, keep_after);
+    pub fn hold_for_archive(&mut self, after: Index) {
+        self.archived = Some(after);
     }
 
-    /// Tells the disk which entries before the snapshot it must keep, and forgets the evicted ones
-    /// that it may drop. Call it before the record of a new snapshot.
-    pub(super) fn update_retention(&mut self, effects: &mut Effects) {
-        let snapshot = self.log.snapshot();
-        if self.retention.unsendable > snapshot.index {
-            self.take_snapshot(effects);
-        }
-        let held = self.lowest_hold(snapshot.index).unwrap_or(Index::MAX);
+    /// Asks for a snapshot that covers `last`, because a follower cannot get that entry.
+    pub fn want_snapshot_of(&mut self, last: Index) {
+        self.unsendable = self.unsendable.max(last);
+    }
+
+    /// True if a follower waits for a later snapshot than that of this log.
+    pub fn wants_snapshot(&self, log: &Log) -> bool {
+        self.unsendable > log.snapshot().index
+    }
+
+    /// Takes in that the disk has not returned the entries up to `last`.
+    pub fn note_unreadable(&mut self, last: Index) {
+        self.unreadable = self.unreadable.max(last);
+        self.want_snapshot_of(last);
+    }
+
+    /// Tells the disk to keep the entries after the `lowest_hold`, and forgets the evicted ones
+    /// that it may drop. The store has `applied` the log up to that index.
+    pub fn update(
+        &mut self,
+        lowest_hold: Option<Index>,
+        applied: Index,
+        raft: &mut Raft,
+        effects: &mut Effects,
+    ) {
+        let snapshot = raft.log().snapshot();
         // The leader's snapshot may arrive while the store still reads the log that it replaces.
-        let is_replaying = self.measured_index() < self.retention.replayed_upto;
-        let retention = &mut self.retention;
-        if !is_replaying {
-            retention.dropped = held.max(retention.unreadable).min(snapshot.index);
+        if applied >= self.replayed_upto {
+            let held = lowest_hold.unwrap_or(Index::MAX);
+            self.dropped = held.max(self.unreadable).min(snapshot.index);
         }
-        let requested = Some(retention.dropped).filter(|after| *after < snapshot.index);
-        if std::mem::replace(&mut retention.requested, requested) != requested {
+        debug_assert!(self.dropped <= snapshot.index);
+        let requested = Some(self.dropped).filter(|after| *after < snapshot.index);
+        if std::mem::replace(&mut self.requested, requested) != requested {
             effects.persist.push(WalRecord::Retain(requested));
         }
-        self.log.compact(snapshot, retention.dropped.min(self.log.cache_base()));
-        retention.bytes = self.log.bytes_between(retention.dropped, snapshot.index);
+        raft.compact(snapshot, self.dropped.min(raft.log().cache_base()));
+        self.bytes = raft.log().bytes_between(self.dropped, snapshot.index);
     }
 
     /// Ends the holds that exceed their bounds, and returns the lowest other one before `snapshot`.
-    fn lowest_hold(&mut self, snapshot: Index) -> Option<Index> {
-        if let Role::Leader(leader) = &mut self.role {
-            leader.progress.values_mut().for_each(|progress| progress.end_catch_up(snapshot));
-        }
-        let (data, reach) = (self.measured_data(), self.log_reach());
-        let default = data.saturating_mul(DATA_FACTOR).max(DEFAULT_BYTES_MIN);
-        let bound = self.settings.retained_log_max.unwrap_or(default).min(self.retention_space());
-        let absent_bound = (data / 2).max(self.settings.log_retain_bytes as u64).min(bound);
-        let log = &self.log;
+    pub fn lowest_hold(
+        &mut self,
+        snapshot: Index,
+        bounds: HoldBounds,
+        raft: &Raft,
+        peers: &Peers,
+    ) -> Option<Index> {
+        let log = raft.log();
+        let reach = self.reach(log);
         let fits = |after: Index, bound: u64| {
             after >= snapshot || bound > 0 && log.bytes_between(after.max(reach), snapshot) <= bound
         };
-        self.retention.archived.take_if(|after| !fits(*after, bound));
-        let mut lowest = self.retention.archived.unwrap_or(snapshot);
-        for (id, peer) in &self.peers {
-            if let Some((after, is_present)) = self.hold_of(*id, peer)
+        self.archived.take_if(|after| !fits(*after, bounds.present));
+        let mut lowest = self.archived.unwrap_or(snapshot);
+        for (id, peer) in peers.iter() {
+            if let Some((after, is_present)) = self.hold_of(*id, peer, raft)
                 && after < lowest
-                && fits(after, if is_present { bound } else { absent_bound })
+                && fits(after, if is_present { bounds.present } else { bounds.absent })
             {
                 lowest = after;
             }
@@ -145,13 +176,10 @@ impl Replica {
 
     /// The index after which a peer needs the entries, and whether the peer counts as present.
     /// `None` if it needs a snapshot anyway.
-    fn hold_of(&self, id: NodeId, peer: &PeerState) -> Option<(Index, bool)> {
-        let progress = match &self.role {
-            Role::Leader(leader) => leader.progress.get(&id),
-            _ => None,
-        };
-        let base = self.log.base_index();
-        let reported = match &peer.heartbeat {
+    fn hold_of(&self, id: NodeId, peer: &Peer, raft: &Raft) -> Option<(Index, bool)> {
+        let progress = raft.progress(id);
+        let base = raft.log().base_index();
+        let reported = match peer.heartbeat() {
             Some(heartbeat) if heartbeat.last < base => None,
             // A follower may commit entries that a crash takes from its own disk.
             Some(heartbeat) if heartbeat.matched > 0 => {
@@ -159,32 +187,13 @@ impl Replica {
             }
             Some(heartbeat) => Some(heartbeat.commit),
             // The former process may have retained its entries for this peer.
-            None => Some(base).filter(|base| *base == self.retention.first_base),
+            None => Some(base).filter(|base| *base == self.first_base),
         };
         // Without the entries after its snapshot, a follower would need one snapshot after the
         // other. It may be silent meanwhile, because it loads the snapshot by a restart.
         let sent = progress.and_then(|progress| progress.catches_up_from);
         let is_loading = progress.is_some_and(|progress| progress.snapshot_index().is_some());
         let after = sent.filter(|index| *index >= base).max(reported.filter(|_| !is_loading))?;
-        Some((after, sent.is_some() || peer.liveness == Liveness::Alive))
-    }
-
-    /// True if a follower that returns with a log up to `index` is better served by the snapshot.
-    pub(super) fn is_snapshot_shorter(&self, index: Index) -> bool {
-        let least = self.snapshot_log_bytes().saturating_mul(RETENTION_LOGS_MAX) as u64;
-        self.log.bytes_between(index, self.log.snapshot().index) > self.measured_state().max(least)
-    }
-
-    /// Asks for a snapshot that covers `last`, because a follower cannot get that entry.
-    pub(super) fn want_snapshot_of(&mut self, last: Index) {
-        self.retention.unsendable = self.retention.unsendable.max(last);
-    }
-
-    /// Replaces entries that the disk has not returned by a snapshot. Until that is taken, each new
-    /// attempt to send them ends here again.
-    pub(super) fn entries_unreadable(&mut self, last: Index, effects: &mut Effects) {
-        self.retention.unreadable = self.retention.unreadable.max(last);
-        self.want_snapshot_of(last);
-        self.update_retention(effects);
+        Some((after, sent.is_some() || peer.is_alive()))
     }
 }

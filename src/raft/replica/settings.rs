@@ -72,7 +72,7 @@ pub struct Settings {
     /// True if the process has no addresses for a greater distance.
     pub is_short_of_addresses: bool,
     /// The bound on entries that this node receives while its disk takes nothing, in bytes; beyond
-    /// it the node follows the leader no more until there is room.
+    /// it the node follows the leader no more until there is space.
     pub unwritten_bytes_max: usize,
     /// The machine's wall clock at the start, in microseconds since 1970.
     pub wall_micros: u64,

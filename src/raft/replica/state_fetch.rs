@@ -7,17 +7,20 @@
 //!   holds its commit index. So any state from that index on may replace its own, and its store
 //!   never goes back. Term, vote and log stay, so it still counts for the majority.
 
-use nodesync_base::clock::Now;
 use nodesync_base::types::{Index, NodeId};
 
-use super::progress::FetchProgress;
-use super::{AppendAck, Effects, Message, Pull, RepairInput, Replica, WalRecord};
+use super::peers::Peers;
+use super::raft::Raft;
+use super::restart::Restart;
+use super::{Effects, Message};
 
 /// This node's reasons to fetch a state.
+///
+/// Invariant: `withheld` never falls.
 #[derive(Debug, Default)]
 pub(super) struct StateFetch {
     /// True while only a peer's state can mend this node's.
-    pub needs_state: bool,
+    needs_state: bool,
     /// The sender and the index of the latest [`Message::FetchState`].
     requested: Option<(NodeId, Index)>,
     /// Until it has committed this index, the node wants a whole snapshot.
@@ -25,10 +28,10 @@ pub(super) struct StateFetch {
     /// True if the files of the latest snapshot are damaged, or lack healed values.
     wants_snapshot: bool,
     /// A follower that lacks this entry gets a snapshot: it could not know that the entry is void.
-    pub withheld: Index,
+    withheld: Index,
     /// The end of the log at the latest change of the members. One that has left may have applied
     /// the entries up to there.
-    pub members_changed_at: Index,
+    members_changed_at: Index,
 }
 
 /// The facts about a replica on which repair depends.
@@ -48,7 +51,7 @@ pub struct RepairStatus {
     pub commit: Index,
     /// The index of the snapshot that the log builds on.
     pub snapshot: Index,
-    /// True from [`RepairInput::NeedsState`] until a state has arrived.
+    /// True from `RepairInput::NeedsState` until a state has arrived.
     pub needs_state: bool,
     /// The leader and the least index of its state, if this node lags beyond its log.
     pub lags_behind: Option<(NodeId, Index)>,
@@ -56,125 +59,110 @@ pub struct RepairStatus {
     pub disk_headroom: Option<u64>,
 }
 
-impl Replica {
-    /// The facts on which repair depends.
-    pub fn repair_status(&self) -> RepairStatus {
-        let (leader, has_level) = (self.leader(), self.has_repair_level());
-        let mut peers = Vec::new();
-        for peer in self.peers().filter(|peer| has_level && self.peer_is_alive(*peer)) {
-            peers.insert(if Some(peer) == leader { 0 } else { peers.len() }, peer);
-        }
-        let may_lead = |peer: &NodeId| self.members().is_voter(*peer) && self.peer_is_fit(*peer);
-        let is_current = |(from, index): &(NodeId, Index)| {
-            Some(*from) == leader && *index > self.commit && peers.contains(from)
-        };
-        let (members, own) = (self.members(), self.settings.id);
-        let is_stable = has_level && members.epoch() == self.committed_members().epoch();
-        let started_at = self.log_end_at_start().filter(|_| is_stable).unwrap_or(Index::MAX);
-        RepairStatus {
-            members: (members.ids().filter(|id| *id != own).collect(), members.epoch()),
-            vouches_after: started_at.max(self.state_fetch.members_changed_at),
-            is_leader: self.is_leader(),
-            may_follow: leader.is_some() && (!self.is_leader() || peers.iter().any(may_lead)),
-            commit: self.commit,
-            snapshot: self.log.snapshot().index,
-            needs_state: self.state_fetch.needs_state,
-            lags_behind: self.state_fetch.requested.filter(is_current),
-            disk_headroom: self.disk_headroom(),
-            peers,
-        }
+impl StateFetch {
+    /// True while only a peer's state can mend this node's.
+    pub fn needs_state(&self) -> bool {
+        self.needs_state
+    }
+
+    pub fn set_needs_state(&mut self, needs_state: bool) {
+        self.needs_state = needs_state;
+    }
+
+    /// True if repair has asked for a snapshot, and the state is sound.
+    pub fn wants_snapshot(&self) -> bool {
+        self.wants_snapshot && !self.needs_state
+    }
+
+    pub fn set_wants_snapshot(&mut self, wants_snapshot: bool) {
+        self.wants_snapshot = wants_snapshot;
+    }
+
+    /// The last entry that no follower may get.
+    pub fn withheld(&self) -> Index {
+        self.withheld
     }
 
     /// Sends no follower the entries up to this one.
-    pub fn withhold_entries(&mut self, index: Index) {
-        self.state_fetch.withheld = self.state_fetch.withheld.max(index);
+    pub fn withhold(&mut self, index: Index) {
+        self.withheld = self.withheld.max(index);
     }
 
-    fn has_repair_level(&self) -> bool {
-        self.committed_members().level().rules().has_repair
+    /// The end of the log at the latest committed change of the members.
+    pub fn members_changed_at(&self) -> Index {
+        self.members_changed_at
     }
 
-    #[cold]
-    pub(super) fn take_repair(&mut self, now: Now, input: RepairInput, effects: &mut Effects) {
-        match input {
-            RepairInput::NeedsState(needs_state) => {
-                self.state_fetch.needs_state = needs_state;
-                if needs_state {
-                    self.start_transfer_to_best(now, effects);
-                }
-            }
-            RepairInput::WantsWholeSnapshot => {
-                if let Some((leader, index)) = self.state_fetch.requested.take() {
-                    self.state_fetch.refused_until = index;
-                    effects.send.push(self.envelope(leader, Message::FetchRefused));
-                }
-            }
-            RepairInput::RenewSnapshot => self.state_fetch.wants_snapshot = true,
-            RepairInput::LogDamaged => {
-                // With its next record the log begins a new segment, and gets the eventual writes.
-                effects.persist.push(WalRecord::Hard(self.hard.clone()));
-                self.schedule_rewrite();
-                self.entries_unreadable(self.log.last_index(), effects);
-            }
-            RepairInput::Withhold(index) => self.withhold_entries(index),
-        }
+    pub fn note_member_change(&mut self, last: Index) {
+        self.members_changed_at = last;
     }
 
-    /// At each heartbeat: begins the snapshot that repair has asked for. One that is under way may
-    /// have begun before the repair.
-    pub(super) fn snapshot_for_repair(&mut self, effects: &mut Effects) {
-        let fetch = &self.state_fetch;
-        if fetch.wants_snapshot && !fetch.needs_state && !self.is_taking_snapshot() {
-            self.renew_snapshot(effects);
-            self.state_fetch.wants_snapshot = !self.is_taking_snapshot();
-        }
-    }
-
-    /// At a leader: tells a follower to fetch the state. `None` if it gets the whole snapshot.
-    pub(super) fn pull_fetch_request(&mut self, now: Now, peer: NodeId) -> Option<Pull> {
-        if self.measured_data() < self.settings.fetch_bytes_min || !self.has_repair_level() {
-            return None;
-        }
-        let (index, base) = (self.log.snapshot().index, self.log.base_index());
-        let progress = self.leader_state()?.progress.get_mut(&peer)?;
-        if progress.fetch == FetchProgress::Refused {
-            return None;
-        }
-        progress.request_fetch(now, index, base);
-        Some(Pull::Message(self.envelope(peer, Message::FetchState { index })))
-    }
-
-    pub(super) fn receive_fetch_request(
+    /// Takes in the leader's request to fetch a state of at least this index.
+    pub fn receive_request(
         &mut self,
         from: NodeId,
         index: Index,
+        raft: &Raft,
         effects: &mut Effects,
     ) {
         // An empty node has nothing to compare.
-        if self.commit < self.state_fetch.refused_until.max(1) || !self.has_repair_level() {
-            effects.send.push(self.envelope(from, Message::FetchRefused));
-        } else if index > self.commit {
-            self.state_fetch.requested = Some((from, index));
-        } else if !self.is_leader() {
+        if raft.commit() < self.refused_until.max(1) || !has_repair_level(raft) {
+            effects.send.push(raft.envelope(from, Message::FetchRefused));
+        } else if index > raft.commit() {
+            self.requested = Some((from, index));
+        } else if !raft.is_leader() {
             // The acknowledgement of the state was lost, or another peer has sent the state.
             // Leader Completeness (Raft §5.4): committed entries agree with the leader's.
-            let ack = Message::AppendAck(AppendAck::Matched(index));
-            effects.after_persist.push(self.envelope(from, ack));
+            raft.acknowledge(from, index, effects);
         }
     }
 
-    pub(super) fn receive_fetch_refusal(&mut self, from: NodeId, effects: &mut Effects) {
-        if let Some(progress) = self.leader_state().and_then(|it| it.progress.get_mut(&from)) {
-            progress.fetch_refused();
-            effects.pull.insert(from);
+    /// Asks the leader for its whole snapshot, because the requested fetch has failed.
+    pub fn give_up(&mut self, raft: &Raft, effects: &mut Effects) {
+        if let Some((leader, index)) = self.requested.take() {
+            self.refused_until = index;
+            effects.send.push(raft.envelope(leader, Message::FetchRefused));
         }
     }
 
-    /// True if the entries after a held commit index fill their share of the memory. A leader that
-    /// has not passed that index gets its acknowledgements, or no state could ever reach it.
-    pub(super) fn is_full_of_held_entries(&self) -> bool {
-        self.state_fetch.needs_state
-            && self.log.bytes() > self.snapshot_log_bytes()
-            && self.leader_heartbeat().is_some_and(|it| it.commit > self.commit)
+    /// The facts on which repair depends.
+    pub fn status(
+        &self,
+        restart: &Restart,
+        disk_headroom: Option<u64>,
+        raft: &Raft,
+        peers: &Peers,
+    ) -> RepairStatus {
+        let leader = raft.leader();
+        let has_level = has_repair_level(raft);
+        let mut live = Vec::new();
+        for peer in peers.ids().filter(|peer| has_level && peers.is_alive(*peer)) {
+            live.insert(if Some(peer) == leader { 0 } else { live.len() }, peer);
+        }
+        let may_lead = |peer: &NodeId| raft.members().is_voter(*peer) && peers.is_fit(*peer);
+        let is_current = |(from, index): &(NodeId, Index)| {
+            Some(*from) == leader && *index > raft.commit() && live.contains(from)
+        };
+        let members = raft.members();
+        let own = raft.id();
+        let is_stable = has_level && members.epoch() == raft.committed_members().epoch();
+        let started_at = restart.log_end_at_start(raft).filter(|_| is_stable).unwrap_or(Index::MAX);
+        RepairStatus {
+            members: (members.ids().filter(|id| *id != own).collect(), members.epoch()),
+            vouches_after: started_at.max(self.members_changed_at),
+            is_leader: raft.is_leader(),
+            may_follow: leader.is_some() && (!raft.is_leader() || live.iter().any(may_lead)),
+            commit: raft.commit(),
+            snapshot: raft.log().snapshot().index,
+            needs_state: self.needs_state,
+            lags_behind: self.requested.filter(is_current),
+            disk_headroom,
+            peers: live,
+        }
     }
+}
+
+/// True if all members understand the messages of repair.
+pub(super) fn has_repair_level(raft: &Raft) -> bool {
+    raft.level().rules().has_repair
 }

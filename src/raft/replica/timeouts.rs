@@ -12,8 +12,10 @@ use std::time::Duration;
 use nodesync_base::clock::Now;
 use nodesync_base::types::NodeId;
 
-use super::latency::{PAUSE_MAX, PeerLatency};
-use super::{Replica, quorum};
+use super::latency::{OwnLatency, PAUSE_MAX, PeerLatency};
+use super::peers::{Peer, Peers};
+use super::raft::Raft;
+use super::{Settings, quorum};
 
 /// The election timeout covers a pause of this many times the longest recent one.
 const PAUSE_FACTOR: u32 = 4;
@@ -47,6 +49,23 @@ impl Timeouts {
     pub fn link(&self, round_trip: Duration) -> Duration {
         2 * (self.election + HANDSHAKE_ROUND_TRIPS * round_trip)
     }
+
+    /// The timeouts that follow from these measurements.
+    pub(super) fn derive(settings: &Settings, measured: Measurements) -> Timeouts {
+        let Measurements { quorum_round_trip, sync, .. } = measured;
+        let round_trip = quorum_round_trip.max(measured.leader_round_trip);
+        let commit = acknowledgement_time(round_trip, sync);
+        Timeouts {
+            quorum_round_trip,
+            commit,
+            election: election_timeout(settings, measured.pause, round_trip),
+            reply: settings.election_timeout + commit,
+            // The candidate's own vote is durable first, and then those of a majority.
+            vote: measured.slowest_candidate.max(commit) + commit,
+            disk: settings.disk_timeout + 3 * sync,
+            outage: PAUSE_MAX + HANDSHAKE_ROUND_TRIPS * round_trip,
+        }
+    }
 }
 
 /// The timeout for a step that waits for a commit: `least`, unless commits take too long for it.
@@ -59,81 +78,82 @@ fn acknowledgement_time(round_trip: Duration, sync: Duration) -> Duration {
     round_trip + 2 * sync
 }
 
-impl Replica {
-    /// The timeouts as of the latest alarm.
-    pub fn timeouts(&self) -> Timeouts {
-        self.timeouts
-    }
+/// The expected time from an append to this peer's acknowledgement.
+pub(super) fn acknowledgement_time_of(
+    now: Now,
+    id: NodeId,
+    peers: &Peers,
+    own: &OwnLatency,
+) -> Duration {
+    let Some(peer) = peers.get(id).map(Peer::latency) else { return Duration::ZERO };
+    acknowledgement_time(peer.round_trip(), own.sync_of(now, peer))
+}
 
-    /// The measured round trip to a peer; zero if there is none.
-    pub fn round_trip(&self, peer: NodeId) -> Duration {
-        self.peers.get(&peer).map_or(Duration::ZERO, |peer| peer.latency.round_trip.get())
+fn election_timeout(settings: &Settings, pause: Duration, round_trip: Duration) -> Duration {
+    let least = settings.election_timeout;
+    if settings.is_election_timeout_fixed {
+        return least;
     }
+    let silence = settings.heartbeat_interval + PAUSE_FACTOR * pause;
+    // A lost packet holds up the heartbeats after it for a round trip.
+    least.max(silence.min(PAUSE_MAX)) + round_trip
+}
 
-    /// Derives the timeouts anew.
-    pub(super) fn adapt_timeouts(&mut self, now: Now) {
-        self.measure_own_pause(now);
-        let quorum_round_trip = self.of_fastest_majority(Duration::ZERO, |it| it.round_trip.get());
-        let to_leader = self.leader().map_or(Duration::ZERO, |leader| self.round_trip(leader));
-        let round_trip = quorum_round_trip.max(to_leader);
-        let sync = self.of_fastest_majority(self.own_sync(now), |peer| self.sync_of(now, peer));
-        let commit = acknowledgement_time(round_trip, sync);
-        self.timeouts = Timeouts {
-            quorum_round_trip,
-            commit,
-            election: self.election_timeout(now, round_trip),
-            reply: self.settings.election_timeout + commit,
-            // The candidate's own vote is durable first, and then those of a majority.
-            vote: self.slowest_candidate(now).max(commit) + commit,
-            disk: self.settings.disk_timeout + 3 * sync,
-            outage: PAUSE_MAX + HANDSHAKE_ROUND_TRIPS * round_trip,
-        };
-    }
-
-    fn election_timeout(&self, now: Now, round_trip: Duration) -> Duration {
-        let least = self.settings.election_timeout;
-        if self.settings.is_election_timeout_fixed {
-            return least;
-        }
-        let pause = self.of_fastest_majority(self.latency.pauses.at(now), |it| it.pauses.at(now));
-        let pause = pause.max(self.latency.leader_pauses.at(now));
-        let silence = self.settings.heartbeat_interval + PAUSE_FACTOR * pause;
-        // A lost packet holds up the heartbeats behind it for a round trip.
-        least.max(silence.min(PAUSE_MAX)) + round_trip
-    }
-
-    /// The expected time from an append to this peer's acknowledgement.
-    pub(super) fn acknowledgement_time_of(&self, now: Now, id: NodeId) -> Duration {
-        let Some(peer) = self.peers.get(&id) else { return Duration::ZERO };
-        acknowledgement_time(peer.latency.round_trip.get(), self.sync_of(now, &peer.latency))
-    }
-
+/// The measurements of a whole group at one moment.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Measurements {
+    quorum_round_trip: Duration,
+    leader_round_trip: Duration,
+    /// The duration of a sync in the fastest majority.
+    sync: Duration,
+    /// The longest recent pause of the fastest majority, or of a leader.
+    pause: Duration,
     /// The longest time that a fit voter needs to vote for itself, and to be heard here.
-    fn slowest_candidate(&self, now: Now) -> Duration {
-        let own =
-            self.is_fit(now).then(|| acknowledgement_time(Duration::ZERO, self.own_sync(now)));
-        let fit = self.members().voter_ids().filter(|id| self.peer_is_fit(*id));
-        fit.map(|id| self.acknowledgement_time_of(now, id)).chain(own).max().unwrap_or_default()
-    }
+    slowest_candidate: Duration,
+}
 
-    /// The duration of a peer's syncs. If it reports none, its disk is taken to be like ours.
-    fn sync_of(&self, now: Now, peer: &PeerLatency) -> Duration {
-        peer.sync().unwrap_or_else(|| self.latency.finished_sync(now))
+impl Measurements {
+    /// Sums up the measurements of the peers and of this node, whose syncs take `own_sync`.
+    pub fn take(
+        now: Now,
+        raft: &Raft,
+        peers: &Peers,
+        own: &OwnLatency,
+        own_sync: Duration,
+        is_fit: bool,
+    ) -> Measurements {
+        let own_vote = is_fit.then(|| acknowledgement_time(Duration::ZERO, own_sync));
+        let fit_voters = raft.members().voter_ids().filter(|id| peers.is_fit(*id));
+        let votes = fit_voters.map(|id| acknowledgement_time_of(now, id, peers, own));
+        let pause = of_fastest_majority(raft, peers, own.pause(now), |peer| peer.pause(now));
+        Measurements {
+            quorum_round_trip: of_fastest_majority(
+                raft,
+                peers,
+                Duration::ZERO,
+                PeerLatency::round_trip,
+            ),
+            leader_round_trip: raft.leader().map_or(Duration::ZERO, |id| peers.round_trip(id)),
+            sync: of_fastest_majority(raft, peers, own_sync, |peer| own.sync_of(now, peer)),
+            pause: pause.max(own.leader_pause(now)),
+            slowest_candidate: votes.chain(own_vote).max().unwrap_or_default(),
+        }
     }
+}
 
-    /// The longest measurement in the fastest majority. Suspected voters count only if the others
-    /// are no majority, and then the slowest one may be the one that returns.
-    fn of_fastest_majority(
-        &self,
-        own: Duration,
-        of_peer: impl Fn(&PeerLatency) -> Duration,
-    ) -> Duration {
-        let measure = |id| self.peers.get(&id).map_or(own, |peer| of_peer(&peer.latency));
-        let voters = || self.members().voter_ids();
-        let alive = voters().filter(|id| *id == self.settings.id || self.peer_is_alive(*id));
-        let mut times: Vec<Duration> = alive.map(measure).collect();
-        times.sort_unstable();
-        let needed = times.get(quorum::majority(self.members().voters()) - 1).copied();
-        needed.or_else(|| voters().map(measure).max()).unwrap_or(own)
-    }
+/// The longest measurement in the fastest majority. Suspected voters count only if the others
+/// are no majority, and then the slowest one may be the one that returns.
+fn of_fastest_majority(
+    raft: &Raft,
+    peers: &Peers,
+    own: Duration,
+    of_peer: impl Fn(&PeerLatency) -> Duration,
+) -> Duration {
+    let measure = |id| peers.get(id).map_or(own, |peer| of_peer(peer.latency()));
+    let voters = || raft.members().voter_ids();
+    let alive = voters().filter(|id| *id == raft.id() || peers.is_alive(*id));
+    let mut times: Vec<Duration> = alive.map(measure).collect();
+    times.sort_unstable();
+    let needed = times.get(quorum::majority(raft.members().voters()) - 1).copied();
+    needed.or_else(|| voters().map(measure).max()).unwrap_or(own)
 }

@@ -12,30 +12,34 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use nodesync_base::clock::Now;
-use nodesync_base::types::{Entry, Index, NodeId, Payload, Purge, Term, Version};
+use nodesync_base::types::{Index, NodeId, Payload, Purge, Term, Version};
 
-use crate::replica::detector::Liveness;
-use crate::replica::{Effects, Replica, Unusable};
+use crate::replica::log::Log;
+use crate::replica::peers::Peers;
+use crate::replica::raft::Raft;
+use crate::replica::{Effects, Unusable};
 
 /// The time for which a difference must last before it is judged: all members get time to show
 /// their digests.
 const JUDGE_AFTER: Duration = Duration::from_secs(1);
 
 /// The latest checkpoint of this node, and the times of the next decisions.
+///
+/// Invariant: the index of the latest applied checkpoint never falls.
 #[derive(Debug)]
-pub(super) struct Checkpoints {
+pub(in crate::replica) struct Checkpoints {
     /// The moment at which this node, as a leader, last considered a checkpoint.
     considered_at: Now,
     /// The latest checkpoint applied here, and the digest there.
     own: Option<(Index, u64)>,
     /// The moment since which a peer has shown another digest for it.
     differs_since: Option<Now>,
-    appended: Appended,
+    appended: AppendedCheckpoint,
 }
 
 /// The latest checkpoint that this node has appended as a leader.
 #[derive(Debug, Default)]
-struct Appended {
+struct AppendedCheckpoint {
     index: Index,
     term: Term,
     floor: Version,
@@ -47,68 +51,66 @@ impl Checkpoints {
             considered_at: now,
             own: None,
             differs_since: None,
-            appended: Appended::default(),
+            appended: AppendedCheckpoint::default(),
         }
     }
-}
 
-impl Replica {
     /// Takes in the digest at a checkpoint that the store has applied.
-    pub(in crate::replica) fn checkpoint_applied(&mut self, index: Index, digest: u64) {
+    pub fn note_applied(&mut self, index: Index, digest: u64) {
         // A digest that takes long to compute may come after that of a later checkpoint.
-        if self.eventual.checkpoints.own.is_some_and(|(latest, _)| index < latest) {
+        if self.own.is_some_and(|(latest, _)| index < latest) {
             return;
         }
-        self.eventual.checkpoints.own = Some((index, digest));
-        self.eventual.checkpoints.differs_since = None;
+        self.own = Some((index, digest));
+        self.differs_since = None;
     }
 
     /// The latest checkpoint applied here, and the digest of the state there.
-    pub(in crate::replica) fn checkpoint(&self) -> Option<(Index, u64)> {
-        self.eventual.checkpoints.own
+    pub fn latest(&self) -> Option<(Index, u64)> {
+        self.own
     }
 
-    /// At each heartbeat of a leader: appends a checkpoint if one is due, or if tombstones must go.
-    pub(in crate::replica) fn append_checkpoint(&mut self, now: Now, effects: &mut Effects) {
-        let Some(purge) = self.purge().filter(|_| self.may_append()) else { return };
-        // Any entry spoils the hold of a backup, and on slow disks a hold outlasts the interval.
-        if self.is_everything_claimed() && !self.needs_early_checkpoint() {
-            return;
-        }
-        let checkpoints = &mut self.eventual.checkpoints;
-        let is_due = now.since(checkpoints.considered_at) >= self.settings.checkpoint_interval;
+    /// True once in each `interval`: the leader considers a regular checkpoint.
+    pub fn take_turn(&mut self, now: Now, interval: Duration) -> bool {
+        let is_due = now.since(self.considered_at) >= interval;
         if is_due {
-            checkpoints.considered_at = now;
+            self.considered_at = now;
         }
-        // An idle cluster writes nothing, once its tombstones are gone.
-        let is_regular = is_due && (self.has_worked() || self.can_free_tombstones());
-        if !is_regular && !self.needs_early_checkpoint() {
-            return;
+        is_due
+    }
+
+    /// Notes that the last entry of this leader's log is a checkpoint with this floor.
+    pub fn note_appended(&mut self, floor: Version, raft: &Raft) {
+        self.appended =
+            AppendedCheckpoint { index: raft.log().last_index(), term: raft.term(), floor };
+    }
+
+    /// The latest floor of this term, if an early checkpoint may follow it now. The store has
+    /// `applied` the log up to that index.
+    pub fn settled_floor(&self, term: Term, applied: Index) -> Option<Version> {
+        // A checkpoint of an earlier term may have been cut off the log.
+        let latest = Some(&self.appended).filter(|it| it.term == term);
+        let is_under_way = latest.is_some_and(|it| applied < it.index);
+        // Each checkpoint restarts the comparison of the digests, which would never end.
+        if is_under_way || self.differs_since.is_some() {
+            return None;
         }
-        if self.has_too_many_tombstones() {
-            self.report_early_floor(effects);
-        }
-        let (index, term) = (self.log.last_index() + 1, self.hard.term);
-        let floor = self.tombstone_floor(now);
-        self.eventual.checkpoints.appended = Appended { index, term, floor };
-        let payload = Payload::Checkpoint { floor, purge };
-        self.append_entry(Entry { index, term, payload }, effects);
+        Some(latest.map(|it| it.floor).unwrap_or_default())
     }
 
     /// The kind of purge that the feature level allows; `None` while that is undecided.
-    fn purge(&self) -> Option<Purge> {
-        if !self.members().level().rules().has_deletion_history {
+    pub fn purge(tombstones_max: u32, raft: &Raft) -> Option<Purge> {
+        if !raft.members().level().rules().has_deletion_history {
             return Some(Purge::Unbounded);
         }
         // A new leader may not know yet that the level is committed. It waits, because an unbounded
         // purge after a bounded one would drop tombstones that must stay or enter the history.
-        (self.committed_members().level().rules().has_deletion_history)
-            .then_some(Purge::Bounded(self.settings.purged_tombstones_max))
+        raft.level().rules().has_deletion_history.then_some(Purge::Bounded(tombstones_max))
     }
 
     /// True if the log has had work since the last checkpoint or election.
-    fn has_worked(&self) -> bool {
-        self.log.get(self.log.last_index()).is_some_and(|last| {
+    pub fn has_worked(log: &Log) -> bool {
+        log.get(log.last_index()).is_some_and(|last| {
             !matches!(
                 last.payload,
                 Payload::Checkpoint { .. } | Payload::Noop | Payload::Founding(_)
@@ -116,36 +118,21 @@ impl Replica {
         })
     }
 
-    /// True if tombstones can go that must not wait for the next regular checkpoint.
-    fn needs_early_checkpoint(&mut self) -> bool {
-        let Checkpoints { appended, differs_since, .. } = &self.eventual.checkpoints;
-        // A checkpoint of an earlier term may have been cut off the log.
-        let latest = Some(appended).filter(|it| it.term == self.hard.term);
-        let is_under_way = latest.is_some_and(|it| self.measured_index() < it.index);
-        // Each checkpoint restarts the comparison of the digests, which would never end.
-        if is_under_way || differs_since.is_some() {
-            return false;
-        }
-        let floor = latest.map(|it| it.floor).unwrap_or_default();
-        self.eventual.floor.tombstones.is_purge_unfinished
-            || self.has_too_many_tombstones() && self.drained_by_live() > floor
-    }
-
     /// At each heartbeat: compares this node's digest with those of its peers.
-    pub(in crate::replica) fn compare_checkpoints(&mut self, now: Now, effects: &mut Effects) {
-        let Some((index, digest)) = self.eventual.checkpoints.own else { return };
+    pub fn compare(&mut self, now: Now, raft: &Raft, peers: &Peers, effects: &mut Effects) {
+        let Some((index, digest)) = self.own else { return };
         let mut by_digest: BTreeMap<u64, Vec<NodeId>> = BTreeMap::new();
-        by_digest.entry(digest).or_default().push(self.settings.id);
-        for (id, peer) in &self.peers {
-            if peer.liveness == Liveness::Alive
+        by_digest.entry(digest).or_default().push(raft.id());
+        for (id, peer) in peers.iter() {
+            if peer.is_alive()
                 && let Some((at, digest)) =
-                    peer.heartbeat.as_ref().and_then(|heartbeat| heartbeat.checkpoint)
+                    peer.heartbeat().and_then(|heartbeat| heartbeat.checkpoint)
                 && at == index
             {
                 by_digest.entry(digest).or_default().push(*id);
             }
         }
-        let since = &mut self.eventual.checkpoints.differs_since;
+        let since = &mut self.differs_since;
         if by_digest.len() == 1 {
             *since = None;
             return;
@@ -153,10 +140,10 @@ impl Replica {
         if now.since(*since.get_or_insert(now)) < JUDGE_AFTER {
             return;
         }
-        let leader = self.leader();
+        let leader = raft.leader();
         // The larger side is right; of two halves, the leader's. Standbys only break a tie.
         let weight = |members: &Vec<NodeId>| {
-            let counted = members.iter().filter(|id| !self.is_standby(**id)).count();
+            let counted = members.iter().filter(|id| !peers.is_standby(**id, raft)).count();
             (counted, members.len(), leader.is_some_and(|leader| members.contains(&leader)))
         };
         let own = weight(&by_digest[&digest]);

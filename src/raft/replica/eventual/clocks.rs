@@ -22,9 +22,12 @@
 use std::time::Duration;
 
 use nodesync_base::clock::Now;
+use nodesync_base::types::{MemoryLimit, Rejected, Stamp, UnixTime, Version};
 
-use crate::replica::detector::Liveness;
-use crate::replica::{Effects, Event, Replica, quorum};
+use super::Eventual;
+use crate::replica::peers::Peers;
+use crate::replica::raft::Raft;
+use crate::replica::{Effects, Event, quorum};
 
 /// The time for which a doubt must last before requests are refused.
 const CERTAIN_AFTER: Duration = Duration::from_secs(1);
@@ -96,31 +99,39 @@ impl Skew {
     }
 }
 
-impl Replica {
+impl Eventual {
     /// Takes in a reading of the wall clock, in microseconds.
-    pub(in crate::replica) fn wall_clock(&mut self, now: Now, wall: u64, effects: &mut Effects) {
-        self.eventual.shown = (now, wall);
-        let Clocks { agree, differ, unheard } = self.clocks_of_peers(now, wall);
-        let (voters, offset_max) = (self.members().voters(), self.settings.clock_offset_max);
+    pub fn wall_clock(
+        &mut self,
+        now: Now,
+        wall: u64,
+        raft: &Raft,
+        peers: &Peers,
+        effects: &mut Effects,
+    ) {
+        self.shown = (now, wall);
+        let Clocks { agree, differ, unheard } = self.clocks_of_peers(now, wall, peers);
+        let voters = raft.members().voters();
+        let offset_max = self.clock_offset_max;
         // A node cannot confirm its own jump, …
         let is_confirmed = agree > 0 && agree + 1 >= quorum::majority(voters);
-        let mut jump = self.eventual.clock.set(now, wall, is_confirmed);
+        let mut jump = self.clock.set(now, wall, is_confirmed);
         // … but in a cluster of one or two members there may be no other node to confirm it.
         let has_no_witness = voters <= 2 && agree + differ + unheard == 0;
         if let Err(by) = jump
             && has_no_witness
         {
-            if !self.eventual.skew.has_lasted(now, by, offset_max) {
+            if !self.skew.has_lasted(now, by, offset_max) {
                 return;
             }
-            jump = self.eventual.clock.set(now, wall, true);
+            jump = self.clock.set(now, wall, true);
             effects.events.push(Event::ClockFollowed { by });
         }
         // After the clock was set back, waiting requests would look younger than they are.
         if jump == Ok(true) {
-            self.eventual.forwarded.forget_waiting();
+            self.forwarded.forget_waiting();
         }
-        let skew = &mut self.eventual.skew;
+        let skew = &mut self.skew;
         if let Err(by) = jump
             && (skew.should_report(now) || !skew.jumped)
         {
@@ -128,21 +139,22 @@ impl Replica {
         }
         skew.jumped = jump.is_err();
         skew.step = skew.step.filter(|_| skew.jumped);
-        self.compare_clocks(now, effects);
+        self.compare_clocks(now, peers, effects);
         self.report_ahead(now, effects);
     }
 
     /// Compares this node's clock with the clocks in the peers' heartbeats.
-    pub(in crate::replica) fn compare_clocks(&mut self, now: Now, effects: &mut Effects) {
-        let own = self.eventual.clock.wall(now);
-        let Clocks { agree, differ, unheard } = self.clocks_of_peers(now, own);
-        let last = self.eventual.clock.last();
-        let barred = self.eventual.clock.ahead(now, last).filter(|_| agree + differ > 0);
-        let skew = &mut self.eventual.skew;
+    pub fn compare_clocks(&mut self, now: Now, peers: &Peers, effects: &mut Effects) {
+        let own = self.clock.wall(now);
+        let Clocks { agree, differ, unheard } = self.clocks_of_peers(now, own, peers);
+        let last = self.clock.last();
+        let barred = self.clock.ahead(now, last).filter(|_| agree + differ > 0);
+        let skew = &mut self.skew;
         // This node counts for itself; a tie is a doubt.
         skew.was_confirmed |= agree + 1 > differ + unheard;
         if agree + 1 > differ && barred.is_none() {
-            (skew.since, skew.certain) = (None, false);
+            skew.since = None;
+            skew.certain = false;
             return;
         }
         let was_certain = skew.certain;
@@ -157,8 +169,8 @@ impl Replica {
 
     /// Reports versions that are far ahead of the clock, once for each time that they get there.
     fn report_ahead(&mut self, now: Now, effects: &mut Effects) {
-        let ahead = Duration::from_micros(self.eventual.clock.micros_ahead(now));
-        let skew = &mut self.eventual.skew;
+        let ahead = Duration::from_micros(self.clock.micros_ahead(now));
+        let skew = &mut self.skew;
         if ahead >= AHEAD_REPORTED && !skew.is_ahead && !skew.is_doubted() {
             effects.events.push(Event::VersionsAhead { ahead: ahead.as_micros() as u64 });
             skew.is_ahead = true;
@@ -168,34 +180,62 @@ impl Replica {
 
     /// The time on this node's wall clock, believed or not, in microseconds since 1970. Heartbeats
     /// carry it, so that nodes whose machines have all slept can confirm each other's jumps.
-    pub(in crate::replica) fn shown_clock(&self, now: Now) -> u64 {
-        let (at, wall) = self.eventual.shown;
+    pub fn shown_clock(&self, now: Now) -> u64 {
+        let (at, wall) = self.shown;
         wall.saturating_add(now.since(at).as_micros() as u64)
     }
 
     /// The time that this node believes less the one that its wall clock shows, in microseconds. 0
     /// unless the wall clock has jumped.
     pub fn clock_correction(&self, now: Now) -> i64 {
-        let (believed, shown) = (self.eventual.clock.wall(now), self.shown_clock(now));
+        let believed = self.clock.wall(now);
+        let shown = self.shown_clock(now);
         believed.wrapping_sub(shown).cast_signed()
     }
 
+    /// `Ok` if a version that this node holds may enter the log ahead of its turn. A version of a
+    /// wrong clock would push all later versions of the log ahead.
+    pub fn trust(&self, now: Now, version: Version) -> Result<(), Rejected> {
+        let Eventual { skew, clock, .. } = self;
+        let is_sound = !skew.is_doubted() && clock.ahead(now, version.tick()).is_none();
+        if is_sound { Ok(()) } else { Err(Rejected::ClockSkew) }
+    }
+
+    /// Advances the time of the log for the next entry of this leader.
+    pub fn advance_log_time(&mut self, now: Now) {
+        let wall = self.undoubted_wall(now);
+        self.log_clock.next(now, wall);
+    }
+
+    /// The leader's stamp for a batch entry with this limit. It has the latest time of the log.
+    pub fn entry_stamp(&mut self, now: Now, memory: MemoryLimit) -> Stamp {
+        // A doubted clock must not push the versions of the log ahead of all other clocks.
+        let trusted = !self.skew.is_doubted();
+        let version = Version::new(self.clock.next(now, trusted), Version::LOG);
+        let time = UnixTime(self.log_clock.latest());
+        Stamp { version, time, memory }
+    }
+
+    /// The time that an entry of this node would get now.
+    pub fn entry_time(&self, now: Now) -> UnixTime {
+        UnixTime(self.log_clock.time(now, self.undoubted_wall(now)))
+    }
+
+    /// The believed time in microseconds since 1970, unless this node's clock may be wrong.
+    pub(super) fn undoubted_wall(&self, now: Now) -> Option<u64> {
+        (!self.skew.is_doubted()).then(|| self.clock.wall(now))
+    }
+
     /// Compares the clocks of the live peers with the time `wall`, in microseconds.
-    fn clocks_of_peers(&self, now: Now, wall: u64) -> Clocks {
-        let offset_max = self.settings.clock_offset_max.as_micros() as u64;
+    fn clocks_of_peers(&self, now: Now, wall: u64, peers: &Peers) -> Clocks {
+        let offset_max = self.clock_offset_max.as_micros() as u64;
         let mut clocks = Clocks::default();
-        for (_, peer) in self.counted_peers().filter(|(_, peer)| peer.liveness == Liveness::Alive) {
-            let count = match &peer.heartbeat {
-                None => &mut clocks.unheard,
-                Some(heartbeat) => {
-                    let travelled = peer.latency.round_trip.get() / 2;
-                    let passed = (travelled + now.since(peer.heard_at)).as_micros() as u64;
-                    let clock = heartbeat.clock.saturating_add(passed);
-                    let agrees = clock.abs_diff(wall) <= offset_max;
-                    if agrees { &mut clocks.agree } else { &mut clocks.differ }
-                }
-            };
-            *count += 1;
+        for (_, peer) in peers.counted().filter(|(_, peer)| peer.is_alive()) {
+            match peer.wall_clock(now) {
+                None => clocks.unheard += 1,
+                Some(clock) if clock.abs_diff(wall) <= offset_max => clocks.agree += 1,
+                Some(_) => clocks.differ += 1,
+            }
         }
         clocks
     }

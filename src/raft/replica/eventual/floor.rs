@@ -19,8 +19,11 @@ use std::time::Duration;
 use nodesync_base::clock::{HybridClock, Now};
 use nodesync_base::types::{NodeId, Version};
 
-use crate::replica::detector::Liveness;
-use crate::replica::{Effects, Event, Replica, TombstoneMemory};
+use super::Eventual;
+use crate::replica::log::Log;
+use crate::replica::peers::Peers;
+use crate::replica::raft::Raft;
+use crate::replica::{Effects, Event, TombstoneMemory};
 
 /// Tombstones may take the free memory divided by this. One command may fill all free memory before
 /// a checkpoint can make way, and the process must hold both.
@@ -37,193 +40,220 @@ const NEGLIGIBLE_BYTES: u64 = 64 << 10;
 /// floor for ever.
 const STUCK_TIMEOUTS: u32 = 10;
 
-/// What a node knows for the choice of the floor.
+/// The facts for the choice of the floor.
+///
+/// Invariant: within the horizon, no floor passes the drained claim of a member that is present.
 #[derive(Debug, Default)]
 pub(in crate::replica) struct Floor {
     /// The store's tombstones at the latest measurement.
-    pub tombstones: TombstoneMemory,
+    tombstones: TombstoneMemory,
     /// True if they have been more than negligible since the store last had none.
     is_worth_purging: bool,
     /// The live peers that cannot follow the log, and the time for which that has lasted.
     stuck: BTreeMap<NodeId, Duration>,
     /// The members that were reported as passed over, and have been absent ever since.
     reported: Vec<NodeId>,
+    /// The time after which a peer that cannot follow the log counts as absent.
+    stuck_timeout: Duration,
+    /// The claim in this node's latest heartbeats.
+    claim: Version,
 }
 
-impl Floor {
-    /// Takes a measurement of the store's tombstones.
-    fn measured(&mut self, tombstones: TombstoneMemory) {
-        // A floor may fall anywhere in a burst of deletions. The rest of the burst must go too.
-        let tolerated_bytes = if self.is_worth_purging { 0 } else { NEGLIGIBLE_BYTES };
-        self.is_worth_purging = tombstones.bytes > tolerated_bytes;
-        self.tombstones = tombstones;
-    }
-}
-
-impl Replica {
-    /// Takes a measurement of the store's tombstones, and lets the drained claim reach them all.
-    pub(in crate::replica) fn tombstones_measured(&mut self, tombstones: TombstoneMemory) {
-        self.eventual.floor.measured(tombstones);
+// This node's own claims.
+impl Eventual {
+    /// Lets the drained claim reach all tombstones of the latest measurement.
+    pub fn observe_tombstones(&mut self, floor: &Floor) {
         // A batch may rise above the stamp of its entry. While versions are ahead of the wall
         // clock, nothing else would take the claim of an idle node that far.
-        if self.eventual.floor.is_worth_purging {
-            self.eventual.clock.observe_logged(tombstones.latest.tick());
-        }
-    }
-
-    /// This node's drained claim for its heartbeats.
-    pub(in crate::replica) fn claim_drained(&mut self, now: Now) -> Version {
-        let durable = self.durable_claim(now);
-        // The durable claim lags by seconds, in which a busy queue could fill the budget many
-        // times. Begin at half of it, so that the leader has the claim when it needs it.
-        let is_urgent = self.eventual.floor.tombstones.bytes > self.tombstone_budget() / 2;
-        if is_urgent { durable.max(self.recent_claim()) } else { durable }
-    }
-
-    /// A claim that also holds after a restart.
-    fn durable_claim(&mut self, now: Now) -> Version {
-        if self.eventual.skew.is_doubted() {
-            return Version::default();
-        }
-        // Beyond the bound on the disk a restarted node could stamp lower versions again.
-        let claimed = self.eventual.clock.claim(now).min(self.eventual.reserved);
-        self.drained_up_to(claimed)
-    }
-
-    /// A claim that holds while this process lives: it stamps above all versions in its log.
-    fn recent_claim(&mut self) -> Version {
-        self.drained_up_to(self.eventual.clock.logged())
-    }
-
-    /// The highest version up to this tick that lies below all writes in the outbox.
-    fn drained_up_to(&mut self, tick: u64) -> Version {
-        let claimed = Version::new(tick, Version::LOG);
-        match self.eventual.outbox.oldest() {
-            Some(oldest) => claimed.min(Version(oldest.0.saturating_sub(1))),
-            None => claimed,
+        if floor.is_worth_purging {
+            self.clock.observe_logged(floor.tombstones.latest.tick());
         }
     }
 
     /// Adds a bound for the drained claim to a write to the disk, twice in a checkpoint interval. A
     /// claim that only the process knew could be broken after a restart with its wall clock set
     /// back.
-    pub(in crate::replica) fn persist_drained_claim(&mut self, now: Now, effects: &mut Effects) {
-        if self.eventual.skew.is_doubted() || self.leader().is_none() {
+    pub fn persist_claim(
+        &mut self,
+        now: Now,
+        checkpoint_interval: Duration,
+        floor: &Floor,
+        raft: &Raft,
+        effects: &mut Effects,
+    ) {
+        if self.skew.is_doubted() || raft.leader().is_none() {
             return;
         }
-        let claim = self.eventual.clock.claim(now);
+        let claim = self.clock.claim(now);
         // Ahead of the wall clock, ticks grow only with writes. An idle log would get checkpoints
         // that free nothing, until the wall clock has caught up.
-        let is_ahead = claim / HybridClock::TICKS > self.eventual.clock.wall(now);
-        let step = if is_ahead && self.eventual.floor.is_worth_purging {
+        let is_ahead = claim / HybridClock::TICKS > self.clock.wall(now);
+        let step = if is_ahead && floor.is_worth_purging {
             1
         } else {
-            self.settings.checkpoint_interval.as_micros() as u64 / 2 * HybridClock::TICKS
+            checkpoint_interval.as_micros() as u64 / 2 * HybridClock::TICKS
         };
-        let known = self.eventual.reserving.back().map_or(0, |(_, tick)| *tick);
-        if claim >= known.max(self.eventual.reserved) + step {
-            self.reserve_up_to(claim, effects);
+        let reservation = &mut self.reservation;
+        if claim >= reservation.requested().max(reservation.durable()) + step {
+            reservation.extend_to(claim, raft.durability().next_job(), effects);
         }
     }
 
-    /// The memory that tombstones may take at every live member, in bytes.
-    fn tombstone_budget(&self) -> u64 {
-        // Below feature level 8 a node knows only its own bound.
-        let own = Some(self.settings.memory_max).filter(|max| *max > 0).unwrap_or(u64::MAX);
-        let limit = self.memory_limit().soft.min(own);
-        let free = limit.saturating_sub(self.measured_data());
-        let in_memory = (free / FREE_PART).max(limit / LIMIT_PART);
+    /// A claim that also holds after a restart.
+    fn durable_claim(&mut self, now: Now) -> Version {
+        if self.skew.is_doubted() {
+            return Version::default();
+        }
+        // Beyond the bound on the disk a restarted node could stamp lower versions again.
+        let claimed = self.clock.claim(now).min(self.reservation.durable());
+        self.drained_up_to(claimed)
+    }
+
+    /// A claim that holds while this process lives: it stamps above all versions in its log.
+    fn recent_claim(&mut self) -> Version {
+        self.drained_up_to(self.clock.logged())
+    }
+
+    /// The highest version up to this tick that lies below all writes in the outbox.
+    fn drained_up_to(&mut self, tick: u64) -> Version {
+        let claimed = Version::new(tick, Version::LOG);
+        match self.outbox.oldest() {
+            Some(oldest) => claimed.min(Version(oldest.0.saturating_sub(1))),
+            None => claimed,
+        }
+    }
+}
+
+impl Floor {
+    /// The memory that tombstones may take at every live member, if `data` may grow to `limit` and
+    /// the disks have `disk_space` left.
+    pub fn budget(limit: u64, data: u64, disk_space: u64) -> u64 {
+        let in_memory = (limit.saturating_sub(data) / FREE_PART).max(limit / LIMIT_PART);
         // Snapshots hold them too, and no deletion could free the disk space that they take.
-        in_memory.min(self.disk_space_left()).max(NEGLIGIBLE_BYTES)
+        in_memory.min(disk_space).max(NEGLIGIBLE_BYTES)
+    }
+
+    /// The store's tombstones at the latest measurement.
+    pub fn tombstones(&self) -> TombstoneMemory {
+        self.tombstones
+    }
+
+    pub fn set_reply_timeout(&mut self, timeout: Duration) {
+        self.stuck_timeout = timeout * STUCK_TIMEOUTS;
+    }
+
+    /// Takes a measurement of the store's tombstones.
+    pub fn measured(&mut self, tombstones: TombstoneMemory) {
+        // A floor may fall anywhere in a burst of deletions. The rest of the burst must go too.
+        let tolerated_bytes = if self.is_worth_purging { 0 } else { NEGLIGIBLE_BYTES };
+        self.is_worth_purging = tombstones.bytes > tolerated_bytes;
+        self.tombstones = tombstones;
+    }
+
+    /// This node's drained claim for its heartbeats.
+    pub fn claim(&self) -> Version {
+        self.claim
+    }
+
+    /// At each heartbeat: advances that claim.
+    pub fn renew_claim(&mut self, now: Now, budget: u64, eventual: &mut Eventual) {
+        self.claim = self.present_claim(now, budget, eventual);
+    }
+
+    /// The highest claim that this node should make now.
+    fn present_claim(&self, now: Now, budget: u64, eventual: &mut Eventual) -> Version {
+        let durable = eventual.durable_claim(now);
+        // The durable claim lags by seconds, in which a busy queue could fill the budget many
+        // times. Begin at half of it, so that the leader has the claim when it needs it.
+        let is_urgent = self.tombstones.bytes > budget / 2;
+        if is_urgent { durable.max(eventual.recent_claim()) } else { durable }
     }
 
     /// True if the tombstones have outgrown their budget.
-    pub(super) fn has_too_many_tombstones(&self) -> bool {
-        self.eventual.floor.tombstones.bytes > self.tombstone_budget()
+    pub fn exceeds(&self, budget: u64) -> bool {
+        self.tombstones.bytes > budget
     }
 
     /// True if a checkpoint would free memory that is worth waking an idle log for.
-    pub(super) fn can_free_tombstones(&self) -> bool {
-        self.eventual.floor.is_worth_purging && self.absent_members().is_empty()
-    }
-
-    /// The floor of the next checkpoint.
-    pub(super) fn tombstone_floor(&mut self, now: Now) -> Version {
-        let usual = self.usual_floor(now);
-        if self.has_too_many_tombstones() { usual.max(self.drained_by_live()) } else { usual }
+    pub fn can_free_tombstones(&self, raft: &Raft, peers: &Peers) -> bool {
+        self.is_worth_purging && self.absent_members(raft, peers).is_empty()
     }
 
     /// The floor while the tombstones have memory.
-    fn usual_floor(&mut self, now: Now) -> Version {
-        if self.eventual.skew.is_doubted() {
-            return Version::default();
-        }
-        let own = self.claim_drained(now);
-        let alive = self.counted_peers().filter(|(_, peer)| peer.liveness == Liveness::Alive);
-        let claims = alive.filter_map(|(id, peer)| Some((*id, peer.heartbeat.as_ref()?.drained)));
-        let claims: BTreeMap<NodeId, Version> = claims.chain([(self.settings.id, own)]).collect();
+    pub fn usual_floor(
+        &self,
+        now: Now,
+        budget: u64,
+        horizon: Duration,
+        eventual: &mut Eventual,
+        raft: &Raft,
+        peers: &Peers,
+    ) -> Version {
+        let Some(wall) = eventual.undoubted_wall(now) else { return Version::default() };
+        let own = self.present_claim(now, budget, eventual);
+        let alive = peers.counted().filter(|(_, peer)| peer.is_alive());
+        let claims = alive.filter_map(|(id, peer)| Some((*id, peer.heartbeat()?.drained)));
+        let claims: BTreeMap<NodeId, Version> = claims.chain([(raft.id(), own)]).collect();
         // A member that is down may come back with any undrained write. Counting the claims is not
         // enough: a node that is being removed is still a peer.
-        let all_claimed = self.possible_holders().all(|id| claims.contains_key(&id));
+        let all_claimed = possible_holders(raft, peers).all(|id| claims.contains_key(&id));
         let drained = claims.into_values().min().filter(|_| all_claimed).unwrap_or_default();
         // The horizon bounds the number of tombstones while a member stays away.
-        let horizon = self.settings.tombstone_horizon.as_micros() as u64;
-        let late = self.eventual.clock.wall(now).saturating_sub(horizon);
+        let late = wall.saturating_sub(horizon.as_micros() as u64);
         drained.max(Version::new(late.saturating_mul(HybridClock::TICKS), 0))
     }
 
     /// The version up to which no live member holds an undrained write.
-    pub(in crate::replica) fn drained_by_live(&mut self) -> Version {
-        let own = self.recent_claim();
-        let live = self.counted_peers().filter(|(id, _)| !self.is_absent(**id));
-        let claims = live.map(|(_, peer)| peer.heartbeat.as_ref().map(|it| it.drained));
+    pub fn drained_by_live(&self, eventual: &mut Eventual, peers: &Peers) -> Version {
+        let own = eventual.recent_claim();
+        let live = peers.counted().filter(|(id, _)| !self.is_absent(**id, peers));
+        let claims = live.map(|(_, peer)| peer.heartbeat().map(|it| it.drained));
         claims.map(Option::unwrap_or_default).fold(own, Version::min)
     }
 
     /// True if a peer is down, or has long been unable to follow the log.
-    fn is_absent(&self, peer: NodeId) -> bool {
-        let patience = self.timeouts.reply * STUCK_TIMEOUTS;
-        self.peers.get(&peer).is_none_or(|it| it.liveness != Liveness::Alive)
-            || self.eventual.floor.stuck.get(&peer).is_some_and(|time| *time > patience)
+    fn is_absent(&self, peer: NodeId, peers: &Peers) -> bool {
+        !peers.is_alive(peer)
+            || self.stuck.get(&peer).is_some_and(|time| *time > self.stuck_timeout)
     }
 
-    /// The members that may hold eventual writes.
-    fn possible_holders(&self) -> impl Iterator<Item = NodeId> + '_ {
-        self.members().ids().filter(|id| !self.is_standby(*id))
-    }
-
-    fn absent_members(&self) -> Vec<NodeId> {
-        self.possible_holders()
-            .filter(|id| *id != self.settings.id && self.is_absent(*id))
+    fn absent_members(&self, raft: &Raft, peers: &Peers) -> Vec<NodeId> {
+        possible_holders(raft, peers)
+            .filter(|id| *id != raft.id() && self.is_absent(*id, peers))
             .collect()
     }
 
     /// At each heartbeat: notes the peers that have a full disk or need a snapshot, and the absent
     /// members that have returned.
-    pub(in crate::replica) fn watch_absences(&mut self) {
-        let before = std::mem::take(&mut self.eventual.floor.stuck);
-        for (id, peer) in &self.peers {
-            if peer.liveness == Liveness::Alive
-                && let Some(heartbeat) = &peer.heartbeat
-                && (heartbeat.disk_full || heartbeat.commit < self.log.base_index())
+    pub fn watch_absences(&mut self, heartbeat_interval: Duration, log: &Log, peers: &Peers) {
+        let before = std::mem::take(&mut self.stuck);
+        for (id, peer) in peers.iter() {
+            if peer.is_alive()
+                && let Some(heartbeat) = peer.heartbeat()
+                && (heartbeat.disk_full || heartbeat.commit < log.base_index())
             {
                 let time = before.get(id).copied().unwrap_or_default();
-                self.eventual.floor.stuck.insert(*id, time + self.settings.heartbeat_interval);
+                self.stuck.insert(*id, time + heartbeat_interval);
             }
         }
-        let mut reported = std::mem::take(&mut self.eventual.floor.reported);
-        reported.retain(|id| self.is_absent(*id));
-        self.eventual.floor.reported = reported;
+        let mut reported = std::mem::take(&mut self.reported);
+        reported.retain(|id| self.is_absent(*id, peers));
+        self.reported = reported;
     }
 
     /// Reports that the floor passes over the absent members, once for each absence.
-    pub(super) fn report_early_floor(&mut self, effects: &mut Effects) {
-        let absent = self.absent_members();
-        if absent.iter().any(|id| !self.eventual.floor.reported.contains(id)) {
-            self.eventual.floor.reported.clone_from(&absent);
+    pub fn report_early_floor(&mut self, raft: &Raft, peers: &Peers, effects: &mut Effects) {
+        let absent = self.absent_members(raft, peers);
+        if absent.iter().any(|id| !self.reported.contains(id)) {
+            self.reported.clone_from(&absent);
             effects.events.push(Event::TombstonesPurged { absent });
         }
     }
+}
+
+/// The members that may hold eventual writes.
+fn possible_holders(raft: &Raft, peers: &Peers) -> impl Iterator<Item = NodeId> {
+    raft.members().ids().filter(|id| !peers.is_standby(*id, raft))
 }
 
 #[cfg(test)]

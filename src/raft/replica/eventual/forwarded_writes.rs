@@ -1,4 +1,4 @@
-//! The requests that peers have forwarded to this node to be stamped: the ones that wait for room,
+//! The requests that peers have forwarded to this node to be stamped: the ones that wait for space,
 //! and the decisions on the others, because a request may be sent again.
 
 use std::collections::BTreeMap;
@@ -8,7 +8,7 @@ use nodesync_base::types::{NodeId, Rejected, RequestId, Version, Writes};
 /// The first version of a stamped request, or the reason for refusing it.
 pub type Decision = Result<Version, Rejected>;
 
-/// A forwarded request that waits for room.
+/// A forwarded request that waits for space.
 #[derive(Debug)]
 struct ForwardedRequest {
     writes: Writes,

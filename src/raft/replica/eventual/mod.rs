@@ -17,7 +17,7 @@
 //! **Versions** come from a hybrid clock (Kulkarni and others, *Logical Physical Clocks*, 2014) and
 //! carry the stamping member's own mark ([`Member::origin`](nodesync_base::types::Member)), so no
 //! two are equal. A node's versions never fall, not even over a restart: before a version leaves
-//! for a peer or the log, the disk holds a bound at or above it ([`WalRecord::Clock`], raised ahead
+//! for a peer or the log, the disk holds a bound at or above it (`reservation.rs`, raised ahead
 //! of need). A node that cannot trust its clock stamps nothing (`clocks.rs`).
 //!
 //! **The way into the log** (`drain.rs`). The leader gathers writes for a moment and appends all
@@ -30,7 +30,7 @@
 //! after its answer. A write that is not in the log after half a second goes to the node's own
 //! disk.
 //!
-//! **Back-pressure.** An outbox is bounded in bytes. A session whose write finds no room waits.
+//! **Back-pressure.** An outbox is bounded in bytes. A session whose write finds no space waits.
 //!
 //! **Checkpoints** (`checkpoints.rs`). From time to time the leader appends a checkpoint. There,
 //! the replicas drop the tombstones up to a floor (`floor.rs`), and compare the digests of their
@@ -38,31 +38,44 @@
 
 mod checkpoints;
 mod clocks;
+mod disk_copy;
 mod drain;
 mod floor;
 mod forwarded_writes;
 mod outbox;
+mod reservation;
 mod seq_queue;
 mod stamp;
 mod stamp_requests;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::slice;
 use std::time::Duration;
 
 use nodesync_base::clock::{HybridClock, LogClock, Now};
-use nodesync_base::types::{NodeId, Payload, Stamp, UnixTime, Version, Write};
+use nodesync_base::types::{NodeId, Payload, Stamp, Version, Write};
 
-use super::{Effects, Event, JobNo, Replica, Settings, WalRecord};
-use checkpoints::Checkpoints;
-use floor::Floor;
+use super::Settings;
+pub(super) use checkpoints::Checkpoints;
+use disk_copy::DiskCopy;
+pub(super) use floor::Floor;
 use forwarded_writes::ForwardedWrites;
+pub(super) use outbox::size_of;
 use outbox::{Cursor, Outbox};
+use reservation::Reservation;
+pub(super) use stamp::{REQUEST_BYTES_MAX, stamper};
 use stamp_requests::StampRequests;
 
-/// This node's part in the eventual mode.
+/// This node's part in the eventual mode: its clocks, its outbox, and the unstamped requests.
+///
+/// Invariants: the versions that it stamps only rise. A stamped write stays in the outbox until a
+/// committed entry holds it, or a newer write to its key.
 #[derive(Debug)]
 pub(super) struct Eventual {
+    id: NodeId,
+    boot: u64,
+    drain_interval: Duration,
+    clock_offset_max: Duration,
     clock: HybridClock,
     log_clock: LogClock,
     /// The moment and the value, in microseconds, of the latest reading of the wall clock.
@@ -76,13 +89,10 @@ pub(super) struct Eventual {
     forwarded: ForwardedWrites,
     /// The peer whose request was stamped last.
     last_served: NodeId,
+    /// True if the peers' requests had the first turn last time.
     forwarded_first: bool,
-    /// The highest tick that this node has stamped a write with.
-    stamped: u64,
     /// The leader and the term at the latest step.
     known_leader: (Option<NodeId>, u64),
-    /// The stamper that was reported when the majority was lost; `None` while a majority is alive.
-    reported_stamper: Option<NodeId>,
     /// This leader has appended the outbox up to here.
     logged: Cursor,
     /// The outbox was spread to each peer up to here, on its present link.
@@ -91,30 +101,8 @@ pub(super) struct Eventual {
     drain_at: Now,
     longest_held: LongestHeld,
     disk: DiskCopy,
-    /// Versions up to this tick may leave this node: the disk knows of them.
-    reserved: u64,
-    /// Higher bounds that are on their way to the disk.
-    reserving: VecDeque<(JobNo, u64)>,
+    reservation: Reservation,
     skew: clocks::Skew,
-    checkpoints: Checkpoints,
-    pub floor: Floor,
-    /// The claim of the latest heartbeats, see [`Heartbeat::drained`](super::Heartbeat::drained).
-    pub drained_claim: Version,
-}
-
-/// The copy of the outbox on this node's own disk.
-#[derive(Debug, Default)]
-struct DiskCopy {
-    /// The bytes of writes that recovery would find.
-    bytes: usize,
-    /// True after a snapshot: only these writes still keep old segments of the log.
-    must_rewrite: bool,
-    /// The moment at which the whole outbox was last written.
-    rewritten_at: Now,
-    /// The jobs on their way to the disk, and the number of writes in each.
-    jobs: VecDeque<(JobNo, usize)>,
-    /// The end of the outbox at recent heartbeats, oldest first.
-    ends: VecDeque<(Now, Cursor)>,
 }
 
 /// The oldest write of the outbox, whose age decides when the outbox is spread again.
@@ -133,7 +121,8 @@ impl Eventual {
         now: Now,
         settings: &Settings,
         held: &[Write],
-        (clock, logged): (Version, Stamp),
+        clock: Version,
+        logged: Stamp,
         seed: u64,
     ) -> Eventual {
         let mut log_clock = LogClock::default();
@@ -144,9 +133,11 @@ impl Eventual {
         }
         outbox.take_all();
         let last = clock.max(newest(held)).tick();
-        let disk =
-            DiskCopy { bytes: outbox::size_of(held), rewritten_at: now, ..DiskCopy::default() };
         Eventual {
+            id: settings.id,
+            boot: settings.boot,
+            drain_interval: settings.drain_interval,
+            clock_offset_max: settings.clock_offset_max,
             log_clock,
             clock: HybridClock::new(
                 now,
@@ -161,20 +152,14 @@ impl Eventual {
             forwarded: ForwardedWrites::default(),
             last_served: NodeId(0),
             forwarded_first: false,
-            stamped: 0,
             known_leader: (None, 0),
-            reported_stamper: None,
             logged: 0,
             spread: BTreeMap::new(),
             drain_at: Now(u64::MAX),
             longest_held: LongestHeld { cursor: None, since: now, doublings: 0 },
-            disk,
-            reserved: clock.tick(),
-            reserving: VecDeque::new(),
+            disk: DiskCopy::new(now, settings.sync_interval, held),
+            reservation: Reservation::new(clock.tick(), settings.clock_offset_max),
             skew: clocks::Skew::default(),
-            checkpoints: Checkpoints::new(now),
-            floor: Floor::default(),
-            drained_claim: Version::default(),
         }
     }
 
@@ -200,8 +185,7 @@ impl Eventual {
 
     /// The number of writes held that are not durable on this node's own disk.
     pub fn unsynced(&self) -> usize {
-        let under_way = self.disk.jobs.iter().map(|(_, writes)| writes).sum::<usize>();
-        self.outbox.unwritten() + under_way
+        self.outbox.unwritten() + self.disk.under_way()
     }
 
     /// Lets the time of the log pass at this node, which leads.
@@ -209,7 +193,7 @@ impl Eventual {
         self.log_clock.run(now);
     }
 
-    /// True if the log has brought a time: before that no key can have a deadline.
+    /// True if the log has brought a time: before that no key can have an expiry.
     pub fn log_has_time(&self) -> bool {
         self.log_clock.has_begun()
     }
@@ -231,7 +215,7 @@ impl Eventual {
 
     /// True if it is idle, and a restart would find no write either.
     pub fn holds_nothing(&self) -> bool {
-        self.is_idle() && self.disk.bytes == 0 && self.disk.jobs.is_empty()
+        self.is_idle() && self.disk.is_empty()
     }
 
     /// Raises the clock above the versions of an entry of the log.
@@ -262,17 +246,17 @@ impl Eventual {
         self.log_clock.observe(latest.time.0);
     }
 
-    /// True if the outbox has room for `bytes` more. An empty outbox has room for any write.
-    fn has_room(&self, bytes: usize, bytes_max: usize) -> bool {
+    /// True if the outbox has space for `bytes` more. An empty outbox has space for any write.
+    pub fn has_space(&self, bytes: usize, bytes_max: usize) -> bool {
         self.outbox.is_empty() || self.outbox.bytes() + bytes <= bytes_max
     }
 
-    /// The first of these writes, up to the room in the outbox.
+    /// The first of these writes, up to the space in the outbox.
     fn fitting<'a>(&self, writes: &'a [Write], bytes_max: usize) -> &'a [Write] {
         let mut bytes = 0;
         let fits = |write: &&Write| {
             bytes += outbox::size_of(slice::from_ref(*write));
-            self.has_room(bytes, bytes_max)
+            self.has_space(bytes, bytes_max)
         };
         &writes[..writes.iter().take_while(fits).count()]
     }
@@ -295,116 +279,4 @@ impl Eventual {
 /// The highest version among writes.
 fn newest(writes: &[Write]) -> Version {
     writes.iter().map(|write| write.version()).max().unwrap_or_default()
-}
-
-impl Replica {
-    /// After each step: stamps or forwards the requests that the step has set free.
-    pub(super) fn serve_eventual(&mut self, now: Now, effects: &mut Effects) {
-        let leader = (self.leader(), self.hard.term);
-        // A new term may have cut merge entries off the log: drain or spread the whole outbox anew.
-        if self.eventual.known_leader != leader {
-            self.eventual.known_leader = leader;
-            self.eventual.logged = 0;
-            self.schedule_outbox(now, effects);
-        }
-        if self.eventual.requests.is_empty() && self.eventual.forwarded.is_empty() {
-            return;
-        }
-        // A late heartbeat can raise a doubt that the next one dispels: requests wait for that.
-        if self.eventual.skew.is_open() && !self.stopping {
-            return;
-        }
-        let stamper = self.stamper();
-        // When room is scarce, this node's clients and the peers' clients take turns.
-        self.eventual.forwarded_first = !self.eventual.forwarded_first;
-        if self.eventual.forwarded_first {
-            self.stamp_forwarded(now, effects);
-        }
-        match stamper {
-            Some(stamper) if stamper == self.settings.id => self.stamp_own(now, effects),
-            Some(stamper) if self.eventual.requests.first_for(now, stamper).is_some() => {
-                effects.pull.insert(stamper);
-            }
-            _ => {}
-        }
-        if !self.eventual.forwarded_first {
-            self.stamp_forwarded(now, effects);
-        }
-    }
-
-    /// The leader's stamp for a batch entry.
-    pub(super) fn entry_stamp(&mut self, now: Now) -> Stamp {
-        let wall = self.undoubted_wall(now);
-        self.eventual.log_clock.next(now, wall);
-        self.timeless_stamp(now)
-    }
-
-    /// The leader's stamp for a batch entry with which no time passes in the log.
-    pub(super) fn timeless_stamp(&mut self, now: Now) -> Stamp {
-        // A doubted clock must not push the versions of the log ahead of all other clocks.
-        let trusted = !self.eventual.skew.is_doubted();
-        let version = Version::new(self.eventual.clock.next(now, trusted), Version::LOG);
-        let time = UnixTime(self.eventual.log_clock.latest());
-        Stamp { version, time, memory: self.entry_memory_limit() }
-    }
-
-    /// The time that an entry would get now, if this node leads.
-    pub fn entry_time(&self, now: Now) -> Option<UnixTime> {
-        let wall = self.undoubted_wall(now);
-        self.is_leader().then(|| UnixTime(self.eventual.log_clock.time(now, wall)))
-    }
-
-    fn undoubted_wall(&self, now: Now) -> Option<u64> {
-        let Eventual { skew, clock, .. } = &self.eventual;
-        (!skew.is_doubted()).then(|| clock.wall(now))
-    }
-
-    /// Reports the loss and the return of the majority.
-    pub(super) fn report_quorum(&mut self, effects: &mut Effects) {
-        let has_quorum = self.quorum_is_alive() || !self.quorum_is_lost();
-        let stamper = if has_quorum { None } else { self.stamper() };
-        let before = std::mem::replace(&mut self.eventual.reported_stamper, stamper);
-        match stamper {
-            Some(stamper) if before != Some(stamper) => {
-                effects.events.push(Event::QuorumLost { stamper });
-            }
-            None if before.is_some() && has_quorum => {
-                effects.events.push(Event::QuorumBack);
-            }
-            _ => {}
-        }
-    }
-
-    /// The ticks that are reserved ahead of need: half of the tolerated clock difference. After a
-    /// crash a node's versions can lie this far ahead of its wall clock.
-    fn reservation(&self) -> u64 {
-        let micros = self.settings.clock_offset_max.as_micros() as u64;
-        (micros * HybridClock::TICKS / 2).max(2)
-    }
-
-    /// Reserves more ticks, unless that is under way.
-    fn reserve(&mut self, effects: &mut Effects) {
-        let requested = self.eventual.reserving.back().map_or(0, |(_, tick)| *tick);
-        if requested > self.eventual.stamped + self.reservation() / 2 {
-            return;
-        }
-        self.reserve_up_to(self.eventual.stamped + self.reservation(), effects);
-    }
-
-    /// Writes to the disk that this node may have stamped up to `tick`, and never stamps below it
-    /// after a restart.
-    fn reserve_up_to(&mut self, tick: u64, effects: &mut Effects) {
-        self.eventual.reserving.push_back((self.last_job + 1, tick));
-        effects.persist.push(WalRecord::Clock(Version::new(tick, Version::LOG)));
-    }
-
-    /// Takes in the report that all jobs up to `upto` are durable.
-    pub(super) fn eventual_persisted(&mut self, now: Now, upto: JobNo, effects: &mut Effects) {
-        while self.eventual.disk.jobs.pop_front_if(|(job, _)| *job <= upto).is_some() {}
-        while let Some((_, tick)) = self.eventual.reserving.pop_front_if(|(job, _)| *job <= upto) {
-            self.eventual.reserved = tick;
-            // Writes with versions up to this tick may leave now.
-            self.schedule_outbox(now, effects);
-        }
-    }
 }

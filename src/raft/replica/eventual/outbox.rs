@@ -1,5 +1,5 @@
 //! The eventual writes that this node holds and that are not known to be in the log. Of each key it
-//! holds the newest write, so a key that is written often takes the room of one write.
+//! holds the newest write, so a key that is written often takes the space of one write.
 //!
 //! Writes are numbered as they arrive. The ways into the log and to each peer keep a [`Cursor`],
 //! the number up to which they have taken writes. The disk needs more: if a key is written again
@@ -138,7 +138,8 @@ impl Outbox {
         bytes_max: usize,
         may_leave: impl Fn(Version) -> bool,
     ) -> Vec<Write> {
-        let (mut writes, mut bytes) = (Vec::new(), 0);
+        let mut writes = Vec::new();
+        let mut bytes = 0;
         for (arrival, HeldWrite { write, .. }) in self.held.from(*cursor) {
             let size = size(write);
             let is_full = !writes.is_empty() && bytes + size > bytes_max;

@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 /// The number of empty places up to which the queue is not compacted.
 const GONE_MIN: usize = 64;
 
-/// The room, in members, that an empty queue keeps.
+/// The capacity, in members, that an empty queue keeps.
 pub const KEEP: usize = 1 << 16;
 
 /// Members with rising numbers.
@@ -110,7 +110,8 @@ mod tests {
     #[test]
     fn it_holds_what_an_ordered_map_would_and_little_more() {
         let mut rng = Rng::new(7);
-        let (mut queue, mut map) = (SeqQueue::default(), BTreeMap::new());
+        let mut queue = SeqQueue::default();
+        let mut map = BTreeMap::new();
         let mut next = 5;
         for _ in 0..20_000 {
             // Long stretches in which it grows, and others in which it empties.

@@ -18,7 +18,7 @@ use crate::replica::pending::Cancelled;
 pub struct StampRequest {
     /// The writes, not stamped yet.
     pub writes: Vec<Write>,
-    /// The room that they will take in the outbox, in bytes.
+    /// The space that they will take in the outbox, in bytes.
     pub bytes: usize,
     /// The number of processes that it was sent to, at most; 0 means certainly not done.
     sent_count: u32,
@@ -46,14 +46,14 @@ impl StampRequest {
     }
 
     /// True if it may be sent to `node` now, or stamped here if that is this node.
-    fn may_go(&self, now: Now, node: NodeId, patience: Duration) -> bool {
+    fn may_go(&self, now: Now, node: NodeId, timeout: Duration) -> bool {
         match self.sent_to {
             _ if self.refused_by == Some(node) => false,
             None => true,
             // The same node recognizes the request, so sending it again is safe.
             Some((last, _)) if last == node => self.may_be_lost,
             // Another node stamped or forgot it by now: it would find the request too old.
-            Some((_, at)) => now.since(at) > patience,
+            Some((_, at)) => now.since(at) > timeout,
         }
     }
 }
@@ -67,14 +67,15 @@ pub struct StampRequests {
     bytes: usize,
     next_seq: u64,
     /// The time after which a request may go to another node than the one that has it.
-    patience: Duration,
+    timeout: Duration,
 }
 
 impl StampRequests {
     /// No requests.
-    pub fn new(patience: Duration) -> StampRequests {
-        let (requests, ready) = (BTreeMap::new(), BTreeSet::new());
-        StampRequests { requests, ready, bytes: 0, next_seq: 1, patience }
+    pub fn new(timeout: Duration) -> StampRequests {
+        let requests = BTreeMap::new();
+        let ready = BTreeSet::new();
+        StampRequests { requests, ready, bytes: 0, next_seq: 1, timeout }
     }
 
     /// The writes of all requests.
@@ -98,7 +99,7 @@ impl StampRequests {
         self.requests.is_empty()
     }
 
-    /// The room that their writes will take in the outbox, in bytes.
+    /// The space that their writes will take in the outbox, in bytes.
     pub fn bytes(&self) -> usize {
         self.bytes
     }
@@ -144,17 +145,18 @@ impl StampRequests {
     /// The first request that may go to `node` now, and its size.
     pub fn first_for(&self, now: Now, node: NodeId) -> Option<(u64, usize)> {
         let ready = self.ready.iter().filter_map(|seq| Some((*seq, self.requests.get(seq)?)));
-        let mut free = ready.filter(|(_, request)| request.may_go(now, node, self.patience));
+        let mut free = ready.filter(|(_, request)| request.may_go(now, node, self.timeout));
         free.next().map(|(seq, request)| (seq, request.bytes))
     }
 
     /// The requests to send to `node`, up to about `bytes_max` but at least one. They count as
     /// sent.
     pub fn send_to(&mut self, now: Now, node: NodeId, bytes_max: usize) -> Vec<(u64, &[Write])> {
-        let (mut sent, mut bytes) = (Vec::new(), 0);
+        let mut sent = Vec::new();
+        let mut bytes = 0;
         for &seq in &self.ready {
             let Some(request) = self.requests.get_mut(&seq) else { continue };
-            if !request.may_go(now, node, self.patience) {
+            if !request.may_go(now, node, self.timeout) {
                 continue;
             }
             if !sent.is_empty() && bytes + request.bytes > bytes_max {
@@ -162,7 +164,8 @@ impl StampRequests {
             }
             bytes += request.bytes;
             request.sent_count += u32::from(!request.is_with(node));
-            (request.sent_to, request.may_be_lost) = (Some((node, now)), false);
+            request.sent_to = Some((node, now));
+            request.may_be_lost = false;
             sent.push(seq);
         }
         self.ready.retain(|seq| sent.binary_search(seq).is_err());
@@ -185,7 +188,8 @@ impl StampRequests {
         if let Some(request) = self.requests.get_mut(&seq)
             && request.is_with(node)
         {
-            (request.sent_to, request.refused_by) = (None, Some(node));
+            request.sent_to = None;
+            request.refused_by = Some(node);
             request.sent_count -= 1;
             self.ready.insert(seq);
         }
@@ -198,7 +202,7 @@ impl StampRequests {
         for (seq, request) in &mut self.requests {
             request.refused_by = None;
             request.may_be_lost |= request.sent_to.is_some_and(|(_, at)| at < since);
-            let may_go = |node| request.may_go(now, node, self.patience);
+            let may_go = |node| request.may_go(now, node, self.timeout);
             if bytes < bytes_max && node.is_some_and(may_go) && self.ready.insert(*seq) {
                 bytes += request.bytes;
             }
@@ -219,12 +223,12 @@ impl StampRequests {
 mod tests {
     use super::*;
 
-    const PATIENCE: Duration = Duration::from_micros(100);
+    const TIMEOUT: Duration = Duration::from_micros(100);
     const ONE: NodeId = NodeId(1);
     const TWO: NodeId = NodeId(2);
 
     fn requests(count: u64) -> StampRequests {
-        let mut requests = StampRequests::new(PATIENCE);
+        let mut requests = StampRequests::new(TIMEOUT);
         for _ in 0..count {
             let seq = requests.next_seq();
             requests.insert(seq, Vec::new(), 10);

@@ -11,21 +11,16 @@
 //! A follower's request is itself an echo: the follower sent it after its reads had arrived, and
 //! was in the leader's term then. If two nodes are a majority, the leader and this follower are
 //! one, and the leader answers at once.
-//!
-//! Before it serves a read, a new leader also appends an entry with the time. The store learns the
-//! time from the log alone, so without that entry a read could find keys whose deadlines have
-//! passed while there was no leader.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use bytes::Bytes;
 use nodesync_base::clock::Now;
-use nodesync_base::types::{Index, NodeId, Proposal, Rejected};
+use nodesync_base::types::{Index, NodeId};
 
 use super::read_targets::ReadTargets;
-use super::{Follower, Leader, Role};
-use crate::replica::{Effects, Message, ReadId, Replica};
+use super::{Leader, Raft, Role};
+use crate::replica::{Effects, Envelope, Message, ReadId};
 
 /// A read, or a follower's request, that waits for a round.
 #[derive(Clone, Copy, Debug)]
@@ -51,24 +46,8 @@ pub struct LeaderReads {
 }
 
 impl LeaderReads {
-    /// The number of the latest round.
-    pub fn round(&self) -> u64 {
-        self.round
-    }
-
-    /// The time at which an unfinished round asks all silent peers.
-    pub fn deadline(&self) -> Now {
-        self.targets.deadline()
-    }
-
     fn has_echoed(&self, peer: NodeId) -> bool {
         self.echoes.get(&peer).is_some_and(|round| *round >= self.round)
-    }
-
-    /// Notes that a peer has echoed rounds up to `round`.
-    pub fn echoed(&mut self, peer: NodeId, round: u64) {
-        let echo = self.echoes.entry(peer).or_default();
-        *echo = round.min(self.round).max(*echo);
     }
 
     /// The reads of this node's own clients, which outlive its leadership.
@@ -129,15 +108,9 @@ impl FollowerReads {
         self.open.append(&mut self.waiting);
     }
 
-    /// True if the request under way has had no answer for longer than `patience`.
-    pub fn is_overdue(&self, now: Now, patience: Duration) -> bool {
-        !self.waiting.is_empty() && now.since(self.sent_at) > patience
-    }
-
-    /// Takes all reads out, whether a request for them is under way or not.
-    pub fn take_all(&mut self) -> Vec<ReadId> {
-        self.send_again();
-        std::mem::take(&mut self.open)
+    /// True if the request under way has had no answer for longer than `timeout`.
+    pub fn is_overdue(&self, now: Now, timeout: Duration) -> bool {
+        !self.waiting.is_empty() && now.since(self.sent_at) > timeout
     }
 
     fn answered(&mut self, position: u64) -> Vec<ReadId> {
@@ -150,107 +123,98 @@ impl FollowerReads {
     }
 }
 
-impl Replica {
-    pub(in crate::replica) fn read(&mut self, now: Now, id: ReadId, effects: &mut Effects) {
-        if self.stopping {
-            effects.refuse_reads.push((id, Rejected::Stopping));
-        } else if !self.is_voter() {
-            effects.refuse_reads.push((id, Rejected::Joining));
-        } else if self.quorum_is_lost() {
-            effects.refuse_reads.push((id, Rejected::NoQuorum));
-        } else if let Some(reason) = self.cut_off() {
-            effects.refuse_reads.push((id, reason));
-        } else if let Some(leader) = self.leader_state() {
-            leader.reads.open.push(ReadWaiter::Local(id));
-            self.start_read_round(now, effects);
-        } else {
-            self.follower_reads.add(id);
-            if let Role::Follower(Follower { leader: Some(leader), .. }) = &self.role {
-                effects.pull.insert(*leader);
-            }
+impl Raft {
+    /// Takes in a read of this node's clients. It ends in [`Effects::reads`].
+    pub fn read(&mut self, id: ReadId, effects: &mut Effects) {
+        if let Role::Leader(leader) = &mut self.role {
+            return leader.reads.open.push(ReadWaiter::Local(id));
+        }
+        self.follower_reads.add(id);
+        if let Some(leader) = self.leader() {
+            effects.pull.insert(leader);
         }
     }
 
-    pub(in crate::replica) fn cancel_read(&mut self, id: ReadId) {
+    pub fn cancel_read(&mut self, id: ReadId) {
         self.follower_reads.cancel(id);
-        if let Some(tick) = &mut self.tick {
-            tick.cancel(id);
-        }
-        if let Some(leader) = self.leader_state() {
+        if let Role::Leader(leader) = &mut self.role {
             leader.reads.cancel(id);
         }
     }
 
-    /// True if this leader knows the commit index and the time that a read needs.
-    fn may_serve_reads(&mut self, now: Now, effects: &mut Effects) -> bool {
-        let Role::Leader(leader) = &self.role else { return false };
-        // Thesis §6.4, step 1: a new leader holds all committed entries (Leader Completeness) but
-        // knows its commit index only after committing an entry of its own term.
-        if self.commit < leader.term_start {
-            // That entry may find no space. It is needless if all entries before it are committed.
-            return self.commit + 1 == leader.term_start && self.disks_stop_commits();
-        }
-        match leader.time_start {
-            // With full disks, old time is better than no reads.
-            Some(index) => self.commit >= index || self.disks_stop_commits(),
-            // Without a time in the log no key has a deadline.
-            None if !self.eventual.log_has_time() || !self.may_append() => true,
-            None => {
-                let id = self.pending.next_id();
-                let (floor, commands) = (self.pending.floor().unwrap_or(id.seq), Bytes::new());
-                self.append_batch(now, Proposal { id, floor, commands }, effects);
-                false
-            }
-        }
+    /// Step 1: true if this node leads, and its commit index covers all acknowledged writes.
+    pub fn knows_commit_index(&self) -> bool {
+        // A new leader holds all committed entries (Leader Completeness), but does not know which
+        // entries of former terms those are. The doubt ends once all of them are committed, as a
+        // rule by the first entry of its own term.
+        self.as_leader().is_some_and(|leader| self.commit + 1 >= leader.term_start)
     }
 
-    /// Begins a round for all open reads, unless one is under way.
-    pub(super) fn start_read_round(&mut self, now: Now, effects: &mut Effects) {
-        let Role::Leader(Leader { reads, .. }) = &self.role else { return };
-        let is_wanted = !reads.open.is_empty() && reads.waiting.is_empty();
-        if !is_wanted || !self.may_serve_reads(now, effects) {
-            return;
-        }
-        let (commit, hedge_delay) = (self.commit, self.settings.read_hedge_delay);
-        let Some(Leader { reads, .. }) = self.leader_state() else { return };
+    /// True if reads wait at this leader, and no round is under way.
+    pub fn needs_read_round(&self) -> bool {
+        self.as_leader().is_some_and(|it| !it.reads.open.is_empty() && it.reads.waiting.is_empty())
+    }
+
+    /// Begins a round for all open reads. Returns the peers that need a heartbeat; `None` for all.
+    pub fn start_read_round(&mut self, now: Now, hedge_delay: Duration) -> Option<Vec<NodeId>> {
+        debug_assert!(self.needs_read_round() && self.knows_commit_index());
+        let Role::Leader(Leader { reads, .. }) = &mut self.role else { return None };
         // Steps 2 and 3: note the commit index first, then confirm the leadership.
         reads.round += 1;
-        reads.index = commit;
+        reads.index = self.commit;
         std::mem::swap(&mut reads.waiting, &mut reads.open);
-        let targets = reads.targets.begin(now, reads.round, hedge_delay);
-        for peer in self.peers().filter(|id| targets.as_ref().is_none_or(|it| it.contains(id))) {
-            effects.send.push(self.heartbeat(now, peer));
-        }
-        self.finish_read_round(now, effects);
+        reads.targets.begin(now, reads.round, hedge_delay)
     }
 
-    /// True if this node leads, and its latest thrifty round has had its time.
-    pub fn is_read_hedge_due(&self, now: Now) -> bool {
-        matches!(&self.role, Role::Leader(leader) if now >= leader.reads.deadline())
+    /// The number of this leader's latest round; 0 at any other node.
+    pub fn read_round(&self) -> u64 {
+        self.as_leader().map_or(0, |leader| leader.reads.round)
     }
 
-    /// Asks all silent peers, if a thrifty round has not ended in time.
-    pub(in crate::replica) fn hedge_read_round(&mut self, now: Now, effects: &mut Effects) {
-        if self.leader_state().is_some_and(|leader| leader.reads.targets.take_due(now))
-            && let Role::Leader(Leader { reads, .. }) = &self.role
-            && !reads.waiting.is_empty()
-        {
-            for peer in self.peers().filter(|peer| !reads.has_echoed(*peer)) {
-                effects.send.push(self.heartbeat(now, peer));
-            }
-        }
+    /// Takes in the round in the leader's heartbeat. Returns true if it is new, and needs an echo.
+    pub fn see_read_round(&mut self, round: u64) -> bool {
+        let is_new = round > self.read_round_seen;
+        self.read_round_seen = self.read_round_seen.max(round);
+        is_new
     }
 
-    /// Answers the reads of the round under way, once a majority has echoed it.
-    pub(super) fn finish_read_round(&mut self, now: Now, effects: &mut Effects) {
-        let Role::Leader(leader) = &self.role else { return };
-        let (reads, own) = (&leader.reads, self.settings.id);
-        let has_echoed = |id| id == own || reads.has_echoed(id);
+    /// The echo for this node's heartbeats.
+    pub fn read_round_seen(&self) -> u64 {
+        self.read_round_seen
+    }
+
+    /// Notes that a peer has echoed the rounds up to `round`.
+    pub fn receive_echo(&mut self, peer: NodeId, round: u64) {
+        let Role::Leader(Leader { reads, .. }) = &mut self.role else { return };
+        let echo = reads.echoes.entry(peer).or_default();
+        // No peer can confirm a round that has not begun.
+        *echo = round.min(reads.round).max(*echo);
+    }
+
+    /// True if this peer has echoed the latest round of this leader.
+    pub fn has_echoed(&self, peer: NodeId) -> bool {
+        self.as_leader().is_some_and(|leader| leader.reads.has_echoed(peer))
+    }
+
+    /// The moment at which an unfinished round asks all silent peers.
+    pub fn read_hedge_at(&self) -> Now {
+        self.as_leader().map_or(Now(u64::MAX), |leader| leader.reads.targets.deadline())
+    }
+
+    /// True once, if that moment has come and the round is still under way.
+    pub fn take_read_hedge(&mut self, now: Now) -> bool {
+        let Role::Leader(Leader { reads, .. }) = &mut self.role else { return false };
+        reads.targets.take_due(now) && !reads.waiting.is_empty()
+    }
+
+    /// Answers the reads of the round under way, once a majority has echoed it. Returns true then.
+    pub fn finish_read_round(&mut self, effects: &mut Effects) -> bool {
+        let Some(Leader { reads, .. }) = self.as_leader() else { return false };
+        let has_echoed = |id| id == self.id || reads.has_echoed(id);
         if reads.waiting.is_empty() || !self.is_majority(has_echoed) {
-            return;
+            return false;
         }
-        let Some(leader) = self.leader_state() else { return };
-        let reads = &mut leader.reads;
+        let Role::Leader(Leader { reads, .. }) = &mut self.role else { return false };
         let echoed = reads.echoes.iter().filter(|(_, round)| **round >= reads.round);
         reads.targets.finish(echoed.map(|(peer, _)| *peer));
         let index = reads.index;
@@ -263,43 +227,63 @@ impl Replica {
                 }
             }
         }
-        self.start_read_round(now, effects);
+        true
     }
 
-    pub(super) fn receive_read_index(
-        &mut self,
-        now: Now,
-        peer: NodeId,
-        position: u64,
-        effects: &mut Effects,
-    ) {
-        let own = self.settings.id;
-        // The request is this follower's echo; with the leader's own it may be a majority already.
-        let request_confirms = self.is_majority(|id| id == own || id == peer);
-        if request_confirms && self.may_serve_reads(now, effects) {
-            let answer = Message::ReadIndexReply { position, index: self.commit };
-            effects.send.push(self.envelope(peer, answer));
-        } else if let Some(leader) = self.leader_state() {
+    /// At a follower: the request for all reads that have gathered, unless one is under way.
+    pub fn request_read_index(&mut self, now: Now, leader: NodeId) -> Option<Envelope> {
+        let position = self.follower_reads.request(now)?;
+        Some(self.envelope(leader, Message::ReadIndex { position }))
+    }
+
+    /// True if a request of `peer` needs no round: it is that follower's echo, and with the
+    /// leader's own it is a majority.
+    pub fn is_confirmed_by(&self, peer: NodeId) -> bool {
+        self.is_majority(|id| id == self.id || id == peer)
+    }
+
+    /// Answers such a request at once.
+    pub fn answer_read_index(&self, peer: NodeId, position: u64, effects: &mut Effects) {
+        debug_assert!(self.is_confirmed_by(peer) && self.knows_commit_index());
+        let answer = Message::ReadIndexReply { position, index: self.commit };
+        effects.send.push(self.envelope(peer, answer));
+    }
+
+    /// At a leader: lets a follower's request wait for the next round.
+    pub fn queue_read_index(&mut self, peer: NodeId, position: u64) {
+        if let Role::Leader(leader) = &mut self.role {
             leader.reads.open.push(ReadWaiter::Remote { peer, position });
-            self.start_read_round(now, effects);
         }
     }
 
-    pub(super) fn receive_read_index_reply(
+    /// Releases the reads of the request that this node's leader has answered.
+    pub fn receive_read_index_reply(
         &mut self,
-        from: NodeId,
+        leader: NodeId,
         position: u64,
         index: Index,
         effects: &mut Effects,
     ) {
-        if self.leader() != Some(from) {
-            return;
-        }
-        // The index was committed at the leader, so the reads need not wait for the next heartbeat.
-        self.learn_commit(index, effects);
+        debug_assert_eq!(self.leader(), Some(leader));
         let answered = self.follower_reads.answered(position);
         effects.reads.extend(answered.into_iter().map(|id| (id, index)));
         // Reads that gathered meanwhile go out with the next request.
-        effects.pull.insert(from);
+        effects.pull.insert(leader);
+    }
+
+    /// At a follower: repeats a request that has had no answer within `timeout`.
+    pub fn resend_overdue_reads(&mut self, now: Now, timeout: Duration, effects: &mut Effects) {
+        if let Some(leader) = self.leader()
+            && self.follower_reads.is_overdue(now, timeout)
+        {
+            self.follower_reads.send_again();
+            effects.pull.insert(leader);
+        }
+    }
+
+    /// Takes out all reads that wait for another node's answer.
+    pub fn take_follower_reads(&mut self) -> Vec<ReadId> {
+        self.follower_reads.send_again();
+        std::mem::take(&mut self.follower_reads.open)
     }
 }

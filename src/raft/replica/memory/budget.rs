@@ -1,0 +1,205 @@
+//! The limits that follow from this node's memory and from the peers' heartbeats, and the verdict
+//! on a write: it fits, it waits for eviction, or it is refused.
+
+use nodesync_base::types::{Evictable, MemoryLimit, Rejected, TierMemory};
+
+use super::{COPIES, MemoryMeter};
+use crate::replica::Heartbeat;
+use crate::replica::peers::Peers;
+use crate::replica::raft::Raft;
+
+/// Eviction makes way for a log of at most the bound divided by this. Beyond that, writes wait for
+/// the next snapshot: a slow one must not empty the cache.
+const EVICTING_LOG_PART: u64 = 4;
+
+/// The facts about the rest of this node on which its limits depend.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct NodeCondition {
+    /// The bytes of the eventual writes that it holds.
+    pub outbox_bytes: u64,
+    /// True while the group goes on without regard to its log (`disk_watch.rs`).
+    pub is_bypassed: bool,
+    /// True if no eviction could commit now: the majority is lost, or the disk is full.
+    pub is_log_stopped: bool,
+    /// True if it is a standby by a committed list.
+    pub is_standby: bool,
+}
+
+/// The memory of the group at one moment. It only computes, and changes nothing.
+pub struct MemoryBudget<'a> {
+    pub(super) meter: &'a MemoryMeter,
+    pub(super) raft: &'a Raft,
+    pub(super) peers: &'a Peers,
+    pub(super) node: NodeCondition,
+}
+
+impl<'a> MemoryBudget<'a> {
+    #[inline]
+    pub(in crate::replica) fn new(
+        meter: &'a MemoryMeter,
+        raft: &'a Raft,
+        peers: &'a Peers,
+        node: NodeCondition,
+    ) -> MemoryBudget<'a> {
+        MemoryBudget { meter, raft, peers, node }
+    }
+
+    /// The bytes that count against this node's bound.
+    pub fn used(&self) -> u64 {
+        self.meter.used(self.raft.log(), self.node.outbox_bytes)
+    }
+
+    fn log_bytes(&self) -> u64 {
+        self.meter.log_bytes(self.raft.log())
+    }
+
+    /// The size of data that this node has memory for, if the cluster's feature level knows limits.
+    pub fn own_limit(&self) -> MemoryLimit {
+        if let Some(limit) = self.tiered_limit() {
+            return limit;
+        }
+        let max = self.meter.max;
+        if max == 0 || !self.raft.level().rules().has_memory_limit {
+            return MemoryLimit::NONE;
+        }
+        // A log that no snapshot can free must not cost the other members their data.
+        let ignored = if self.node.is_bypassed { self.log_bytes() } else { 0 };
+        let hard = self.meter.hard_limit();
+        let beside = self.meter.beside_data(self.raft.log(), self.node.outbox_bytes) - ignored;
+        let mut soft = max;
+        if self.meter.evictable != Evictable::Off {
+            // Eviction goes by this limit, so the node must not count as full below it.
+            let log_max = (max / EVICTING_LOG_PART).max(self.meter.log_bytes_within_bound() as u64);
+            soft = self.meter.full_mark() + self.log_bytes().saturating_sub(log_max + ignored);
+        }
+        // An evicted document frees its part of the indexes too. If they counted as fixed, indexes
+        // above the bound would leave the data no memory at all, and every key would be evicted.
+        let MemoryMeter { data, indexes, .. } = *self.meter;
+        let for_both = soft.saturating_sub(beside.saturating_sub(indexes));
+        let in_proportion =
+            u128::from(for_both) * u128::from(data) / u128::from(data + indexes).max(1);
+        let soft = for_both.saturating_sub(indexes).max(in_proportion as u64);
+        MemoryLimit::new(soft, hard.saturating_sub(beside).max(soft))
+    }
+
+    /// The size of data that all live members have memory for.
+    pub fn limit(&self) -> MemoryLimit {
+        // A peer may know of the level before this leader has committed it.
+        let level = self.raft.level();
+        if !level.rules().has_memory_limit {
+            return MemoryLimit::NONE;
+        }
+        let others = self.peers.live_heartbeats().map(|heartbeat| heartbeat.memory_limit);
+        let limit = others.fold(self.own_limit(), MemoryLimit::min);
+        if level.rules().has_tiering { limit } else { MemoryLimit::new(limit.soft, limit.hard) }
+    }
+
+    /// The limit for a new entry.
+    pub fn entry_limit(&self) -> MemoryLimit {
+        let limit = self.limit();
+        // While eviction helps, the leader has admitted the write already (`eviction.rs`).
+        if self.can_evict_for(0) { MemoryLimit { soft: u64::MAX, ..limit } } else { limit }
+    }
+
+    /// The refusal of a write that does not fit. It names `maxmemory` or `maxdisk`.
+    #[cold]
+    pub fn oom_reason(&self) -> Rejected {
+        let at_disk = |peer: &Heartbeat| peer.memory_full && peer.memory_limit.is_disk;
+        let is_disk = self.meter.is_at_maxdisk() || self.peers.live_heartbeats().any(at_disk);
+        if is_disk { Rejected::OutOfDisk } else { Rejected::OutOfMemory }
+    }
+
+    /// The bytes that data may still take; 0 while any live member is full.
+    pub fn left(&self) -> u64 {
+        // A long log makes way for data (`shrink_log`).
+        let freed = self.log_bytes().saturating_sub(self.meter.log_bytes_within_bound() as u64);
+        match self.meter.max {
+            _ if self.is_any_member_full() => 0,
+            _ if let Some(tier) = self.meter.tier() => self.tiered_headroom(tier),
+            0 => u64::MAX,
+            max => max.saturating_sub(self.used() - freed),
+        }
+    }
+
+    /// The longest write that adds data and fits without evictions, once the log has shrunk.
+    pub fn write_bytes_max(&self) -> u64 {
+        match self.meter.max {
+            0 => u64::MAX,
+            max => max.saturating_sub(self.used() - self.log_bytes()) / COPIES,
+        }
+    }
+
+    /// True if this node has no memory for more data, or is at its `maxdisk`.
+    pub fn is_own_full(&self) -> bool {
+        self.meter.is_full_at(self.used()) || self.meter.is_at_maxdisk()
+    }
+
+    /// True if this node is full, and has more log in memory than its bound allows.
+    pub fn is_full_of_log(&self) -> bool {
+        let with_log = |tier: TierMemory| {
+            self.meter.is_full_at(tier.resident + self.raft.log().bytes() as u64)
+        };
+        let is_full = self.is_own_full() || self.meter.tier().is_some_and(with_log);
+        is_full && self.raft.log().bytes() > self.meter.log_bytes_within_bound()
+    }
+
+    /// True if this node is full, but would not be without its log.
+    pub fn is_full_only_with_log(&self) -> bool {
+        let used = self.used();
+        self.meter.is_full_at(used) && !self.meter.is_full_at(used - self.log_bytes())
+    }
+
+    /// True if writes that add data are refused: a live member is full, and eviction cannot help.
+    pub fn refuses_data(&self) -> bool {
+        self.is_any_member_full() && !self.can_evict_for(0)
+    }
+
+    /// True if this node, or another live one, has no memory for more data.
+    fn is_any_member_full(&self) -> bool {
+        self.peers.live_heartbeats().any(|heartbeat| heartbeat.memory_full) || self.is_own_full()
+    }
+
+    /// True if there is no memory for a write of this length, and eviction will free none.
+    pub fn lacks_memory_for(&self, len: usize) -> bool {
+        (self.is_any_member_full() || !self.has_memory_for(len)) && !self.can_evict_for(len)
+    }
+
+    /// True if there is memory for a write of this length.
+    fn has_memory_for(&self, len: usize) -> bool {
+        let max = self.meter.max;
+        max == 0 || self.used() + COPIES * len as u64 <= max
+    }
+
+    /// True if only the log keeps a write of this length from fitting.
+    pub fn fits_only_without_log(&self, len: usize) -> bool {
+        let without_log = self.used() - self.log_bytes() + COPIES * len as u64;
+        !self.has_memory_for(len) && without_log <= self.meter.max
+    }
+
+    /// True if a write of this length will fit after evictions, if it does not fit already.
+    fn can_evict_for(&self, len: usize) -> bool {
+        let needed = COPIES * len as u64;
+        let max = self.meter.max;
+        let helps = match self.meter.evictable {
+            Evictable::Off => return false,
+            Evictable::Keys => true,
+            // The entries under way may bring keys to evict, and a snapshot frees the log.
+            Evictable::NoKeys => self.meter.data + needed < self.limit().soft,
+        };
+        // A write that can never fit must not empty the cache.
+        let fits_disk = self.meter.tier().is_none_or(|tier| needed <= tier.disk_max);
+        let may_fit = (max == 0 || needed <= max) && fits_disk;
+        helps && may_fit && !self.node.is_log_stopped && self.raft.level().rules().has_eviction
+    }
+
+    /// The memory that a write of this length needs, if it must wait until eviction has freed that.
+    pub fn eviction_needed_for(&self, len: usize) -> Option<u64> {
+        if !self.can_evict_for(len) {
+            return None;
+        }
+        let needed = COPIES * len as u64;
+        // This leader's own estimate is earlier than the heartbeat of a follower that is full.
+        let expected = self.meter.data + self.meter.unmeasured(self.raft.log()) + needed;
+        (self.is_any_member_full() || expected > self.limit().soft).then_some(needed)
+    }
+}
