@@ -219,7 +219,10 @@ mod tests {
         assert_eq!(sweeper.next(None, &store), Sweep::Sleep(IDLE), "a follower does nothing");
         assert_eq!(store.stats().keys, 1);
         assert_eq!(sweep(&mut sweeper, &mut writer, 1_051), 1);
-        assert_eq!((store.stats().keys, store.stats().expires, store.expired()), (0, 0, 1));
+        assert_eq!(
+            (store.stats().keys, store.stats().expires, store.counters.expired()),
+            (0, 0, 1)
+        );
         assert_eq!(store.read(&Command::Get(Get { key: b"k" })), Outcome::Nil);
         assert_eq!(store.earliest_deadline(), None);
     }
@@ -268,7 +271,7 @@ mod tests {
             apply(&mut writer, 1_000, set(&vec![key; BYTES_MAX / 8], 10));
         }
         let proposals = sweep(&mut sweeper, &mut writer, 2_000);
-        assert_eq!((proposals, writer.store().expired()), (6, 48));
+        assert_eq!((proposals, writer.store().counters.expired()), (6, 48));
     }
 
     #[test]
@@ -289,6 +292,6 @@ mod tests {
         assert_eq!((writer.store().stats().keys, writer.store().stats().expires), (501, 500));
         assert_eq!(sweep(&mut sweeper, &mut writer, 2_000), 0);
         sweep(&mut sweeper, &mut writer, 100_000);
-        assert_eq!((writer.store().stats().keys, writer.store().expired()), (1, 3_499));
+        assert_eq!((writer.store().stats().keys, writer.store().counters.expired()), (1, 3_499));
     }
 }

@@ -26,7 +26,7 @@
 //! ones included. A merged write counts only if it is later than its key's record, or, if there is
 //! none, later than the *floor*. Merges therefore have the same result in any order and any number
 //! of times. A checkpoint raises the floor and forgets the tombstones up to it; FLUSHALL raises the
-//! floor to its own version. Writes that the floor refuses are counted: see [`Store::late`]. For
+//! floor to its own version. Writes that the floor refuses are counted: see [`Counters::late`]. For
 //! WATCH, a bounded history of deletions outlives the tombstones (`removal/deletions.rs`).
 //!
 //! # Databases
@@ -144,10 +144,12 @@
 mod accounting;
 mod apply;
 mod changes;
+mod counters;
 mod groups;
 mod indexes;
 mod loading;
 mod metadata;
+mod node_memory;
 mod optimistic;
 mod proposals;
 mod read;
@@ -164,8 +166,7 @@ mod timer;
 mod writer;
 
 use std::fmt;
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, OnceLock, Weak};
+use std::sync::{Arc, Weak};
 
 use nodesync_base::types::libraries::Libraries;
 use nodesync_base::types::{
@@ -179,14 +180,14 @@ use accounting::residency::PublishedResidency;
 use apply::follow::Following;
 use groups::Groups;
 use metadata::scripts::Scripts;
+use node_memory::NodeMemory;
 use proposals::completions::Completions;
-use records::by_slot::BySlot;
 use records::key_order::KeyOrders;
 use records::loaded_values::LoadedValues;
-use records::occupied::Occupied;
-use records::slot::{SLOTS, Slot};
+use records::overlay_count::OverlayCount;
+use records::slots::Slots;
 use removal::access::Hints;
-use removal::deletions::Deletions;
+use removal::deletions::DeletionHistory;
 use removal::due::Due;
 
 pub use accounting::changed_keys::{ChangedKey, ChangedKeys};
@@ -200,6 +201,7 @@ pub use apply::work_budget::WorkBudget;
 pub use changes::hook::{Change, Handover};
 pub use changes::mass_deletion::{DeletionScope, MassDeletion};
 pub use changes::pop_attempts::{Found, PopAttempt};
+pub use counters::Counters;
 pub use groups::{
     CopyError, CopyStream, Locks, OpenTransaction, SlotCopy, Verdict, serves_all, verdict,
 };
@@ -207,7 +209,7 @@ pub use indexes::{
     CacheFiles, CacheSaver, CacheStats, DerivedIndex, FillFile, IndexVersion, Indexes, Lag,
     LogPosition, SaveContext, SeriesSnapshot,
 };
-pub use loading::load_plan::DamagedPage;
+pub use loading::damage::{Blocked, Damage, DamagedPage};
 pub use loading::look_ahead::LookAhead;
 pub use loading::preload::Loads;
 pub use loading::promises::{Promise, Promises};
@@ -234,78 +236,43 @@ pub use snapshot::{
 pub use tiering::demotion::{GoodCopy, ReplaySpill};
 pub use tiering::{Advice, PolicyInput, ResidencyPolicy, TieringState};
 pub use timer::{Execution, ExecutionObserver, ExecutionTimer};
-pub use writer::{Applied, ApplyError, Blocked, Writer};
+pub use writer::{Applied, ApplyError, Writer};
 
 /// The stored data, for reading. [`Writer::store`] returns it.
+///
+/// Each field is a part with its own locks and its own invariant. The methods of the store combine
+/// several parts, or offer one to other crates.
 pub struct Store {
-    /// For deferred reads. The store keeps some of them, so they must not keep the store.
-    this: Weak<Store>,
-    slots: BySlot<RwLock<Slot>>,
-    occupied: Occupied,
-    applied: AtomicU64,
-    keys: AtomicU64,
-    bytes: AtomicU64,
-    tombstones: AtomicU64,
-    tombstone_bytes: AtomicU64,
-    /// The most bytes that `deletions` takes in a snapshot.
-    history_bytes: AtomicU64,
-    is_purge_unfinished: AtomicBool,
-    expires: AtomicU64,
-    deadlines: AtomicU64,
-    /// The latest version in the log, as of the last applied entry.
-    latest: AtomicU64,
-    /// The latest time that the log has held, in milliseconds since 1970. Stored before the slots
-    /// change, and read under a slot's lock like a floor.
-    time: AtomicU64,
-    /// Keys removed because of their deadlines since the process started.
-    expired: AtomicU64,
-    /// The same for fields of hashes.
-    expired_fields: AtomicU64,
-    /// Writes that were performed since the process started.
-    changes: AtomicU64,
-    /// See [`Store::take_work`].
-    work: AtomicU64,
-    working_memory: Arc<WorkingMemory>,
-    /// The address of a record whose change waits for its readers, or 0.
-    replaced_soon: AtomicUsize,
-    /// Blocks until the running snapshots have ended.
-    snapshot_wait: OnceLock<Box<dyn Fn() + Send + Sync>>,
-    /// See [`Store::copy_reserve`].
-    huge_copy_bytes: AtomicU64,
-    /// This node's `maxmemory`; 0 for no bound.
-    memory_max: AtomicU64,
-    due: Due,
-    residency: PublishedResidency,
-    loaded: Arc<LoadedValues>,
-    has_damage: AtomicBool,
-    damaged_pages: RwLock<Vec<DamagedPage>>,
-    /// A copy of [`Writer::blocked`].
-    blocked: RwLock<Option<Blocked>>,
-    fence: RwLock<loading::promises::Fence>,
-    /// The floor and the size of each database.
-    databases: Box<[Published]>,
-    /// Records in all overlays; for a moment more, because a record is counted before it can be
-    /// seen and discounted after it is gone.
-    overlaid: AtomicU64,
-    /// The sizes that are published with this index include each eventual write that has left the
-    /// overlay, or has come too late to enter it.
-    drained_by: AtomicU64,
-    late: AtomicU64,
+    // Replicated state: equal on all members at the same index, but for the overlays in the slots.
+    slots: Slots,
     metadata: SharedMetadata,
-    /// Snapshots share them.
     scripts: RwLock<Arc<Scripts>>,
-    /// Snapshots share it. Its lock comes before those of slots.
-    deletions: RwLock<Arc<Deletions>>,
+    /// Its lock comes before those of slots.
+    deletions: DeletionHistory,
     /// No other lock is taken while this one is held.
     completions: RwLock<Completions>,
-    offers: apply::install::Offers,
     groups: Groups,
-    /// Keys evicted since the process started.
-    evicted: AtomicU64,
-    hints: Hints,
     following: Following,
+
+    // Derived from the records, so that readers need not scan them.
+    published: Published,
+    residency: PublishedResidency,
+    overlay_count: OverlayCount,
+    due: Due,
     indexes: Indexes,
     key_orders: KeyOrders,
+
+    // Local to this node. No replicated state depends on these parts.
+    /// For deferred reads. The store keeps some of them, so they must not keep the store.
+    this: Weak<Store>,
+    memory: NodeMemory,
+    loaded: Arc<LoadedValues>,
+    offers: apply::install::Offers,
+    hints: Hints,
+    /// The values that this node cannot read, and the entries that need them.
+    pub damage: Damage,
+    /// The events since the process started.
+    pub counters: Counters,
     /// The settings and counters of tiering.
     pub tiering: TieringState,
     /// The hits and misses of tiering.
@@ -368,64 +335,38 @@ pub struct StoreMemory {
 
 impl Store {
     fn empty(this: &Weak<Store>) -> Store {
-        let slots = || (0..SLOTS).map(|_| RwLock::default()).collect();
         Store {
-            this: this.clone(),
-            slots: BySlot::new(slots),
-            occupied: Occupied::default(),
-            timer: ExecutionTimer::default(),
-            read_counts: ReadCounts::default(),
-            stalled: read::cold_reads::StalledMemory::default(),
-            applied: AtomicU64::new(0),
-            keys: AtomicU64::new(0),
-            bytes: AtomicU64::new(0),
-            tombstones: AtomicU64::new(0),
-            tombstone_bytes: AtomicU64::new(0),
-            history_bytes: AtomicU64::new(0),
-            is_purge_unfinished: AtomicBool::new(false),
-            expires: AtomicU64::new(0),
-            deadlines: AtomicU64::new(0),
-            latest: AtomicU64::new(0),
-            time: AtomicU64::new(0),
-            expired: AtomicU64::new(0),
-            expired_fields: AtomicU64::new(0),
-            changes: AtomicU64::new(0),
-            work: AtomicU64::new(0),
-            working_memory: Arc::default(),
-            replaced_soon: AtomicUsize::new(0),
-            snapshot_wait: OnceLock::new(),
-            huge_copy_bytes: AtomicU64::new(0),
-            memory_max: AtomicU64::new(0),
-            due: Due::default(),
-            residency: PublishedResidency::default(),
-            loaded: Arc::default(),
-            has_damage: AtomicBool::new(false),
-            damaged_pages: RwLock::default(),
-            blocked: RwLock::default(),
-            fence: RwLock::default(),
-            databases: Database::all().map(|_| Published::default()).collect(),
-            overlaid: AtomicU64::new(0),
-            drained_by: AtomicU64::new(0),
-            late: AtomicU64::new(0),
+            slots: Slots::default(),
             metadata: SharedMetadata::default(),
             scripts: RwLock::default(),
-            deletions: RwLock::default(),
+            deletions: DeletionHistory::default(),
             completions: RwLock::default(),
-            offers: apply::install::Offers::default(),
             groups: Groups::default(),
-            evicted: AtomicU64::new(0),
-            hints: Hints::default(),
-            tiering: TieringState::default(),
             following: Following::default(),
+            published: Published::default(),
+            residency: PublishedResidency::default(),
+            overlay_count: OverlayCount::default(),
+            due: Due::default(),
             indexes: Indexes::default(),
             key_orders: KeyOrders::default(),
+            this: this.clone(),
+            memory: NodeMemory::default(),
+            loaded: Arc::default(),
+            offers: apply::install::Offers::default(),
+            hints: Hints::default(),
+            damage: Damage::default(),
+            counters: Counters::default(),
+            tiering: TieringState::default(),
+            read_counts: ReadCounts::default(),
+            stalled: read::cold_reads::StalledMemory::default(),
+            timer: ExecutionTimer::default(),
         }
     }
 
     /// The last index whose effects every read that starts from now on will see.
+    #[inline]
     pub fn applied(&self) -> Index {
-        // Pairs with the release in `publish`: all slots up to this index are visible.
-        self.applied.load(Ordering::Acquire)
+        self.published.applied()
     }
 
     /// All metadata as of the last applied entry.
@@ -493,69 +434,27 @@ impl Store {
     }
 
     /// The size of all databases as of the last applied entry. Takes no lock.
+    #[inline]
     pub fn stats(&self) -> Stats {
-        Stats {
-            keys: self.keys.load(Ordering::Relaxed),
-            bytes: self.bytes.load(Ordering::Relaxed),
-            tombstones: self.tombstones.load(Ordering::Relaxed),
-            expires: self.expires.load(Ordering::Relaxed),
-            deadlines: self.deadlines.load(Ordering::Relaxed),
-        }
+        self.published.stats()
     }
 
     /// The latest version that the log has held, as of the last applied entry.
+    #[inline]
     pub fn latest(&self) -> Version {
-        Version(self.latest.load(Ordering::Relaxed))
+        self.published.latest()
     }
 
     /// The latest time that the log has held. A key whose deadline lies before it is gone.
+    #[inline]
     pub fn time(&self) -> UnixTime {
-        UnixTime(self.time.load(Ordering::Relaxed))
-    }
-
-    /// The number of keys removed since the process started because their deadlines had passed.
-    pub fn expired(&self) -> u64 {
-        self.expired.load(Ordering::Relaxed)
-    }
-
-    /// The same for fields of hashes.
-    pub fn expired_fields(&self) -> u64 {
-        self.expired_fields.load(Ordering::Relaxed)
-    }
-
-    /// The number of writes to keys since the process started. A command that leaves a key as it is
-    /// does not count.
-    pub fn changes(&self) -> u64 {
-        self.changes.load(Ordering::Relaxed)
-    }
-
-    /// The work of writes since the last call that has nothing to do with their own length (BITOP,
-    /// ZUNIONSTORE, FLUSHALL), in the unit of [`Cost::work`](nodesync_commands::Cost::work). A
-    /// restart that replays these writes does it again.
-    pub fn take_work(&self) -> u64 {
-        match self.work.load(Ordering::Relaxed) {
-            0 => 0,
-            _ => self.work.swap(0, Ordering::Relaxed),
-        }
-    }
-
-    fn count_work(&self, work: u64) {
-        // Nearly every change of a collection has none, and should not pay for an atomic addition.
-        if work > 0 {
-            self.work.fetch_add(work, Ordering::Relaxed);
-        }
-    }
-
-    /// The number of writes refused since the process started because their keys had no record and
-    /// the floor had passed their versions. A second copy of a write whose tombstone is forgotten
-    /// counts too.
-    pub fn late(&self) -> u64 {
-        self.late.load(Ordering::Relaxed)
+        self.published.time()
     }
 
     /// The number of keys with a write in the overlay, which the log has not applied yet.
+    #[inline]
     pub fn overlaid(&self) -> u64 {
-        self.overlaid.load(Ordering::Relaxed)
+        self.overlay_count.get()
     }
 
     /// The floor of database 0: see [`Store::floor_of`].
@@ -569,9 +468,67 @@ impl Store {
         slot.base.get(key).map_or(self.floor_of(Database::of(key)), Record::version)
     }
 
-    /// The entry that the writer cannot apply, if there is one.
-    pub fn blocked(&self) -> Option<Blocked> {
-        self.blocked.read().clone()
+    /// The version of every key of a database that has no record: writes up to it are too late.
+    #[inline]
+    pub fn floor_of(&self, database: Database) -> Version {
+        self.published.floor_of(database)
+    }
+
+    /// The size of a database as of the last applied entry.
+    pub fn stats_of(&self, database: Database) -> Stats {
+        self.published.stats_of(database)
+    }
+
+    /// True if a database other than 0 has a key.
+    #[cold]
+    pub fn has_other_databases(&self) -> bool {
+        self.slots.databases().skip(1).any(|database| self.stats_of(database).keys > 0)
+    }
+
+    /// The record that the log has applied to a key: also a stub, a tombstone or an expired one.
+    pub fn stored(&self, key: &[u8]) -> Option<Record> {
+        self.slots[slot::slot_of(key)].read().base.get(key).cloned()
+    }
+
+    /// The applied records of a slot that are `wanted`, in the order of their keys.
+    pub fn sorted_slot(&self, slot: usize, wanted: &mut dyn FnMut(&Record) -> bool) -> Vec<Record> {
+        let mut records = Vec::new();
+        self.slots
+            .visit(slot, &mut |record| records.extend(wanted(record).then(|| record.clone())));
+        records.sort_unstable_by(|one, other| one.key().cmp(other.key()));
+        records
+    }
+
+    /// The slots that may have applied records, in ascending order.
+    pub fn occupied_slots(&self) -> impl Iterator<Item = usize> {
+        self.slots.occupied()
+    }
+
+    /// The slots of the databases that are in use, in ascending order.
+    pub fn used_slots(&self) -> impl Iterator<Item = usize> {
+        self.slots.databases().flat_map(slot::slots_of)
+    }
+
+    /// The budget of the node that has this store. No replicated state depends on it.
+    #[inline]
+    pub fn working_memory(&self) -> &Arc<WorkingMemory> {
+        self.memory.working()
+    }
+
+    /// Sets this node's `maxmemory`, which bounds its indexes and its orders of keys.
+    pub fn bound_memory(&self, bytes: u64) {
+        self.memory.set_max(bytes);
+    }
+
+    /// This node's `maxmemory`; 0 for no bound.
+    pub fn memory_max(&self) -> u64 {
+        self.memory.max()
+    }
+
+    /// Sets the function that blocks until the running snapshots have ended. Scripts call it,
+    /// because they run beside the writer and its throttle. Only the first call counts.
+    pub fn wait_for_snapshots_by(&self, wait: Box<dyn Fn() + Send + Sync>) {
+        self.memory.set_snapshot_wait(wait);
     }
 
     fn publish_residency(&self, accounting: &Accounting) {
@@ -581,21 +538,8 @@ impl Store {
     /// Publishes the totals and the index of an entry or a snapshot, after its slots have changed.
     #[inline]
     fn publish(&self, accounting: &Accounting, applied: Index) {
-        self.publish_sizes(accounting);
-        let totals = &accounting.totals;
-        self.residency.update(&accounting.residency, totals.stats.memory());
-        self.keys.store(totals.stats.keys, Ordering::Relaxed);
-        self.bytes.store(totals.stats.bytes, Ordering::Relaxed);
-        self.tombstones.store(totals.stats.tombstones, Ordering::Relaxed);
-        self.tombstone_bytes.store(accounting.tombstones.bytes(), Ordering::Relaxed);
-        self.huge_copy_bytes.store(accounting.huge.copy_bytes, Ordering::Relaxed);
-        self.expires.store(totals.stats.expires, Ordering::Relaxed);
-        self.deadlines.store(totals.stats.deadlines, Ordering::Relaxed);
-        self.latest.store(totals.latest.0, Ordering::Relaxed);
-        self.time.store(totals.time.0, Ordering::Relaxed);
-        // Last, and a release: pairs with the acquire in `applied`. A reader that sees this index
-        // sees the totals above and the slots of every entry up to it.
-        self.applied.store(applied, Ordering::Release);
+        self.residency.update(&accounting.residency, accounting.totals.stats.memory());
+        self.published.end_entry(accounting, applied);
     }
 }
 

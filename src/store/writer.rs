@@ -5,7 +5,6 @@
 use std::fmt;
 use std::mem;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use nodesync_base::codec::{Malformed, Reader};
 use nodesync_base::types::{
@@ -25,6 +24,7 @@ use crate::apply::throttle::Throttle;
 use crate::changes::hook::{Change, Changes, Modification};
 use crate::changes::mass_deletion::MassDeletion;
 use crate::changes::pop_attempts::PopAttempt;
+use crate::loading::damage::Blocked;
 use crate::loading::preload::Loads;
 use crate::loading::promises::voided;
 use crate::loading::rehearsal::rehearse;
@@ -47,19 +47,6 @@ pub struct Writer {
     blocked: Option<Blocked>,
 }
 
-/// An entry that needs a value which this node cannot read.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Blocked {
-    /// The entry.
-    pub index: Index,
-    /// The stored names of those values, as far as they are known.
-    pub keys: Vec<Key>,
-    /// True if a part of the entry may be applied. Each record is intact, but together they are the
-    /// state at no index, and only [`Writer::restore`] helps. Otherwise nothing has changed, and
-    /// the entry can be applied once its keys are healed.
-    pub is_torn: bool,
-}
-
 /// The result of an entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Applied {
@@ -77,7 +64,7 @@ pub enum Applied {
     Merged {
         /// The number of writes that were the newest of their keys.
         taken: u64,
-        /// The number of writes that were too late: see [`Store::late`].
+        /// The number of writes that were too late: see [`Counters::late`](crate::Counters::late).
         late: u64,
     },
     /// The floor was raised, and tombstones up to it are forgotten.
@@ -180,7 +167,7 @@ impl Writer {
         // The users are the only kind that is older than scripts, and have a place of their own.
         let users = (!metadata.users.get().is_default()).then(|| metadata.users.digest());
         let scripts = store.scripts.read().digest();
-        let deletions = store.deletions.read().digest();
+        let deletions = store.deletions.share().digest();
         let others = scripts
             ^ deletions
             ^ metadata.digest(Level::SCRIPTS..)
@@ -425,13 +412,13 @@ impl Writer {
     #[cold]
     fn block(&mut self, index: Index, keys: Vec<Key>, is_torn: bool) -> ApplyError {
         self.blocked = Some(Blocked { index, keys, is_torn });
-        self.store.blocked.write().clone_from(&self.blocked);
+        self.store.damage.set_blocked(self.blocked.clone());
         ApplyError::Unreadable { index }
     }
 
     fn unblock(&mut self) {
         if self.blocked.take().is_some() {
-            *self.store.blocked.write() = None;
+            self.store.damage.set_blocked(None);
         }
     }
 
@@ -501,13 +488,12 @@ impl Writer {
         // Allocating at once is cheaper than growing from nothing, as the first push would.
         const FIRST_CAPACITY: usize = 4;
         self.accounting.begin(stamp);
-        // Time passes first, then the commands run. Relaxed: a reader that finds one of their
-        // writes has acquired a lock that was released after this store.
-        self.store.time.store(self.accounting.time().0, Ordering::Relaxed);
+        // Time passes first: a reader that finds a write of this entry must see its time too.
+        self.store.published.advance_time(self.accounting.time());
         let mut batch =
             Batch::new(&self.store, &mut self.accounting, Some(&mut self.changes), want_outcomes);
         (batch.reply_budget, batch.commands, batch.limit) =
-            (ReplyBudget::new(&self.store.working_memory), commands, stamp.memory);
+            (ReplyBudget::new(self.store.working_memory()), commands, stamp.memory);
         batch.level = self.members.as_ref().map(Members::level).unwrap_or_default();
         (batch.throttle, batch.proposal) = (throttle, id);
         batch.outcomes = Vec::with_capacity(if want_outcomes { FIRST_CAPACITY } else { 0 });
@@ -584,7 +570,7 @@ impl Writer {
         let (meta, founding, members) = (self.applied, self.founding, self.members.clone());
         let (metadata, unread) = (self.store.metadata.snapshot(), self.accounting.unread());
         let scripts = Arc::clone(&self.store.scripts.read());
-        let deletions = Arc::clone(&self.store.deletions.read());
+        let deletions = self.store.deletions.share();
         Snapshot {
             meta,
             founding,
@@ -651,7 +637,7 @@ impl Writer {
         } = snapshot;
         let accounting = mem::replace(&mut self.accounting, Accounting::of(totals, parts, unread));
         // A database that the snapshot lacks is empty now.
-        let mut databases = self.store.used_databases();
+        let mut databases = self.store.slots.used_databases();
         for database in slots.iter().map(|(slot, _)| database_of(*slot)) {
             if let Err(at) = databases.binary_search(&database) {
                 databases.insert(at, database);
@@ -674,9 +660,8 @@ impl Writer {
             self.store.metadata.users.applied(meta.index);
             self.store.publish(&self.accounting, meta.index);
         };
-        self.store.publish_history_bytes(&deletions);
         // Before the slots: the newer history covers the tombstones that they lose.
-        *self.store.deletions.write() = deletions;
+        self.store.deletions.change(|history| *history = deletions);
         let replace = || self.store.replace_all(&databases, slots, &self.accounting, &[], publish);
         let replace = || self.store.groups.restore(groups, replace);
         let (slots, _) = self.store.following.replace(source, replace);

@@ -77,8 +77,8 @@ impl Bench {
             self.run("PING")?;
         }
         let store = self.driven.node.store.borrow().writer.store();
-        let (size, changes) = (store.stats().memory(), store.changes());
-        store.take_work();
+        let (size, changes) = (store.stats().memory(), store.counters.changes());
+        store.counters.take_work();
         self.driven.node.store.borrow_mut().stated = Some(Cost::default());
         let before = steps::counted();
         let memory = allocation_counter::measure(|| self.serve(&bytes));
@@ -88,9 +88,9 @@ impl Bench {
         Ok(Measured {
             counts: Counts { steps, allocated: memory.bytes_total, held: memory.bytes_max },
             stated,
-            effort: store.take_work(),
+            effort: store.counters.take_work(),
             growth: store.stats().memory().cast_signed() - size.cast_signed(),
-            has_written: store.changes() > changes,
+            has_written: store.counters.changes() > changes,
             request_len: bytes.len() as u64,
             reply_len: self.output.len() as u64,
         })

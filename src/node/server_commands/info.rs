@@ -435,8 +435,8 @@ fn stats(shared: &Shared, _: &Status, out: &mut String) {
     line(out, "total_connections_received", clients.accepted.load(Ordering::Relaxed));
     line(out, "rejected_connections", clients.refused.load(Ordering::Relaxed));
     line(out, "oom_refused_commands", clients.refused_for_memory.load(Ordering::Relaxed));
-    line(out, "expired_keys", shared.store.expired());
-    line(out, "expired_subkeys", shared.store.expired_fields());
+    line(out, "expired_keys", shared.store.counters.expired());
+    line(out, "expired_subkeys", shared.store.counters.expired_fields());
     line(out, "evicted_clients", clients.memory.evicted.load(Ordering::Relaxed));
     line(out, "total_commands_processed", shared.statistics.calls());
     line(out, "instantaneous_ops_per_sec", shared.statistics.per_second());
@@ -446,7 +446,7 @@ fn stats(shared: &Shared, _: &Status, out: &mut String) {
     let (hits, misses) = shared.statistics.lookups();
     line(out, "keyspace_hits", hits);
     line(out, "keyspace_misses", misses);
-    line(out, "evicted_keys", shared.store.evicted());
+    line(out, "evicted_keys", shared.store.counters.evicted());
     line(out, "total_error_replies", errors);
     let wrong_passwords = clients.wrong_passwords.load(Ordering::Relaxed);
     line(out, "acl_access_denied_auth", wrong_passwords);
@@ -624,7 +624,7 @@ fn eventual(shared: &Shared, status: &Status, out: &mut String) {
     line(out, "eventual_backlog_bytes", status.backlog.1);
     line(out, "eventual_unsynced_writes", status.unsynced);
     line(out, "eventual_overlaid_keys", shared.store.overlaid());
-    line(out, "eventual_late_writes", shared.store.late());
+    line(out, "eventual_late_writes", shared.store.counters.late());
     line(out, "tombstones", shared.store.stats().tombstones);
     line(out, "clock_trusted", yes_or_no(status.clock_trusted));
     line(out, "eventual_version_lead_ms", status.version_lead.as_millis());

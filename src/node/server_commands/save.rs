@@ -92,7 +92,7 @@ fn write(shared: &Shared, path: &Path) -> io::Result<u64> {
         }
         _ => {}
     }
-    let (changes, (ready, pending)) = (shared.store.changes(), bounded(1));
+    let (changes, (ready, pending)) = (shared.store.counters.changes(), bounded(1));
     backup_writer::start(shared, RdbFile::new(true), move |stream| _ = ready.send(stream))?;
     let mut stream = pending.recv().map_err(|_| stopping())??;
     replace(path, shared.directory, 0o666, |file| {

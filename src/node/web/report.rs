@@ -140,7 +140,7 @@ pub fn view(shared: &Shared, request: &Request) -> Value {
         "disk_bytes": shared.samples.dir_bytes.load(std::sync::atomic::Ordering::Relaxed),
         "keys": stats.keys,
         "keys_with_deadline": stats.expires,
-        "evicted_keys": shared.store.evicted(),
+        "evicted_keys": shared.store.counters.evicted(),
         "maxmemory_policies": shared.store.policies().get().to_string(),
         "eventual_backlog": status.backlog.0,
         "clients": shared.clients.count(),

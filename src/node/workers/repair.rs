@@ -30,9 +30,10 @@ const DIFFERENCE_BYTES_MIN: u64 = 128 << 20;
 pub fn run(shared: &Shared) {
     let (store, counters) = (Arc::clone(&shared.store), Arc::clone(&shared.repair.counters));
     // The start has found damage.
-    counters
-        .damaged_blocks
-        .fetch_add(store.blocked().is_some_and(|_| store.applied() == 0).into(), Ordering::Relaxed);
+    counters.damaged_blocks.fetch_add(
+        store.damage.blocked().is_some_and(|_| store.applied() == 0).into(),
+        Ordering::Relaxed,
+    );
     let scrubber = Scrubber::new(shared.config.scrub_every, shared.boot);
     let salvaged = mem::take(&mut *shared.repair.salvaged.lock());
     let piece_bytes = OutgoingSnapshot::CHUNK_BYTES as usize;
@@ -122,7 +123,7 @@ impl Host<FileDisk> for NodeHost<'_> {
     fn is_interrupted(&self) -> bool {
         let Shared { stop, store, core, id, .. } = self.shared;
         // A blocked leader needs this thread to heal its keys, or to hand the leadership over.
-        stop.is_set() || core.leader() == Some(*id) && store.blocked().is_some()
+        stop.is_set() || core.leader() == Some(*id) && store.damage.blocked().is_some()
     }
 
     fn difference_bytes_max(&self) -> u64 {

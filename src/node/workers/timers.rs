@@ -49,7 +49,7 @@ pub fn run_heartbeat(shared: &Arc<Shared>, mut roster: Roster, stopped: &Receive
         shared.clients.check_retained();
         shared.core.send_hints();
         tend_tiering(shared);
-        let worked = shared.store.take_work();
+        let worked = shared.store.counters.take_work();
         if worked > 0 {
             shared.core.step([Input::StoreWorked(worked)]);
         }

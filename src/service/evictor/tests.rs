@@ -121,7 +121,7 @@ fn each_policy_keeps_the_keys_that_it_values() {
         assert_eq!(leader.count(1, lost), 0, "{policy}");
         assert_eq!(leader.count(0, 0..100), 100, "{policy} has evicted in another database");
         assert!(policy.starts_with("allkeys") || leader.count(1, 900..1_000) == 100, "{policy}");
-        assert_eq!(store.evicted() + store.stats().keys, 1_100);
+        assert_eq!(store.counters.evicted() + store.stats().keys, 1_100);
     }
 }
 

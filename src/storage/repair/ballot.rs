@@ -78,7 +78,7 @@ pub fn vote<D: Disk + 'static>(
         Some(promise) if promise.epoch != epoch => return Vote::Unable,
         Some(_) => {}
         None if store.applied() >= index || !vouches(host.status()) => return Vote::Unable,
-        None if store.blocked().is_none() => return Vote::Behind,
+        None if store.damage.blocked().is_none() => return Vote::Behind,
         None if !store.try_promise(index, None) => return Vote::Unable,
         None if is_binding => {
             // In this order: a member that is added after the check does not get the entry.
@@ -105,7 +105,7 @@ pub fn set_void<D: Disk + 'static>(store: &Store, host: &mut dyn Host<D>, index:
         if host.snapshots().write_promises(&promises).is_err() {
             return false;
         }
-        store.set_promises(promises);
+        store.damage.set_promises(promises);
         host.report(RepairEvent::Void(index));
     }
     host.heal(Vec::new());

@@ -103,6 +103,6 @@ pub fn search(
         return Some(Response::Page { first: first as u64, packed: packed.into() });
     }
     // A whole search is expensive, and only a blocked node stays far from its peers.
-    let may_be_far = store.blocked().is_some() && record.digest() != digest;
+    let may_be_far = store.damage.blocked().is_some() && record.digest() != digest;
     (may_be_far && step < held.last_search_step()).then_some(Response::SearchOn)
 }

@@ -129,7 +129,7 @@ impl Damage {
             }
             self.keys.insert(key);
         }
-        store.set_damaged_pages(pages);
+        store.damage.set_damaged_pages(pages);
     }
 
     /// Does one step of a survey, if one is due. True if it has ended.

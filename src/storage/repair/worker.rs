@@ -155,7 +155,9 @@ impl<D: Disk + 'static> Repair<D> {
                 self.watch_call(host, &status)
             }
         }
-        self.store.set_damaged(self.damage.is_surveying() || !self.damage.keys.keys.is_empty());
+        self.store
+            .damage
+            .set_damaged(self.damage.is_surveying() || !self.damage.keys.keys.is_empty());
         self.counters.damaged_keys.store(self.damage.keys.keys.len() as u64, Relaxed);
         self.counters.damaged_blocks.fetch_add(mem::take(&mut self.damage.new_blocks), Relaxed);
         self.damage.is_surveying()
@@ -245,7 +247,7 @@ impl<D: Disk + 'static> Repair<D> {
 
     /// The entry that apply cannot pass, unless a snapshot that covers it is on its way there.
     fn blocked(&self, status: &RepairStatus) -> Option<Blocked> {
-        self.store.blocked().filter(|blocked| blocked.index > status.snapshot)
+        self.store.damage.blocked().filter(|blocked| blocked.index > status.snapshot)
     }
 
     fn begin_task(&mut self, host: &mut dyn Host<D>, status: &RepairStatus) {
@@ -391,7 +393,7 @@ impl<D: Disk + 'static> Repair<D> {
         }
         // A half-applied entry has given its version to values that it would change further, and
         // the digest of a long JSON array misses some such changes.
-        let is_torn = self.store.blocked().is_some_and(|blocked| blocked.is_torn);
+        let is_torn = self.store.damage.blocked().is_some_and(|blocked| blocked.is_torn);
         let (latest, mut records) = (self.store.latest(), Vec::new());
         for slot in self.store.occupied_slots() {
             records.append(&mut self.store.sorted_slot(slot, &mut |record| {
@@ -501,7 +503,7 @@ impl<D: Disk + 'static> Repair<D> {
         if !keys.is_empty() && pause > PAUSE_MIN {
             host.report(RepairEvent::NoGoodCopy(keys));
         }
-        let max = if self.store.blocked().is_some() { URGENT_PAUSE_MAX } else { PAUSE_MAX };
+        let max = if self.store.damage.blocked().is_some() { URGENT_PAUSE_MAX } else { PAUSE_MAX };
         self.schedule.pause = (2 * pause).clamp(PAUSE_MIN, max);
         self.schedule.retry_at = Some(host.now() + self.schedule.pause);
     }

@@ -5,7 +5,6 @@
 //! because all replicas must apply an entry alike. So a node keeps memory free for the largest one.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::Ordering;
 
 use nodesync_base::types::{Content, Database, Record};
 use nodesync_base::values::HUGE_LEN_MIN;
@@ -67,7 +66,7 @@ impl Store {
     /// The bytes of `maxmemory` that stay free for a copy of the largest block. It is 0 if half of
     /// the working memory can hold that copy.
     pub fn copy_reserve(&self) -> u64 {
-        let bytes = self.huge_copy_bytes.load(Ordering::Relaxed);
-        if bytes > self.working_memory.max() as u64 / 2 { bytes } else { 0 }
+        let bytes = self.published.huge_copy_bytes();
+        if bytes > self.working_memory().max() as u64 / 2 { bytes } else { 0 }
     }
 }

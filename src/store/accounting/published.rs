@@ -1,73 +1,190 @@
-//! The floor and the size of each database, as other threads read them.
+//! The writer's figures, as other threads read them without a lock.
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
+use std::sync::atomic::{AtomicBool, AtomicU64};
 
-use nodesync_base::types::{Database, Version};
+use nodesync_base::types::{Database, Index, UnixTime, Version};
 
 use super::keyspace::Accounting;
-use crate::{Stats, Store};
+use crate::Stats;
 
-/// The numbers that readers know of one database.
-#[derive(Default)]
+/// A copy of the [`Accounting`] that only the writer changes.
+///
+/// Invariant: a thread that has seen an [applied index](Published::applied) finds each figure as of
+/// that entry or a later one. Two figures may be of different entries.
+///
+/// The time and the floors decide which records count. The writer stores them before it changes a
+/// slot, and a reader loads them under the slot's lock. That lock orders the relaxed accesses.
 pub(crate) struct Published {
-    /// Writes up to this version to a key without a record are too late. Stored before the slots
-    /// change, or under their locks; a decision reads it under a slot's lock, whose acquisition
-    /// makes the store visible. All accesses may therefore be relaxed.
-    floor: AtomicU64,
-    keys: AtomicU64,
-    bytes: AtomicU64,
-    expires: AtomicU64,
-    deadlines: AtomicU64,
-    tombstones: AtomicU64,
+    applied: AtomicU64,
+    latest: AtomicU64,
+    time: AtomicU64,
+    stats: AtomicStats,
+    databases: Box<[PublishedDatabase]>,
+    tombstone_bytes: AtomicU64,
+    is_purge_unfinished: AtomicBool,
+    huge_copy_bytes: AtomicU64,
 }
 
-impl Store {
-    fn published(&self, database: Database) -> &Published {
+#[derive(Default)]
+struct PublishedDatabase {
+    floor: AtomicU64,
+    stats: AtomicStats,
+}
+
+#[derive(Default)]
+struct AtomicStats {
+    keys: AtomicU64,
+    bytes: AtomicU64,
+    tombstones: AtomicU64,
+    expires: AtomicU64,
+    deadlines: AtomicU64,
+}
+
+impl AtomicStats {
+    #[inline]
+    fn load(&self) -> Stats {
+        Stats {
+            keys: self.keys.load(Relaxed),
+            bytes: self.bytes.load(Relaxed),
+            tombstones: self.tombstones.load(Relaxed),
+            expires: self.expires.load(Relaxed),
+            deadlines: self.deadlines.load(Relaxed),
+        }
+    }
+
+    #[inline]
+    fn store(&self, stats: Stats) {
+        self.keys.store(stats.keys, Relaxed);
+        self.bytes.store(stats.bytes, Relaxed);
+        self.tombstones.store(stats.tombstones, Relaxed);
+        self.expires.store(stats.expires, Relaxed);
+        self.deadlines.store(stats.deadlines, Relaxed);
+    }
+}
+
+impl Default for Published {
+    fn default() -> Published {
+        Published {
+            applied: AtomicU64::new(0),
+            latest: AtomicU64::new(0),
+            time: AtomicU64::new(0),
+            stats: AtomicStats::default(),
+            databases: Database::all().map(|_| PublishedDatabase::default()).collect(),
+            tombstone_bytes: AtomicU64::new(0),
+            is_purge_unfinished: AtomicBool::new(false),
+            huge_copy_bytes: AtomicU64::new(0),
+        }
+    }
+}
+
+impl Published {
+    #[inline]
+    pub fn applied(&self) -> Index {
+        // Pairs with the release in `end_entry`.
+        self.applied.load(Acquire)
+    }
+
+    #[inline]
+    pub fn latest(&self) -> Version {
+        Version(self.latest.load(Relaxed))
+    }
+
+    #[inline]
+    pub fn time(&self) -> UnixTime {
+        UnixTime(self.time.load(Relaxed))
+    }
+
+    #[inline]
+    pub fn stats(&self) -> Stats {
+        self.stats.load()
+    }
+
+    pub fn stats_of(&self, database: Database) -> Stats {
+        self.database(database).stats.load()
+    }
+
+    #[inline]
+    pub fn floor_of(&self, database: Database) -> Version {
+        Version(self.database(database).floor.load(Relaxed))
+    }
+
+    #[inline]
+    fn database(&self, database: Database) -> &PublishedDatabase {
         &self.databases[usize::from(database.0)]
     }
 
-    /// The version of every key of a database that has no record: writes up to it are too late.
-    pub fn floor_of(&self, database: Database) -> Version {
-        Version(self.published(database).floor.load(Ordering::Relaxed))
+    pub fn tombstone_bytes(&self) -> u64 {
+        self.tombstone_bytes.load(Relaxed)
     }
 
-    /// The size of a database as of the last applied entry.
-    pub fn stats_of(&self, database: Database) -> Stats {
-        let Published { keys, expires, deadlines, tombstones, bytes, .. } =
-            self.published(database);
-        let [keys, expires, deadlines, tombstones, bytes] =
-            [keys, expires, deadlines, tombstones, bytes]
-                .map(|number| number.load(Ordering::Relaxed));
-        Stats { keys, expires, deadlines, tombstones, bytes }
+    /// True if the latest purge has reached its limit, so that the leader should log another one.
+    pub fn is_purge_unfinished(&self) -> bool {
+        self.is_purge_unfinished.load(Relaxed)
     }
 
-    /// True if a database other than 0 has a key.
-    #[cold]
-    pub fn has_other_databases(&self) -> bool {
-        self.slots.used().skip(1).any(|(database, _)| self.stats_of(database).keys > 0)
+    /// The memory for a copy of the largest block of any value.
+    pub fn huge_copy_bytes(&self) -> u64 {
+        self.huge_copy_bytes.load(Relaxed)
     }
 
-    /// Supersedes all writes up to the accounting's floors. An older eventual write that arrives
-    /// meanwhile stays in the overlay, where no reader takes it for the newest, until the log has
-    /// it.
-    pub(crate) fn publish_floors(&self, accounting: &Accounting) {
+    pub fn set_purge_unfinished(&self, is_unfinished: bool) {
+        self.is_purge_unfinished.store(is_unfinished, Relaxed);
+    }
+
+    /// Publishes the time of an entry, before its commands run.
+    pub fn advance_time(&self, time: UnixTime) {
+        debug_assert!(time >= self.time(), "the time of the log never goes back");
+        self.time.store(time.0, Relaxed);
+    }
+
+    /// Publishes the floors. From now on readers ignore older eventual writes in the overlay.
+    pub fn set_floors(&self, accounting: &Accounting) {
         for database in Database::all() {
-            self.published(database)
-                .floor
-                .store(accounting.floor_of(database).0, Ordering::Relaxed);
+            self.database(database).floor.store(accounting.floor_of(database).0, Relaxed);
         }
     }
 
     /// Publishes the size of each database.
-    pub(crate) fn publish_sizes(&self, accounting: &Accounting) {
+    pub fn set_sizes(&self, accounting: &Accounting) {
         for database in accounting.databases() {
-            let (published, stats) =
-                (self.published(database), accounting.totals_of(database).stats);
-            published.keys.store(stats.keys, Ordering::Relaxed);
-            published.bytes.store(stats.bytes, Ordering::Relaxed);
-            published.expires.store(stats.expires, Ordering::Relaxed);
-            published.deadlines.store(stats.deadlines, Ordering::Relaxed);
-            published.tombstones.store(stats.tombstones, Ordering::Relaxed);
+            self.database(database).stats.store(accounting.totals_of(database).stats);
         }
+    }
+
+    /// Publishes the totals and the index of an entry or a snapshot, after its slots have changed.
+    #[inline]
+    pub fn end_entry(&self, accounting: &Accounting, index: Index) {
+        self.set_sizes(accounting);
+        self.stats.store(accounting.totals.stats);
+        self.tombstone_bytes.store(accounting.tombstones.bytes(), Relaxed);
+        self.huge_copy_bytes.store(accounting.huge.copy_bytes, Relaxed);
+        self.latest.store(accounting.totals.latest.0, Relaxed);
+        self.time.store(accounting.totals.time.0, Relaxed);
+        // The index comes last: a reader that sees it also sees the figures above, and the slots.
+        self.applied.store(index, Release);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use nodesync_base::types::Record;
+
+    use super::*;
+
+    #[test]
+    fn each_database_has_its_own_size_and_floor() {
+        let mut accounting = Accounting::default();
+        accounting.add(&Record::new(Version(5), &Database(1).qualify(b"k"), Some(b"v")));
+        accounting.raise_floor_of(Database(1), Version(3));
+        let published = Published::default();
+        published.set_floors(&accounting);
+        published.end_entry(&accounting, 7);
+        assert_eq!(published.applied(), 7);
+        assert_eq!(published.stats().keys, 1);
+        assert_eq!(published.stats_of(Database(1)), published.stats());
+        assert_eq!(published.stats_of(Database::ZERO), Stats::default());
+        assert_eq!(published.floor_of(Database(1)), Version(3));
+        assert_eq!(published.floor_of(Database::ZERO), Version(0));
     }
 }

@@ -24,7 +24,6 @@
 //! decide the results of entries, so each change of them needs a new feature level.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::Ordering;
 
 use nodesync_base::types::{CHUNKED_LEN_MIN, Failure, MemoryLimit, Outcome, Rejected};
 use nodesync_commands::{
@@ -33,7 +32,6 @@ use nodesync_commands::{
 
 use super::batch::{Batch, keep_ahead};
 use super::work_budget::WorkBudget;
-use crate::Store;
 use crate::accounting::copy_account::CopyLimit;
 
 /// The most growth for each byte of a command that does not amplify. An HSET of 20 bytes may make a
@@ -62,18 +60,6 @@ const FULL_MARGIN_MIN: u64 = 1 << 20;
 /// The copied bytes for each change of a string: all of a short one, or a chunk of a long one.
 pub(crate) const COPY_PER_EDIT: u64 = 32 << 10;
 const _: () = assert!(CHUNKED_LEN_MIN as u64 <= COPY_PER_EDIT);
-
-impl Store {
-    /// Sets this node's `maxmemory`, which bounds its indexes and its orders of keys.
-    pub fn bound_memory(&self, bytes: u64) {
-        self.memory_max.store(bytes, Ordering::Relaxed);
-    }
-
-    /// `maxmemory`; 0 for no bound.
-    pub fn memory_max(&self) -> u64 {
-        self.memory_max.load(Ordering::Relaxed)
-    }
-}
 
 impl Batch<'_> {
     /// The size of the data.

@@ -8,7 +8,6 @@
 use std::cell::Cell;
 use std::mem;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use nodesync_base::codec::Malformed;
@@ -381,7 +380,8 @@ impl<'a> Batch<'a> {
         if matches!(state, KeyState::Content(..)) {
             held = held.filter(|it| it.is_live(self.now())).map(|it| self.resident(it));
         }
-        state.holds(held.as_ref(), self.now()) && !self.store.was_deleted_since(key, state)
+        state.holds(held.as_ref(), self.now())
+            && !self.store.deletions.was_deleted_since(key, state)
     }
 
     /// Does what scripts have left in the log.
@@ -479,15 +479,15 @@ impl<'a> Batch<'a> {
             self.store.metadata.catalog.set(catalog);
         }
         let cleared = match stage.is_cleared {
-            true => self.store.used_databases(),
+            true => self.store.slots.used_databases(),
             false => stage.cleared_databases.iter().copied().collect(),
         };
         if !cleared.is_empty() && were_empty {
-            self.store.publish_floors(self.accounting);
+            self.store.published.set_floors(self.accounting);
         }
         if !stage.flushed_keys.is_empty() && self.level.rules().has_deletion_history {
             let version = self.accounting.version;
-            self.store.note_deletions(stage.flushed_keys.iter().map(|key| (&key[..], version)));
+            self.store.deletions.extend(stage.flushed_keys.iter().map(|key| (&key[..], version)));
         }
         let records = stage.take_records();
         let replaced = if cleared.is_empty() || were_empty {
@@ -533,8 +533,8 @@ impl<'a> Batch<'a> {
                 return Merged::Older;
             }
             // No record and not above the floor: the key's tombstone may be forgotten, so the write
-            // may be older than a deletion. Relaxed: a counter that no other memory depends on.
-            self.store.late.fetch_add(1, Ordering::Relaxed);
+            // may be older than a deletion.
+            self.store.counters.count_late(1);
             return Merged::Late;
         }
         let replaced = self.store.put_into(place, &mut slot, &record);
@@ -611,21 +611,22 @@ impl<'a> Batch<'a> {
     /// Empties the slots of databases that the accounting has cleared, and puts records in the same
     /// moment; returns what these have replaced.
     pub fn empty_slots(&mut self, databases: &[Database], records: &[Record]) -> Vec<Replaced> {
-        self.store.count_work(CLEAR_WORK * databases.len() as u64);
+        self.store.counters.count_work(CLEAR_WORK * databases.len() as u64);
         // Locked before the slots, so that no reader misses a key both there and in the history.
-        let mut deletions = self.store.deletions.write();
-        let (old, replaced) =
-            self.store.replace_all(databases, Maps::new(), self.accounting, records, || {});
-        if self.level.rules().has_deletion_history {
-            for (database, slots) in databases.iter().zip(&old) {
-                Arc::make_mut(&mut deletions).insert_flushed(
-                    *database,
-                    slots,
-                    self.accounting.version,
-                );
+        let (old, replaced) = self.store.deletions.change(|deletions| {
+            let (old, replaced) =
+                self.store.replace_all(databases, Maps::new(), self.accounting, records, || {});
+            if self.level.rules().has_deletion_history {
+                for (database, slots) in databases.iter().zip(&old) {
+                    Arc::make_mut(deletions).insert_flushed(
+                        *database,
+                        slots,
+                        self.accounting.version,
+                    );
+                }
             }
-            self.store.publish_history_bytes(&deletions);
-        }
+            (old, replaced)
+        });
         old.into_iter().for_each(|slots| self.accounting.garbage.add_slots(slots));
         replaced
     }
@@ -671,13 +672,12 @@ impl<'a> Batch<'a> {
     pub fn notify(&mut self, modification: Modification<'_>) {
         self.writes += u64::from(matches!(modification, Modification::Write { .. }));
         let Some(changes) = &mut self.changes else { return };
-        // Relaxed: no other memory depends on these counters.
         match modification {
-            Modification::Write { .. } => self.store.count_change(),
-            Modification::Expiry(_) => _ = self.store.expired.fetch_add(1, Ordering::Relaxed),
+            Modification::Write { .. } => self.store.counters.count_change(),
+            Modification::Expiry(_) => self.store.counters.count_expired(1),
             Modification::ExpiryOfAllFields(hash) => {
                 let fields = hash.element_count();
-                self.store.expired_fields.fetch_add(fields as u64, Ordering::Relaxed);
+                self.store.counters.count_expired_fields(fields as u64);
             }
             Modification::Flush(_) | Modification::Load | Modification::Slots { .. } => {}
         }
@@ -701,17 +701,6 @@ impl<'a> Batch<'a> {
 }
 
 impl Store {
-    /// Counts a write. Only the one writer counts, so it can do without a locked instruction.
-    #[inline]
-    pub(crate) fn count_change(&self) {
-        self.changes.store(self.changes.load(Ordering::Relaxed) + 1, Ordering::Relaxed);
-    }
-
-    /// The databases that have slots.
-    pub(crate) fn used_databases(&self) -> Vec<Database> {
-        self.slots.used().map(|(database, _)| database).collect()
-    }
-
     /// Replaces the bases of `databases` by `maps`, supersedes all writes up to the accounting's
     /// floors, and puts `records`. Returns the old bases of each database, and what the records
     /// have replaced.
@@ -738,18 +727,15 @@ impl Store {
         // Before the locks, because a new base counts its keys.
         let mut bases: Vec<_> = maps.into_iter().map(|(at, map)| (at, Base::from(map))).collect();
         let mut slots: Vec<_> = order.iter().map(|&slot| self.slots[slot].write()).collect();
-        self.publish_floors(accounting);
+        self.published.set_floors(accounting);
         for &database in databases {
             self.key_orders.end(database);
             let range = slots_of(database);
             let slots = &mut slots[place(range.start)..][..SLOTS];
-            let take = |at: usize| mem::take(&mut slots[at % SLOTS].base);
-            old.push(Vec::from_iter(self.occupied.of(database).map(take)));
-            self.occupied.clear(database);
+            old.push(self.slots.take_bases(database, slots));
             let first = bases.partition_point(|(at, _)| *at < range.start);
             for (at, base) in bases[first..].iter_mut().take_while(|(at, _)| *at < range.end) {
-                self.occupied.mark(*at);
-                mem::swap(&mut slots[*at % SLOTS].base, base);
+                self.slots.set_base(*at, &mut slots[*at % SLOTS], mem::take(base));
             }
             // A write is counted under the lock of its slot, so the count misses none of these.
             if self.overlaid() > 0 {

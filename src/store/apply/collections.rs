@@ -179,7 +179,10 @@ impl Batch<'_> {
             let collection = object.collection_mut().expect("the caller has checked the type");
             let before = collection.as_ref().count();
             let edited = batch.apply_edit(key, collection, edit)?;
-            batch.store.count_work(edited.work + edit.work(before, collection.as_ref().count()));
+            batch
+                .store
+                .counters
+                .count_work(edited.work + edit.work(before, collection.as_ref().count()));
             Ok((batch.announce(edit, &edited, collection.as_ref()), edited.outcome))
         })
     }
@@ -292,7 +295,7 @@ impl Batch<'_> {
         let bytes = self.raw(key).map_or(0, |held| held.value_weight());
         let beyond_spare = bytes.saturating_sub(memory.spare());
         beyond_spare <= memory.small_bytes()
-            || beyond_spare as u64 <= self.store.measured_headroom().0
+            || beyond_spare as u64 <= self.store.memory.measured_headroom().0
     }
 
     /// The event of an edit that has changed its collection. Also propagates the edit to CHANGES.

@@ -7,7 +7,6 @@
 //! leader's sweeper the others, some at a time. A removal leaves the key its version.
 
 use std::borrow::Cow;
-use std::sync::atomic::Ordering;
 
 use nodesync_base::types::{Expiry, Record};
 use nodesync_commands::{Edit, FieldAction, FieldEdit, Records};
@@ -67,7 +66,7 @@ impl Batch<'_> {
             names.sort_unstable();
             names.dedup();
             if self.changes.is_some() {
-                self.store.expired_fields.fetch_add(names.len() as u64, Ordering::Relaxed);
+                self.store.counters.count_expired_fields(names.len() as u64);
             }
             let sweep = FieldEdit::new(names, Expiry::Keep, FieldAction::Sweep);
             // In a script it is no reason to log the command: no reader sees a change.

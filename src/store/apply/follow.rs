@@ -226,7 +226,7 @@ impl Batch<'_> {
             if is_partial {
                 self.flush(None, None);
                 store.metadata.libraries.set(Arc::default());
-                store.publish_sizes(self.accounting);
+                store.published.set_sizes(self.accounting);
             }
         });
         Outcome::Done
@@ -285,7 +285,7 @@ impl Batch<'_> {
             ..source
         };
         // DBSIZE must count the last keys of a copy once that is whole.
-        store.following.replace(Some(next), || store.publish_sizes(self.accounting));
+        store.following.replace(Some(next), || store.published.set_sizes(self.accounting));
         Ok(Outcome::Done)
     }
 

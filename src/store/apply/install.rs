@@ -176,7 +176,7 @@ impl Batch<'_> {
         if matches!(plan.keys[at], KeyPlan::Installed(_)) {
             // Its first edit has woken the blocked clients.
             if !plan.is_audit {
-                self.store.count_change();
+                self.store.counters.count_change();
             }
             return true;
         }

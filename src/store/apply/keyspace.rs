@@ -145,8 +145,8 @@ impl Keyspace for Batch<'_> {
         match (&mut self.stage, database) {
             (Some(stage), None) => stage.clear(),
             (Some(stage), Some(database)) => stage.clear_database(database),
-            (None, _) if is_empty => self.store.publish_floors(self.accounting),
-            (None, None) => _ = self.empty_slots(&self.store.used_databases(), &[]),
+            (None, _) if is_empty => self.store.published.set_floors(self.accounting),
+            (None, None) => _ = self.empty_slots(&self.store.slots.used_databases(), &[]),
             (None, Some(database)) => _ = self.empty_slots(&[database], &[]),
         }
         if let Some(changes) = &mut self.changes {
@@ -189,7 +189,7 @@ impl Keyspace for Batch<'_> {
 
     fn count_work(&self, work: u64) {
         self.add_work(work);
-        self.store.count_work(work);
+        self.store.counters.count_work(work);
     }
 
     fn count_matches(&mut self, count: u64) {

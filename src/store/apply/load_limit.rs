@@ -10,12 +10,11 @@
 //! Residency differs between replicas, so every value counts as cold. These figures decide the
 //! results of entries, so each change of them needs a new feature level.
 
-use nodesync_base::types::{KeyType, MemoryLimit, Record};
+use nodesync_base::types::{KeyType, Record};
 use nodesync_base::values::{Kind, ObjectType};
 use nodesync_commands::{Command, Need, Scope, SetOperator, may_have_links};
 
 use super::batch::Batch;
-use crate::Store;
 use crate::records::map::Map;
 
 /// The writes of an entry share the limit divided by this, beside its last one.
@@ -42,13 +41,6 @@ pub(crate) struct LoadBytes {
     pub all: u64,
     /// The part that earlier writes of the entry have not loaded.
     pub new: u64,
-}
-
-impl Store {
-    /// The bytes that one command may load at this node. Its replica offers the same to the log.
-    pub fn load_max(&self) -> u64 {
-        MemoryLimit::reserve(self.memory_max(), MemoryLimit::RESERVE_MIN)
-    }
 }
 
 impl Batch<'_> {

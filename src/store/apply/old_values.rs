@@ -21,7 +21,7 @@ impl Batch<'_> {
             _ if self.reply_budget.is_limited() && !self.may_share(&outcome) => {
                 ReplyBudget::DROPPED
             }
-            _ => self.reply_budget.take(outcome, &self.store.working_memory),
+            _ => self.reply_budget.take(outcome, self.store.working_memory()),
         }
     }
 

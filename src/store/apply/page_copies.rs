@@ -5,14 +5,11 @@
 //! a write whose copies may not fit waits for the snapshots first: alone, in a transaction, in a
 //! dry run and in a script. No wait changes a result.
 
-use std::sync::atomic::Ordering;
-
 use nodesync_base::types::{CHUNKED_LEN_MIN, KeyType, Record};
 use nodesync_base::values::Kind;
 
 use super::batch::Batch;
 use super::throttle::WaitFor;
-use crate::Store;
 use crate::records::slot::slot_of;
 
 /// A copy of pages that exceeds the free memory of the process.
@@ -22,14 +19,6 @@ pub(crate) enum OversizedCopy {
     Possible,
     /// The pages of its elements would not fit.
     Expected,
-}
-
-impl Store {
-    /// Sets the function that blocks until the running snapshots have ended. Scripts call it,
-    /// because they run beside the writer and its throttle. Only the first call counts.
-    pub fn wait_for_snapshots_by(&self, wait: Box<dyn Fn() + Send + Sync>) {
-        let _ = self.snapshot_wait.set(wait);
-    }
 }
 
 impl Batch<'_> {
@@ -85,8 +74,8 @@ impl Batch<'_> {
     pub(crate) fn wait_for_snapshots(&self) {
         if let Some(throttle) = self.throttle {
             throttle(WaitFor::Snapshots);
-        } else if let Some(wait) = self.store.snapshot_wait.get() {
-            wait();
+        } else {
+            self.store.memory.wait_for_snapshots();
         }
     }
 
@@ -97,12 +86,12 @@ impl Batch<'_> {
         let may_be_indexed = held.key_type() == Some(KeyType::Object(Kind::Hash.into()))
             && self.changes.as_ref().is_some_and(|changes| changes.indexes.is_active());
         // From now on its readers count as those of a replaced value.
-        store.replaced_soon.store(held.address(), Ordering::Relaxed);
+        store.memory.begin_replacing(held.address());
         drop(held);
         let slot = &store.slots[slot_of(key)];
         let is_read =
             &|| !may_be_indexed && slot.read().base.get(key).is_some_and(Record::is_shared);
         throttle(WaitFor::Readers { bytes, is_read });
-        store.replaced_soon.store(0, Ordering::Relaxed);
+        store.memory.end_replacing();
     }
 }

@@ -40,8 +40,8 @@ impl Scratch {
         if store.has_cold() && matches!(command, Command::PutStaged(_)) {
             return Outcome::Nil;
         }
-        let bytes =
-            (store.headroom().0 / GUESS_PARTS).saturating_sub(self.accounting.totals.stats.bytes);
+        let bytes = (store.memory.headroom().0 / GUESS_PARTS)
+            .saturating_sub(self.accounting.totals.stats.bytes);
         self.run_within(store, command, Headroom(bytes))
     }
 

@@ -32,7 +32,7 @@ impl Batch<'_> {
         if !may_swap(sizes) {
             return Outcome::Failed(Failure::TooLargeToSwap);
         }
-        self.store.count_work(keys * KEY_WORK + bytes);
+        self.store.counters.count_work(keys * KEY_WORK + bytes);
         // A key whose deadline has passed stays behind, and the sweeper removes it.
         let live = [one, other].map(|it| self.view().live_records(it, self.accounting.time()));
         self.accounting.unnamed_bytes = live.iter().flatten().map(copied_bytes).sum();

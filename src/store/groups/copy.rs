@@ -149,7 +149,7 @@ impl Store {
         let places = move |database| {
             slots.slots().map(move |slot| slots_of(database).start + usize::from(slot))
         };
-        self.used_databases().into_iter().flat_map(places)
+        self.slots.used_databases().into_iter().flat_map(places)
     }
 
     /// The records of these slots, each slot at a moment of its own.
@@ -168,7 +168,7 @@ impl Store {
 
     /// About the number of records in each slot, tombstones among them. Visits none of them.
     pub fn records_in(&self, slots: SlotRange) -> impl Iterator<Item = u64> {
-        let databases = self.used_databases();
+        let databases = self.slots.used_databases();
         let len = |database: Database, slot: u16| {
             let slot = self.slots[slots_of(database).start + usize::from(slot)].read();
             let (map, delta) = slot.base.maps();
@@ -180,7 +180,7 @@ impl Store {
     /// About the memory of the keys in the first of these slots, at least in one. It visits a
     /// bounded number of records, and estimates a larger slot from a sample.
     pub fn memory_by_slot(&self, slots: SlotRange) -> Vec<u64> {
-        let (databases, mut visited, mut memory) = (self.used_databases(), 0, Vec::new());
+        let (databases, mut visited, mut memory) = (self.slots.used_databases(), 0, Vec::new());
         for slot in slots.slots() {
             let mut bytes = 0;
             for database in &databases {

@@ -377,7 +377,7 @@ impl Store {
             KeyState::Absent(seen) if seen >= self.arrival(key).watched_from => state,
             // Versions of two groups cannot be compared, so any tombstone counts as a change.
             KeyState::Absent(seen)
-                if level.rules().has_transactions && seen >= self.purged_elsewhere() =>
+                if level.rules().has_transactions && seen >= self.deletions.purged_elsewhere() =>
             {
                 KeyState::Absent(Version::default())
             }

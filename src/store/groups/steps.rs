@@ -177,7 +177,7 @@ impl Batch<'_> {
                 self.step_of_destination(&mut layout, step)
             }
             GroupStep::Purged(version) => {
-                self.store.note_purged_elsewhere(*version);
+                self.store.deletions.note_purged_elsewhere(*version);
                 Some(Outcome::Done)
             }
             GroupStep::Unreadable => Some(Outcome::Failed(Failure::Unreadable)),
@@ -380,7 +380,7 @@ impl Batch<'_> {
             if let (Some(arrived), Some(_)) = (arrived, given) {
                 self.take_slots(arrived);
             }
-            store.publish_sizes(self.accounting);
+            store.published.set_sizes(self.accounting);
         });
         for (slots, event) in [(lost, Event::SlotsOut), (gained, Event::SlotsIn)] {
             for slots in slots.ranges() {
@@ -419,14 +419,13 @@ impl Batch<'_> {
                 }
             }
             self.store.due.note(place, map.iter().filter_map(Record::first_deadline).min());
-            self.store.occupied.mark(place);
-            self.store.slots[place].write().base = map.into();
+            self.store.slots.set_base(place, &mut self.store.slots[place].write(), map.into());
         }
         self.end_key_orders();
     }
 
     fn end_key_orders(&self) {
-        self.store.used_databases().into_iter().for_each(|it| self.store.key_orders.end(it));
+        self.store.slots.used_databases().into_iter().for_each(|it| self.store.key_orders.end(it));
     }
 }
 

@@ -170,7 +170,7 @@ fn is_document(key_type: Option<KeyType>) -> bool {
 /// Shares slots of database 0. That copies no record and no table.
 fn share_slots(store: &Store, slots: SlotSet) -> Arc<Reload> {
     let share = |slot: u16| (slot, store.slots[usize::from(slot)].read().base.clone());
-    let occupied = store.occupied.starting_at(0).map(|slot| slot as u16);
+    let occupied = store.slots.occupied_from(0).map(|slot| slot as u16);
     let wanted = occupied.filter(|slot| slots.get(*slot));
     let bases = wanted.map(share).filter(|(_, base)| !base.is_empty()).collect();
     Arc::new(Reload { slots, bases })

@@ -242,7 +242,7 @@ impl Store {
     pub(super) fn work_on_labels(&self) -> bool {
         let mut has_worked = false;
         if self.indexes.labels.has_unread.load(Ordering::Relaxed) {
-            for database in self.used_databases() {
+            for database in self.slots.used_databases() {
                 has_worked |= matches!(self.read_labels(database), Ok(1..) | Err(Lag::Behind));
             }
         }

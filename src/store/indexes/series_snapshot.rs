@@ -69,7 +69,7 @@ impl Store {
                 own => {
                     index = own.cloned().unwrap_or_default();
                     let share = |slot: usize| (slot, self.slots[slot].read().base.clone());
-                    slots.extend(self.occupied.of(database).map(share));
+                    slots.extend(self.slots.occupied_in(database).map(share));
                 }
             }
             let crossed_at = state.crossed_at;

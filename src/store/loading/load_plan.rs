@@ -6,12 +6,11 @@
 
 use std::ops::Range;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use nodesync_base::codec::Reader;
 use nodesync_base::types::groups::{Action, GroupStep};
 use nodesync_base::types::{Entry, Key, KeyState, Payload, Record, UnixTime};
-use nodesync_base::values::cold::{self, Address};
+use nodesync_base::values::cold::{self};
 use nodesync_base::values::{CollectionRef, Kind};
 use nodesync_commands::{
     Appends, Command, Edit, End, EnvelopeKind, Need, Scope, Scripted, may_have_links,
@@ -35,15 +34,6 @@ const READ_BYTES_MAX: usize = 256 << 10;
 
 /// No valid command lies in more envelopes.
 pub(crate) const DEPTH_MAX: usize = 4;
-
-/// A page that repair has found unreadable.
-#[derive(Debug)]
-pub struct DamagedPage {
-    /// The stored name of its collection.
-    pub key: Vec<u8>,
-    /// Its block. A reference would keep the file.
-    pub address: Address,
-}
 
 impl Store {
     /// The loads for encoded commands that are about to be proposed, unless they need none. It
@@ -80,21 +70,6 @@ impl Store {
         planner.expired_fields(key, fields_per_key(1));
         let bytes = planner.plan.bytes;
         planner.plan.run(self).ok().map(|_| bytes)
-    }
-
-    /// Says whether repair knows of a damaged key.
-    pub fn set_damaged(&self, has_damage: bool) {
-        self.has_damage.store(has_damage, Ordering::Relaxed);
-    }
-
-    /// True if some block is known to be damaged.
-    pub fn has_damage(&self) -> bool {
-        self.has_damage.load(Ordering::Relaxed)
-    }
-
-    /// Names one unreadable page of each damaged collection.
-    pub fn set_damaged_pages(&self, pages: Vec<DamagedPage>) {
-        *self.damaged_pages.write() = pages;
     }
 }
 
@@ -165,7 +140,7 @@ impl<'s> Planner<'s> {
             numbers: 0..0,
             times: 1,
             is_long: false,
-            bytes_max: store.load_max(),
+            bytes_max: store.memory.load_max(),
             read_bytes_left: READ_BYTES_MAX,
             entry_bytes_max: u64::MAX,
             counted: Map::default(),
@@ -484,8 +459,8 @@ impl<'s> Planner<'s> {
                     != Some(false) => {}
             (Need::Edit(_), _) | (_, Command::Move(_)) => {
                 let store = self.store;
-                for page in store.damaged_pages.read().iter().filter(|page| page.key == key) {
-                    self.push(key, Target::Damaged(page.address));
+                for address in store.damage.pages_of(key) {
+                    self.push(key, Target::Damaged(address));
                 }
             }
             _ => {}

@@ -10,7 +10,6 @@
 
 use std::ops::Range;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use nodesync_base::types::{Database, Key, Record, UnixTime};
 use nodesync_base::values::CollectionRef;
@@ -71,7 +70,7 @@ pub(crate) enum Target {
 impl Store {
     /// The most memory of values that are loaded for entries which are not applied yet.
     pub(crate) fn waiting_bytes_max(&self) -> u64 {
-        self.load_max() / WAITING_PARTS
+        self.memory.load_max() / WAITING_PARTS
     }
 }
 
@@ -109,7 +108,7 @@ impl Loads {
         }
         if !failed.is_empty() {
             // Repair says the same only at its next step.
-            store.has_damage.store(true, Ordering::Relaxed);
+            store.damage.set_damaged(true);
             return Err(failed);
         }
         Ok(if store.loaded.bytes() > store.waiting_bytes_max() { Loads::default() } else { self })
@@ -167,7 +166,7 @@ impl Load {
         let Some(held) = record.as_ref().and_then(Record::collection) else { return };
         match &self.target {
             Target::Pages(command, now) => self.edits(command, held, &mut |edit| {
-                if edit.loaded_bytes_max(held) <= store.load_max() {
+                if edit.loaded_bytes_max(held) <= store.memory.load_max() {
                     edit.load(held, *now, store.working_memory());
                 }
             }),
@@ -213,5 +212,6 @@ fn check_patterns(store: &Store, command: &[u8]) {
     let Some(Ok(Command::Sort(sort))) = Command::decode_all(command).next() else { return };
     let live = |key: &[u8]| store.stored(key).filter(|record| record.is_live(store.time()));
     // Any other failure is an outcome, which the log decides.
-    let _ = sort.sorted(store.measured_headroom(), &mut |key, _| Ok(live(key).map(Record::loaded)));
+    let _ = sort
+        .sorted(store.memory.measured_headroom(), &mut |key, _| Ok(live(key).map(Record::loaded)));
 }

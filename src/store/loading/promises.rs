@@ -9,8 +9,6 @@ use nodesync_base::codec::byte_form;
 use nodesync_base::types::{Entry, Index, Payload, Predecessor};
 use nodesync_commands::{After, Boundary, Command};
 
-use crate::Store;
-
 /// Beyond this number, promises that a snapshot covers are forgotten.
 const PROMISES_MAX: usize = 1_000;
 
@@ -32,14 +30,6 @@ pub struct Promises(Vec<Promise>);
 byte_form!(struct Promise { index, epoch, is_void });
 byte_form!(Promises(Vec<Promise>));
 
-/// The promises of a running node.
-#[derive(Default)]
-pub(crate) struct Fence {
-    promises: Promises,
-    /// The entries up to this one may have left the node unapplied, so they get no new promise.
-    released: Index,
-}
-
 impl Promises {
     /// The promise for an entry.
     pub fn get(&self, index: Index) -> Option<Promise> {
@@ -48,6 +38,13 @@ impl Promises {
 
     fn position(&self, index: Index) -> usize {
         self.0.partition_point(|it| it.index < index)
+    }
+
+    /// Adds an undecided promise, unless the entry has one.
+    pub(super) fn add(&mut self, index: Index, epoch: u64) {
+        if self.get(index).is_none() {
+            self.0.insert(self.position(index), Promise { index, epoch, is_void: false });
+        }
     }
 
     /// The latest promised entry, or 0.
@@ -110,59 +107,4 @@ pub(crate) fn voided(entry: &Entry) -> Entry {
         proposal.commands = part.repeat(u64::BITS as usize).into();
     }
     entry
-}
-
-impl Store {
-    /// Takes the promises of a directory whose log ends at `last`, before any entry is applied.
-    pub fn resume_promises(&self, promises: Promises, last: Index) {
-        // The writer looks for promises only on its path for cold values.
-        if promises.last_index() > self.applied() {
-            self.expect_cold();
-        }
-        *self.fence.write() = Fence { promises, released: last };
-    }
-
-    /// All promises of this node.
-    pub fn promises(&self) -> Promises {
-        self.fence.read().promises.clone()
-    }
-
-    /// Its promise for an entry.
-    pub fn promise_for(&self, index: Index) -> Option<Promise> {
-        self.fence.read().promises.get(index)
-    }
-
-    /// Takes its promises after [`Promises::set_void`]. Only one thread may change promises.
-    pub fn set_promises(&self, promises: Promises) {
-        self.fence.write().promises = promises;
-    }
-
-    /// True if the writer is blocked, and nothing of this entry has run or has left the node. With
-    /// an `epoch` of the members, it then promises never to run the entry.
-    pub fn try_promise(&self, index: Index, epoch: Option<u64>) -> bool {
-        // The writer looks for a promise after it has taken the first of these locks to go on.
-        let (blocked, mut fence) = (self.blocked.read(), self.fence.write());
-        let may_promise = index > fence.released
-            && blocked.as_ref().is_some_and(|it| it.index + u64::from(it.is_torn) <= index);
-        if let Some(epoch) = epoch.filter(|_| may_promise && fence.promises.get(index).is_none()) {
-            self.expect_cold();
-            let at = fence.promises.position(index);
-            fence.promises.0.insert(at, Promise { index, epoch, is_void: false });
-        }
-        may_promise
-    }
-
-    /// Prepares committed entries for a copy of the log. Those that may become void stay behind.
-    ///
-    /// # Errors
-    /// Those of [`Promises::amend`].
-    pub fn release_entries(&self, mut entries: Vec<Entry>) -> io::Result<Vec<Entry>> {
-        let (applied, mut fence) = (self.applied(), self.fence.write());
-        if self.has_cold() {
-            let last = applied.max(fence.released);
-            entries.truncate(entries.partition_point(|entry| entry.index <= last));
-        }
-        fence.released = fence.released.max(entries.last().map_or(0, |entry| entry.index));
-        fence.promises.amend(entries, applied)
-    }
 }

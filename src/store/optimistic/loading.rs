@@ -46,7 +46,7 @@ impl PrefetchedValues {
 
     /// Reads the values that have room. The command that needs another one loads it, or fails.
     pub fn load(mut self, store: &Store) -> PrefetchedValues {
-        let bytes_max = store.working_memory.max() / KEPT_PART;
+        let bytes_max = store.working_memory().max() / KEPT_PART;
         self.0.retain(|(value, weight)| {
             store.loaded.bytes() as usize + weight <= bytes_max && value.get(store).is_ok()
         });
@@ -100,7 +100,7 @@ impl ColdMiss {
                 && edit.properties().kind == held.kind()
                 && edit.loaded_bytes_max(held) <= bytes_max as u64
             {
-                edit.load(held, self.0.now, &store.working_memory);
+                edit.load(held, self.0.now, store.working_memory());
             }
         });
     }
@@ -159,7 +159,7 @@ impl OptimisticTransaction {
 
     /// Runs a command in a store with cold values.
     pub(super) fn run_loading(&mut self, command: Command<'_>) -> Result<Outcome, Abort> {
-        let bytes_max = self.store.working_memory.max();
+        let bytes_max = self.store.working_memory().max();
         let abort = match cold::catch(|| cold::within(bytes_max, || self.perform(command))) {
             Ok(Some(Ok(Outcome::Failed(Failure::Unreadable)))) | Err(_) => Abort::Unreadable,
             Ok(Some(result)) => return result,
@@ -182,7 +182,7 @@ impl OptimisticTransaction {
             stubs.extend(staged.filter(is_new_stub).cloned());
         });
         let bytes = self.loaded_bytes + stubs.iter().map(Record::value_weight).sum::<usize>();
-        let memory = &self.store.working_memory;
+        let memory = self.store.working_memory();
         if bytes > memory.max() && (stubs.len() > 1 || command.is_write()) {
             return Err(Abort::TooMuchToLoad);
         }

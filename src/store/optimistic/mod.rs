@@ -352,7 +352,7 @@ impl OptimisticTransaction {
             return Err(Abort::OutOfMemory);
         }
         (batch.stage, batch.follows_links) = (self.stage.take(), false);
-        batch.headroom = self.store.headroom();
+        batch.headroom = self.store.memory.headroom();
         batch.lists_newest = self.is_newest;
         let outcome = match (command, sorted) {
             (_, Some(Err(failure))) => Some(Outcome::Failed(failure)),
@@ -479,7 +479,7 @@ impl OptimisticTransaction {
     /// Sorts, and touches the keys that the patterns name.
     fn sort(&mut self, sort: &Sort<'_>) -> Result<Result<Sorted, Failure>, Abort> {
         let mut touched = Ok(());
-        let sorted = sort.sorted(self.store.headroom(), &mut |name, field| {
+        let sorted = sort.sorted(self.store.memory.headroom(), &mut |name, field| {
             touched = self.touch(name);
             if touched.is_err() || self.read_set_bytes > OptimisticTransaction::BYTES_MAX {
                 return Err(Failure::TooMuchToSort);

@@ -28,7 +28,7 @@ impl View<'_> {
     /// The lines of INFO keysizes. It visits all keys, slot by slot, and reads no disk.
     pub fn key_sizes(self) -> String {
         let mut text = String::new();
-        for database in self.store.used_databases() {
+        for database in self.store.slots.used_databases() {
             let mut counts = [[0_u64; BINS]; HISTOGRAMS.len()];
             for place in slots_of(database) {
                 self.visit_live(place, usize::MAX, &mut |record| {

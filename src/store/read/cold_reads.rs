@@ -151,7 +151,7 @@ impl Store {
     /// The most bytes of several cold values, or of cold pages, that one read may hold at once.
     pub fn read_load_max(&self) -> usize {
         let is_bounded = self.tiering.disk_max() > 0 && self.memory_max() > 0;
-        let max = if is_bounded { self.load_max() as usize } else { usize::MAX };
+        let max = if is_bounded { self.memory.load_max() as usize } else { usize::MAX };
         max.min(self.working_memory().max_with_spare())
     }
 
@@ -169,7 +169,7 @@ impl Store {
         if bytes < RESERVED_BYTES_MIN || !may_wait || self.memory_max() == 0 {
             return memory.admit_reply(bytes, may_wait);
         }
-        let share = self.load_max() as usize / LOADS_PART;
+        let share = self.memory.load_max() as usize / LOADS_PART;
         // A value that fills the share passes once few others are left.
         let used_max = share.saturating_sub(bytes).max(share / 4);
         let used = memory.used();

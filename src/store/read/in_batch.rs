@@ -87,7 +87,7 @@ impl Records for Batch<'_> {
     }
 
     fn headroom(&self) -> Headroom {
-        Headroom(self.store.measured_headroom().0.min(self.headroom.0))
+        Headroom(self.store.memory.measured_headroom().0.min(self.headroom.0))
     }
 
     fn count_read_work(&self, work: u64) {

@@ -3,11 +3,9 @@
 //! No estimate says which these are. A read first runs with the headroom of a small request. If
 //! that is too little, it runs again with reserved memory.
 
-use std::sync::Arc;
-
-use nodesync_base::types::{Failure, Outcome, Reserved, Shortage, WorkingMemory};
+use nodesync_base::types::{Failure, Outcome, Reserved, Shortage};
 use nodesync_base::values::cold;
-use nodesync_commands::{Command, Headroom, Records};
+use nodesync_commands::{Command, Records};
 
 use crate::Store;
 use crate::records::view::View;
@@ -16,33 +14,12 @@ use crate::records::view::View;
 const PINNED_BYTES_MIN: usize = 1 << 20;
 
 impl Store {
-    /// The budget of the node that has this store. No replicated state depends on it.
-    #[inline]
-    pub fn working_memory(&self) -> &Arc<WorkingMemory> {
-        &self.working_memory
-    }
-
-    /// The memory for the result of a script's command, or of a read in the log. It ignores other
-    /// requests: such a read cannot wait, and the writes beside it are done even if it fails.
-    pub(crate) fn headroom(&self) -> Headroom {
-        Headroom(self.working_memory.max() as u64)
-    }
-
-    /// That headroom for a read that computes. Only a full node pays for a measurement.
-    pub(crate) fn measured_headroom(&self) -> Headroom {
-        let memory = &self.working_memory;
-        if memory.spare() > 0 {
-            return self.headroom();
-        }
-        Headroom(memory.max().min(memory.result_bytes_max(0)) as u64)
-    }
-
     /// True if a read with this first outcome must go on with [`View::read_for_client`].
     #[inline]
     pub fn is_large_read(&self, command: &Command<'_>, first: &Outcome) -> bool {
         // GET shares its value with the store.
         !matches!(command, Command::Get(_))
-            && (lacks_memory(first) || first.own_bytes() > self.working_memory.small_bytes())
+            && (lacks_memory(first) || first.own_bytes() > self.working_memory().small_bytes())
     }
 }
 
@@ -61,7 +38,7 @@ impl View<'_> {
     pub fn read_large(&self, command: &Command<'_>, first: Outcome) -> Result<Outcome, Shortage> {
         let mut outcome = first;
         if lacks_memory(&outcome) {
-            let memory = &self.store.working_memory;
+            let memory = self.store.working_memory();
             memory.compute(&mut |bytes| {
                 let reserved_by_others = memory.used().saturating_sub(bytes);
                 let reserved_bytes = bytes.min(memory.result_bytes_max(reserved_by_others));
@@ -81,7 +58,7 @@ impl View<'_> {
         may_wait: bool,
     ) -> Result<(Outcome, Reserved), Shortage> {
         let outcome = self.read_large(command, first)?;
-        let reserved = self.store.working_memory.admit_reply(outcome.own_bytes(), may_wait)?;
+        let reserved = self.store.working_memory().admit_reply(outcome.own_bytes(), may_wait)?;
         Ok((outcome, reserved))
     }
 }

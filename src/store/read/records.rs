@@ -1,7 +1,6 @@
 //! The records as commands that only read see them, on any thread.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use nodesync_base::types::{
     Database, EvictionPolicy, Failure, KeyState, Outcome, Record, UnixTime, Version, WorkingMemory,
@@ -29,7 +28,7 @@ impl Records for View<'_> {
     }
 
     fn headroom(&self) -> Headroom {
-        Headroom(self.reserved_bytes.max(self.store.working_memory.small_bytes()) as u64)
+        Headroom(self.reserved_bytes.max(self.store.working_memory().small_bytes()) as u64)
     }
 
     /// The remaining time of a key is told by the later of the log's time and the node's clock,
@@ -183,7 +182,7 @@ impl Store {
     /// True if the store keeps the record of a key that has this [address](Record::address).
     /// The largest loaded value counts as kept, so that clients can read a cold value of any size.
     pub fn has_record_at(&self, key: &[u8], address: usize) -> bool {
-        if self.replaced_soon.load(Ordering::Relaxed) == address {
+        if self.memory.is_replacing(address) {
             return false;
         }
         let slot = self.slots[slot_of(key)].read();

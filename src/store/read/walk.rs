@@ -204,13 +204,13 @@ impl Store {
     pub fn walk_packing(&self, walk: &mut Walk, work: u64) -> Option<(Outcome, Reserved)> {
         let refusal = |rejected: Rejected| (Outcome::from(rejected), Reserved::default());
         let (cursor, names) = match self.walk(walk, work) {
-            None => return walk.pack(&self.working_memory).err().map(refusal),
+            None => return walk.pack(self.working_memory()).err().map(refusal),
             Some(Outcome::Names(names)) => (None, names),
             Some(Outcome::Page(cursor, names)) => (Some(cursor), names),
             Some(range) => return Some((range, Reserved::default())),
         };
         walk.names = names;
-        Some(match walk.pack(&self.working_memory).map(|()| walk.packed.take()) {
+        Some(match walk.pack(self.working_memory()).map(|()| walk.packed.take()) {
             Ok(Some(packed)) => packed.finish(cursor),
             Ok(None) => (walk.outcome(self), Reserved::default()),
             Err(rejected) => refusal(rejected),

@@ -168,10 +168,7 @@ impl Store {
     /// Puts a record into the base of its slot, which has the number `place`.
     #[inline]
     pub(crate) fn put_into(&self, place: usize, slot: &mut Slot, record: &Record) -> Replaced {
-        if slot.base.keys() == 0 {
-            self.occupied.mark(place);
-        }
-        let replaced = slot.put(record.clone());
+        let replaced = self.slots.put(place, slot, record.clone());
         if self.key_orders.are_used() {
             let had_value = replaced.base.as_ref().is_some_and(Record::has_value);
             if !(had_value && record.has_value()) {

@@ -4,9 +4,9 @@
 //!
 //! | module | holds |
 //! |---|---|
-//! | `slot`, `by_slot`, `occupied` | the slots, and the order of their locks |
+//! | `slot`, `slots`, `by_slot`, `occupied` | the slots, and the order of their locks |
 //! | `base`, `map`, `entropy` | the records that the log has applied |
-//! | `overlay`, `undrained` | eventual writes that the log has not applied yet |
+//! | `overlay`, `overlay_count`, `undrained` | eventual writes that the log has not applied yet |
 //! | `stage` | the writes of a running transaction |
 //! | `view`, `prefetch` | the records as a reader finds them |
 //! | `key_order` | the sorted names that KEYRANGE uses |
@@ -19,10 +19,12 @@ pub mod garbage;
 pub mod key_order;
 pub mod loaded_values;
 pub mod map;
-pub mod occupied;
+mod occupied;
 mod overlay;
+pub mod overlay_count;
 pub mod prefetch;
 pub mod slot;
+pub mod slots;
 pub mod stage;
 mod undrained;
 pub mod view;

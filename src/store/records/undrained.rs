@@ -2,7 +2,6 @@
 //! the log.
 
 use std::collections::{BTreeMap, HashSet};
-use std::sync::atomic::Ordering;
 
 use nodesync_base::types::{Database, Record, Rejected, Version, Write};
 use nodesync_base::values::cold;
@@ -62,7 +61,7 @@ impl Store {
         // same write: it came before, or the log has applied it already.
         // While the cluster follows a source the log drops the write, and may have done so already.
         if record.version() <= newest.map_or(floor, Record::version) || self.is_following() {
-            self.drained_by.fetch_max(self.applied() + 1, Ordering::Relaxed);
+            self.overlay_count.note_superseded(self.applied() + 1);
             return existed;
         }
         let replaced = slot.overlay.put(record);
@@ -70,9 +69,7 @@ impl Store {
             self.note_name(&slot, write.key());
         }
         if replaced.is_none() {
-            // Counted before the lock is released: a reader that finds the record in its slot has
-            // acquired that lock after this, so it never finds a count below what it can see.
-            self.overlaid.fetch_add(1, Ordering::Relaxed);
+            self.overlay_count.add_one();
         }
         drop(slot);
         drop(replaced);
@@ -142,7 +139,7 @@ impl Store {
     /// # Errors
     /// `Busy`: once the writes have drained, no merges are needed.
     pub fn admit_merges(&self, len: usize) -> Result<(), Rejected> {
-        let fits = len <= MERGES_LEN_MIN.max(self.working_memory.max() / MERGES_PARTS);
+        let fits = len <= MERGES_LEN_MIN.max(self.working_memory().max() / MERGES_PARTS);
         if fits { Ok(()) } else { Err(Rejected::Busy) }
     }
 
@@ -160,22 +157,13 @@ impl Store {
     /// Counts `count` records that have left the overlays.
     pub(crate) fn count_forgotten(&self, count: usize) {
         if count > 0 {
-            // Only the writer gets here, and no thread knows a higher index.
-            self.drained_by.store(self.applied() + 1, Ordering::Relaxed);
-            // Pairs with the acquire in `is_drained`.
-            self.overlaid.fetch_sub(count as u64, Ordering::Release);
+            self.overlay_count.subtract(count as u64, self.applied() + 1);
         }
-    }
-
-    /// True if the published sizes include all eventual writes that this node has answered.
-    fn is_drained(&self) -> bool {
-        self.overlaid.load(Ordering::Acquire) == 0
-            && self.drained_by.load(Ordering::Relaxed) <= self.applied()
     }
 
     /// The number of keys in a database. With `is_newest`, those that eventual readers find.
     pub(crate) fn count_keys(&self, database: Database, is_newest: bool) -> u64 {
-        if !is_newest || self.is_drained() {
+        if !is_newest || self.overlay_count.drained_by().is_some_and(|it| it <= self.applied()) {
             return self.stats_of(database).keys;
         }
         // The published size lags behind the slots until an entry ends, so only the slots count.

@@ -8,7 +8,6 @@
 //! of such a database, as if the key had been evicted at once.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use nodesync_base::types::{
     Database, DeclaredPolicies, Evictable, EvictionPolicies, EvictionPolicy, Metadata, Outcome,
@@ -48,14 +47,9 @@ impl Store {
         self.metadata.declared_policies.get()
     }
 
-    /// The number of keys evicted since the process started.
-    pub fn evicted(&self) -> u64 {
-        self.evicted.load(Ordering::Relaxed)
-    }
-
     /// The databases in which eviction can free memory.
     pub fn evicting_databases(&self) -> impl Iterator<Item = EvictingDatabase> {
-        self.slots.used().filter_map(|(database, _)| {
+        self.slots.databases().filter_map(|database| {
             let policy =
                 Some(self.metadata.policies.of(database)).filter(|policy| policy.evicts())?;
             let Stats { keys, expires, .. } = self.stats_of(database);
@@ -90,7 +84,7 @@ impl Store {
     /// part, which `random` chooses. The writer waits meanwhile.
     pub fn sample(&self, database: Database, slot: u16, random: u64, visit: impl FnMut(&Record)) {
         let place = slots_of(database).start + usize::from(slot);
-        if !self.occupied.contains(place) {
+        if !self.slots.is_occupied(place) {
             return;
         }
         let slot = self.slots[place].read();
@@ -144,8 +138,7 @@ impl Batch<'_> {
                 evicted += 1;
             }
         }
-        // Relaxed: no other memory depends on this counter.
-        self.store.evicted.fetch_add(evicted, Ordering::Relaxed);
+        self.store.counters.count_evicted(evicted);
         // Later strong writes must stay above the floor.
         self.purge_evicting(self.store.floor_up_to(evict.floor.min(self.accounting.version)));
         Outcome::Integer(evicted.cast_signed())
@@ -162,7 +155,7 @@ impl Batch<'_> {
                 continue;
             }
             self.accounting.raise_floor_of(database, floor);
-            self.store.publish_floors(self.accounting);
+            self.store.published.set_floors(self.accounting);
             let keeps_history = self.level.rules().has_deletion_history;
             left -=
                 self.store.forget_tombstones(self.accounting, database, floor, left, keeps_history);

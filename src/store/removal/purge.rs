@@ -2,7 +2,6 @@
 //! refuses every write that they would refuse. `replica/eventual/floor.rs` chooses the floor.
 
 use std::collections::BTreeSet;
-use std::sync::atomic::Ordering;
 
 use nodesync_base::types::{Database, Purge, Record, Version};
 use nodesync_raft::replica::TombstoneMemory;
@@ -14,12 +13,12 @@ use crate::records::slot::slot_of;
 impl Store {
     /// The tombstones as of the last applied entry.
     pub fn tombstone_memory(&self) -> TombstoneMemory {
-        let bytes = self.tombstone_bytes.load(Ordering::Relaxed);
+        let bytes = self.published.tombstone_bytes();
         let completions = self.completions.read().encoded_len_max();
         TombstoneMemory {
             bytes,
-            snapshot_bytes: bytes + self.history_bytes.load(Ordering::Relaxed) + completions,
-            is_purge_unfinished: self.is_purge_unfinished.load(Ordering::Relaxed),
+            snapshot_bytes: bytes + self.deletions.encoded_len_max() + completions,
+            is_purge_unfinished: self.published.is_purge_unfinished(),
             latest: self.latest(),
         }
     }
@@ -35,12 +34,11 @@ impl Store {
         };
         accounting.raise_floor(floor);
         let (floor, keeps_history) = (accounting.totals.floor, purge != Purge::Unbounded);
-        self.publish_floors(accounting);
+        self.published.set_floors(accounting);
         for database in accounting.databases().collect::<Vec<_>>() {
             left -= self.forget_tombstones(accounting, database, floor, left, keeps_history);
         }
-        // Relaxed: a hint for the leader, on which no other memory depends.
-        self.is_purge_unfinished.store(left == 0, Ordering::Relaxed);
+        self.published.set_purge_unfinished(left == 0);
     }
 
     /// Gives a tombstone at the present floor to each missing key whose eventual write waits for a
@@ -53,8 +51,7 @@ impl Store {
             if slot.base.get(&key).is_none() {
                 let tombstone = Record::new(accounting.floor_of(Database::of(&key)), &key, None);
                 accounting.add(&tombstone);
-                self.occupied.mark(place);
-                slot.base.put(tombstone, &mut freed);
+                self.slots.put_in_base(place, &mut slot, tombstone, &mut freed);
             }
             accounting.garbage.add(freed);
         }
@@ -82,7 +79,7 @@ impl Store {
         let superfluous: Vec<_> = superfluous.take(count_max).cloned().collect();
         // The history comes first, so that a reader finds a deletion in one place or the other.
         if keeps_history && !superfluous.is_empty() {
-            self.note_deletions(superfluous.iter().map(|(version, key)| (&key[..], *version)));
+            self.deletions.extend(superfluous.iter().map(|(version, key)| (&key[..], *version)));
         }
         let (count, mut freed) = (superfluous.len(), Vec::new());
         for (_, key) in superfluous {

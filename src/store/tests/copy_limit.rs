@@ -42,13 +42,13 @@ fn assert_refusals(fill: &str, cases: &[(&str, bool)]) {
             requests::run(&mut writer, "COPY original k REPLACE");
             let mut script = OptimisticTransaction::new(writer.store(), UnixTime(1), false);
             assert_eq!(is_refused(&mut script, request), expected, "{request:.30}");
-            store.take_work();
+            store.counters.take_work();
             let hard = store.stats().memory() + (1 << 20);
             let commands = requests::encoded(&format!("{request} ; EXISTS k"));
             let outcome = requests::apply(&mut writer, commands, MemoryLimit::new(hard, hard));
             assert_eq!(outcome == Outcome::OUT_OF_MEMORY, expected, "{request:.30}");
             if expected {
-                let has_run = store.take_work() > 0;
+                let has_run = store.counters.take_work() > 0;
                 let is_judged_late =
                     !level.rules().has_work_budgets && request.starts_with("HGETDEL");
                 assert_eq!(has_run, is_judged_late, "{request:.30}");

@@ -74,14 +74,14 @@ fn many_fields_are_gone_at_once_and_are_removed_in_bounded_steps() {
         sweep(&mut writer, 101);
         let events: Vec<_> = writer.changes().iter().map(|change| change.event).collect();
         assert_eq!(events, [Event::Collection(Kind::Hash, "hexpired")]);
-        assert_eq!((store.expired_fields(), store.version(b"h")), (removed, version));
+        assert_eq!((store.counters.expired_fields(), store.version(b"h")), (removed, version));
     }
     assert!(store.search_due(UnixTime(101), &mut 0, (9, 9)).is_empty());
     assert!(store.stats().bytes < 20, "{:?}", store.stats());
     // A write removes the expired fields that it names, and only few others.
     apply_at(&mut writer, 101, &[set(&names, at(200))]);
     apply_at(&mut writer, 201, &[set(&names[..1], at(300))]);
-    assert!((9_001..=9_003).contains(&store.expired_fields()));
+    assert!((9_001..=9_003).contains(&store.counters.expired_fields()));
 }
 
 #[test]
@@ -96,7 +96,10 @@ fn a_hash_ends_with_its_last_field() {
     let events: Vec<_> = writer.changes().iter().map(|change| change.event).collect();
     assert_eq!(events, [Event::Collection(Kind::Hash, "hexpired"), Event::Delete]);
     let store = writer.store();
-    assert_eq!((store.stats().keys, store.expired(), store.expired_fields()), (0, 0, 2));
+    assert_eq!(
+        (store.stats().keys, store.counters.expired(), store.counters.expired_fields()),
+        (0, 0, 2)
+    );
 }
 
 #[test]

@@ -76,7 +76,12 @@ impl Nodes {
             let has_elements = |key: &&Key| store.newest(key).is_some_and(|it| it.has_value());
             let filled: BTreeSet<_> =
                 writer.filled().iter().filter(has_elements).cloned().collect();
-            let events = (store.changes(), store.expired(), filled, writer.changes().to_vec());
+            let events = (
+                store.counters.changes(),
+                store.counters.expired(),
+                filled,
+                writer.changes().to_vec(),
+            );
             // A walk over all slots is slow, and the digest covers each entry.
             let mut records =
                 if time.is_multiple_of(100) { store.base_records() } else { Vec::new() };

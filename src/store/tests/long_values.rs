@@ -271,7 +271,7 @@ fn a_snapshot_keeps_a_long_value_as_it_was() {
 fn flushall_visits_no_slot_of_an_empty_store() {
     let mut writer = Writer::new();
     let store = writer.store();
-    let visits_slots = || store.take_work() > 0;
+    let visits_slots = || store.counters.take_work() > 0;
     let mut commands = Vec::new();
     Command::FlushAll(FlushAll::default()).encode(&mut commands);
     apply(&mut writer, Command::FlushAll(FlushAll::default()));

@@ -52,7 +52,7 @@ fn filled() -> Writer {
     let (last, read, makes_stream) = (Some(StreamId::MIN), None, false);
     let group = XGroupCreate { group: b"group", last, read, makes_stream };
     apply(&mut writer, on_stream(group));
-    writer.store().take_work();
+    writer.store().counters.take_work();
     writer
 }
 
@@ -273,12 +273,12 @@ fn work_beyond_the_length_of_a_command_is_counted_for_the_next_snapshot() {
     for command in long {
         let mut writer = filled();
         apply(&mut writer, command.clone());
-        assert!(writer.store().take_work() >= 30 * COUNT as u64, "{command:?}");
+        assert!(writer.store().counters.take_work() >= 30 * COUNT as u64, "{command:?}");
     }
     let mut writer = filled();
     apply(&mut writer, edit(b"set", pop(None)));
     apply(&mut writer, set(b"k", b"v"));
-    assert_eq!(writer.store().take_work(), 0);
+    assert_eq!(writer.store().counters.take_work(), 0);
 }
 
 #[test]

@@ -146,7 +146,7 @@ fn after_a_mark_older_writes_to_forgotten_keys_are_refused_and_counted() {
 
     let back = [write(b"old", Some(b"back"), 19), write(b"none", Some(b""), 30)];
     assert_eq!(merge(&mut writer, &back), (0, 2));
-    assert_eq!(store.late(), 2);
+    assert_eq!(store.counters.late(), 2);
     assert_eq!(store.read(&Command::DbSize(DbSize)), Outcome::Integer(1));
     // Whatever has a record is judged by that alone.
     assert_eq!(merge(&mut writer, &[write(b"young", Some(b""), 39)]), (0, 0));

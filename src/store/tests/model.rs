@@ -310,7 +310,7 @@ proptest! {
             prop_assert_eq!(store.stats(), model.stats());
             prop_assert_eq!(store.applied(), entry.index);
             prop_assert_eq!((store.floor(), writer.latest().version), (model.floor, model.latest));
-            prop_assert_eq!(store.late(), model.late);
+            prop_assert_eq!(store.counters.late(), model.late);
             if number % snapshot_every == 0 {
                 // Kept, so that later writes go into the deltas of shared maps.
                 snapshots.push((writer.snapshot(), model.clone()));

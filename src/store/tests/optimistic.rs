@@ -50,7 +50,7 @@ fn a_transaction_changes_nothing_until_its_entry_is_applied() {
     assert_eq!(transaction.run(increment(b"a")), Ok(Outcome::Integer(2)));
     assert_eq!(transaction.run(increment(b"new")), Ok(Outcome::Integer(1)));
     assert_eq!(transaction.run(Command::DbSize(DbSize)), Ok(Outcome::Integer(3)));
-    assert_eq!((snapshot_bytes(&writer), store.changes()), (before, 2));
+    assert_eq!((snapshot_bytes(&writer), store.counters.changes()), (before, 2));
     assert!(commit(&mut writer, 0, transaction));
     assert_eq!([get(b"a"), get(b"new")].map(|it| store.read(&it)), [value(b"2"), value(b"1")]);
 }

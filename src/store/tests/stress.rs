@@ -215,7 +215,7 @@ fn eventual_writes_of_hundreds_of_threads_never_vanish_and_all_leave_the_overlay
         merge(&mut writer, &batch);
         drop(end);
     });
-    assert_eq!((store.overlaid(), store.late()), (0, 0));
+    assert_eq!((store.overlaid(), store.counters.late()), (0, 0));
     for (key, version) in highest.into_inner() {
         assert_eq!(store.version(&key), version);
         let expected = Outcome::Value(version.0.to_string().as_bytes().into());

@@ -249,7 +249,7 @@ fn a_write_to_a_damaged_key_changes_nothing_until_the_key_is_healed() {
     let index = store.applied() + 1;
     assert_eq!(node.apply(&commands), Err(ApplyError::Unreadable { index }));
     assert_eq!(
-        store.blocked(),
+        store.damage.blocked(),
         Some(Blocked { index, keys: vec![good.share_key()], is_torn: false })
     );
     assert_eq!(node.writer.digest(), digest);
@@ -259,7 +259,7 @@ fn a_write_to_a_damaged_key_changes_nothing_until_the_key_is_healed() {
     let changed = node.writer.snapshot_with_changes().take_changed_keys().unwrap();
     assert_eq!(changed.sorted().len(), 1, "the next snapshot writes the good copy");
     let done = Applied::Done(vec![Outcome::Integer(2), Outcome::Integer(6)]);
-    assert_eq!((node.apply(&commands), store.blocked()), (Ok(done), None));
+    assert_eq!((node.apply(&commands), store.damage.blocked()), (Ok(done), None));
 }
 
 #[test]
@@ -315,7 +315,7 @@ fn consumers_stop_before_known_damage_and_producers_go_on() {
     assert_eq!(store.residency().cold_bytes, node.stored(b"q").cold_bytes() as u64);
     let loads = |it| store.plan_loads(&encoded(it)).unwrap_or_default().run(&store).is_ok();
     assert!(loads("LPOP q"));
-    store.set_damaged(true);
+    store.damage.set_damaged(true);
     assert_eq!(["LPOP q", "RPUSH q e", "DEL q"].map(loads), [false, true, true]);
 }
 
@@ -346,8 +346,8 @@ fn a_damaged_collection_refuses_the_writes_that_could_wander_to_its_damage() {
     assert!(loads("ZPOPMIN z"));
     device.is_broken.store(true, Relaxed);
     assert!(loads("ZPOPMIN z"), "the first pop has its pages");
-    store.set_damaged(true);
-    store.set_damaged_pages(vec![DamagedPage { key: b"z".to_vec(), address: addresses[5] }]);
+    store.damage.set_damaged(true);
+    store.damage.set_damaged_pages(vec![DamagedPage { key: b"z".to_vec(), address: addresses[5] }]);
     assert_eq!(["ZPOPMIN z", "RENAME z y", "EXPIRE z 9"].map(loads), [false, false, true]);
     device.is_broken.store(false, Relaxed);
     assert!(loads("ZPOPMIN z"), "a stale report refuses nothing");
@@ -407,7 +407,7 @@ fn a_damaged_key_takes_edits_after_its_deletion_in_the_same_request() {
     let mut node = Node::cold("SET k value");
     let store = node.writer.store();
     node.device.is_broken.store(true, Relaxed);
-    store.set_damaged(true);
+    store.damage.set_damaged(true);
     let plan = store.plan_loads(&encoded("INCR n; INCR k; INCR k; DEL k; INCR k")).unwrap();
     assert_eq!(Vec::from_iter(plan.run(&store).unwrap_err().into_iter().flatten()), [1, 2]);
     assert_eq!(node.run("DEL k; INCR k"), Applied::Done(vec![Outcome::Integer(1); 2]));
@@ -428,7 +428,7 @@ fn a_promised_entry_never_runs_and_leaves_the_node_only_as_a_void_one() {
     let mut promises = store.promises();
     assert!(promises.amend(vec![entry.clone()], entry.index).is_err());
     promises.set_void(entry.index, 0);
-    store.set_promises(promises);
+    store.damage.set_promises(promises);
     assert_eq!(node.writer.apply(&entry, true), Ok(Applied::Void));
     replay.writer.apply(&release()[0], false).unwrap();
     assert_eq!((node.writer.digest(), store.stored(b"n")), (replay.writer.digest(), None));
@@ -445,7 +445,7 @@ fn the_plan_of_a_delivery_reads_no_page_to_find_its_group() {
     let (store, commands) = (node.writer.store(), encoded("XREADGROUP GROUP g c STREAMS q >"));
     node.take_reads();
     for has_damage in [false, true] {
-        store.set_damaged(has_damage);
+        store.damage.set_damaged(has_damage);
         assert_eq!((store.plan_loads(&commands).is_some(), node.take_reads()), (true, 0));
     }
 }

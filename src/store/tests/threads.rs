@@ -244,7 +244,7 @@ fn a_thread_reads_its_own_write_while_it_moves_from_the_overlay_to_the_base() {
             merge(&mut writer, &[write]);
         }
     });
-    assert_eq!((store.overlaid(), store.late()), (0, 0));
+    assert_eq!((store.overlaid(), store.counters.late()), (0, 0));
     assert_eq!(
         store.read(&Command::Get(Get { key: b"{t}1" })),
         value(rounds.to_string().as_bytes())

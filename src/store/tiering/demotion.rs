@@ -13,9 +13,8 @@ use nodesync_base::types::{Record, Spill, huge_loads};
 use nodesync_base::values::cold::BlockRef;
 use nodesync_base::values::{Collection, cold};
 
-use crate::Store;
 use crate::groups::SpillRule;
-use crate::records::slot::{slot_of, slots_of};
+use crate::records::slot::slot_of;
 use crate::writer::Writer;
 
 /// A replay offers its values again once they have grown by this much, or by a quarter.
@@ -56,7 +55,7 @@ impl ReplaySpill {
         }
         for slot in writer.store().occupied_slots() {
             let mut offered = Vec::new();
-            writer.store.visit_slot(slot, &mut |record| {
+            writer.store.slots.visit(slot, &mut |record| {
                 if record.may_go_cold() && !record.is_stub() {
                     offered.push(record.clone());
                 }
@@ -71,38 +70,6 @@ impl ReplaySpill {
         self.resident_min = writer.store.resident_bytes();
         self.charged_bytes = cold::charged_bytes();
         Ok(())
-    }
-}
-
-impl Store {
-    /// The record that the log has applied to a key: also a stub, a tombstone or an expired one.
-    pub fn stored(&self, key: &[u8]) -> Option<Record> {
-        self.slots[slot_of(key)].read().base.get(key).cloned()
-    }
-
-    /// Calls `visit` with each such record of a slot, in any order. The writer waits meanwhile.
-    pub fn visit_slot(&self, slot: usize, visit: &mut dyn FnMut(&Record)) {
-        if self.occupied.contains(slot) {
-            self.slots[slot].read().base.iter().for_each(visit);
-        }
-    }
-
-    /// Those of them that are `wanted`, in the order of their keys.
-    pub fn sorted_slot(&self, slot: usize, wanted: &mut dyn FnMut(&Record) -> bool) -> Vec<Record> {
-        let mut records = Vec::new();
-        self.visit_slot(slot, &mut |record| records.extend(wanted(record).then(|| record.clone())));
-        records.sort_unstable_by(|one, other| one.key().cmp(other.key()));
-        records
-    }
-
-    /// The slots that may have such records, in ascending order.
-    pub fn occupied_slots(&self) -> impl Iterator<Item = usize> {
-        self.slots.used().flat_map(move |(database, _)| self.occupied.of(database))
-    }
-
-    /// The slots of the databases that are in use, in ascending order.
-    pub fn used_slots(&self) -> impl Iterator<Item = usize> {
-        self.used_databases().into_iter().flat_map(slots_of)
     }
 }
 

@@ -124,7 +124,7 @@ impl Writer {
     /// Loads the cold values of a slot for good, because tiering is off. False if it has none.
     pub(super) fn promote_slot(&mut self, slot: usize) -> bool {
         let (store, mut records) = (self.store(), Vec::new());
-        store.visit_slot(slot, &mut |it| records.extend(it.is_cold().then(|| it.clone())));
+        store.slots.visit(slot, &mut |it| records.extend(it.is_cold().then(|| it.clone())));
         for record in &records {
             // A damaged value stays cold until repair replaces it.
             let is_promoted = if record.is_stub() {

@@ -124,7 +124,7 @@ impl Hand {
         let (mut records, mut count) = (Vec::new(), 0);
         // Most records are stubs that no command has touched for long.
         writer.store.slots[self.slot].read().base.maps().0.prefetch();
-        writer.store.visit_slot(self.slot, &mut |record| {
+        writer.store.slots.visit(self.slot, &mut |record| {
             count += 1;
             if record.may_go_cold() && !record.is_stub() {
                 records.push(record.clone());
@@ -190,11 +190,11 @@ impl Hand {
         // With a few large keys, empty slots would take most of the time of a lap.
         if !self.slot.is_multiple_of(SLOTS) {
             let has_records = |slot: &usize| !store.slots[*slot].read().base.is_empty();
-            let next = store.occupied.starting_at(self.slot).find(has_records);
+            let next = store.slots.occupied_from(self.slot).find(has_records);
             self.slot = next.unwrap_or(self.slot.next_multiple_of(SLOTS));
         }
         if self.slot.is_multiple_of(SLOTS) {
-            let mut used = store.used_databases().into_iter();
+            let mut used = store.slots.used_databases().into_iter();
             let next =
                 used.find(|it| slots_of(*it).start >= self.slot && store.stats_of(*it).keys > 0);
             self.slot = next.map_or(0, |database| slots_of(database).start);

@@ -84,8 +84,8 @@ impl Cluster {
         if store.overlaid() > 0 {
             line += &format!(" over {}", all(store.overlay_records()));
         }
-        if store.late() > 0 {
-            line += &format!(" late={}", store.late());
+        if store.counters.late() > 0 {
+            line += &format!(" late={}", store.counters.late());
         }
         self.say(id, line);
     }

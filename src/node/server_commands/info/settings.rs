@@ -9,7 +9,7 @@ use crate::state::shared::Shared;
 
 /// Redis's fields about its RDB file. Without a dump file they describe the node's snapshots.
 pub fn saves(shared: &Shared, status: &Status, out: &mut String) {
-    let changes = shared.store.changes();
+    let changes = shared.store.counters.changes();
     let saves = shared.saves.lock();
     let saved_at = match shared.config.dump_file() {
         Some(_) => saves.saved_at,

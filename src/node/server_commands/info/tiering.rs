@@ -43,7 +43,7 @@ pub fn figures(shared: &Shared, status: &Status) -> Vec<(&'static str, u64)> {
         ("damaged_blocks", count(&repair.damaged_blocks)),
         ("damaged_keys", count(&repair.damaged_keys)),
         ("repaired_keys", count(&repair.repaired_keys)),
-        ("blocked_entry", store.blocked().map_or(0, |blocked| blocked.index)),
+        ("blocked_entry", store.damage.blocked().map_or(0, |blocked| blocked.index)),
         ("scrubbed_bytes", count(&repair.scrubbed_bytes)),
         ("scrub_passes", count(&repair.scrub_passes)),
         ("catch_up_sent_bytes", count(&repair.catch_up_sent_bytes)),
