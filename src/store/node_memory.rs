@@ -56,6 +56,16 @@ impl NodeMemory {
         Headroom(memory.max().min(memory.result_bytes_max(0)) as u64)
     }
 
+    /// The most memory to keep free for the next version of a value that a reply shares. The log
+    /// lets a write copy `copies_max` bytes.
+    pub fn successor_bytes_max(&self, copies_max: usize) -> usize {
+        let working = self.working.max();
+        // Above the default maxmemory, one value may exceed the free memory, and stays readable.
+        let has_margin =
+            (1..=working.saturating_add(1).saturating_mul(2) as u64).contains(&self.max());
+        if has_margin { copies_max } else { copies_max.min(working / 4) }
+    }
+
     pub fn set_snapshot_wait(&self, wait: Box<dyn Fn() + Send + Sync>) {
         self.snapshot_wait.get_or_init(|| wait);
     }

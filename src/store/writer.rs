@@ -9,7 +9,7 @@ use std::sync::Arc;
 use nodesync_base::codec::{Malformed, Reader};
 use nodesync_base::types::{
     Entry, Founding, Index, Key, Level, Members, Metadata, Outcome, Payload, Publication, Purge,
-    ReplyBudget, RequestId, SnapshotMeta, Stamp, Unknown, Version, Write, control,
+    RequestId, SnapshotMeta, Stamp, Unknown, Version, Write, control,
 };
 use nodesync_base::values::cold;
 use nodesync_commands::Command;
@@ -19,7 +19,10 @@ use crate::Store;
 use crate::accounting::changed_keys::ChangedKeys;
 use crate::accounting::digest::StateDigest;
 use crate::accounting::keyspace::Accounting;
-use crate::apply::batch::{Batch, Merged};
+use crate::apply::batch::Batch;
+use crate::apply::entry_limits::EntryLimits;
+use crate::apply::merge::Merged;
+use crate::apply::purpose::Purpose;
 use crate::apply::throttle::Throttle;
 use crate::changes::hook::{Change, Changes, Modification};
 use crate::changes::mass_deletion::MassDeletion;
@@ -491,12 +494,12 @@ impl Writer {
         // Time passes first: a reader that finds a write of this entry must see its time too.
         self.store.published.advance_time(self.accounting.time());
         let mut batch =
-            Batch::new(&self.store, &mut self.accounting, Some(&mut self.changes), want_outcomes);
-        (batch.reply_budget, batch.commands, batch.limit) =
-            (ReplyBudget::new(self.store.working_memory()), commands, stamp.memory);
+            Batch::new(&self.store, &mut self.accounting, Purpose::Apply(&mut self.changes));
+        batch.commands = commands;
+        batch.limits = EntryLimits::new(stamp.memory);
         batch.level = self.members.as_ref().map(Members::level).unwrap_or_default();
         (batch.throttle, batch.proposal) = (throttle, id);
-        batch.outcomes = Vec::with_capacity(if want_outcomes { FIRST_CAPACITY } else { 0 });
+        batch.replies.begin_entry(want_outcomes, self.store.working_memory());
         // A few commands at a time: what is prefetched for all of a long entry leaves the cache
         // again before its turn.
         let (mut rest, mut group) = (Reader::new(commands), Vec::with_capacity(FIRST_CAPACITY));
@@ -511,16 +514,16 @@ impl Writer {
             }
             for command in &group {
                 if let Some(outcome) = batch.run(command)? {
-                    batch.outcomes.push(outcome);
+                    batch.replies.push(outcome);
                 }
             }
         }
-        batch.parts.end(batch.has_refused);
-        let Batch { outcomes, parts, level, .. } = batch;
+        batch.parts.end();
+        let Batch { replies, parts, level, .. } = batch;
         if let Some(id) = id.filter(|_| level.rules().has_pipelines) {
             self.store.completions.write().insert(id, self.accounting.version, parts);
         }
-        Ok(outcomes)
+        Ok(replies.into_outcomes())
     }
 
     /// Takes the next list of members. False if the list is not the next one: another change was
@@ -537,7 +540,7 @@ impl Writer {
     fn merge(&mut self, writes: &[Write]) -> Applied {
         let (mut taken, mut late) = (0, 0);
         let mut batch =
-            Batch::new(&self.store, &mut self.accounting, Some(&mut self.changes), false);
+            Batch::new(&self.store, &mut self.accounting, Purpose::Apply(&mut self.changes));
         for write in self.store.prefetched(writes) {
             match batch.merge(write.clone()) {
                 Merged::Taken => taken += 1,

@@ -104,7 +104,7 @@ impl Batch<'_> {
         collection: &mut Collection,
         edit: &Edit<'_>,
     ) -> Result<Edited, Failure> {
-        let wants_subkeys = self.changes.as_ref().is_some_and(|it| it.subkeys.are_wanted);
+        let wants_subkeys = self.purpose.changes().is_some_and(|it| it.subkeys.are_wanted);
         if wants_subkeys && edit.properties().kind == Kind::Hash {
             self.change_noting_subkeys(key, collection, edit)
         } else {
@@ -121,7 +121,7 @@ impl Batch<'_> {
     ) -> Result<Edited, Failure> {
         let fields = subkeys::candidates(edit, hash.as_ref());
         let edited = self.change_elements(key, hash, edit)?;
-        if let Some(changes) = self.changes.as_mut().filter(|_| edited.event.is_some()) {
+        if let Some(changes) = self.purpose.changes_mut().filter(|_| edited.event.is_some()) {
             changes.subkeys.note_edit(key, &fields, &edited.outcome);
         }
         Ok(edited)
@@ -134,10 +134,10 @@ impl Batch<'_> {
         edit: &Edit<'_>,
     ) -> Result<Edited, Failure> {
         let (now, time_of_fields) = (self.now(), self.time_of_fields());
-        let wants_outcome = self.want_outcomes;
+        let wants_outcome = self.replies.are_wanted();
         let count_before = self.stage.is_some().then(|| collection.as_ref().count());
         let (memory, moved) = (&**self.store.working_memory(), self.moved.as_ref());
-        let propagated = self.changes.as_deref_mut().and_then(Changes::propagated);
+        let propagated = self.purpose.changes_mut().and_then(Changes::propagated);
         let context =
             EditContext { key, now, time_of_fields, wants_outcome, memory, moved, propagated };
         let result = edit.apply(collection, context);
@@ -156,7 +156,7 @@ impl Batch<'_> {
         // Single pops look ahead only when they reach a cold page, which is often enough.
         let is_at_resident_end = edit.is_at_resident_end(held);
         // A dry run would claim the pages, and never read them.
-        if let Some(changes) = &mut self.changes
+        if let Some(changes) = self.purpose.changes_mut()
             && let Some(count) = edit.burst_count()
         {
             let count = changes.bursts.add(key, self.accounting.version, count);

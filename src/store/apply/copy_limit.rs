@@ -3,7 +3,7 @@
 //! The store keeps its version of a value while a stage changes it, so one scattered write may copy
 //! the whole value. Two kinds of stages run before any admission:
 //!
-//! - **A dry run** counts the copies of each write after it (`admission.rs`), and a process may not
+//! - **A dry run** counts the copies of each write after it (`dry_run.rs`), and a process may not
 //!   live that long. So the same figure is foreseen here. It follows from the replicated state
 //!   alone, because it decides the results of entries.
 //! - **An optimistic transaction** knows no limit of the log, and measures the process. Its copies
@@ -12,8 +12,9 @@
 use nodesync_base::types::{Failure, Record};
 use nodesync_commands::{Edit, Headroom, Records, Removal};
 
-use super::admission::{COPIES_MIN, COPY_PER_EDIT};
 use super::batch::Batch;
+use super::capacity::COPIES_MIN;
+use super::dry_run::COPY_PER_EDIT;
 use crate::accounting::copy_account::CopyLimit;
 
 /// A write may always copy this much. The process is measured once for as many bytes.

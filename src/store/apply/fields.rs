@@ -42,7 +42,7 @@ impl Batch<'_> {
         // Clients may set deadlines faster than the sweeper works, so they do its work too.
         let others = if matches!(edit, Edit::FieldEdit(_)) { 2 * named.len() } else { 0 };
         // A script's own removals would never reach the log.
-        let others = if self.changes.is_none() { 0 } else { others };
+        let others = if self.purpose.is_apply() { others } else { 0 };
         self.remove_expired(key, named, others);
     }
 
@@ -65,7 +65,7 @@ impl Batch<'_> {
             let mut names: Vec<&[u8]> = names.iter().map(|name| &**name).collect();
             names.sort_unstable();
             names.dedup();
-            if self.changes.is_some() {
+            if self.purpose.is_apply() {
                 self.store.counters.count_expired_fields(names.len() as u64);
             }
             let sweep = FieldEdit::new(names, Expiry::Keep, FieldAction::Sweep);

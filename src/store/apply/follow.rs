@@ -245,9 +245,9 @@ impl Batch<'_> {
         source: Source,
     ) -> Result<Outcome, Malformed> {
         // The source has done these commands, so no budget of work or loads may refuse them.
-        self.limit.load = u32::MAX;
+        self.limits.lift_load_limit();
         if self.admit_transaction(batch.commands, false).is_err() {
-            return Ok(self.oom_outcome());
+            return Ok(self.capacity().oom_outcome());
         }
         let store = self.store;
         let begins_copy = batch.to == Progress::EMPTIED;
@@ -258,7 +258,7 @@ impl Batch<'_> {
                 .replace(Some(Source { progress: Progress::EMPTIED, ..source.clone() }), || {});
         }
         // The same on every replica, whoever waits for the outcome.
-        let were_wanted = mem::replace(&mut self.want_outcomes, false);
+        let were_wanted = self.replies.set_wanted(false);
         let failure = self.atomically(|writer| {
             let failure = writer.write_all(batch.commands);
             // A copy brings no indexes, so its flush spares those that the operator has made.
@@ -267,7 +267,7 @@ impl Batch<'_> {
             }
             failure
         });
-        self.want_outcomes = were_wanted;
+        self.replies.set_wanted(were_wanted);
         let mut failure = failure?;
         if !batch.libraries.is_empty() {
             let mut libraries = Libraries::clone(&store.libraries());

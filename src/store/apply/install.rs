@@ -110,7 +110,7 @@ impl Batch<'_> {
         commands: &[u8],
         decoded: &[Command<'_>],
     ) -> Option<InstallPlan> {
-        let changes = self.changes.as_ref()?;
+        let changes = self.purpose.changes()?;
         let needs_edits = changes.are_wanted
             || changes.indexes.is_active()
             || self.store.policies().any_tracks_access();

@@ -12,6 +12,7 @@ use nodesync_base::values::{Listed, cold};
 use nodesync_commands::{Edit, Event, Headroom, Held, Keyspace, Propagation, Ran, Records};
 
 use super::batch::Batch;
+use super::purpose::Purpose;
 use crate::changes::hook::Modification;
 use crate::changes::mass_deletion::DeletionScope;
 use crate::changes::pop_attempts::PopAttempt;
@@ -33,6 +34,7 @@ impl Keyspace for Batch<'_> {
             let base = stage.put(record.clone()).or_else(|| self.unstaged(record.key()));
             Replaced { base, ..Replaced::default() }
         } else {
+            debug_assert!(self.purpose.is_apply(), "only the log writes to the slots");
             let slot = slot_of(record.key());
             let replaced = self.store.put_into(slot, &mut self.store.slots[slot].write(), &record);
             self.store.due.note(slot, record.first_deadline());
@@ -83,7 +85,7 @@ impl Keyspace for Batch<'_> {
     fn push_moved(&mut self, key: &[u8], push: &Edit<'_>, element: &Value) -> Ran {
         if element.record().is_large_object() {
             self.moved = Some(element.clone());
-            if let Some(changes) = &mut self.changes {
+            if let Some(changes) = self.purpose.changes_mut() {
                 changes.expect_edits(element.len());
             }
         }
@@ -126,7 +128,7 @@ impl Keyspace for Batch<'_> {
     }
 
     fn note_deleted_by(&mut self, user: &str, keys: u64) {
-        if let Some(changes) = &mut self.changes {
+        if let Some(changes) = self.purpose.changes_mut() {
             changes.note_mass_deletion(DeletionScope::NamedKeys, keys, Some(user));
         }
     }
@@ -149,14 +151,14 @@ impl Keyspace for Batch<'_> {
             (None, None) => _ = self.empty_slots(&self.store.slots.used_databases(), &[]),
             (None, Some(database)) => _ = self.empty_slots(&[database], &[]),
         }
-        if let Some(changes) = &mut self.changes {
+        if let Some(changes) = self.purpose.changes_mut() {
             changes.note_mass_deletion(DeletionScope::Flush(database), totals.stats.keys, by);
         }
         self.flush_catalog(database);
         self.notify(Modification::Flush(database));
         let held = self.layout.as_ref().map(|layout| layout.held());
         let part = held.filter(|held| *held != SlotSet::new(true));
-        if let (Some(changes), Some(part)) = (&mut self.changes, part) {
+        if let (Some(changes), Some(part)) = (self.purpose.changes_mut(), part) {
             changes.annotate(&part);
         }
     }
@@ -207,7 +209,7 @@ impl Keyspace for Batch<'_> {
     ) {
         // In a transaction or a script no command waits.
         let may_wait = self.stage.is_none();
-        if let Some(changes) = self.changes.as_mut().filter(|it| it.want_filled && may_wait) {
+        if let Some(changes) = self.purpose.changes_mut().filter(|it| it.want_filled && may_wait) {
             let attempt =
                 |(key, awaited, has_given)| PopAttempt::new(key, &awaited, has_given, outcome);
             changes.pop_attempts.extend(attempts.map(attempt));
@@ -245,7 +247,10 @@ impl Batch<'_> {
 
     /// The store with the writes of the transaction that runs, for walks over its names.
     pub(crate) fn view(&self) -> View<'_> {
-        let (stage, is_newest) = (self.stage.as_deref(), self.lists_newest);
+        let (stage, is_newest) = (
+            self.stage.as_deref(),
+            matches!(self.purpose, Purpose::Evaluate { lists_overlay: true }),
+        );
         View { stage, is_newest, ..self.store.applied_view(self.now()) }
     }
 

@@ -6,20 +6,16 @@ use std::collections::BTreeMap;
 use nodesync_base::types::groups::{Layout, SlotSet};
 use nodesync_base::types::{Failure, Outcome, Record};
 use nodesync_commands::{
-    Appends, COMMAND_WORK_MAX, Command, Edit, Keyspace, Need, Ran, Records, SMALL_LEN_MAX,
-    may_have_links,
+    Appends, Command, Edit, Keyspace, Need, Ran, Records, SMALL_LEN_MAX, may_have_links,
 };
 
 use super::batch::Batch;
+use super::purpose::Purpose;
 use crate::Store;
 use crate::accounting::keyspace::Accounting;
 use crate::records::slot::slot_number;
 use crate::records::stage::Stage;
 use crate::records::view::View;
-
-/// After this much work on linked keys, an entry sends its further samples back. No estimate
-/// before the log knows the buckets that late samples recompute.
-const ENTRY_WORK_MAX: u64 = COMMAND_WORK_MAX / 8;
 
 /// This many samples stay within the budget of a transaction, even if each rewrites a full chunk.
 const SAFE_SAMPLES_MAX: usize = 32 << 10;
@@ -57,7 +53,7 @@ impl Batch<'_> {
 
     /// True if a further write of samples must wait for another entry.
     pub(crate) fn has_compacted_its_share(&self) -> bool {
-        self.stage.is_none() && self.linked_work >= ENTRY_WORK_MAX
+        self.stage.is_none() && self.limits.has_compacted_its_share()
     }
 
     /// The keys that a command may reach by links. It loads the stubs of the named series.
@@ -86,7 +82,7 @@ impl Batch<'_> {
             Command::TsMAdd(madd) if let Some(outcome) = self.append_in_place(madd) => outcome,
             _ => self.atomically(|batch| command.follow_links(&mut |it| batch.run_step(it))),
         };
-        self.linked_work = self.linked_work.saturating_add(self.work.get() - before);
+        self.limits.count_compaction(self.work.get() - before);
         outcome
     }
 
@@ -95,7 +91,7 @@ impl Batch<'_> {
             return step.read(self);
         }
         // A dry run counts the copies of the named keys by itself.
-        if self.changes.is_none() && !step.follows_links() {
+        if !self.purpose.is_apply() && !step.follows_links() {
             step.for_each_key(&mut |key| {
                 if self.stage.as_ref().is_some_and(|stage| stage.get(key).is_none()) {
                     self.accounting.unnamed_bytes += self.value_size(key).weight.min(SMALL_LEN_MAX);
@@ -181,8 +177,8 @@ impl View<'_> {
         };
         // At time 0 nothing expires: the view has decided which keys exist.
         let mut accounting = Accounting::default();
-        // The caller may hold the lock of the layout.
-        let mut batch = Batch::with_layout(self.store, None, &mut accounting, None, true);
+        let mut batch =
+            Batch::new(self.store, &mut accounting, Purpose::Evaluate { lists_overlay: false });
         (batch.stage, batch.headroom) = (Some(stage), self.headroom());
         batch.read_linked(command)
     }

@@ -17,9 +17,6 @@ use nodesync_commands::{Command, Need, Scope, SetOperator, may_have_links};
 use super::batch::Batch;
 use crate::records::map::Map;
 
-/// The writes of an entry share the limit divided by this, beside its last one.
-pub(crate) const ENTRY_PART: u64 = 8;
-
 /// A heavier collection is never a stub.
 const WHOLE_WEIGHT_MAX: u64 = 512 << 10;
 
@@ -44,17 +41,6 @@ pub(crate) struct LoadBytes {
 }
 
 impl Batch<'_> {
-    /// True if further writes that load must wait for another entry.
-    #[inline]
-    pub(crate) fn has_loaded_its_share(&self) -> bool {
-        self.load_bytes.get() > self.limit.load_max() / ENTRY_PART
-    }
-
-    /// Counts bytes that an admitted write loads or builds.
-    pub(crate) fn count_load(&self, bytes: u64) {
-        self.load_bytes.set(self.load_bytes.get() + bytes.min(self.limit.load_max()));
-    }
-
     /// The loads of one write.
     pub(crate) fn loads_of(&self, command: &Command<'_>) -> LoadBytes {
         let mut sum = LoadBytes::default();

@@ -9,6 +9,7 @@ use nodesync_base::types::{CHUNKED_LEN_MIN, KeyType, Record};
 use nodesync_base::values::Kind;
 
 use super::batch::Batch;
+use super::replies::Replies;
 use super::throttle::WaitFor;
 use crate::records::slot::slot_of;
 
@@ -22,6 +23,25 @@ pub(crate) enum OversizedCopy {
 }
 
 impl Batch<'_> {
+    /// Frees memory for a write that copies the value of this record, if replies hold that memory.
+    #[inline]
+    pub(super) fn before_copy(&mut self, held: &Record) {
+        if self.replies.shared_bytes() > 0 {
+            self.trim_replies(held);
+        }
+    }
+
+    #[cold]
+    fn trim_replies(&mut self, held: &Record) {
+        // The versions of a long value share their pages, so no write copies it whole.
+        let len = if held.is_chunked() || held.is_large_object() { 0 } else { held.value_weight() };
+        let mut replies = std::mem::replace(&mut self.replies, Replies::unlimited(false));
+        let is_replaced =
+            |kept: &Record| self.raw(kept.key()).is_none_or(|now| now.address() != kept.address());
+        replies.before_copy(len, self.store.working_memory(), &is_replaced);
+        self.replies = replies;
+    }
+
     /// False if even a copy of the whole value is not worth a measurement.
     #[inline]
     pub(crate) fn may_copy_much(&self, held: &Record) -> bool {
@@ -84,7 +104,7 @@ impl Batch<'_> {
         let (store, bytes) = (self.store, held.value_weight());
         // An index keeps its documents however long the writer waits.
         let may_be_indexed = held.key_type() == Some(KeyType::Object(Kind::Hash.into()))
-            && self.changes.as_ref().is_some_and(|changes| changes.indexes.is_active());
+            && self.purpose.changes().is_some_and(|changes| changes.indexes.is_active());
         // From now on its readers count as those of a replaced value.
         store.memory.begin_replacing(held.address());
         drop(held);

@@ -5,6 +5,7 @@ use nodesync_base::types::{Outcome, Record, UnixTime, Value, Version};
 use nodesync_commands::{Command, Event, Headroom};
 
 use super::batch::Batch;
+use super::purpose::Purpose;
 use crate::Store;
 use crate::accounting::keyspace::Accounting;
 use crate::records::stage::Stage;
@@ -52,8 +53,9 @@ impl Scratch {
         command: &Command<'_>,
         headroom: Headroom,
     ) -> Outcome {
-        let mut batch = Batch::with_layout(store, None, &mut self.accounting, None, true);
-        (batch.stage, batch.follows_links) = (Some(std::mem::take(&mut self.stage)), false);
+        let mut batch =
+            Batch::new(store, &mut self.accounting, Purpose::Evaluate { lists_overlay: false });
+        batch.stage = Some(std::mem::take(&mut self.stage));
         batch.headroom = headroom;
         let mut run =
             || if command.is_write() { batch.write(command) } else { command.read(&batch) };

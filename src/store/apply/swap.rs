@@ -37,10 +37,10 @@ impl Batch<'_> {
         let live = [one, other].map(|it| self.view().live_records(it, self.accounting.time()));
         self.accounting.unnamed_bytes = live.iter().flatten().map(copied_bytes).sum();
         if !self.admits_copies(self.accounting.unnamed_bytes) {
-            return self.oom_outcome();
+            return self.capacity().oom_outcome();
         }
         let loaded = live.iter().flatten().filter(|it| loads_whole(it)).map(Record::value_weight);
-        if loaded.sum::<usize>() as u64 > self.limit.load_max() {
+        if loaded.sum::<usize>() as u64 > self.limits.memory().load_max() {
             return Rejected::TooMuchToLoad.into();
         }
         let version = self.accounting.version;

@@ -15,6 +15,7 @@ use super::arrived::Arrived;
 use super::verdict::needs_keys;
 use super::{Arrival, Verdict, verdict};
 use crate::apply::batch::Batch;
+use crate::apply::purpose::Origin;
 use crate::changes::hook::{Handover, Modification};
 use crate::changes::pop_attempts::PopAttempt;
 use crate::metadata::{MetadataSnapshot, completes_metadata};
@@ -23,20 +24,20 @@ use crate::records::slot::slot_number;
 impl Batch<'_> {
     /// The outcome of a command that this group does not do.
     pub(crate) fn refusal(&mut self, command: &Command<'_>) -> Option<Outcome> {
-        let keeps_order = self.has_refused && self.level.rules().has_pipelines;
+        let keeps_order = self.parts.is_interrupted() && self.level.rules().has_pipelines;
         if keeps_order && matches!(command, Command::Scripted(Scripted::Effects { .. })) {
             return Some(Outcome::Nil);
         }
         // In a single group, a write waits for eviction or for its predecessor. All later commands
         // wait with it, so that the last outcome tells a driver whether it must send any again.
         if self.layout.is_none() && command.has_outcome() {
-            return self.has_refused.then(|| self.send_back(command));
+            return self.parts.is_interrupted().then(|| self.send_back(command));
         }
         // The commands of a transaction were judged with it.
         let layout = self.layout.as_ref().filter(|_| self.stage.is_none())?;
         let verdict = match verdict(layout, command) {
             // A client's later command must not overtake the one that is sent again.
-            _ if self.has_refused && command.is_on_keys() => Verdict::Elsewhere,
+            _ if self.parts.is_interrupted() && command.is_on_keys() => Verdict::Elsewhere,
             _ if keeps_order && is_of_client(command.scope()) => Verdict::Elsewhere,
             Verdict::Here if self.is_blocked(command) => Verdict::Elsewhere,
             Verdict::Here if self.lacks_linked_key(layout, command) => Verdict::Elsewhere,
@@ -48,20 +49,26 @@ impl Batch<'_> {
             (Verdict::Here, _) => None,
             // As for a changed key: the scripts run again, and find out.
             (_, Command::Scripted(Scripted::Effects { .. })) => {
-                self.has_refused |= self.level.rules().has_pipelines;
+                if self.level.rules().has_pipelines {
+                    self.parts.interrupt();
+                }
                 Some(Outcome::Nil)
             }
             // A restored group is at the first level until its leader has raised it.
             (Verdict::Refused(failure), _)
                 if failure.needs_transaction()
                     && !self.level.rules().has_groups
-                    && !self.is_foreign =>
+                    && self.origin != Origin::OtherGroup =>
             {
                 Some(Rejected::NoOwner.into())
             }
             // The caller may be too old for transactions, and would ask again for ever.
-            (Verdict::Refused(failure), _) if self.is_foreign || !needs_transaction => {
-                self.has_refused |= needs_transaction;
+            (Verdict::Refused(failure), _)
+                if self.origin == Origin::OtherGroup || !needs_transaction =>
+            {
+                if needs_transaction {
+                    self.parts.interrupt();
+                }
                 Some(Outcome::Failed(failure))
             }
             (Verdict::Elsewhere | Verdict::Refused(_), _) => Some(self.send_back(command)),
@@ -70,7 +77,7 @@ impl Batch<'_> {
 
     /// The outcome of a command that its node must send again.
     pub(crate) fn send_back(&mut self, command: &Command<'_>) -> Outcome {
-        self.has_refused = true;
+        self.parts.interrupt();
         Outcome::Elsewhere(command.to_vec().into())
     }
 
@@ -97,9 +104,9 @@ impl Batch<'_> {
         }
         drop(books);
         let earlier = self.pop_attempts().len();
-        self.is_foreign = true;
+        let outer = mem::replace(&mut self.origin, Origin::OtherGroup);
         let outcome = Outcome::All(self.outcomes_of(commands)?);
-        self.is_foreign = false;
+        self.origin = outer;
         for attempt in &mut self.pop_attempts()[earlier..] {
             attempt.caller = Some((id.group, id.request.node));
         }
@@ -108,19 +115,19 @@ impl Batch<'_> {
     }
 
     fn pop_attempts(&mut self) -> &mut [PopAttempt] {
-        self.changes.as_mut().map_or(&mut [], |changes| &mut changes.pop_attempts)
+        self.purpose.changes_mut().map_or(&mut [], |changes| &mut changes.pop_attempts)
     }
 
     /// Runs commands whose outcomes every replica needs.
     fn outcomes_of(&mut self, commands: &[u8]) -> Result<Vec<Outcome>, Malformed> {
-        let (were_wanted, mut outcomes) = (mem::replace(&mut self.want_outcomes, true), Vec::new());
+        let (were_wanted, mut outcomes) = (self.replies.set_wanted(true), Vec::new());
         for command in Command::decode_all(commands) {
             match command? {
                 Command::Foreign(_) => return Err(Malformed("request within a request")),
                 command => outcomes.extend(self.run(&command)?),
             }
         }
-        self.want_outcomes = were_wanted;
+        self.replies.set_wanted(were_wanted);
         Ok(outcomes)
     }
 
@@ -335,7 +342,9 @@ impl Batch<'_> {
 
     fn scripts(&mut self, receipts: &[Receipt], effects: &[u8]) -> Result<Outcome, Malformed> {
         if receipts.iter().any(|receipt| self.store.foreign_outcome(receipt.id).is_some()) {
-            self.has_refused |= self.level.rules().has_pipelines;
+            if self.level.rules().has_pipelines {
+                self.parts.interrupt();
+            }
             return Ok(Outcome::Nil);
         }
         let outcome = self.outcomes_of(effects)?.pop().unwrap_or(Outcome::Nil);
@@ -386,7 +395,7 @@ impl Batch<'_> {
             for slots in slots.ranges() {
                 let owner = next.owners.get(slots.first);
                 self.notify(Modification::Slots { event, slots, owner });
-                if let Some(changes) = &mut self.changes {
+                if let Some(changes) = self.purpose.changes_mut() {
                     let from = given.map(|(arriving, _)| arriving.from);
                     changes.annotate(&Handover { slots, epoch: owner.epoch, from });
                 }
@@ -400,7 +409,7 @@ impl Batch<'_> {
             let base = mem::take(&mut self.store.slots[place].write().base);
             for record in base.iter() {
                 self.accounting.remove(record);
-                if let Some(changes) = &mut self.changes {
+                if let Some(changes) = self.purpose.changes_mut() {
                     changes.labels.note_gone(record);
                 }
             }
@@ -414,7 +423,7 @@ impl Batch<'_> {
         for (place, map) in arrived.copy.into_maps() {
             for record in map.iter() {
                 self.accounting.add(record);
-                if let Some(changes) = &mut self.changes {
+                if let Some(changes) = self.purpose.changes_mut() {
                     changes.labels.note_reloaded(record);
                 }
             }

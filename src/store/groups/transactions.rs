@@ -13,7 +13,9 @@ use nodesync_base::types::{Failure, Key, KeyState, Outcome, Record, RequestId, U
 use nodesync_commands::{Command, Keyspace, PutStaged, Records};
 
 use super::locks::{Holder, Locks, Prepared};
-use crate::apply::batch::{Batch, keep_ahead};
+use crate::apply::batch::Batch;
+use crate::apply::effects::keep_ahead;
+use crate::apply::purpose::Origin;
 use crate::records::slot::slot_number;
 
 /// A flush that has met a lock keeps new transactions out for this long. It is repeated sooner.
@@ -25,12 +27,13 @@ impl Batch<'_> {
         &mut self,
         step: &TransactionStep,
     ) -> Result<Outcome, Malformed> {
-        let (limit, staged) = (self.limit, self.store.hold_locks().staged.weight_of(step.id));
+        let (limit, staged) =
+            (self.limits.memory(), self.store.hold_locks().staged.weight_of(step.id));
         if staged > 0 && !matches!(step.action, Action::Stage { .. }) {
-            self.limit = self.limit_beside(staged);
+            self.limits.set_memory(self.capacity().limit_beside(staged));
         }
         let outcome = self.take_action(step);
-        self.limit = limit;
+        self.limits.set_memory(limit);
         outcome
     }
 
@@ -79,7 +82,7 @@ impl Batch<'_> {
             }
             // The lost log may have sent it long ago, and a peer may have aborted since.
             Action::Finish { is_committed: true }
-                if self.is_foreign && locks.read().is_fenced(*id) =>
+                if self.origin == Origin::OtherGroup && locks.read().is_fenced(*id) =>
             {
                 Outcome::Nil
             }
@@ -162,14 +165,16 @@ impl Batch<'_> {
         let Some(growth) = growth.filter(|_| may_stage) else { return Outcome::Nil };
         let awaited = locks.read().staged.awaited_weight();
         let admitted = if part.offset == 0 {
-            let room = self.admit_staging(part.total_weight, awaited, allows_oom);
+            let reserved = self.store.reserved_bytes();
+            let room =
+                self.capacity().admit_staging(part.total_weight, awaited, reserved, allows_oom);
             room.map(|room| Outcome::Integer(i64::try_from(room).unwrap_or(i64::MAX)))
         } else {
             Some(Outcome::Done)
         };
-        let Some(outcome) = admitted.filter(|_| self.fits(growth)) else {
+        let Some(outcome) = admitted.filter(|_| self.capacity().fits(growth)) else {
             let may_fit_later = part.offset == 0 && self.awaits_eviction();
-            return if may_fit_later { Outcome::Nil } else { self.oom_outcome() };
+            return if may_fit_later { Outcome::Nil } else { self.capacity().oom_outcome() };
         };
         self.wait_for_memory();
         // Readers need the locks, and must not wait while the part is decoded.
@@ -224,7 +229,7 @@ impl Batch<'_> {
         if !self.admits_effects(&branch.effects, branch.allows_oom) {
             // As after a conflict, the coordinator tries again.
             let may_fit_later = self.awaits_eviction();
-            return Err(if may_fit_later { Outcome::Nil } else { self.oom_outcome() });
+            return Err(if may_fit_later { Outcome::Nil } else { self.capacity().oom_outcome() });
         }
         Ok(())
     }
@@ -278,7 +283,7 @@ impl Batch<'_> {
     /// Does the writes of a branch. `is_crossing`: other groups take part in its transaction.
     fn write_effects(&mut self, effects: &[u8], is_crossing: bool) -> Result<(), Malformed> {
         self.set_is_crossing(is_crossing);
-        self.follows_links = false;
+        let outer = mem::replace(&mut self.origin, Origin::Effects);
         let written = self.atomically(|batch| {
             Command::decode_all(effects).try_for_each(|command| {
                 let (mut command, mut is_held) = (command?, true);
@@ -290,13 +295,13 @@ impl Batch<'_> {
                 if is_held { batch.run(&command).map(drop) } else { Ok(()) }
             })
         });
-        self.follows_links = true;
+        self.origin = outer;
         self.set_is_crossing(false);
         written
     }
 
     fn set_is_crossing(&mut self, is_crossing: bool) {
-        if let Some(changes) = &mut self.changes {
+        if let Some(changes) = self.purpose.changes_mut() {
             changes.indexes.is_crossing = is_crossing;
         }
     }

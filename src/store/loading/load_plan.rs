@@ -18,8 +18,8 @@ use nodesync_commands::{
 
 use super::preload::{Load, Loads, Target};
 use crate::Store;
+use crate::apply::entry_limits::ENTRY_PART;
 use crate::apply::fields::fields_per_key;
-use crate::apply::load_limit::ENTRY_PART;
 use crate::apply::swap::may_swap;
 use crate::records::entropy::key_hash;
 use crate::records::map::Map;

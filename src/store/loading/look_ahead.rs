@@ -76,7 +76,7 @@ impl LookAhead {
 impl Batch<'_> {
     /// Lets a reader thread run `load` after this entry. A dry run drops it.
     pub fn read_ahead(&self, load: impl FnOnce() + Send + 'static) {
-        if let Some(changes) = &self.changes {
+        if let Some(changes) = self.purpose.changes() {
             changes.read_ahead.lock().push(ReadAhead(Box::new(load)));
         }
     }

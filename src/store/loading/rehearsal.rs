@@ -13,6 +13,8 @@ use super::load_plan::DEPTH_MAX;
 use crate::Store;
 use crate::accounting::keyspace::Accounting;
 use crate::apply::batch::Batch;
+use crate::apply::entry_limits::EntryLimits;
+use crate::apply::purpose::{Origin, Purpose};
 use crate::apply::throttle::Throttle;
 
 /// Rehearses the next entry.
@@ -29,8 +31,9 @@ pub(crate) fn rehearse(
     let Payload::Batch { stamp, proposal } = &entry.payload else { return Ok(()) };
     let mut accounting = accounting.for_dry_run();
     accounting.begin(*stamp);
-    let mut batch = Batch::new(store, &mut accounting, None, false);
-    (batch.level, batch.limit, batch.proposal) = (level, stamp.memory, Some(proposal.id));
+    let mut batch = Batch::new(store, &mut accounting, Purpose::DryRun);
+    (batch.level, batch.limits, batch.proposal) =
+        (level, EntryLimits::new(stamp.memory), Some(proposal.id));
     (batch.stage, batch.throttle) = (Some(Box::default()), throttle);
     let Err(failure) = cold::catch(|| batch.rehearse_each(&proposal.commands, 0)) else {
         return Ok(());
@@ -60,22 +63,27 @@ impl Batch<'_> {
                 || self.store.is_following() && self.refusal_while_following(&command).is_some();
             self.stage = stage;
             if !is_refused && command.is_write() && depth <= DEPTH_MAX {
-                self.headroom = Headroom(self.copies_max());
+                self.headroom = Headroom(self.capacity().copies_max());
                 self.rehearse(&command, depth);
             }
         }
     }
 
     fn rehearse(&mut self, command: &Command<'_>, depth: usize) {
-        self.follows_links = !matches!(command, Command::Scripted(_) | Command::Group(_));
+        self.origin = match command {
+            Command::Scripted(_) | Command::Group(_) => Origin::Effects,
+            _ => Origin::Client,
+        };
         match (command, command.scope()) {
-            (Command::Boundary(_), _) => self.has_refused = false,
+            (Command::Boundary(_), _) => self.parts.end(),
             (Command::After(after), _) => {
                 let may_follow = |own| self.store.is_complete(own, after.predecessor);
-                self.has_refused |= !self.proposal.is_some_and(may_follow);
+                if !self.proposal.is_some_and(may_follow) {
+                    self.parts.interrupt();
+                }
             }
             (Command::Exec(exec), _) if self.are_as_watched(&exec.watched) == Some(false) => {}
-            (Command::Exec(_), _) if self.has_loaded_its_share() => self.has_refused = true,
+            (Command::Exec(_), _) if self.limits.has_loaded_its_share() => self.parts.interrupt(),
             (Command::Exec(exec), _) if self.admit_transaction(exec.commands, true).is_ok() => {
                 self.rehearse_writes(exec.commands, self.accounting.time());
             }
@@ -86,7 +94,7 @@ impl Batch<'_> {
                 {
                     self.rehearse_writes(commands, self.accounting.time());
                 } else {
-                    self.has_refused = true;
+                    self.parts.interrupt();
                 }
             }
             (Command::Foreign(foreign), _) if self.store.foreign_outcome(foreign.id).is_none() => {

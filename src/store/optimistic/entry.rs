@@ -22,7 +22,7 @@ use nodesync_commands::{After, Command, GroupStepExt, Merge, Scope, Scripted, ma
 use super::staged::DIVERGENCE_MAX;
 use super::{OptimisticTransaction, Savepoint};
 use crate::Store;
-use crate::apply::batch::SHORT_EFFECTS_BYTES;
+use crate::apply::effects::SHORT_EFFECTS_BYTES;
 use crate::apply::install::StagedResults;
 use crate::records::stage::{StageRow, StagedRecord};
 

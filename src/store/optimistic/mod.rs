@@ -21,7 +21,7 @@
 //!
 //! - Whether a key has expired is decided by the log's time, as for every strong read.
 //! - A deadline that has passed in the transaction is logged as 0, which has passed everywhere.
-//!   Another one stays ahead while its entry is applied (`apply::keep_ahead`).
+//!   Another one stays ahead while its entry is applied (`keep_ahead`).
 //! - A condition on deadlines (`EXPIRE … GT`) is logged as its result.
 //! - A change of a stream is logged with the transaction's time, so that it makes the same ids.
 //! - The entry holds only as long as the fields that the transaction has seen
@@ -54,8 +54,10 @@ use self::entry::EntryDraft;
 use self::fields::TimedHashes;
 use crate::Store;
 use crate::accounting::keyspace::Accounting;
-use crate::apply::admission::COPIES_MIN;
-use crate::apply::batch::{Batch, STAGE_KEYS};
+use crate::apply::batch::Batch;
+use crate::apply::capacity::COPIES_MIN;
+use crate::apply::effects::STAGE_KEYS;
+use crate::apply::purpose::Purpose;
 use crate::groups::{Verdict, verdict_on_whole};
 use crate::records::entropy::key_hash;
 use crate::records::prefetch::GROUP;
@@ -346,14 +348,14 @@ impl OptimisticTransaction {
         command: &Command<'_>,
         sorted: Option<Result<Sorted, Failure>>,
     ) -> Result<(Outcome, bool), Abort> {
-        let mut batch = Batch::with_layout(&self.store, None, &mut self.accounting, None, true);
+        let purpose = Purpose::Evaluate { lists_overlay: self.is_newest };
+        let mut batch = Batch::new(&self.store, &mut self.accounting, purpose);
         let may_copy_much = self.copied_bytes > COPIES_MIN && command.is_write();
         if may_copy_much && !batch.begin_measured_write(self.copied_bytes) {
             return Err(Abort::OutOfMemory);
         }
-        (batch.stage, batch.follows_links) = (self.stage.take(), false);
+        batch.stage = self.stage.take();
         batch.headroom = self.store.memory.headroom();
-        batch.lists_newest = self.is_newest;
         let outcome = match (command, sorted) {
             (_, Some(Err(failure))) => Some(Outcome::Failed(failure)),
             (Command::Sort(sort), Some(Ok(sorted))) => Some(sort.finish(sorted, &mut batch)),
@@ -366,7 +368,7 @@ impl OptimisticTransaction {
         if may_copy_much && batch.accounting.copies.is_short && outcome == Outcome::OUT_OF_MEMORY {
             return Err(Abort::OutOfMemory);
         }
-        Ok((outcome, batch.writes > 0))
+        Ok((outcome, batch.has_written()))
     }
 
     /// The outcome of a WATCH. The versions on the stage are not the log's, so these states are the

@@ -77,6 +77,7 @@ impl Completions {
 
     /// Records the end of a proposal that the table of requests has admitted.
     pub fn insert(&mut self, id: RequestId, version: Version, parts: EntryParts) {
+        debug_assert!(!parts.is_interrupted, "the last part has ended");
         let node = self.of_proposer(id);
         let at = (id.seq % WINDOW) as usize;
         if node.ring.len() <= at {
@@ -128,19 +129,36 @@ impl Store {
     }
 }
 
-/// The parts of the current entry that have ended.
+/// The progress of the current entry through its parts.
+///
+/// Invariant: an interrupted part stays so until it ends. A client's later commands therefore never
+/// overtake one that must be sent again.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct EntryParts {
-    count: u32,
+    ended: u32,
+    /// The [`bit`] of each ended part that was interrupted.
     incomplete: u64,
+    is_interrupted: bool,
 }
 
 impl EntryParts {
-    /// Ends the current part.
-    pub fn end(&mut self, is_incomplete: bool) {
-        if is_incomplete {
-            self.incomplete |= bit(self.count);
+    /// True if the remaining commands of the current part must be sent back.
+    #[inline]
+    pub fn is_interrupted(&self) -> bool {
+        self.is_interrupted
+    }
+
+    /// Notes that a command of the current part has not had its final outcome.
+    pub fn interrupt(&mut self) {
+        self.is_interrupted = true;
+    }
+
+    /// Ends the current part, and begins the next one.
+    pub fn end(&mut self) {
+        if self.is_interrupted {
+            self.incomplete |= bit(self.ended);
         }
-        self.count += 1;
+        self.is_interrupted = false;
+        self.ended += 1;
     }
 }

@@ -14,6 +14,7 @@ use super::cold_strings::{Form, capture};
 use crate::Store;
 use crate::accounting::keyspace::Accounting;
 use crate::apply::batch::Batch;
+use crate::apply::purpose::Purpose;
 use crate::records::map::Map;
 use crate::records::stage::Stage;
 
@@ -82,7 +83,8 @@ impl Batch<'_> {
             Command::XRead(_) if self.stage.is_none() => command.read(self),
             // Many replies must not keep values in memory that the store demotes meanwhile.
             Command::Get(get)
-                if self.shared_len > LOAD_BYTES_MIN.max(self.store.read_load_max() / 4)
+                if self.replies.shared_bytes()
+                    > LOAD_BYTES_MIN.max(self.store.read_load_max() / 4)
                     && let Some(held) = self.live(get.key).filter(Record::is_text) =>
             {
                 self.store.strings_outcome(Form::Single, vec![capture(Some(&held.for_long_hold()))])
@@ -177,7 +179,8 @@ impl CapturedCommand {
         if values.len() > 1 && self.stub_weights().sum::<usize>() > store.entry_read_load_max() {
             return Outcome::Failed(Failure::TooMuchToRead);
         }
-        let mut batch = Batch::new(store, &mut accounting, None, true);
+        let mut batch =
+            Batch::new(store, &mut accounting, Purpose::Evaluate { lists_overlay: false });
         batch.stage = Some(stage);
         store.bounded(&mut || command.read(&batch))
     }

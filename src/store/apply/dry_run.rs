@@ -1,0 +1,159 @@
+//! Measures the memory of writes by running them on a stage that is thrown away.
+
+use std::collections::BTreeMap;
+
+use nodesync_base::types::{CHUNKED_LEN_MIN, Failure, Outcome};
+use nodesync_commands::{
+    Command, Estimate, Headroom, Move, SMALL_LEN_MAX, Scope, Scripted, Size, Sizes,
+};
+
+use super::batch::Batch;
+use super::capacity::COPIES_MIN;
+use super::purpose::Purpose;
+use super::work_budget::WorkBudget;
+use crate::accounting::copy_account::CopyLimit;
+
+/// The copied bytes for each change of a string: all of a short one, or a chunk of a long one.
+pub(crate) const COPY_PER_EDIT: u64 = 32 << 10;
+const _: () = assert!(CHUNKED_LEN_MIN as u64 <= COPY_PER_EDIT);
+
+impl Batch<'_> {
+    /// Runs the writes among `commands` on a stage and an account of their own. Returns their
+    /// growth, unless one has passed the hard limit, or (with `has_budget`) the budget of work.
+    pub(super) fn dry_run<'c>(
+        &self,
+        commands: impl Iterator<Item = Command<'c>>,
+        has_budget: bool,
+    ) -> Result<u64, Failure> {
+        let mut accounting = self.accounting.for_dry_run();
+        let mut batch = Batch::new(self.store, &mut accounting, Purpose::DryRun);
+        // Only a rehearsal has a stage here.
+        batch.stage = Some(self.stage.clone().unwrap_or_default());
+        (batch.throttle, batch.level) = (self.throttle, self.level);
+        // Above the limit, a script that deletes a job may still add less than it has freed.
+        let mut limit = self.used() + self.capacity().free();
+        let (mut staged, mut budget) = (Staged::default(), WorkBudget::default());
+        for command in commands {
+            let before = batch.used();
+            // The values that a transaction replaces stay in memory until its end.
+            let taken = before.max(self.used() + staged.bytes);
+            batch.headroom = Headroom(limit.saturating_sub(taken));
+            if let Command::Scripted(Scripted::Load { text, .. }) = command {
+                batch.headroom.take(text.len() as u64)?;
+                limit -= text.len() as u64;
+            }
+            match command.scope() {
+                // A dry run must change nothing beside its stage.
+                Scope::Metadata | Scope::Cleanup | Scope::Control | Scope::Preamble => {}
+                // The real run reports these as malformed.
+                Scope::Envelope(_) => {}
+                Scope::NamedKeys | Scope::AllKeys(_) if !command.is_write() => {}
+                Scope::NamedKeys | Scope::AllKeys(_) => {
+                    if has_budget {
+                        budget.admit(&command)?;
+                    }
+                    let may_grow = Estimate::new(&batch).next(&command).growth > 0;
+                    (batch.accounting.rewritten, batch.accounting.unnamed_bytes) = (0, 0);
+                    let copies_max = limit.saturating_sub(self.used()).max(COPIES_MIN);
+                    let left = copies_max.saturating_sub(staged.bytes_beside(&command));
+                    batch.accounting.copies.limit = if self.level.rules().has_work_budgets {
+                        CopyLimit::Bytes(left)
+                    } else if staged.knows_counts(&command, self, &batch) {
+                        CopyLimit::Compatible(left)
+                    } else {
+                        CopyLimit::None
+                    };
+                    let is_refused = batch.write(&command) == Outcome::OUT_OF_MEMORY;
+                    if is_refused || may_grow && batch.used() > limit.max(before) {
+                        return Err(Failure::OUT_OF_MEMORY);
+                    }
+                    budget.spend(&command, batch.work.take());
+                    staged.follow(&command, self, &batch);
+                    if staged.bytes > copies_max {
+                        return Err(Failure::OUT_OF_MEMORY);
+                    }
+                }
+            }
+        }
+        Ok(batch.used().saturating_sub(self.used()))
+    }
+}
+
+/// The memory of the values on the stage of a dry run, as far as the store does not share it.
+///
+/// The real figure depends on a node's pages and chunks, which differ after a restart. This one
+/// follows from the sizes alone, so all replicas count alike.
+#[derive(Default)]
+struct Staged<'c> {
+    by_key: BTreeMap<&'c [u8], StagedValue>,
+    /// The sum of their bytes, and of the copies of values that no command names.
+    bytes: u64,
+}
+
+#[derive(Clone, Copy)]
+struct StagedValue {
+    /// The number of its elements.
+    count: u64,
+    /// The bytes that the store does not share.
+    bytes: u64,
+}
+
+impl<'c> Staged<'c> {
+    /// The bytes of the values that a command does not name.
+    fn bytes_beside(&self, command: &Command<'c>) -> u64 {
+        let mut bytes = self.bytes;
+        command.for_each_key(&mut |key| {
+            bytes = bytes.saturating_sub(self.by_key.get(key).map_or(0, |value| value.bytes));
+        });
+        bytes
+    }
+
+    /// True if [`Staged::follow`] will see each element that a command removes. After SWAPDB it
+    /// compares with the count of another value.
+    fn knows_counts(&self, command: &Command<'c>, real: &Batch<'_>, dry_run: &Batch<'_>) -> bool {
+        let mut knows_all = true;
+        command.for_each_key(&mut |key| {
+            let known = self.by_key.get(key).map_or_else(|| real.size(key).count, |it| it.count);
+            knows_all &= known == dry_run.size(key).count;
+        });
+        knows_all
+    }
+
+    /// Counts the values that a command has just written in `dry_run`. `real` has not changed.
+    fn follow(&mut self, command: &Command<'c>, real: &Batch<'_>, dry_run: &Batch<'_>) {
+        let footprint = command.footprint();
+        let (computed, mut changed) = (footprint.destination, footprint.elements as u64);
+        // Older programs go by the footprint alone, and all replicas must refuse the same writes.
+        if real.level.rules().has_work_budgets {
+            changed = changed.max(dry_run.accounting.rewritten);
+            self.bytes += dry_run.accounting.unnamed_bytes;
+        }
+        let moved = match command {
+            Command::Move(Move { from, .. }) => self.by_key.get(from).copied(),
+            _ => None,
+        };
+        command.for_each_key(&mut |key| {
+            let Some(staged) = dry_run.stage.as_ref().and_then(|stage| stage.get(key)) else {
+                return;
+            };
+            let Size { count, weight, .. } = dry_run.size(key);
+            // The first change copies all of a small collection.
+            let (first, each) = match staged.object().filter(|_| count > 0) {
+                None => (0, COPY_PER_EDIT),
+                Some(object) => (SMALL_LEN_MAX, object.copied_per_element() as u64),
+            };
+            let copied = match command {
+                _ if computed == Some(key) => weight,
+                Command::Move(_) => moved.map_or(first + each, |moved| moved.bytes),
+                _ => {
+                    let unchanged = || StagedValue { count: real.size(key).count, bytes: first };
+                    let before = self.by_key.get(key).copied().unwrap_or_else(unchanged);
+                    before.bytes + changed.max(count.abs_diff(before.count)) * each
+                }
+            };
+            let after = StagedValue { count, bytes: copied.min(weight) };
+            self.bytes += after.bytes;
+            self.bytes -= self.by_key.insert(key, after).map_or(0, |before| before.bytes);
+        });
+    }
+}

@@ -1,0 +1,146 @@
+//! Applies the effects of scripts: validates their read set, and repeats their writes.
+
+use std::mem;
+use std::sync::Arc;
+
+use nodesync_base::codec::Malformed;
+use nodesync_base::types::{Expiry, KeyState, Metadata, Outcome, Publication, UnixTime};
+use nodesync_commands::{Command, Exec, Keyspace, Records, Scripted};
+
+use super::batch::Batch;
+use super::purpose::Origin;
+
+/// Effects up to this length are decoded only once, and may be installed (`install.rs`). Their
+/// admission depends on it, so a change needs a new feature level.
+pub(crate) const SHORT_EFFECTS_BYTES: usize = 128 << 10;
+
+/// About the length of a script's encoded command.
+const EFFECT_BYTES: usize = 32;
+
+/// The stage of a round of scripts begins with room for up to this many keys.
+pub(crate) const STAGE_KEYS: usize = 200;
+
+impl Batch<'_> {
+    /// True if a key is as an optimistic transaction has found it.
+    pub fn is_unchanged(&self, key: &[u8], state: KeyState) -> bool {
+        let state = self.store.resolved(state);
+        let mut held = self.raw(key);
+        if matches!(state, KeyState::Content(..)) {
+            held = held.filter(|it| it.is_live(self.now())).map(|it| self.resident(it));
+        }
+        state.holds(held.as_ref(), self.now())
+            && !self.store.deletions.was_deleted_since(key, state)
+    }
+
+    /// Does what scripts have left in the log.
+    pub fn scripted(&mut self, scripted: &Scripted<'_>) -> Result<Outcome, Malformed> {
+        match scripted {
+            Scripted::Effects { .. } if self.stage.is_some() => {
+                return Err(Malformed("effects of scripts within a transaction"));
+            }
+            Scripted::Effects { watched, commands, libraries } => {
+                let store = self.store;
+                if !watched.iter().all(|(key, state)| self.is_unchanged(key, *state))
+                    || libraries.as_ref().is_some_and(|it| it.found != store.libraries().digest())
+                {
+                    return Ok(Outcome::Nil);
+                }
+                self.free_garbage_if_short();
+                let short = decode_short(commands)?;
+                let allows_oom = libraries.as_ref().is_some_and(|it| it.allows_oom);
+                let has_room = short.as_ref().is_some_and(|it| self.has_ample_room(it, commands));
+                if !has_room && !self.admits_effects(commands, allows_oom) {
+                    return Ok(self.effects_refusal(commands));
+                }
+                let write_keys = |batch: &mut Self| batch.run_effects(commands, short);
+                match libraries.as_ref().filter(|it| !it.changes.is_empty()) {
+                    // Locked until the keys have changed too: no function sees half of the entry.
+                    Some(effects) => store.metadata.libraries.change(|libraries| {
+                        effects.changes.iter().for_each(|change| libraries.change(change));
+                        self.atomically(write_keys)
+                    })?,
+                    None => self.atomically(write_keys)?,
+                }
+            }
+            Scripted::Claim { .. } | Scripted::LongClaim { .. } => {}
+            Scripted::Replies(_) => {}
+            Scripted::Returned => return Ok(Outcome::Nil),
+            &Scripted::Publish { is_sharded, channel, message }
+            | &Scripted::Relay { is_sharded, channel, message } => {
+                let (channel, message) = (channel.into(), message.into());
+                let is_relayed = matches!(scripted, Scripted::Relay { .. });
+                if let Some(changes) = self.purpose.changes_mut() {
+                    let publication = Publication { is_sharded, channel, message };
+                    return Ok(changes.publish(publication, is_relayed, self.replies.are_wanted()));
+                }
+            }
+            Scripted::Unchanged { watched } => {
+                // As for an EXEC, the keys must be served here and not be locked.
+                let exec = Command::Exec(Exec { watched: watched.clone(), commands: &[] });
+                if self.refusal(&exec).is_some() || self.are_as_watched(watched) != Some(true) {
+                    return Ok(Outcome::Nil);
+                }
+            }
+            Scripted::Load { sha, text, is_kept } => {
+                Arc::make_mut(&mut self.store.scripts.write()).load(sha, text, *is_kept);
+            }
+            Scripted::Flush => *self.store.scripts.write() = Arc::default(),
+        }
+        Ok(Outcome::Done)
+    }
+
+    /// Performs the admitted effects of scripts. `short` has them decoded, unless they are long.
+    fn run_effects(
+        &mut self,
+        commands: &[u8],
+        short: Option<Vec<Command<'_>>>,
+    ) -> Result<(), Malformed> {
+        if let (Some(stage), Some(decoded)) = (&mut self.stage, &short) {
+            stage.reserve(decoded.len().min(STAGE_KEYS));
+        }
+        let mut plan = short.as_ref().and_then(|it| self.install_plan(commands, it));
+        // The scripts have had the outcomes. But only a node that wants them notes the use of keys.
+        let needs_outcomes = self.replies.are_wanted() && self.store.policies().any_tracks_access();
+        let were_wanted = self.replies.set_wanted(needs_outcomes);
+        let outer = mem::replace(&mut self.origin, Origin::Effects);
+        let mut write = |command: &mut Command<'_>| {
+            if plan.as_mut().is_some_and(|plan| self.install(plan, command)) {
+                return Ok(());
+            }
+            keep_ahead(command, self.now());
+            self.run(command).map(drop)
+        };
+        let written = match short {
+            Some(mut decoded) => decoded.iter_mut().try_for_each(write),
+            None => Command::decode_all(commands).try_for_each(|command| write(&mut command?)),
+        };
+        self.replies.set_wanted(were_wanted);
+        self.origin = outer;
+        if let Some(plan) = plan {
+            self.end_install(plan);
+        }
+        written
+    }
+}
+
+/// Decodes the effects of scripts, unless they are long.
+fn decode_short(commands: &[u8]) -> Result<Option<Vec<Command<'_>>>, Malformed> {
+    if commands.len() > SHORT_EFFECTS_BYTES {
+        return Ok(None);
+    }
+    let mut decoded = Vec::with_capacity(commands.len() / EFFECT_BYTES);
+    for command in Command::decode_all(commands) {
+        decoded.push(command?);
+    }
+    Ok(Some(decoded))
+}
+
+/// Keeps the expiry of a script's command ahead of `now`, the time of its entry, if it was ahead
+/// while the script ran. Later commands of the script have found the key.
+pub(crate) fn keep_ahead(command: &mut Command<'_>, now: UnixTime) {
+    command.change_expiries(|expiry| {
+        if let Expiry::At(UnixTime(at @ 1..)) = expiry {
+            *at = (*at).max(now.0.saturating_add(1));
+        }
+    });
+}
