@@ -9,4 +9,4 @@ pub(crate) use nodesync_base::codec::{borrowed_form, owned_form};
 pub use nodesync_base::types::{
     Elements, Expiry, Failure, Level, Outcome, Record, ReplyFormat, UnixTime, Value, parse_integer,
 };
-pub use nodesync_base::values::{Aim, Collection, CollectionRef, Entry, Kind};
+pub use nodesync_base::values::{Collection, CollectionRef, Entry, Kind, PrefetchHint};

@@ -52,16 +52,16 @@
 //!
 //! # Visibility
 //! - One key: always a whole value, the latest that was written.
-//! - Several keys in one command: one moment of the store. A reader takes the locks of all slots
+//! - Several keys in one command: one point in time. A reader takes the locks of all slots
 //!   concerned before it reads the first, a writer before it changes the first. An MSET is seen
 //!   whole or not at all.
 //! - KEYS and SCAN go slot by slot, so they show each slot at a moment of its own.
-//! - A batch is not one moment: its commands become visible one by one, but no other batch's
-//!   commands come between them. A transaction is one moment.
+//! - A batch is not atomic: its commands become visible one by one, but no other batch's
+//!   commands come between them. A transaction is atomic.
 //! - [`Store::applied`]: a reader that has seen an index there sees all effects of the log up to
 //!   it. The writer stores the index last (release); the reader loads it first (acquire).
-//! - [`Store::put_overlay`]: each write is a moment of its own. A session that has put a write in
-//!   sees it, or a later one, in every newest read from then on.
+//! - [`Store::put_overlay`]: each write becomes visible by itself. A session that has put a write
+//!   in sees it, or a later one, in every newest read from then on.
 //!
 //! # Metadata and scripts
 //! Users, libraries of functions, eviction policies and the definitions of indexes are a part of
@@ -374,7 +374,7 @@ impl Store {
         &self.metadata
     }
 
-    /// The users as of the last applied entry; whoever holds this sees later ones too.
+    /// The users as of the last applied entry. The handle also shows later changes.
     pub fn users(&self) -> &SharedUsers {
         &self.metadata.users
     }

@@ -166,7 +166,8 @@ impl Writer {
     }
 
     pub(super) fn state_digest(&self) -> StateDigest {
-        let (store, metadata) = (&self.store, &self.store.metadata);
+        let store = &self.store;
+        let metadata = &self.store.metadata;
         // The users are the only kind that is older than scripts, and have a place of their own.
         let users = (!metadata.users.get().is_default()).then(|| metadata.users.digest());
         let scripts = store.scripts.read().digest();
@@ -220,7 +221,8 @@ impl Writer {
         let mut copies: Vec<Change> = self.changes().iter().map(Change::without_value).collect();
         for (position, copy) in copies.iter_mut().enumerate() {
             if let Some(names) = self.changes.subkeys.of(position) {
-                (copy.key, copy.edits) = (names.share_key(), names.share_value());
+                copy.key = names.share_key();
+                copy.edits = names.share_value();
             }
         }
         copies
@@ -277,7 +279,8 @@ impl Writer {
     }
 
     /// The keys to whose collections the latest entry has done anything, if these have entries now
-    /// or had some in between. For clients that wait for elements: it costs texts nothing.
+    /// or had some in between. For clients that wait for elements: writes of strings pay nothing
+    /// for it.
     pub fn filled(&self) -> &[Key] {
         &self.changes.filled
     }
@@ -498,11 +501,13 @@ impl Writer {
         batch.commands = commands;
         batch.limits = EntryLimits::new(stamp.memory);
         batch.level = self.members.as_ref().map(Members::level).unwrap_or_default();
-        (batch.throttle, batch.proposal) = (throttle, id);
+        batch.throttle = throttle;
+        batch.proposal = id;
         batch.replies.begin_entry(want_outcomes, self.store.working_memory());
         // A few commands at a time: what is prefetched for all of a long entry leaves the cache
         // again before its turn.
-        let (mut rest, mut group) = (Reader::new(commands), Vec::with_capacity(FIRST_CAPACITY));
+        let mut rest = Reader::new(commands);
+        let mut group = Vec::with_capacity(FIRST_CAPACITY);
         while !rest.is_empty() {
             group.clear();
             while group.len() < prefetch::GROUP && !rest.is_empty() {
@@ -538,7 +543,8 @@ impl Writer {
     }
 
     fn merge(&mut self, writes: &[Write]) -> Applied {
-        let (mut taken, mut late) = (0, 0);
+        let mut taken = 0;
+        let mut late = 0;
         let mut batch =
             Batch::new(&self.store, &mut self.accounting, Purpose::Apply(&mut self.changes));
         for write in self.store.prefetched(writes) {
@@ -569,9 +575,13 @@ impl Writer {
         let share = |slot: usize| (slot, self.store.slots[slot].write().base.share(&mut freed));
         let slots = self.store.occupied_slots().map(share).collect();
         let parts = self.accounting.parts.clone();
-        let (requests, totals) = (self.requests.clone(), self.accounting.totals);
-        let (meta, founding, members) = (self.applied, self.founding, self.members.clone());
-        let (metadata, unread) = (self.store.metadata.snapshot(), self.accounting.unread());
+        let requests = self.requests.clone();
+        let totals = self.accounting.totals;
+        let meta = self.applied;
+        let founding = self.founding;
+        let members = self.members.clone();
+        let metadata = self.store.metadata.snapshot();
+        let unread = self.accounting.unread();
         let scripts = Arc::clone(&self.store.scripts.read());
         let deletions = self.store.deletions.share();
         Snapshot {
@@ -604,8 +614,8 @@ impl Writer {
 
     /// Begins a new list of changed keys, because the disk has the present state.
     pub fn note_changed_keys(&mut self) {
-        let (latest, memory) =
-            (self.accounting.record_version_max, self.accounting.totals.stats.memory());
+        let latest = self.accounting.record_version_max;
+        let memory = self.accounting.totals.stats.memory();
         let is_used = self.members.as_ref().is_some_and(|it| it.level().rules().has_key_files);
         self.accounting.changed_keys =
             is_used.then(|| ChangedKeys::new(self.applied, latest, memory));
@@ -668,7 +678,9 @@ impl Writer {
         let replace = || self.store.replace_all(&databases, slots, &self.accounting, &[], publish);
         let replace = || self.store.groups.restore(groups, replace);
         let (slots, _) = self.store.following.replace(source, replace);
-        (self.applied, self.founding, self.members) = (meta, founding, members);
+        self.applied = meta;
+        self.founding = founding;
+        self.members = members;
         *self.store.completions.write() = completions;
         self.unblock();
         self.changes.begin(meta.index);

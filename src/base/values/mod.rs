@@ -104,7 +104,7 @@ pub use object::Listed;
 pub use page::Entry;
 pub use pages::{Backward, Forward};
 pub use paging::{BlockCell, BlockId, PageSink, PageSource, Part, ResidentPage, StoredPages};
-pub use prefetch::{Aim, prefetch};
+pub use prefetch::{PrefetchHint, prefetch};
 pub use residency::QueueBurst;
 pub use score::{PackedScore, Score};
 pub use stream::{

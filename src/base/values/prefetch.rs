@@ -9,7 +9,7 @@ use super::{CollectionRef, Kind, Score, hash};
 
 /// The entries that a command is about to touch.
 #[derive(Clone, Copy, Debug, Default)]
-pub enum Aim<'a> {
+pub enum PrefetchHint<'a> {
     /// None, or unknown ones.
     #[default]
     Nothing,
@@ -25,9 +25,9 @@ pub enum Aim<'a> {
     Scored(&'a [u8], Score),
 }
 
-/// Reads the ways to the pages that commands aim at in large collections.
-pub fn prefetch<'a>(aims: impl Iterator<Item = (CollectionRef<'a>, Aim<'a>)>) {
-    let mut ways: Vec<Descent<'_>> = aims.flat_map(ways).flatten().collect();
+/// Reads the ways to the pages that commands hint at in large collections.
+pub fn prefetch<'a>(hints: impl Iterator<Item = (CollectionRef<'a>, PrefetchHint<'a>)>) {
+    let mut ways: Vec<Descent<'_>> = hints.flat_map(ways).flatten().collect();
     let mut sum = 0;
     while !ways.is_empty() {
         ways.retain_mut(|way| way.step(&mut sum));
@@ -35,19 +35,19 @@ pub fn prefetch<'a>(aims: impl Iterator<Item = (CollectionRef<'a>, Aim<'a>)>) {
     black_box(sum);
 }
 
-fn ways<'a>((collection, aim): (CollectionRef<'a>, Aim<'_>)) -> [Option<Descent<'a>>; 2] {
+fn ways<'a>((collection, hint): (CollectionRef<'a>, PrefetchHint<'_>)) -> [Option<Descent<'a>>; 2] {
     let Pages::Tree(entries) = collection.entries else { return [None, None] };
     let to_name = |name| {
         let names = collection.members.unwrap_or(entries);
         (collection.kind != Kind::List).then(|| names.descent(Goal::Mark(hash(name))))
     };
     let to_score = |score: Score| Some(entries.descent(Goal::Mark(score.mark())));
-    match aim {
-        Aim::Nothing => [None, None],
-        Aim::Front => [Some(entries.descent(Goal::First)), None],
-        Aim::Back => [Some(entries.descent(Goal::Last)), None],
-        Aim::Name(name) => [to_name(name), None],
-        Aim::Score(score) => [to_score(score), None],
-        Aim::Scored(name, score) => [to_name(name), to_score(score)],
+    match hint {
+        PrefetchHint::Nothing => [None, None],
+        PrefetchHint::Front => [Some(entries.descent(Goal::First)), None],
+        PrefetchHint::Back => [Some(entries.descent(Goal::Last)), None],
+        PrefetchHint::Name(name) => [to_name(name), None],
+        PrefetchHint::Score(score) => [to_score(score), None],
+        PrefetchHint::Scored(name, score) => [to_name(name), to_score(score)],
     }
 }

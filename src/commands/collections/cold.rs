@@ -175,7 +175,7 @@ impl Edit<'_> {
             Edit::HSet(_) | Edit::HIncrBy(_) | Edit::SAdd(_) | Edit::Remove(_)
                 if held.kind() != Kind::SortedSet && self.named_elements() == 1 =>
             {
-                let Aim::Name(name) = self.aim() else { return false };
+                let PrefetchHint::Name(name) = self.prefetch_hint() else { return false };
                 held.has(name);
                 true
             }

@@ -65,8 +65,8 @@ pub trait CollectionEdit<'a>: Opcodes + Bindings {
     fn fields(&self) -> Vec<&'a [u8]>;
 
     /// The elements that it touches first, for prefetching.
-    fn aim(&self) -> Aim<'a> {
-        Aim::Nothing
+    fn prefetch_hint(&self) -> PrefetchHint<'a> {
+        PrefetchHint::Nothing
     }
 
     /// [`Operation::downgrade`].
@@ -294,9 +294,9 @@ impl<'a> Edit<'a> {
         each_edit!(self, it => it.fields())
     }
 
-    /// [`CollectionEdit::aim`].
-    pub fn aim(&self) -> Aim<'a> {
-        each_edit!(self, it => it.aim())
+    /// [`CollectionEdit::hint`].
+    pub fn prefetch_hint(&self) -> PrefetchHint<'a> {
+        each_edit!(self, it => it.prefetch_hint())
     }
 
     /// [`CollectionEdit::scattered_elements`].

@@ -16,8 +16,8 @@ pub enum End {
 
 impl End {
     /// The elements at this end, for prefetching.
-    pub fn aim(self) -> Aim<'static> {
-        if self == End::Left { Aim::Front } else { Aim::Back }
+    pub fn prefetch_hint(self) -> PrefetchHint<'static> {
+        if self == End::Left { PrefetchHint::Front } else { PrefetchHint::Back }
     }
 }
 

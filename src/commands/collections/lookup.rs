@@ -102,8 +102,8 @@ impl<'a> CollectionQuery<'a> for Lookup<'a> {
         Some(vec![self.name])
     }
 
-    fn aim(&self) -> Aim<'a> {
-        Aim::Name(self.name)
+    fn prefetch_hint(&self) -> PrefetchHint<'a> {
+        PrefetchHint::Name(self.name)
     }
 }
 
@@ -212,8 +212,8 @@ impl<'a> CollectionQuery<'a> for Contains<'a> {
         Some(vec![self.name])
     }
 
-    fn aim(&self) -> Aim<'a> {
-        Aim::Name(self.name)
+    fn prefetch_hint(&self) -> PrefetchHint<'a> {
+        PrefetchHint::Name(self.name)
     }
 }
 

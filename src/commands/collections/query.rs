@@ -33,8 +33,8 @@ pub trait CollectionQuery<'a>: Opcodes + Bindings {
     }
 
     /// The elements that it touches first, for prefetching.
-    fn aim(&self) -> Aim<'a> {
-        Aim::Nothing
+    fn prefetch_hint(&self) -> PrefetchHint<'a> {
+        PrefetchHint::Nothing
     }
 
     /// [`Operation::downgrade`].
@@ -249,9 +249,9 @@ impl<'a> Query<'a> {
         QueryCollection { key, kind, query: self }.into()
     }
 
-    /// [`CollectionQuery::aim`].
-    pub fn aim(&self) -> Aim<'a> {
-        each_query!(self, it => it.aim())
+    /// [`CollectionQuery::hint`].
+    pub fn prefetch_hint(&self) -> PrefetchHint<'a> {
+        each_query!(self, it => it.prefetch_hint())
     }
 
     /// [`CollectionQuery::properties`].

@@ -89,7 +89,7 @@ impl<'a> CollectionEdit<'a> for Remove<'a> {
         self.names.clone()
     }
 
-    fn aim(&self) -> Aim<'a> {
-        self.names.first().map_or(Aim::Nothing, |name| Aim::Name(name))
+    fn prefetch_hint(&self) -> PrefetchHint<'a> {
+        self.names.first().map_or(PrefetchHint::Nothing, |name| PrefetchHint::Name(name))
     }
 }

@@ -68,8 +68,8 @@ impl<'a> CollectionEdit<'a> for HIncrBy<'a> {
         vec![self.field]
     }
 
-    fn aim(&self) -> Aim<'a> {
-        Aim::Name(self.field)
+    fn prefetch_hint(&self) -> PrefetchHint<'a> {
+        PrefetchHint::Name(self.field)
     }
 }
 

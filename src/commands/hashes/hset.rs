@@ -93,7 +93,7 @@ impl<'a> CollectionEdit<'a> for HSet<'a> {
         self.fields.iter().map(|&(field, _)| field).collect()
     }
 
-    fn aim(&self) -> Aim<'a> {
-        self.fields.first().map_or(Aim::Nothing, |&(field, _)| Aim::Name(field))
+    fn prefetch_hint(&self) -> PrefetchHint<'a> {
+        self.fields.first().map_or(PrefetchHint::Nothing, |&(field, _)| PrefetchHint::Name(field))
     }
 }

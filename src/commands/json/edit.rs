@@ -27,15 +27,15 @@ pub struct EditBudget {
     /// The memory for the matches and the changes of each path.
     working_memory: Headroom,
     /// The pages that each path may copy.
-    copy_room: Headroom,
+    copy_headroom: Headroom,
     /// The values that they have changed so far.
     matches: u64,
 }
 
 impl EditBudget {
     pub fn new(headroom: Headroom, working_memory: Headroom) -> EditBudget {
-        let (steps, copy_room) = (StepBudget::default(), Headroom::UNLIMITED);
-        EditBudget { steps, headroom, working_memory, copy_room, matches: 0 }
+        let (steps, copy_headroom) = (StepBudget::default(), Headroom::UNLIMITED);
+        EditBudget { steps, headroom, working_memory, copy_headroom, matches: 0 }
     }
 
     /// The budget of a write.
@@ -45,7 +45,7 @@ impl EditBudget {
 
     /// Call it before a path that may have many matches in the document at `key`.
     pub fn limit_copies(&mut self, keys: &mut impl Keyspace, key: &[u8]) {
-        self.copy_room.0 = self.copy_room.0.min(keys.copy_room(key).0);
+        self.copy_headroom.0 = self.copy_headroom.0.min(keys.copy_headroom(key).0);
     }
 
     /// Tells the store the work and the matches of the command's edits.
@@ -70,7 +70,7 @@ impl EditBudget {
         let (outcome, changes) = planned?;
         self.take_memory(changes.growth())?;
         let copied = (changes.len() * document.copied_per_element()).min(changes.len_after());
-        if copied as u64 > self.copy_room.0 {
+        if copied as u64 > self.copy_headroom.0 {
             return Err(Failure::OUT_OF_MEMORY.into());
         }
         // These changes are made. If they exhaust the budget, the next path of a JSON.MSET fails.

@@ -97,8 +97,8 @@ impl<'a> CollectionEdit<'a> for Push<'a> {
         Vec::new()
     }
 
-    fn aim(&self) -> Aim<'a> {
-        self.end.aim()
+    fn prefetch_hint(&self) -> PrefetchHint<'a> {
+        self.end.prefetch_hint()
     }
 }
 
@@ -179,7 +179,7 @@ impl<'a> CollectionEdit<'a> for Pop {
         Vec::new()
     }
 
-    fn aim(&self) -> Aim<'a> {
-        self.end.aim()
+    fn prefetch_hint(&self) -> PrefetchHint<'a> {
+        self.end.prefetch_hint()
     }
 }

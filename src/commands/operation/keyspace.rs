@@ -186,7 +186,7 @@ pub trait Keyspace: Records {
     fn admit_copy(&mut self, key: &[u8], elements: usize) -> Result<(), Failure>;
 
     /// The bytes of a key's value that a change may copy, if it has yet to find its elements.
-    fn copy_room(&mut self, key: &[u8]) -> Headroom;
+    fn copy_headroom(&mut self, key: &[u8]) -> Headroom;
 
     /// A record that shares the value of `held`. With `is_copy` the old record stays too.
     fn share(

@@ -71,8 +71,8 @@ impl<'a> CollectionEdit<'a> for SAdd<'a> {
         Vec::new()
     }
 
-    fn aim(&self) -> Aim<'a> {
-        self.members.first().copied().map_or(Aim::Nothing, Aim::Name)
+    fn prefetch_hint(&self) -> PrefetchHint<'a> {
+        self.members.first().copied().map_or(PrefetchHint::Nothing, PrefetchHint::Name)
     }
 }
 

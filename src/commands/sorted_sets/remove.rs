@@ -100,8 +100,8 @@ impl<'a> CollectionEdit<'a> for ZPop {
         Vec::new()
     }
 
-    fn aim(&self) -> Aim<'a> {
-        self.end.aim()
+    fn prefetch_hint(&self) -> PrefetchHint<'a> {
+        self.end.prefetch_hint()
     }
 }
 

@@ -195,7 +195,9 @@ impl<'a> CollectionEdit<'a> for ZAdd<'a> {
         Vec::new()
     }
 
-    fn aim(&self) -> Aim<'a> {
-        self.members.first().map_or(Aim::Nothing, |&(score, name)| Aim::Scored(name, score))
+    fn prefetch_hint(&self) -> PrefetchHint<'a> {
+        self.members
+            .first()
+            .map_or(PrefetchHint::Nothing, |&(score, name)| PrefetchHint::Scored(name, score))
     }
 }

@@ -176,10 +176,10 @@ impl<'a> CollectionQuery<'a> for ZRange<'a> {
         Ok(found.share(ranks.unwrap_or_default(), self.shown, self.selection.is_reversed))
     }
 
-    fn aim(&self) -> Aim<'a> {
+    fn prefetch_hint(&self) -> PrefetchHint<'a> {
         match self.selection.range {
-            MemberRange::Scores((min, _), _) => Aim::Score(min),
-            MemberRange::Ranks(..) | MemberRange::Names(..) => Aim::Nothing,
+            MemberRange::Scores((min, _), _) => PrefetchHint::Score(min),
+            MemberRange::Ranks(..) | MemberRange::Names(..) => PrefetchHint::Nothing,
         }
     }
 }

@@ -209,8 +209,8 @@ impl<'a> CollectionEdit<'a> for SeriesEdit<'a> {
         Vec::new()
     }
 
-    fn aim(&self) -> Aim<'a> {
-        Aim::Front
+    fn prefetch_hint(&self) -> PrefetchHint<'a> {
+        PrefetchHint::Front
     }
 }
 

@@ -71,7 +71,8 @@ impl ChangedKeys {
 
     /// Each key once, in the order of slots and names.
     pub fn sorted(&self) -> Vec<ChangedKey> {
-        let (mut keys, mut offset) = (Vec::new(), 0);
+        let mut keys = Vec::new();
+        let mut offset = 0;
         let end = u32::try_from(self.names.len()).expect("the list is bounded");
         while offset < end {
             let name = self.name(ChangedKey { slot: 0, offset });

@@ -8,7 +8,7 @@ pub(crate) enum CopyLimit {
     None,
     /// In a dry run: the bytes that the current write may copy.
     Bytes(u64),
-    /// The same bytes below feature level 9. Older programs judge a write after it has run, so only
+    /// That bound below feature level 9. Older programs judge a write after it has run, so only
     /// one that they certainly refuse is refused earlier.
     Compatible(u64),
     /// In an optimistic transaction that has touched values of this weight.
@@ -19,7 +19,7 @@ pub(crate) enum CopyLimit {
 #[derive(Default)]
 pub(crate) struct CopyAccount {
     pub limit: CopyLimit,
-    /// True if the current write has got less room than it might need.
+    /// True if the current write has got less memory than it might need.
     pub is_short: bool,
     /// An upper bound of the bytes that were copied so far, …
     pub estimate: u64,

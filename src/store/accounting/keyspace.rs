@@ -16,7 +16,7 @@ use super::tombstones::Tombstones;
 use super::totals::Totals;
 use crate::records::garbage::Garbage;
 
-/// What the totals of the whole state do not say about its databases. Empty as long as only
+/// The totals and floors of single databases. Empty as long as only
 /// database 0 is used, whose totals are the whole less those of the others.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct PerDatabase {
@@ -56,7 +56,7 @@ pub(crate) struct Accounting {
     pub tombstones: Tombstones,
     pub huge: HugeValues,
     pub residency: ResidencyAccount,
-    /// See [`Writer::take_garbage`](crate::Writer::take_garbage).
+    /// Replaced values that another thread should free.
     pub garbage: Garbage,
     /// The weight of the collections that commands have built or copied from stored ones, less that
     /// of the large collections that the writer has freed itself since: see
@@ -98,7 +98,8 @@ impl Accounting {
     /// An accounting with the same totals, for writes that are thrown away. It lacks the order of
     /// the tombstones, which only a checkpoint needs.
     pub fn for_dry_run(&self) -> Accounting {
-        let (parts, unread) = (self.parts.clone(), self.unread.clone());
+        let parts = self.parts.clone();
+        let unread = self.unread.clone();
         Accounting {
             totals: self.totals,
             version: self.version,

@@ -87,7 +87,8 @@ impl ResidencyAccount {
 
     #[inline(never)]
     fn count_weighed(&mut self, record: &Record, delta: u64, sign: u64) {
-        let (key, paged) = (record.key(), record.paged_collection());
+        let key = record.key();
+        let paged = record.paged_collection();
         if record.block().is_some()
             || paged.is_some_and(|held| held.is_partly_cold())
             || Database::of(key) != Database::ZERO

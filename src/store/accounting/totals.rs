@@ -78,7 +78,8 @@ impl Totals {
 
     /// Removes a part of the records, whose totals these are.
     pub fn subtract(&mut self, part: &Totals) {
-        let (stats, less) = (&mut self.stats, part.stats);
+        let stats = &mut self.stats;
+        let less = part.stats;
         stats.keys -= less.keys;
         stats.bytes -= less.bytes;
         stats.tombstones -= less.tombstones;

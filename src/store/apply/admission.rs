@@ -94,7 +94,7 @@ impl Batch<'_> {
     /// The outcome of a command or a transaction for which there is no memory.
     #[cold]
     pub fn memory_refusal(&mut self, command: &Command<'_>) -> Outcome {
-        // The leader holds only a command that grows back until it has evicted.
+        // Retry only a command that adds data: the leader delays those until it has evicted keys.
         if self.limits.take_deferred() || self.awaits_eviction() && command.grows() {
             return self.send_back(command);
         }
@@ -115,7 +115,8 @@ impl Batch<'_> {
         if !self.limits.memory().is_set() {
             return true;
         }
-        let (flags, is_full) = (command.cost_flags(), self.capacity().is_full());
+        let flags = command.cost_flags();
+        let is_full = self.capacity().is_full();
         if !is_full && !flags.amplifies {
             return !self.limits.memory().is_tiered() || self.admits_loads(command, false);
         }
@@ -162,13 +163,13 @@ impl Batch<'_> {
 
     /// True if the encoded effects of scripts may run. With `allows_oom` only the hard limit holds.
     pub fn admits_effects(&self, commands: &[u8], allows_oom: bool) -> bool {
-        // Their first run has bounded their work.
+        // No budget of work applies: the scripts have met their own limit when they ran.
         !self.limits.memory().is_set()
             || self.admit_all(commands, allows_oom, false, self.as_applied(commands)).is_ok()
     }
 
     /// True if the effects of scripts fit so well that they need neither estimate nor dry run.
-    pub fn has_ample_room(&self, decoded: &[Command<'_>], encoded: &[u8]) -> bool {
+    pub fn obviously_fits(&self, decoded: &[Command<'_>], encoded: &[u8]) -> bool {
         // The work of an edit such as LREM needs no working memory.
         let is_plain = |command: &Command<'_>| {
             let flags = command.cost_flags();
@@ -243,7 +244,8 @@ impl Batch<'_> {
         if !self.level.rules().has_work_budgets {
             return false;
         }
-        let (mut estimate, mut budget) = (Estimate::new(self), WorkBudget::default());
+        let mut estimate = Estimate::new(self);
+        let mut budget = WorkBudget::default();
         let mut writes =
             Command::decode_all(commands).map_while(Result::ok).filter(Command::is_write);
         writes.any(|write| {
@@ -271,7 +273,7 @@ impl Batch<'_> {
     /// True if the growth and the copies of these encoded commands certainly fit.
     fn fits_by_estimate(&self, commands: &[u8], flags: CostFlags) -> bool {
         let growth = self.growth_of(commands, flags);
-        // While all data could be copied, no key needs a look.
+        // If a copy of all data would fit, the written keys need not be weighed.
         self.capacity().fits(growth.saturating_add(self.used()))
             || self.capacity().fits(growth.saturating_add(self.weight_of_written(commands)))
     }
@@ -279,7 +281,8 @@ impl Batch<'_> {
     /// The weight of the values that the writes among these encoded commands name, or reach by
     /// links. No transaction copies more.
     fn weight_of_written(&self, commands: &[u8]) -> u64 {
-        let (mut keys, mut linked) = (BTreeSet::new(), 0);
+        let mut keys = BTreeSet::new();
+        let mut linked = 0;
         for command in Command::decode_all(commands).map_while(Result::ok).filter(Command::is_write)
         {
             command.for_each_key(&mut |key| _ = keys.insert(key));

@@ -113,14 +113,15 @@ impl<'a> Batch<'a> {
     /// A transaction holds a command that cannot be decoded, or another transaction.
     #[inline]
     pub fn run(&mut self, command: &Command<'_>) -> Result<Option<Outcome>, Malformed> {
-        // A script is timed as a whole.
+        // The calls of a script are not timed one by one, and a dry run is not timed at all.
         let is_timed = self.purpose.is_apply() && command.is_timed();
         if is_timed { self.run_timed(command) } else { self.run_untimed(command) }
     }
 
     #[cold]
     fn run_timed(&mut self, command: &Command<'_>) -> Result<Option<Outcome>, Malformed> {
-        let (began, reported_before) = (self.store.timer.now(), self.reported);
+        let began = self.store.timer.now();
+        let reported_before = self.reported;
         let outcome = self.run_untimed(command);
         // The long commands of a transaction have reports of their own.
         let inner = self.reported.saturating_sub(reported_before);
@@ -133,6 +134,7 @@ impl<'a> Batch<'a> {
     }
 
     fn run_untimed(&mut self, command: &Command<'_>) -> Result<Option<Outcome>, Malformed> {
+        // A single group serves every key, so it refuses only after an earlier refusal.
         if (self.layout.is_some() || self.parts.is_interrupted())
             && let Some(refusal) = self.refusal(command)
         {
@@ -147,6 +149,7 @@ impl<'a> Batch<'a> {
             }
             return Ok(self.replies.are_wanted().then_some(self.unexecuted(command, refusal)));
         }
+        // The commands of a transaction share one part of the reply budget.
         if self.stage.is_none() {
             self.replies.begin_command(|| count_with_foreign(self.commands));
         }
@@ -169,6 +172,7 @@ impl<'a> Batch<'a> {
             Command::Merge(merge) => {
                 let version = merge.write.version();
                 self.merge(merge.write.clone());
+                // The commands after it have seen this write, so theirs must win against it.
                 self.accounting.rise_above(version);
                 return Ok(None);
             }
@@ -176,6 +180,7 @@ impl<'a> Batch<'a> {
                 self.parts.end();
                 return Ok(None);
             }
+            // A pipelined proposal must not overtake one that the log has lost or sent back.
             Command::After(after) => {
                 let may_follow = |own| self.store.is_complete(own, after.predecessor);
                 if !self.proposal.is_some_and(may_follow) {
@@ -204,7 +209,7 @@ impl<'a> Batch<'a> {
             Command::TsWrite(_) | Command::TsMAdd(_) if self.has_compacted_its_share() => {
                 self.send_back(command)
             }
-            // The commands of a transaction were judged with it.
+            // A transaction was checked as a whole, before its first command.
             _ if self.stage.is_none() && !self.admits(command) => self.memory_refusal(command),
             Command::Del(del) if self.layout.is_some() => self.delete_among_groups(command, del),
             command => {
@@ -220,7 +225,8 @@ impl<'a> Batch<'a> {
         if self.replies.is_budget_spent() && self.stage.is_some() {
             return ReplyBudget::DROPPED;
         }
-        // A script could catch an error, and log writes that depend on this node's disk.
+        // Only in an entry may a disk error become the reply. A script could catch that error, and
+        // then log writes that depend on this node's disk.
         let may_fail = self.store.has_cold() && self.purpose.is_apply();
         let outcome = if may_fail { self.read_cold(command) } else { command.read(self) };
         self.keep_outcome(outcome)
@@ -348,7 +354,8 @@ impl<'a> Batch<'a> {
         } else {
             self.accounting.add(record);
         }
-        let (now, of_fields) = (self.now(), self.time_of_fields());
+        let now = self.now();
+        let of_fields = self.time_of_fields();
         let mut old = base.filter(Record::has_value);
         if let Some(expired) = old.take_if(|old| !old.is_live_at(now, of_fields)) {
             let has_own_expiry = expired.deadline().is_some_and(|end| end < now);

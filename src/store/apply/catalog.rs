@@ -74,7 +74,8 @@ impl Batch<'_> {
         {
             return Err(Error::new("SKIPINITIALSCAN is not supported with several groups"));
         }
-        let (version, digest) = (self.accounting.version, catalog.digest());
+        let version = self.accounting.version;
+        let digest = catalog.digest();
         let mut cutoffs = change.cutoffs.as_deref().map_or_else(Cutoffs::default, Cutoffs::clone);
         cutoffs.0.push((self.store.log_id(), version));
         // A source sends a DEL for each document.

@@ -47,7 +47,8 @@ impl Pace {
 impl Batch<'_> {
     /// [`Keyspace::edit`].
     pub fn edit_collection(&mut self, key: &[u8], edit: &Edit<'_>) -> Ran {
-        let (mut held, time) = (self.find(key), self.time_of_fields());
+        let mut held = self.find(key);
+        let time = self.time_of_fields();
         let has_expired = |hash: CollectionRef<'_>| hash.has_expired(time.0);
         if held.as_ref().and_then(Record::timed_hash).is_some_and(has_expired)
             && edit.properties().kind == Kind::Hash
@@ -89,8 +90,8 @@ impl Batch<'_> {
         let edited = self.apply_edit(key, &mut collection, edit)?;
         if let Some(event) = self.announce(edit, &edited, collection.as_ref()) {
             let kept = held.as_ref().filter(|_| is_sweep(edit)).map(Record::version);
-            let (version, expiry) =
-                (kept.unwrap_or(self.version()), held.and_then(|it| it.deadline()));
+            let version = kept.unwrap_or(self.version());
+            let expiry = held.and_then(|it| it.deadline());
             self.put(event, Record::of_collection(version, key, collection, expiry));
         }
         Ok(edited.outcome)
@@ -133,10 +134,12 @@ impl Batch<'_> {
         collection: &mut Collection,
         edit: &Edit<'_>,
     ) -> Result<Edited, Failure> {
-        let (now, time_of_fields) = (self.now(), self.time_of_fields());
+        let now = self.now();
+        let time_of_fields = self.time_of_fields();
         let wants_outcome = self.replies.are_wanted();
         let count_before = self.stage.is_some().then(|| collection.as_ref().count());
-        let (memory, moved) = (&**self.store.working_memory(), self.moved.as_ref());
+        let memory = &**self.store.working_memory();
+        let moved = self.moved.as_ref();
         let propagated = self.purpose.changes_mut().and_then(Changes::propagated);
         let context =
             EditContext { key, now, time_of_fields, wants_outcome, memory, moved, propagated };
@@ -228,11 +231,12 @@ impl Batch<'_> {
     ) -> Ran {
         let position = self.stage.as_ref().map(|stage| stage.position(key));
         let place = if position.is_some() { 0 } else { slot_of(key) };
-        let (store, mut freed) = (self.store, Vec::new());
+        let store = self.store;
+        let mut freed = Vec::new();
         let mut slot = None;
         let is_copied = match pace {
             Pace::Short => false,
-            Pace::Bulk => self.stage.is_some() || self.has_room_for_copy(key),
+            Pace::Bulk => self.stage.is_some() || self.has_memory_for_copy(key),
             Pace::Loading => true,
         };
         let taken = match &mut self.stage {
@@ -290,7 +294,7 @@ impl Batch<'_> {
 
     /// True if the node has memory for a copy of each page of a key's value. Otherwise readers must
     /// wait for a bulk edit: LREM or ZREMRANGEBYRANK may touch all pages. The result is the same.
-    fn has_room_for_copy(&self, key: &[u8]) -> bool {
+    fn has_memory_for_copy(&self, key: &[u8]) -> bool {
         let memory = self.store.working_memory();
         let bytes = self.raw(key).map_or(0, |held| held.value_weight());
         let beyond_spare = bytes.saturating_sub(memory.spare());

@@ -28,10 +28,11 @@ impl Batch<'_> {
     /// weight. False if its earlier writes have used up the memory, however short each was.
     pub(crate) fn begin_measured_write(&mut self, weight: u64) -> bool {
         let copies = &mut self.accounting.copies;
-        (copies.limit, copies.is_short) = (CopyLimit::Measured(weight), false);
+        copies.limit = CopyLimit::Measured(weight);
+        copies.is_short = false;
         copies.estimate += COPY_PER_EDIT;
         copies.estimate - copies.measured_estimate <= SMALL_COPY_BYTES
-            || self.measured_room(weight, 1) > 0
+            || self.measured_copy_headroom(weight, 1) > 0
             // Workers must drain their queues however full the process is.
             || self.accounting.copies.estimate <= COPIES_MIN
     }
@@ -39,7 +40,7 @@ impl Batch<'_> {
     /// The bytes that an optimistic transaction may still copy. It waits for running snapshots if
     /// that is less than `wanted`.
     #[cold]
-    fn measured_room(&mut self, weight: u64, wanted: u64) -> u64 {
+    fn measured_copy_headroom(&mut self, weight: u64, wanted: u64) -> u64 {
         let measure = |batch: &mut Self| {
             let free = batch.store.working_memory().free_in_process() as u64;
             let copies = &mut batch.accounting.copies;
@@ -48,26 +49,26 @@ impl Batch<'_> {
             let copied = (copies.free_max - free).min(copies.estimate).min(weight);
             free.saturating_sub(copied) / 2
         };
-        let room = measure(self);
-        if room >= wanted {
-            return room;
+        let headroom = measure(self);
+        if headroom >= wanted {
+            return headroom;
         }
         self.wait_for_snapshots();
         measure(self)
     }
 
-    /// The room for a write that copies at most this many bytes.
-    fn room_for(&mut self, bytes_max: u64) -> Headroom {
-        let room = match self.accounting.copies.limit {
+    /// The headroom for a write that copies at most this many bytes.
+    fn headroom_for(&mut self, bytes_max: u64) -> Headroom {
+        let headroom = match self.accounting.copies.limit {
             CopyLimit::Bytes(bytes) if bytes_max > SMALL_COPY_BYTES => bytes,
             CopyLimit::Measured(weight) if bytes_max > SMALL_COPY_BYTES => {
-                self.measured_room(weight, bytes_max)
+                self.measured_copy_headroom(weight, bytes_max)
             }
             _ => u64::MAX,
         };
         self.accounting.copies.estimate += bytes_max;
-        self.accounting.copies.is_short |= room < bytes_max;
-        Headroom(room.max(SMALL_COPY_BYTES))
+        self.accounting.copies.is_short |= headroom < bytes_max;
+        Headroom(headroom.max(SMALL_COPY_BYTES))
     }
 
     /// True if a write may be refused for its copies.
@@ -80,28 +81,33 @@ impl Batch<'_> {
     pub(crate) fn admit_edit(&mut self, held: &Record, edit: &Edit<'_>) -> Result<(), Failure> {
         let Some(collection) = held.collection() else { return Ok(()) };
         let bytes_max = copied_bytes(held, edit.scattered_elements(collection));
-        let mut room = match self.accounting.copies.limit {
+        let mut headroom = match self.accounting.copies.limit {
             CopyLimit::Compatible(bytes) if is_certain_removal(edit) => {
                 Headroom(bytes.max(SMALL_COPY_BYTES).saturating_add(ROUNDING_BYTES))
             }
-            _ => self.room_for(bytes_max),
+            _ => self.headroom_for(bytes_max),
         };
-        if bytes_max <= room.0 {
+        if bytes_max <= headroom.0 {
             return Ok(());
         }
         // Only now is a search worth its time: LREM may find nothing, and SPOP may leave nothing.
         let Removal { count, len } = edit.removal(collection);
         let rest = collection.kind().weight_bound(collection.len().saturating_sub(len) as u64);
-        room.take(copied_bytes(held, Some(count.max(edit.named_elements()))).min(rest))
+        headroom.take(copied_bytes(held, Some(count.max(edit.named_elements()))).min(rest))
     }
 
-    /// The bytes that a change of this many elements of a key copies at most, and the room for it.
-    pub(crate) fn copy_and_room(&mut self, key: &[u8], elements: Option<usize>) -> (u64, Headroom) {
+    /// The bytes that a change of this many elements of a key copies at most, and the headroom for
+    /// it.
+    pub(crate) fn copy_and_headroom(
+        &mut self,
+        key: &[u8],
+        elements: Option<usize>,
+    ) -> (u64, Headroom) {
         if !self.limits_copies() {
             return (0, Headroom::UNLIMITED);
         }
         let bytes = self.see(key, |held| held.map_or(0, |held| copied_bytes(held, elements)));
-        (bytes, self.room_for(bytes))
+        (bytes, self.headroom_for(bytes))
     }
 }
 

@@ -29,10 +29,12 @@ impl Batch<'_> {
         let mut batch = Batch::new(self.store, &mut accounting, Purpose::DryRun);
         // Only a rehearsal has a stage here.
         batch.stage = Some(self.stage.clone().unwrap_or_default());
-        (batch.throttle, batch.level) = (self.throttle, self.level);
+        batch.throttle = self.throttle;
+        batch.level = self.level;
         // Above the limit, a script that deletes a job may still add less than it has freed.
         let mut limit = self.used() + self.capacity().free();
-        let (mut staged, mut budget) = (Staged::default(), WorkBudget::default());
+        let mut staged = Staged::default();
+        let mut budget = WorkBudget::default();
         for command in commands {
             let before = batch.used();
             // The values that a transaction replaces stay in memory until its end.
@@ -53,7 +55,8 @@ impl Batch<'_> {
                         budget.admit(&command)?;
                     }
                     let may_grow = Estimate::new(&batch).next(&command).growth > 0;
-                    (batch.accounting.rewritten, batch.accounting.unnamed_bytes) = (0, 0);
+                    batch.accounting.rewritten = 0;
+                    batch.accounting.unnamed_bytes = 0;
                     let copies_max = limit.saturating_sub(self.used()).max(COPIES_MIN);
                     let left = copies_max.saturating_sub(staged.bytes_beside(&command));
                     batch.accounting.copies.limit = if self.level.rules().has_work_budgets {
@@ -122,7 +125,8 @@ impl<'c> Staged<'c> {
     /// Counts the values that a command has just written in `dry_run`. `real` has not changed.
     fn follow(&mut self, command: &Command<'c>, real: &Batch<'_>, dry_run: &Batch<'_>) {
         let footprint = command.footprint();
-        let (computed, mut changed) = (footprint.destination, footprint.elements as u64);
+        let computed = footprint.destination;
+        let mut changed = footprint.elements as u64;
         // Older programs go by the footprint alone, and all replicas must refuse the same writes.
         if real.level.rules().has_work_budgets {
             changed = changed.max(dry_run.accounting.rewritten);

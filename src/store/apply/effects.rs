@@ -17,7 +17,7 @@ pub(crate) const SHORT_EFFECTS_BYTES: usize = 128 << 10;
 /// About the length of a script's encoded command.
 const EFFECT_BYTES: usize = 32;
 
-/// The stage of a round of scripts begins with room for up to this many keys.
+/// The stage of a round of scripts preallocates up to this many keys.
 pub(crate) const STAGE_KEYS: usize = 200;
 
 impl Batch<'_> {
@@ -32,7 +32,7 @@ impl Batch<'_> {
             && !self.store.deletions.was_deleted_since(key, state)
     }
 
-    /// Does what scripts have left in the log.
+    /// Applies a command that a script has logged.
     pub fn scripted(&mut self, scripted: &Scripted<'_>) -> Result<Outcome, Malformed> {
         match scripted {
             Scripted::Effects { .. } if self.stage.is_some() => {
@@ -48,8 +48,9 @@ impl Batch<'_> {
                 self.free_garbage_if_short();
                 let short = decode_short(commands)?;
                 let allows_oom = libraries.as_ref().is_some_and(|it| it.allows_oom);
-                let has_room = short.as_ref().is_some_and(|it| self.has_ample_room(it, commands));
-                if !has_room && !self.admits_effects(commands, allows_oom) {
+                let obviously_fits =
+                    short.as_ref().is_some_and(|it| self.obviously_fits(it, commands));
+                if !obviously_fits && !self.admits_effects(commands, allows_oom) {
                     return Ok(self.effects_refusal(commands));
                 }
                 let write_keys = |batch: &mut Self| batch.run_effects(commands, short);
@@ -67,7 +68,8 @@ impl Batch<'_> {
             Scripted::Returned => return Ok(Outcome::Nil),
             &Scripted::Publish { is_sharded, channel, message }
             | &Scripted::Relay { is_sharded, channel, message } => {
-                let (channel, message) = (channel.into(), message.into());
+                let channel = channel.into();
+                let message = message.into();
                 let is_relayed = matches!(scripted, Scripted::Relay { .. });
                 if let Some(changes) = self.purpose.changes_mut() {
                     let publication = Publication { is_sharded, channel, message };

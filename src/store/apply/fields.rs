@@ -50,10 +50,12 @@ impl Batch<'_> {
     fn remove_expired(&mut self, key: &[u8], mut named: Vec<&[u8]>, others: usize) {
         let time = self.time_of_fields();
         let held = self.live(key).filter(|held| held.has_expired_fields(time));
-        let (held, time) = (held.map(|held| self.resident(held)), time.0);
+        let held = held.map(|held| self.resident(held));
+        let time = time.0;
         let Some(hash) = held.as_ref().and_then(Record::timed_hash) else { return };
         named.retain(|name| hash.is_expired(name, time));
-        let (mut names, mut bytes): (Vec<_>, _) = (named.into_iter().map(Cow::from).collect(), 0);
+        let mut names: Vec<_> = named.into_iter().map(Cow::from).collect();
+        let mut bytes = 0;
         for (name, deadline) in hash.deadlines_from(0).take(others) {
             if deadline >= time || bytes > BYTES_MAX {
                 break;
@@ -69,7 +71,7 @@ impl Batch<'_> {
                 self.store.counters.count_expired_fields(names.len() as u64);
             }
             let sweep = FieldEdit::new(names, Expiry::Keep, FieldAction::Sweep);
-            // In a script it is no reason to log the command: no reader sees a change.
+            // Removing expired fields changes nothing visible, so a script needs no entry for it.
             let writes = self.writes;
             self.edit_found(key, held, &sweep.into()).expect("a sweep of a hash cannot fail");
             self.writes = writes;

@@ -47,7 +47,7 @@ pub(crate) struct Following {
     source: RwLock<Option<Arc<Source>>>,
     /// True if there is a source. It is all that the writer reads if there is none.
     is_set: AtomicBool,
-    /// See [`Store::copy_revision`].
+    /// Counts the beginnings and ends of full copies, so it is odd during one.
     copy_revision: AtomicU64,
 }
 
@@ -206,7 +206,8 @@ impl Batch<'_> {
             // A promoted replica of the former source continues its stream.
             Some(it) => (it.progress, it.behind_since, it.full_copies),
         };
-        let (host, status) = (host.to_owned(), LinkStatus::Up);
+        let host = host.to_owned();
+        let status = LinkStatus::Up;
         let source = Source { host, port, link: 0, status, progress, behind_since, full_copies };
         self.set_status(source, LinkStatus::connecting());
         Outcome::Done
@@ -318,9 +319,9 @@ impl Batch<'_> {
                 (_, outcome) => outcome,
             };
             // This cluster lacks the indexes that are older than its copy, or has them by hand.
-            let is_moot = matches!(&outcome, Outcome::Error(text)
+            let is_harmless = matches!(&outcome, Outcome::Error(text)
                 if str::from_utf8(text).is_ok_and(Catalog::is_moot));
-            if matches!(outcome, Outcome::Failed(_) | Outcome::Error(_)) && !is_moot {
+            if matches!(outcome, Outcome::Failed(_) | Outcome::Error(_)) && !is_harmless {
                 first_failure.get_or_insert_with(|| describe_failure(&command, outcome));
             }
         }

@@ -173,12 +173,12 @@ impl Keyspace for Batch<'_> {
     }
 
     fn admit_copy(&mut self, key: &[u8], elements: usize) -> Result<(), Failure> {
-        let (bytes, mut room) = self.copy_and_room(key, Some(elements));
-        room.take(bytes)
+        let (bytes, mut headroom) = self.copy_and_headroom(key, Some(elements));
+        headroom.take(bytes)
     }
 
-    fn copy_room(&mut self, key: &[u8]) -> Headroom {
-        self.copy_and_room(key, None).1
+    fn copy_headroom(&mut self, key: &[u8]) -> Headroom {
+        self.copy_and_headroom(key, None).1
     }
 
     fn write_headroom(&self) -> Headroom {
@@ -247,14 +247,12 @@ impl Batch<'_> {
 
     /// The store with the writes of the transaction that runs, for walks over its names.
     pub(crate) fn view(&self) -> View<'_> {
-        let (stage, is_newest) = (
-            self.stage.as_deref(),
-            matches!(self.purpose, Purpose::Evaluate { lists_overlay: true }),
-        );
+        let stage = self.stage.as_deref();
+        let is_newest = matches!(self.purpose, Purpose::Evaluate { lists_overlay: true });
         View { stage, is_newest, ..self.store.applied_view(self.now()) }
     }
 
-    /// The same record, with a long value in chunks, so that its copies share them. It also takes
+    /// Cuts a long string into chunks, so that its copies share them. The result also takes
     /// the record's place: the next copy must not have to make chunks again.
     fn in_chunks(&mut self, held: Record) -> Record {
         let is_long = held.content().is_some_and(|value| value.len() >= CHUNKED_LEN_MIN);

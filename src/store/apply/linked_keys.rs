@@ -24,7 +24,8 @@ impl Batch<'_> {
     /// True if the samples of a transaction may spend its budget of work, which only a dry run can
     /// tell. Most transactions only append, and need none.
     pub(crate) fn may_recompute_long(&self, commands: &[u8]) -> bool {
-        let (mut appends, mut samples) = (BTreeMap::<Vec<u8>, Appends>::new(), 0);
+        let mut appends = BTreeMap::<Vec<u8>, Appends>::new();
+        let mut samples = 0;
         Command::decode_all(commands).map_while(Result::ok).any(|command| {
             // After these, a key may have other rules than it has now.
             let mut is_unbounded = command.imports_links(true)
@@ -117,7 +118,8 @@ impl Batch<'_> {
         };
         // The records before the transaction show every key that it can reach, unless it brings
         // links from elsewhere. RENAME and new rules only connect keys that it names.
-        let (mut has_series, mut has_unknown_links) = (false, false);
+        let mut has_series = false;
+        let mut has_unknown_links = false;
         Command::decode_all(exec.commands).flatten().any(|inner| {
             if inner.follows_links() {
                 let has_all_keys = || {
@@ -150,14 +152,16 @@ impl Store {
 impl View<'_> {
     /// [`Records::read_linked`]: the steps run on records of one point in time, without a lock.
     pub(crate) fn read_captured(&self, command: &Command<'_>) -> Ran {
-        let (mut named, mut linked) = (Vec::new(), Vec::<Vec<u8>>::new());
+        let mut named = Vec::new();
+        let mut linked = Vec::<Vec<u8>>::new();
         command.for_each_key(&mut |key| named.push(key));
         // While these exist, a stub is loaded only once.
         let mut values = Vec::new();
         // The second pass is the last one, unless a rule or a name has just changed.
         let stage = loop {
             let keys = Vec::from_iter(named.iter().copied().chain(linked.iter().map(|it| &it[..])));
-            let (mut found, mut stage) = (Vec::new(), Box::new(Stage::cleared()));
+            let mut found = Vec::new();
+            let mut stage = Box::new(Stage::cleared());
             self.see_all_stored(&keys, |held| found.extend(held.cloned()));
             for mut record in found {
                 if record.is_stub() && may_have_links(&record) {
@@ -179,7 +183,8 @@ impl View<'_> {
         let mut accounting = Accounting::default();
         let mut batch =
             Batch::new(self.store, &mut accounting, Purpose::Evaluate { lists_overlay: false });
-        (batch.stage, batch.headroom) = (Some(stage), self.headroom());
+        batch.stage = Some(stage);
+        batch.headroom = self.headroom();
         batch.read_linked(command)
     }
 }

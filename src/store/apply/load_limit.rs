@@ -50,7 +50,8 @@ impl Batch<'_> {
 
     /// The loads of the writes among these encoded commands.
     pub(crate) fn loads_of_all(&self, commands: &[u8]) -> LoadBytes {
-        let (mut sum, mut seen) = (LoadBytes::default(), Map::default());
+        let mut sum = LoadBytes::default();
+        let mut seen = Map::default();
         for command in Command::decode_all(commands).map_while(Result::ok) {
             self.add_loads(&command, Some(&mut seen), &mut sum);
         }

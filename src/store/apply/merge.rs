@@ -27,15 +27,16 @@ impl Batch<'_> {
 
     /// Merges a write although its key may be locked.
     pub fn merge_now(&mut self, record: Record) -> Merged {
-        let (key, version) = (record.key(), record.version());
+        let key = record.key();
+        let version = record.version();
         self.accounting.observe(version);
         // While the cluster follows a source, only that writes.
-        let (place, is_astray) =
-            (slot_of(key), self.is_astray(&record) || self.store.is_following());
+        let place = slot_of(key);
+        let is_misrouted = self.is_misrouted(&record) || self.store.is_following();
         let mut slot = self.store.slots[place].write();
         let held = slot.base.get(key).map(Record::version);
         // Last writer wins: an older write, or a second copy of this one, changes nothing.
-        if is_astray
+        if is_misrouted
             || version <= held.unwrap_or_else(|| self.accounting.floor_of(database_of(place)))
         {
             // The log has now ordered this write, so the overlay need not keep it or older ones.

@@ -54,7 +54,8 @@ impl Batch<'_> {
         held: &Record,
         elements: Option<usize>,
     ) -> Option<OversizedCopy> {
-        let (memory, weight) = (self.store.working_memory(), held.value_weight());
+        let memory = self.store.working_memory();
+        let weight = held.value_weight();
         let (bytes, copy) = match elements {
             // Memory stays free for a copy of the longest element (`accounting/huge_values.rs`).
             Some(0 | 1) => return None,
@@ -101,7 +102,8 @@ impl Batch<'_> {
 
     fn wait_for_readers(&self, key: &[u8]) {
         let (Some(throttle), Some(held)) = (self.throttle, self.raw(key)) else { return };
-        let (store, bytes) = (self.store, held.value_weight());
+        let store = self.store;
+        let bytes = held.value_weight();
         // An index keeps its documents however long the writer waits.
         let may_be_indexed = held.key_type() == Some(KeyType::Object(Kind::Hash.into()))
             && self.purpose.changes().is_some_and(|changes| changes.indexes.is_active());

@@ -23,7 +23,8 @@ impl Scratch {
     /// An empty keyspace at this time.
     pub fn new(time: UnixTime) -> Scratch {
         let mut accounting = Accounting::default();
-        (accounting.totals.time, accounting.version) = (time, Version::at(time));
+        accounting.totals.time = time;
+        accounting.version = Version::at(time);
         Scratch { stage: Box::new(Stage::cleared()), accounting }
     }
 

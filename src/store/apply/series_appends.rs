@@ -26,7 +26,8 @@ impl Batch<'_> {
         if count > SAMPLES_MAX || self.limits_copies() {
             return None;
         }
-        let (store, order) = (self.store, LockOrder::of(madd.runs.iter().map(|run| run.0)));
+        let store = self.store;
+        let order = LockOrder::of(madd.runs.iter().map(|run| run.0));
         // Atomic for every reader: all locks are held before the first series changes.
         let mut slots: Vec<_> = order.slots.iter().map(|&slot| store.slots[slot].write()).collect();
         for ((key, packed), &place) in madd.each_run().zip(&order.places) {
@@ -114,7 +115,8 @@ impl Batch<'_> {
         {
             return Edited::new("ts.add", Outcome::Integer(only.timestamp.cast_signed()));
         }
-        let (edit, before) = (Edit::from(madd.edit(packed)), rows.as_ref().count());
+        let edit = Edit::from(madd.edit(packed));
+        let before = rows.as_ref().count();
         let edited = self.apply_edit(key, rows, &edit);
         let edited = edited.unwrap_or_else(|failure| Edited::nothing(Outcome::Failed(failure)));
         let work = edited.work + edit.work(before, rows.as_ref().count());

@@ -30,7 +30,8 @@ impl Batch<'_> {
             return Err(Malformed("transaction within a transaction"));
         }
         Ok(match self.are_as_watched(&exec.watched) {
-            // Its session gets the states with the answer to the WATCH, and sends it again.
+            // The log lacks the pipelined WATCH. The session sends the EXEC again, with the states
+            // from the reply to that WATCH.
             None => self.send_back(command),
             Some(false) => Outcome::Nil,
             Some(true) if self.limits.has_loaded_its_share() => self.send_back(command),
@@ -51,7 +52,7 @@ impl Batch<'_> {
         })
     }
 
-    /// Runs the commands of a transaction as one moment for every reader.
+    /// Runs the commands of a transaction atomically for every reader.
     fn transaction(&mut self, commands: &[u8]) -> Result<Outcome, Malformed> {
         if self.level.rules().has_drained_groups
             && let Some(refusal) = self.store.flush_refusal(commands)
@@ -66,7 +67,8 @@ impl Batch<'_> {
         // Earlier commands of the entry have left their work here.
         self.work.set(0);
         self.atomically(|batch| {
-            let (mut outcomes, mut budget) = (Vec::new(), WorkBudget::default());
+            let mut outcomes = Vec::new();
+            let mut budget = WorkBudget::default();
             for command in Command::decode_all(commands) {
                 let command = command?;
                 match budget.admit(&command) {
@@ -102,7 +104,7 @@ impl Batch<'_> {
             let records: Vec<Record> = records.iter().map(|(_, record)| record.clone()).collect();
             self.empty_slots(&cleared, &records)
         };
-        // The accounting has them already.
+        // The accounting has counted each record when it was staged.
         for ((slot, record), replaced) in records.iter().zip(replaced) {
             self.supersede(replaced.overlay, !record.has_value());
             self.store.due.note(*slot, record.first_deadline());
@@ -144,7 +146,7 @@ impl Store {
     /// floors, and puts `records`. Returns the old bases of each database, and what the records
     /// have replaced.
     ///
-    /// To all readers but KEYS and SCAN it is one moment: every lock is held from before the first
+    /// To all readers but KEYS and SCAN it is atomic: every lock is held from before the first
     /// slot changes until `publish` has run. A lock over the whole store would do as well, but
     /// every reader would pay for it all the time.
     pub(crate) fn replace_all(
@@ -155,7 +157,8 @@ impl Store {
         records: &[Record],
         publish: impl FnOnce(),
     ) -> (Vec<Vec<Base>>, Vec<Replaced>) {
-        let (mut old, mut forgotten) = (Vec::new(), Vec::new());
+        let mut old = Vec::new();
+        let mut forgotten = Vec::new();
         let mut order = Vec::with_capacity(databases.len() * SLOTS + records.len());
         databases.iter().for_each(|database| order.extend(slots_of(*database)));
         order.extend(records.iter().map(|record| slot_of(record.key())));
@@ -196,7 +199,7 @@ impl Store {
         (old, replaced)
     }
 
-    /// Puts records into their slots in one moment; returns what they have replaced.
+    /// Puts records into their slots atomically; returns what they have replaced.
     pub(crate) fn put_all(&self, records: &[Record]) -> Vec<Replaced> {
         let order = LockOrder::of(records.iter().map(Record::key));
         let mut replaced = Vec::with_capacity(records.len());

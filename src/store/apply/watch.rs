@@ -9,7 +9,8 @@ impl Batch<'_> {
     /// The states of keys at this position of the entry.
     #[cold]
     pub fn watch(&mut self, watch: &Watch<'_>) -> Outcome {
-        let (latest, now) = (self.accounting.version, self.accounting.time());
+        let latest = self.accounting.version;
+        let now = self.accounting.time();
         let state = |key: &&[u8]| match self.raw(key).filter(|record| record.is_live(now)) {
             Some(hash) if hash.has_expired_fields(now) => KeyState::of(&self.resident(hash), now),
             Some(record) => KeyState::of(&record, now),

@@ -97,7 +97,8 @@ byte_form!(struct Handover { slots, epoch, from });
 impl Handover {
     /// True if this departure has happened before an arrival of one of its slots.
     pub fn precedes(&self, arrival: &Handover) -> bool {
-        let (own, other) = (self.slots, arrival.slots);
+        let own = self.slots;
+        let other = arrival.slots;
         own.first <= other.last && other.first <= own.last && self.epoch <= arrival.epoch
     }
 }
@@ -117,7 +118,7 @@ impl Change {
         }
     }
 
-    /// The text that the key has now.
+    /// The string that the key has now.
     pub fn text(&self) -> Option<&Value> {
         self.value.as_ref().filter(|value| value.object().is_none())
     }
@@ -164,7 +165,8 @@ impl Change {
 
     /// Gives the value back, and the record that the key shares with it.
     fn strip(&mut self) {
-        (self.value, self.edits) = (None, None);
+        self.value = None;
+        self.edits = None;
         self.key = Key::from(&self.key[..]);
     }
 }
@@ -205,7 +207,7 @@ pub(crate) struct Changes {
     edits: Vec<u8>,
     /// True if the process has no memory for the edits of this entry.
     lacks_memory: bool,
-    /// See [`Writer::hidden`](crate::Writer::hidden).
+    /// The keys whose eventual writes the entry has deleted before the log had them.
     pub hidden: Vec<Key>,
     /// See [`Writer::published`](crate::Writer::published).
     pub published: Vec<Publication>,
@@ -215,11 +217,11 @@ pub(crate) struct Changes {
     /// True if [`Writer::audit_installs`](crate::Writer::audit_installs) was called.
     pub audits_installs: bool,
     pub want_filled: bool,
-    /// See [`Writer::filled`](crate::Writer::filled).
+    /// The changed collections for which blocked clients may wait.
     pub filled: Vec<Key>,
-    /// See [`Writer::pop_attempts`](crate::Writer::pop_attempts).
+    /// The pops of the entry, also those that have found nothing.
     pub pop_attempts: Vec<PopAttempt>,
-    /// See [`Writer::has_cleared`](crate::Writer::has_cleared).
+    /// True if the entry has flushed a database, or a snapshot has replaced all.
     pub has_cleared: bool,
     pub mass_deletions: Vec<MassDeletion>,
     pub indexes: Feeder,
@@ -351,7 +353,8 @@ impl Changes {
         match event {
             _ if record.has_value() => {
                 let change = Change::new(self.index, event, key);
-                let (deadline, is_new) = (record.deadline(), !existed);
+                let deadline = record.deadline();
+                let is_new = !existed;
                 let has_new_type = existed && former != record.key_type();
                 self.add(Change { value, edits, deadline, is_new, has_new_type, ..change });
             }
@@ -467,7 +470,10 @@ impl Changes {
         self.published.clear();
         self.published_after.clear();
         self.lacks_memory = false;
-        (self.index, self.bytes, self.are_bare, self.has_cleared) = (index, 0, false, false);
+        self.index = index;
+        self.bytes = 0;
+        self.are_bare = false;
+        self.has_cleared = false;
     }
 
     /// Notes that a key, or all of them, are gone.
@@ -476,7 +482,8 @@ impl Changes {
     }
 
     fn add(&mut self, mut change: Change) {
-        let (before, added) = (self.bytes, change.bytes());
+        let before = self.bytes;
+        let added = change.bytes();
         self.bytes += added;
         if self.are_bare {
             change.strip();

@@ -6,7 +6,7 @@ use nodesync_base::types::{Awaited, NodeId, Outcome};
 /// What one pop has found at one of its keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PopAttempt {
-    /// See [`Awaited::queue`].
+    /// The [queue](Awaited::queue) in which the client would wait.
     pub queue: u32,
     /// If another group has forwarded the pop: the id of its log, and its node.
     pub caller: Option<(u64, NodeId)>,

@@ -105,7 +105,8 @@ impl Arrived {
 
     /// Takes a record out of the copy, and returns it with this patch.
     fn patched(&mut self, patch: &mut Reader<'_>) -> Result<Record, Malformed> {
-        let (key, deadline) = (patch.bytes("key")?, ByteForm::take(patch)?);
+        let key = patch.bytes("key")?;
+        let deadline = ByteForm::take(patch)?;
         // Without the old record no page is shared, so the patch changes them in place.
         let old = self.remove(key).map(Record::loaded);
         let old = old.and_then(|old| Some((old.version(), old.collection()?.to_owned())));
@@ -154,7 +155,8 @@ impl Arrived {
         level: Level,
         mut put: impl FnMut(&[u8]) -> Result<(), E>,
     ) -> Result<(), E> {
-        let (nothing, time) = (SlotCopy::default(), UnixTime::default());
+        let nothing = SlotCopy::default();
+        let time = UnixTime::default();
         let mut records = self.copy.changes_since(&nothing, time);
         records.extend(self.copy.tombstones_since(&nothing, time));
         // A restored group begins at the first level, but no length field holds more than 4 GiB.

@@ -97,7 +97,7 @@ impl SlotCopy {
         (SlotRange { last, ..slots }, weights.range(..=last).map(|(_, weight)| weight).sum())
     }
 
-    /// The same copy for a long move, during which the store must be able to free its values.
+    /// Prepares the copy for a long move, during which the store must be able to free its values.
     pub fn for_long_hold(mut self) -> SlotCopy {
         for map in self.0.values_mut() {
             *map = map.iter().map(Record::for_long_hold).collect();
@@ -180,7 +180,9 @@ impl Store {
     /// About the memory of the keys in the first of these slots, at least in one. It visits a
     /// bounded number of records, and estimates a larger slot from a sample.
     pub fn memory_by_slot(&self, slots: SlotRange) -> Vec<u64> {
-        let (databases, mut visited, mut memory) = (self.slots.used_databases(), 0, Vec::new());
+        let databases = self.slots.used_databases();
+        let mut visited = 0;
+        let mut memory = Vec::new();
         for slot in slots.slots() {
             let mut bytes = 0;
             for database in &databases {

@@ -118,19 +118,22 @@ impl CopyReader {
     }
 
     fn encode_body(&self, put: &mut dyn FnMut(&[u8])) {
-        let (mut number, mut offset) = (0, 0);
+        let mut number = 0;
+        let mut offset = 0;
         while offset < self.body_len {
             // `put` may wait for a disk, so it runs without the lock.
             let piece = self.body.lock().pieces.get(number).cloned();
             let Some(piece) = piece else { return self.encode_decoded(offset, put) };
             put(&piece);
-            (number, offset) = (number + 1, offset + piece.len());
+            number = number + 1;
+            offset = offset + piece.len();
         }
     }
 
     /// Calls `put` with the body from `offset` on, after a clone has decoded it.
     fn encode_decoded(&self, offset: usize, put: &mut dyn FnMut(&[u8])) {
-        let (mut skipped, mut wanted) = (offset, self.body_len - offset);
+        let mut skipped = offset;
+        let mut wanted = self.body_len - offset;
         let record = self.body.lock().decoded.clone();
         // The bytes were malformed. Other garbage of their length takes their place.
         let Some(record) = record else { return (0..wanted).for_each(|_| put(&[u8::MAX])) };

@@ -78,7 +78,10 @@ impl CopyStream {
                 self.digests.note(stub, sent);
             }
         }
-        (self.copy, self.time, self.level, self.patch_bytes) = (copy, time, destination, 0);
+        self.copy = copy;
+        self.time = time;
+        self.level = destination;
+        self.patch_bytes = 0;
     }
 
     /// The digest of the keys that exist at `time`, whatever their versions. The pass must have
@@ -231,7 +234,8 @@ pub(super) fn encode_in_patches(record: &Record, len: usize, put: &mut dyn FnMut
         return encode_record(&record, put);
     };
     encode_record(&Record::of_collection(record.version(), record.key(), seed, None), put);
-    let (mut patch, mut has_ended) = (Vec::new(), false);
+    let mut patch = Vec::new();
+    let mut has_ended = false;
     while !has_ended {
         patch.clear();
         has_ended = put_patch(&record, &mut diff, &mut patch, len);

@@ -361,7 +361,8 @@ impl SharedLocks {
     /// The table, unless no key is locked.
     #[inline]
     pub fn if_any(&self) -> Option<impl Deref<Target = Locks>> {
-        // Pairs with the stores in `change`: whoever misses a lock sees the writes made under it.
+        // Pairs with the stores in `change`: a reader that misses a lock sees the writes made under
+        // it.
         (self.bytes() > 0).then(|| self.read())
     }
 

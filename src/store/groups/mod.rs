@@ -72,15 +72,16 @@ pub(super) struct Groups {
     revision: AtomicU64,
     layout: RwLock<Option<Arc<Layout>>>,
     /// A thread that holds this lock takes no other one.
-    books: Mutex<Books>,
+    state: Mutex<GroupState>,
     locks: SharedLocks,
     spill: OnceLock<Arc<dyn Spill>>,
     /// The rule of a tool that replays a log. Its store has no tiering.
     pub replay_rule: OnceLock<SpillRule>,
 }
 
+/// The slots that migrate to this group, and the requests that other groups have forwarded.
 #[derive(Default)]
-struct Books {
+struct GroupState {
     arrivals: SlotMap<Arrival>,
     arrived: Arrived,
     requests: ForeignRequests,
@@ -132,7 +133,7 @@ impl GroupsSnapshot {
         &self.restored_empty
     }
 
-    /// See [`Layout::restored`].
+    /// This state for a group that is restored from a backup, with a new log.
     pub fn restored(self, founding: Founding) -> GroupsSnapshot {
         let layout = Arc::new(Layout::clone(&self.layout).restored(founding));
         GroupsSnapshot { layout, ..self }
@@ -159,7 +160,8 @@ impl GroupsSnapshot {
         let arrived = Arrived::after(received);
         let restored_empty =
             if reader.is_empty() { SlotSet::default() } else { ByteForm::take(reader)? };
-        let (layout, locks) = (Arc::new(layout), Locks::default());
+        let layout = Arc::new(layout);
+        let locks = Locks::default();
         Ok(GroupsSnapshot { layout, arrivals, requests, arrived, restored_empty, locks })
     }
 
@@ -196,14 +198,14 @@ impl Groups {
     pub fn snapshot(&self) -> Option<GroupsSnapshot> {
         let layout = Arc::clone(&*self.read_layout()?);
         let locks = self.locks.read().clone();
-        let books = self.books.lock();
+        let state = self.state.lock();
         Some(GroupsSnapshot {
             locks,
             layout,
-            arrivals: books.arrivals.clone(),
-            requests: books.requests.clone(),
-            arrived: books.arrived.clone(),
-            restored_empty: books.restored_empty.clone(),
+            arrivals: state.arrivals.clone(),
+            requests: state.requests.clone(),
+            arrived: state.arrived.clone(),
+            restored_empty: state.restored_empty.clone(),
         })
     }
 
@@ -215,10 +217,13 @@ impl Groups {
         else {
             return replace();
         };
-        let mut books = self.books.lock();
-        (books.arrivals, books.arrived, books.requests) = (arrivals, arrived, requests);
-        (books.restored_empty, books.unsaved) = (restored_empty, SlotSet::default());
-        drop(books);
+        let mut state = self.state.lock();
+        state.arrivals = arrivals;
+        state.arrived = arrived;
+        state.requests = requests;
+        state.restored_empty = restored_empty;
+        state.unsaved = SlotSet::default();
+        drop(state);
         self.publish(layout, || {
             self.locks.change(|table| {
                 *table = locks;
@@ -245,21 +250,21 @@ impl Groups {
 
     /// About the memory of the copy, the kept outcomes and the locks.
     pub fn memory(&self, memory_max: u64) -> u64 {
-        let books = self.books.lock();
-        let arrived = books.arrived.memory() - books.arrived.cold_bytes;
-        arrived + books.outcomes.memory(memory_max) + self.locks.bytes()
+        let state = self.state.lock();
+        let arrived = state.arrived.memory() - state.arrived.cold_bytes;
+        arrived + state.outcomes.memory(memory_max) + self.locks.bytes()
     }
 }
 
 impl Store {
     /// The size of the slots that have arrived from another group and are not served yet.
     pub fn arrived_bytes(&self) -> u64 {
-        self.groups.books.lock().arrived.memory()
+        self.groups.state.lock().arrived.memory()
     }
 
     /// The part of [`Store::arrived_bytes`] that is only on disk.
     pub fn arrived_cold_bytes(&self) -> u64 {
-        self.groups.books.lock().arrived.cold_bytes
+        self.groups.state.lock().arrived.cold_bytes
     }
 
     /// The part of [`Store::reserved_bytes`] that takes memory, or will.
@@ -298,8 +303,8 @@ impl Store {
         self.hold_layout().map(|layout| Arc::clone(&layout))
     }
 
-    /// The same, and no slot comes or goes until the result is dropped. A thread must not take it
-    /// twice, nor wait for anything meanwhile.
+    /// Locks the layout: no slot comes or goes until the result is dropped. A thread must not take
+    /// it twice, nor wait for anything meanwhile.
     #[inline]
     pub fn hold_layout(&self) -> Option<impl Deref<Target = Arc<Layout>>> {
         if self.layout_revision() == 0 {
@@ -311,15 +316,15 @@ impl Store {
     /// The slots that this group has got without their keys, because it was restored from a backup
     /// that is older than their move. They count until they leave, or an operator accepts the loss.
     pub fn restored_empty(&self) -> SlotSet {
-        let books = self.groups.books.lock();
-        books.restored_empty.or(&books.unsaved)
+        let state = self.groups.state.lock();
+        state.restored_empty.or(&state.unsaved)
     }
 
     /// Those of them that only
     /// [`GroupStep::Report`](nodesync_base::types::groups::GroupStep::Report) brings into
     /// snapshots.
     pub fn unsaved_restored_empty(&self) -> SlotSet {
-        self.groups.books.lock().unsaved.clone()
+        self.groups.state.lock().unsaved.clone()
     }
 
     /// True if this group serves a key.
@@ -341,27 +346,27 @@ impl Store {
         layout.is_none_or(|layout| writes.iter().all(|it| layout.serves(slot_number(it.key()))))
     }
 
-    /// See [`verdict()`].
+    /// Decides whether this group runs a command.
     pub fn verdict(&self, command: &Command<'_>) -> Verdict {
         self.hold_layout().map_or(Verdict::Here, |layout| verdict(&layout, command))
     }
 
     /// The outcome that a request of another group has had, if the log has done it.
     pub fn foreign_outcome(&self, id: ForeignId) -> Option<Outcome> {
-        let books = self.groups.books.lock();
-        books.requests.contains(id).then(|| books.outcomes.get(id))
+        let state = self.groups.state.lock();
+        state.requests.contains(id).then(|| state.outcomes.get(id))
     }
 
     /// Drops those outcomes if they have cold values, and were kept at the previous call too. The
     /// latest request of an idle node would keep their files on the disk for ever.
     pub fn forget_cold_outcomes(&self) {
-        self.groups.books.lock().outcomes.forget_cold();
+        self.groups.state.lock().outcomes.forget_cold();
     }
 
     fn arrival(&self, key: &[u8]) -> Arrival {
         match self.layout_revision() {
             0 => Arrival::default(),
-            _ => self.groups.books.lock().arrivals.get(slot_number(key)),
+            _ => self.groups.state.lock().arrivals.get(slot_number(key)),
         }
     }
 

@@ -40,7 +40,8 @@ impl StagedValue {
         rule: Option<&SpillRule>,
     ) -> Result<(), Malformed> {
         self.arrived.received += part.bytes.len() as u64;
-        (self.weight, self.total_weight) = (part.weight, part.total_weight);
+        self.weight = part.weight;
+        self.total_weight = part.total_weight;
         self.arrived.take(&part.bytes, Some(version), rule)
     }
 

@@ -65,7 +65,8 @@ impl Batch<'_> {
 
     /// Defers the deletion of lost keys. Returns the number of those that existed.
     fn delete_lost(&mut self, keys: &[&[u8]]) -> i64 {
-        let (mut deleted, mut holders) = (0, BTreeSet::new());
+        let mut deleted = 0;
+        let mut holders = BTreeSet::new();
         for &key in keys {
             let id = self.store.hold_locks().queue(key)[0];
             let deferred = self.store.hold_locks().holders[&id].deferred.get(key).cloned();

@@ -33,7 +33,7 @@ impl Batch<'_> {
         if self.layout.is_none() && command.has_outcome() {
             return self.parts.is_interrupted().then(|| self.send_back(command));
         }
-        // The commands of a transaction were judged with it.
+        // A transaction was checked as a whole, before its first command.
         let layout = self.layout.as_ref().filter(|_| self.stage.is_none())?;
         let verdict = match verdict(layout, command) {
             // A client's later command must not overtake the one that is sent again.
@@ -89,7 +89,7 @@ impl Batch<'_> {
 
     /// True if an eventual write is for a slot that this group has given away, or has since had to
     /// take anew. No client has an answer for such a write: `give` waits for all others.
-    pub(crate) fn is_astray(&self, write: &Record) -> bool {
+    pub(crate) fn is_misrouted(&self, write: &Record) -> bool {
         self.layout.as_ref().is_some_and(|layout| {
             !layout.holds(slot_number(write.key()))
                 || write.version() <= self.store.arrival(write.key()).since
@@ -98,11 +98,11 @@ impl Batch<'_> {
 
     /// Runs the commands of another group's request, unless the log has done so before.
     pub(crate) fn foreign(&mut self, id: ForeignId, commands: &[u8]) -> Result<Outcome, Malformed> {
-        let mut books = self.store.groups.books.lock();
-        if !books.requests.admit(id) {
-            return Ok(books.outcomes.get(id));
+        let mut state = self.store.groups.state.lock();
+        if !state.requests.admit(id) {
+            return Ok(state.outcomes.get(id));
         }
-        drop(books);
+        drop(state);
         let earlier = self.pop_attempts().len();
         let outer = mem::replace(&mut self.origin, Origin::OtherGroup);
         let outcome = Outcome::All(self.outcomes_of(commands)?);
@@ -110,7 +110,7 @@ impl Batch<'_> {
         for attempt in &mut self.pop_attempts()[earlier..] {
             attempt.caller = Some((id.group, id.request.node));
         }
-        self.store.groups.books.lock().outcomes.keep(id, outcome.clone(), self.store.memory_max());
+        self.store.groups.state.lock().outcomes.keep(id, outcome.clone(), self.store.memory_max());
         Ok(outcome)
     }
 
@@ -120,7 +120,8 @@ impl Batch<'_> {
 
     /// Runs commands whose outcomes every replica needs.
     fn outcomes_of(&mut self, commands: &[u8]) -> Result<Vec<Outcome>, Malformed> {
-        let (were_wanted, mut outcomes) = (self.replies.set_wanted(true), Vec::new());
+        let were_wanted = self.replies.set_wanted(true);
+        let mut outcomes = Vec::new();
         for command in Command::decode_all(commands) {
             match command? {
                 Command::Foreign(_) => return Err(Malformed("request within a request")),
@@ -166,14 +167,14 @@ impl Batch<'_> {
             GroupStep::Order(order) => Some(take_order(&mut layout, *order)),
             GroupStep::Cancel(reason) => Some(cancel(&mut layout, reason)),
             GroupStep::Accept => {
-                let mut books = self.store.groups.books.lock();
-                (books.restored_empty, books.unsaved) = Default::default();
+                let mut state = self.store.groups.state.lock();
+                (state.restored_empty, state.unsaved) = Default::default();
                 Some(covered(&layout.held()))
             }
             GroupStep::Report(slots) => {
-                let mut books = self.store.groups.books.lock();
-                books.restored_empty = books.restored_empty.or(&slots.and(&layout.held()));
-                books.unsaved = books.unsaved.without(slots);
+                let mut state = self.store.groups.state.lock();
+                state.restored_empty = state.restored_empty.or(&slots.and(&layout.held()));
+                state.unsaved = state.unsaved.without(slots);
                 Some(Outcome::Done)
             }
             GroupStep::Begin(_)
@@ -286,7 +287,7 @@ impl Batch<'_> {
         }
         let version = self.accounting.version;
         let rule = self.store.spill_rule().filter(|_| self.level.rules().has_key_files);
-        let arrived = &mut self.store.groups.books.lock().arrived;
+        let arrived = &mut self.store.groups.state.lock().arrived;
         let is_open = |arriving: &&mut Arriving, from, attempt| {
             (arriving.from, arriving.attempt, arriving.ready) == (from, attempt, None)
         };
@@ -294,14 +295,15 @@ impl Batch<'_> {
             GroupStep::Offer { from, id, attempt, slots, epoch } => {
                 // A source begins an attempt only when its former one is kept or owned. The attempt
                 // of another source may still be given.
-                let has_room = layout.arriving.is_none_or(|arriving| arriving.from == from);
+                let is_vacant = layout.arriving.is_none_or(|arriving| arriving.from == from);
                 let is_new = layout.offered.get(&from).is_none_or(|latest| *latest < attempt);
                 let is_foreign = SlotSet::of(slots).and(&layout.held()).is_empty();
                 let is_sound =
                     layout.id_of(from) == Some(id) && layout.ownership == Ownership::Valid;
-                (has_room && is_new && is_foreign && is_sound).then_some(())?;
+                (is_vacant && is_new && is_foreign && is_sound).then_some(())?;
                 layout.offered.insert(from, attempt);
-                let (since, ready) = (version, None);
+                let since = version;
+                let ready = None;
                 layout.arriving = Some(Arriving { from, attempt, slots, epoch, since, ready });
                 *arrived = Arrived::default();
             }
@@ -348,10 +350,10 @@ impl Batch<'_> {
             return Ok(Outcome::Nil);
         }
         let outcome = self.outcomes_of(effects)?.pop().unwrap_or(Outcome::Nil);
-        let mut books = self.store.groups.books.lock();
+        let mut state = self.store.groups.state.lock();
         for Receipt { id, response } in receipts.iter().filter(|_| outcome == Outcome::Done) {
-            books.requests.admit(*id);
-            books.outcomes.keep(*id, Outcome::Value(response[..].into()), self.store.memory_max());
+            state.requests.admit(*id);
+            state.outcomes.keep(*id, Outcome::Value(response[..].into()), self.store.memory_max());
         }
         Ok(outcome)
     }
@@ -359,31 +361,32 @@ impl Batch<'_> {
     /// Publishes a layout. Drops the records of slots that have gone, and takes the copy of those
     /// that have come into the keyspace.
     fn change_layout(&mut self, next: Layout) {
-        let (store, next) = (self.store, Arc::new(next));
+        let store = self.store;
+        let next = Arc::new(next);
         let Some(before) = self.layout.replace(Arc::clone(&next)) else {
             return store.groups.publish(next, || {});
         };
-        let (lost, gained) =
-            (before.held().without(&next.held()), next.held().without(&before.held()));
+        let lost = before.held().without(&next.held());
+        let gained = next.held().without(&before.held());
         let ended = before.arriving.filter(|_| next.arriving.is_none());
-        let mut books = store.groups.books.lock();
-        let arrived = ended.map(|_| mem::take(&mut books.arrived));
+        let mut state = store.groups.state.lock();
+        let arrived = ended.map(|_| mem::take(&mut state.arrived));
         let ready = ended.and_then(|arriving| Some((arriving, arriving.ready?)));
         let given = ready.filter(|(it, _)| SlotSet::of(it.slots).without(&gained).is_empty());
         let version = self.accounting.version;
         for slots in gained.ranges() {
             let (since, latest) = given.map_or((version, version), |(it, at)| (it.since, at.0));
             let watched_from = version.max(latest.next_of_log());
-            books.arrivals.set(slots, Arrival { since, watched_from });
+            state.arrivals.set(slots, Arrival { since, watched_from });
         }
         // A move brings a copy. Only a restored group learns that it owns slots without one.
         let copied = given.map(|(arriving, _)| SlotSet::of(arriving.slots)).unwrap_or_default();
-        books.restored_empty = books.restored_empty.without(&lost);
-        books.unsaved = books.unsaved.without(&lost);
+        state.restored_empty = state.restored_empty.without(&lost);
+        state.unsaved = state.unsaved.without(&lost);
         let is_saved = self.level.rules().saves_restored_empty;
-        let empty = if is_saved { &mut books.restored_empty } else { &mut books.unsaved };
+        let empty = if is_saved { &mut state.restored_empty } else { &mut state.unsaved };
         *empty = empty.or(&gained.without(&copied));
-        drop(books);
+        drop(state);
         store.groups.publish(Arc::clone(&next), || {
             lost.ranges().for_each(|slots| self.drop_slots(slots));
             if let (Some(arrived), Some(_)) = (arrived, given) {
@@ -451,7 +454,8 @@ fn take_order(layout: &mut Layout, order: Order) -> Outcome {
             return Outcome::Failed(Failure::MoveUnderWay);
         }
         _ => {
-            (layout.order, layout.order_from) = (Some(order), order.slots.first);
+            layout.order = Some(order);
+            layout.order_from = order.slots.first;
             layout.failure.clear();
         }
     }

@@ -27,8 +27,8 @@ impl Batch<'_> {
         &mut self,
         step: &TransactionStep,
     ) -> Result<Outcome, Malformed> {
-        let (limit, staged) =
-            (self.limits.memory(), self.store.hold_locks().staged.weight_of(step.id));
+        let limit = self.limits.memory();
+        let staged = self.store.hold_locks().staged.weight_of(step.id);
         if staged > 0 && !matches!(step.action, Action::Stage { .. }) {
             self.limits.set_memory(self.capacity().limit_beside(staged));
         }
@@ -38,7 +38,8 @@ impl Batch<'_> {
     }
 
     fn take_action(&mut self, step: &TransactionStep) -> Result<Outcome, Malformed> {
-        let (TransactionStep { id, floor, action }, locks) = (step, &self.store.groups.locks);
+        let TransactionStep { id, floor, action } = step;
+        let locks = &self.store.groups.locks;
         let name = ForeignId { group: id.log, request: id.request, floor: *floor };
         Ok(match action {
             // The layout could never tell that this decider's log is lost.
@@ -159,16 +160,17 @@ impl Batch<'_> {
         part: &ValuePart,
         allows_oom: bool,
     ) -> Outcome {
-        let (locks, transaction) = (&self.store.groups.locks, id.transaction);
+        let locks = &self.store.groups.locks;
+        let transaction = id.transaction;
         let may_stage = self.knows(decider) && self.is_admitted((name, transaction), iter::empty());
         let growth = locks.read().staged.growth_by(id, part);
         let Some(growth) = growth.filter(|_| may_stage) else { return Outcome::Nil };
         let awaited = locks.read().staged.awaited_weight();
         let admitted = if part.offset == 0 {
             let reserved = self.store.reserved_bytes();
-            let room =
+            let headroom =
                 self.capacity().admit_staging(part.total_weight, awaited, reserved, allows_oom);
-            room.map(|room| Outcome::Integer(i64::try_from(room).unwrap_or(i64::MAX)))
+            headroom.map(|headroom| Outcome::Integer(i64::try_from(headroom).unwrap_or(i64::MAX)))
         } else {
             Some(Outcome::Done)
         };
@@ -241,7 +243,8 @@ impl Batch<'_> {
         peers: &[Participant],
         branch: &Branch,
     ) -> Outcome {
-        let (version, time) = (self.version(), self.now());
+        let version = self.version();
+        let time = self.now();
         let prepared = Prepared {
             peers: peers.to_vec(),
             effects: branch.effects.clone(),
@@ -272,7 +275,8 @@ impl Batch<'_> {
         let version = mem::replace(&mut self.accounting.version, version);
         let time = mem::replace(&mut self.accounting.totals.time, time);
         let written = self.write_effects(&effects, true);
-        (self.accounting.version, self.accounting.totals.time) = (version, time);
+        self.accounting.version = version;
+        self.accounting.totals.time = time;
         // If the decider is restored, the peers ask this group.
         if !peers.is_empty() {
             self.store.groups.locks.change(|locks| locks.keep_decision(name, id, &peers));
@@ -286,7 +290,8 @@ impl Batch<'_> {
         let outer = mem::replace(&mut self.origin, Origin::Effects);
         let written = self.atomically(|batch| {
             Command::decode_all(effects).try_for_each(|command| {
-                let (mut command, mut is_held) = (command?, true);
+                let mut command = command?;
+                let mut is_held = true;
                 // A restored group may have lost the slot of a key that was locked in its backup.
                 command.for_each_key(&mut |key| {
                     is_held &= batch.layout.as_ref().is_none_or(|it| it.holds(slot_number(key)));

@@ -23,7 +23,7 @@ pub fn verdict(layout: &Layout, command: &Command<'_>) -> Verdict {
     judge(layout, command, true)
 }
 
-/// The same for a command of a script. As in a transaction, groups cannot share its work.
+/// Judges a command of a script. As in a transaction, groups cannot share its work.
 pub fn verdict_on_whole(layout: &Layout, command: &Command<'_>) -> Verdict {
     judge(layout, command, false)
 }
@@ -55,7 +55,9 @@ fn judge(layout: &Layout, command: &Command<'_>, may_be_divided: bool) -> Verdic
         return Verdict::Here;
     }
     let needs_all = command.concerns_all_keys();
-    let (mut is_served, mut has_own, mut has_other) = (true, false, false);
+    let mut is_served = true;
+    let mut has_own = false;
+    let mut has_other = false;
     let mut see = |slot: u16| {
         // Slots that are ready to be owned may be this group's already.
         let may_be_given = layout

@@ -325,8 +325,10 @@ impl Builder {
 
     /// Works for one turn.
     pub fn work(&mut self, limits: &TurnLimits<'_>) {
-        let (time, mut bytes) = (self.position.time, 0);
-        (self.is_starved, self.stuck) = (false, None);
+        let time = self.position.time;
+        let mut bytes = 0;
+        self.is_starved = false;
+        self.stuck = None;
         if self.load(limits) {
             return;
         }
@@ -338,7 +340,8 @@ impl Builder {
                 }
                 self.unsaved_work += RECORD_BYTES as u64;
             } else if let Some(record) = self.reading.pop() {
-                // A later record of its key follows. This one may be what has not fitted.
+                // Skip it: a newer record of its key follows, and this one may be too large to
+                // index.
                 if self.changed.contains(record.key()) {
                     continue;
                 }
@@ -394,7 +397,7 @@ impl Builder {
         let (CacheUse::Loading(load), Some(cache)) = (&mut self.cache_use, limits.cache) else {
             return false;
         };
-        // Only a plain build follows the deletions that make room.
+        // Only a plain build follows the deletions that free memory.
         let Some(bytes_max) = limits.document_bytes else {
             cache.reject(self.index.definition(), "memory is short");
             self.cache_use = CacheUse::None;
@@ -489,7 +492,8 @@ impl Builder {
 
     fn finish(&mut self) {
         (self.leaving, self.reading, self.unread) = Default::default();
-        (self.slots_to_read, self.cache_use) = (0, CacheUse::None);
+        self.slots_to_read = 0;
+        self.cache_use = CacheUse::None;
         self.kept = mem::take(&mut self.is_awaited).then(|| self.current());
     }
 

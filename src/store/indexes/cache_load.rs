@@ -101,8 +101,10 @@ impl CacheLoad {
     }
 
     fn report(&self, cache: &IndexCache) -> LoadProgress {
-        let (index, stale) = (self.loader.index(), self.loader.stale_count());
-        let (name, kept) = (index.definition().name.escape_ascii(), index.record_count());
+        let index = self.loader.index();
+        let stale = self.loader.stale_count();
+        let name = index.definition().name.escape_ascii();
+        let kept = index.record_count();
         log::info!(
             target: "NodeSync",
             "Loaded the index {name} from its cache: {kept} of {} documents are unchanged",

@@ -38,14 +38,15 @@ impl Store {
     /// The resident record of a cold document. `None` if the process has no memory for it now.
     pub(super) fn load_document(&self, document: &Record) -> Result<Option<Record>, Unreadable> {
         // Another builder may have loaded it, and a repair may have replaced its block.
-        let (key, loaded) = (document.key(), self.indexes.loaded.lock());
+        let key = document.key();
+        let loaded = self.indexes.loaded.lock();
         let mut known = [loaded.get(key).cloned(), self.stored(key)].into_iter().flatten();
         drop(loaded);
         let best = known.find(|it| it.is_same(document)).unwrap_or_else(|| document.clone());
         if !best.is_cold() {
             return Ok(Some(best));
         }
-        if !self.has_room_to_load(best.cold_bytes()) {
+        if !self.has_memory_to_load(best.cold_bytes()) {
             return Ok(None);
         }
         let resident = cold::catch(|| best.fully_loaded())?;
@@ -57,7 +58,7 @@ impl Store {
 
     /// True if the process can get these bytes. `maxmemory` does not tell: other threads may have
     /// taken the memory that cold values have left. Small documents share one measurement.
-    fn has_room_to_load(&self, bytes: usize) -> bool {
+    fn has_memory_to_load(&self, bytes: usize) -> bool {
         let unmeasured = &self.indexes.unmeasured_bytes;
         if unmeasured.fetch_add(bytes, Ordering::Relaxed) + bytes < Budget::MEASURED_STEP_BYTES {
             return true;

@@ -35,7 +35,7 @@ const LABEL_EVENTS: [&str; 2] = ["ts.alter", "ts.loadchunk"];
 const TURN_LEN: usize = 128;
 
 /// The longest wait for the end of an entry. Then a thread does its other work first.
-pub(super) const ENTRY_PATIENCE: Duration = Duration::from_millis(20);
+pub(super) const ENTRY_LOCK_TIMEOUT: Duration = Duration::from_millis(20);
 
 /// The indexes of labels as all threads see them.
 #[derive(Default)]
@@ -119,7 +119,7 @@ impl LabelState {
     fn refresh(&mut self, store: &Store, key: CompactBytes, record: Option<&Record>) -> bool {
         let labels = self.of_key(&key);
         let record = record.filter(|it| it.key_type() == SERIES);
-        let has_memory = || store.indexes_may_grow() && store.process_has_room();
+        let has_memory = || store.indexes_may_grow() && store.process_has_memory();
         if record.is_some_and(|it| it.is_stub() || !has_memory()) {
             labels.unread.insert(key);
             return false;
@@ -193,11 +193,13 @@ impl LabelFeeder {
 
     /// Notes an entry that the shares of other groups may not fit.
     pub fn note_crossing(&mut self) {
-        (self.has_changes, self.has_crossing) = (true, true);
+        self.has_changes = true;
+        self.has_crossing = true;
     }
 
     fn takes_series(&mut self) -> bool {
-        (self.has_changes, self.has_seen_series) = (true, true);
+        self.has_changes = true;
+        self.has_seen_series = true;
         self.is_started
     }
 
@@ -253,13 +255,14 @@ impl Store {
     pub(super) fn read_labels(&self, database: Database) -> Result<usize, Lag> {
         let shared = &self.indexes.labels;
         let len = if self.indexes.has_short_turns.load(Ordering::Relaxed) { 1 } else { TURN_LEN };
-        let state = shared.state.try_read_for(ENTRY_PATIENCE).ok_or(Lag::Behind)?;
+        let state = shared.state.try_read_for(ENTRY_LOCK_TIMEOUT).ok_or(Lag::Behind)?;
         let Some(labels) = state.databases.get(usize::from(database.0)) else { return Ok(0) };
         let keys = Vec::from_iter(labels.unread.iter().take(len).cloned());
         drop(state);
 
         // No lock waits for the disk.
-        let (mut loaded, mut lag) = (Vec::new(), Lag::OutOfMemory);
+        let mut loaded = Vec::new();
+        let mut lag = Lag::OutOfMemory;
         for key in &keys {
             let stub = self.stored(key).filter(|it| it.is_stub() && it.key_type() == SERIES);
             let result = stub.map(|stub| stub.load());
@@ -269,7 +272,7 @@ impl Store {
             loaded.push(result);
         }
 
-        let mut state = shared.state.try_write_for(ENTRY_PATIENCE).ok_or(Lag::Behind)?;
+        let mut state = shared.state.try_write_for(ENTRY_LOCK_TIMEOUT).ok_or(Lag::Behind)?;
         let mut count = 0;
         for (key, loaded) in keys.iter().zip(loaded) {
             let record = match (self.stored(key), loaded) {

@@ -58,7 +58,8 @@ impl CacheSaver {
     /// Removes the files that must go, and writes at most one. Returns true if it has written one.
     pub fn tend(&mut self, store: &Store, context: &SaveContext<'_>) -> bool {
         let Some(cache) = store.indexes.cache.get() else { return false };
-        let (headroom, now) = ((context.disk_headroom)(), context.now);
+        let headroom = (context.disk_headroom)();
+        let now = context.now;
         if headroom < HEADROOM_MIN && cache.retain(&|_| false) > 0 {
             log::warn!(target: "NodeSync", "The disk is nearly full: removed the index cache");
         }
@@ -103,14 +104,16 @@ struct Due {
 /// Removes the files that no index needs. Returns the indexes that are worth saving.
 fn survey(store: &Store, cache: &IndexCache, refreshes: bool) -> Vec<Due> {
     let work_min = if store.indexes.has_short_turns() { 1 } else { WORK_MIN };
-    let (mut needed, mut due) = (Vec::new(), Vec::new());
+    let mut needed = Vec::new();
+    let mut due = Vec::new();
     for derived in store.indexes.all() {
         // Its file may be the cause of the panic.
         if matches!(derived.failure(), Some(IndexFailure::Discarded(_))) {
             continue;
         }
         let mut builder = derived.builder.lock();
-        let (id, whole) = (builder.file_id(), builder.whole_work());
+        let id = builder.file_id();
+        let whole = builder.whole_work();
         // The file may have more than an unfinished build has.
         if builder.is_building() {
             needed.push(id);
@@ -119,7 +122,8 @@ fn survey(store: &Store, cache: &IndexCache, refreshes: bool) -> Vec<Due> {
             if cache.file_len(id).is_none() || refreshes && builder.unsaved_work > 0 {
                 builder.unsaved_work = builder.unsaved_work.max(whole);
             }
-            let (unsaved, memory) = (builder.unsaved_work, builder.memory() as u64);
+            let unsaved = builder.unsaved_work;
+            let memory = builder.memory() as u64;
             if unsaved >= work_min.max(builder.document_work() / STALE_PART) {
                 due.push(Due { derived: Arc::clone(&derived), unsaved, memory });
             }
@@ -140,7 +144,9 @@ fn save(
     if builder.is_building() {
         return Ok(0);
     }
-    let (id, index, unsaved) = (builder.file_id(), builder.current().index, builder.unsaved_work);
+    let id = builder.file_id();
+    let index = builder.current().index;
+    let unsaved = builder.unsaved_work;
     drop(builder);
     let len = cache.files.write(id, &mut |file| {
         let mut out = YieldingWriter { file, store, context };

@@ -9,7 +9,7 @@ use nodesync_search::{Budget, Error};
 
 use super::backlog::LogPosition;
 use super::builder::Lag;
-use super::labels::ENTRY_PATIENCE;
+use super::labels::ENTRY_LOCK_TIMEOUT;
 use crate::Store;
 use crate::records::base::Base;
 use crate::records::slot::slot_of;
@@ -43,7 +43,7 @@ impl Store {
         keeps_all_keys: bool,
     ) -> Result<SeriesSnapshot, Lag> {
         for _ in 0..TURNS {
-            let state = self.indexes.labels.state.try_read_for(ENTRY_PATIENCE);
+            let state = self.indexes.labels.state.try_read_for(ENTRY_LOCK_TIMEOUT);
             let state = state.filter(|it| !it.is_torn).ok_or(Lag::Behind)?;
             let labels = state.databases.get(usize::from(database.0));
             if labels.is_some_and(|it| !it.unread.is_empty()) {
@@ -58,7 +58,9 @@ impl Store {
                 layout: self.layout(),
                 ..LogPosition::default()
             };
-            let (mut found, mut index, mut slots) = (Vec::new(), LabelIndex::default(), Vec::new());
+            let mut found = Vec::new();
+            let mut index = LabelIndex::default();
+            let mut slots = Vec::new();
             match labels.map(|it| &it.index) {
                 None if !keeps_all_keys => {}
                 Some(own) if !keeps_all_keys && own.is_short(filter) => {
@@ -106,7 +108,7 @@ impl SeriesSnapshot {
                 budget.push(&mut found, record.clone())?;
             }
         }
-        // The shares keep each value that is replaced meanwhile.
+        // The shared slots keep each value in memory that a write replaces meanwhile.
         if !self.keeps_all_keys {
             self.slots.clear();
         }

@@ -177,7 +177,7 @@ impl DerivedIndex {
     fn turn(&self, store: &Store, builder: &mut Builder) -> bool {
         let document_bytes = store
             .document_bytes_max()
-            .filter(|bytes| store.process_has_room() && builder.resume(*bytes));
+            .filter(|bytes| store.process_has_memory() && builder.resume(*bytes));
         let may_grow = document_bytes.is_some();
         // An index that took changes all the time would never be complete. But a reload saves work,
         // and deletions save memory.
@@ -422,7 +422,8 @@ impl Store {
 
     /// Notes that the log has renewed a temporary index, as this node has proposed at this time.
     pub fn note_renewal(&self, index: Bytes, proposed_at: Now) {
-        let (catalog, mut renewals) = (self.catalog(), self.indexes.renewals.lock());
+        let catalog = self.catalog();
+        let mut renewals = self.indexes.renewals.lock();
         renewals.retain(|(name, _)| *name != index && catalog.lease(name).is_some());
         renewals.push((index, proposed_at));
     }
@@ -495,17 +496,18 @@ impl Store {
     }
 
     /// False if the process has no memory left. The budget of a small document never measures it.
-    pub(super) fn process_has_room(&self) -> bool {
-        let (bytes, measured_at) = (self.indexes.memory(), &self.indexes.measured_at);
+    pub(super) fn process_has_memory(&self) -> bool {
+        let bytes = self.indexes.memory();
+        let measured_at = &self.indexes.measured_at;
         let change = bytes.abs_diff(measured_at.load(Ordering::Relaxed));
         if change < Budget::MEASURED_STEP_BYTES as u64 {
             return true;
         }
-        let has_room = self.working_memory().free_in_process() > 0;
-        if has_room {
+        let has_memory = self.working_memory().free_in_process() > 0;
+        if has_memory {
             measured_at.store(bytes, Ordering::Relaxed);
         }
-        has_room
+        has_memory
     }
 
     fn index_headroom(&self) -> Option<u64> {
@@ -513,7 +515,7 @@ impl Store {
         if max == 0 {
             return Some(u64::MAX);
         }
-        // The reserve is theirs also if the bound was lowered below the data.
+        // The indexes keep their reserve even if `maxmemory` was lowered below the data.
         let headroom = max.saturating_sub(self.fixed_memory());
         let reserve = MemoryLimit::reserve(max, MemoryLimit::RESERVE_MIN);
         headroom.saturating_add(reserve).checked_sub(self.indexes.memory())

@@ -156,15 +156,19 @@ impl<'s> Planner<'s> {
             return;
         }
         self.depth += 1;
-        let (mut rest, outer_times) = (commands, self.times);
-        let (mut previous_end, mut first_load) = (None, 0);
+        let mut rest = commands;
+        let outer_times = self.times;
+        let mut previous_end = None;
+        let mut first_load = 0;
         while !rest.is_empty() {
             let mut reader = Reader::new(rest);
             let Ok(command) = Command::decode(&mut reader) else { break };
-            let (encoded, mut times) = (&rest[..rest.len() - reader.rest().len()], 1);
+            let encoded = &rest[..rest.len() - reader.rest().len()];
+            let mut times = 1;
             rest = reader.rest();
             while let Some(after_repetition) = rest.strip_prefix(encoded) {
-                (rest, times) = (after_repetition, times + 1);
+                rest = after_repetition;
+                times = times + 1;
             }
             self.times = outer_times.saturating_mul(times);
             if self.depth == self.numbered_depth {
@@ -178,14 +182,15 @@ impl<'s> Planner<'s> {
                 first_load = self.plan.loads.len();
                 self.command(&command);
             } else {
-                // The pipeline of a producer needs the page of its first command alone.
+                // Successive pushes to the same end of a key need only the page of the first one.
                 for load in &mut self.plan.loads[first_load..] {
                     load.commands[0].end = self.numbers.end;
                 }
             }
             previous_end = end;
         }
-        (self.depth, self.times) = (self.depth - 1, outer_times);
+        self.depth = self.depth - 1;
+        self.times = outer_times;
     }
 
     /// Plans commands that run at another time than their entry.
@@ -206,14 +211,15 @@ impl<'s> Planner<'s> {
             (_, Scope::Envelope(EnvelopeKind::Source(inner))) => {
                 self.commands_at(inner, UnixTime(0))
             }
-            // A second copy runs nothing, so no damage may fail it.
+            // A repeated request is not executed again, so a damaged value must not fail it.
             (Command::Foreign(copy), _)
                 if self.has_damage && self.store.foreign_outcome(copy.id).is_some() => {}
             (Command::Foreign(foreign), _) => {
                 // The gateway keeps no loaded value.
                 self.read_bytes_left = 0;
                 if !self.is_logged {
-                    (self.numbered_depth, self.numbers) = (self.depth + 1, 0..0);
+                    self.numbered_depth = self.depth + 1;
+                    self.numbers = 0..0;
                 }
                 self.commands(foreign.commands);
             }
@@ -283,7 +289,8 @@ impl<'s> Planner<'s> {
 
     /// Plans the look at the links of a command's keys, and the steps on the linked keys.
     fn links(&mut self, command: &Command<'_>) {
-        let (store, now) = (self.store, self.now);
+        let store = self.store;
+        let now = self.now;
         let linked = command.linked_keys(now, &mut |key| {
             let record = store.stored(key).filter(|it| may_have_links(it) && it.is_live(now))?;
             if !record.is_stub() {
@@ -319,7 +326,7 @@ impl<'s> Planner<'s> {
         }
         let needs_disk = || self.store.applied_view(self.now).read_resident(command).is_none();
         match need {
-            // A bulk query keeps no page, so it would only run twice.
+            // A bulk query drops each page after use, so preloading would read them all twice.
             Need::Query(_, query) if !query.properties().is_bulk && needs_disk() => {
                 self.push(key, Target::PagesToRead(encoded(command)));
             }
@@ -354,7 +361,8 @@ impl<'s> Planner<'s> {
         if self.chains.get(at).is_none_or(|chain| chain.hash != hash) {
             self.chains.insert(at, EditChain { hash, ..EditChain::default() });
         }
-        let (mut chain, mut is_covered) = (self.chains[at], false);
+        let mut chain = self.chains[at];
+        let mut is_covered = false;
         chain.edits = chain.edits.saturating_add(self.times);
         if let Edit::Pop(pop) = edit {
             chain.popped[usize::from(pop.end == End::Right)] = true;
@@ -432,13 +440,15 @@ impl<'s> Planner<'s> {
             Some(next) => chain.is_irregular |= chain.first_kept > next.start + chain.consumed,
             None => self.push(key, Target::Consumed(encoded(command), reach)),
         }
-        (self.consumed_bytes, chain.consumed) = (bytes, chain.consumed + count);
+        self.consumed_bytes = bytes;
+        chain.consumed = chain.consumed + count;
         next
     }
 
     /// Plans reads that keep no value. The writer needs none, because its rehearsal makes them.
     fn check(&mut self, key: &[u8], target: Target) {
-        (self.plan.is_partial, self.is_long) = (true, true);
+        self.plan.is_partial = true;
+        self.is_long = true;
         if !self.is_logged {
             self.push(key, target);
         }

@@ -38,7 +38,7 @@ impl LookAhead {
         self.release(store);
         let mut jobs = Vec::new();
         for entry in &entries[entries.partition_point(|entry| entry.index <= self.planned)..] {
-            // After a gap, the memory belongs to the earlier entries.
+            // Stop at a gap: the missing entries come first, and must find memory for their values.
             if entry.index != self.planned + 1 || self.bytes >= store.waiting_bytes_max() {
                 break;
             }
@@ -51,7 +51,7 @@ impl LookAhead {
                 plan.loads.iter().filter(|it| it.is_missing()).cloned().collect();
             for loads in missing.chunks(LOADS_PER_JOB).map(<[Load]>::to_vec) {
                 let is_long = loads.iter().any(|load| load.is_long);
-                // The writer meets a failure again.
+                // Ignore a failed load: the writer repeats it, and handles the error.
                 let work = move |store: &Store| loads.iter().for_each(|it| _ = it.run(store));
                 let (mut job, _) = ReaderJob::new(work);
                 job.is_long = is_long;

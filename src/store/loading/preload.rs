@@ -87,7 +87,8 @@ impl Loads {
 
     /// Divides the reads among at most this many jobs.
     pub fn split(mut self, jobs_max: usize) -> Vec<Loads> {
-        let (len, mut parts) = (self.loads.len().div_ceil(jobs_max), Vec::new());
+        let len = self.loads.len().div_ceil(jobs_max);
+        let mut parts = Vec::new();
         while !self.loads.is_empty() {
             let loads = self.loads.drain(..len.min(self.loads.len())).collect();
             parts.push(Loads { loads, ..Loads::default() });
@@ -107,7 +108,7 @@ impl Loads {
             failed.extend_from_slice(&load.commands);
         }
         if !failed.is_empty() {
-            // Repair says the same only at its next step.
+            // Set the flag now: repair would set it only at its next step.
             store.damage.set_damaged(true);
             return Err(failed);
         }
@@ -211,7 +212,7 @@ impl Load {
 fn check_patterns(store: &Store, command: &[u8]) {
     let Some(Ok(Command::Sort(sort))) = Command::decode_all(command).next() else { return };
     let live = |key: &[u8]| store.stored(key).filter(|record| record.is_live(store.time()));
-    // Any other failure is an outcome, which the log decides.
+    // Only disk errors matter here. The command reports other failures when it is applied.
     let _ = sort
         .sorted(store.memory.measured_headroom(), &mut |key, _| Ok(live(key).map(Record::loaded)));
 }

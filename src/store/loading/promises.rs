@@ -100,7 +100,7 @@ impl Promises {
 pub(crate) fn voided(entry: &Entry) -> Entry {
     let mut entry = entry.clone();
     if let Payload::Batch { proposal, .. } = &mut entry.payload {
-        // No proposal is complete before it has run.
+        // Each part depends on its own proposal, which cannot be complete yet, and so is skipped.
         let predecessor = Predecessor { seq: proposal.id.seq, part: 0 };
         let mut part = Command::After(After { predecessor }).to_vec();
         part.extend_from_slice(Boundary::ENCODED);

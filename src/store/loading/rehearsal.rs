@@ -32,13 +32,16 @@ pub(crate) fn rehearse(
     let mut accounting = accounting.for_dry_run();
     accounting.begin(*stamp);
     let mut batch = Batch::new(store, &mut accounting, Purpose::DryRun);
-    (batch.level, batch.limits, batch.proposal) =
-        (level, EntryLimits::new(stamp.memory), Some(proposal.id));
-    (batch.stage, batch.throttle) = (Some(Box::default()), throttle);
+    batch.level = level;
+    batch.limits = EntryLimits::new(stamp.memory);
+    batch.proposal = Some(proposal.id);
+    batch.stage = Some(Box::default());
+    batch.throttle = throttle;
     let Err(failure) = cold::catch(|| batch.rehearse_each(&proposal.commands, 0)) else {
         return Ok(());
     };
-    let (mut damaged, mut previous) = (None, None);
+    let mut damaged = None;
+    let mut previous = None;
     for command in Command::decode_all(&proposal.commands).map_while(Result::ok) {
         command.for_each_key(&mut |key| {
             let is_new = damaged.is_none() && previous.replace(key) != Some(key);
@@ -57,7 +60,7 @@ impl Batch<'_> {
     /// Rehearses encoded commands of which each is admitted by itself.
     fn rehearse_each(&mut self, commands: &[u8], depth: usize) {
         for command in Command::decode_all(commands).map_while(Result::ok) {
-            // Commands on a stage count as judged already.
+            // Hide the stage: `refusal` skips its checks for the commands of a transaction.
             let stage = self.stage.take();
             let is_refused = self.refusal(&command).is_some()
                 || self.store.is_following() && self.refusal_while_following(&command).is_some();

@@ -73,9 +73,10 @@ impl MetadataSnapshot {
         copy.into()
     }
 
-    /// The same with the users and the catalog for a group at this feature level, if those differ.
+    /// A copy with the users and the catalog for a group at this feature level, if those differ.
     fn downgraded(&self, level: Level) -> Option<MetadataSnapshot> {
-        let (users, catalog) = (self.users.downgraded(level), self.catalog.downgraded(level));
+        let users = self.users.downgraded(level);
+        let catalog = self.catalog.downgraded(level);
         (users.is_some() || catalog.is_some()).then(|| MetadataSnapshot {
             users: users.map_or_else(|| Arc::clone(&self.users), Arc::new),
             catalog: catalog.map_or_else(|| Arc::clone(&self.catalog), Arc::new),

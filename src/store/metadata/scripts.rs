@@ -125,7 +125,8 @@ impl Scripts {
     /// Adds a script from its byte form.
     pub fn decode(&mut self, reader: &mut Reader<'_>) -> Result<(), Malformed> {
         let is_kept = reader.bool("kind of a script")?;
-        let (sha, text) = (reader.bytes("name of a script")?, reader.bytes("script")?);
+        let sha = reader.bytes("name of a script")?;
+        let text = reader.bytes("script")?;
         if self.texts.contains(sha) {
             return Err(Malformed("a script comes twice"));
         }

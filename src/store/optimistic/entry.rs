@@ -204,7 +204,8 @@ impl OptimisticTransaction {
 
     /// Logs the eventual writes that an encoded command must see. True if there are any.
     fn merge_undrained(&mut self, encoded: &[u8]) -> bool {
-        let ((merges, _), before) = (self.store.undrained(encoded), self.entry.bytes.len());
+        let (merges, _) = self.store.undrained(encoded);
+        let before = self.entry.bytes.len();
         for command in Command::decode_all(&merges).flatten() {
             // A key on the stage has had its merge, and no later segment would notice another one.
             if let Command::Merge(Merge { write }) = &command
@@ -323,7 +324,8 @@ impl Store {
     /// The outcomes that the log would give to the [`ReadWriteSet::reads`] now. They count if the
     /// states of the read set still hold afterwards. A read that needs more care is sent back.
     pub fn outcomes_without_entry(&self, reads: &[u8], clock: UnixTime) -> Vec<Outcome> {
-        let (mut outcomes, mut bytes) = (Vec::new(), 0);
+        let mut outcomes = Vec::new();
+        let mut bytes = 0;
         for command in Command::decode_all(reads).flatten() {
             if matches!(command, Command::Scripted(_)) {
                 outcomes.push(Outcome::Done);

@@ -38,7 +38,8 @@ impl TimedHashes {
         staged: &Record,
         time: UnixTime,
     ) -> Option<UnixTime> {
-        let (found, staged) = (self.found.get(staged.key())?.timed_hash()?, staged.timed_hash()?);
+        let found = self.found.get(staged.key())?.timed_hash()?;
+        let staged = staged.timed_hash()?;
         // The key exists as long as its last field.
         let last = staged.last_field().map(|(name, _)| name);
         let of_any = if fields.is_none() { found.next_deadline(time.0) } else { None };

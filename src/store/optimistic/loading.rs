@@ -44,7 +44,7 @@ impl PrefetchedValues {
         self.0.is_empty()
     }
 
-    /// Reads the values that have room. The command that needs another one loads it, or fails.
+    /// Reads the values that fit. The command that needs another one loads it, or fails.
     pub fn load(mut self, store: &Store) -> PrefetchedValues {
         let bytes_max = store.working_memory().max() / KEPT_PART;
         self.0.retain(|(value, weight)| {
@@ -88,7 +88,8 @@ impl ColdMiss {
         if !self.0.records().any(Record::is_partly_cold) {
             return;
         }
-        let (command, bytes_max) = (self.0.command(), store.read_load_max());
+        let command = self.0.command();
+        let bytes_max = store.read_load_max();
         if !command.is_write() {
             let _ = self.0.read(store, &Record::clone).load_pages(bytes_max);
             return;
@@ -119,7 +120,8 @@ impl OptimisticTransaction {
     /// Tells whether a command would wait for the disk. It reads none, and changes nothing.
     pub fn cold_miss(&self, command: &Command<'_>) -> Option<Box<ColdMiss>> {
         let store = &*self.store;
-        let (mut lacks_value, mut may_lack_pages) = (false, false);
+        let mut lacks_value = false;
+        let mut may_lack_pages = false;
         command.needs(&mut |key, need| {
             let Some(record) = self.peek(key).filter(Record::is_cold) else { return };
             match (record.paged_collection(), need) {
@@ -175,7 +177,8 @@ impl OptimisticTransaction {
     /// Replaces the staged stubs that a command needs by their values.
     #[cold]
     pub(super) fn load_needed(&mut self, command: &Command<'_>) -> Result<(), Abort> {
-        let (mut seen, mut stubs) = (Map::default(), Vec::new());
+        let mut seen = Map::default();
+        let mut stubs = Vec::new();
         command.needs(&mut |key, _| {
             let staged = self.stage.as_ref().and_then(|stage| stage.get(key));
             let is_new_stub = |it: &&Record| it.is_stub() && seen.put((*it).clone()).is_none();

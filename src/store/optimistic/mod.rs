@@ -67,7 +67,7 @@ use crate::records::stage::{Stage, StagedRecord};
 /// About the memory of a touched key beside its name: its state and its place in the stage.
 const KEY_BYTES: usize = 200;
 
-/// The buffer of its writes begins with room for up to this many bytes.
+/// The buffer of its writes preallocates up to this many bytes.
 const RESERVED_BYTES_MAX: usize = 32 << 10;
 
 /// Why a command of an [`OptimisticTransaction`] is not done.
@@ -159,7 +159,8 @@ impl OptimisticTransaction {
     pub fn new(store: Arc<Store>, clock: UnixTime, is_newest: bool) -> OptimisticTransaction {
         let mut accounting = Accounting::default();
         let time = store.time();
-        (accounting.totals.time, accounting.log_time) = (clock.max(time), Some(time));
+        accounting.totals.time = clock.max(time);
+        accounting.log_time = Some(time);
         let horizon = store.latest();
         // For OBJECT IDLETIME of its own writes.
         accounting.version = Version::at(accounting.time());
@@ -200,7 +201,8 @@ impl OptimisticTransaction {
     pub fn at(store: Arc<Store>, time: UnixTime) -> OptimisticTransaction {
         let mut transaction = OptimisticTransaction::new(store, time, false);
         let accounting = &mut transaction.accounting;
-        (accounting.totals.time, accounting.version) = (time, Version::at(time));
+        accounting.totals.time = time;
+        accounting.version = Version::at(time);
         accounting.log_time = accounting.log_time.min(Some(time));
         transaction
     }
@@ -211,11 +213,12 @@ impl OptimisticTransaction {
         let records = in_flight.iter().filter_map(|writes| writes.records.first());
         let found = records.map(|staged| staged.record.version()).fold(self.horizon, Version::max);
         self.accounting.version = self.accounting.version.max(found.next_of_log());
-        (self.first_version, self.in_flight) = (self.accounting.version, in_flight);
+        self.first_version = self.accounting.version;
+        self.in_flight = in_flight;
     }
 
-    /// Makes room for twice the keys and writes that another transaction had at `end`. Rounds that
-    /// follow each other have about the same size, so its buffers need not grow.
+    /// Reserves capacity for twice the keys and writes that another transaction had at `end`.
+    /// Rounds that follow each other have about the same size, so its buffers need not grow.
     pub fn reserve_like(&mut self, end: Savepoint) {
         let keys = (2 * end.read_set).min(STAGE_KEYS);
         if let Some(stage) = &mut self.stage {
@@ -298,7 +301,7 @@ impl OptimisticTransaction {
         }
         if !self.timed.is_empty() {
             let fields = command.fields();
-            command.for_each_key(&mut |key| self.meet_fields(key, fields.as_deref()));
+            command.for_each_key(&mut |key| self.track_field_expiries(key, fields.as_deref()));
         }
         // Only sorting finds the keys that the patterns name.
         let sorted = match &command {
@@ -324,10 +327,10 @@ impl OptimisticTransaction {
         }
         if has_effect {
             if let Command::Restore(Restore { key, .. }) | Command::Put(Put { key, .. }) = command {
-                self.meet_restored(key);
+                self.track_restored_hash(key);
             }
             if let Command::PutStaged(put) = &command {
-                self.meet_staged(put);
+                self.track_staged_value(put);
             }
             if let Some(stage) = self.stage.as_ref().filter(|_| sets_expiry) {
                 let expiries = &mut self.own_expiries;
@@ -392,7 +395,8 @@ impl OptimisticTransaction {
         if let Command::Del(del) = command {
             self.store.prefetch_keys(&del.keys[..del.keys.len().min(GROUP)]);
         }
-        let (mut touched, mut names_keys) = (Ok(()), false);
+        let mut touched = Ok(());
+        let mut names_keys = false;
         command.for_each_key(&mut |key| {
             names_keys = true;
             if touched.is_ok() {
@@ -452,7 +456,7 @@ impl OptimisticTransaction {
     }
 
     /// Notes the expiries of these fields of the hash at `key`, or of all its fields.
-    fn meet_fields(&mut self, key: &[u8], fields: Option<&[&[u8]]>) {
+    fn track_field_expiries(&mut self, key: &[u8], fields: Option<&[&[u8]]>) {
         let staged = self.stage.as_ref().and_then(|stage| stage.get(key));
         let time = self.accounting.time_of_fields();
         if let Some(end) = staged.and_then(|staged| self.timed.meet(fields, staged, time)) {
@@ -460,8 +464,8 @@ impl OptimisticTransaction {
         }
     }
 
-    /// The same for a hash that RESTORE has made: the log must not drop other fields of it.
-    fn meet_restored(&mut self, key: &[u8]) {
+    /// Notes the first expiry of a restored hash: the log must not drop other fields of it.
+    fn track_restored_hash(&mut self, key: &[u8]) {
         let staged = self.stage.as_ref().and_then(|stage| stage.get(key));
         let first = staged.and_then(Record::first_field_expiry);
         if let Some(end) = first.and_then(|first| self.timed.rely_on(first.0)) {
@@ -470,7 +474,7 @@ impl OptimisticTransaction {
     }
 
     /// Treats a staged value like one that has come from the store, with which it is shared.
-    fn meet_staged(&mut self, put: &PutStaged<'_>) {
+    fn track_staged_value(&mut self, put: &PutStaged<'_>) {
         self.copied_bytes = self.copied_bytes.saturating_add(put.weight);
         let record = self.stage.as_ref().and_then(|stage| stage.get(put.key));
         if let Some(hash) = record.filter(|record| record.has_field_expiries()) {
@@ -487,9 +491,10 @@ impl OptimisticTransaction {
                 return Err(Failure::TooMuchToSort);
             }
             if let Some(field) = field.filter(|_| !self.timed.is_empty()) {
-                self.meet_fields(name, Some(&[field]));
+                self.track_field_expiries(name, Some(&[field]));
             }
-            let (now, of_fields) = (self.accounting.time(), self.accounting.time_of_fields());
+            let now = self.accounting.time();
+            let of_fields = self.accounting.time_of_fields();
             let staged = self.stage.as_ref().and_then(|stage| stage.get(name));
             let live = staged.filter(|it| it.is_live_at(now, of_fields)).cloned();
             Ok(unless_expired(live.map(Record::loaded).as_ref(), field, of_fields))
@@ -639,7 +644,8 @@ impl OptimisticTransaction {
             Some(stub) if stub.is_stub() => Some(self.admit_stub(stub)?),
             record => record,
         };
-        let (record, now) = (record.as_ref(), self.accounting.time());
+        let record = record.as_ref();
+        let now = self.accounting.time();
         if let Some(hash) = record.filter(|record| record.has_field_expiries()) {
             self.timed.add(hash);
             // Fields go by the log's latest time, unless a field that was seen would vanish.
@@ -789,8 +795,10 @@ impl OptimisticTransaction {
 
     /// The present moment.
     pub fn savepoint(&self) -> Savepoint {
-        let (read_set, merged) = (self.read_set.len(), self.merged.len());
-        let (commands, writes) = (self.commands.len(), self.writes);
+        let read_set = self.read_set.len();
+        let merged = self.merged.len();
+        let commands = self.commands.len();
+        let writes = self.writes;
         Savepoint {
             read_set,
             merged,

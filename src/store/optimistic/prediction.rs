@@ -38,7 +38,8 @@ impl OptimisticTransaction {
         // A higher version would make a record one of the transaction's own writes.
         let version = Version(self.first_version.0.saturating_sub(1));
         records.retain_mut(|staged| {
-            let (record, key) = (&staged.record, staged.record.key());
+            let record = &staged.record;
+            let key = staged.record.key();
             let live = Some(record).filter(|record| record.has_value());
             let is_usable = !self.is_staged(key) && KeyState::of_content(live, false).is_some();
             staged.record = match live {

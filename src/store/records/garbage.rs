@@ -69,7 +69,8 @@ impl Store {
     /// keep its replaced records, and its readers would look in two maps. Any thread may call it:
     /// no key changes its record.
     pub fn fold_deltas(&self) -> Garbage {
-        let (mut garbage, mut freed) = (Garbage::default(), Vec::new());
+        let mut garbage = Garbage::default();
+        let mut freed = Vec::new();
         for slot in self.occupied_slots() {
             if self.slots[slot].read().base.may_fold() {
                 self.slots[slot].write().base.fold(&mut freed);

@@ -195,7 +195,8 @@ impl Store {
     /// The names that an order needs of a slot: those with a value in its base or in its overlay.
     pub(crate) fn names_in(&self, place: usize) -> Vec<Name> {
         let slot = self.slots[place].read();
-        let (base, overlay) = (slot.base.clone(), Vec::from_iter(slot.overlay.iter().cloned()));
+        let base = slot.base.clone();
+        let overlay = Vec::from_iter(slot.overlay.iter().cloned());
         drop(slot);
         let records = base.iter().chain(&overlay).filter(|record| record.has_value());
         records.map(|record| Database::split(record.key()).1.into()).collect()
@@ -238,7 +239,8 @@ impl Store {
     /// Ends the orders that are idle, or all if memory runs short. Call it after an entry.
     #[cold]
     pub(crate) fn tidy_key_orders(&self, garbage: &mut Garbage) {
-        let (has_memory, now) = (self.has_spare_memory(0), self.time());
+        let has_memory = self.has_spare_memory(0);
+        let now = self.time();
         let Lists { current, ended } = &mut *self.key_orders.lists.lock();
         let is_over = |_: &Database, order: &mut Arc<KeyOrder>| {
             let idle_ms = now.0.saturating_sub(order.used_at_ms.load(Ordering::Relaxed));
@@ -253,7 +255,7 @@ impl Store {
     /// to a quarter.
     fn has_spare_memory(&self, bytes: u64) -> bool {
         let max = self.memory_max();
-        // With tiering the cache makes way.
+        // With tiering, cached values can be demoted, so they do not count.
         let cached = self.data_memory().saturating_sub(self.fixed_memory());
         max == 0 || self.memory().saturating_sub(cached) + bytes <= max / 3 * 2
     }

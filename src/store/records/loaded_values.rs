@@ -40,7 +40,8 @@ impl LoadedValues {
         let mut by_address = self.by_address.lock();
         let known = by_address.entry(stub.address()).or_default();
         known.upgrade().unwrap_or_else(|| {
-            let (stub, table) = (stub.clone(), Arc::clone(self));
+            let stub = stub.clone();
+            let table = Arc::clone(self);
             let value = Arc::new(LoadedValue { stub, plain: Mutex::default(), table });
             *known = Arc::downgrade(&value);
             value
@@ -84,7 +85,8 @@ impl Drop for LoadedValue {
         if self.plain.get_mut().is_some() {
             self.table.bytes.fetch_sub(self.stub.value_weight() as u64, Ordering::Relaxed);
         }
-        let (mut by_address, address) = (self.table.by_address.lock(), self.stub.address());
+        let mut by_address = self.table.by_address.lock();
+        let address = self.stub.address();
         // Another thread may have made a new entry since the last user has let go of this one.
         if by_address.get(&address).is_some_and(|known| known.strong_count() == 0) {
             by_address.remove(&address);

@@ -13,7 +13,7 @@ use triomphe::Arc;
 
 use super::entropy::RandomHash;
 
-/// A table with room for fewer keys than this is not worth shrinking.
+/// A table with a capacity of fewer keys than this is not worth shrinking.
 const SHRINK_CAPACITY_MIN: usize = 64;
 
 type Table = HashMap<ByKey, (), RandomHash>;
@@ -88,7 +88,7 @@ impl Map {
         let table = self.table_mut();
         let (ByKey(removed), ()) = table.remove_entry(key)?;
         // A table does not give memory back by itself. An eighth full, it is shrunk to half full:
-        // at least an eighth of the room must be filled or emptied before the next move.
+        // at least an eighth of the capacity must be filled or emptied before the next move.
         if table.capacity() > SHRINK_CAPACITY_MIN && table.len() < table.capacity() / 8 {
             table.shrink_to(table.len() * 2);
         }

@@ -54,7 +54,8 @@ impl Occupied {
 
     /// The marked slots from `first` to the end of its database, ascending.
     pub fn starting_at(&self, first: usize) -> impl Iterator<Item = usize> {
-        let (words, mut at) = (self.0[first / SLOTS].get(), first % SLOTS);
+        let words = self.0[first / SLOTS].get();
+        let mut at = first % SLOTS;
         let start = first - at;
         iter::from_fn(move || {
             loop {

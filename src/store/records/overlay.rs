@@ -1,5 +1,5 @@
 //! Eventual writes that the log has not applied yet, beside each slot's base and under the same
-//! lock, so that a write moves from the overlay to the base in one moment.
+//! lock, so that a write moves from the overlay to the base atomically.
 //!
 //! A record in the overlay *counts* if it is newer than the base's record of its key, or newer than
 //! the floor if the base has none. Applying anything to a key removes the overlay's record that it

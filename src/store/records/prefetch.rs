@@ -8,7 +8,7 @@ use std::borrow::Borrow;
 use std::hint::black_box;
 
 use nodesync_base::types::{Record, Write};
-use nodesync_base::values::{self, Aim};
+use nodesync_base::values::{self, PrefetchHint};
 use nodesync_commands::Command;
 
 use super::map::Map;
@@ -22,7 +22,7 @@ pub(crate) const GROUP: usize = 16;
 const KEYS_MIN: usize = 4;
 
 /// A key, and the entries that a command needs of its collection.
-type Target<'a> = (&'a [u8], Aim<'a>);
+type Target<'a> = (&'a [u8], PrefetchHint<'a>);
 
 impl Store {
     /// Visits the writes, each once it and the record that it may replace are in the cache.
@@ -32,7 +32,8 @@ impl Store {
             // Another thread has made them.
             read(&writes, Write::touch);
             read(&writes, Write::touch_rest);
-            let targets = writes.map(|write| (write.map_or(&[][..], Write::key), Aim::Nothing));
+            let targets =
+                writes.map(|write| (write.map_or(&[][..], Write::key), PrefetchHint::Nothing));
             self.prefetch(&targets[..group.len()]);
             group
         })
@@ -44,14 +45,14 @@ impl Store {
         self.prefetch_keys_of(commands.map_while(Result::ok));
     }
 
-    /// The same for commands that are decoded.
+    /// Brings the records that these commands are about to touch into the cache.
     pub(crate) fn prefetch_keys_of<'a>(&self, commands: impl Iterator<Item: Borrow<Command<'a>>>) {
         let mut targets = [Target::default(); GROUP];
         let mut len = 0;
         for command in commands {
-            let aim = aim(command.borrow());
+            let hint = prefetch_hint(command.borrow());
             command.borrow().for_each_key(&mut |key| {
-                targets[len] = (key, aim);
+                targets[len] = (key, hint);
                 len += 1;
                 if len == GROUP {
                     self.prefetch(&targets);
@@ -65,8 +66,9 @@ impl Store {
     /// Brings the records of these keys into the cache.
     pub fn prefetch_keys(&self, keys: &[&[u8]]) {
         for group in keys.chunks(GROUP) {
-            let targets: [Target<'_>; GROUP] =
-                array::from_fn(|at| (group.get(at).copied().unwrap_or_default(), Aim::Nothing));
+            let targets: [Target<'_>; GROUP] = array::from_fn(|at| {
+                (group.get(at).copied().unwrap_or_default(), PrefetchHint::Nothing)
+            });
             self.prefetch(&targets[..group.len()]);
         }
     }
@@ -103,9 +105,10 @@ fn prefetch_in(maps: [Option<&Map>; GROUP], targets: &[Target<'_>], expects_clea
         follow_clean(&mut records);
     }
     read(&records, Record::touch_rest);
-    let aims = records.iter().zip(targets).filter(|(_, (_, aim))| !matches!(aim, Aim::Nothing));
-    values::prefetch(aims.filter_map(|(record, (_, aim))| {
-        Some((record.filter(|it| !it.is_stub())?.collection()?, *aim))
+    let hints =
+        records.iter().zip(targets).filter(|(_, (_, hint))| !matches!(hint, PrefetchHint::Nothing));
+    values::prefetch(hints.filter_map(|(record, (_, hint))| {
+        Some((record.filter(|it| !it.is_stub())?.collection()?, *hint))
     }));
 }
 
@@ -123,11 +126,11 @@ fn read<T: Copy>(things: &[Option<T>; GROUP], touch: impl Fn(T) -> usize) {
 }
 
 /// The entries of a collection that a command begins with.
-fn aim<'a>(command: &Command<'a>) -> Aim<'a> {
+fn prefetch_hint<'a>(command: &Command<'a>) -> PrefetchHint<'a> {
     match command {
-        Command::EditCollection(it) => it.edit.aim(),
-        Command::QueryCollection(it) => it.query.aim(),
-        Command::TsWrite(_) | Command::TsMAdd(_) | Command::TsGet(_) => Aim::Front,
-        _ => Aim::Nothing,
+        Command::EditCollection(it) => it.edit.prefetch_hint(),
+        Command::QueryCollection(it) => it.query.prefetch_hint(),
+        Command::TsWrite(_) | Command::TsMAdd(_) | Command::TsGet(_) => PrefetchHint::Front,
+        _ => PrefetchHint::Nothing,
     }
 }

@@ -87,8 +87,8 @@ impl Slot {
 
     /// Puts a record into the base; the overlay forgets an older one of its key.
     pub fn put(&mut self, record: Record) -> Replaced {
-        // One lock, one moment: a newest read finds the write in the overlay or in the base, never
-        // in neither.
+        // Both change under one lock: an eventual read finds the write in the overlay or in the
+        // base, never in neither.
         let overlay = if self.overlay.is_empty() {
             None
         } else {

@@ -56,7 +56,7 @@ pub(crate) struct Stage {
     index: HashTable<u32>,
     /// The position that was found last. A command looks its key up several times.
     latest: Cell<usize>,
-    /// The same records with their slots, in that order. Only a walk over the names of the store
+    /// The records, sorted by slot. Only a walk over the names of the store
     /// needs them so. Every change drops them.
     by_slot: OnceCell<Vec<(usize, Record)>>,
     /// True if the transaction has cleared the store before these writes.
@@ -77,7 +77,7 @@ impl Stage {
         Stage { is_cleared: true, ..Stage::default() }
     }
 
-    /// Makes room for this many further keys.
+    /// Reserves capacity for this many further keys.
     pub fn reserve(&mut self, keys: usize) {
         self.rows.reserve(keys);
         self.index.reserve(keys, |at| self.rows[*at as usize].hash);

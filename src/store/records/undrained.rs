@@ -44,7 +44,7 @@ impl Store {
     /// key's newest record: a copy of a write that the log has applied leaves nothing behind.
     /// Returns for each write whether its key existed just before it, as eventual readers see it.
     ///
-    /// Each write is a moment of its own, also where several came from one command.
+    /// Each write becomes visible by itself, also where several came from one command.
     pub fn put_overlay(&self, writes: &[Write]) -> Vec<bool> {
         let mut existed = Vec::with_capacity(writes.len());
         existed.extend(self.prefetched(writes).map(|write| self.put_overlay_one(write)));
@@ -81,13 +81,15 @@ impl Store {
     /// may find by a listing, a link or a pattern of SORT, and whose newest write the log has not
     /// applied yet. Also the highest version among them. Cheap while the overlay is empty.
     pub fn undrained(&self, commands: &[u8]) -> (Vec<u8>, Version) {
-        let (mut merges, mut newest) = (Vec::new(), Version::default());
+        let mut merges = Vec::new();
+        let mut newest = Version::default();
         // A session's own writes are counted before their answer, so a session that looks for its
         // own writes never stops here by mistake.
         if self.overlaid() == 0 {
             return (merges, newest);
         }
-        let (mut met, mut patterns) = (HashSet::new(), BTreeMap::new());
+        let mut met = HashSet::new();
+        let mut patterns = BTreeMap::new();
         // A malformed command is reported where it is applied.
         for command in Command::decode_all(commands).map_while(Result::ok) {
             command.for_each_key(&mut |key| {

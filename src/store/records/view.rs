@@ -52,7 +52,7 @@ impl Store {
         View { store: self, is_newest: false, clock, stage: None, reserved_bytes: 0 }
     }
 
-    /// The same for an eventual session, which sees of each key the newer of the log's record and
+    /// The view of an eventual session, which sees of each key the newer of the log's record and
     /// this node's overlay's.
     pub fn newest_view(&self, clock: UnixTime) -> View<'_> {
         View { is_newest: true, ..self.applied_view(clock) }

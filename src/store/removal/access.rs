@@ -74,7 +74,8 @@ impl Store {
     /// Notes that a client of this node uses the keys of a command. No slot may be locked.
     pub fn note_access(&self, command: &Command<'_>, clock: UnixTime) {
         if is_access(command) {
-            let (now, is_sampled) = (clock.max(self.time()), self.take_note());
+            let now = clock.max(self.time());
+            let is_sampled = self.take_note();
             command.for_each_key(&mut |key| self.note_key(key, now, is_sampled));
         }
     }
@@ -125,7 +126,8 @@ impl Store {
 
     /// Notes a batch of another node's hints, up to the first malformed one.
     pub fn receive_hints(&self, batch: &[u8], clock: UnixTime) {
-        let (mut reader, now) = (Reader::new(batch), clock.max(self.time()));
+        let mut reader = Reader::new(batch);
+        let now = clock.max(self.time());
         let is_tiered = self.tiering.mode() == TieringMode::On;
         while let Ok((key, frequency)) = <(&[u8], u8)>::decode(&mut reader) {
             if is_tiered || self.metadata.policies.of(Database::of(key)).tracks_access() {

@@ -93,7 +93,8 @@ impl Deletions {
     /// Notes that a key's record of this version is gone.
     pub fn insert(&mut self, key: &[u8], version: Version) {
         let (at, fingerprint) = locate(key);
-        let (bucket, new) = (self.bucket_mut(at), Deletion { version, fingerprint });
+        let bucket = self.bucket_mut(at);
+        let new = Deletion { version, fingerprint };
         let same_key = bucket.iter().position(|old| old.fingerprint == fingerprint);
         let replaced = same_key.or((bucket.len() == WAYS).then_some(0));
         if let Some(replaced) = replaced {
@@ -147,7 +148,8 @@ impl Deletions {
 
     /// The most bytes that the buckets take in the byte form.
     fn encoded_len_max(&self) -> u64 {
-        let (bucket_len, deletion_len) = (2 + 1, 8 + 4);
+        let bucket_len = 2 + 1;
+        let deletion_len = 8 + 4;
         self.count.min(BUCKETS.into()) * bucket_len + self.count * deletion_len
     }
 
@@ -177,7 +179,8 @@ impl Deletions {
         }
         let mut next = 0;
         while !reader.is_empty() {
-            let (at, count) = (reader.u16("bucket")?, reader.u8("number of deletions")?);
+            let at = reader.u16("bucket")?;
+            let count = reader.u8("number of deletions")?;
             if !(next..BUCKETS).contains(&at) || !(1..=WAYS).contains(&count.into()) {
                 return Err(Malformed("bucket of deletions"));
             }

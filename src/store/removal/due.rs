@@ -76,7 +76,7 @@ impl Due {
         }
     }
 
-    /// The same for a record whose slot is not at hand.
+    /// Notes the first expiry of a record whose slot is not at hand.
     pub fn note_record(&self, record: &Record) {
         if let deadline @ Some(_) = record.first_deadline() {
             self.note(slot_of(record.key()), deadline);
@@ -113,14 +113,18 @@ impl Store {
         // Reset the bounds before reading the maps: a record that this search misses was put in
         // later, and its writer then lowers the bounds again.
         self.due.earliest.store(NEVER, Ordering::Relaxed);
-        let (mut keys, mut visited, mut earliest) = (Vec::new(), 0, NEVER);
+        let mut keys = Vec::new();
+        let mut visited = 0;
+        let mut earliest = NEVER;
         let mut is_any_left = false;
         // The cursor counts the slots of the databases that have had deadlines.
         let databases: Vec<_> = self.due.slots.used().collect();
-        let (first, count) = (*cursor, databases.len() * SLOTS);
+        let first = *cursor;
+        let count = databases.len() * SLOTS;
         for at in (first..count).chain(0..first.min(count)) {
             let (database, bounds) = databases[at / SLOTS];
-            let (slot, bound) = (slots_of(database).start + at % SLOTS, &bounds[at % SLOTS]);
+            let slot = slots_of(database).start + at % SLOTS;
+            let bound = &bounds[at % SLOTS];
             let mut next = bound.load(Ordering::Relaxed);
             if next < time.0 && keys.len() < keys_max && visited < records_max {
                 bound.store(NEVER, Ordering::Relaxed);

@@ -37,7 +37,7 @@ pub struct EvictingDatabase {
 }
 
 impl Store {
-    /// The eviction policies as of the last applied entry; whoever holds this sees later ones too.
+    /// The eviction policies as of the last applied entry. The handle also shows later changes.
     pub fn policies(&self) -> &SharedPolicies {
         &self.metadata.policies
     }

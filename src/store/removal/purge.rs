@@ -33,7 +33,8 @@ impl Store {
             }
         };
         accounting.raise_floor(floor);
-        let (floor, keeps_history) = (accounting.totals.floor, purge != Purge::Unbounded);
+        let floor = accounting.totals.floor;
+        let keeps_history = purge != Purge::Unbounded;
         self.published.set_floors(accounting);
         for database in accounting.databases().collect::<Vec<_>>() {
             left -= self.forget_tombstones(accounting, database, floor, left, keeps_history);
@@ -47,7 +48,8 @@ impl Store {
     fn shield_deferred_writes(&self, accounting: &mut Accounting) {
         for key in self.deferred_keys() {
             let place = slot_of(&key);
-            let (mut slot, mut freed) = (self.slots[place].write(), Vec::new());
+            let mut slot = self.slots[place].write();
+            let mut freed = Vec::new();
             if slot.base.get(&key).is_none() {
                 let tombstone = Record::new(accounting.floor_of(Database::of(&key)), &key, None);
                 accounting.add(&tombstone);
@@ -81,7 +83,8 @@ impl Store {
         if keeps_history && !superfluous.is_empty() {
             self.deletions.extend(superfluous.iter().map(|(version, key)| (&key[..], *version)));
         }
-        let (count, mut freed) = (superfluous.len(), Vec::new());
+        let count = superfluous.len();
+        let mut freed = Vec::new();
         for (_, key) in superfluous {
             let removed = self.slots[slot_of(&key)].write().base.remove(&key, &mut freed);
             accounting.remove(&removed.expect("every tombstone of the accounting is in its slot"));

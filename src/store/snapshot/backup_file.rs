@@ -106,7 +106,7 @@ impl<'a> BackupFile<'a> {
         Ok(BackupFile { input, manifest: Some(manifest), origin, start, spill: None })
     }
 
-    /// Lets `spill` take the values that have no room in memory.
+    /// Lets `spill` take the values that do not fit into memory.
     pub fn spilling(self, spill: Arc<dyn Spill>) -> BackupFile<'a> {
         BackupFile { spill: Some(spill), ..self }
     }
@@ -155,7 +155,8 @@ impl<'a> BackupFile<'a> {
     /// Verifies all snapshots, and returns that of `group`, if there is one. Without a group it
     /// returns the only snapshot of a file that has no manifest.
     pub fn read_group(self, group: Option<GroupId>) -> Result<Option<Snapshot>, SnapshotError> {
-        let (has_manifest, spill) = (self.manifest.is_some(), self.spill.clone());
+        let has_manifest = self.manifest.is_some();
+        let spill = self.spill.clone();
         let snapshots = self.read_each(&mut |listed, input| {
             if listed.is_none() || listed == group {
                 return read(SlotsBuilder::default(), input, spill.clone());
@@ -173,7 +174,8 @@ impl<'a> BackupFile<'a> {
         let Some(Manifest(entries)) = &self.manifest else {
             return Ok(vec![read(None, &mut self.input)?]);
         };
-        let (mut snapshots, mut start) = (Vec::new(), self.start);
+        let mut snapshots = Vec::new();
+        let mut start = self.start;
         for entry in entries {
             let mut input = (&mut self.input).take(entry.len);
             let snapshot = read(Some(entry.group), &mut input).map_err(|error| match error {

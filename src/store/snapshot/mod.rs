@@ -23,11 +23,11 @@
 //! ([`Members::encode`]), if they have changed since the founding; one of *users*, if any has ever
 //! been changed; one for each *script* (layout: `metadata/scripts.rs`); one for each other kind of
 //! *metadata* that is in use (numbers and order: `metadata/mod.rs`); as many of *records* as it
-//! takes, each at most 256 KiB long unless a single text or element is longer; one of *databases*,
-//! if any but 0 has records or any has a floor of its own: number u8 and floor u64 of each with
-//! such a floor, ascending; in a cluster of several groups one of *groups* (8) and the pieces of a
-//! *copy* (9) that is on its way in, one of *locks* (12) once a transaction has come, and the
-//! pieces of *staged values* (21; layouts: `groups/`); one of the *source* (11, layout:
+//! takes, each at most 256 KiB long unless a single string or element is longer; one of
+//! *databases*, if any but 0 has records or any has a floor of its own: number u8 and floor u64 of
+//! each with such a floor, ascending; in a cluster of several groups one of *groups* (8) and the
+//! pieces of a *copy* (9) that is on its way in, one of *locks* (12) once a transaction has come,
+//! and the pieces of *staged values* (21; layouts: `groups/`); one of the *source* (11, layout:
 //! `types/source.rs`), while the cluster follows one; one of *deletions* (20, layout:
 //! `removal/deletions.rs`) and one of *completions* (22, layout: `proposals/completions.rs`), if
 //! there are any; the *end*. Nothing may follow.
@@ -230,7 +230,7 @@ impl Snapshot {
         self.groups.as_ref().map(|groups| groups.restored_empty().clone()).unwrap_or_default()
     }
 
-    /// The same state without [`Snapshot::restored_empty`].
+    /// This state without [`Snapshot::restored_empty`].
     pub fn without_restored_empty(self) -> Snapshot {
         Snapshot { groups: self.groups.map(GroupsSnapshot::without_restored_empty), ..self }
     }
@@ -250,7 +250,7 @@ impl Snapshot {
         self.members.as_ref().map(Members::level).unwrap_or_default()
     }
 
-    /// The same keys as the state of a cluster of one group, which owns all slots.
+    /// These keys as the state of a cluster of one group, which owns all slots.
     pub fn alone(self) -> Snapshot {
         Snapshot { groups: None, ..self }
     }
@@ -260,7 +260,7 @@ impl Snapshot {
         self.totals.latest.time().max(self.totals.time)
     }
 
-    /// The same state as the beginning of a new cluster, whose log goes on behind `index`. No
+    /// This state as the beginning of a new cluster, whose log goes on behind `index`. No
     /// request of the former cluster can reach it, and its nodes may have restarted their numbers:
     /// the applied ones are forgotten, and so are the former members. One group of several serves
     /// nothing until the others have confirmed its slots.
@@ -298,7 +298,7 @@ impl Snapshot {
         &self.metadata
     }
 
-    /// The same state for a backup, which may keep it for long. It shares only the records with the
+    /// This state for a backup, which may keep it for long. It shares only the records with the
     /// store, and no map: the writer would have to copy each shared map for its next snapshot.
     pub fn detached(mut self) -> Snapshot {
         for (_, map) in &mut self.slots {
@@ -328,7 +328,8 @@ impl Snapshot {
     }
 
     fn write_sections(self, out: &mut dyn Write, only_measures: bool) -> io::Result<u64> {
-        let (mut sink, level) = (SectionWriter { out, offset: 0 }, self.level());
+        let mut sink = SectionWriter { out, offset: 0 };
+        let level = self.level();
         self.write_before_records(&mut sink)?;
         let Snapshot { slots, totals, unread, .. } = self;
         let mut writer = RecordWriter::new(&mut sink, only_measures);
@@ -401,8 +402,8 @@ impl Snapshot {
         Snapshot::visit(input, &mut |_| true)
     }
 
-    /// The same, and shows each record to `see`. If that returns false, the rest is not read, and
-    /// the result is an error.
+    /// Verifies a snapshot, and shows each record to `see`. If that returns false, the rest is not
+    /// read, and the result is an error.
     pub fn visit(
         input: &mut dyn Read,
         see: &mut dyn FnMut(&Record) -> bool,
@@ -412,8 +413,11 @@ impl Snapshot {
 
     /// The facts about it.
     pub fn summary(self) -> Summary {
-        let (written, layout, in_doubt) = (self.written(), self.layout().cloned(), self.in_doubt());
-        let (stats, restored_empty) = (self.stats(), self.restored_empty());
+        let written = self.written();
+        let layout = self.layout().cloned();
+        let in_doubt = self.in_doubt();
+        let stats = self.stats();
+        let restored_empty = self.restored_empty();
         let Snapshot { meta, founding, members, metadata, .. } = self;
         Summary {
             members,
@@ -472,7 +476,8 @@ impl Snapshot {
         let totals = source
             .sound(decode_whole(&source.content, |reader| totals.check(reader, is_partial)))?;
         source.finish()?;
-        let (unread, freed) = (Vec::new(), Vec::new());
+        let unread = Vec::new();
+        let freed = Vec::new();
         Ok(Snapshot {
             meta,
             founding,

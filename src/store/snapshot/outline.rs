@@ -18,7 +18,8 @@ impl Snapshot {
     /// The size of the state, from the last [`Snapshot::END_LEN`] bytes. `None` if they are
     /// damaged, or of the format before the present one.
     pub fn read_stats(end: &mut dyn Read) -> Option<Stats> {
-        let (mut source, mut stats) = (SectionReader::new(end, 0), Stats::default());
+        let mut source = SectionReader::new(end, 0);
+        let mut stats = Stats::default();
         source.section().ok().filter(|section| *section == END)?;
         stats.read_counts(&mut Reader::new(&source.content)).ok()?;
         Some(stats)
@@ -28,7 +29,9 @@ impl Snapshot {
     pub fn read_outline(input: &mut dyn Read) -> Result<Snapshot, SnapshotError> {
         let mut source = SectionReader::new(input, 0);
         let (meta, founding) = source.head()?;
-        let (mut section, mut members, mut skipped) = (source.section()?, None, Vec::new());
+        let mut section = source.section()?;
+        let mut members = None;
+        let mut skipped = Vec::new();
         while section != END {
             if section == MEMBERS {
                 members = Some(source.sound(decode_whole(&source.content, Members::decode))?);
@@ -80,7 +83,8 @@ impl Totals {
     /// Takes the end of a snapshot, except for its digest.
     fn read_outline(&mut self, end: &mut Reader<'_>) -> Result<(), Malformed> {
         self.stats.read_counts(end)?;
-        (self.floor, self.latest) = (Version(end.u64("floor")?), Version(end.u64("latest")?));
+        self.floor = Version(end.u64("floor")?);
+        self.latest = Version(end.u64("latest")?);
         end.u64("digest")?;
         // The log of an earlier format had no time.
         self.time = UnixTime(end.u64("time").unwrap_or(0));

@@ -65,7 +65,8 @@ impl<'s, 'o> RecordWriter<'s, 'o> {
 
     /// Appends a record to the content of a section, and writes the section when it is full.
     fn put(&mut self, record: &Record) -> io::Result<()> {
-        let (len, is_blank) = (record.encoded_len(), self.only_measures && record.is_cold());
+        let len = record.encoded_len();
+        let is_blank = self.only_measures && record.is_cold();
         let RecordWriter { sink, content, .. } = self;
         if !content.is_empty() && content.len() + len > SECTION_LEN {
             sink.section(RECORDS, content)?;
@@ -92,7 +93,8 @@ impl<'s, 'o> RecordWriter<'s, 'o> {
     }
 
     fn put_parts(&mut self, record: &Record, is_blank: bool) -> io::Result<()> {
-        let (RecordWriter { sink, content, .. }, has_failed) = (self, Cell::new(false));
+        let RecordWriter { sink, content, .. } = self;
+        let has_failed = Cell::new(false);
         let encode = |put: &mut dyn FnMut(&[u8])| {
             if is_blank {
                 return put_zeros(record.encoded_value_len().unwrap_or(0), put);

@@ -54,7 +54,8 @@ pub(super) fn read(
 ) -> Result<Record, Malformed> {
     input.bytes("key")?.clone_into(key);
     let kind = input.u8("kind of a record")?;
-    let (code, version) = (kind & !MORE, Version(input.u64("version")?));
+    let code = kind & !MORE;
+    let version = Version(input.u64("version")?);
     if kind & MORE == 0 {
         return Record::read_value(version, key, code, input);
     }
@@ -83,7 +84,8 @@ pub(super) fn read(
 impl Stats {
     /// Takes the counts with which the end of a snapshot begins.
     pub(super) fn read_counts(&mut self, end: &mut Reader<'_>) -> Result<(), Malformed> {
-        (self.keys, self.bytes) = (end.u64("count of keys")?, end.u64("count of bytes")?);
+        self.keys = end.u64("count of keys")?;
+        self.bytes = end.u64("count of bytes")?;
         self.tombstones = end.u64("count of tombstones")?;
         Ok(())
     }
@@ -93,7 +95,9 @@ impl Totals {
     /// Reads the records whose digests the totals lack.
     pub(super) fn encode(&self, unread: Vec<Record>, out: &mut Vec<u8>) {
         let Stats { keys, bytes, tombstones, .. } = self.stats;
-        let (floor, latest, time) = (self.floor.0, self.latest.0, self.time.0);
+        let floor = self.floor.0;
+        let latest = self.latest.0;
+        let time = self.time.0;
         let digest = self.digest(unread).get();
         let numbers = [keys, bytes, tombstones, floor, latest, digest, time];
         numbers.into_iter().for_each(|number| out.put_u64_le(number));

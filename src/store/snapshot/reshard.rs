@@ -27,9 +27,11 @@ impl BackupFile<'_> {
         own: GroupId,
         groups: u32,
     ) -> Result<Option<Snapshot>, SnapshotError> {
-        let (owners, has_manifest) = (owners(self.manifest(), groups), self.manifest().is_some());
+        let owners = owners(self.manifest(), groups);
+        let has_manifest = self.manifest().is_some();
         let mut maps: BTreeMap<usize, Map> = BTreeMap::new();
-        let (mut totals, mut parts) = (Totals::default(), PerDatabase::default());
+        let mut totals = Totals::default();
+        let mut parts = PerDatabase::default();
         let spill = self.spill.clone();
         let former = self.without_records(&mut |record: &Record| {
             if record.has_value() && owners.get(slot_number(record.key())).group == own {
@@ -49,7 +51,8 @@ impl BackupFile<'_> {
             return Ok(None);
         };
         let mut restored_empty: SlotSet = state.restored_empty();
-        (totals.latest, totals.time) = (state.totals.latest, state.totals.time);
+        totals.latest = state.totals.latest;
+        totals.time = state.totals.time;
         for other in former {
             Arc::make_mut(&mut state.scripts).load_all(&other.scripts);
             restored_empty = restored_empty.or(&other.restored_empty());

@@ -57,7 +57,8 @@ impl Section {
     fn at(image: &[u8], offset: usize) -> Option<Section> {
         let start = offset + SECTION_HEAD_LEN;
         let mut head = image.get(offset..start).filter(|head| syndrome_of(head) == 0)?;
-        let (kind, len) = (head.get_u8(), head.get_u32_le() as usize);
+        let kind = head.get_u8();
+        let len = head.get_u32_le() as usize;
         let content = start..image.len().min(start + len);
         let syndrome = crc32fast::hash(&image[content.clone()]) ^ head.get_u32_le();
         Some(Section { kind, content, syndrome })
@@ -84,7 +85,8 @@ impl<'a> DamagedImage<'a> {
             }
         };
         let correct_head = |head: &mut [u8]| {
-            let (len, syndrome) = (head.len() - 4, syndrome_of(head));
+            let len = head.len() - 4;
+            let syndrome = syndrome_of(head);
             flip(head, len, syndrome);
         };
         let Some(head) = image.get_mut(..HEAD_LEN) else { return };
@@ -103,8 +105,11 @@ impl<'a> DamagedImage<'a> {
     /// # Errors
     /// Another section than one of records is damaged.
     pub fn new(image: &'a [u8]) -> Result<DamagedImage<'a>, SnapshotError> {
-        let (mut offset, mut kind) = (HEAD_LEN.min(image.len()), 0);
-        let (mut rest, mut records, mut lacks_tail) = (image[..offset].to_vec(), Vec::new(), false);
+        let mut offset = HEAD_LEN.min(image.len());
+        let mut kind = 0;
+        let mut rest = image[..offset].to_vec();
+        let mut records = Vec::new();
+        let mut lacks_tail = false;
         while kind != END {
             let lost = || SnapshotError::Corrupt {
                 offset: offset as u64,
@@ -126,7 +131,8 @@ impl<'a> DamagedImage<'a> {
                 (END, _) if !records.is_empty() => break,
                 _ => return Err(lost()),
             }
-            (offset, kind) = (section.content.end, section.kind);
+            offset = section.content.end;
+            kind = section.kind;
         }
         Ok(DamagedImage { rest, records, lacks_tail, has_end: kind == END })
     }
@@ -145,21 +151,27 @@ impl<'a> DamagedImage<'a> {
         mut builder: SnapshotBuilder<'_>,
         lost: &mut Vec<Range<u32>>,
     ) -> Result<Snapshot, SnapshotError> {
-        let (mut sections, mut slot, mut latest) = (self.records.iter(), 0, Version(0));
+        let mut sections = self.records.iter();
+        let mut slot = 0;
+        let mut latest = Version(0);
         let mut follows_gap = false;
         while sections.len() > 0 {
             let is_whole = read_run(&mut sections, follows_gap, &mut |record| {
-                let (next, version) = (slot_of(record.key()) as u32, record.version());
+                let next = slot_of(record.key()) as u32;
+                let version = record.version();
                 builder.push(record)?;
                 lost.extend(follows_gap.then_some(slot..next + 1));
-                (slot, latest, follows_gap) = (next, latest.max(version), false);
+                slot = next;
+                latest = latest.max(version);
+                follows_gap = false;
                 Ok(())
             });
             follows_gap |= !is_whole;
         }
         lost.extend(follows_gap.then_some(slot..u32::MAX));
         if !self.has_end {
-            let (mut totals, mut end) = (Totals::default(), Vec::new());
+            let mut totals = Totals::default();
+            let mut end = Vec::new();
             totals.latest = latest;
             totals.encode(Vec::new(), &mut end);
             SectionWriter { out: &mut self.rest, offset: 0 }.section(END, &mut end)?;

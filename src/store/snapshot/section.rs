@@ -67,7 +67,8 @@ impl SectionWriter<'_> {
         kind: u8,
         encode: impl Fn(&mut dyn FnMut(&[u8])),
     ) -> io::Result<()> {
-        let (mut len, mut checksum) = (0, crc32fast::Hasher::new());
+        let mut len = 0;
+        let mut checksum = crc32fast::Hasher::new();
         encode(&mut |piece| {
             len += piece.len();
             checksum.update(piece);
@@ -111,7 +112,8 @@ impl<'a> SectionReader<'a> {
     /// A reader of an input of which `offset` bytes have been read.
     pub fn new(input: &'a mut dyn Read, offset: u64) -> SectionReader<'a> {
         let (content, unread_len, checksum, expected_checksum) = Default::default();
-        let (start, end) = (offset, offset);
+        let start = offset;
+        let end = offset;
         SectionReader { input, start, end, content, unread_len, checksum, expected_checksum }
     }
 
@@ -124,7 +126,8 @@ impl<'a> SectionReader<'a> {
             return Err(self.corrupt("this is no snapshot"));
         }
         let (format, group, meta) = self.sound(decode_whole(&start[MAGIC.len()..], |reader| {
-            let (format, group) = (reader.u8("version")?, GroupId(reader.u32("group")?));
+            let format = reader.u8("version")?;
+            let group = GroupId(reader.u32("group")?);
             let meta = SnapshotMeta { index: reader.u64("index")?, term: reader.u64("term")? };
             Ok((format, group, meta))
         }))?;
@@ -160,14 +163,16 @@ impl<'a> SectionReader<'a> {
         self.start = self.end;
         let head: [u8; SECTION_HEAD_LEN] = self.array()?;
         let (kind, len, content_crc, head_crc) = self.sound(decode_whole(&head, |reader| {
-            let (kind, len) = (reader.u8("kind")?, reader.u32("length")?);
+            let kind = reader.u8("kind")?;
+            let len = reader.u32("length")?;
             Ok((kind, len, reader.u32("checksum")?, reader.u32("checksum")?))
         }))?;
         // The length is proved before a buffer grows by it.
         if head_crc != crc32fast::hash(&head[..SECTION_HEAD_LEN - 4]) {
             return Err(self.corrupt("checksum of a section's head"));
         }
-        (self.unread_len, self.expected_checksum) = (len as usize, content_crc);
+        self.unread_len = len as usize;
+        self.expected_checksum = content_crc;
         self.checksum.reset();
         self.read_content(if kind == RECORDS { SECTION_LEN } else { usize::MAX })?;
         Ok(kind)

@@ -12,12 +12,14 @@ pub const ALL_TYPES: u64 = 10;
 /// value has at most about `count` elements, and its key begins with `prefix`. Each type has a
 /// second key, which shares pages with the first one and seldom changes.
 pub fn edit(rng: &mut Rng, prefix: &str, types: u64, count: u64) -> String {
-    let (of_type, number) = (rng.below(types), rng.below(count));
+    let of_type = rng.below(types);
+    let number = rng.below(count);
     let second = u8::from(rng.chance(1, 12));
     let [key, other] = [second, 1 - second].map(|it| format!("{prefix}-{of_type}-{it}"));
     // In a large value a few elements are long enough for a leaf of their own.
     let len = if number % 100 == 99 { 9_000 } else { 70 + number as usize % 4 * 180 };
-    let (name, value) = (format!("{number:x<len$}"), format!("{:x<len$}", rng.bits()));
+    let name = format!("{number:x<len$}");
+    let value = format!("{:x<len$}", rng.bits());
     match (of_type, rng.below(20)) {
         (_, 0) if number == 0 => format!("DEL {key}"),
         (_, 0) if number == 1 => format!("RENAME {other} {key}"),
@@ -48,7 +50,8 @@ pub fn edit(rng: &mut Rng, prefix: &str, types: u64, count: u64) -> String {
 
 /// A request like those of [`edit`], on suggestions.
 pub fn edit_suggestions(rng: &mut Rng, prefix: &str, count: u64) -> String {
-    let (key, number) = (format!("{prefix}-suggestions"), rng.below(count));
+    let key = format!("{prefix}-suggestions");
+    let number = rng.below(count);
     let string = format!("{}{}", ["ä", "Ä"][number as usize % 2], number / 2);
     match rng.below(10) {
         0 => format!("COPY {key} {key}-copy REPLACE"),

@@ -36,7 +36,8 @@ pub fn repeat(change: &Change, apply: &mut dyn FnMut(Command<'_>)) -> Result<(),
             Some(object) => {
                 let mut bytes = Vec::new();
                 object.encode_into(&mut bytes);
-                let (kind, value) = (object.object_type(), &bytes[..]);
+                let kind = object.object_type();
+                let value = &bytes[..];
                 apply(Command::Restore(Restore { key, kind, value, replace: true, expiry }));
             }
         },

@@ -55,10 +55,13 @@ pub fn may_be_proposed(writer: &Writer, commands: &[u8]) -> bool {
 /// Runs each line of requests. Its growth must be as stated, its changes must be short and repeat
 /// it in a copy, and a snapshot after it must stay as it was while the other lines run.
 pub fn assert_snapshots_and_changes_agree(lines: &[&str]) {
-    let (mut writer, mut copy, mut snapshots) = (Writer::new(), Writer::new(), Vec::new());
+    let mut writer = Writer::new();
+    let mut copy = Writer::new();
+    let mut snapshots = Vec::new();
     writer.want_changes(true);
     for requests in lines {
-        let (store, commands) = (writer.store(), encoded(requests));
+        let store = writer.store();
+        let commands = encoded(requests);
         let stated = Estimate::new(AppliedSizes(Some(&store))).all(&commands).growth;
         let memory = store.stats().memory();
         run(&mut writer, requests);
@@ -74,7 +77,8 @@ pub fn assert_snapshots_and_changes_agree(lines: &[&str]) {
         snapshots.push((writer.snapshot(), writer.digest(), values(&writer)));
     }
     for (snapshot, digest, then) in snapshots {
-        let (mut bytes, mut restored) = (Vec::new(), Writer::new());
+        let mut bytes = Vec::new();
+        let mut restored = Writer::new();
         snapshot.write(&mut bytes).unwrap();
         drop(restored.restore(Snapshot::read(&mut &bytes[..]).unwrap()));
         assert_eq!((restored.digest(), values(&restored)), (digest, then));

@@ -17,7 +17,7 @@ fn record(writer: &Writer, key: &[u8]) -> Record {
     writer.store().newest(key).expect("the key has a record")
 }
 
-/// The same state in a new store, which holds its values in one piece.
+/// This state in a new store, which holds its values in one piece.
 fn restored(writer: &Writer) -> Writer {
     let mut restored = Writer::new();
     // Reading compares the digest in the snapshot with that of the records.

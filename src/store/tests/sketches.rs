@@ -13,7 +13,7 @@ fn a_short_command_cannot_pass_the_memory_limit() {
     // The next sub-filter of `full` has 4 MB, and so has the one after the next item of `nearly`.
     run(&mut writer, "BF.INSERT full CAPACITY 2 ERROR 1e-6 EXPANSION 500000 ITEMS a b");
     run(&mut writer, "BF.INSERT nearly CAPACITY 2 ERROR 1e-6 EXPANSION 500000 ITEMS a");
-    // That of `cf` has 4 MB too. The first one has room for four copies of an item.
+    // That of `cf` has 4 MB too. The first one can hold four copies of an item.
     run(&mut writer, "CF.RESERVE cf 128 EXPANSION 32768; CF.INSERT cf ITEMS a a a");
     run(&mut writer, "CMS.INITBYDIM cms 45000 4");
     let before = values(&writer);

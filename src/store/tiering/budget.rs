@@ -70,7 +70,7 @@ impl Budget {
 }
 
 /// The part of this `maxmemory` that holds the fixed data and the cache. A bulk load fills it
-/// before the cache can yield, so it leaves room for the program from the start.
+/// before the cache can yield, so it leaves memory for the program from the start.
 fn data_share(max: u64) -> u64 {
     (max / 8 * 7).saturating_sub(PROGRAM_BYTES).max(KEPT_BYTES).min(max / 4 * 3)
 }
@@ -79,10 +79,12 @@ impl Store {
     /// It takes no lock.
     pub(super) fn budget(&self) -> Budget {
         let max = if self.memory_max() == 0 { u64::MAX } else { self.memory_max() };
-        let (max, state) = (max.min(UNLIMITED_BYTES), &self.tiering);
+        let max = max.min(UNLIMITED_BYTES);
+        let state = &self.tiering;
         let long = self.movable_bytes();
         let stuck = state.stuck_bytes.load(Relaxed).min(long);
-        let (movable, fixed) = (long - stuck, self.unmovable_bytes() + stuck);
+        let movable = long - stuck;
+        let fixed = self.unmovable_bytes() + stuck;
         let taken = fixed + state.beside_bytes.load(Relaxed);
         let share = data_share(max).saturating_sub(taken).max(max / CACHE_MIN_PART);
         // The cause may be another one, such as a program that embeds the node.
@@ -111,8 +113,10 @@ impl Store {
 
     /// At each heartbeat: takes the bytes by which the process exceeds that mark.
     pub fn note_process_excess(&self, bytes: u64) {
-        let (max, before) = (self.memory_max().min(UNLIMITED_BYTES), self.budget().yielded);
-        let (least, most) = (before.saturating_sub(max / REGROW_PART), before + max / SHRINK_PART);
+        let max = self.memory_max().min(UNLIMITED_BYTES);
+        let before = self.budget().yielded;
+        let least = before.saturating_sub(max / REGROW_PART);
+        let most = before + max / SHRINK_PART;
         let yielded = bytes.saturating_mul(YIELD_FACTOR).clamp(least, most);
         let yielded = yielded.min(data_share(max).saturating_sub(KEPT_BYTES));
         self.tiering.yielded_bytes.store(self.process_mark().map_or(0, |_| yielded), Relaxed);

@@ -164,7 +164,7 @@ impl Writer {
         // Before a reader can find the record: see `Store::has_cold`.
         self.store.publish_residency(&self.accounting);
         let mut freed = Vec::new();
-        // Not `Slot::put`: no write has happened, so the overlay stays as it is.
+        // Bypass `Slot::put`: no write has happened, so the overlay stays as it is.
         drop(self.store.slots[slot_of(old.key())].write().base.put(new, &mut freed));
     }
 }

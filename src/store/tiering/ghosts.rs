@@ -18,7 +18,8 @@ const BUCKETS_MAX: usize = 1 << 20;
 pub(super) struct Ghosts(Vec<[u16; WAYS]>);
 
 impl Ghosts {
-    /// Makes room for about this many keys. That forgets all, so a small difference is ignored.
+    /// Reserves capacity for about this many keys. That forgets all, so a small difference is
+    /// ignored.
     pub fn fit(&mut self, keys: u64) {
         let buckets = (keys as usize / WAYS).clamp(BUCKETS_MIN, BUCKETS_MAX);
         if !(buckets / 2..=buckets * 2).contains(&self.0.len()) {
@@ -28,8 +29,10 @@ impl Ghosts {
 
     /// Notes a read, after [`Ghosts::fit`]. True if it is the key's second one.
     pub fn is_second_read(&mut self, key: &[u8]) -> bool {
-        let (hash, buckets) = (xxh3_64(key), self.0.len());
-        let (ghost, bucket) = ((hash as u16).max(1), &mut self.0[(hash >> 16) as usize % buckets]);
+        let hash = xxh3_64(key);
+        let buckets = self.0.len();
+        let ghost = (hash as u16).max(1);
+        let bucket = &mut self.0[(hash >> 16) as usize % buckets];
         let found = bucket.iter().position(|it| *it == ghost);
         if let Some(at) = found {
             bucket.copy_within(at + 1.., at);

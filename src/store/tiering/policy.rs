@@ -125,7 +125,8 @@ impl ResidencyPolicy {
     pub fn forget_state(&mut self, store: &Store) {
         // The running snapshots are of the former state, or make no stubs.
         let running = self.running.iter().map(|_| Version::default()).collect();
-        let (settings, movable) = (self.settings, store.movable_bytes());
+        let settings = self.settings;
+        let movable = store.movable_bytes();
         *self = ResidencyPolicy { running, settings, movable, ..ResidencyPolicy::default() };
         store.tiering.stuck_bytes.store(0, Relaxed);
     }
@@ -134,7 +135,7 @@ impl ResidencyPolicy {
         if !self.running.is_empty() {
             return Advice::Rest;
         }
-        if self.make_room(writer, input) {
+        if self.free_memory(writer, input) {
             return Advice::Continue;
         }
         // Deletions or a dropped index may have freed stuck values, and a full node must see that.
@@ -157,7 +158,7 @@ impl ResidencyPolicy {
     }
 
     /// Demotes values for one step, if the cache is too full. True if further steps would help.
-    fn make_room(&mut self, writer: &mut Writer, input: &PolicyInput<'_>) -> bool {
+    fn free_memory(&mut self, writer: &mut Writer, input: &PolicyInput<'_>) -> bool {
         let budget = writer.store.budget();
         // Reads may have brought values that can leave again.
         self.exhausted_at.take_if(|cached| budget.cached > *cached + budget.promotion_buffer() / 2);
@@ -179,7 +180,8 @@ impl ResidencyPolicy {
         let store = writer.store();
         let now = input.clock.max(store.time());
         let search = Search { pages: input.pages, now, settled: self.settled };
-        let (mut visits, mut missing) = (0, wanted(&store));
+        let mut visits = 0;
+        let mut missing = wanted(&store);
         while let Some(bytes) = missing.filter(|_| visits < STEP_VISITS) {
             let records = self.hand.visit(writer, &search, bytes);
             visits += 1 + records;
@@ -238,7 +240,8 @@ impl ResidencyPolicy {
         } else {
             Version::default()
         });
-        (self.growth, self.snapshot_index) = (0, writer.applied().index);
+        self.growth = 0;
+        self.snapshot_index = writer.applied().index;
     }
 
     /// Takes the stubs of the oldest running snapshot, or `None` if it has failed.
@@ -248,10 +251,11 @@ impl ResidencyPolicy {
         let Some(stubs) = stubs.filter(|_| !writer.is_torn()) else { return };
         writer.adopt(stubs);
         self.settled = mem::replace(&mut self.written, version);
-        (self.exhausted_at, self.is_lap_stale) = (None, self.hand.slot > 0);
+        self.exhausted_at = None;
+        self.is_lap_stale = self.hand.slot > 0;
     }
 
-    /// True if no further entry should be applied before steps and snapshots have made room.
+    /// True if no further entry should be applied before steps and snapshots have freed memory.
     pub fn must_wait(&self, store: &Store) -> bool {
         let budget = store.budget();
         // An operator who lowers `maxmemory` must not stop all reads until the excess is on disk.

@@ -54,7 +54,8 @@ impl Store {
     }
 
     fn is_second_read(&self, record: &Record) -> bool {
-        let (residency, cache_max) = (self.residency(), self.budget().cache_max);
+        let residency = self.residency();
+        let cache_max = self.budget().cache_max;
         let mean_bytes = residency.cold_bytes / residency.cold_keys.max(1);
         let ghosts = &mut self.tiering.candidates.lock().ghosts;
         ghosts.fit((cache_max / mean_bytes.max(1)).min(self.stats().keys.saturating_mul(4)));
@@ -73,7 +74,9 @@ impl Store {
 
     /// A job that loads hinted values, as many as can be promoted at once.
     pub(super) fn warming_job(&self) -> Option<(ReaderJob, Pending<()>)> {
-        let (budget, mut records, mut bytes) = (self.budget(), Vec::new(), 0);
+        let budget = self.budget();
+        let mut records = Vec::new();
+        let mut bytes = 0;
         let hinted = &mut self.tiering.candidates.lock().hinted;
         while budget.excess() + bytes <= budget.promotion_buffer()
             && let Some(record) = hinted.pop()
@@ -123,7 +126,8 @@ impl Writer {
 
     /// Loads the cold values of a slot for good, because tiering is off. False if it has none.
     pub(super) fn promote_slot(&mut self, slot: usize) -> bool {
-        let (store, mut records) = (self.store(), Vec::new());
+        let store = self.store();
+        let mut records = Vec::new();
         store.slots.visit(slot, &mut |it| records.extend(it.is_cold().then(|| it.clone())));
         for record in &records {
             // A damaged value stays cold until repair replaces it.

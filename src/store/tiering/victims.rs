@@ -121,7 +121,8 @@ impl Hand {
     /// Counts the records of the present slot, and demotes its victims if `wanted` bytes must
     /// leave. Returns the number of its records.
     pub fn visit(&mut self, writer: &mut Writer, search: &Search<'_>, wanted: u64) -> usize {
-        let (mut records, mut count) = (Vec::new(), 0);
+        let mut records = Vec::new();
+        let mut count = 0;
         // Most records are stubs that no command has touched for long.
         writer.store.slots[self.slot].read().base.maps().0.prefetch();
         writer.store.slots.visit(self.slot, &mut |record| {
@@ -168,11 +169,13 @@ impl Hand {
         if record.is_clean() {
             freed = writer.demote(record.key());
         } else {
-            // The hand returns only after a whole lap, so it takes more than it needs now.
-            // A backlog that is mostly cold gains little by the rest, and its consumers need room.
+            // The scan returns to this key only after all others, so demote more than is needed
+            // now. Keeping the rest of a mostly cold queue gains little, and its consumers need
+            // memory.
             let is_backlog = is_queue(record) && record.cold_bytes() as u64 > bytes;
             let least = if is_backlog { bytes } else { bytes / VICTIMS_PART };
-            let (stored, bytes) = (search.pages, wanted.max(least) as usize);
+            let stored = search.pages;
+            let bytes = wanted.max(least) as usize;
             let seed = Rng::new(self.laps).bits();
             let is_changed = writer.rearrange(record.key(), &mut |held| {
                 freed = held.demote(Demotion { stored, bytes, seed, spares_hot }) as u64;
