@@ -27,7 +27,8 @@
 //! none, later than the *floor*. Merges therefore have the same result in any order and any number
 //! of times. A checkpoint raises the floor and forgets the tombstones up to it; FLUSHALL raises the
 //! floor to its own version. Writes that the floor refuses are counted: see [`Counters::late`]. For
-//! WATCH, a bounded history of deletions outlives the tombstones (`removal/deletions.rs`).
+//! WATCH, a bounded history of deletions outlives the tombstones (`removal/deletions.rs`). A DEL
+//! that finds no key marks its tombstone, so that WATCH ignores it ([`Record::last_change`]).
 //!
 //! # Databases
 //! A key's stored name says its [`Database`]. Each database has slots of its own, made at its first

@@ -82,8 +82,10 @@ impl KeyState {
         let version = record.map(Record::version);
         match self {
             KeyState::Present(found) => exists && version == Some(found),
-            // A newer tombstone: the key was made and deleted meanwhile.
-            KeyState::Absent(found) => !exists && version.is_none_or(|version| version <= found),
+            // A later change means that the key was made and deleted meanwhile.
+            KeyState::Absent(found) => {
+                !exists && record.and_then(Record::last_change).is_none_or(|it| it <= found)
+            }
             // A field that expires changes the hash, but not its version.
             KeyState::PresentUntil(found, end) => exists && version == Some(found) && now <= end,
             KeyState::Until(end) => now <= end,

@@ -38,6 +38,7 @@
 //! | 10 | heartbeats measure round trips and syncs; groups report the time of their commits |
 //! | | nodes declare the eviction policies of their settings |
 //! | | the archive numbers its heads, and is compressed; the oldest log segment is recorded |
+//! | | a DEL that finds no key aborts no WATCH; members report their progress on slow calls |
 //!
 //! **Levels up to [`Level::RELEASED`] are frozen:** their bytes and the results of their entries
 //! never change. All work for the coming release shares the next level. Each addition gets a few
@@ -377,6 +378,15 @@ rules! {
 
     /// The archive overwrites no object, and compresses entries and pieces.
     has_numbered_heads: Level::NUMBERED_HEADS,
+
+    /// A DEL that finds no key marks its tombstone, so that it aborts no WATCH.
+    marks_tombstones: Level(10),
+
+    /// A member tells the caller of a slow call whether it still works on it.
+    has_call_progress: Level(10),
+
+    /// The description of the group has optional fields, which an older reader skips.
+    has_description_details: Level(10),
 }
 
 impl Rules {

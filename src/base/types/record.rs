@@ -18,6 +18,7 @@ mod digest;
 pub mod huge_loads;
 mod shared;
 mod stub;
+mod tombstone;
 
 pub use codec::{decode_writes, encode_writes, share_writes};
 pub use shared::SharedBytes;
@@ -102,7 +103,7 @@ impl Head {
 #[derive(Clone, Copy, PartialEq, Eq)]
 #[repr(u8)]
 enum Form {
-    /// Nothing: a tombstone.
+    /// Nothing, or the mark of a deletion that found no key (`tombstone.rs`).
     Tombstone,
     /// A text, which may be empty.
     Text,
@@ -403,6 +404,8 @@ impl Record {
         } else if let Some(Content::Whole(value)) = self.content() {
             // Not in chunks: the write-ahead log and the links would copy those again.
             Record::expiring(version, self.key(), Some(value), self.deadline())
+        } else if let Some(mark) = self.mark() {
+            Record::marked(version, self.key(), mark)
         } else {
             match self.has_value() {
                 true => Record::with_value_of(&self, version, self.key(), self.deadline()),
@@ -797,6 +800,7 @@ impl PartialEq for Record {
     fn eq(&self, other: &Record) -> bool {
         (self.version(), self.deadline()) == (other.version(), other.deadline())
             && self.key() == other.key()
+            && self.mark() == other.mark()
             && self.has_value() == other.has_value()
             && have_equal_values(&self.clone().loaded(), &other.clone().loaded())
     }
@@ -816,6 +820,9 @@ impl fmt::Debug for Record {
             fields.field("stub", &self.key_type()).field("digest", &self.digest());
         } else {
             fields.field("value", &self.value()).field("collection", &self.object());
+        }
+        if let Some(mark) = self.mark() {
+            fields.field("mark", &mark);
         }
         fields.field("deadline", &self.deadline()).finish()
     }

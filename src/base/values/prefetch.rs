@@ -25,7 +25,7 @@ pub enum PrefetchHint<'a> {
     Scored(&'a [u8], Score),
 }
 
-/// Reads the ways to the pages that commands hint at in large collections.
+/// Reads the ways to the pages that commands will need in large collections.
 pub fn prefetch<'a>(hints: impl Iterator<Item = (CollectionRef<'a>, PrefetchHint<'a>)>) {
     let mut ways: Vec<Descent<'_>> = hints.flat_map(ways).flatten().collect();
     let mut sum = 0;

@@ -294,7 +294,7 @@ impl<'a> Edit<'a> {
         each_edit!(self, it => it.fields())
     }
 
-    /// [`CollectionEdit::hint`].
+    /// [`CollectionEdit::prefetch_hint`].
     pub fn prefetch_hint(&self) -> PrefetchHint<'a> {
         each_edit!(self, it => it.prefetch_hint())
     }

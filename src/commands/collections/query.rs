@@ -249,7 +249,7 @@ impl<'a> Query<'a> {
         QueryCollection { key, kind, query: self }.into()
     }
 
-    /// [`CollectionQuery::hint`].
+    /// [`CollectionQuery::prefetch_hint`].
     pub fn prefetch_hint(&self) -> PrefetchHint<'a> {
         each_query!(self, it => it.prefetch_hint())
     }

@@ -127,6 +127,7 @@ impl<'a> Operation<'a> for Put<'a> {
         let expiry = self.expiry.deadline(keys.now(), None);
         let value = self.value.filter(|_| !keys.has_passed(expiry));
         let record = match (value, self.kind) {
+            (None, _) if self.value.is_none() => keys.tombstone(self.key),
             (None, _) => Record::new(keys.version(), self.key, None),
             (Some(string), None) => keys.string(self.key, string, expiry),
             (Some(encoded), Some(kind)) => {

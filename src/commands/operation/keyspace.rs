@@ -245,10 +245,16 @@ pub trait Keyspace: Records {
         expiry.is_some_and(|expiry| expiry < self.now())
     }
 
+    /// The record that deletes a key. If the key is missing, WATCH takes it for no change.
+    fn tombstone(&self, key: &[u8]) -> Record;
+
     /// Deletes keys atomically. Returns how many existed.
     fn delete(&mut self, keys: &[&[u8]]) -> i64 {
         // A missing key gets a tombstone too: an older eventual write may still be on its way.
-        let tombstones = keys.iter().map(|key| Record::new(self.version(), key, None)).collect();
+        if let [key] = keys {
+            return self.put(Event::Delete, self.tombstone(key)).is_some().into();
+        }
+        let tombstones = keys.iter().map(|key| self.tombstone(key)).collect();
         self.put_all(Event::Delete, tombstones)
     }
 

@@ -7,8 +7,8 @@ use std::time::Duration;
 use nodesync_base::codec::Malformed;
 use nodesync_base::types::groups::Layout;
 use nodesync_base::types::{
-    Database, Failure, Level, MemoryLimit, Metadata, Outcome, Record, ReplyBudget, RequestId,
-    RuleError, Value, is_user_name,
+    Database, Failure, Level, MemoryLimit, Outcome, Record, ReplyBudget, RequestId, RuleError,
+    Value, is_user_name,
 };
 use nodesync_commands::{
     ChangeUser, Command, Event, Foreign, Headroom, Keyspace, LoadUsers, Records, Scripted,

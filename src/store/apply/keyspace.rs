@@ -43,6 +43,15 @@ impl Keyspace for Batch<'_> {
         self.settle(event, &record, replaced)
     }
 
+    fn tombstone(&self, key: &[u8]) -> Record {
+        if !self.level.rules().marks_tombstones {
+            return Record::new(self.version(), key, None);
+        }
+        let held = self.raw(key);
+        // The time of the log. A script's own clock may be ahead, and take a live hash for expired.
+        Record::deletion_of(held.as_ref(), self.version(), key, self.time_of_fields())
+    }
+
     fn overwrite(&mut self, event: Event, key: &[u8], value: &[u8], expiry: Option<UnixTime>) {
         let spare = self.spare.take().filter(|_| !self.has_passed(expiry));
         let reused = spare.and_then(|spare| spare.reused(self.version(), key, value, expiry));

@@ -1,7 +1,7 @@
 //! Merges eventual writes into the base: the write with the highest version wins.
 
 use nodesync_base::types::Record;
-use nodesync_commands::{Event, Keyspace};
+use nodesync_commands::Event;
 
 use super::batch::Batch;
 use crate::records::slot::{database_of, slot_of};

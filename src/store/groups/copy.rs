@@ -64,9 +64,14 @@ impl SlotCopy {
     /// A tombstone for each key that is deleted or has expired at `time`, by key. Leaves out the
     /// tombstones that `earlier` has too.
     pub(super) fn tombstones_since(&self, earlier: &SlotCopy, time: UnixTime) -> Vec<Record> {
-        let is_sent = |record: &Record| earlier.raw(record.key()).is_some_and(|it| !it.has_value());
-        let dead =
-            self.0.values().flat_map(Map::iter).filter(|it| !it.is_live(time) && !is_sent(it));
+        // The destination takes any tombstone for a change, so that of a DEL which found nothing
+        // stays behind. The arrival of the slot refuses older eventual writes in its place.
+        let travels = |record: &&Record| record.last_change().is_some();
+        let is_sent = |record: &Record| {
+            earlier.raw(record.key()).filter(travels).is_some_and(|it| !it.has_value())
+        };
+        let records = self.0.values().flat_map(Map::iter).filter(travels);
+        let dead = records.filter(|it| !it.is_live(time) && !is_sent(it));
         let mut tombstones: Vec<_> =
             dead.map(|it| Record::new(it.version(), it.key(), None)).collect();
         tombstones.sort_unstable_by(|a, b| a.key().cmp(b.key()));

@@ -592,8 +592,11 @@ impl OptimisticTransaction {
     /// True if a key is as WATCH has found it. Then the transaction depends on that.
     pub fn watch(&mut self, key: &Key, state: KeyState, level: Level) -> bool {
         let row = self.stage.as_ref().and_then(|stage| stage.row(key));
-        let is_written =
-            self.has_cleared(Database::of(key)) || row.is_some_and(|row| row.last_write > 0);
+        // An earlier script of the round may have deleted the key without finding it.
+        let is_still_absent = level.rules().marks_tombstones
+            && row.and_then(|row| row.record.as_ref()).is_some_and(|it| it.last_change().is_none());
+        let is_written = self.has_cleared(Database::of(key))
+            || row.is_some_and(|row| row.last_write > 0) && !is_still_absent;
         // WATCH may have looked at another group. Later checks compare with this log's versions.
         let noted = match state {
             KeyState::Absent(seen) => KeyState::Absent(self.store.local_version(key, seen)),

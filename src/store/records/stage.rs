@@ -63,7 +63,7 @@ pub(crate) struct Stage {
     pub is_cleared: bool,
     /// The single databases that it has cleared before the writes to them.
     pub cleared_databases: BTreeSet<Database>,
-    /// The keys that it has written and then flushed. WATCH must notice those writes too.
+    /// The keys that it has changed and then flushed. WATCH must notice those writes too.
     pub flushed_keys: Vec<Box<[u8]>>,
     /// The event of the latest write that has replaced a record.
     pub event: Event,
@@ -86,7 +86,8 @@ impl Stage {
     /// Clears all databases.
     pub fn clear(&mut self) {
         let mut flushed_keys = std::mem::take(&mut self.flushed_keys);
-        flushed_keys.extend(self.records().map(|record| Box::from(record.key())));
+        let changed = self.records().filter(|record| !record.is_marked());
+        flushed_keys.extend(changed.map(|record| Box::from(record.key())));
         *self = Stage { flushed_keys, ..Stage::cleared() };
     }
 
@@ -98,8 +99,12 @@ impl Stage {
         }
         (self.index, self.by_slot) = Default::default();
         for row in std::mem::take(&mut self.rows) {
-            match row.record.as_ref().map(Record::key) {
-                Some(key) if Database::of(key) == database => self.flushed_keys.push(key.into()),
+            match &row.record {
+                Some(record) if Database::of(record.key()) == database => {
+                    if !record.is_marked() {
+                        self.flushed_keys.push(record.key().into());
+                    }
+                }
                 _ => self.push(row),
             }
         }

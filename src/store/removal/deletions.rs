@@ -19,7 +19,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::BufMut;
 use nodesync_base::codec::{Malformed, Reader};
-use nodesync_base::types::{Database, KeyState, Version};
+use nodesync_base::types::{Database, KeyState, Record, Version};
 use parking_lot::RwLock;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -59,6 +59,11 @@ struct Deletion {
 fn locate(key: &[u8]) -> (u16, u32) {
     let hash = xxh3_64(key);
     (hash as u16 % BUCKETS, (hash >> 32) as u32)
+}
+
+/// What the history must keep of a record that leaves the store, if its key has ever changed.
+pub(super) fn last_change(record: &Record) -> Option<(&[u8], Version)> {
+    Some((record.key(), record.last_change()?))
 }
 
 impl Deletions {
@@ -114,7 +119,9 @@ impl Deletions {
         if records().nth(FLUSHED_MAX).is_some() {
             self.flushes.insert(database, version);
         } else {
-            records().for_each(|record| self.insert(record.key(), record.version()));
+            for (key, version) in records().filter_map(last_change) {
+                self.insert(key, version);
+            }
         }
     }
 

@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use nodesync_base::types::{Database, Purge, Record, Version};
 use nodesync_raft::replica::TombstoneMemory;
 
+use super::deletions::last_change;
 use crate::Store;
 use crate::accounting::keyspace::Accounting;
 use crate::records::slot::slot_of;
@@ -81,7 +82,8 @@ impl Store {
         let superfluous: Vec<_> = superfluous.take(count_max).cloned().collect();
         // The history comes first, so that a reader finds a deletion in one place or the other.
         if keeps_history && !superfluous.is_empty() {
-            self.deletions.extend(superfluous.iter().map(|(version, key)| (&key[..], *version)));
+            let tombstones = superfluous.iter().map(|(_, key)| key.record());
+            self.deletions.extend(tombstones.filter_map(last_change));
         }
         let count = superfluous.len();
         let mut freed = Vec::new();

@@ -37,7 +37,7 @@
 //! | key | its stored name, behind its length u32 |
 //! | kind u8 | [`Record::code`]; 128 more if the next record goes on with the value |
 //! | version u64 | |
-//! | value | behind its length u32; not in a tombstone |
+//! | value | behind its length u32; a tombstone has nothing, or its mark u64 |
 //! | deadline u64 | milliseconds since 1970; behind the end of the value, if the kind says so |
 //!
 //! | end | of the whole store: |

@@ -37,6 +37,7 @@ mod stress;
 pub(super) mod stubs;
 mod threads;
 mod time_series;
+mod watch;
 
 use bytes::Bytes;
 use nodesync_base::testing::rounds;

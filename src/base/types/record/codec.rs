@@ -2,6 +2,7 @@
 
 use bytes::{BufMut, Bytes};
 
+use super::tombstone::MARK_LEN;
 use super::{DEADLINE_LEN, Head, Record, Write, Writes};
 use crate::codec::resumable::Encoder;
 use crate::codec::sharing::{self, SHARED_LEN_MIN, Share};
@@ -13,6 +14,9 @@ use crate::values::{Chunks, ObjectType};
 const TOMBSTONE: u8 = 0;
 const STRING: u8 = 1;
 const FIRST_OBJECT: u8 = 3;
+
+/// The code of a tombstone with a mark. It is the highest one: snapshots need the eighth bit.
+const MARKED_TOMBSTONE: u8 = 127;
 
 /// A longer string is read from a stream into chunks. Most commands prefer one piece, but that
 /// takes a buffer of the same length first.
@@ -28,7 +32,10 @@ impl Record {
 
     /// The length of the byte form, in bytes.
     pub fn encoded_len(&self) -> usize {
-        let value_len = self.encoded_value_len().map_or(0, |len| 4 + len);
+        let value_len = match self.encoded_value_len() {
+            Some(len) => 4 + len,
+            None => self.mark().map_or(0, |_| MARK_LEN),
+        };
         let deadline_len = self.deadline().map_or(0, |_| DEADLINE_LEN);
         Record::ENCODED_LEN_MIN + self.key().len() + value_len + deadline_len
     }
@@ -46,7 +53,8 @@ impl Record {
     }
 
     /// Appends the byte form: version u64; code of the form u8; key; value, if there is one;
-    /// deadline u64, if there is one. Key and value stand behind their lengths u32.
+    /// deadline u64, if there is one. Key and value stand behind their lengths u32. A marked
+    /// tombstone ends with its mark u64.
     pub fn encode(&self, out: &mut Vec<u8>) {
         self.encode_head(out);
         self.encode_value(out);
@@ -61,15 +69,16 @@ impl Record {
     }
 
     /// The code of the form: 0 for a tombstone, 1 for a text, 2 for a text with a deadline, then
-    /// the same for each type of object, in the order of their tags.
+    /// the same for each type of object, in the order of their tags. A marked tombstone has 127.
     pub fn code(&self) -> u8 {
         // The number of a flat form is its code only up to streams, whose tag has a gap after it.
         if let Head::Flat { form, .. } = self.head()
-            && *form as u8 <= super::Form::ExpiringStream as u8
+            && (STRING..=super::Form::ExpiringStream as u8).contains(&(*form as u8))
         {
             return *form as u8;
         }
         let code = match self.key_type() {
+            None if self.is_marked() => MARKED_TOMBSTONE,
             None => TOMBSTONE,
             Some(KeyType::String) => STRING,
             Some(KeyType::Object(of)) => FIRST_OBJECT + 2 * of.tag(),
@@ -95,6 +104,8 @@ impl Record {
         } else if let Some(object) = record.object() {
             put(&length(object.encoded_len()));
             object.encode(&mut put);
+        } else if let Some(mark) = record.mark() {
+            put(&mark.0.to_le_bytes());
         }
         if let Some(deadline) = self.deadline() {
             put(&deadline.0.to_le_bytes());
@@ -116,6 +127,8 @@ impl Record {
             } else if let Some(object) = record.object() {
                 out.put(&length(object.encoded_len())).await;
                 out.put_all(object.pieces()).await;
+            } else if let Some(mark) = record.mark() {
+                out.put(&mark.0.to_le_bytes()).await;
             }
             if let Some(deadline) = record.deadline() {
                 out.put(&deadline.0.to_le_bytes()).await;
@@ -128,6 +141,9 @@ impl Record {
         let version = Version(reader.u64("version")?);
         let code = reader.u8("kind of a write")?;
         let key = reader.bytes("key")?;
+        if code == MARKED_TOMBSTONE {
+            return Ok(Record::marked(version, key, Version(reader.u64("mark")?)));
+        }
         let value = if code == TOMBSTONE { &[] } else { reader.bytes("value")? };
         Record::of_code(version, key, code, value, reader)
     }
@@ -178,6 +194,9 @@ impl Record {
     ) -> Result<Record, Malformed> {
         if code == TOMBSTONE {
             return Ok(Record::new(version, key, None));
+        }
+        if code == MARKED_TOMBSTONE {
+            return Ok(Record::marked(version, key, Version(input.u64("mark")?)));
         }
         let len = input.u32("value")? as usize;
         if let Some(object_type) = Record::object_type_of(code)? {

@@ -55,7 +55,8 @@ impl Record {
                     bytes[..8].copy_from_slice(&object.digest().to_le_bytes());
                     xxh3_64_with_seed(&bytes, seed)
                 }
-                None => xxh3_64_with_seed(&[], !seed),
+                // These bytes are the mark of the tombstone, or none.
+                None => xxh3_64_with_seed(self.flat_value(), !seed),
             },
         }
     }
