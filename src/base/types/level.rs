@@ -39,6 +39,8 @@
 //! | | nodes declare the eviction policies of their settings |
 //! | | the archive numbers its heads, and is compressed; the oldest log segment is recorded |
 //! | | a DEL that finds no key aborts no WATCH; members report their progress on slow calls |
+//! | | logged and direct messages keep their order; scripts may follow a query in a transaction |
+//! | | a group says why it sends commands back; its description has optional fields |
 //!
 //! **Levels up to [`Level::RELEASED`] are frozen:** their bytes and the results of their entries
 //! never change. All work for the coming release shares the next level. Each addition gets a few
@@ -167,6 +169,9 @@ impl Level {
 
     /// Each program that may open the directory keeps the record of its log segments up to date.
     pub const SEGMENT_RANGE: Level = Level(10);
+
+    /// A forwarded transaction names the documents that its scripts must not change.
+    pub const PROTECTED_DOCUMENTS: Level = Level(10);
 
     /// The newest level of the last release.
     pub const RELEASED: Level = Level(9);
@@ -387,6 +392,15 @@ rules! {
 
     /// The description of the group has optional fields, which an older reader skips.
     has_description_details: Level(10),
+
+    /// A forwarded transaction names the documents that its scripts must not change.
+    protects_documents: Level::PROTECTED_DOCUMENTS,
+
+    /// Each member delivers all logged messages, and a forwarded script returns its own.
+    orders_messages: Level(10),
+
+    /// A response says why the group has sent commands back.
+    has_stop_reasons: Level(10),
 }
 
 impl Rules {

@@ -65,7 +65,7 @@ pub use memory_limit::MemoryLimit;
 pub use metadata::{Metadata, Replicated};
 pub use outcome::{
     CapturedRead, DeferredRead, Elements, Failure, Lifetime, Outcome, RemoteReply, ReplyBudget,
-    ReplyFormat, ReplyId, Streamed,
+    ReplyFormat, ReplyId, SentBack, StopReason, Streamed,
 };
 pub use record::{
     COLD_LEN_MIN, Key, Record, SharedBytes, Value, Write, Writes, decode_writes, encode_writes,

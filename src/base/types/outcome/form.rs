@@ -1,6 +1,6 @@
 //! The byte form of outcomes, in which they return from another group. No disk holds it.
 
-use super::{Elements, Failure, Lifetime, Outcome, ReplyFormat, Value};
+use super::{Elements, Failure, Lifetime, Outcome, ReplyFormat, StopReason, Value};
 use crate::codec::{ByteForm, Malformed, Reader, byte_form, put_bytes, put_count};
 use crate::types::{Publication, Record, Rejected, RuleError, Unknown, Unserved, Version};
 use crate::values::{Collection, Content, Entry, Kind, Object, ObjectType, Score, Shapes};
@@ -181,7 +181,7 @@ fn take_nested(reader: &mut Reader<'_>, depth: usize) -> Result<Outcome, Malform
             Outcome::All(outcomes.collect::<Result<_, _>>()?)
         }
         13 => Outcome::Failed(ByteForm::take(reader)?),
-        14 => Outcome::Elsewhere(Value::from([])),
+        14 => Outcome::sent_back([], StopReason::Unstated),
         15 => Outcome::Error(ByteForm::take(reader)?),
         16 => Outcome::Remote(ByteForm::take(reader)?),
         _ => return Err(Malformed("outcome")),

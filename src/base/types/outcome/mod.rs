@@ -7,12 +7,14 @@ mod form;
 mod loading;
 mod remote;
 mod reply_budget;
+mod stop;
 mod streamed;
 
 pub use deferred::{CapturedRead, DeferredRead};
 pub use elements::{Elements, ReplyFormat};
 pub use remote::{RemoteReply, ReplyId};
 pub use reply_budget::ReplyBudget;
+pub use stop::{SentBack, StopReason};
 pub use streamed::Streamed;
 
 use super::{KeyState, Rejected, RuleError, UnixTime, Unserved, Value};
@@ -54,9 +56,8 @@ pub enum Outcome {
     Failed(Failure),
     /// The same as the whole text of an error, which may name keys.
     Error(Value),
-    /// Not done, because this group does not serve its keys now, or must evict first. It has the
-    /// encoded command, which the node sends again. No client sees it.
-    Elsewhere(Value),
+    /// Not done here and now, so the node sends the command again. No client sees it.
+    Elsewhere(SentBack),
     /// A long outcome that stays in another group, which writes its reply.
     Remote(RemoteReply),
     /// A read that still needs the disk. It stands for a whole command, also within a transaction.
