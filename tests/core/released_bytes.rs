@@ -36,6 +36,7 @@ use nodesync::wire::{self, Frame, LongMessage};
 const UNRELEASED: &[&str] = &[
     "Timing",     // raft/replica/dispatch/heartbeats.rs
     "CommitTime", // service/groups/latency_poll.rs
+    "mark",       // store/apply/keyspace.rs
 ];
 
 /// Bytes of a frame's length and checksum.
