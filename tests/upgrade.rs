@@ -22,7 +22,7 @@ use common::client::{Reply, Resp, ask};
 use common::cluster::{Cluster, Node, run_to_end};
 use common::counting::{Counter, Counting};
 use common::groups::{Groups, LOWER, UPPER, key_in};
-use common::{SOON, binary, eventually, shared};
+use common::{SOON, binary, eventually, pipelines, shared};
 use nodesync::types::Level;
 use parking_lot::Mutex;
 
@@ -494,6 +494,24 @@ fn two_groups_of_the_third_release_serve_each_other_while_they_are_upgraded() {
 #[ignore = "long: .ci/release"]
 fn two_groups_of_the_last_release_serve_each_other_while_they_are_upgraded() {
     upgrade_two_groups(&LAST_RELEASE);
+}
+
+/// The release sends compounds, and proposes transactions on whose SELECT later entries rely.
+#[test]
+#[ignore = "long: .ci/release"]
+fn the_last_release_and_this_program_serve_each_others_pipelines() {
+    let Some(old) = LAST_RELEASE.program() else { return };
+    let _shared = shared();
+    let hold = LAST_RELEASE.hold();
+    let single = Cluster::start(1, &[&hold]);
+    let mut groups = Groups::new([2, 1], &[&hold]);
+    start(&mut groups.first.nodes[0], &old, &[]);
+    groups.start_all();
+    groups.wait_until_ready();
+    groups.move_slots(UPPER, 2);
+    for (node, seeds) in groups.nodes().zip([0..40, 40..60, 60..80]) {
+        pipelines::compare(&single.nodes[0], node, seeds);
+    }
 }
 
 /// Makes a backup at each group with the tool of this program, which verifies the file.

@@ -16,6 +16,7 @@ pub mod counting;
 pub mod groups;
 pub mod load;
 pub mod minio;
+pub mod pipelines;
 pub mod rude;
 pub mod tool;
 

@@ -1,9 +1,10 @@
-//! The messages of a pipeline that writes to several groups keep their order.
+//! The commands and the messages of a pipeline keep their order, also across groups.
 
 use super::{Side, ask, expect};
 use crate::common::client::{Reply, Resp};
+use crate::common::cluster::Cluster;
 use crate::common::groups::Groups;
-use crate::common::shared;
+use crate::common::{long, pipelines, shared};
 
 const REPEATS: usize = 20;
 
@@ -67,4 +68,27 @@ fn no_script_and_no_notification_overtakes_a_message() {
         heard.retain(|it| *it != foreign);
         assert_eq!(heard, ["lone", &own, "queued"].repeat(REPEATS));
     }
+}
+
+#[test]
+fn random_pipelines_get_the_replies_of_one_node_that_gets_their_commands_one_by_one() {
+    let _shared = shared();
+    let count = if long() { 400 } else { 16 };
+    let seeds = |nth: u64| nth * count..(nth + 1) * count;
+    let reference = Cluster::start(1, &[]);
+    let single = &reference.nodes[0];
+
+    let one_group = Cluster::start(3, &[]);
+    pipelines::compare(single, &one_group.nodes[0], seeds(0));
+    drop(one_group);
+
+    // The first node of each group is a follower.
+    let groups = Groups::halved([2, 2], &[]);
+    pipelines::compare(single, &groups.first.nodes[0], seeds(1));
+    pipelines::compare(single, &groups.second.nodes[1], seeds(2));
+
+    // With notifications, messages go through the log.
+    let follower = &groups.second.nodes[0];
+    expect(&mut follower.resp(), "CONFIG SET notify-keyspace-events EA", "+OK");
+    pipelines::compare(single, follower, seeds(3));
 }
