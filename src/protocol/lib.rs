@@ -109,7 +109,7 @@ mod session;
 pub use admission::http::Visit;
 pub use command::Migration;
 pub use command::{
-    ACL_FILE_BYTES_MAX, BlockingPop, ClientFilter, ClientKind, ClientTest, ClusterPosition, Guard,
+    ACL_FILE_BYTES_MAX, BlockingPop, ClientFilter, ClientKind, ClientTest, ClusterPosition,
     HotKeysOptions, HotKeysQuestion, LibraryStep, MODULES, Position, Question, Queued, Reach,
     ScriptCall, SearchCall, SearchQuery, Step, Suspicion, Unblocked, check_acl_line,
     parse_acl_file, parse_renames,
@@ -145,4 +145,4 @@ pub use server::sentinel::{SentinelQuestion, SentinelSettings, SentinelView};
 pub use server::shard::{Condition, Shard, ShardNode, ShardQuestion, Topology};
 pub use session::remote::Rendering;
 pub use session::work::Work;
-pub use session::{Compound, LONG_BATCH_BYTES, Session, ValueSize};
+pub use session::{LONG_BATCH_BYTES, Session, ValueSize};

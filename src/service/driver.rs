@@ -30,7 +30,6 @@
 //! | `waiting` | the wait of the oldest run, which is one of the kinds below |
 //! | `reading`, `writing`, `scripting` | the waits of runs |
 //! | `cold_reads`, `cold_window` | the reads and the replies that wait for reader threads |
-//! | `compound` | several runs that go to other groups as one job |
 //! | `popping`, `searching`, `rdb`, `events`, `exchange` | the waits of single commands |
 //! | `admission` | work that may not begin yet |
 //! | `routing`, `retrying` | between a wait and the log: other groups, and refused commands |
@@ -39,7 +38,6 @@
 mod admission;
 mod cold_reads;
 mod cold_window;
-mod compound;
 mod context;
 mod events;
 mod exchange;
@@ -244,7 +242,6 @@ impl SessionDriver {
                 match work {
                     Work::Wait => return Some(Next::Read),
                     Work::Resume => self.resume(view),
-                    Work::Rewind => self.rewind(view),
                     // The loop prefetches the keys of all clients that yield here together.
                     Work::ReadLocal
                         if local_reads == 1
@@ -254,35 +251,13 @@ impl SessionDriver {
                         self.waiting = RunWait::Held(Box::new(work));
                         return Some(Next::Yield);
                     }
-                    work => self.begin(view, work),
+                    work => self.waiting.begin(&mut self.cx, view, work),
                 }
             };
             if let Some(next) = self.follow(view, polled) {
                 return Some(next);
             }
         }
-    }
-
-    /// Forgets the later runs, which have done nothing.
-    #[cold]
-    fn rewind(&mut self, view: &impl NodeView) -> Polled {
-        self.pipeline.clear();
-        // NOLOOP has withheld the changes to the keys of their writes.
-        view.end_tracked_writes(u64::MAX, &[]);
-        Polled::Continue
-    }
-
-    /// Begins work of the oldest run.
-    #[inline]
-    fn begin(&mut self, view: &impl NodeView, work: Work) -> Polled {
-        let SessionDriver { cx, pipeline, waiting, .. } = self;
-        if cx.session.may_need_compound()
-            && let Some((wait, polled)) = compound::begin(cx, pipeline, view, &work)
-        {
-            *waiting = wait;
-            return polled;
-        }
-        waiting.begin(cx, view, work)
     }
 
     /// Makes the first of the later runs the oldest.
@@ -293,7 +268,7 @@ impl SessionDriver {
             self.cx.own_changes = Some(Vec::new());
         }
         match run.state {
-            RunState::Unsent => self.begin(view, run.work),
+            RunState::Unsent => self.waiting.begin(&mut self.cx, view, run.work),
             RunState::Sent(sent) => {
                 (self.cx.launched, self.waiting) = (run.launched, sent.way.waiting());
                 self.pipeline.set_oldest(sent);
@@ -322,9 +297,6 @@ impl SessionDriver {
     fn take(&mut self, view: &impl NodeView, mut answer: ClientAnswer<'_>) -> Polled {
         if self.cx.session.profile().redirect.is_some() {
             self.invalidate_before(view, &answer);
-        }
-        if let RunWait::Compound(sent) = &self.waiting {
-            return compound::take(&mut self.cx, &mut self.pipeline, view, sent, answer);
         }
         if self.loads.is_some() && self.end_loads(view, &mut answer) {
             return Polled::Continue;

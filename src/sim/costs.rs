@@ -407,25 +407,10 @@ fn an_eventual_dbsize_shares_the_commit_of_the_writes_around_it() {
 }
 
 #[test]
-fn no_key_waits_for_the_database_of_a_logged_transaction() {
-    for (queued, next) in [
-        ("INCR $", "INCR $"),
-        ("INCR $", "GET $; PING; WATCH $; GET $"),
-        ("INCR $", SCRIPT),
-        (SCRIPT, "INCR $"),
-    ] {
-        let requests = [1, 0].map(|it| format!("MULTI; SELECT {it}; {queued}; EXEC; {next}"));
-        // A node has eight rounds of scripts in flight. And a script that arrives alone may need
-        // the unpredicted result of a write, as in any database.
-        let (repeats, most) = if [queued, next].contains(&SCRIPT) { (2, 2) } else { (10, 1) };
-        let commits = commits_of("PING", &requests.join("; "), repeats, SLOW_HOP_MICROS);
-        assert!(commits[0] == 1 && commits[1] <= most, "{requests:?}: {commits:?}");
+fn a_logged_transaction_that_changes_the_database_costs_one_commit() {
+    for queued in ["INCR $", SCRIPT] {
+        let requests = [1, 0].map(|it| format!("MULTI; SELECT {it}; {queued}; EXEC; INCR n"));
+        let commits = commits_of("PING", &requests.join("; "), 4, SLOW_HOP_MICROS);
+        assert!(commits.iter().all(|commits| *commits <= 8 + 1), "{queued}: {commits:?}");
     }
-}
-
-#[test]
-fn only_the_first_of_many_failing_transactions_is_guessed() {
-    let requests = "WATCH $; INCR $; MULTI; SELECT 1; INCR $; EXEC";
-    let commits = commits_of("PING", requests, 8, HOP_MICROS);
-    assert!(commits.iter().all(|commits| *commits <= 8 + 2), "{commits:?}");
 }

@@ -20,7 +20,6 @@ pub fn tight() -> Limits {
         batch_bytes_max: 100,
         batch_commands_max: 3,
         stamp_writes_max: 1024,
-        guesses_max: 2,
         wrong_passwords_max: 8,
         unauthenticated_arguments_max: 3,
         unauthenticated_value_bytes_max: 10,

@@ -5,13 +5,13 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use nodesync::commands::{Command, IncrBy, Size};
+use nodesync::commands::{Command, Exec, IncrBy, Size};
 use nodesync::protocol::{
-    AuditLog, Job, JobEnd, Limits, Push, Question, ReadConsistency, Reply, ServerInfo, Session,
-    Step, Tracking, Work,
+    Job, JobEnd, Limits, Push, Question, ReadConsistency, Reply, ServerInfo, Session, Step,
+    Tracking, Work,
 };
 use nodesync::rng::Rng;
-use nodesync::types::{KeyState, Level, NodeId, Outcome, Rejected, Unknown, Unserved};
+use nodesync::types::{KeyState, Level, NodeId, Outcome, Rejected, Unknown, Unserved, Version};
 
 use super::driven::{LoggedStore, NOW, request};
 
@@ -98,8 +98,7 @@ fn next_run(session: &mut Session) -> Option<Work> {
 
 /// True for an EXEC that names a WATCH. The model's log keeps none, so the session fills them in.
 fn is_pending(command: &Command<'_>) -> bool {
-    let names_watch = |state: KeyState| state.is_pending() && state != KeyState::GUESSED;
-    matches!(command, Command::Exec(it) if it.watched.iter().any(|(_, state)| names_watch(*state)))
+    matches!(command, Command::Exec(it) if it.watched.iter().any(|(_, state)| state.is_pending()))
 }
 
 impl Model {
@@ -154,7 +153,6 @@ impl Model {
                     }
                     self.session.finish_ask(Reply::Integer(7));
                 }
-                Work::Rewind => self.flights.clear(),
                 Work::Resume => {
                     let flight = self.flights.pop_front().expect("it was launched ahead");
                     self.finish(flight);
@@ -417,12 +415,12 @@ fn only_barriers_hold_back_a_later_write() {
     };
     let passed = "PING|HELLO 3|SELECT 1|CLIENT REPLY OFF|PUBLISH c m|GET|WATCH a|EVAL s 0|\
         WATCH a;MULTI;INCR a;EXEC|MULTI;EVAL s 0;PUBLISH c m;EXEC|COMMAND COUNT|\
-        MULTI;SELECT 1;EXEC|MULTI;SELECT 1;INCR a;EXEC|WATCH a;MULTI;SELECT 1;EXEC|\
+        MULTI;SELECT 1;EXEC|\
         MULTI;SELECT 1;INCR a;SELECT 0;EXEC|MULTI;SELECT 1;INCR a;EXEC;SELECT 0|\
         WATCH a;GET a;MULTI;INCR a;EXEC|CLIENT TRACKING ON NOLOOP;INCR a;CLIENT TRACKING OFF";
     passed.split('|').for_each(|it| assert!(launches(it), "{it}"));
     let barriers = "AUTH p|HELLO 3 AUTH u p|READONLY|INFO|BLPOP l 1|SCAN 0|WITH eventual GET a|\
-        MULTI;SELECT 1;INCR a;EXEC;CLIENT TRACKING ON|SUBSCRIBE c|\
+        MULTI;SELECT 1;INCR a;EXEC|WATCH a;MULTI;SELECT 1;EXEC|SUBSCRIBE c|\
         CLIENT SETNAME slot-aware";
     barriers.split('|').for_each(|it| assert!(!launches(it), "{it}"));
 }
@@ -469,55 +467,27 @@ fn after_an_unknown_outcome_only_the_last_eventual_reads_are_served() {
 }
 
 #[test]
-fn requests_are_read_again_only_if_their_database_is_certainly_wrong() {
-    let (refused, unknown) = (Unserved::from(Rejected::NoQuorum), Unknown::TimedOut.into());
-    for (why, is_followed, next, database) in [
-        (refused, true, Work::Rewind, 0),
-        (unknown, true, Work::Resume, 1),
-        (unknown, false, Work::Wait, 0),
-    ] {
+fn later_requests_keep_their_database_unless_its_change_is_certain() {
+    for why in [Unserved::from(Rejected::NoQuorum), Unknown::TimedOut.into()] {
         let mut session = writing("MULTI;SELECT 1;INCR a;EXEC");
-        if is_followed {
-            send(&mut session, "INCR b");
-            assert!(session.next_ahead().is_some());
-        }
+        send(&mut session, "INCR b");
+        assert_eq!(session.next_ahead(), None);
         session.finish_write(Err(why), None);
-        assert_eq!((session.next(), session.profile().database.0), (next, database));
+        assert!(matches!(session.next(), Work::Write { .. }));
+        assert_eq!(session.profile().database.0, 0);
     }
 }
 
+/// Version 0.3 proposes such transactions, and all members must skip the same successors.
 #[test]
-fn a_rewind_loses_no_invalidation() {
-    let mut session = writing("HELLO 3;MULTI;SELECT 1;INCR a;EXEC");
-    session.set_tracking(Some(Tracking::default()));
-    send(&mut session, "GET k");
-    assert_eq!(session.next_ahead(), Some(Work::Read));
-    assert!(session.push(&Push::invalidation(None)));
-    session.finish_write(Ok(vec![Outcome::Nil]), LEADER);
-    assert_eq!([session.next(), session.next()], [Work::Rewind, Work::Read]);
-    assert_eq!(output(&mut session), "_ >2 $10 invalidate _ ");
-}
-
-#[test]
-fn a_denial_is_audited_once_if_the_user_loses_rights_during_a_wrong_guess() {
-    let (mut info, log) = (ServerInfo::new(NodeId(1), "1"), Arc::new(AuditLog::new(NodeId(1))));
-    info.access.audit = Some(Arc::clone(&log));
-    let users = info.access.users.clone();
-    let mut session = Session::new(1, Arc::new(info));
-    session.audit_as(String::new);
-    session.set_clock(NOW);
-    session.set_leader(LEADER);
-    send(&mut session, "MULTI;SELECT 1;INCR a;EXEC");
-    assert!(matches!(session.next(), Work::Write { .. }));
-    session.output().take();
-
-    users.change(|users| users.change("default", ["resetkeys", "~a"].map(str::as_bytes))).unwrap();
-    send(&mut session, "SORT a BY w*");
-    session.next_ahead();
-    session.finish_write(Ok(vec![Outcome::Nil]), LEADER);
-    while session.next() == Work::Rewind {}
-    assert_eq!(output(&mut session).matches("SORT denied").count(), 1);
-    assert_eq!(log.take_lines().lines().count(), 1);
+fn the_log_sends_a_guessed_transaction_back_instead_of_discarding_it() {
+    let changed = (&b"a"[..], KeyState::Present(Version(1)));
+    let guessed = (&b"a"[..], KeyState::GUESSED);
+    let mut store = LoggedStore::default();
+    let mut run = |watched| store.run(&Command::Exec(Exec { watched, commands: &[] }));
+    assert_eq!(run(vec![guessed]), Outcome::All(Vec::new()));
+    assert_eq!(run(vec![changed]), Outcome::Nil);
+    assert!(matches!(run(vec![changed, guessed]), Outcome::Elsewhere(_)));
 }
 
 #[test]

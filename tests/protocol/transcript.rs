@@ -33,7 +33,7 @@ use nodesync::protocol::{
     Question, Tracking, Unblocked,
 };
 use nodesync::service::ChangeSource;
-use nodesync::types::{Database, Key, KeyState, Level, TopicKind, Write};
+use nodesync::types::{Database, Key, Level, TopicKind, Write};
 
 use super::driven::{Action, Route, readable};
 
@@ -152,10 +152,7 @@ fn command(command: &Command<'_>) -> String {
             return format!("{access}({}){level}", keys.join(" "));
         }
     };
-    let shown = |&(stored, state): &(&[u8], KeyState)| {
-        if state == KeyState::GUESSED { "guessed".into() } else { key(stored) }
-    };
-    let watched = joined(watched.iter().map(shown), " ");
+    let watched = joined(watched.iter().map(|(stored, _)| key(stored)), " ");
     format!("{name}({watched}){level} [{}]", commands(inner))
 }
 

@@ -36,9 +36,9 @@ pub struct WatchId {
 }
 
 impl KeyState {
-    /// Stands among the watched keys of a transaction on whose execution later requests rely. It
-    /// always holds, and the log sends that transaction back instead of failing it. As with any
-    /// pending state, only the session sends it again.
+    /// Version 0.3 puts it among the watched keys of a transaction on whose execution later
+    /// requests rely. It always holds, and the log sends that transaction back instead of failing
+    /// it.
     pub const GUESSED: KeyState = KeyState::Pending(WatchId { client: u64::MAX, number: 0 }, 0);
 
     /// True if only the log knows it.

@@ -62,7 +62,6 @@ impl Pause {
             | Work::Close
             | Work::AwaitLevel
             | Work::Resume
-            | Work::Rewind
             | Work::AwaitMemory
             | Work::Delay { .. }
             | Work::Pause(_) => (false, false),

@@ -32,43 +32,23 @@ pub enum Step {
     /// Another command of a transaction.
     Store(Queued),
     /// One encoded command of a pipeline, which may be an EXEC or a WATCH. The log gives its
-    /// outcome. In a bundle or a compound it runs on the stage instead.
+    /// outcome. In a bundle it runs on the stage instead.
     Logged(Vec<u8>),
     /// A script that has passed a bound, with its error. It does not run again.
     Failed(Reply),
-    /// A check in a [`Compound`](crate::Compound), which begins with an empty one.
+    /// Only version 0.3 sends this step. It never runs: see `groups/compat/compounds.rs`.
     Guard(Guard),
 }
 
-/// Checks that earlier steps of the same job have not changed some watched keys.
-#[derive(Clone, Debug, Default)]
+/// The fields of a [`Step::Guard`], which a node must still be able to decode.
+#[derive(Clone, Debug)]
 pub struct Guard {
-    /// The stored names, sorted.
     keys: Vec<Key>,
-    /// The position of the first of those steps.
-    pub since: u32,
-    /// The step at which the job goes on after a change. `None` if the job gives up then.
-    pub skips_to: Option<u32>,
+    since: u32,
+    skips_to: Option<u32>,
 }
 
 byte_form!(struct Guard { keys, since, skips_to });
-
-impl Guard {
-    /// Its reply if no key has changed.
-    pub const PASSED: Reply = Reply::Integer(0);
-    /// Its reply if steps are skipped.
-    pub const TRIPPED: Reply = Reply::Integer(1);
-
-    pub(crate) fn new(mut keys: Vec<Key>, since: usize) -> Guard {
-        keys.sort_unstable();
-        Guard { keys, since: since as u32, skips_to: None }
-    }
-
-    /// True if it checks this key.
-    pub fn has_key(&self, key: &[u8]) -> bool {
-        self.keys.binary_search_by(|own| own[..].cmp(key)).is_ok()
-    }
-}
 
 /// A command on the libraries of functions.
 #[expect(missing_docs, reason = "the fields are the arguments of the commands")]

@@ -90,12 +90,6 @@ impl InputBuffer {
         }
     }
 
-    /// Puts bytes before the unread ones, in the place of the consumed ones.
-    pub fn put_back(&mut self, bytes: &[u8]) {
-        self.bytes = [bytes, self.unread()].concat();
-        (self.start, self.end) = (0, self.bytes.len());
-    }
-
     /// Drops everything.
     pub fn clear(&mut self) {
         self.start = self.end;

@@ -13,13 +13,13 @@ use crate::command::Step;
 use crate::scripting::job::{Job, JobEnd, ReadConsistency};
 
 /// The most steps of a bundle. A conflict on any of their keys lets all of them run again.
-pub(crate) const STEPS_MAX: usize = 256;
+const STEPS_MAX: usize = 256;
 
 /// The most scripts among them. In a transaction each may need round trips of its own.
 pub const BUNDLE_SCRIPTS_MAX: usize = 64;
 
 /// A bundle takes no further step beyond this many bytes, with the texts of its scripts.
-pub(crate) const BYTES_MAX: usize = 1 << 20;
+const BYTES_MAX: usize = 1 << 20;
 
 /// From this many changes of the group on, a transaction takes fewer rounds than a pipeline.
 pub const BUNDLE_SWITCHES_MIN: usize = 3;
@@ -65,9 +65,7 @@ impl Job {
     /// The first step of its bundle that must not publish. A bundle leaves only after the messages
     /// before its first step.
     pub fn barrier_in_bundle(&self) -> Option<usize> {
-        self.publish_barrier
-            .filter(|_| !self.is_transaction || self.is_compound())
-            .map(|at| at.max(1))
+        self.publish_barrier.filter(|_| !self.is_transaction).map(|at| at.max(1))
     }
 
     /// The first travelling step that carries a message.
@@ -89,7 +87,6 @@ impl Job {
     /// Lets no carried message travel with a script.
     pub fn end_before_messages(&mut self) {
         match self.first_message() {
-            Some(_) if self.is_compound() => self.give_up(),
             // They are its last steps. The session sends those that get no reply.
             Some(first) if self.is_transaction => self.steps.truncate(first),
             Some(first) => self.bundle_len = first.max(1),
@@ -162,7 +159,7 @@ fn has_messages(step: &Step) -> bool {
 }
 
 /// About the bytes of a step in a bundle. `None` if it cannot be in one.
-pub(crate) fn bundled_len(step: &Step, text_of: &dyn Fn(&[u8]) -> Option<Value>) -> Option<usize> {
+fn bundled_len(step: &Step, text_of: &dyn Fn(&[u8]) -> Option<Value>) -> Option<usize> {
     match step {
         Step::Run(call) => {
             let text_len = match step.script_names().next() {

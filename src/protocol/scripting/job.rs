@@ -80,16 +80,6 @@ impl Job {
         self.is_transaction || self.forwarded.is_some()
     }
 
-    /// True if it is the job of a [`Compound`](crate::Compound).
-    pub fn is_compound(&self) -> bool {
-        matches!(self.steps.first(), Some(Step::Guard(_)))
-    }
-
-    /// Lets a compound do nothing. Its session sees that by the first reply.
-    pub fn give_up(&mut self) {
-        (self.steps, self.watched) = (vec![Step::Failed(Reply::Null)], Vec::new());
-    }
-
     /// The steps that count together with this one.
     pub fn unit_at(&self, step: usize) -> Range<usize> {
         if self.is_one_unit() { 0..self.steps.len() } else { step..self.steps.len().min(step + 1) }

@@ -117,9 +117,6 @@ pub struct Limits {
     /// The most eventual writes that are stamped in one step of the core. A longer run is stamped
     /// in parts. Default 1024.
     pub stamp_writes_max: usize,
-    /// The most transactions in flight whose change of the database a connection takes for granted.
-    /// Default 256.
-    pub guesses_max: usize,
     /// Wrong passwords in a row before the connection is closed. Default 8.
     pub wrong_passwords_max: u32,
     /// Before authentication: most arguments of a RESP request. Default 10, as in Redis.
@@ -157,7 +154,6 @@ impl Default for Limits {
             batch_bytes_max: MIB,
             batch_commands_max: 4096,
             stamp_writes_max: 1024,
-            guesses_max: 256,
             wrong_passwords_max: 8,
             unauthenticated_arguments_max: 10,
             unauthenticated_value_bytes_max: 16 * KIB,

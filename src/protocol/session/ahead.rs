@@ -47,8 +47,7 @@ impl Session {
         self.other_reply_bytes = self.others.iter().map(|run| run.reply_bytes).sum();
         let mut taken = Taken::Done;
         while !self.input.unread().is_empty() && matches!(taken, Taken::Done) {
-            taken =
-                if self.guesses.is_empty() { self.take_request() } else { self.take_on_guess() };
+            taken = self.take_request();
         }
         // The next run needs the estimate for the last command too.
         self.expects_long_replies();
@@ -87,7 +86,7 @@ impl Session {
     }
 
     /// True if the current request or transaction is too long to overlap with others.
-    pub(super) fn is_long(&self) -> bool {
+    fn is_long(&self) -> bool {
         self.long.permit.is_some() || self.transaction.queued_len() >= UNREAD_BYTES_MAX
     }
 
@@ -181,7 +180,7 @@ impl Session {
             return 0;
         }
         let bytes = |it: &Run| size_of::<Run>() + it.own_bytes() + it.calls.own_bytes();
-        self.others.iter().map(bytes).sum::<usize>() + self.guesses.own_bytes()
+        self.others.iter().map(bytes).sum()
     }
 
     /// Makes the next run the oldest, and answers the requests before its first command.

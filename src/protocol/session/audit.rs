@@ -1,7 +1,6 @@
 //! The part of a session that finds the results of its commands for the audit log.
 //!
-//! An audited request waits for all earlier replies. So the next reply is its own, and no rewind
-//! makes the session read it twice.
+//! An audited request waits for all earlier replies. So the next reply is its own.
 
 use nodesync_commands::table::{Args, Reply};
 

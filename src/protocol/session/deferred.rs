@@ -50,11 +50,6 @@ impl Deferred {
         }
     }
 
-    /// True if its reply is known to be OK.
-    pub fn is_ok(&self) -> bool {
-        matches!(&self.action, Action::Reply(reply) if *reply == Reply::OK)
-    }
-
     /// Its memory, approximately.
     pub fn own_bytes(&self) -> usize {
         let held = match &self.action {

@@ -16,7 +16,7 @@ use crate::command::{self, CommandSpec, Handler, Queued, Response, Step};
 impl Session {
     /// EXEC: the queued commands become one operation of the store, or one job.
     pub(super) fn exec(&mut self, len: usize, spec: &'static CommandSpec) -> Taken {
-        let Some(mut pending) = self.pending_states() else { return Taken::NotYet };
+        let Some(pending) = self.pending_states() else { return Taken::NotYet };
         let is_local = self.transaction.commands().is_empty()
             && !self.transaction.has_script()
             && !self.transaction.watches();
@@ -45,14 +45,6 @@ impl Session {
             return self.exec_without_store(len, spec);
         }
         let carried = messages.len();
-        let guess_key = self.may_guess().then(|| self.transaction.any_key());
-        // Messages alone cannot fail, and a job gets this state whenever it is made.
-        if let Some(key) = &guess_key
-            && needs_store
-            && !self.transaction.has_script()
-        {
-            pending.push((key.clone(), KeyState::GUESSED));
-        }
         if !self.push_transaction(&pending, messages, needs_store) {
             return Taken::NotYet;
         }
@@ -63,9 +55,6 @@ impl Session {
         if !pending.is_empty() {
             let position = self.run.len() - 1;
             reply.pending = Some(Box::new(LateStates { position, answers: Vec::new() }));
-        }
-        if let Some(key) = guess_key {
-            self.guess(&reply, key);
         }
         self.run.note_exec(reply);
         self.joined(len, spec)
@@ -220,7 +209,6 @@ impl Session {
 
     /// Writes the reply to EXEC, or keeps a question that must be answered first.
     pub(super) fn reply_to_exec(&mut self, mut reply: ExecReply, outcome: Outcome) {
-        self.settle_guess(&reply, reply.is_executed(&outcome));
         let response = reply.finish(outcome, &mut self.conn);
         self.continue_exec(reply, response);
     }

@@ -130,19 +130,19 @@ impl ExecReply {
         }
     }
 
-    /// Whether the transaction counts as executed after this outcome. `None` if that is unknown.
-    pub fn is_executed(&self, outcome: &Outcome) -> Option<bool> {
+    /// True if the transaction is certainly executed after this outcome.
+    fn is_executed(&self, outcome: &Outcome) -> bool {
         match outcome {
-            Outcome::Failed(Failure::Unserved(Unserved::Unknown(_))) => None,
-            Outcome::Failed(_) => Some(self.is_local),
-            outcome => Some(matches!(outcome, Outcome::All(_))),
+            Outcome::Failed(Failure::Unserved(Unserved::Unknown(_))) => false,
+            Outcome::Failed(_) => self.is_local,
+            outcome => matches!(outcome, Outcome::All(_)),
         }
     }
 
     /// Continues after the store has executed the transaction, with `outcome`. Returns the reply to
     /// EXEC, or a question that must be answered first.
     pub fn finish(&mut self, mut outcome: Outcome, conn: &mut ConnState) -> Response {
-        let is_executed = self.is_executed(&outcome) == Some(true);
+        let is_executed = self.is_executed(&outcome);
         if is_executed && matches!(outcome, Outcome::Failed(_)) {
             outcome = Outcome::All(Vec::new());
         }

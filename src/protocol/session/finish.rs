@@ -319,7 +319,6 @@ impl Session {
                 return true;
             }
             let refused = self.run.transactions.pop_front().expect("each EXEC has one");
-            self.settle_guess(&refused, (!may_be_done).then_some(false));
             refused.settle_database(false, &mut self.conn);
             if let Reply::Unserved(why) = reply
                 && why.is_oom()

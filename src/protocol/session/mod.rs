@@ -17,7 +17,6 @@
 //!         ReadLocal         => finish_read(access to the state of this node)
 //!         Script { .. }     => run take_job(), then finish_job(its end)
 //!         Resume            => finish the oldest run that next_ahead() has launched
-//!         Rewind            => forget all runs that next_ahead() has launched
 //!         Ask(question)     => finish_ask(answer)
 //!         Delay(failures)   => wait a while, write nothing meanwhile
 //!         Pause(time)       => the same for this time
@@ -37,7 +36,6 @@
 
 mod ahead;
 mod audit;
-mod compound;
 mod counting;
 mod deferred;
 mod dispatch;
@@ -45,7 +43,6 @@ mod exec;
 mod exec_reply;
 mod finish;
 mod first_lines;
-mod guesses;
 mod index_check;
 mod large_calls;
 mod late_reads;
@@ -64,7 +61,6 @@ mod transaction;
 mod watched;
 pub(super) mod work;
 
-pub use compound::Compound;
 pub use reply_sizes::ValueSize;
 pub use run::LONG_BATCH_BYTES;
 
@@ -92,7 +88,6 @@ use crate::framing::resp::{BadRequest, Parser, Rest, TooLong};
 use crate::server::info::{Limits, ServerInfo};
 use crate::session::exec_reply::ExecReply;
 use crate::session::first_lines::{FirstLines, Speaker};
-use crate::session::guesses::Guesses;
 use crate::session::long_request::LongRequest;
 use crate::session::run::{Phase, Run};
 use crate::session::transaction::Transaction;
@@ -123,7 +118,6 @@ pub struct Session {
     other_reply_bytes: u64,
     value_size: Option<ValueSize>,
     transaction: Transaction,
-    guesses: Guesses,
     index_check: Option<Box<index_check::IndexCheck>>,
     audited: audit::AuditedRequest,
     in_progress: InProgress,
@@ -231,7 +225,6 @@ impl Session {
             other_reply_bytes: 0,
             value_size: None,
             transaction: Transaction::default(),
-            guesses: Guesses::default(),
             index_check: None,
             audited: audit::AuditedRequest::default(),
             in_progress: InProgress::Nothing,
@@ -338,9 +331,6 @@ impl Session {
         }
         self.settle();
         if !self.others.is_empty() && self.run.is_empty() {
-            if self.guesses.must_rewind {
-                return self.rewind();
-            }
             self.advance();
             return self.next();
         }

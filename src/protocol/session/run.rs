@@ -145,14 +145,10 @@ pub(super) struct Run {
     piggybacked_calls: Vec<(usize, ScriptCall)>,
     /// The later scripts, while one of those takes its own route.
     later_steps: Option<Vec<Step>>,
-    /// The position after the commands whose compound was not done.
-    excluded_end: usize,
     /// The keys that the client's tracking needs.
     pub(super) keys: RunKeys,
     /// True if the reply to its EXEC can change the connection, so that no later request is read.
     pub(super) is_barrier: bool,
-    /// The key for [`KeyState::GUESSED`], if later runs rely on the EXEC that ends this one.
-    pub(super) guess_key: Option<Key>,
     /// The memory of the fields from `job_watches` on. They are all empty while it is 0.
     extra_bytes: usize,
     /// The commands that the driver has, unless it has all the unanswered ones.
@@ -401,11 +397,6 @@ impl Run {
         self.is_closed |= self.is_barrier;
         self.add_bytes(reply.own_bytes());
         self.transactions.push_back(reply);
-    }
-
-    /// Closes it after an EXEC on which the session guesses, so that a rewind drops whole runs.
-    pub(super) fn end_with_guess(&mut self, key: Key) {
-        (self.guess_key, self.is_closed) = (Some(key), true);
     }
 
     /// Adds a request or a message that waits for the replies to all commands so far.

@@ -1,6 +1,6 @@
 //! The part of a session that gathers scripts into a [`Job`], and writes the replies of the job.
 
-use nodesync_base::types::{Consistency, KeyState, Outcome};
+use nodesync_base::types::{Consistency, Outcome};
 use nodesync_commands::Command;
 use nodesync_commands::table::Reply;
 
@@ -9,7 +9,7 @@ use crate::command::{CommandSpec, ScriptCall, Step};
 use crate::scripting::caller::Caller;
 use crate::scripting::job::{Job, JobEnd};
 use crate::server::audit::AuditEvent;
-use crate::session::run::{Phase, Route};
+use crate::session::run::Route;
 
 const OVERDUE: &str = "TRYAGAIN other scripts, or writes to its keys, have kept the script from \
                        running: the command was not done";
@@ -76,18 +76,10 @@ impl Session {
             return None;
         }
         let own_message = run.next_publication().filter(|at| *at < run.unanswered_shapes().len());
-        let mut watched = run.job_watches.clone().unwrap_or_default();
-        // Only a rest, which no run follows, may be discarded.
-        if let Some(key) = &run.guess_key
-            && run.job_watches.is_some()
-            && run.phase != Phase::Rest
-        {
-            watched.push((key.clone(), KeyState::GUESSED));
-        }
         let job = Job::new(run.take_steps(), run.consistency(), caller);
         Some(Job {
             is_transaction: run.job_watches.is_some(),
-            watched,
+            watched: run.job_watches.clone().unwrap_or_default(),
             tracks_keys: run.tracks_keys,
             request_bytes,
             publish_barrier: if follows_message { Some(0) } else { own_message },

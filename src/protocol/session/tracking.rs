@@ -17,10 +17,6 @@ const FORMER_PREFIX_BYTES_MAX: usize = 1 << 10;
 impl Session {
     /// Takes a CLIENT TRACKING that follows unanswered requests.
     pub(super) fn track_ahead(&mut self, len: usize, spec: &'static CommandSpec) -> Taken {
-        // A rewind could not bring back the keys that the node has tracked under other options.
-        if !self.guesses.is_empty() {
-            return Taken::NotYet;
-        }
         let args = Args::new(self.input.unread(), &self.words);
         let wanted = match spec.run(args, &mut self.conn, TABLE) {
             Ok(Response::Ask(Question::Track(wanted), _)) => wanted,

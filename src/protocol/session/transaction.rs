@@ -147,11 +147,6 @@ impl Transaction {
         !self.watched.is_empty()
     }
 
-    /// True if this key is watched.
-    pub fn watches_key(&self, key: &[u8]) -> bool {
-        self.watched.contains(key)
-    }
-
     /// Handles a step that needs only the queue. An error is the reply. WATCH outside of a
     /// transaction and EXEC also need the store.
     pub fn take(&mut self, step: TransactionStep, conn: &mut ConnState) -> Result<Reply, Reply> {
@@ -376,19 +371,6 @@ impl Transaction {
     /// The encoded store commands since MULTI.
     pub fn commands(&self) -> &[u8] {
         self.queue.as_ref().map_or(&[], |queue| &queue.commands)
-    }
-
-    /// A key that it names, or the empty one. Watching that takes it to no further group.
-    pub fn any_key(&self) -> Key {
-        let mut found: Option<Key> = None;
-        let mut visit = |key: &[u8]| _ = found.get_or_insert_with(|| key.into());
-        Command::Exec(self.command()).for_each_key(&mut |key| visit(key));
-        for item in self.items() {
-            if let Item::Script(_, Some(step)) = item {
-                step.for_each_declared_key(&mut Vec::new(), &mut visit);
-            }
-        }
-        found.unwrap_or_else(|| Key::from(&b""[..]))
     }
 
     /// The operation that EXEC proposes.

@@ -80,11 +80,6 @@ impl Watched {
         self.states.is_empty()
     }
 
-    /// True if this key is watched.
-    pub fn contains(&self, key: &[u8]) -> bool {
-        self.states.contains_key(key)
-    }
-
     /// The keys with their states.
     pub fn iter(&self) -> impl Iterator<Item = (&[u8], KeyState)> {
         self.states.iter().map(|(key, state)| (&key[..], *state))

@@ -52,9 +52,6 @@ pub enum Work {
     /// The oldest run is now one that `next_ahead` has launched. Finish it as the read, the write
     /// or the job that it has become.
     Resume,
-    /// Forget all runs that `next_ahead` has launched. They were read in the database of a
-    /// transaction that has failed, and have done nothing. The session reads them again.
-    Rewind,
     /// Answer the question with `finish_ask`.
     Ask(Question),
     /// The next command may need a higher feature level than the node knows of so far. Wait until

@@ -194,22 +194,6 @@ impl Pipeline {
         true
     }
 
-    /// The number of the first later runs that have neither had an effect nor can have one.
-    pub fn idle_runs(&self) -> usize {
-        let is_idle =
-            |it: &&LaterRun| matches!(it.state, RunState::Unsent) || it.has_asked_to_read();
-        self.later.iter().take_while(is_idle).count()
-    }
-
-    /// Keeps the ends that a compound has brought for the first later runs.
-    pub fn keep_ends(&mut self, ends: std::vec::IntoIter<JobEnd>) {
-        for (run, end) in self.later.iter_mut().zip(ends) {
-            let answer = ClientAnswer::Job(Box::new(end));
-            run.state = RunState::Answered(SentAs::Job(JobHandle::default()), answer);
-            self.answers_kept += 1;
-        }
-    }
-
     /// Takes the run that becomes the oldest.
     pub fn pop(&mut self) -> LaterRun {
         let run = self.later.pop_front().expect("the session resumes only runs that it gave ahead");
@@ -220,12 +204,6 @@ impl Pipeline {
             self.later = VecDeque::new();
         }
         run
-    }
-
-    /// Drops the later runs after their chain has come back. A late ReadIndex is ignored.
-    pub fn clear(&mut self) {
-        debug_assert!(self.jobs == 0 && self.writes_in_flight().next().is_none());
-        (self.later, self.sent_end, self.linked_end) = (VecDeque::new(), 0, 0);
     }
 
     /// Lets the oldest run wait for this request.

@@ -29,11 +29,6 @@ impl JobWait {
                 job
             }
         };
-        // No other group can skip the runs that rely on this job, so it goes again as a rest.
-        if self.is_forwarded && job.watched.iter().any(|(_, state)| *state == KeyState::GUESSED) {
-            cx.session.finish_job(JobEnd::Returned(Box::new(job)));
-            return cx.done(view);
-        }
         if self.is_forwarded {
             return Polled::Ask(Request::Forwarded(ForwardedRequest::Job(Box::new(job))), 0);
         }

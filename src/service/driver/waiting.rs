@@ -4,7 +4,7 @@ use std::mem;
 use std::time::Duration;
 
 use nodesync_base::types::glob::Glob;
-use nodesync_protocol::{Compound, Question, Reply, Work};
+use nodesync_protocol::{Question, Reply, Work};
 
 use super::admission::{self, Hold};
 use super::cold_window::ColdWindow;
@@ -45,8 +45,6 @@ pub(super) enum RunWait {
     Write(WriteWait),
     Stamp(StampWait),
     Job(JobWait),
-    /// A compound, with the work that it replaces.
-    Compound(Box<(Compound, Work)>),
     Pop(Box<PopWait>),
     Search(Box<SearchWait>),
     Rdb(RdbTransfer),
@@ -77,7 +75,7 @@ impl RunWait {
             RunWait::Event(event) => event.poll(cx, view),
             RunWait::ColdWindow(window) => window.poll(cx, view),
             RunWait::Disconnect => Polled::Need(Next::Close),
-            RunWait::Idle | RunWait::Exchange(_) | RunWait::Compound(_) => {
+            RunWait::Idle | RunWait::Exchange(_) => {
                 unreachable!("it has nothing to continue")
             }
         }
@@ -101,7 +99,6 @@ impl RunWait {
             RunWait::Search(searching) => searching.take(cx, view, answer),
             RunWait::Rdb(_) => RdbTransfer::take(cx, view, &answer),
             RunWait::Exchange(exchange) => exchange.take(cx, view, answer),
-            RunWait::Compound(_) => unreachable!("its answer concerns the whole pipeline"),
             RunWait::Idle
             | RunWait::Held(_)
             | RunWait::Event(_)
@@ -143,7 +140,7 @@ impl RunWait {
                 view.note_wrong_password();
                 return Polled::Need(Next::Delay(wrong_password_delay(wrong_passwords)));
             }
-            Work::Resume | Work::Rewind => unreachable!("the pipeline has those runs"),
+            Work::Resume => unreachable!("the pipeline has that run"),
         };
         self.poll(cx, view)
     }

@@ -24,6 +24,7 @@ use nodesync_store::AppliedSizes;
 use self::cold_calls::{ColdCall, StoreWork};
 use super::backup::Member;
 use super::calls::{Context, Ended, Purpose};
+use super::compat::compounds;
 use super::discovery::locate;
 use super::gossip::{Gossip, Recipient, describe};
 use super::kept_replies::KeptReplies;
@@ -499,7 +500,7 @@ impl Gateway {
         let ticket = self.next_ticket();
         self.jobs.insert(ticket, origin);
         self.library_repeats.begin(ticket, id, &job);
-        cx.node.submit(ticket, job);
+        cx.node.submit(ticket, compounds::decline(job));
         None
     }
 

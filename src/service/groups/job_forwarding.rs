@@ -68,35 +68,24 @@ impl JobForwarding {
     }
 
     /// Chooses the way of the messages that the job carries. A call leaves them to the session, and
-    /// a transaction takes them into this group's log. Returns the end of a job that has no way.
-    pub fn plan_messages(&mut self, cx: &Context<'_>) -> Option<JobEnd> {
+    /// a transaction takes them into this group's log.
+    pub fn plan_messages(&mut self, cx: &Context<'_>) {
         if !self.job.caller.relays_messages {
-            return None;
+            return;
         }
         let may_be_overtaken = cx.notifies_keyspace() && self.job.continues_after_message();
         if cx.can_log_messages() {
             self.needs_transaction = may_be_overtaken;
-            return None;
+            return;
         }
         self.job.caller.relays_messages = false;
-        if self.job.is_compound() {
-            return self.job.first_message().map(|_| JobEnd::Unserved(Rejected::NoOwner.into()));
-        }
         if may_be_overtaken || self.job.is_transaction || self.is_transaction(cx.hints) {
             self.job.end_before_messages();
         }
-        None
     }
 
-    /// The end of a job that must not be sent: a group cannot take a compound, or may be too old to
-    /// read libraries.
+    /// The end of a job that must not be sent: a group may be too old to read libraries.
     pub fn refusal(&mut self, cx: &Context<'_>) -> Option<JobEnd> {
-        if self.job.is_compound() {
-            let owner_of = ready_owners(cx, &self.job);
-            if self.job.forwarded_keys().iter().any(|key| owner_of(key).is_none()) {
-                return Some(JobEnd::Unserved(Rejected::NoOwner.into()));
-            }
-        }
         let layout = cx.hints.layout().filter(|_| self.job.forwarded_changes_libraries())?;
         let others = layout.groups.keys().filter(|group| **group != layout.own);
         match others.map(|group| cx.hints.level(*group)).min()? {

@@ -26,6 +26,7 @@
 //! | `script_cache` | the texts of scripts on their way between groups |
 //! | `transactions` | commands and scripts whose keys are in several groups, or locked |
 //! | `levels` | what a group at a lower feature level may get |
+//! | `compat` | serves and calls released versions |
 //! | `gateway` | serves calls |
 //! | `reads` | the reads of one call |
 //! | `chunk_loader` | the cold values of a move or a transfer |
@@ -50,6 +51,7 @@
 mod backup;
 mod calls;
 mod chunk_loader;
+mod compat;
 mod discovery;
 mod fan_out;
 mod fetches;

@@ -126,10 +126,11 @@ impl Router {
                 choose_bundle(cx, &mut job);
                 cache_changes = CacheChanges::of(cx, &job);
                 let mut job = JobForwarding::new(job);
-                match job.refusal(cx).or_else(|| job.plan_messages(cx)) {
-                    Some(end) => return cx.answers.push(reply_to, Answer::Job(Box::new(end))),
-                    None => Task::Job(job),
+                if let Some(end) = job.refusal(cx) {
+                    return cx.answers.push(reply_to, Answer::Job(Box::new(end)));
                 }
+                job.plan_messages(cx);
+                Task::Job(job)
             }
         };
         if let (Task::Commands(fan_out, _), Some(positions)) = (&mut task, piggybacked) {

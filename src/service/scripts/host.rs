@@ -267,10 +267,6 @@ pub(super) struct Workspace {
     /// In a run of a transaction across groups.
     pub speculating: Option<Box<Speculating>>,
     job_begun: Now,
-    /// In a compound: the position among the writes at which each step so far has begun, …
-    pub step_starts: Vec<usize>,
-    /// … and the step after its latest discarded transaction.
-    pub skips_to: usize,
 }
 
 /// A transaction across groups while its scripts run.
@@ -327,8 +323,6 @@ impl Workspace {
             interrupted,
             speculating: None,
             job_begun: Now(0),
-            step_starts: Vec::new(),
-            skips_to: 0,
         }
     }
 
@@ -336,8 +330,7 @@ impl Workspace {
     pub fn begin_job(&mut self, is_fresh: bool, tracks_keys: bool, slice_end: Option<Now>) {
         (self.is_fresh, self.slice_end) = (is_fresh, slice_end);
         (self.budget, self.budget_before_step, self.is_over_budget) = Default::default();
-        self.step_starts.clear();
-        (self.skips_to, self.commands) = (0, 0);
+        self.commands = 0;
         if self.speculating.is_some() {
             self.job_begun = self.node.now();
             self.limit_guessing();
@@ -455,8 +448,7 @@ impl Workspace {
             return self.run_admitted(command);
         }
         if let Err(failure) = self.budget_before_step.admit(&command) {
-            // In a compound other commands may have spent the budget.
-            if !command.is_write() && self.step_starts.is_empty() {
+            if !command.is_write() {
                 return Ok(Outcome::Failed(failure));
             }
             self.is_over_budget = true;

@@ -2,7 +2,6 @@
 //! an entry of the log. A later job sees the writes of the earlier ones.
 
 mod bundle;
-mod compound;
 mod functions;
 mod invocation;
 mod logged;
@@ -23,7 +22,7 @@ use nodesync_base::types::groups::{MESSAGES_SLOT, METADATA_SLOT, Receipt};
 use nodesync_base::types::{Database, Key, KeyState, Predecessor, Reserved};
 use nodesync_commands::{Command, Scripted};
 use nodesync_protocol::{
-    AuditEvent, AuditKind, Caller, ForwardedEnd, Guard, Job, JobEnd, MonitorLine, Permits,
+    AuditEvent, AuditKind, Caller, ForwardedEnd, Job, JobEnd, MonitorLine, Permits,
     ReadConsistency, Reply, ScriptCall, ScriptConn, Step, script_reply,
 };
 use nodesync_script::{Aborted, Engine, Host, Resp};
@@ -418,15 +417,10 @@ impl Round {
         job: &mut Job,
         at: usize,
     ) -> Result<Reply, Interrupted> {
-        let mut is_bundled = true;
         if job.is_transaction {
             self.with(Workspace::begin_queued);
-            is_bundled = job.is_compound();
-            if is_bundled && let Some(reply) = self.guard_step(job, at)? {
-                return Ok(reply);
-            }
         }
-        let Job { steps, caller, .. } = job;
+        let Job { steps, caller, is_transaction, .. } = job;
         Ok(match &steps[at] {
             Step::Run(call) if engine.is_suspended() => return self.resume(engine, call, caller),
             Step::Run(call) if call.is_function => return self.call_function(engine, call, caller),
@@ -460,10 +454,11 @@ impl Round {
                 self.with(|it| it.transaction.add(Scripted::Flush));
                 Reply::OK
             }
-            Step::Store(queued) if is_bundled => self.run_bundled(queued.command())?,
+            Step::Store(queued) if !*is_transaction => self.run_bundled(queued.command())?,
             Step::Store(queued) => queued.reply(self.with(|it| it.run(queued.command()))?, caller),
             Step::Failed(reply) => reply.clone(),
-            Step::Guard(_) => Guard::PASSED,
+            // The gateway has declined any job with a guard.
+            Step::Guard(_) => Reply::Null,
             Step::Logged(encoded) => {
                 let command = Command::decode_all(encoded).next().and_then(Result::ok);
                 self.run_bundled(command.expect("the session has encoded it"))?

@@ -362,12 +362,6 @@ impl Branches {
         bytes
     }
 
-    /// The encoded calls from this one on that have changed a key. A guessed one counts as none.
-    pub fn writes_since(&self, first: usize) -> Vec<&[u8]> {
-        let calls = self.run.called[first..].iter().map(|it| &self.calls[*it]);
-        calls.filter(|it| it.result.is_some() && it.is_needed()).map(|it| &it.command[..]).collect()
-    }
-
     /// True once the current run has got a guess.
     pub fn has_guessed(&self) -> bool {
         self.run.has_guessed

@@ -177,7 +177,7 @@ impl Pipelines {
             }
             let latest = pipeline.latest_sent.map(|id| self.record.requests[id].kind);
             let probes = self.setting.probes_databases;
-            // Among groups, only several transactions in a row become a compound.
+            // Among groups each WATCH cuts its run, so some clients send many in a row.
             let prefers_transactions = self.setting.has_groups && pipeline.client % 3 == 2;
             let drawn = if prefers_transactions && rng.chance(1, 2) {
                 [Kind::Watch, Kind::Watch, Kind::MultiScript][rng.below(3) as usize]

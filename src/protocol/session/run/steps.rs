@@ -104,36 +104,9 @@ impl Run {
         &self.steps
     }
 
-    /// Takes those scripts.
-    pub fn take_scripts(&mut self) -> Vec<Step> {
-        std::mem::take(&mut self.steps)
-    }
-
-    /// The shapes of all unanswered commands, also beyond a section, and the encoded ones of them.
-    pub fn remaining(&self) -> (&[ReplyShape], &[u8]) {
-        (&self.shapes[self.answered..], self.encoded.get(self.at..).unwrap_or_default())
-    }
-
-    /// True if a compound may take its next commands.
-    pub fn may_join_compound(&self) -> bool {
-        let shapes = self.remaining().0;
-        let scripts = shapes.iter().filter(|shape| **shape == ReplyShape::Script);
-        let has_its_scripts = self.job_watches.is_some() || scripts.count() == self.steps.len();
-        (self.excluded_end..self.len()).contains(&self.answered)
-            && has_its_scripts
-            && !self.is_unlogged()
-            && !self.has_refusal()
-    }
-
-    /// Lets this many of its next commands go in the ordinary way.
-    pub fn exclude_from_compounds(&mut self, commands: usize) {
-        self.excluded_end = self.answered + commands;
-        self.add_bytes(size_of::<usize>());
-    }
-
     /// The steps for all unanswered commands.
     pub fn take_steps(&mut self) -> Vec<Step> {
-        let scripts = self.take_scripts();
+        let scripts = std::mem::take(&mut self.steps);
         if self.encoded.is_empty() {
             return scripts;
         }

@@ -154,7 +154,6 @@ impl Batch {
         for work in &mut self.works {
             match work {
                 Work::Commands(commands) => commands.truncate(1),
-                Work::Job(job) if job.is_compound() => job.give_up(),
                 Work::Job(job) => job.bundle_len = 1,
             }
         }

@@ -71,7 +71,6 @@ impl Round {
             });
         let split = || _ = self.with(|it| it.branches().map(|it| it.memory.give_up()));
         match job.steps[at] {
-            _ if job.is_compound() && self.is_crowded_out(&job.steps[at], error) => job.give_up(),
             _ if job.is_transaction => return false,
             // The bounds of scripts do not hold for a plain command.
             Step::Store(_) if at > 0 => job.steps.truncate(at),
@@ -90,9 +89,7 @@ impl Round {
 /// Lets a bundle run again without this step and the later ones, as after a step that has failed.
 pub(super) fn end_before(job: &mut Job, at: usize) -> Interrupted {
     job.bundle_len = at;
-    if job.is_compound() {
-        job.give_up();
-    } else if job.forwarded.is_some() {
+    if job.forwarded.is_some() {
         job.steps.truncate(at);
     }
     Interrupted::Failed(Reply::Null)

@@ -21,7 +21,7 @@ const PLACES: [[&str; 2]; 3] = [["j{a}", "k{a}"], ["j{b}", "k{b}"], ["j{a}", "k{
 
 /// Pairs of requests, and the most commits of their pipeline for each of the [`PLACES`]. Two logs
 /// have no common order, so requests that alternate between them become a transaction.
-const PAIRS: [([&str; 2], [usize; 3]); 26] = [
+const PAIRS: [([&str; 2], [usize; 3]); 14] = [
     (["SET $ 1", "SET $ 1"], [1, 1, 2]),
     (["SET $ 1", "GET $"], [1, 1, 2]),
     (["SET $ 1", "PING"], [1, 1, 1]),
@@ -36,19 +36,22 @@ const PAIRS: [([&str; 2], [usize; 3]); 26] = [
     ([SCRIPT, "PUBLISH c m"], [1, 1, 1]),
     ([SCRIPT, "SET $ 1; PUBLISH c m"], [1, 1, 2]),
     ([SCRIPT, "MULTI; INCR $; PUBLISH c m; EXEC"], [1, 1, 2]),
-    (["PING", "WATCH $; MULTI; INCR $; EXEC"], [1, 1, 1]),
-    (["PING", "WATCH $; GET $; MULTI; INCR $; EXEC"], [1, 1, 1]),
-    (["PING", "WATCH $; INCR $; MULTI; INCR $; EXEC"], [1, 1, 1]),
-    (["PING", WATCHED_SCRIPT], [1, 1, 1]),
-    (["SET $ 1", "WATCH $"], [1, 1, 2]),
-    (["SET $ 1", "WATCH $; UNWATCH"], [1, 1, 1]),
-    (["SET $ 1", "WATCH $; MULTI; INCR $; EXEC"], [1, 1, 2]),
-    (["SET $ 1", WATCHED_SCRIPT], [1, 1, 2]),
-    (["WATCH k{a}; MULTI; INCR k{a}; EXEC", SCRIPT], [1, 2, 2]),
-    ([MULTI_WITH_SCRIPT, "PUBLISH c m"], [1, 1, 1]),
-    // The first run is for the own group alone, and is in flight before the others are parsed.
-    (["SET $ 1", MULTI_WITH_SCRIPT], [1, 1, 3]),
-    ([MULTI_WITH_SCRIPT, MULTI_WITH_SCRIPT], [1, 1, 3]),
+];
+
+/// Outside of the client's group, each WATCH and each MULTI with a script cuts its pipeline.
+const CUTTING_PAIRS: [([&str; 2], [usize; 3]); 12] = [
+    (["PING", "WATCH $; MULTI; INCR $; EXEC"], [1, 4, 4]),
+    (["PING", "WATCH $; GET $; MULTI; INCR $; EXEC"], [1, 4, 4]),
+    (["PING", "WATCH $; INCR $; MULTI; INCR $; EXEC"], [1, 7, 7]),
+    (["PING", WATCHED_SCRIPT], [1, 4, 4]),
+    (["SET $ 1", "WATCH $"], [1, 4, 4]),
+    (["SET $ 1", "WATCH $; UNWATCH"], [1, 4, 4]),
+    (["SET $ 1", "WATCH $; MULTI; INCR $; EXEC"], [1, 5, 8]),
+    (["SET $ 1", WATCHED_SCRIPT], [1, 8, 8]),
+    (["WATCH k{a}; MULTI; INCR k{a}; EXEC", SCRIPT], [1, 8, 8]),
+    ([MULTI_WITH_SCRIPT, "PUBLISH c m"], [1, 4, 1]),
+    (["SET $ 1", MULTI_WITH_SCRIPT], [1, 8, 8]),
+    ([MULTI_WITH_SCRIPT, MULTI_WITH_SCRIPT], [1, 8, 8]),
 ];
 
 /// The pause before a pipeline. It outlasts the 50 ms after which the previous pipeline's
@@ -96,7 +99,7 @@ fn exchange(cluster: &mut Federation, commands: &str) -> (Meter, Vec<Seen>) {
 fn a_pipeline_costs_one_commit_in_any_group_and_two_across_groups() {
     let mut cluster = idle_cluster();
     let mut excesses = Vec::new();
-    for (pair, most) in PAIRS {
+    for (pair, most) in PAIRS.into_iter().chain(CUTTING_PAIRS) {
         let commits = PLACES.map(|keys| commits_of(&mut cluster, &repeated(pair, keys).join("; ")));
         println!("{REPEATS} × {pair:?}: {commits:?}");
         if commits.iter().zip(most).any(|(commits, most)| !(1..=most).contains(commits)) {
@@ -134,11 +137,11 @@ fn assert_costs(cluster: &mut Federation, first: &str, pairs: &[([&str; 2], [usi
 }
 
 #[test]
-fn keys_after_a_transaction_that_selects_share_its_commit_and_get_its_database() {
+fn keys_after_a_transaction_that_selects_get_its_database() {
     let mut cluster = idle_cluster();
     let [there, back] = [1, 0].map(|it| format!("MULTI; SELECT {it}; INCR $; EXEC; INCR $"));
-    // Across groups, the first run is in flight before the others are parsed.
-    assert_costs(&mut cluster, "PING", &[([&there[..], &back[..]], [1, 1, 3])]);
+    // Each of the 40 transactions ends a run.
+    assert_costs(&mut cluster, "PING", &[([&there[..], &back[..]], [41, 41, 80])]);
 
     for key in ["n{a}", "n{b}"] {
         // The third transaction fails, so database 1 gets only the first two increments.
@@ -174,8 +177,9 @@ fn messages_among_notifications_take_one_transaction() {
         (["SET $ 1", "MULTI; INCR $; PUBLISH c m; EXEC"], [1, 2, 2]),
         ([SCRIPT, "GET $; PUBLISH c m"], [1, 2, 2]),
         ([PUBLISHING_SCRIPT, "SET $ 1; PUBLISH c m"], [1, 2, 2]),
-        (["SET $ 1", "WATCH $; MULTI; INCR $; EXEC; PUBLISH c m"], [1, 2, 2]),
-        (["PING", &with_script[..]], [1, 2, 2]),
+        // These two cut their pipelines.
+        (["SET $ 1", "WATCH $; MULTI; INCR $; EXEC; PUBLISH c m"], [1, 40, 59]),
+        (["PING", &with_script[..]], [1, 20, 20]),
     ];
     assert_costs(&mut cluster, "PING", &pairs);
 }
@@ -189,8 +193,9 @@ fn eventual_commands_share_the_commits_of_any_group() {
         (["INCR $", READING_SCRIPT], [1, 1, 2]),
         ([READING_SCRIPT, SCRIPT], [1, 1, 2]),
         ([SCRIPT, "GET $; SET $ 1"], [1, 1, 2]),
-        (["INCR $", "WATCH $; GET $; MULTI; INCR $; EXEC"], [1, 1, 2]),
-        (["PING", "WATCH $; MULTI; INCR $; EXEC"], [1, 1, 1]),
+        // Each WATCH cuts its pipeline.
+        (["INCR $", "WATCH $; GET $; MULTI; INCR $; EXEC"], [1, 21, 40]),
+        (["PING", "WATCH $; MULTI; INCR $; EXEC"], [1, 20, 20]),
         // The first eventual write goes by itself.
         (["GET $", "SET $ 1"], [1, 2, 3]),
     ];
@@ -224,11 +229,9 @@ fn a_transaction_that_finds_another_groups_key_takes_its_watched_states_along() 
     measure(&mut cluster, "EVAL assert(redis.call('GET',KEYS[1])=='1') 1 n{b}");
 }
 
-/// The own group's log compares versions, and a compound looks at its own writes instead.
 #[test]
-fn a_compound_discards_the_same_transactions_as_the_log() {
+fn the_same_transactions_are_discarded_wherever_their_keys_are() {
     let undeclared = "EVAL return(redis.call('INCR',ARGV[1])) 1 # $";
-    // A compound ends before TTL, so the WATCHes before that need their states.
     let others = ["INCR $", "SETNX $ 1", "GET $", "TTL $", "COPY $ # REPLACE", SCRIPT, undeclared];
     let watches = ["WATCH $", "WATCH $", "WATCH $ #", "WATCH $; UNWATCH"];
     let transactions = ["MULTI; INCR $; GET #; EXEC", MULTI_WITH_SCRIPT];
@@ -251,16 +254,14 @@ fn a_compound_discards_the_same_transactions_as_the_log() {
 }
 
 #[test]
-fn a_compound_whose_result_is_lost_is_unknown_and_done_once() {
+fn a_transaction_whose_result_is_lost_is_unknown_and_done_once() {
     let mut cluster = idle_cluster();
     let transaction = MULTI_WITH_SCRIPT.replace('$', "k{b}");
     measure(&mut cluster, &transaction);
     let silence = cluster.worlds[A].plan.request_timeout + Duration::from_secs(1);
     cluster.cut_one_way(B, A, silence);
-    let pending = cluster.send_together(A, &[&transaction[..]; 4].join("; "));
-    cluster.reply(&pending);
-    let replies = cluster.replies_so_far(&pending).unwrap();
-    let errors = replies.iter().filter_map(|reply| reply.as_ref().err());
-    assert_eq!(errors.filter(|error| error.starts_with("UNKNOWN")).count(), 4, "{replies:?}");
-    assert_eq!(cluster.ownership.served_value("k{b}"), Some(b"5".to_vec()));
+    let pending = cluster.send_together(A, &transaction);
+    cluster.expect_reply(&pending, "UNKNOWN");
+    assert_eq!(cluster.worlds.iter().find_map(|world| world.journal.failure()), None);
+    assert_eq!(cluster.ownership.served_value("k{b}"), Some(b"2".to_vec()));
 }

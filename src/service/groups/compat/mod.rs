@@ -1,0 +1,3 @@
+//! The code that exists only to serve or to call released versions in other groups.
+
+pub(super) mod compounds;
