@@ -128,7 +128,6 @@ pub use framing::push::Push;
 pub use framing::windows::WindowWriter;
 pub use nodesync_commands::table::{PortableShape, Reply};
 pub use replicated::{Translated, Translator};
-pub use scripting::bundle::{BUNDLE_SCRIPTS_MAX, BUNDLE_SWITCHES_MIN};
 pub use scripting::caller::{Caller, Permits, ScriptConn, Target};
 pub use scripting::forward::{DelegatedJob, ForwardedEnd, ReplyShapes};
 pub use scripting::items::call_reply;

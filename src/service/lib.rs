@@ -44,6 +44,7 @@
 //! | `sentinel` | the master that a node names to clients of Sentinel, and when they must leave |
 //! | `role_reminders` | when a new leader makes StackExchange.Redis read the roles again |
 //! | `forwarded` | requests for other groups, decoded once to find their way |
+//! | `plan` | which steps of a pipeline go to other groups together: a call or a transaction |
 //! | `groups` | commands for the keys of other groups, and moves of slots |
 //! | `follow` | REPLICAOF on the leader: the copy and the stream of a source become batches |
 //! | `feed` | the latest changes, for the command CHANGES |
@@ -76,6 +77,7 @@ mod node_view;
 mod notifications;
 mod outside;
 mod parked_reads;
+mod plan;
 mod pops;
 mod request_tickets;
 mod role_reminders;

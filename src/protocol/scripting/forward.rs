@@ -16,7 +16,6 @@ use nodesync_commands::Command;
 use nodesync_commands::table::{Args, Reply, ReplyShape, Span};
 
 use crate::command::{Guard, LibraryStep, Queued, ScriptCall, Step};
-use crate::scripting::bundle::for_each_named_key;
 use crate::scripting::caller::Caller;
 use crate::scripting::job::{Job, JobEnd, JobHandle, ReadConsistency};
 use crate::server::info::ServerInfo;
@@ -118,7 +117,7 @@ impl Job {
         self.watched.iter().for_each(|(key, _)| visit(key));
         let mut name = Vec::new();
         for step in self.forwarded_steps() {
-            for_each_named_key(step, &mut name, &mut visit);
+            step.for_each_named_key(&mut name, &mut visit);
         }
     }
 

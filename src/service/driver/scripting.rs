@@ -1,6 +1,6 @@
 //! The wait for a client's job: see [`scripts`](crate::scripts).
 
-use nodesync_base::types::{Database, Key, KeyState};
+use nodesync_base::types::{Database, GroupId, Key, KeyState};
 use nodesync_protocol::{Job, JobEnd, JobHandle, RunKeys};
 
 use super::context::{Polled, RunContext, track_reads};
@@ -8,6 +8,8 @@ use super::writing::count_out_of_memory;
 use crate::completion::ClientAnswer;
 use crate::forwarded::ForwardedRequest;
 use crate::node_view::NodeView;
+use crate::plan::MessageRule;
+use crate::plan::jobs::JobPlanner;
 use crate::shell::Request;
 
 /// A job at the node's scripts, or in another group.
@@ -97,7 +99,17 @@ pub(super) fn submit(view: &impl NodeView, job: Job, keys: &RunKeys) -> JobHandl
 pub(super) fn is_served(view: &impl NodeView, job: &mut Job) -> bool {
     let mut is_served = true;
     if let Some(store) = view.store().filter(|store| store.layout_revision() > 0) {
-        job.choose_bundle(&|key| Some(store.serves_key(key).into()), &|sha| store.script(sha));
+        if job.steps.len() > 1 {
+            let planner = JobPlanner {
+                store,
+                // Only the router has hints of the owners. Here all other groups count as one.
+                owner_of: &|key| GroupId(store.serves_key(key).into()),
+                takes_bundles: &|_| true,
+                rule: MessageRule::Free,
+                is_refused: false,
+            };
+            planner.choose_bundle(job, job.steps.len());
+        }
         // A command for another group comes back from that thread.
         if job.begins_with_lone_command() {
             return true;

@@ -5,10 +5,9 @@
 //! round. So a pipeline keeps its order, also while slots move. Only eventual reads and writes go
 //! to all groups at the same time.
 //!
-//! A command becomes a transaction if its keys are in several groups, or if their owner has refused
-//! it, as for a lock. So do commands that alternate between groups, which would need a round each.
-//! Below the level of transactions a command is divided by its keys if it can be. A command on all
-//! keys has a round of its own.
+//! The [`plan`] chooses the commands of each round, and whether they become a transaction. Below
+//! the level of transactions a command is divided by its keys if it can be. A command on all keys
+//! has a round of its own.
 
 mod eventual;
 mod messages;
@@ -24,7 +23,6 @@ use nodesync_base::types::{
     WorkingMemory,
 };
 use nodesync_commands::{Command, Del, Exists, GroupStepExt, MGet, Watch};
-use nodesync_protocol::BUNDLE_SWITCHES_MIN;
 use nodesync_store::slot::slot_number;
 
 use self::messages::CarriedMessages;
@@ -32,11 +30,8 @@ use super::calls::Context;
 use super::hints::Hints;
 use super::levels::{downgraded, is_allowed};
 use crate::forwarded::{RoutedCommand, Target};
+use crate::plan::{self, Destination, MessageRule, Plan, PlanStep};
 
-/// The most commands of a pipeline in one transaction, …
-const BUNDLE_COMMANDS_MAX: usize = 1_000;
-/// … and their most bytes.
-const BUNDLE_BYTES_MAX: usize = 1 << 20;
 /// A long command, which a transaction does twice, becomes one only after this many refusals.
 const LONG_REFUSALS_MAX: u32 = 8;
 
@@ -92,8 +87,7 @@ pub(super) struct FanOut {
     silent: BTreeSet<GroupId>,
     /// The unsent messages, by position.
     messages: VecDeque<CarriedMessages>,
-    /// True if no command may take effect before an earlier message is sent.
-    stops_at_messages: bool,
+    message_rule: MessageRule,
     /// The positions of the eventual commands that travel with a write.
     piggybacked: Vec<usize>,
 }
@@ -139,26 +133,37 @@ impl SubRequest {
         owners.all(|group| hints.has_transactions(group) != Some(false))
     }
 
-    /// True if only a transaction gets it done.
-    fn needs_transaction(&self, hints: &Hints, order: Order) -> bool {
-        let (group, is_crossed) = self.destination(hints, 0);
-        let is_refused = self.refusals > 0 && self.asked == Some((group, false));
-        if !(is_crossed || is_refused)
-            || !self.may_be_transaction(hints)
-            || !hints.has_several_owners()
-        {
+    /// Where it can be executed, by the hints and by its refusals so far.
+    fn destination(&self, hints: &Hints, order: Order) -> Destination {
+        let (group, is_crossed) = self.group(hints, 0);
+        let wants_transaction =
+            if is_crossed { !self.may_be_divided(order) } else { self.is_blocked_at(group) };
+        if wants_transaction && self.may_be_transaction(hints) && hints.has_several_owners() {
+            Destination::Transaction
+        } else if is_crossed {
+            Destination::Alone
+        } else {
+            Destination::Group(group)
+        }
+    }
+
+    /// True if its keys need not be read or written atomically.
+    fn may_be_divided(&self, order: Order) -> bool {
+        match self.decoded() {
+            // Each key only has to be unchanged from the time of its own read on.
+            Command::Watch(_) => true,
+            command => order == Order::ByKey && command.is_divisible(),
+        }
+    }
+
+    /// True if the owner of all its keys has refused it, and another call would not help.
+    fn is_blocked_at(&self, owner: GroupId) -> bool {
+        if self.refusals == 0 || self.asked != Some((owner, false)) {
             return false;
         }
-        match self.decoded() {
-            // No wait brings a linked key into the group.
-            command if !is_crossed && command.any_linking(|it| !matches!(it, Command::Move(_))) => {
-                true
-            }
-            _ if !is_crossed => self.is_short() || self.refusals >= LONG_REFUSALS_MAX,
-            // It promises no moment: each key only has to be unchanged from its own moment on.
-            Command::Watch(_) => false,
-            command => order == Order::Kept || !command.is_divisible(),
-        }
+        // No wait brings a linked key into the group.
+        let follows_links = self.decoded().any_linking(|it| !matches!(it, Command::Move(_)));
+        follows_links || self.is_short() || self.refusals >= LONG_REFUSALS_MAX
     }
 
     /// True if the command may add data.
@@ -168,7 +173,7 @@ impl SubRequest {
 
     /// True if it may share a transaction with the other commands of its pipeline.
     fn is_short(&self) -> bool {
-        self.command.bytes.len() <= BUNDLE_BYTES_MAX && !self.decoded().may_take_long()
+        self.command.bytes.len() <= plan::BYTES_MAX && !self.decoded().may_take_long()
     }
 
     /// Decodes the command again. Only rare cases need it: a plain command is routed by its target.
@@ -210,7 +215,7 @@ impl SubRequest {
     }
 
     /// The group to ask, and true if the keys seem to be in several. `seed` is any number.
-    fn destination(&self, hints: &Hints, seed: u64) -> (GroupId, bool) {
+    fn group(&self, hints: &Hints, seed: u64) -> (GroupId, bool) {
         match &self.command.target {
             Target::Keys { first_slot, concerns_all_keys: true, .. } => {
                 (hints.owner(first_slot.unwrap_or(0)), true)
@@ -350,38 +355,46 @@ impl FanOut {
         self.pending.iter().all(|part| part.position > 0)
     }
 
-    /// Takes the next sub-requests if they are for a transaction.
-    pub fn next_transaction(&mut self, hints: &Hints) -> Option<Vec<SubRequest>> {
+    /// Plans the next round. At least one sub-request must be pending.
+    pub fn plan(&mut self, hints: &Hints) -> Plan {
         self.pending.make_contiguous().sort_by_key(|part| part.position);
-        let first = self.pending.front()?;
-        let is_needed = first.needs_transaction(hints, self.order);
-        if self.order == Order::ByKey || self.is_cautious || self.pending.len() == 1 {
-            return is_needed.then(|| self.pending.drain(..1).collect());
+        if self.order == Order::ByKey {
+            return self.plan_by_key(hints);
         }
-        // Most pipelines stay in their group, and need no decoding.
-        let group = |part: &SubRequest| part.destination(hints, 0);
-        let switches = |count| {
-            let parts = || self.pending.iter().take(count).map(group);
-            // A message counts as the way to this group and back.
-            let last = self.pending.iter().take(count).rfind(|it| !self.is_lone_message(it));
-            let stops = last.map_or(0, |part| self.stops_before(part.position));
-            parts().zip(parts().skip(1)).filter(|(one, next)| one != next).count() + 2 * stops
+        let steps = self.pending.iter().map(|part| PlanStep {
+            destination: if self.goes_along(part) {
+                Destination::Anywhere
+            } else {
+                part.destination(hints, self.order)
+            },
+            is_script: false,
+            messages_before: self.messages_before(part.position),
+        });
+        let staged_bytes = |at: usize| {
+            let part = &self.pending[at];
+            let may_share = !self.is_cautious && part.may_be_transaction(hints) && part.is_short();
+            may_share.then_some(part.command.bytes.len())
         };
-        if !is_needed && switches(BUNDLE_COMMANDS_MAX) < BUNDLE_SWITCHES_MIN {
-            return None;
+        plan::plan(steps, staged_bytes, self.message_rule)
+    }
+
+    /// Eventual commands have no order across keys, so one round calls all their groups.
+    fn plan_by_key(&self, hints: &Hints) -> Plan {
+        let mut len = 0;
+        for part in &self.pending {
+            match part.destination(hints, self.order) {
+                Destination::Transaction if len == 0 => return Plan::Transaction(1),
+                Destination::Transaction => break,
+                Destination::Alone if keys_mut(&mut part.decoded()).is_none() => break,
+                _ => len += 1,
+            }
         }
-        let mut bytes = 0;
-        let fits = |part: &&SubRequest| {
-            bytes += part.command.bytes.len();
-            let is_whole = !group(part).1 || part.needs_transaction(hints, self.order);
-            bytes <= BUNDLE_BYTES_MAX
-                && part.may_be_transaction(hints)
-                && is_whole
-                && part.is_short()
-        };
-        let count = self.pending.iter().take(BUNDLE_COMMANDS_MAX).take_while(fits).count();
-        let is_worth_it = is_needed || switches(count) >= BUNDLE_SWITCHES_MIN;
-        is_worth_it.then(|| self.pending.drain(..count.max(1)).collect())
+        Plan::Call(len.max(1))
+    }
+
+    /// Takes the sub-requests of a [`Plan::Transaction`].
+    pub fn next_transaction(&mut self, len: usize) -> Vec<SubRequest> {
+        self.pending.drain(..len).collect()
     }
 
     /// Takes the outcomes of the first of a transaction's sub-requests. False if it has timed out.
@@ -406,7 +419,7 @@ impl FanOut {
                 }
                 // It is not done, and its keys are in one group. A plain call streams its reply.
                 Some(Outcome::Failed(Failure::TooLongToForward | Failure::TransactionTooLarge))
-                    if !self.is_cautious && !part.destination(hints, 0).1 =>
+                    if !self.is_cautious && !part.group(hints, 0).1 =>
                 {
                     self.is_cautious = true;
                     self.pending.push_back(SubRequest { refusals: 0, ..part });
@@ -421,10 +434,10 @@ impl FanOut {
         is_served
     }
 
-    /// Takes the next round. `seed` is any number. The round may be empty although sub-requests are
-    /// pending: they wait until this node has heard the feature level of their group.
-    pub fn next_round(&mut self, hints: &Hints, seed: u64) -> Round {
-        let mut round = self.take_pending(hints, seed);
+    /// Takes the round of a [`Plan::Call`]. `seed` is any number. The round may be empty although
+    /// sub-requests are pending: they wait until this node has heard the level of their group.
+    pub fn next_round(&mut self, hints: &Hints, len: usize, seed: u64) -> Round {
+        let mut round = self.take_pending(hints, len, seed);
         round.retain(|group, parts| {
             match hints.level(*group) {
                 _ if self.silent.contains(group) => {
@@ -456,38 +469,26 @@ impl FanOut {
         is_allowed
     }
 
-    /// Takes the first sub-requests that may be under way together.
-    fn take_pending(&mut self, hints: &Hints, seed: u64) -> Round {
-        let (mut round, mut last) = (Round::new(), None);
-        while let Some(mut part) = self.pending.pop_front() {
+    /// Sorts the first `len` sub-requests by their groups.
+    fn take_pending(&mut self, hints: &Hints, len: usize, seed: u64) -> Round {
+        let mut round = Round::new();
+        for _ in 0..len {
+            let mut part = self.pending.pop_front().expect("the plan has counted it");
             if let Target::Leaver(group) = part.command.target
                 && let Some(outcome) = hints.outcome_of_removal(group)
             {
                 self.add(&part, outcome);
                 continue;
             }
-            let (group, is_crossed) = part.destination(hints, seed);
-            let is_in_order = self.order == Order::ByKey
-                || last.is_none_or(|last| last == part.position)
-                || !is_crossed && round.len() == 1 && round.contains_key(&group);
-            let must_wait = !is_in_order || self.stops_before(part.position) > 0;
-            if must_wait || last.is_some() && part.needs_transaction(hints, self.order) {
-                self.pending.push_front(part);
-                break;
-            }
-            let parts = if is_crossed { part.divide(hints) } else { None };
-            if is_crossed && parts.is_none() && last.is_some() {
-                self.pending.push_front(part);
-                break;
-            }
-            let is_alone = is_crossed && parts.is_none();
-            (last, part.asked) = (Some(part.position), Some((group, is_crossed)));
-            for (group, mut part) in parts.unwrap_or_else(|| vec![(group, part)]) {
-                part.asked.get_or_insert((group, false));
+            let (group, is_crossed) = part.group(hints, seed);
+            if is_crossed && let Some(shares) = part.divide(hints) {
+                for (group, mut share) in shares {
+                    share.asked = Some((group, false));
+                    round.entry(group).or_default().push(share);
+                }
+            } else {
+                part.asked = Some((group, is_crossed));
                 round.entry(group).or_default().push(part);
-            }
-            if is_alone {
-                break;
             }
         }
         round

@@ -6,11 +6,9 @@
 //! A job that changes the libraries of functions goes to the metadata group. Its client gets the
 //! reply only when all other groups have the new copy: then every node can call the new functions.
 
-use std::collections::BTreeSet;
-
 use nodesync_base::clock::Now;
 use nodesync_base::types::groups::{GossipReport, GroupStep, MESSAGES_SLOT, METADATA_SLOT};
-use nodesync_base::types::{Failure, GroupId, Key, Level, Rejected, Rules, Unknown};
+use nodesync_base::types::{Failure, GroupId, Level, Rejected, Rules, Unknown};
 use nodesync_commands::GroupStepExt;
 use nodesync_protocol::{ForwardedEnd, Job, JobEnd, ReadConsistency, Reply};
 use nodesync_store::downgrade_metadata;
@@ -19,6 +17,8 @@ use nodesync_store::slot::slot_number;
 use super::calls::{Context, Ended, Purpose};
 use super::hints::Hints;
 use super::message::{Body, Call};
+use crate::plan::jobs::JobPlanner;
+use crate::plan::{MessageRule, Plan};
 
 /// A job on its way to another group, and the steps that follow its run there.
 #[derive(Debug)]
@@ -67,23 +67,6 @@ impl JobForwarding {
         }
     }
 
-    /// Chooses the way of the messages that the job carries. A call leaves them to the session, and
-    /// a transaction takes them into this group's log.
-    pub fn plan_messages(&mut self, cx: &Context<'_>) {
-        if !self.job.caller.relays_messages {
-            return;
-        }
-        let may_be_overtaken = cx.notifies_keyspace() && self.job.continues_after_message();
-        if cx.can_log_messages() {
-            self.needs_transaction = may_be_overtaken;
-            return;
-        }
-        self.job.caller.relays_messages = false;
-        if may_be_overtaken || self.job.is_transaction || self.is_transaction(cx.hints) {
-            self.job.end_before_messages();
-        }
-    }
-
     /// The end of a job that must not be sent: a group may be too old to read libraries.
     pub fn refusal(&mut self, cx: &Context<'_>) -> Option<JobEnd> {
         let layout = cx.hints.layout().filter(|_| self.job.forwarded_changes_libraries())?;
@@ -95,23 +78,40 @@ impl JobForwarding {
         }
     }
 
-    /// True if the job must run as a transaction across groups: its keys are in several groups, or
-    /// one of them is locked.
-    pub fn is_transaction(&self, hints: &Hints) -> bool {
-        if self.spreading.is_some()
-            || self.job.forwarded_changes_libraries()
-            || self.job.begins_with_lone_command()
-        {
+    /// Plans its next attempt, which may shorten its bundle. True if that is a transaction.
+    pub fn plan(&mut self, cx: &Context<'_>) -> bool {
+        if self.spreading.is_some() {
             return false;
         }
-        let owner = |key: Key| hints.owner(slot_number(&key));
-        let mut owners: BTreeSet<_> = self.job.forwarded_keys().into_iter().map(owner).collect();
-        owners.extend(self.anchor.map(|slot| hints.owner(slot)));
-        // The job is here because this group has refused it.
-        let is_refused = self.needs_transaction || owners.contains(&hints.own());
-        (is_refused || owners.len() > 1)
+        // A job for this group is here only because this group has refused it.
+        let is_own = self.anchor.is_some_and(|slot| cx.hints.owner(slot) == cx.hints.own());
+        let steps_max = self.job.bundle_len;
+        let plan = plan_job(cx, &mut self.job, steps_max, self.needs_transaction || is_own);
+        let wants_transaction = matches!(plan, Plan::Transaction(_));
+
+        // A call leaves the job's messages to the session, but a transaction would log them.
+        if self.job.caller.relays_messages && !cx.can_log_messages() {
+            self.job.caller.relays_messages = false;
+        }
+        if !self.job.caller.relays_messages && (wants_transaction || self.job.is_transaction) {
+            self.job.end_before_messages();
+        }
+        if wants_transaction && !self.may_be_transaction(cx.hints) {
+            self.job.bundle_len = 1;
+            return false;
+        }
+        wants_transaction
+    }
+
+    /// True if a transaction across groups can run the travelling steps.
+    fn may_be_transaction(&self, hints: &Hints) -> bool {
+        let takes_part = |slot| hints.has_transactions(hints.owner(slot)) != Some(false);
+        let mut all_take_part = self.anchor.is_none_or(takes_part);
+        self.job.for_each_forwarded_key(|key| all_take_part &= takes_part(slot_number(key)));
+        all_take_part
             && hints.has_several_owners()
-            && owners.iter().all(|group| hints.has_transactions(*group) != Some(false))
+            && !self.job.forwarded_changes_libraries()
+            && !self.job.begins_with_lone_command()
     }
 
     /// The job, for a transaction.
@@ -250,23 +250,33 @@ impl JobForwarding {
     }
 }
 
-/// Chooses the steps of a job that travel together.
+/// Chooses the steps of a new job that travel together.
 pub(super) fn choose_bundle(cx: &Context<'_>, job: &mut Job) {
-    let owner_of = ready_owners(cx, job);
-    job.choose_bundle(&owner_of, &|sha| cx.node.store().script(sha));
+    if job.steps.len() > 1 {
+        plan_job(cx, job, job.steps.len(), false);
+    }
 }
 
-/// Finds the number of a key's group, if that can take several steps of this job.
-fn ready_owners<'c>(cx: &'c Context<'_>, job: &Job) -> impl Fn(&[u8]) -> Option<u64> + use<'c> {
-    let (now, level, hints) = (cx.node.now(), job.caller.level, &*cx.hints);
+/// Plans at most `steps_max` steps of a job by this node's hints.
+fn plan_job(cx: &Context<'_>, job: &mut Job, steps_max: usize, is_refused: bool) -> Plan {
+    let now = cx.node.now();
+    let level = job.caller.level;
     // Eventual steps on this group's keys must not tie the others to a lost majority.
     let is_own_down = job.consistency == ReadConsistency::Update && !cx.has_leader();
-    move |key| {
-        let group = hints.owner(slot_number(key));
+    let takes_bundles = |group| {
         // A group that is down must not hold up the steps for the others.
-        let is_down = hints.seems_down(now, group) || is_own_down && group == hints.own();
-        (hints.level(group) >= Some(level) && !is_down).then_some(u64::from(group.0))
-    }
+        let is_down = cx.hints.seems_down(now, group) || is_own_down && group == cx.hints.own();
+        cx.hints.level(group) >= Some(level) && !is_down
+    };
+    let can_log = job.caller.relays_messages && cx.can_log_messages();
+    let planner = JobPlanner {
+        store: cx.node.store(),
+        owner_of: &|key| cx.hints.owner(slot_number(key)),
+        takes_bundles: &takes_bundles,
+        rule: MessageRule::new(cx.notifies_keyspace(), can_log),
+        is_refused,
+    };
+    planner.choose_bundle(job, steps_max)
 }
 
 /// The feature level that a group is known to have reached.

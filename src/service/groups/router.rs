@@ -20,6 +20,7 @@ use super::message::{Body, Call};
 use super::script_cache::{CacheChanges, ScriptCache};
 use super::transactions::Coordinator;
 use crate::forwarded::{ForwardedRequest, RoutedCommand};
+use crate::plan::Plan;
 use crate::speculation::{Work, WorkEnd};
 use crate::{Answer, Answers, ReplyTo};
 
@@ -129,7 +130,6 @@ impl Router {
                 if let Some(end) = job.refusal(cx) {
                     return cx.answers.push(reply_to, Answer::Job(Box::new(end)));
                 }
-                job.plan_messages(cx);
                 Task::Job(job)
             }
         };
@@ -179,14 +179,14 @@ impl Router {
         let (purpose, deadline) = (Purpose::Route(number), request.deadline);
         let (fan_out, form) = match &mut request.task {
             Task::Commands(fan_out, form) => (fan_out, *form),
-            Task::Job(job) if job.is_transaction(cx.hints) => {
-                if let Task::Job(job) = mem::replace(&mut request.task, Task::Transaction) {
-                    coordinator.take(cx, number, Work::Job(job.into_job()), deadline);
-                }
-                return;
-            }
             Task::Transaction => return,
             Task::Job(job) => {
+                if job.plan(cx) {
+                    if let Task::Job(job) = mem::replace(&mut request.task, Task::Transaction) {
+                        coordinator.take(cx, number, Work::Job(job.into_job()), deadline);
+                    }
+                    return;
+                }
                 return match job.call(cx, purpose, deadline) {
                     Ok(()) => {}
                     Err(Unsent::LevelIsUnknown) => self.round_ended(cx, number),
@@ -197,11 +197,15 @@ impl Router {
         if fan_out.settle(cx) {
             return self.finish(cx, number);
         }
-        if let Some(parts) = fan_out.next_transaction(cx.hints) {
-            let commands = parts.iter().map(|part| fan_out.for_transaction(part)).collect();
-            self.transactions.insert(number, parts);
-            return coordinator.take(cx, number, Work::Commands(commands), deadline);
-        }
+        let len = match fan_out.plan(cx.hints) {
+            Plan::Call(len) => len,
+            Plan::Transaction(len) => {
+                let parts = fan_out.next_transaction(len);
+                let commands = parts.iter().map(|part| fan_out.for_transaction(part)).collect();
+                self.transactions.insert(number, parts);
+                return coordinator.take(cx, number, Work::Commands(commands), deadline);
+            }
+        };
         // A drained group may be stopped before it is removed. Without indexes no flush needs it.
         let keeper = cx.hints.metadata_group();
         let is_unheard = keeper != cx.hints.own() && cx.hints.heard(keeper).is_none();
@@ -211,7 +215,7 @@ impl Router {
         {
             fan_out.skip_indexes();
         }
-        let round = fan_out.next_round(cx.hints, Rng::new(cx.node.now().0 ^ number).bits());
+        let round = fan_out.next_round(cx.hints, len, Rng::new(cx.node.now().0 ^ number).bits());
         if round.is_empty() {
             return self.round_ended(cx, number);
         }

@@ -1,8 +1,6 @@
 //! The messages that a forwarded run carries. Only the client's node can send them in order, so its
 //! commands travel without them, and the fan-out sends each once the commands before it have ended.
-//!
-//! A keyspace notification of a later command must not overtake a message. With notifications a
-//! round therefore ends at each message, unless a transaction takes them all into this group's log.
+//! Under [`MessageRule::Logged`] a transaction takes them into this group's log instead.
 
 use bytes::Bytes;
 use nodesync_base::types::{Failure, Outcome, Publication, Unserved};
@@ -11,6 +9,7 @@ use nodesync_commands::{Command, Exec, Scripted};
 use super::{FanOut, SubRequest};
 use crate::forwarded::{RoutedCommand, Target, with_bytes};
 use crate::groups::calls::Context;
+use crate::plan::MessageRule;
 
 /// An EXEC whose messages are not sent yet.
 #[derive(Debug)]
@@ -81,30 +80,30 @@ impl FanOut {
             self.messages.pop_front();
         }
         self.messages.iter_mut().for_each(|it| it.is_logged = false);
-        self.stops_at_messages = !self.messages.is_empty() && cx.notifies_keyspace();
+        if self.messages.is_empty() {
+            return;
+        }
         // A transaction must not skip a message.
-        self.is_cautious |=
-            self.stops_at_messages && !(self.is_rest_untouched() && cx.can_log_messages());
+        let can_log = self.is_rest_untouched() && cx.can_log_messages();
+        self.message_rule = MessageRule::new(cx.notifies_keyspace(), can_log);
     }
 
-    /// The number of messages at which rounds would end before this position.
-    pub(super) fn stops_before(&self, position: usize) -> usize {
-        if !self.stops_at_messages {
-            return 0;
-        }
+    /// The number of commands with unsent messages before this position.
+    pub(super) fn messages_before(&self, position: usize) -> usize {
         self.messages.partition_point(|it| it.position < position)
     }
 
-    /// True if a sub-request stands for nothing but messages.
-    pub(super) fn is_lone_message(&self, part: &SubRequest) -> bool {
-        let at = self.messages.partition_point(|it| it.position < part.position);
-        self.messages.get(at).is_some_and(|it| it.position == part.position && it.is_alone)
+    /// True if a sub-request has nothing but messages, and the target of the command before it.
+    pub(super) fn goes_along(&self, part: &SubRequest) -> bool {
+        let carried = self.messages.get(self.messages_before(part.position));
+        carried.is_some_and(|it| it.position == part.position && it.is_alone)
+            && matches!(part.command.target, Target::Keys { first_slot: Some(_), .. })
     }
 
     /// The encoded command of a sub-request that has become part of a transaction.
     pub fn for_transaction(&mut self, part: &SubRequest) -> Bytes {
-        let at = self.stops_before(part.position);
-        let logs_messages = self.stops_at_messages && !self.is_cautious;
+        let at = self.messages_before(part.position);
+        let logs_messages = self.message_rule == MessageRule::Logged && !self.is_cautious;
         match self.messages.get_mut(at) {
             Some(carried) if logs_messages && carried.position == part.position => {
                 carried.is_logged = true;

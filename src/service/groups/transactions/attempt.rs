@@ -24,7 +24,7 @@ use nodesync_base::clock::Now;
 use nodesync_base::types::groups::{Action, Branch, Participant, TransactionId};
 use nodesync_base::types::{Failure, GroupId, Key, Outcome, Unknown, Unserved};
 use nodesync_commands::{Command, Exists};
-use nodesync_protocol::{BUNDLE_SCRIPTS_MAX, JobEnd};
+use nodesync_protocol::JobEnd;
 use nodesync_store::OptimisticTransaction;
 
 use self::transfer::{Transfer, staging_groups};
@@ -33,6 +33,7 @@ use super::steps::{Asker, Steps};
 use crate::groups::calls::{Context, Ended, Purpose, TransactionCall};
 use crate::groups::message::{Body, Call, Execute, Setback};
 use crate::groups::node::TransactionEnd;
+use crate::plan;
 use crate::speculation::{Branches, MemoryLack, RUNS_BEFORE_COPIES, Speculation, Work, WorkEnd};
 
 /// The time between two signs of life to the groups that hold locks.
@@ -149,7 +150,7 @@ impl Attempt {
         for key in batch.keys.iter().filter(|_| batch.must_lock()) {
             unlocked.entry(branches.owner(key)).or_default().push(key.clone());
         }
-        let scripts_max = if batch.is_alone { 1 } else { BUNDLE_SCRIPTS_MAX };
+        let scripts_max = if batch.is_alone { 1 } else { plan::SCRIPTS_MAX };
         let speculation = Speculation::new(mem::take(&mut batch.works), branches, scripts_max);
         Attempt {
             id,
