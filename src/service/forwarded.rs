@@ -140,6 +140,7 @@ pub trait Forwarder: fmt::Debug + Send + Sync {
 pub struct RoutedCommand {
     pub(super) bytes: Bytes,
     pub(super) is_write: bool,
+    pub(super) is_long_read: bool,
     pub(super) has_messages: bool,
     pub(super) target: Target,
     pub(super) rendering: Rendering,
@@ -168,9 +169,15 @@ pub(super) enum Target {
 
 impl RoutedCommand {
     pub(super) fn new(command: &Command<'_>, bytes: Bytes) -> RoutedCommand {
-        let (is_write, target) = (command.is_write(), Target::of(command));
-        let has_messages = command.has_messages();
-        RoutedCommand { bytes, is_write, has_messages, target, rendering: Rendering::AtCaller }
+        let is_write = command.is_write();
+        RoutedCommand {
+            bytes,
+            is_write,
+            is_long_read: !is_write && command.may_take_long(),
+            has_messages: command.has_messages(),
+            target: Target::of(command),
+            rendering: Rendering::AtCaller,
+        }
     }
 
     /// Gives each command that has an outcome its rendering. Its outcome may then be `Remote`.

@@ -254,7 +254,9 @@ impl Router {
                 _ => Mode::Read,
             };
             let is_scatter_read = mode != Mode::Write && parts[0].slots().is_some();
-            let is_alone = is_alone || is_scatter_read;
+            // A call has one response, so other clients' reads would wait for a slow one.
+            let may_be_slow = mode != Mode::Write && parts.iter().any(|it| it.command.is_long_read);
+            let is_alone = is_alone || is_scatter_read || may_be_slow;
             let mut alone = Gathered::default();
             let call =
                 if is_alone { &mut alone } else { gathered.entry((group, mode)).or_default() };
