@@ -86,6 +86,26 @@ fn no_command_without_keys_reaches_another_tenant_without_a_reason() {
     assert_eq!(ask(listener, "PING").items()[0], *"pong", "a message has come first");
 }
 
+#[test]
+fn the_recipe_for_tenants_forbids_each_command_that_reaches_another_tenant() {
+    let _shared = shared();
+    let manual = include_str!("../../../docs/reference/acl.md");
+    let recipe = manual.split("\n## ").find(|it| it.starts_with("Isolating tenants")).unwrap();
+    let rows = recipe.lines().filter(|line| line.starts_with('|'));
+    let rules = Vec::from_iter(rows.filter_map(|row| row.split('`').nth(1))).join(" ");
+    let cluster = Cluster::start(1, &[]);
+    let node = &cluster.nodes[0];
+    let user = &mut tenant(node, &format!("~app:* &app:* +@all {}", rules.replace('\\', "")));
+    for (name, _) in calls().filter(|(_, has_reason)| *has_reason) {
+        // The number of arguments is checked before the rights.
+        let is_denied = (0..3).any(|count| {
+            let call = name.replace('|', " ") + &" x".repeat(count);
+            shows(&ask(user, &call), "NOPERM")
+        });
+        assert!(is_denied, "the recipe allows {name}");
+    }
+}
+
 fn shows(reply: &Reply, part: &str) -> bool {
     match reply {
         Reply::Array(items) => items.iter().any(|item| shows(item, part)),
