@@ -291,8 +291,13 @@ impl Session {
 
     /// Refuses the first request in the input with this reply.
     pub(super) fn refuse_request(&mut self, len: usize, reply: Reply) -> Taken {
-        if calls(Args::new(self.input.unread(), &self.words), "exec") {
+        let request = Args::new(self.input.unread(), &self.words);
+        if calls(request, "exec") {
             return self.refuse_exec(len, reply);
+        }
+        // As in Redis, a WATCH with wrong arguments or without the right watches nothing.
+        if calls(request, "watch") && matches!(reply, Reply::Unserved(_) | Reply::Loading(_)) {
+            self.transaction.refuse_watch();
         }
         self.transaction.spoil();
         if matches!(reply, Reply::Unserved(why) if why.is_oom()) {

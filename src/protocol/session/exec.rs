@@ -9,7 +9,7 @@ use nodesync_commands::table::{Args, Reply, ReplyShape};
 use super::deferred::Action;
 use super::exec_reply::{ExecReply, Item};
 use super::messages::encode_messages;
-use super::watched::{LateStates, Watched};
+use super::watched::{CHANGED, LateStates, Watched};
 use super::{InProgress, Session, Taken};
 use crate::command::{self, CommandSpec, Handler, Queued, Response, Step};
 
@@ -17,10 +17,10 @@ impl Session {
     /// EXEC: the queued commands become one operation of the store, or one job.
     pub(super) fn exec(&mut self, len: usize, spec: &'static CommandSpec) -> Taken {
         let Some(pending) = self.pending_states() else { return Taken::NotYet };
-        let is_local = self.transaction.commands().is_empty()
-            && !self.transaction.has_script()
-            && !self.transaction.watches();
-        let needs_store = !is_local || !pending.is_empty();
+        let needs_store = !self.transaction.commands().is_empty()
+            || self.transaction.has_script()
+            || self.transaction.watches()
+            || !pending.is_empty();
         let messages = self.carried_messages(needs_store);
         if self.transaction.is_barrier(&self.conn) && self.owes_replies()
             || !messages.is_empty() && self.owes_message()
@@ -51,7 +51,8 @@ impl Session {
         self.conn.relays_messages |= carried > 0;
         self.run.take_keys(&mut self.conn);
         let mut reply = self.transaction.close(&mut self.conn);
-        (reply.carried, reply.is_local) = (carried, is_local);
+        reply.carried = carried;
+        reply.is_local = !needs_store;
         if !pending.is_empty() {
             let position = self.run.len() - 1;
             reply.pending = Some(Box::new(LateStates { position, answers: Vec::new() }));
@@ -182,7 +183,16 @@ impl Session {
             && let (Some(pending), Some(id)) = (&mut reply.pending, id)
         {
             pending.answers.push((id, states.to_vec()));
-            reply.is_local = false;
+        }
+    }
+
+    /// Notes that the command which is being answered has failed. If it is a WATCH, its keys count
+    /// as changed: the client may not have read the error before it has sent EXEC.
+    #[cold]
+    pub(super) fn note_failed_command(&mut self) {
+        let count = self.run.answered_watch().map(|(watch, _)| watch.keys.len());
+        if let Some(count) = count {
+            self.take_states(&vec![CHANGED; count]);
         }
     }
 

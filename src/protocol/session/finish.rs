@@ -64,6 +64,7 @@ impl Session {
             drop(command);
             match &outcome {
                 Outcome::States(states) => self.take_states(states),
+                Outcome::Failed(_) => self.note_failed_command(),
                 Outcome::Elsewhere(encoded) => {
                     (self.in_progress, self.run.phase) = (InProgress::Run, Phase::Rest);
                     return self.run.put_back(encoded.len());
@@ -269,8 +270,10 @@ impl Session {
                 return self.reply_to_exec(reply, outcome);
             }
             Some(outcome) => {
-                if let Outcome::States(states) = &outcome {
-                    self.take_states(states);
+                match &outcome {
+                    Outcome::States(states) => self.take_states(states),
+                    Outcome::Failed(_) => self.note_failed_command(),
+                    _ => {}
                 }
                 self.conn.calls.look_up(shape, &outcome);
                 self.limits().reply(shape, outcome)
@@ -312,6 +315,7 @@ impl Session {
     #[cold]
     fn reply_with_refusal(&mut self) -> bool {
         let Some((shape, mut reply)) = self.run.next_refused() else { return false };
+        self.note_failed_command();
         if shape == ReplyShape::Exec {
             let may_be_done = matches!(reply, Reply::Unserved(Unserved::Unknown(_)));
             if self.run.transactions[0].is_local && !may_be_done {

@@ -35,7 +35,7 @@ use crate::server::audit::AuditEvent;
 use crate::server::info::Limits;
 use crate::session::exec_reply::{ExecReply, Item};
 use crate::session::late_reads::LateReads;
-use crate::session::watched::Watched;
+use crate::session::watched::{CHANGED, Watched};
 
 const QUEUED: Reply = Reply::Simple("QUEUED");
 
@@ -189,7 +189,7 @@ impl Transaction {
     /// There would be too many watched keys. All of them are a part of the operation that EXEC
     /// proposes.
     pub fn read_watch<'a>(
-        &self,
+        &mut self,
         (spec, args): (&CommandSpec, Args<'a>),
         names: &'a mut Vec<u8>,
         may_be_logged: bool,
@@ -197,6 +197,7 @@ impl Transaction {
     ) -> Result<ParsedCommand<'a>, Reply> {
         let limits = &conn.server_info.limits;
         if self.watched.bytes() + Watched::bytes_of(args.rest(1)) > limits.request_bytes_max / 2 {
+            self.refuse_watch();
             return Err(Reply::error("ERR too many watched keys"));
         }
         let keys: Vec<&[u8]> = args.rest(1).collect();
@@ -213,6 +214,11 @@ impl Transaction {
         for (key, state) in keys.iter().zip(states) {
             self.watched.add(key, *state);
         }
+    }
+
+    /// Lets the next EXEC find a conflict, because a WATCH was refused before it joined a run.
+    pub fn refuse_watch(&mut self) {
+        self.watched.add_conflict();
     }
 
     /// Marks the transaction as failed, because a command was refused.
@@ -365,7 +371,8 @@ impl Transaction {
             selectors
                 .any(|it| it.allow_database(database) && it.allow_key(key, KeyAccess::default()))
         };
-        conn.is_limited && !self.watched.iter().all(|(stored, _)| is_allowed(stored))
+        conn.is_limited
+            && !self.watched.iter().all(|(stored, state)| state == CHANGED || is_allowed(stored))
     }
 
     /// The encoded store commands since MULTI.

@@ -3,11 +3,14 @@
 use std::collections::BTreeMap;
 
 use nodesync_base::codec::Reader;
-use nodesync_base::types::{KeyState, WatchId};
+use nodesync_base::types::{KeyState, Version, WatchId};
 use nodesync_commands::{Command, Watch};
 
 /// The memory of a watched key besides its name.
 const KEY_BYTES: usize = 96;
+
+/// The state of a key whose WATCH has failed. No record has version 0, so EXEC finds a conflict.
+pub(super) const CHANGED: KeyState = KeyState::Present(Version(0));
 
 /// A WATCH in a run.
 #[derive(Debug)]
@@ -39,13 +42,11 @@ pub(super) struct LateStates {
 }
 
 impl LateStates {
-    /// Replaces a pending state. False if its WATCH has failed, so that the key is not watched.
-    pub fn fill_in(&self, state: &mut KeyState) -> bool {
-        let KeyState::Pending(id, nth) = *state else { return true };
+    /// Replaces a pending state by the one that its WATCH has found.
+    pub fn fill_in(&self, state: &mut KeyState) {
+        let KeyState::Pending(id, nth) = *state else { return };
         let answer = self.answers.iter().find(|(answered, _)| *answered == id);
-        let Some((_, states)) = answer else { return false };
-        *state = states[nth as usize];
-        true
+        *state = answer.map_or(CHANGED, |(_, states)| states[nth as usize]);
     }
 }
 
@@ -64,6 +65,13 @@ impl Watched {
         if !self.states.contains_key(key) {
             self.states.insert(key.to_vec(), state);
             self.bytes += key.len() + KEY_BYTES;
+        }
+    }
+
+    /// Watches a key that counts as changed. The empty name stands in for any number of keys.
+    pub fn add_conflict(&mut self) {
+        if self.states.insert(Vec::new(), CHANGED).is_none() {
+            self.bytes += KEY_BYTES;
         }
     }
 

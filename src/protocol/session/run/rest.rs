@@ -103,13 +103,13 @@ impl Run {
         let pending = next.and_then(|it| it.pending.take_if(|it| it.position == position));
         let Some(pending) = pending else { return };
         if let Some(watched) = &mut self.job_watches {
-            return watched.retain_mut(|(_, state)| pending.fill_in(state));
+            return watched.iter_mut().for_each(|(_, state)| pending.fill_in(state));
         }
         let mut reader = Reader::new(&self.encoded[self.at..]);
         let Ok(Command::Exec(mut exec)) = Command::decode(&mut reader) else {
             unreachable!("the run holds what was encoded");
         };
-        exec.watched.retain_mut(|(_, state)| pending.fill_in(state));
+        exec.watched.iter_mut().for_each(|(_, state)| pending.fill_in(state));
         let (end, exec) = (self.encoded.len() - reader.rest().len(), Command::Exec(exec).to_vec());
         self.encoded.splice(self.at..end, exec);
         self.estimated = self.encoded.len();
