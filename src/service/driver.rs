@@ -351,17 +351,22 @@ impl SessionDriver {
         if matches!(self.waiting, RunWait::Exchange(_) | RunWait::Rdb(_)) {
             return;
         }
-        // As in Redis, only the reply to the write itself may precede its invalidation.
-        let end = match answer {
-            ClientAnswer::Outcomes(_, entry) if self.cx.session.owes_one_reply() => *entry,
-            ClientAnswer::Outcomes(_, entry) => entry.saturating_add(1),
-            ClientAnswer::Stamped { .. } if self.cx.session.owes_one_reply() => return,
-            _ => Index::MAX,
+        let owes_one_reply = self.cx.session.owes_one_reply();
+        let mut own = match answer {
+            ClientAnswer::Outcomes(_, entry) => *entry..entry.saturating_add(1),
+            // A job may take several entries.
+            ClientAnswer::Job(end) if let Some(entry) = end.first_entry() => entry..Index::MAX,
+            ClientAnswer::Stamped { .. } if owes_one_reply => return,
+            _ => context::NO_OWN_ENTRIES,
         };
+        // The invalidations of a lone write are at their place already: after its reply.
+        if owes_one_reply {
+            own.end = own.start;
+        }
         let reads_anew =
             matches!((&self.waiting, answer), (RunWait::Read(_), ClientAnswer::MayRead))
                 && self.cx.cold_reads.is_none();
-        self.cx.invalidate_before(view, end, reads_anew);
+        self.cx.invalidate_before(view, own, reads_anew);
     }
 
     /// True if the oldest run waits for a write that only the session can send again.

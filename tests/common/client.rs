@@ -195,6 +195,7 @@ impl Resp {
                 }
                 Err(_) => Reply::Nil,
             },
+            b'_' => Reply::Nil,
             b'%' => {
                 Reply::Array((0..2 * number()?).map(|_| self.receive()).collect::<Result<_, _>>()?)
             }

@@ -219,6 +219,38 @@ fn no_reply_to_a_later_command_overtakes_an_invalidation() {
 }
 
 #[test]
+fn the_invalidation_of_an_own_write_comes_once_and_right_after_its_reply() {
+    let _shared = shared();
+    let cluster = Cluster::start(3, &[]);
+    // Each `r` is a reply, and each `i` an invalidation.
+    for (requests, expected) in [
+        ("HDEL hash f", "ri"),
+        ("FLUSHDB", "ri"),
+        ("WITH eventual SET k 2", "ri"),
+        ("MULTI; FLUSHDB; EXEC", "rrri"),
+        ("EVAL return(redis.call('DEL','hash')) 0", "ri"),
+        ("MULTI; EVAL return(redis.call('DEL','hash')) 0; EXEC; PING", "rrrir"),
+        ("INCR other; HDEL hash f; PING; INCR k; INCR other", "rrirrir"),
+    ] {
+        for (round, node) in cluster.nodes.iter().cycle().take(12).enumerate() {
+            // An eventual write of an earlier round may still be on its way to the log.
+            let key = format!(" k{}-{round}", requests.len());
+            let client = &mut node.resp();
+            invalidations_during(client, &format!("HELLO 3; HSET hash f 1; SET{key} 1"));
+            invalidations_during(client, &format!("CLIENT TRACKING ON; HGET hash f; GET{key}"));
+            let encode = |line: &str| request(&Vec::from_iter(line.replace(" k", &key).split(' ')));
+            client.send_bytes(&Vec::from_iter(requests.split("; ").flat_map(encode))).unwrap();
+            let receive = |_| match client.receive().unwrap() {
+                Reply::Array(items) if items[0] == *"invalidate" => 'i',
+                _ => 'r',
+            };
+            assert_eq!(String::from_iter(expected.chars().map(receive)), expected, "{requests}");
+            assert_eq!(invalidations_during(client, "PING"), 0, "{requests}");
+        }
+    }
+}
+
+#[test]
 fn an_invalidation_that_leaves_early_also_follows_the_old_value() {
     let _shared = shared();
     let cluster = Cluster::start(1, &[]);

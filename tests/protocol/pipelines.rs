@@ -339,6 +339,7 @@ impl Model {
             read: Vec::new(),
             shown: Vec::new(),
             audited: Vec::new(),
+            entry: None,
         }
     }
 }

@@ -17,7 +17,7 @@
 //!    `src/node/workers/apply.rs:publish_changes` hands them to `src/service/tracking.rs:changed`.
 //!    For eventual writes `src/node/state/core.rs:tell_caches` does so.
 //! 4. The message leaves like a published one (`state/pubsub.rs`), after each reply that may
-//!    hold the old value (`src/protocol/session/deferred.rs:push`), and before the replies to
+//!    hold the old value (`src/protocol/session/pushes.rs:push`), and before the replies to
 //!    later commands (`src/service/driver/context.rs:invalidate_before`).
 
 use std::sync::Arc;

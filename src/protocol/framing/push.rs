@@ -47,6 +47,13 @@ impl Push {
         Push { entry: Some(entry), ..self }
     }
 
+    /// The keys of an invalidation. `None` if it concerns all keys.
+    pub(crate) fn invalidated_keys(&self) -> Option<impl Iterator<Item = &Key>> {
+        let Reply::Push(words) = &self.reply else { return None };
+        let [_, Reply::Array(keys)] = &words[..] else { return None };
+        Some(keys.iter().filter_map(|it| if let Reply::Bulk(key) = it { Some(key) } else { None }))
+    }
+
     /// True if it reports a change of this log entry, or of a later one.
     pub fn is_since(&self, entry: Index) -> bool {
         self.entry >= Some(entry)

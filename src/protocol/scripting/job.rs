@@ -8,7 +8,7 @@ use std::sync::{Arc, OnceLock};
 use bytes::Bytes;
 use nodesync_base::codec::ByteForm;
 use nodesync_base::types::groups::ForeignId;
-use nodesync_base::types::{Failure, Key, KeyState, Outcome, Predecessor, Unserved};
+use nodesync_base::types::{Failure, Index, Key, KeyState, Outcome, Predecessor, Unserved};
 use nodesync_commands::table::{Reply, ReplyShape};
 
 use crate::command::{Queued, Step};
@@ -165,6 +165,8 @@ pub enum JobEnd {
         shown: Vec<MonitorLine>,
         /// Of a transaction across groups: the events of its scripts for the audit log.
         audited: Vec<AuditEvent>,
+        /// The first entry of this group's log with the effects of one of its scripts.
+        entry: Option<Index>,
     },
     /// Nothing is done: the request before it is incomplete, or its first step has to go as an
     /// ordinary write, or has met the publish barrier. All its steps are like a `rest`.
@@ -187,17 +189,32 @@ impl JobEnd {
     /// The end of steps that have these replies, and have read these keys.
     pub fn of_replies(replies: Vec<Reply>, read: Vec<(Key, KeyState)>) -> JobEnd {
         let (outcomes, rest, shown, audited) = Default::default();
-        JobEnd::Done { replies, outcomes, rest, read, shown, audited }
+        JobEnd::Done { replies, outcomes, rest, read, shown, audited, entry: None }
     }
 
     /// The end of one [`Step::Logged`].
     pub fn of_outcome(outcome: Outcome) -> JobEnd {
         let (replies, rest, read, shown, audited) = Default::default();
-        JobEnd::Done { replies, outcomes: vec![outcome], rest, read, shown, audited }
+        JobEnd::Done { replies, outcomes: vec![outcome], rest, read, shown, audited, entry: None }
+    }
+
+    /// The first entry with the effects of one of its scripts.
+    pub fn first_entry(&self) -> Option<Index> {
+        if let JobEnd::Done { entry, .. } = self { *entry } else { None }
+    }
+
+    /// Notes an entry with such effects.
+    pub fn note_entry(&mut self, index: Index) {
+        if let JobEnd::Done { entry, .. } = self {
+            entry.get_or_insert(index);
+        }
     }
 
     /// Adds the results of the next steps of a pipeline.
     pub fn append(&mut self, next: JobEnd) {
+        if let Some(index) = next.first_entry() {
+            self.note_entry(index);
+        }
         if let JobEnd::Done { replies, outcomes, read, shown, .. } = self
             && let JobEnd::Done {
                 replies: more, outcomes: logged, read: keys, shown: lines, ..

@@ -161,18 +161,6 @@ impl Session {
         !self.run.is_empty() || !self.others.is_empty()
     }
 
-    /// The position of the last launched run whose replies the client may cache.
-    pub(super) fn last_cached_run(&self) -> Option<usize> {
-        let caches_all = self.conn.profile.broadcasts
-            || self.conn.ending_tracking.is_some()
-            || self.former_trackings > 0;
-        (0..=self.later_runs()).rev().find(|at| {
-            let run = self.run_at(*at);
-            let is_cached = caches_all || run.tracks_keys || !run.keys.read.is_empty();
-            is_cached && run.phase != Phase::Open
-        })
-    }
-
     /// The memory of the runs after the oldest one.
     #[inline]
     pub(super) fn later_bytes(&self) -> usize {

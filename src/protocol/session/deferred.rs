@@ -38,6 +38,11 @@ pub(super) enum Action {
 }
 
 impl Deferred {
+    /// An invalidation.
+    pub fn push(push: &Push) -> Deferred {
+        Deferred { action: Action::Push(Box::new(push.clone())), is_refused: false }
+    }
+
     /// True if it sends a message to subscribers.
     pub fn publishes(&self) -> bool {
         match &self.action {
@@ -137,81 +142,6 @@ impl Session {
                 self.put(shape, reply);
             }
             Response::Ask(question, shape) => self.question = Some((question, shape)),
-        }
-    }
-
-    /// Sends a message to the client. False if it has to wait: then try again once more replies are
-    /// written.
-    pub fn push(&mut self, push: &Push) -> bool {
-        if !self.parts.is_empty() || self.unreplied.is_some() && self.is_output_full() {
-            return false;
-        }
-        // A message about a changed key must come after each reply that may hold its old value.
-        // Later runs see the change, so the message also leaves a connection that is never idle.
-        if push.is_invalidation()
-            && let Some(at) = self.last_cached_run()
-        {
-            let bytes_max = self.limits().push_bytes_max;
-            let run = self.run_at_mut(at);
-            let has_room = run.own_bytes() < bytes_max;
-            if has_room {
-                let action = Action::Push(Box::new(push.clone()));
-                run.defer(Deferred { action, is_refused: false });
-            }
-            return has_room;
-        }
-        self.put_push(push);
-        true
-    }
-
-    /// True if further requests wait, and a message may precede their replies.
-    #[cold]
-    pub fn is_before_requests(&self) -> bool {
-        // A transaction that has subscribed confirms that before the first message.
-        let is_between = self.question.is_none() && self.asking.is_none() && !self.conn.closing;
-        is_between && (self.input_len() > 0 || self.owes_replies())
-    }
-
-    /// Like [`Session::push`]. If the message waits for a long reply, further requests wait too.
-    pub fn push_before_requests(&mut self, push: &Push) -> bool {
-        let is_taken = self.push(push);
-        self.owes_flush |= !is_taken && self.has_waiting_replies();
-        is_taken
-    }
-
-    /// True if the oldest run has one command, and the session has taken no request after it.
-    pub fn owes_one_reply(&self) -> bool {
-        self.commands_under_way() <= 1
-            && self.others.is_empty()
-            && self.run.deferred.iter().all(|(_, it)| matches!(it.action, Action::Push(_)))
-    }
-
-    /// Writes the deferred invalidations of the entries before `end` now. Each is repeated in its
-    /// turn, because it has ended the tracking of a key that its run may return. The oldest run
-    /// needs no repetition if it `reads_anew`.
-    pub fn put_deferred_invalidations(&mut self, end: Index, reads_anew: bool) {
-        if !self.parts.is_empty() {
-            return;
-        }
-        for at in 0..=self.later_runs() {
-            let mut deferred = std::mem::take(&mut self.run_at_mut(at).deferred);
-            deferred.retain_mut(|(_, it)| {
-                let Action::Push(push) = &mut it.action else { return true };
-                let is_due = push.entry.take_if(|entry| *entry < end).is_some();
-                if is_due {
-                    self.put_push(push);
-                }
-                !(is_due && at == 0 && reads_anew)
-            });
-            self.run_at_mut(at).deferred = deferred;
-        }
-    }
-
-    fn put_push(&mut self, push: &Push) {
-        if !push.is_invalidation() || self.conn.hears_of_changes() {
-            let shares = self.output.shares_added();
-            self.output.put_value(push.encoded(self.conn.profile.protocol));
-            self.held_revision += u64::from(self.output.shares_added() != shares);
         }
     }
 }

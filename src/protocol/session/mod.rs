@@ -48,6 +48,7 @@ mod large_calls;
 mod late_reads;
 mod long_request;
 mod messages;
+mod pushes;
 mod redirect;
 pub(super) mod remote;
 mod reply_sizes;

@@ -2,6 +2,7 @@
 //! poll.
 
 use std::mem;
+use std::ops::Range;
 use std::time::Duration;
 
 use nodesync_base::clock::Now;
@@ -23,6 +24,9 @@ pub(super) const UNBLOCKED: &str = "UNBLOCKED client unblocked via CLIENT UNBLOC
 
 /// The reply to a command whose user has got other rights while it waited.
 pub(super) const OTHER_RIGHTS: &str = "NOPERM the rights of this user have changed: ask again";
+
+/// The entries of work that has written nothing, or at an unknown position. All changes precede it.
+pub(super) const NO_OWN_ENTRIES: Range<Index> = Index::MAX..Index::MAX;
 
 /// The result of polling a wait, or of giving it an answer.
 pub(super) enum Polled {
@@ -252,11 +256,11 @@ impl RunContext {
         }
     }
 
-    /// Writes the invalidations of the entries before `end`, because the next replies may show a
-    /// later state. `reads_anew`: the oldest run has yet to track and read its keys.
-    pub fn invalidate_before(&mut self, view: &impl NodeView, end: Index, reads_anew: bool) {
-        self.take_pushes(view, end);
-        self.session.put_deferred_invalidations(end, reads_anew);
+    /// Gives the waiting invalidations their places among the next replies, which may show a later
+    /// state. The arguments are those of [`Session::place_invalidations`].
+    pub fn invalidate_before(&mut self, view: &impl NodeView, own: Range<Index>, reads_anew: bool) {
+        self.take_pushes(view, own.end);
+        self.session.place_invalidations(own, reads_anew);
     }
 
     /// Gives the waiting messages to the session, up to the first one of the entry `end` or later.

@@ -17,7 +17,7 @@ use nodesync_store::slot::slot_number;
 use nodesync_store::{ColdRead, Store};
 
 use super::Next;
-use super::context::{Polled, RunContext, UNBLOCKED, waiting_time};
+use super::context::{NO_OWN_ENTRIES, Polled, RunContext, UNBLOCKED, waiting_time};
 use crate::completion::ClientAnswer;
 use crate::node_view::NodeView;
 use crate::pops::{BlockedId, PopState, Popped};
@@ -247,7 +247,7 @@ impl PopWait {
 fn end_with(cx: &mut RunContext, view: &impl NodeView, popped: Popped) -> Polled {
     // The element may announce a change of keys that the client caches.
     if cx.session.profile().redirect.is_some() {
-        cx.invalidate_before(view, Index::MAX, false);
+        cx.invalidate_before(view, NO_OWN_ENTRIES, false);
     }
     cx.session.finish_pop(popped);
     count_wait(cx, view)

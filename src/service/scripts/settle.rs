@@ -28,7 +28,14 @@ impl<L> Scripts<L> {
             self.lanes.resume(&request.behind);
             match answer {
                 Answer::Unserved(unserved) => self.take_refusal(&mut request, unserved),
-                Answer::Outcomes(all, _) => self.take_result(now, store, request, Some(all)),
+                Answer::Outcomes(all, entry) => {
+                    for unit in &mut request.ran {
+                        if let Tentative::Staged(end) = &mut unit.result {
+                            end.note_entry(entry);
+                        }
+                    }
+                    self.take_result(now, store, request, Some(all));
+                }
                 _ => self.take_result(now, store, request, None),
             }
         }
