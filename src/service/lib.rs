@@ -51,6 +51,7 @@
 //! | `notifications` | changes of keys as messages on channels |
 //! | `outside` | the trait by which a node or a simulator carries out the shell's decisions |
 //! | `snapshot_target` | the state that the backup of a single group must reach |
+//! | `message_order` | the merge of the messages in the log with those beside it |
 //! | `subscriptions` | the listeners of each channel; messages come at most once and in order |
 //! | `sweeper` | expiry on the leader: brings time into the log, and removes expired keys |
 //! | `evictor` | eviction on the leader: chooses the keys that make way for new data |
@@ -73,6 +74,7 @@ mod gathering;
 pub mod groups;
 mod held_work;
 mod load_gate;
+mod message_order;
 mod node_view;
 mod notifications;
 mod outside;
@@ -111,6 +113,7 @@ pub use forwarded::{
 };
 pub use gathering::Gathering;
 pub use held_work::HeldWork;
+pub use message_order::{Marker, MessageOrder};
 pub use node_view::{
     Administration, AwaitedEntry, BlockingPops, KeyTracking, Kind, Monitoring, NodeCommands,
     NodeState, NodeView, Prefetching, Signal, StoreReads, Throttling, WORK_PERMITS_MAX, WakeUps,

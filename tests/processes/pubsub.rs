@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use crate::common::client::{Reply, Resp, request};
 use crate::common::cluster::{Cluster, Node};
+use crate::common::groups::Groups;
 use crate::common::{SOON, eventually, shared};
 
 /// Messages that each publisher sends.
@@ -32,14 +33,72 @@ fn words(reply: Reply) -> Vec<String> {
 
 /// Waits until what is published at each node is heard at every other one: the links are up.
 fn wait_until_connected(cluster: &Cluster) {
-    for (from, to) in (0..cluster.nodes.len()).flat_map(|from| (0..3).map(move |to| (from, to))) {
-        let mut client = listener(&cluster.nodes[to], &["SUBSCRIBE", "ready"]);
+    wait_until_heard(&Vec::from_iter(&cluster.nodes));
+}
+
+fn wait_until_heard(nodes: &[&Node]) {
+    for (from, to) in nodes.iter().flat_map(|from| nodes.iter().map(move |to| (from, to))) {
+        let mut client = listener(to, &["SUBSCRIBE", "ready"]);
         client.stream().set_read_timeout(Some(Duration::from_millis(50))).unwrap();
-        let mut publisher = cluster.nodes[from].resp();
+        let mut publisher = from.resp();
         eventually("a message from node to node", SOON, || {
             publisher.call(&["PUBLISH", "ready", "?"]).unwrap();
             client.receive().ok()
         });
+    }
+}
+
+#[test]
+fn the_messages_of_scripts_and_transactions_keep_their_order_with_publish() {
+    const SCRIPT: &str = "EVAL redis.call('INCR',KEYS[1])redis.call('PUBLISH','c',ARGV[1])";
+    let _shared = shared();
+    let groups = Groups::halved([3, 1], &[]);
+    let [near, far] = [1, 2].map(|group| groups.key_of(group, "n"));
+    wait_until_heard(&Vec::from_iter(groups.nodes()));
+    let mut listeners = Vec::from_iter(groups.nodes().map(|it| listener(it, &["SUBSCRIBE", "c"])));
+    for keys in [format!("1 {near}"), format!("1 {far}"), format!("2 {near} {far}")] {
+        for requests in [
+            "$ 0; PUBLISH c 1; $ 2",
+            "PUBLISH c 0; $ 1; PUBLISH c 2",
+            "MULTI; PUBLISH c 0; $ 1; PUBLISH c 2; EXEC",
+            "MULTI; $ 0; PUBLISH c 1; INFO server; $ 2; EXEC",
+        ] {
+            let requests = requests.replace('$', &format!("{SCRIPT} {keys}"));
+            let lines =
+                Vec::from_iter(requests.split("; ").map(|it| Vec::from_iter(it.split(' '))));
+            for (node, together) in groups.nodes().flat_map(|it| [(it, 1), (it, lines.len())]) {
+                let mut client = node.resp();
+                for pipeline in lines.chunks(together) {
+                    let replies = client.pipeline(pipeline).unwrap();
+                    assert!(replies.iter().all(|it| it.error().is_none()), "{replies:?}");
+                }
+                for listener in &mut listeners {
+                    let heard = [(); 3].map(|()| words(listener.receive().unwrap()).remove(2));
+                    assert_eq!(heard, ["0", "1", "2"], "{together} at a time of {requests}");
+                }
+            }
+        }
+    }
+}
+
+#[test]
+fn scripts_at_all_nodes_publish_in_the_order_of_their_writes() {
+    let _shared = shared();
+    let cluster = Cluster::start(3, &[]);
+    let listeners =
+        Vec::from_iter(cluster.nodes.iter().map(|it| listener(it, &["SUBSCRIBE", "c"])));
+    let script = "redis.call('PUBLISH', 'c', redis.call('INCR', KEYS[1]))";
+    let requests = [vec!["EVAL", script, "1", "n"], vec!["PUBLISH", "other", "m"]];
+    std::thread::scope(|scope| {
+        for mut client in cluster.nodes.iter().map(Node::resp) {
+            let requests = &requests;
+            scope.spawn(move || (0..50).for_each(|_| _ = client.pipeline(requests).unwrap()));
+        }
+    });
+    for mut listener in listeners {
+        for number in 1..=150 {
+            assert_eq!(words(listener.receive().unwrap())[2], number.to_string());
+        }
     }
 }
 

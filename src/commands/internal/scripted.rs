@@ -26,7 +26,8 @@ pub enum Scripted<'a> {
     LongClaim { keys: Vec<&'a [u8]>, millis: u32 },
     /// → `Done`. Each node tells its own listeners
     Publish { is_sharded: bool, channel: &'a [u8], message: &'a [u8] },
-    /// → the number of listeners on the proposer. Only that node sends the message, as for PUBLISH
+    /// → the number of listeners on the proposer. The message follows those that the proposer has
+    /// sent beside the log. Below level 10, only that node sends it
     Relay { is_sharded: bool, channel: &'a [u8], message: &'a [u8] },
     /// → `Done`, or `Nil` and the proposal is not complete if one of these keys of WATCH has
     /// changed. The effects of a transaction follow

@@ -1,8 +1,9 @@
 //! Publish and subscribe: messages to the clients of this node, and to the other nodes over the
 //! links.
 //!
-//! All publishers share the lock of the table of listeners. Lock order: this one, then that of a
-//! client's messages, then that of a loop's mailbox. Nothing else is waited for while it is held.
+//! All publishers share the lock of the table of listeners. Lock order: that of the held messages,
+//! this one, that of a client's messages, then that of a loop's mailbox. Nothing else is waited
+//! for while it is held.
 //!
 //! # The path of a message
 //!
@@ -14,7 +15,7 @@
 //!    link (`src/node/state/core.rs:relay`). No replica takes part. `src/node/links/link.rs:gather`
 //!    sends the message behind the replica's messages (`src/node/links/relay.rs:put_part`).
 //! 3. On the other nodes `relayed` takes it; `src/service/subscriptions.rs:is_news` drops late
-//!    messages and copies.
+//!    messages and copies. `src/service/message_order.rs:release` orders it with logged messages.
 //! 4. `src/service/subscriptions.rs:publish` finds the listeners.
 //!    `src/node/clients/registry.rs:tell` queues the message for each, and closes a client that
 //!    does not read. Keyspace notifications come the same way, from the apply thread of each node
@@ -29,15 +30,15 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use nodesync_base::clock::wall_micros;
-use nodesync_base::types::{NodeId, Publication, Relayed, SentinelChannel, Term};
+use nodesync_base::types::{Index, NodeId, Publication, Relayed, SentinelChannel, Term};
 use nodesync_protocol::{EventClasses, MonitorLine, Push, Question, Reply, zone_name};
 use nodesync_service::groups::GroupInput;
-use nodesync_service::{SentinelPorts, SubscribersQuery, notify};
+use nodesync_service::{Marker, MessageOrder, SentinelPorts, SubscribersQuery, notify};
 use nodesync_store::Writer;
 use parking_lot::RwLock;
 
 use super::shared::Shared;
-use super::subscriptions::{ClientListeners, ClientSubscriptions};
+use super::subscriptions::{Audience, ClientListeners, ClientSubscriptions, Sent};
 use crate::clients::pushes::Said;
 
 /// Sends commands to the clients that use MONITOR: those of the client at `address`, if it is
@@ -91,12 +92,54 @@ pub fn publish_in_group(shared: &Shared, publication: &Publication) -> usize {
 /// Sends a message to the other members.
 fn relay(shared: &Shared, publication: &Publication) {
     if shared.core.has_links() {
-        let mut latest = shared.pubsub.latest.lock();
-        *latest += 1;
-        let (boot, number, publication) = (shared.boot, *latest, publication.clone());
-        let lost = shared.core.relay(&Arc::new(Relayed { boot, number, publication }));
+        let mut sent = shared.pubsub.sent.lock();
+        send_marker(shared, &mut sent);
+        sent.number += 1;
+        let relayed =
+            Relayed { boot: shared.boot, number: sent.number, publication: publication.clone() };
+        let lost = shared.core.relay(&Arc::new(relayed));
         shared.pubsub.lost.fetch_add(lost as u64, Ordering::Relaxed);
     }
+}
+
+/// Marks the position of an own entry among this node's direct messages. Unless the other members
+/// wait for the marker, it leaves only with the next such message.
+pub fn mark_entry(shared: &Shared, entry: Index, is_awaited: bool) {
+    let mut sent = shared.pubsub.sent.lock();
+    sent.marker = Some(Marker(entry));
+    if is_awaited {
+        send_marker(shared, &mut sent);
+    }
+}
+
+fn send_marker(shared: &Shared, sent: &mut Sent) {
+    if let Some(publication) = sent.marker.take().map(Marker::to_note) {
+        shared.core.relay(&Arc::new(Relayed { boot: shared.boot, number: 0, publication }));
+    }
+}
+
+/// Holds back the messages of an entry, until the earlier direct ones of its proposer have come.
+pub fn await_marker(shared: &Shared, proposer: NodeId, entry: Index) {
+    change_order(shared, |order| order.await_marker(shared.clock.now(), proposer, entry));
+}
+
+/// Releases the direct messages that wait for the entries up to this one.
+pub fn note_applied(shared: &Shared, entry: Index) {
+    change_order(shared, |order| order.applied(entry));
+}
+
+/// Releases the messages whose waits have timed out.
+pub fn release_overdue(shared: &Shared) {
+    change_order(shared, |_| {});
+}
+
+/// Changes the held messages, and delivers those whose turn has come.
+fn change_order(shared: &Shared, change: impl FnOnce(&mut MessageOrder<(Audience, Publication)>)) {
+    let mut order = shared.pubsub.order.lock();
+    change(&mut order);
+    order.release(shared.clock.now(), &mut |(audience, it)| _ = deliver_now(shared, audience, &it));
+    // Pairs with `deliver_in_order`: no message bypasses the lock before these are delivered.
+    shared.pubsub.is_holding.store(order.is_holding(), Ordering::Release);
 }
 
 /// Records that a host uses Sentinel, here and at the other members.
@@ -110,7 +153,7 @@ pub fn note_sentinel_host(shared: &Shared, host: IpAddr, term: Term) {
 /// Tells the other members this node's zone after a change.
 pub fn announce_zone(shared: &Shared) {
     // Of two concurrent changes, the later one must also be the later note.
-    let _in_order = shared.pubsub.latest.lock();
+    let _in_order = shared.pubsub.sent.lock();
     let note = format!("zone {}", shared.zone_of(shared.id).unwrap_or_default());
     let publication = SentinelChannel::Host.message(note);
     shared.core.relay(&Arc::new(Relayed { boot: shared.boot, number: 0, publication }));
@@ -158,7 +201,9 @@ pub fn remind_of_roles(shared: &Shared) {
 pub fn relayed(shared: &Shared, from: NodeId, relayed: &Relayed) {
     if relayed.publication.sentinel_channel() == Some(SentinelChannel::Host) {
         let note = String::from_utf8_lossy(&relayed.publication.message);
-        if let Ok(host) = note.parse() {
+        if let Some(marker) = Marker::from_note(&relayed.publication) {
+            change_order(shared, |order| order.add_marker(shared.clock.now(), from, marker));
+        } else if let Ok(host) = note.parse() {
             shared.pubsub.sentinel_hosts.lock().heard(host, shared.clock.now());
         } else if let Some(ports) = SentinelPorts::from_note(&note) {
             shared.contacts.set_sentinel_ports(from, ports);
@@ -172,7 +217,7 @@ pub fn relayed(shared: &Shared, from: NodeId, relayed: &Relayed) {
     }
     let mut heard = shared.pubsub.heard.lock();
     if heard.is_news(from, relayed) {
-        deliver(shared, &relayed.publication);
+        deliver_in_order(shared, Some(from), Audience::All, &relayed.publication);
     }
 }
 
@@ -192,17 +237,39 @@ pub fn tell_changes(shared: &Shared, writer: &Writer, positions: Range<usize>) {
 
 /// Delivers a keyspace notification of another group to the listeners on this node.
 pub fn deliver_notification(shared: &Shared, publication: &Publication) {
-    let table = &shared.pubsub.of_keyspace;
-    tell(shared, table, |subscriptions, tell| subscriptions.publish(publication, tell));
+    deliver_in_order(shared, None, Audience::OfKeyspace, publication);
 }
 
 /// Delivers a message to the listeners on this node. Returns their number.
 pub fn deliver(shared: &Shared, publication: &Publication) -> usize {
+    deliver_in_order(shared, None, Audience::All, publication)
+}
+
+/// Delivers a message after the held ones of its path. Returns the number of its listeners.
+fn deliver_in_order(
+    shared: &Shared,
+    from: Option<NodeId>,
+    audience: Audience,
+    publication: &Publication,
+) -> usize {
+    if !shared.pubsub.is_holding.load(Ordering::Acquire) {
+        return deliver_now(shared, audience, publication);
+    }
+    let count = shared.pubsub.subscriptions.read().publish(publication, |_, _| {});
+    let bytes = publication.channel.len() + publication.message.len();
+    change_order(shared, |order| order.add(from, (audience, publication.clone()), bytes));
+    count
+}
+
+fn deliver_now(shared: &Shared, audience: Audience, publication: &Publication) -> usize {
     // A node of an older release lets its clients and scripts publish on these channels.
     if publication.sentinel_channel().is_some() {
         return 0;
     }
-    let table = &shared.pubsub.subscriptions;
+    let table = match audience {
+        Audience::All => &*shared.pubsub.subscriptions,
+        Audience::OfKeyspace => &shared.pubsub.of_keyspace,
+    };
     tell(shared, table, |subscriptions, tell| subscriptions.publish(publication, tell))
 }
 

@@ -7,7 +7,8 @@ use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use nodesync_base::types::{Publication, Value};
 use nodesync_protocol::{EventClasses, Listening, Reply, ShardNode};
 use nodesync_service::{
-    Heard, Listeners, MasterWatch, SentinelHosts, SubscribersQuery, Subscriptions, keyspace_topics,
+    Heard, Listeners, Marker, MasterWatch, MessageOrder, SentinelHosts, SubscribersQuery,
+    Subscriptions, keyspace_topics,
 };
 use parking_lot::{Mutex, RwLock};
 
@@ -22,6 +23,23 @@ pub struct AnnouncedMaster {
     pub watch: MasterWatch,
     /// Its address. It may have left the group when the next master is announced.
     pub master: Option<ShardNode>,
+}
+
+/// The end of the direct messages that this node sends to the other members.
+#[derive(Default)]
+pub(super) struct Sent {
+    /// The number of the latest one.
+    pub number: u64,
+    /// The marker that must precede the next one.
+    pub marker: Option<Marker>,
+}
+
+/// The listeners that a message is for.
+#[derive(Clone, Copy)]
+pub(super) enum Audience {
+    All,
+    /// Those that get the keyspace notifications of other groups.
+    OfKeyspace,
 }
 
 /// The listeners of a node, and its publications.
@@ -40,9 +58,12 @@ pub struct PubSub {
     pub sentinel_hosts: Mutex<SentinelHosts>,
     /// True while a client uses MONITOR. Each turn of a client reads it.
     is_monitored: AtomicBool,
-    /// The number of this node's latest publication. It stays locked until all links have the
-    /// publication, which keeps their order.
-    pub(super) latest: Mutex<u64>,
+    /// Locked until all links have a publication, which keeps their order.
+    pub(super) sent: Mutex<Sent>,
+    /// The messages that wait for earlier ones. It stays locked until the listeners have them.
+    pub(super) order: Mutex<MessageOrder<(Audience, Publication)>>,
+    /// True while any wait. Otherwise a message needs no lock.
+    pub(super) is_holding: AtomicBool,
     /// Locked until the listeners have the message, which keeps the order of messages.
     pub(super) heard: Mutex<Heard>,
     /// The classes of keyspace notifications: `notify-keyspace-events`.

@@ -73,6 +73,7 @@ pub fn run(
     };
     shared.store.wait_for_snapshots_by(applier.snapshots.waiter());
     applier.note_evictable();
+    pubsub::note_applied(shared, applier.writer.applied().index);
     applier.tend();
     let mut watchdog = shared.supervisor.watchdog();
     // Also check the core's lock: if a thread held it for ever, no work would come, and this thread
@@ -238,7 +239,8 @@ impl Applier<'_> {
                 // Freeing a large state takes long, so leave it to the snapshot thread.
                 let _ = self.snapshot_work.send(SnapshotWork::Discard(replaced));
                 self.publish_changes(subscribers, None);
-                self.send_messages(subscribers, false, false);
+                self.send_messages(subscribers, None, false, false);
+                pubsub::note_applied(self.shared, self.writer.applied().index);
                 self.note_evictable();
                 core.waits.changed();
                 core.restored(self.writer.latest(), |id| self.writer.lost_result(id));
@@ -339,8 +341,14 @@ impl Applier<'_> {
     }
 
     /// Sends the notifications and messages of the latest entry. Those that each node delivers by
-    /// itself go out if the entry `is_news`.
-    fn send_messages(&self, wanted: Subscribers, is_own: bool, is_news: bool) {
+    /// itself go out if the entry `is_news`. `proposer` is the other node that has proposed it.
+    fn send_messages(
+        &self,
+        wanted: Subscribers,
+        proposer: Option<NodeId>,
+        is_own: bool,
+        is_news: bool,
+    ) {
         let writer = &self.writer;
         // A message keeps its place among the notifications of its client's writes.
         let mut notified = 0;
@@ -350,17 +358,36 @@ impl Applier<'_> {
             }
             notified = end;
         };
+        if writer.published().is_empty() {
+            return notify_until(writer.changes().len());
+        }
+        let index = writer.applied().index;
+        // `Scripted::Relay`: the client may have sent direct messages before this one.
+        let follows_direct = writer.published_after().iter().any(|(_, is_relayed)| *is_relayed);
+        let level = writer.members().map_or(Level::FIRST, Members::level);
+        let needs_marker = follows_direct && level.rules().orders_messages;
+        if is_own {
+            pubsub::mark_entry(self.shared, index, needs_marker);
+        } else if needs_marker
+            && is_news
+            && let Some(proposer) = proposer.filter(|it| *it != self.shared.id)
+        {
+            pubsub::await_marker(self.shared, proposer, index);
+        }
         for (message, &(after, is_relayed)) in
             writer.published().iter().zip(writer.published_after())
         {
             notify_until(after);
-            if is_relayed && is_own {
+            // Older members know no markers, and expect such a message on the direct path.
+            let is_direct = is_relayed && !needs_marker;
+            if is_direct && is_own {
                 pubsub::publish_in_group(self.shared, message);
-            } else if !is_relayed && is_news {
+            } else if !is_direct && (is_news || is_own) {
                 pubsub::deliver(self.shared, message);
             }
         }
         notify_until(writer.changes().len());
+        pubsub::note_applied(self.shared, index);
     }
 
     /// Tells other groups what they wait for of the latest entry. This node may have proposed it.
@@ -446,8 +473,9 @@ impl Applier<'_> {
                 }
             }
             // Before the client that has made the changes gets its answer.
-            self.publish_changes(subscribers, other_proposer(entry, own));
-            self.send_messages(subscribers, own.is_some(), is_news);
+            let proposer = other_proposer(entry, own);
+            self.publish_changes(subscribers, proposer);
+            self.send_messages(subscribers, proposer, own.is_some(), is_news);
             self.tell_other_groups(own.is_some());
             users.iter().for_each(|change| change.log(self.shared));
             match consequence(entry.index, own, applied) {

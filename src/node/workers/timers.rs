@@ -17,7 +17,7 @@ use crate::process::{address_space, heap};
 use crate::server_commands::eviction::PolicyWatch;
 use crate::server_commands::sentinel::watch_master;
 use crate::server_commands::users::UserWatch;
-use crate::state::pubsub::remind_of_roles;
+use crate::state::pubsub::{release_overdue, remind_of_roles};
 use crate::state::queues::ApplyJob;
 use crate::state::shared::Shared;
 use crate::threading::stop::Fatal;
@@ -80,6 +80,7 @@ pub fn run_heartbeat(shared: &Arc<Shared>, mut roster: Roster, stopped: &Receive
         users.look(shared);
         policies.look(shared);
         watch_master(shared);
+        release_overdue(shared);
         // With `--cluster-enabled no` every node is a master, so an election changes no role.
         let is_sole_master = shared.config.cluster_enabled && status.leader == Some(shared.id);
         if is_sole_master && reminders.is_due(shared.clock.now(), status.term) {

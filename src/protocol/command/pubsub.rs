@@ -185,7 +185,8 @@ pub fn spublish(args: Args<'_>, conn: &mut ConnState) -> Handled {
     say(args, conn, true)
 }
 
-fn say(args: Args<'_>, conn: &ConnState, is_sharded: bool) -> Handled {
+fn say(args: Args<'_>, conn: &mut ConnState, is_sharded: bool) -> Handled {
+    conn.has_direct_message = true;
     check_len("channel", args.at(1), conn.server_info.limits.key_bytes_max)?;
     let (channel, message) = (args.at(1).into(), args.at(2).into());
     let publication = Publication { is_sharded, channel, message };

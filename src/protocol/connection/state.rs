@@ -196,7 +196,9 @@ pub struct ConnState {
     /// The epochs of the transactions in flight whose outcomes decide the selected database.
     pub selecting: Range<u64>,
     /// True once the message of a PUBLISH has travelled with a run.
-    pub relays_messages: bool,
+    pub has_carried_message: bool,
+    /// True once its node may have sent a message for it beside the log.
+    pub has_direct_message: bool,
     /// The options that the node keeps until CLIENT TRACKING OFF has its turn, with the number of
     /// commands before that one.
     pub ending_tracking: Option<Box<(Tracking, u64)>>,
@@ -279,7 +281,8 @@ impl ConnState {
             has_lost_database: false,
             queued_database: None,
             selecting: 0..0,
-            relays_messages: false,
+            has_carried_message: false,
+            has_direct_message: false,
             ending_tracking: None,
             replies: Replies::On,
             calls: Calls::default(),

@@ -27,8 +27,12 @@ impl Job {
     /// Lets no carried message travel with a script.
     pub fn end_before_messages(&mut self) {
         match self.first_message() {
-            // They are its last steps. The session sends those that get no reply.
-            Some(first) if self.is_transaction => self.steps.truncate(first),
+            // The session sends those whose reply is null.
+            Some(_) if self.is_transaction => {
+                for step in self.steps.iter_mut().filter(|step| step.has_messages()) {
+                    *step = Step::Failed(Reply::Null);
+                }
+            }
             Some(first) => self.bundle_len = first.max(1),
             None => {}
         }

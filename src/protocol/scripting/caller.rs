@@ -60,7 +60,7 @@ pub struct Caller {
     draws: u64,
     /// The refusal of new data, if the job has met one: memory or disk space is missing.
     pub growth_refusal: Option<Rejected>,
-    /// True if the messages of its scripts take the path of PUBLISH, to stay in order with those.
+    /// True if the messages of its scripts must follow those that its node has sent beside the log.
     pub relays_messages: bool,
     audited: Option<Arc<AuditedClient>>,
     /// True if the job goes to a group that could not read its address.
@@ -96,7 +96,8 @@ impl Caller {
             clock,
             draws,
             growth_refusal,
-            relays_messages: conn.relays_messages,
+            relays_messages: conn.has_carried_message
+                || conn.has_direct_message && level.rules().orders_messages,
             audited: conn.audited.clone(),
             omits_address: false,
         }

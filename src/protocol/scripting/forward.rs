@@ -10,7 +10,8 @@ use nodesync_base::codec::fallible::make_room;
 use nodesync_base::codec::{ByteForm, Malformed, Reader, byte_form, put_bytes, put_count};
 use nodesync_base::types::groups::ForeignId;
 use nodesync_base::types::{
-    Database, Failure, Key, KeyState, Level, Outcome, Rejected, UnixTime, Unserved, Value, Version,
+    Database, Failure, Key, KeyState, Level, Outcome, Publication, Rejected, UnixTime, Unserved,
+    Value, Version,
 };
 use nodesync_commands::Command;
 use nodesync_commands::table::{Args, Reply, ReplyShape, Span};
@@ -28,6 +29,8 @@ const JOB_TAIL_BYTES: usize = 64;
 pub enum ForwardedEnd {
     /// One reply for each step.
     Done(Vec<Reply>),
+    /// Those replies, and the messages that the job [returns](Job::returns_messages).
+    WithMessages(Vec<Reply>, Vec<Publication>),
     /// See [`JobEnd::Discarded`].
     Discarded,
     /// Nothing is done, because that group does not serve this slot.
@@ -70,13 +73,17 @@ enum ForwardedStep {
     Guard(Guard),
     // After the last step: the client's address, if its node has an audit log.
     Address(String),
+    // After all others: `Job::returns_messages`.
+    ReturnMessages,
 }
 
 /// The words of a call, in the byte form of a list. A job queue's call has some thirty, so they get
 /// no allocations of their own.
 struct EncodedWords(Vec<u8>);
 
-byte_form!(enum ForwardedEnd { 0 Done(replies), 1 Discarded, 2 Elsewhere(slot) });
+byte_form!(enum ForwardedEnd {
+    0 Done(replies), 1 Discarded, 2 Elsewhere(slot), 3 WithMessages(replies, messages),
+});
 byte_form!(struct DelegatedJob { job, rights });
 byte_form!(enum ReadConsistency { 0 Strong, 1 Update, 2 Local });
 byte_form!(struct ForwardedJob { steps, is_transaction, watched, consistency, caller });
@@ -93,6 +100,7 @@ byte_form!(enum ForwardedStep {
     60 Guard(guard),
     70 Show(name),
     71 Address(address),
+    72 ReturnMessages,
 });
 
 impl Job {
@@ -222,12 +230,17 @@ impl Job {
             Step::Failed(reply) => ForwardedStep::Failed(reply.clone()),
             Step::Logged(encoded) => ForwardedStep::Store(encoded.clone()),
         };
-        let mut steps: Vec<_> = steps.iter().map(step).collect();
+        let travelling = steps.iter().map(step);
+        let mut steps = Vec::with_capacity(travelling.len() + 1);
+        steps.extend(travelling);
         if let Some(at) = self.barrier_in_bundle().filter(|at| *at < steps.len()) {
             steps.insert(at, ForwardedStep::PublishBarrier);
         }
         if let Some(address) = self.caller.audited_address() {
             steps.push(ForwardedStep::Address(address.into()));
+        }
+        if self.returns_messages {
+            steps.push(ForwardedStep::ReturnMessages);
         }
         let job = ForwardedJob {
             steps,
@@ -250,6 +263,8 @@ impl Job {
         let ForwardedJob { mut steps, is_transaction, watched, consistency, caller } =
             ForwardedJob::from_bytes(bytes).ok()?;
         let mut caller = Caller::of_identity(caller, server_info, state)?;
+        let returns_messages =
+            steps.pop_if(|it| matches!(it, ForwardedStep::ReturnMessages)).is_some();
         if let Some(ForwardedStep::Address(address)) = steps.last_mut() {
             caller.audit_as(std::mem::take(address));
             steps.pop();
@@ -260,7 +275,9 @@ impl Job {
             steps.remove(at);
         }
         let step = |step| match step {
-            ForwardedStep::PublishBarrier | ForwardedStep::Address(_) => None,
+            ForwardedStep::PublishBarrier
+            | ForwardedStep::Address(_)
+            | ForwardedStep::ReturnMessages => None,
             ForwardedStep::Run { words, keys, database, is_by_sha, is_read_only } => {
                 let (request, spans) = words.join().filter(|(_, spans)| spans.len() > 2)?;
                 let args = Args::new(&request, &spans);
@@ -303,6 +320,7 @@ impl Job {
             earlier_commands: Vec::new(),
             handle: JobHandle::default(),
             publish_barrier,
+            returns_messages,
         })
     }
 
@@ -310,7 +328,7 @@ impl Job {
     /// only this node knows the shapes of their replies.
     pub fn take_forwarded_end(&self, bytes: &[u8]) -> Option<ForwardedEnd> {
         let mut end = ForwardedEnd::from_bytes(bytes).ok()?;
-        if let ForwardedEnd::Done(replies) = &mut end {
+        if let ForwardedEnd::Done(replies) | ForwardedEnd::WithMessages(replies, _) = &mut end {
             for (step, reply) in self.steps.iter().zip(replies) {
                 if let (Step::Store(queued), Reply::Bulk(outcome)) = (step, &*reply) {
                     *reply = queued.reply(Outcome::from_bytes(outcome).ok()?, &self.caller);

@@ -49,6 +49,8 @@ pub struct Job {
     /// From this step on, a script that publishes is not done, and the job ends before it. Its
     /// message would overtake that of a PUBLISH which the client has sent earlier.
     pub publish_barrier: Option<usize>,
+    /// True if the node that runs the forwarded job leaves its scripts' messages to the client's.
+    pub returns_messages: bool,
     /// The number of its first steps that go to other groups together, unless it is a transaction.
     pub bundle_len: usize,
 }
@@ -71,6 +73,7 @@ impl Job {
             earlier_commands: Vec::new(),
             handle: JobHandle::default(),
             publish_barrier: None,
+            returns_messages: false,
             bundle_len: 1,
         }
     }

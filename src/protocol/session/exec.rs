@@ -4,14 +4,14 @@ use std::iter;
 
 use nodesync_base::types::{Key, KeyState, Outcome};
 use nodesync_commands::Watch;
-use nodesync_commands::table::{Args, Reply, ReplyShape};
+use nodesync_commands::table::{Args, Reply};
 
 use super::deferred::Action;
 use super::exec_reply::{ExecReply, Item};
 use super::messages::encode_messages;
 use super::watched::{CHANGED, LateStates, Watched};
 use super::{InProgress, Session, Taken};
-use crate::command::{self, CommandSpec, Handler, Queued, Response, Step};
+use crate::command::{self, CommandSpec, Handler, Response};
 
 impl Session {
     /// EXEC: the queued commands become one operation of the store, or one job.
@@ -48,7 +48,7 @@ impl Session {
         if !self.push_transaction(&pending, messages, needs_store) {
             return Taken::NotYet;
         }
-        self.conn.relays_messages |= carried > 0;
+        self.conn.has_carried_message |= carried > 0;
         self.run.take_keys(&mut self.conn);
         let mut reply = self.transaction.close(&mut self.conn);
         reply.carried = carried;
@@ -68,8 +68,13 @@ impl Session {
             return messages;
         }
         let len = self.transaction.queued_len();
-        if !self.transaction.is_barrier(&self.conn) && self.carries_messages(len, needs_store) {
-            messages = encode_messages(self.transaction.items(), &mut self.conn);
+        // The messages of a script leave with the entry, so the earlier ones must be in it too.
+        let mut later = self.transaction.items().iter().skip_while(|item| !item.publishes());
+        let precedes_script = later.any(|item| matches!(item, Item::Script(..)));
+        if precedes_script && self.conn.level.rules().orders_messages
+            || !self.transaction.is_barrier(&self.conn) && self.carries_messages(len, needs_store)
+        {
+            messages = encode_messages(self.transaction.items_mut(), &mut self.conn);
         }
         // The keyspace notification of a later write must not overtake a message.
         if messages.is_empty() && self.conn.server_info.config.notifies_keyspace() {
@@ -103,10 +108,8 @@ impl Session {
         if self.run.has_commands() {
             return false;
         }
-        let (mut steps, mut watched) = (self.transaction.take_steps(), self.transaction.watched());
-        for encoded in messages {
-            steps.push(Step::Store(Queued { encoded, shape: ReplyShape::Plain }));
-        }
+        let steps = self.transaction.take_steps(messages);
+        let mut watched = self.transaction.watched();
         watched.extend_from_slice(pending);
         self.run.push_transaction(steps, watched, route, len, &self.conn);
         // As in Redis, MONITOR shows EXEC after the commands of its scripts.

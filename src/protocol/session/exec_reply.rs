@@ -25,14 +25,34 @@ pub(super) enum Item {
     Script(&'static str, Option<Step>),
     /// A command with wrong arguments, and its error.
     Reply(&'static str, Reply),
-    /// A command that the session executes. `keys_len` is the length of the written keys before it.
-    Session { spec: &'static CommandSpec, request: Vec<u8>, words: Vec<Span>, keys_len: usize },
+    /// A command that the session executes.
+    Session {
+        spec: &'static CommandSpec,
+        request: Vec<u8>,
+        words: Vec<Span>,
+        /// The length of the written keys before it.
+        keys_len: usize,
+        /// True if the transaction's job has a step at its position.
+        has_step: bool,
+    },
 }
 
 impl Item {
     /// True for a PUBLISH whose message is not known to be sent.
     pub fn publishes(&self) -> bool {
         matches!(self, Item::Session { spec, .. } if spec.publishes())
+    }
+
+    /// Replaces the command by the reply from its job or its entry.
+    fn take_reply(&mut self, reply: Reply) {
+        match *self {
+            Item::Store(name, _) | Item::Script(name, _) => *self = Item::Reply(name, reply),
+            // Null leaves the command to the session. Another group skips a message in this way.
+            Item::Session { spec, .. } if reply != Reply::Null => {
+                *self = Item::Reply(spec.name, reply)
+            }
+            Item::Session { .. } | Item::Reply(..) => {}
+        }
     }
 }
 
@@ -55,7 +75,7 @@ pub(super) struct ExecReply {
     pub pending: Option<Box<LateStates>>,
     /// The database of the later requests, if the transaction is executed.
     pub selects: Option<Database>,
-    /// The number of messages that follow its store commands.
+    /// The number of messages that its run carries. Without a script they follow all commands.
     pub carried: usize,
     /// True if the session can execute it by itself, should the log refuse it.
     pub is_local: bool,
@@ -96,27 +116,14 @@ impl ExecReply {
 
     /// Takes the replies of its job. Then no item needs an outcome.
     pub fn take_replies(&mut self, replies: Vec<Reply>) {
-        let mut replies = replies.into_iter();
-        for item in self.items.as_mut_slice() {
-            if let Item::Store(name, _) | Item::Script(name, _) = *item
-                && let Some(reply) = replies.next()
-            {
-                *item = Item::Reply(name, reply);
-            }
-        }
-        self.take_counts(&mut replies);
-    }
-
-    /// Takes the replies to the carried messages. The session sends those that get none.
-    fn take_counts(&mut self, counts: &mut dyn Iterator<Item = Reply>) {
-        let messages = self.items.as_mut_slice().iter_mut().filter(|item| item.publishes());
-        for (item, count) in messages.zip(counts) {
-            // Another group skips them.
-            if let Item::Session { spec, .. } = *item
-                && count != Reply::Null
-            {
-                *item = Item::Reply(spec.name, count);
-            }
+        let has_step = |item: &&mut Item| {
+            matches!(
+                item,
+                Item::Store(..) | Item::Script(..) | Item::Session { has_step: true, .. }
+            )
+        };
+        for (item, reply) in self.items.as_mut_slice().iter_mut().filter(has_step).zip(replies) {
+            item.take_reply(reply);
         }
     }
 
@@ -170,7 +177,10 @@ impl ExecReply {
         };
         if self.carried > 0 {
             let first = outcomes.len().saturating_sub(self.carried);
-            self.take_counts(&mut outcomes.drain(first..).map(Reply::of));
+            let messages = self.items.as_mut_slice().iter_mut().filter(|item| item.publishes());
+            for (item, count) in messages.zip(outcomes.drain(first..)) {
+                item.take_reply(Reply::of(count));
+            }
         }
         self.outcomes = outcomes.into_iter();
         self.resume(conn)
@@ -198,7 +208,7 @@ impl ExecReply {
                     None => (name, Reply::Unserved(Unknown::ResultLost.into())),
                 },
                 Item::Script(name, _) => (name, Reply::Unserved(Unknown::ResultLost.into())),
-                Item::Session { spec, request, words, keys_len } => {
+                Item::Session { spec, request, words, keys_len, .. } => {
                     match run(spec, Args::new(&request, &words), *database, conn) {
                         Ok(Response::Now(reply, _)) | Err(reply) => (spec.name, reply),
                         Ok(Response::Ask(mut question, _)) => {

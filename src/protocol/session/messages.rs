@@ -2,7 +2,7 @@
 //!
 //! As a rule the session sends a message when its turn comes. By then a later write may have had
 //! its keyspace notification, or a later script may have published. Where that can happen, the run
-//! *carries* the message: this node sends it when it applies that position of the log.
+//! *carries* the message: it leaves when that position of the log is applied.
 //!
 //! A PUBLISH is carried as a transaction of its own, and counts as a read: only a write or a script
 //! takes it into the log. If it certainly does not get there, the session sends it after all.
@@ -21,18 +21,19 @@ use crate::connection::state::ConnState;
 /// The log does not carry the messages of a longer request or transaction.
 const CARRIED_BYTES_MAX: usize = 64 << 10;
 
-/// The encoded command for each PUBLISH among these items. Empty if one of them has an error.
-pub(super) fn encode_messages(items: &[Item], conn: &mut ConnState) -> Vec<Vec<u8>> {
+/// The encoded command for each PUBLISH among these items. One that is refused becomes its reply.
+pub(super) fn encode_messages(items: &mut [Item], conn: &mut ConnState) -> Vec<Vec<u8>> {
     let mut encoded = Vec::new();
-    for item in items.iter().filter(|item| item.publishes()) {
-        if let Item::Session { spec, request, words, .. } = item
-            && let Ok(Response::Ask(Question::Publish(publication), _)) =
-                spec.run(Args::new(request, words), conn, TABLE)
-        {
-            let Publication { is_sharded, ref channel, ref message } = publication;
-            encoded.push(Command::from(Scripted::Relay { is_sharded, channel, message }).to_vec());
-        } else {
-            return Vec::new();
+    for item in items.iter_mut().filter(|item| item.publishes()) {
+        let Item::Session { spec, request, words, .. } = item else { continue };
+        match spec.run(Args::new(request, words), conn, TABLE) {
+            Ok(Response::Ask(Question::Publish(publication), _)) => {
+                let Publication { is_sharded, ref channel, ref message } = publication;
+                let relay = Scripted::Relay { is_sharded, channel, message };
+                encoded.push(Command::from(relay).to_vec());
+            }
+            Ok(Response::Ask(..)) => unreachable!("PUBLISH asks no other question"),
+            Ok(Response::Now(reply, _)) | Err(reply) => *item = Item::Reply(spec.name, reply),
         }
     }
     encoded
@@ -60,8 +61,8 @@ impl Session {
     pub(super) fn carry_message(&mut self, len: usize, spec: &'static CommandSpec) -> Taken {
         let args = Args::new(self.input.unread(), &self.words);
         let (request, words) = args.to_owned();
-        let items = vec![Item::Session { spec, request, words, keys_len: 0 }];
-        let Some(commands) = encode_messages(&items, &mut self.conn).pop() else {
+        let mut items = vec![Item::Session { spec, request, words, keys_len: 0, has_step: false }];
+        let Some(commands) = encode_messages(&mut items, &mut self.conn).pop() else {
             let error = spec.run(args, &mut self.conn, TABLE);
             return self.reply_now(len, Some(spec), error);
         };
@@ -70,7 +71,7 @@ impl Session {
             return Taken::NotYet;
         }
         self.run.note_exec(ExecReply::of_publish(items, len, self.conn.profile.database));
-        self.conn.relays_messages = true;
+        self.conn.has_carried_message = true;
         self.joined(len, spec);
         self.conn.calls.leave_untimed();
         Taken::Done

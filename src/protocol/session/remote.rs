@@ -45,6 +45,8 @@ impl Session {
     /// Notes that the current work is forwarded, so that no later run is under way. Returns the
     /// positions of its piggybacked commands. If there are any, a write may end before one of them.
     pub fn note_forwarded(&mut self) -> Vec<usize> {
+        // A script in another group returns its messages to this node.
+        self.conn.has_direct_message |= self.run.has_scripts();
         self.run.note_forwarded()
     }
 

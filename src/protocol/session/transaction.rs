@@ -105,6 +105,11 @@ impl Transaction {
         self.queue.as_ref().map_or(&[], |queue| &queue.items)
     }
 
+    /// Those commands, to replace one by its reply.
+    pub fn items_mut(&mut self) -> &mut [Item] {
+        self.queue.as_mut().map_or(&mut [], |queue| &mut queue.items)
+    }
+
     /// Keeps the event of the command that is queued next, until EXEC.
     pub fn audit_next(&mut self, event: AuditEvent) {
         // A request that had to wait comes here again.
@@ -328,7 +333,7 @@ impl Transaction {
             let (request, words) = args.to_owned();
             queue.words_len += request.len();
             let keys_len = queue.late_reads.keys_len();
-            queue.items.push(Item::Session { spec, request, words, keys_len });
+            queue.items.push(Item::Session { spec, request, words, keys_len, has_step: false });
         }
         Ok(QUEUED)
     }
@@ -392,8 +397,10 @@ impl Transaction {
     }
 
     /// The steps of the job that EXEC makes instead, if the transaction has a script.
-    pub fn take_steps(&mut self) -> Vec<Step> {
+    /// `messages` has the encoded command of each PUBLISH, if the job carries them.
+    pub fn take_steps(&mut self, messages: Vec<Vec<u8>>) -> Vec<Step> {
         let Some(queue) = &mut self.queue else { return Vec::new() };
+        let mut messages = messages.into_iter();
         let mut reader = Reader::new(&queue.commands);
         let step = |item: &mut Item| match *item {
             Item::Script(_, ref mut step) => step.take(),
@@ -402,6 +409,11 @@ impl Transaction {
                 Command::decode(&mut reader).expect("the queue holds what was encoded");
                 let encoded = rest[..rest.len() - reader.rest().len()].to_vec();
                 Some(Step::Store(Queued { encoded, shape }))
+            }
+            Item::Session { spec, ref mut has_step, .. } if spec.publishes() => {
+                let encoded = messages.next()?;
+                *has_step = true;
+                Some(Step::Store(Queued { encoded, shape: ReplyShape::Plain }))
             }
             Item::Reply(..) | Item::Session { .. } => None,
         };

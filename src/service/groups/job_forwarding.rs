@@ -187,6 +187,8 @@ impl JobForwarding {
             }
             _ => {}
         }
+        let level = cx.hints.reached_level(self.asked);
+        self.job.returns_messages = level.is_some_and(|it| it.rules().orders_messages);
         let is_own = self.asked == cx.hints.own();
         // The script may have been loaded in this group alone.
         let job = self.job.forward(is_own, &|sha| cx.node.store().script(sha));
@@ -195,7 +197,7 @@ impl JobForwarding {
     }
 
     /// Takes the end of its call. `None` if the job is not done, and must go again.
-    pub fn ended(&mut self, cx: &Context<'_>, ended: Ended) -> Option<JobEnd> {
+    pub fn ended(&mut self, cx: &mut Context<'_>, ended: Ended) -> Option<JobEnd> {
         if let Some(spreading) = &mut self.spreading {
             let replies = spreading.ended(cx.hints, ended)?;
             return Some(self.job.done_elsewhere(replies));
@@ -210,11 +212,14 @@ impl JobForwarding {
             Err(unserved) => return Some(self.job.unserved_elsewhere(unserved)),
         };
         match end {
-            Some(ForwardedEnd::Done(replies)) if changes_libraries => {
-                self.spreading = Some(Spreading { replies, report: None, groups: Vec::new() });
-                None
+            Some(ForwardedEnd::Done(replies)) => self.done(replies),
+            Some(ForwardedEnd::WithMessages(replies, messages)) => {
+                // Send them before the client has its reply, and can publish again.
+                for message in &messages {
+                    cx.node.publish_for_client(message);
+                }
+                self.done(replies)
             }
-            Some(ForwardedEnd::Done(replies)) => Some(self.job.done_elsewhere(replies)),
             Some(ForwardedEnd::Discarded) => Some(JobEnd::Discarded),
             // The role is on its way to the next group.
             Some(ForwardedEnd::Elsewhere(METADATA_SLOT)) => None,
@@ -241,6 +246,15 @@ impl JobForwarding {
             }
             None => Some(self.job.unserved_elsewhere(Unknown::Forgotten.into())),
         }
+    }
+
+    /// Takes the replies of the job. `None` if its changed libraries must first reach all groups.
+    fn done(&mut self, replies: Vec<Reply>) -> Option<JobEnd> {
+        if !self.job.forwarded_changes_libraries() {
+            return Some(self.job.done_elsewhere(replies));
+        }
+        self.spreading = Some(Spreading { replies, report: None, groups: Vec::new() });
+        None
     }
 
     /// Lets the first step of a refused bundle go again alone: any step may be the cause.

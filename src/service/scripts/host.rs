@@ -244,10 +244,12 @@ pub(super) struct Workspace {
     commands: u32,
     /// False while a message of the job would overtake an earlier one of its client.
     pub may_publish: bool,
-    /// True if only this node sends the messages of the job.
+    /// True if the messages of the job must follow those that this node has sent beside the log.
     pub relays_messages: bool,
     /// True for the job of another group's node, which sends the carried messages itself.
     pub skips_messages: bool,
+    /// The messages of such a job's scripts, if that node sends them too.
+    pub returned_messages: Option<Vec<Publication>>,
     slice_end: Option<Now>,
     /// The keys that the job has read, if its client tracks them.
     read: Option<BTreeSet<Key>>,
@@ -312,6 +314,7 @@ impl Workspace {
             may_publish: true,
             relays_messages: false,
             skips_messages: false,
+            returned_messages: None,
             slice_end,
             read,
             shown: Vec::new(),
@@ -737,9 +740,12 @@ impl Target for Workspace {
                 return Err(self.stop(Interrupted::Returned));
             }
             // Nobody may hear of a run that is not done.
-            Question::Publish(Publication { is_sharded, channel, message }) => {
-                let is_sharded = *is_sharded;
-                if self.relays_messages {
+            Question::Publish(publication) => {
+                let Publication { is_sharded, ref channel, ref message } = *publication;
+                if let Some(returned) = &mut self.returned_messages {
+                    self.result_bytes += size_of::<Publication>() + channel.len() + message.len();
+                    returned.push(publication.clone());
+                } else if self.relays_messages {
                     self.add_relay(Scripted::Relay { is_sharded, channel, message });
                 } else {
                     self.transaction.add(Scripted::Publish { is_sharded, channel, message });

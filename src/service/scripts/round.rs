@@ -216,7 +216,7 @@ impl Round {
         }
         engine.set_memory_limit(self.with(|it| it.memory_limit));
         let end = match self.run_steps(engine, job, at) {
-            Ok(end) if job.forwarded.is_some() => Ok(self.for_its_node(job, forwarded(end))),
+            Ok(end) if job.forwarded.is_some() => Ok(self.for_its_node(job, self.forwarded(end))),
             end => end,
         };
         let (savepoint, has_written) =
@@ -257,6 +257,15 @@ impl Round {
         end
     }
 
+    /// The result of another node's job that has run.
+    fn forwarded(&self, end: JobEnd) -> ForwardedEnd {
+        let JobEnd::Done { replies, .. } = end else { return ForwardedEnd::Discarded };
+        match self.with(|it| it.returned_messages.take()) {
+            Some(messages) if !messages.is_empty() => ForwardedEnd::WithMessages(replies, messages),
+            _ => ForwardedEnd::Done(replies),
+        }
+    }
+
     /// The end of another node's job.
     fn for_its_node(&self, job: &Job, end: ForwardedEnd) -> JobEnd {
         // Another copy of the job may write, later and at another member. So even an end without
@@ -283,6 +292,8 @@ impl Round {
         self.with(|it| it.may_publish = may_publish);
         self.with(|it| it.relays_messages = job.caller.relays_messages);
         self.with(|it| it.skips_messages = job.forwarded.is_some());
+        let returns_messages = job.forwarded.is_some() && job.returns_messages;
+        self.with(|it| it.returned_messages = returns_messages.then(Vec::new));
         let has_groups = job.forwarded.is_none() && self.node.store().layout_revision() > 0;
         if has_groups && !is_speculative {
             let needs_groups = |step| self.needs_groups(step, job.has_searched && at == 0);
@@ -587,12 +598,5 @@ impl Round {
     pub fn end(self) -> ReadWriteSet {
         let host = Rc::into_inner(self.host).expect("the engine keeps no host after a run");
         host.into_inner().workspace.transaction.finish_at(self.savepoint)
-    }
-}
-
-fn forwarded(end: JobEnd) -> ForwardedEnd {
-    match end {
-        JobEnd::Done { replies, .. } => ForwardedEnd::Done(replies),
-        _ => ForwardedEnd::Discarded,
     }
 }
