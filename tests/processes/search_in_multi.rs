@@ -111,6 +111,56 @@ fn another_group_judges_a_transaction_by_the_latest_catalog() {
     }
 }
 
+/// The index has no prefix, so it covers both keys.
+fn check_writes_beside_documents(client: &mut Resp, document: &str, plain: &str) {
+    expect(client, &format!("HSET {document} n 1"), ":1");
+    let script = |calls: &str| format!("EVAL {} 1 {plain}", calls.replace('!', "redis.call"));
+    for later in [
+        format!("INCR {plain}"),
+        "RPUSH list a; XADD stream * f v; SET lock 1 NX; PFADD seen a; BF.ADD filter a".into(),
+        script("return(1)"),
+        script(&format!("!('DEL',KEYS[1])!('SET',KEYS[1],!('HGET','{document}','n'))")),
+        script("!('INCR',KEYS[1])!('SELECT',1)!('HSET',KEYS[1],'n',1)"),
+    ] {
+        let reply = exec(client, &format!("FT.SEARCH all * NOCONTENT; {later}"));
+        assert_eq!(reply.error(), None, "{later}");
+        assert_eq!(reply.items()[0].items()[1], *document, "{later}");
+        assert!(reply.items().iter().all(|it| it.error().is_none()), "{later}: {reply:?}");
+    }
+    for later in [
+        format!("SET {document} 1"),
+        format!("HEXPIRE {document} 0 FIELDS 1 n"),
+        "JSON.SET new $ 1".into(),
+        script(&format!("!('RENAME','{document}',KEYS[1])")),
+        script(&format!("!('INCR',KEYS[1])redis.pcall('SET','{document}',1)")),
+        script("!('DEL',KEYS[1])!('HSET',KEYS[1],'n',1)"),
+        script("!('DEL',KEYS[1])!('JSON.SET',KEYS[1],'$',1)"),
+    ] {
+        assert_refused(client, &format!("FT.SEARCH all *; {later}"));
+    }
+    assert_eq!(client.get(plain).as_deref(), Some("2"));
+    let delete = script(&format!("!('DEL','{document}')"));
+    assert_done(client, &format!("{delete}; FT.SEARCH all *; {}", script("!('DEL',KEYS[1])")));
+}
+
+#[test]
+fn commands_and_scripts_that_change_no_document_may_follow_a_query() {
+    let _shared = shared();
+    let cluster = Cluster::start(1, &[]);
+    let client = &mut cluster.nodes[0].resp();
+    expect(client, "FT.CREATE all SCHEMA n NUMERIC", "+OK");
+    check_writes_beside_documents(client, "doc", "plain");
+    assert_refused(client, "FT._LIST; EVAL redis.call('FLUSHALL') 0");
+
+    let groups = Groups::halved([1, 1], &[]);
+    let client = &mut groups.node(1).resp();
+    expect(client, "FT.CREATE all SCHEMA n NUMERIC", "+OK");
+    for (one, other) in [(1, 1), (1, 2), (2, 1), (2, 2)] {
+        let document = groups.key_of(one, "doc");
+        check_writes_beside_documents(client, &document, &groups.key_of(other, "plain"));
+    }
+}
+
 #[test]
 fn an_alias_that_moves_during_exec_shows_no_later_write() {
     let _shared = shared();

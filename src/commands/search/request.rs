@@ -50,8 +50,8 @@ pub type CatalogAnswer = Result<SearchResponse, Error>;
 /// The check before the EXEC of a transaction that writes after a query. No client can name it.
 ///
 /// Its words are the query's name, its index, the encoded changes of the catalog before the query,
-/// those after it, and the encoded keys that are written after it. The reply is true if the query
-/// may run after the whole transaction.
+/// those after it, and the encoded keys that are written after it. If the query may run after the
+/// whole transaction, the reply has the prefixes of its index. Otherwise it is null.
 pub const POSITION_ROW: &SearchRow =
     &read_row("ft.check-position", 5, SearchHandler::Position, "Checks a query in a transaction.");
 

@@ -36,6 +36,9 @@ pub enum Step {
     Logged(Vec<u8>),
     /// A script that has passed a bound, with its error. It does not run again.
     Failed(Reply),
+    /// The position of a query, which the session runs after the transaction. If a later step
+    /// writes a document with one of these prefixes, or flushes, all steps fail with EXECABORT.
+    Protect(Vec<Bytes>),
     /// Only version 0.3 sends this step. It never runs: see `groups/compat/compounds.rs`.
     Guard(Guard),
 }
@@ -130,6 +133,7 @@ impl Step {
             Step::Run(ScriptCall { is_read_only: true, .. })
                 | Step::Exists(_)
                 | Step::Show(_)
+                | Step::Protect(_)
                 | Step::Guard(_)
                 | Step::Library(LibraryStep::List { .. } | LibraryStep::Dump)
         )
@@ -175,6 +179,7 @@ impl Step {
             Step::Store(queued) => queued.command().level(),
             Step::Run(ScriptCall { is_function: true, .. }) | Step::Library(_) => Level::STREAMS,
             Step::Show(_) => Level::NEWER_CALLS,
+            Step::Protect(_) => Level::PROTECTED_DOCUMENTS,
             Step::Guard(_) => Level::PIPELINES,
             _ => Level::SCRIPTS,
         }

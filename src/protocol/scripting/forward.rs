@@ -68,6 +68,7 @@ enum ForwardedStep {
     Failed(Reply),
     Function { words: EncodedWords, keys: u32, database: u8, is_read_only: bool },
     Library(LibraryStep),
+    Protect(Vec<Bytes>),
     // The position of `Job::publish_barrier`. Only a bundle has one, so its reader is at level 9.
     PublishBarrier,
     Guard(Guard),
@@ -101,6 +102,7 @@ byte_form!(enum ForwardedStep {
     70 Show(name),
     71 Address(address),
     72 ReturnMessages,
+    73 Protect(prefixes),
 });
 
 impl Job {
@@ -226,6 +228,7 @@ impl Job {
             Step::Guard(guard) => ForwardedStep::Guard(guard.clone()),
             Step::Show(name) => ForwardedStep::Show(name.clone()),
             Step::Flush => ForwardedStep::Flush,
+            Step::Protect(prefixes) => ForwardedStep::Protect(prefixes.clone()),
             Step::Store(queued) => ForwardedStep::Store(queued.encoded.clone()),
             Step::Failed(reply) => ForwardedStep::Failed(reply.clone()),
             Step::Logged(encoded) => ForwardedStep::Store(encoded.clone()),
@@ -298,6 +301,7 @@ impl Job {
             ForwardedStep::Guard(guard) => Some(Step::Guard(guard)),
             ForwardedStep::Show(name) => Some(Step::Show(name)),
             ForwardedStep::Flush => Some(Step::Flush),
+            ForwardedStep::Protect(prefixes) => Some(Step::Protect(prefixes)),
             ForwardedStep::Store(encoded) => {
                 Command::decode(&mut Reader::new(&encoded)).ok()?;
                 Some(Step::Store(Queued { encoded, shape: ReplyShape::Script }))

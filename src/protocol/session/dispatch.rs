@@ -48,7 +48,7 @@ fn queue(
         }
         Handler::Script(parse) => {
             let step = parse(args).and_then(|step| step.admitted(conn.next_database(), conn));
-            transaction.push_script((spec.name, args.end()), step, &conn.server_info.limits)
+            transaction.push_script((spec.name, args.end()), step, conn)
         }
         _ => transaction.push_session(spec, args, conn),
     }

@@ -115,7 +115,8 @@ impl ExecReply {
     }
 
     /// Takes the replies of its job. Then no item needs an outcome.
-    pub fn take_replies(&mut self, replies: Vec<Reply>) {
+    /// Returns the error of EXEC if a [`Step::Protect`] has aborted the job.
+    pub fn take_replies(&mut self, replies: Vec<Reply>) -> Option<Reply> {
         let has_step = |item: &&mut Item| {
             matches!(
                 item,
@@ -123,8 +124,14 @@ impl ExecReply {
             )
         };
         for (item, reply) in self.items.as_mut_slice().iter_mut().filter(has_step).zip(replies) {
+            // A script may return any error, so only the steps of the session's commands count.
+            let is_abort = reply.error_code().is_some_and(|code| code == "EXECABORT");
+            if is_abort && matches!(item, Item::Session { .. }) {
+                return Some(reply);
+            }
             item.take_reply(reply);
         }
+        None
     }
 
     /// Decides its SELECT, unless a later one has superseded that.

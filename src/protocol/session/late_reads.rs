@@ -4,6 +4,9 @@
 //!
 //! Only the definition of an index tells which keys concern a query. This node's copy may be old,
 //! so EXEC first has each query checked that a write follows (`service/search/position.rs`).
+//!
+//! The writes of a script are known only when it runs. So the job gets a [`Step::Protect`] at the
+//! position of the query, with the prefixes that the check has found.
 
 use std::collections::BTreeMap;
 use std::mem;
@@ -13,19 +16,29 @@ use bytes::Bytes;
 use nodesync_base::codec::put_bytes;
 use nodesync_base::types::Database;
 use nodesync_commands::table::{Args, Reply};
-use nodesync_commands::{Command, FlushDb, LabelQuery, Move, POSITION_ROW, SwapDb, search_row};
+use nodesync_commands::{
+    Command, FlushDb, LabelQuery, Move, POSITION_ROW, SwapDb, When, search_row,
+};
 
-use crate::command::{CommandSpec, Question, SearchCall};
+use crate::command::{CommandSpec, Question, SearchCall, Step};
 use crate::connection::state::ConnState;
 
 /// The most changes of the catalog that a check repeats.
 const CHANGES_MAX: usize = 1_024;
 
+/// The groups whose commands all refuse a key of another type.
+const TYPED_GROUPS: [&str; 9] =
+    ["json", "stream", "hyperloglog", "timeseries", "bf", "cf", "cms", "topk", "tdigest"];
+
 /// The late reads of a transaction, and the writes that concern them.
 #[derive(Debug, Default)]
 pub(super) struct LateReads {
-    /// Each query that is not checked yet, with the length of `keys` at its first position.
-    queries: BTreeMap<QueuedQuery, usize>,
+    /// Each query that is not checked yet, with its first position.
+    queries: BTreeMap<QueuedQuery, Position>,
+    /// The number of commands before the last script that may write.
+    last_script: Option<usize>,
+    /// For each checked query before that script, by its position: the prefixes of its index.
+    protected: BTreeMap<usize, Vec<Bytes>>,
     /// The encoded changes of the catalog, and the flushes that clear it.
     changes: Vec<u8>,
     change_count: usize,
@@ -39,8 +52,8 @@ pub(super) struct LateReads {
     has_feed_position: bool,
     /// The name of a query by labels. Any key may become one of its series.
     label_query: Option<&'static str>,
-    /// The name of the query whose check is under way.
-    checked: &'static str,
+    /// The name of the query whose check is under way, and the number of commands before it.
+    checked: (&'static str, usize),
     refusal: Option<Reply>,
 }
 
@@ -50,6 +63,15 @@ struct QueuedQuery {
     index: Bytes,
     /// The length of the changes before it.
     changes_len: usize,
+}
+
+/// The position of a query in its transaction.
+#[derive(Debug)]
+struct Position {
+    /// The number of commands before it.
+    item: usize,
+    /// The length of the written keys before it.
+    keys_len: usize,
 }
 
 impl LateReads {
@@ -68,8 +90,8 @@ impl LateReads {
         self.shared.map(|(_, keys)| keys).unwrap_or_default()
     }
 
-    /// Notes a queued command that the session executes.
-    pub fn note_session(&mut self, spec: &CommandSpec, args: Args<'_>) {
+    /// Notes a queued command that the session executes, after `item` others.
+    pub fn note_session(&mut self, item: usize, spec: &CommandSpec, args: Args<'_>) {
         let word = match spec.name {
             "changes" => return self.has_feed_position |= args.is(2, "$"),
             name if LabelQuery::has_name(name.as_bytes()) => return self.label_query = Some(name),
@@ -80,7 +102,7 @@ impl LateReads {
         };
         let index = Bytes::copy_from_slice(args.rest(word).next().unwrap_or_default());
         let query = QueuedQuery { name: spec.name, index, changes_len: self.changes.len() };
-        self.queries.entry(query).or_insert(self.keys.len());
+        self.queries.entry(query).or_insert(Position { item, keys_len: self.keys.len() });
     }
 
     /// Notes a queued store command, which was read from `args` in this database.
@@ -95,7 +117,7 @@ impl LateReads {
             self.refusal = Some(refusal("changes"));
         }
         if let Some(name) = self.label_query
-            && may_change_series(command, spec)
+            && may_change(command, spec, &["timeseries"])
         {
             self.refusal = Some(refusal(name));
         }
@@ -106,9 +128,10 @@ impl LateReads {
                 self.note_change(command);
             }
             Command::SwapDb(SwapDb { databases }) if databases.contains(&Database::ZERO) => {
-                self.note_opaque_write();
+                self.has_opaque_write = true;
+                self.refuse_any_query();
             }
-            _ if self.queries.is_empty() || !command.is_write() => {}
+            _ if self.queries.is_empty() || !may_change(command, spec, &["hash", "json"]) => {}
             // Its keys may be in two databases.
             Command::Move(Move { from, to, .. }) => {
                 self.note_key(to);
@@ -127,13 +150,23 @@ impl LateReads {
         }
     }
 
-    /// Notes a command that may write any key, such as a script.
-    pub fn note_opaque_write(&mut self) {
+    /// Notes a script that may write, after `item` other commands.
+    pub fn note_script(&mut self, item: usize, conn: &ConnState) {
         self.has_opaque_write = true;
-        if self.has_feed_position {
-            self.refusal = Some(refusal("changes"));
+        self.last_script = Some(item);
+        // No prefix bounds the keys that concern these two reads.
+        if let Some(name) = self.label_query.or(self.has_feed_position.then_some("changes")) {
+            self.refusal = Some(refusal(name));
         }
-        self.refuse_any_query();
+        // The job may go to another group, which must know the step.
+        if conn.has_groups && !conn.level.rules().protects_documents {
+            self.refuse_any_query();
+        }
+    }
+
+    /// The step of the job for the command at this position, if it is a query before a script.
+    pub fn take_step(&mut self, item: usize) -> Option<Step> {
+        self.protected.remove(&item).map(Step::Protect)
     }
 
     fn refuse_any_query(&mut self) {
@@ -158,21 +191,22 @@ impl LateReads {
         if let Some(refusal) = self.refusal.take() {
             return Err(refusal);
         }
-        while let Some((query, keys_len)) = self.queries.pop_first() {
+        while let Some((query, Position { item, keys_len })) = self.queries.pop_first() {
             let QueuedQuery { name, index, changes_len } = query;
             let (changes, keys) = self.shared.get_or_insert_with(|| {
                 (mem::take(&mut self.changes).into(), mem::take(&mut self.keys).into())
             });
             let keys = if reads_documents(name) { keys.slice(keys_len..) } else { Bytes::new() };
             let (earlier, later) = (changes.slice(..changes_len), changes.slice(changes_len..));
-            if keys.is_empty() && later.is_empty() {
+            let precedes_script = self.last_script > Some(item);
+            if keys.is_empty() && later.is_empty() && !precedes_script {
                 continue;
             }
             // A script may flush the catalog, and so decide which of its changes succeed.
             if self.change_count > if self.has_opaque_write { 0 } else { CHANGES_MAX } {
                 return Err(refusal(name));
             }
-            self.checked = name;
+            self.checked = (name, item);
             let words = vec![name.into(), index, earlier, later, keys];
             let user = conn.profile.user.clone();
             let call = SearchCall { user, ..SearchCall::of_node(POSITION_ROW, words) };
@@ -183,10 +217,19 @@ impl LateReads {
 
     /// Takes the answer to that check.
     pub fn take_answer(&mut self, answer: Reply) {
-        self.refusal = match answer {
-            Reply::Boolean(is_safe) => (!is_safe).then(|| refusal(self.checked)),
-            error => Some(error),
-        };
+        let (name, item) = self.checked;
+        match answer {
+            Reply::Array(prefixes) if self.last_script > Some(item) => {
+                let prefixes = prefixes.iter().filter_map(|prefix| match prefix {
+                    Reply::Bulk(it) if reads_documents(name) => Some(Bytes::copy_from_slice(it)),
+                    _ => None,
+                });
+                self.protected.insert(item, prefixes.collect());
+            }
+            Reply::Array(_) => {}
+            Reply::Null => self.refusal = Some(refusal(name)),
+            error => self.refusal = Some(error),
+        }
     }
 }
 
@@ -201,14 +244,22 @@ pub(super) fn add_later_keys(question: &mut Question, keys: &Bytes, start: usize
     }
 }
 
-/// False for reads, and for the writes that leave a key of another type alone.
-fn may_change_series(command: &Command<'_>, spec: &CommandSpec) -> bool {
-    let is_typed = match command {
-        Command::EditCollection(_) => spec.group != "timeseries",
-        Command::IncrBy(_) | Command::IncrByFloat(_) | Command::Append(_) => true,
-        _ => spec.group == "json",
+/// True if a command may create, change or remove a value of one of these types. Each has the name
+/// of its group of commands.
+fn may_change(command: &Command<'_>, spec: &CommandSpec, types: &[&str]) -> bool {
+    use Command::{
+        Append, BitField, EditCollection, GetDel, IncrBy, IncrByFloat, IncrEx, LMove, PopFirst,
+        SMove, Set, SetBit, SetRange, SugAdd, SugDel,
     };
-    command.is_write() && !is_typed
+    // Other writes, such as SET, DEL and the STORE forms, take a key of any type.
+    let keeps_other_types = match command {
+        EditCollection(_) | LMove(_) | SMove(_) | PopFirst(_) | SugAdd(_) | SugDel(_) => true,
+        IncrBy(_) | IncrByFloat(_) | IncrEx(_) | Append(_) | SetRange(_) | GetDel(_) => true,
+        SetBit(_) | BitField(_) => true,
+        Set(set) => matches!(set.when, When::Absent),
+        _ => TYPED_GROUPS.contains(&spec.group),
+    };
+    command.is_write() && (!keeps_other_types || types.contains(&spec.group))
 }
 
 fn reads_documents(name: &str) -> bool {

@@ -105,7 +105,9 @@ impl Session {
                     calls.shown.extend(later);
                 }
                 if self.run.job_watches.is_some() {
-                    self.run.transactions[0].take_replies(replies);
+                    if let Some(error) = self.run.transactions[0].take_replies(replies) {
+                        return self.refuse_with(error);
+                    }
                     (vec![Outcome::All(Vec::new())], Vec::new())
                 } else {
                     self.run.put_steps_back(rest);

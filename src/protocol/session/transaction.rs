@@ -295,13 +295,13 @@ impl Transaction {
         &mut self,
         (name, len): (&'static str, usize),
         step: Result<Step, Reply>,
-        limits: &Limits,
+        conn: &ConnState,
     ) -> Result<Reply, Reply> {
         if let Some(queue) = &mut self.queue {
-            queue.check_len(limits)?;
+            queue.check_len(&conn.server_info.limits)?;
             queue.words_len += len;
             if matches!(&step, Ok(Step::Run(call)) if !call.is_read_only) {
-                queue.late_reads.note_opaque_write();
+                queue.late_reads.note_script(queue.items.len(), conn);
             }
             queue.items.push(match step {
                 Ok(step) => Item::Script(name, Some(step)),
@@ -329,7 +329,7 @@ impl Transaction {
             } else if !spec.publishes() {
                 queue.is_barrier |= !spec.may_be_deferred(args, conn);
             }
-            queue.late_reads.note_session(spec, args);
+            queue.late_reads.note_session(queue.items.len(), spec, args);
             let (request, words) = args.to_owned();
             queue.words_len += request.len();
             let keys_len = queue.late_reads.keys_len();
@@ -402,7 +402,7 @@ impl Transaction {
         let Some(queue) = &mut self.queue else { return Vec::new() };
         let mut messages = messages.into_iter();
         let mut reader = Reader::new(&queue.commands);
-        let step = |item: &mut Item| match *item {
+        let step = |(position, item): (usize, &mut Item)| match *item {
             Item::Script(_, ref mut step) => step.take(),
             Item::Store(_, shape) => {
                 let rest = reader.rest();
@@ -415,9 +415,14 @@ impl Transaction {
                 *has_step = true;
                 Some(Step::Store(Queued { encoded, shape: ReplyShape::Plain }))
             }
-            Item::Reply(..) | Item::Session { .. } => None,
+            Item::Session { ref mut has_step, .. } => {
+                let step = queue.late_reads.take_step(position)?;
+                *has_step = true;
+                Some(step)
+            }
+            Item::Reply(..) => None,
         };
-        queue.items.iter_mut().filter_map(step).collect()
+        queue.items.iter_mut().enumerate().filter_map(step).collect()
     }
 
     /// The watched keys with their states, for that job.

@@ -1,11 +1,14 @@
 //! The world of a running script: its commands go to a transaction, and its bounds are watched
 //! here.
 
+mod protection;
+
 use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use nodesync_base::clock::Now;
 use nodesync_base::types::groups::SlotSet;
 use nodesync_base::types::{
@@ -231,8 +234,10 @@ pub(super) struct Workspace {
     budget: WorkBudget,
     /// The work of a MULTI before its current step. Within a script only the time limit counts.
     budget_before_step: WorkBudget,
-    /// True once a write of the job has found the budget spent.
-    pub is_over_budget: bool,
+    /// True once a write of the job has found the budget spent, or a protected document.
+    pub fails_whole_unit: bool,
+    /// The prefixes of the job's [`Step::Protect`]s so far. `None` before the first.
+    protected: Option<Vec<Bytes>>,
     is_fresh: bool,
     /// True for jobs that only read, and may see an old state.
     pub passes_locks: bool,
@@ -305,7 +310,8 @@ impl Workspace {
             time_limit,
             budget: WorkBudget::default(),
             budget_before_step: WorkBudget::default(),
-            is_over_budget: false,
+            fails_whole_unit: false,
+            protected: None,
             is_fresh,
             passes_locks: false,
             may_await_repair: false,
@@ -332,13 +338,14 @@ impl Workspace {
     /// Begins a job, which is interrupted at `slice_end`.
     pub fn begin_job(&mut self, is_fresh: bool, tracks_keys: bool, slice_end: Option<Now>) {
         (self.is_fresh, self.slice_end) = (is_fresh, slice_end);
-        (self.budget, self.budget_before_step, self.is_over_budget) = Default::default();
+        (self.budget, self.budget_before_step, self.fails_whole_unit) = Default::default();
         self.commands = 0;
         if self.speculating.is_some() {
             self.job_begun = self.node.now();
             self.limit_guessing();
         }
         self.read = tracks_keys.then(BTreeSet::new);
+        self.protected = None;
         self.shown.clear();
         self.audited.clear();
         self.audited_before_step = 0;
@@ -424,6 +431,14 @@ impl Workspace {
 
     /// Performs a command on keys.
     pub fn run(&mut self, command: Command<'_>) -> Result<Outcome, Interrupted> {
+        if self.protected.is_some() && command.is_write() {
+            return self.write_after_query(command);
+        }
+        self.run_unchecked(command)
+    }
+
+    #[inline]
+    fn run_unchecked(&mut self, command: Command<'_>) -> Result<Outcome, Interrupted> {
         if command.follows_links() { self.run_linked(&command) } else { self.run_step(command) }
     }
 
@@ -454,7 +469,7 @@ impl Workspace {
             if !command.is_write() {
                 return Ok(Outcome::Failed(failure));
             }
-            self.is_over_budget = true;
+            self.fails_whole_unit = true;
             return Err(Interrupted::Failed(Reply::of_failure(failure)));
         }
         let outcome = self.run_admitted(command.clone())?;

@@ -380,11 +380,11 @@ impl Round {
         if self.leave_bundle(job, at, error) {
             return;
         }
-        // A MULTI that is too much work does nothing, like one without scripts.
-        let failed = if self.with(|it| it.is_over_budget) { job.unit_at(at) } else { at..at + 1 };
+        // A MULTI that is too much work, or falsifies its query, does nothing at all.
+        let failed = if self.with(|it| it.fails_whole_unit) { job.unit_at(at) } else { at..at + 1 };
         job.steps[failed].fill_with(|| Step::Failed(error.clone()));
         // These steps never run again. Their flushes are undone, but their denials have happened.
-        let earlier = self.with(|it| if it.is_over_budget { 0 } else { it.audited_before_step });
+        let earlier = self.with(|it| if it.fails_whole_unit { 0 } else { it.audited_before_step });
         let events = self.take_audited().into_iter().skip(earlier);
         events.filter(|it| it.kind == AuditKind::Denied).for_each(|it| self.node.audit(it));
     }
@@ -468,6 +468,10 @@ impl Round {
             Step::Store(queued) if !*is_transaction => self.run_bundled(queued.command())?,
             Step::Store(queued) => queued.reply(self.with(|it| it.run(queued.command()))?, caller),
             Step::Failed(reply) => reply.clone(),
+            Step::Protect(prefixes) => {
+                self.with(|it| it.protect(prefixes));
+                Reply::Null
+            }
             // The gateway has declined any job with a guard.
             Step::Guard(_) => Reply::Null,
             Step::Logged(encoded) => {

@@ -24,7 +24,7 @@ use nodesync_store::{Lag, LogPosition, Store};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::key_filter::KeyFilter;
-use super::position::{covers_any, is_safe_by_definition, is_safe_in_catalog};
+use super::position::{check_by_definition, check_in_catalog, covers_any};
 use super::readiness::{CutCheck, Obstacle, Readiness, Share};
 use super::results::MERGE_COPIES;
 
@@ -271,8 +271,8 @@ impl Run<'_, '_> {
                 SearchResponse::Reply(list(&self.cx.store.catalog().names()))
             }
             SearchHandler::Position => {
-                let is_safe = is_safe_in_catalog(&call.query.words, &self.cx.store.catalog());
-                SearchResponse::Reply(Reply::Boolean(is_safe))
+                let verdict = check_in_catalog(&call.query.words, &self.cx.store.catalog());
+                SearchResponse::Reply(verdict)
             }
             SearchHandler::Catalog(read) => {
                 return self.read_catalog(call, read, &self.cx.store.catalog());
@@ -356,8 +356,8 @@ impl Run<'_, '_> {
         }
         if matches!(call.row.handler, SearchHandler::Position) {
             let found = parts.first().map(|it| decode_query_part::<Definition>(it)).transpose()?;
-            let is_safe = is_safe_by_definition(&call.query.words, found.as_ref());
-            return Ok(SearchEnd::Reply(Reply::Boolean(is_safe)));
+            let verdict = check_by_definition(&call.query.words, found.as_ref());
+            return Ok(SearchEnd::Reply(verdict));
         }
         let definition = &Arc::new(decode_query_part(parts.first().map_or(&[], |it| &it[..]))?);
         if self.must_renew(definition) {

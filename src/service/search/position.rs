@@ -4,29 +4,39 @@
 use bytes::Bytes;
 use nodesync_base::codec::Reader;
 use nodesync_commands::Command;
+use nodesync_protocol::Reply;
 use nodesync_search::{Catalog, Definition};
 
 /// The decision in a cluster of one group, whose transactions may change the catalog.
-pub(super) fn is_safe_in_catalog(words: &[Bytes], catalog: &Catalog) -> bool {
-    let [name, index, earlier, later, keys] = words else { return false };
+pub(super) fn check_in_catalog(words: &[Bytes], catalog: &Catalog) -> Reply {
+    let [name, index, earlier, later, keys] = words else { return Reply::Null };
     let at_query = changed(catalog, earlier);
     let at_end = changed(&at_query, later);
     if &name[..] == b"ft._list" {
-        return at_query.names() == at_end.names();
+        return verdict(at_query.names() == at_end.names(), None, keys);
     }
     if matches!(&name[..], b"ft.dictdump" | b"ft.spellcheck")
         && at_query.dictionaries() != at_end.dictionaries()
     {
-        return false;
+        return Reply::Null;
     }
     let definition = at_query.get(index);
-    definition == at_end.get(index) && definition.is_none_or(|it| !covers_any(it, keys))
+    verdict(definition == at_end.get(index), definition.map(|it| &**it), keys)
 }
 
 /// The decision by the present definition alone, which cannot foresee a change of the catalog.
-pub(super) fn is_safe_by_definition(words: &[Bytes], definition: Option<&Definition>) -> bool {
-    let [_, _, earlier, later, keys] = words else { return false };
-    earlier.is_empty() && later.is_empty() && definition.is_none_or(|it| !covers_any(it, keys))
+pub(super) fn check_by_definition(words: &[Bytes], definition: Option<&Definition>) -> Reply {
+    let [_, _, earlier, later, keys] = words else { return Reply::Null };
+    verdict(earlier.is_empty() && later.is_empty(), definition, keys)
+}
+
+/// The prefixes of the index if it `stays` as it is and covers none of the keys. Otherwise null.
+fn verdict(stays: bool, definition: Option<&Definition>, keys: &[u8]) -> Reply {
+    if !stays || definition.is_some_and(|it| covers_any(it, keys)) {
+        return Reply::Null;
+    }
+    let prefixes = definition.iter().flat_map(|it| &it.prefixes);
+    Reply::Array(prefixes.map(|prefix| Reply::bulk(prefix)).collect())
 }
 
 /// The catalog after encoded changes and flushes.
