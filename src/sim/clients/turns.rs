@@ -168,6 +168,10 @@ impl World {
     pub fn hear_pipeliners(&mut self) {
         for node in 0..self.nodes.len() {
             let Some(process) = &self.nodes[node].process else { continue };
+            // Among groups, the scenario `mixed-messages` checks the order.
+            if self.membership.is_none() {
+                self.pipeliners.listen_at(&self.nodes[node], self.scheduler.now());
+            }
             for publication in process.own_messages.take() {
                 let prefix = &self.pipeliners.workload().setting().prefix;
                 if !publication.channel.starts_with(prefix.as_bytes()) {

@@ -6,7 +6,8 @@ use nodesync_base::types::{Entry, Index, Key, Payload, RequestId, Version, contr
 use nodesync_commands::Event;
 use nodesync_raft::replica::Input;
 use nodesync_service::{
-    Answers, ApplyWork, Consequence, RequestHandle, Superseded, consequence, own_request,
+    Answers, ApplyWork, Consequence, RequestHandle, Superseded, consequence, other_proposer,
+    own_request,
 };
 use nodesync_store::{Applied, ApplyError, GoodCopy, LookAhead, Snapshot};
 
@@ -19,6 +20,7 @@ use crate::oracle::disks::check_survives;
 use crate::oracle::evictions::allowed_victims;
 use crate::oracle::overlap::count_dependencies;
 use crate::oracle::states::{check_versions, hash_applied, versions_before};
+use crate::state::message_paths::Published;
 use crate::state::node::SimNode;
 use crate::state::{Process, SimEvent};
 use crate::words;
@@ -186,9 +188,7 @@ impl World {
         // The checks read cold values too, and must not meet the node's read faults.
         let _observer = disk.files.observe();
         let own = own_request(entry, *id, process.life);
-        if own.is_some() {
-            process.own_messages.get_mut().extend_from_slice(process.writer.published());
-        }
+        note_messages(process, entry, own);
         let checked = self.check_applied(node, entry, &applied, &before);
         self.journal.check(checked);
         self.count_expiring_fields(node);
@@ -367,5 +367,22 @@ impl World {
         } else {
             drop(feed.add(index, changes));
         }
+    }
+}
+
+/// Keeps the messages of the entry that a process has just applied, for their listeners.
+fn note_messages(process: &mut Process, entry: &Entry, own: Option<RequestId>) {
+    let Process { writer, own_messages, new_messages, .. } = process;
+    if own.is_some() {
+        own_messages.get_mut().extend_from_slice(writer.published());
+    }
+    let is_ordered = || writer.members().is_some_and(|it| it.level().rules().orders_messages);
+    if !writer.published().is_empty() && is_ordered() {
+        new_messages.get_mut().push(Published::Logged {
+            entry: entry.index,
+            proposer: other_proposer(entry, own),
+            follows_direct: writer.published_after().iter().any(|(_, is_relayed)| *is_relayed),
+            messages: writer.published().to_vec(),
+        });
     }
 }

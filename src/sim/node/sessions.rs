@@ -24,6 +24,7 @@ use nodesync_store::{ReaderJob, Store};
 
 use crate::mutant::Mutant;
 use crate::state::audience::Talk;
+use crate::state::message_paths::Published;
 use crate::state::{Process, ReadOwner, SimConnection, SimEvent, WaitsFor};
 use crate::world::World;
 
@@ -180,6 +181,7 @@ impl NodeCommands for RecordingView<'_> {
         };
         self.talk.borrow_mut().push(Talk::Publish(publication.clone()));
         self.process.own_messages.borrow_mut().push(publication.clone());
+        self.process.new_messages.borrow_mut().push(Published::Direct(publication.clone()));
         Reply::Integer(0)
     }
 

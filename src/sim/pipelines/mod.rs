@@ -410,6 +410,12 @@ impl Pipelines {
         (REPLIES_FIT, format!("{reply:?} for{}", self.record.describe(&[id])))
     }
 
+    /// Notes a message on a connection of a listener, which may be at any node.
+    pub fn hear_at(&mut self, listener: u64, message: &[u8]) {
+        let id = id_of(message).filter(|id| *id < self.record.requests.len());
+        self.record.listeners.entry(listener).or_default().extend(id);
+    }
+
     /// Notes a message at the node of its publisher. Returns the key of the latest write before it,
     /// which the caller must read at once for [`Pipelines::read_after_message`].
     pub fn hear(&mut self, message: &[u8]) -> Option<String> {

@@ -49,6 +49,8 @@ pub struct Record {
     pub aborts: Vec<Abort>,
     /// The requests whose messages were heard at their own nodes, in that order.
     pub messages: Vec<Id>,
+    /// The same for each connection of a listener at any node.
+    pub listeners: BTreeMap<u64, Vec<Id>>,
     /// The messages that may be late but not early, each with the number of `messages` before it.
     pub remote_messages: Vec<(Id, usize)>,
     /// Each write that was not committed when a later message came, and that message.
@@ -83,8 +85,15 @@ impl Record {
                 return Err((MESSAGES_IN_ORDER, self.describe(&[id, late])));
             }
         }
-        let (mut heard, mut latest) = (BTreeSet::new(), BTreeMap::new());
-        for &id in &self.messages {
+        self.judge_order(&self.messages)?;
+        self.listeners.values().try_for_each(|messages| self.judge_order(messages))
+    }
+
+    /// Checks the messages that one listener has heard.
+    fn judge_order(&self, messages: &[Id]) -> Result<(), Finding> {
+        let mut heard = BTreeSet::new();
+        let mut latest = BTreeMap::new();
+        for &id in messages {
             if self.history.transactions[id].end == End::Refused {
                 return Err((NOT_DONE, format!("its message came:{}", self.describe(&[id]))));
             }

@@ -15,6 +15,7 @@ pub mod feed_readers;
 pub mod ids;
 mod log_model;
 mod membership;
+pub mod message_paths;
 pub mod nemesis;
 mod network;
 pub mod node;

@@ -21,6 +21,7 @@ use super::archive::ArchiveThreads;
 use super::call_reader::CallReader;
 use super::client_loop::{ClientLoop, LoopInbox};
 use super::membership::GroupThread;
+use super::message_paths::Published;
 use super::residency::ColdWork;
 use super::search::SearchThreads;
 use super::source::FollowThread;
@@ -125,6 +126,8 @@ pub struct Process {
     pub published: u64,
     /// The messages of its own clients and their scripts, until a check takes them.
     pub own_messages: RefCell<Vec<Publication>>,
+    /// The messages that have yet to start on their paths to the listeners of pipelines.
+    pub new_messages: RefCell<Vec<Published>>,
     pub storage: Storage,
     pub stopping: bool,
     /// The time at which the latest news reaches the detector thread.
@@ -210,6 +213,7 @@ impl Process {
             heard: Heard::default(),
             published: 0,
             own_messages: RefCell::default(),
+            new_messages: RefCell::default(),
             storage: Storage::default(),
             stopping: false,
             detector_news_at: Now(0),

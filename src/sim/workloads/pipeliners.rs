@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::mem;
 use std::time::Duration;
 
+use nodesync_base::clock::Now;
 use nodesync_base::types::{Database, Outcome, Value};
 use nodesync_commands::{Command, Get};
 
@@ -15,6 +16,7 @@ use crate::linearizability::Seen;
 use crate::pipelines::{Pipeline, Pipelines, Setting};
 use crate::resp::{encode, take_all};
 use crate::serializability::End;
+use crate::state::message_paths::MessagePaths;
 use crate::state::node::SimNode;
 use crate::state::{SimEvent, TAGS};
 
@@ -45,6 +47,7 @@ pub struct Pipeliners {
     is_served: bool,
     /// Messages that the cluster has yet to compare with the committed states of its groups.
     messages: Vec<Value>,
+    paths: MessagePaths,
 }
 
 impl Pipeliners {
@@ -58,6 +61,19 @@ impl Pipeliners {
     /// The requests so far, and their checks.
     pub fn workload(&self) -> &Pipelines {
         &self.workload
+    }
+
+    /// Moves the messages on that have arisen at a node, or are on their way to its listener.
+    pub fn listen_at(&mut self, node: &SimNode, now: Now) {
+        let Some(process) = &node.process else { return };
+
+        self.paths.connect(node.id, process.life);
+        for published in process.new_messages.take() {
+            self.paths.publish(now, node.id, published);
+        }
+        for (listener, message) in self.paths.hear(now, node.id) {
+            self.workload.hear_at(listener, &message);
+        }
     }
 
     /// Exchanges the workload with the one that several groups share.

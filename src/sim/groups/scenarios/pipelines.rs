@@ -61,14 +61,14 @@ impl Federation {
         }
     }
 
-    /// The first bytes of the messages that any node sends before a client has all its replies.
+    /// The first bytes of the messages that a client's node sends before the last reply. Any other
+    /// sender would have no order with that node.
     fn hear_until_reply(&mut self, pending: &Pending) -> Vec<u8> {
         let heard = RefCell::new(Vec::new());
         self.run_to("all replies come", |cluster| {
-            for node in cluster.worlds.iter().flat_map(|world| &world.nodes) {
-                let messages = node.process.iter().flat_map(|it| it.own_messages.take());
-                heard.borrow_mut().extend(messages.map(|it| it.message[0]));
-            }
+            let process = cluster.worlds[A].nodes[0].process.iter();
+            let messages = process.flat_map(|it| it.own_messages.take());
+            heard.borrow_mut().extend(messages.map(|it| it.message[0]));
             cluster.replies_so_far(pending).is_some()
         });
         heard.into_inner()
