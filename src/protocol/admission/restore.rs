@@ -68,7 +68,7 @@ fn convert(
     })
 }
 
-/// Appends the encoding of an object, with room for a key after it. Returns the object's type.
+/// Appends the encoding of an object, with space for a key after it. Returns the object's type.
 fn encode(object: &Object, key_len: usize, buffer: &mut Vec<u8>) -> ObjectType {
     let object = object.as_ref();
     buffer.reserve_exact(object.encoded_len() + key_len);

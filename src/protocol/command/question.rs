@@ -218,7 +218,7 @@ pub enum Question {
         /// What to pop.
         pop: Arc<BlockingPop>,
         /// The longest wait; `None`: for ever.
-        patience: Option<Duration>,
+        timeout: Option<Duration>,
         /// True if the client must not miss an element that was there before.
         is_strong: bool,
     },

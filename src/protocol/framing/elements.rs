@@ -1,5 +1,5 @@
 //! Entries of a collection on their way to a client. They are written from the collection itself,
-//! as far as the output has room: a list of a million elements takes no memory of its own, and
+//! as far as the output has space: a list of a million elements takes no memory of its own, and
 //! other clients may change it meanwhile.
 
 use std::ops::Range;

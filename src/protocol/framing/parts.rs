@@ -2,7 +2,7 @@
 //!
 //! MGET can name one value a million times, and KEYS can list every key. The whole reply would need
 //! far more memory than anything else of the client. So a list is kept as items that share the
-//! store's values, and is written as far as the output has room. The same holds for a long text in
+//! store's values, and is written as far as the output has space. The same holds for a long text in
 //! the line protocol, which must be copied because it is escaped. The bytes on the wire are the
 //! same as without parts.
 
@@ -90,11 +90,11 @@ enum Part {
     /// A reply or an item with cold pages. `None` while a reader thread has it.
     Cold(Option<Box<ColdReply>>),
     Deferred(Box<DeferredWriter>),
-    /// The working memory of the reply, which ends when the output has room again.
+    /// The working memory of the reply, which ends when the output has space again.
     Reserved(Reserved),
 }
 
-/// A read that is evaluated once the output has room.
+/// A read that is evaluated once the output has space.
 #[derive(Debug)]
 struct DeferredWriter {
     reply: DeferredReply,
@@ -313,7 +313,7 @@ impl Parts {
         self.open.pop_if(|part| matches!(part, Part::Remote(_)));
     }
 
-    /// Writes `reply`. If it is long, writes as much as `out` has room for below `bytes_max`.
+    /// Writes `reply`. If it is long, writes as much as `out` has space for below `bytes_max`.
     #[inline]
     pub fn begin(
         &mut self,

@@ -61,7 +61,7 @@ impl WindowWriter {
             if self.output.is_empty() {
                 self.parts.write_on(&mut self.output, BUFFER_BYTES);
             }
-            self.output.write_to(&mut free).expect("the window has room");
+            self.output.write_to(&mut free).expect("the window has space");
         }
         let written = len - free.len();
         window.truncate(written);

@@ -20,7 +20,7 @@ use crate::server::info::{Limits, ServerInfo};
 
 const NOT_ALLOWED: &str = "ERR This Redis command is not allowed from script";
 
-/// Room for a usual call, so that the spans of a script need not grow in steps.
+/// Capacity for a usual call, so that the spans of a script need not grow in steps.
 const REQUEST_WORDS: usize = 16;
 
 /// The distances between the random numbers of a connection's jobs, and of a job's copies. Their

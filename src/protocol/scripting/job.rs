@@ -160,7 +160,7 @@ pub enum JobEnd {
         replies: Vec<Reply>,
         /// … and one for each that is. None is [`Outcome::Elsewhere`].
         outcomes: Vec<Outcome>,
-        /// The other steps. They are the next job, once the client has room for their replies.
+        /// The other steps. They are the next job, once the client has space for their replies.
         rest: Vec<Step>,
         /// If the client tracks keys: those that the job has read, as it has found them.
         read: Vec<(Key, KeyState)>,

@@ -2,8 +2,6 @@
 
 use std::time::Duration;
 
-use nodesync_commands::table::Args;
-
 use super::large_calls::note_large_replies;
 use super::requests::note_uses;
 use super::slow_calls::slow_calls;
@@ -46,7 +44,7 @@ impl Session {
     #[inline]
     pub(super) fn settle(&mut self) {
         let is_waiting = self.in_progress != InProgress::Nothing || self.conn.pause.is_some();
-        if is_waiting || !self.run.is_empty() || self.question.is_some() {
+        if is_waiting || !self.runs.current().is_empty() || self.question.is_some() {
             return;
         }
         let Some((took, bytes)) = self.conn.calls.settle() else { return };
@@ -63,7 +61,7 @@ impl Session {
     #[inline]
     pub(super) fn save_requests(&mut self) {
         if let bytes @ 1..=COPIED_BYTES_MAX = self.conn.calls.take_bytes() {
-            let requests = self.input.consumed(bytes).unwrap_or_default();
+            let requests = self.reader.consumed(bytes).unwrap_or_default();
             self.conn.calls.run.requests.extend_from_slice(requests);
         }
     }
@@ -74,7 +72,7 @@ impl Session {
     fn note_requests(&mut self, took: Duration, bytes: usize, slow: Option<usize>) {
         let protocol = self.conn.profile.protocol;
         // The bytes of a request of several megabytes may be gone already.
-        let mut requests = self.input.consumed(bytes).unwrap_or_default();
+        let mut requests = self.reader.consumed(bytes).unwrap_or_default();
         let mut saved = std::mem::take(&mut self.conn.calls.run.requests);
         if !saved.is_empty() {
             saved.extend_from_slice(requests);
@@ -87,7 +85,7 @@ impl Session {
         }
         answered.shown.extend(std::mem::take(&mut self.conn.calls.run.shown));
         if self.conn.calls.counts_keys {
-            note_large_replies(&mut self.conn, requests, !self.parts.is_empty());
+            note_large_replies(&mut self.conn, requests, self.writer.is_within_reply());
             note_uses(&mut self.conn.calls, requests, protocol, took);
         }
         // SLOWLOG needs the queued requests when their EXEC turns out to be slow.
@@ -126,8 +124,8 @@ impl Session {
     /// Keeps the first request in the input for MONITOR, which shows it once its run is answered.
     #[cold]
     fn show_request(&mut self) {
-        let (request, database) =
-            (Args::new(self.input.unread(), &self.words), self.conn.next_database());
+        let request = self.reader.request();
+        let database = self.conn.next_database();
         if request.end() <= COPIED_BYTES_MAX {
             let line = |words| MonitorLine { database, is_of_script: false, words };
             self.conn.calls.run.shown.extend(command::shown(request).map(line));
@@ -136,7 +134,7 @@ impl Session {
 
     /// Counts the first request in the input as refused, if its command exists.
     fn reject(&mut self) {
-        let words = Args::new(self.input.unread(), &self.words);
+        let words = self.reader.request();
         if let Some(spec) = command::find(words.at(0)) {
             self.conn.calls.reject(spec.named(words).name);
         }

@@ -4,7 +4,7 @@
 //! reply waits. Any other one runs when its turn comes. So HELLO and CLIENT REPLY change exactly
 //! the replies after them, and PUBLISH follows the commit of the writes before it.
 
-use nodesync_base::types::{Index, Outcome};
+use nodesync_base::types::Outcome;
 use nodesync_commands::table::{Args, Reply, ReplyShape, Span};
 
 use super::{Session, Taken};
@@ -95,7 +95,7 @@ impl Session {
         } else if !spec.is_some_and(needs_store) || self.transaction.is_open() {
             self.conn.calls.leave_untimed();
         }
-        self.run.defer(Deferred { action, is_refused });
+        self.runs.current_mut().defer(Deferred { action, is_refused });
         Taken::Done
     }
 
@@ -103,8 +103,8 @@ impl Session {
     #[inline(never)]
     pub(super) fn answer_deferred(&mut self) -> bool {
         while self.may_reply()
-            && self.run.is_deferred_due()
-            && let Some(Deferred { action, is_refused }) = self.run.next_deferred()
+            && self.runs.current().is_deferred_due()
+            && let Some(Deferred { action, is_refused }) = self.runs.current_mut().next_deferred()
         {
             match action {
                 Action::Reply(reply) if is_refused => {

@@ -9,7 +9,7 @@ use nodesync_commands::{Command, InDatabase, Scope};
 
 use super::deferred::Action;
 use super::index_check::due_check;
-use super::run::{LONG_BATCH_BYTES, Route, Run, stays_out_of_log};
+use super::run::{Route, Run, stays_out_of_log};
 use super::transaction::Transaction;
 use super::{InProgress, Session, Taken};
 use crate::admission::{Call, Refused, admit, check_level, depends_on_level, read};
@@ -38,7 +38,8 @@ fn queue(
             Err(Reply::error("ERR Command not allowed inside a transaction"))
         }
         Handler::Store(_) => {
-            let (database, mut names) = (conn.next_database(), Vec::new());
+            let database = conn.next_database();
+            let mut names = Vec::new();
             let parsed = read((spec, args), database, &mut names, conn);
             if let (Ok(parsed), Some(reads)) = (&parsed, transaction.late_reads()) {
                 reads.note_store(&parsed.command, spec, args, database);
@@ -76,7 +77,7 @@ impl Session {
     /// and the rights to an index depend on its definition.
     fn may_be_lifted(&self, refused: &Refused<'_>, words: Args<'_>) -> bool {
         match refused {
-            _ if !self.owes_replies() => false,
+            _ if !self.runs.owes_replies() => false,
             Refused::Other(reply) => matches!(reply, Reply::Unserved(_)),
             Refused::Unauthenticated(_) => false,
             // The audit log gets the events of earlier scripts first.
@@ -108,7 +109,7 @@ impl Session {
     /// True if an eventual read or blind write goes through the log with a write before it. It has
     /// to wait for that commit anyway, and by its own route the next write would wait too.
     pub(super) fn may_piggyback(&self, len: usize) -> bool {
-        self.conn.overlaps_runs() && self.may_follow_write(len)
+        self.conn.overlaps_runs() && self.runs.may_follow_write(self.log_route(), len)
     }
 
     /// Lets an eventual command see the node's undrained writes in the log. False if it cannot.
@@ -117,7 +118,7 @@ impl Session {
             // The log gets only the undrained writes to keys that a command names.
             return matches!(command.scope(), Scope::NamedKeys);
         };
-        let in_flight: usize = self.runs().map(|run| run.eventual_sizes).sum();
+        let in_flight: usize = self.runs.iter().map(|run| run.eventual_sizes).sum();
         // Among groups, no single log has the count.
         let fits = in_flight < EVENTUAL_SIZES_MAX && !self.conn.has_groups;
         if fits {
@@ -132,7 +133,11 @@ impl Session {
     #[inline]
     fn is_update(&self, command: &Command<'_>, len: usize) -> bool {
         let Some(foreign_slots) = &self.conn.foreign_slots else { return false };
-        let blind = if self.run.route() == Route::Stamp { self.run.len() as u64 } else { 0 };
+        let blind = if self.runs.current().route() == Route::Stamp {
+            self.runs.current().len() as u64
+        } else {
+            0
+        };
         let gap = |end: u64| self.conn.profile.commands.saturating_sub(end + blind);
         let alternates = matches!(self.forwarded_stamp_end.map(gap), Some(1..=ALTERNATION_GAP_MAX));
         let mut is_foreign = false;
@@ -147,33 +152,23 @@ impl Session {
     /// True if a WATCH may go through the log. Among groups, only one after a write does:
     /// a run of reads may be forwarded as a whole.
     fn may_log_watch(&self, len: usize, mode: Option<Consistency>) -> bool {
-        !self.conn.has_groups || mode.is_none() && self.may_follow_write(len)
-    }
-
-    /// True if a request of `len` bytes can share the commit of an unanswered write.
-    fn may_follow_write(&self, len: usize) -> bool {
-        let route = self.log_route();
-        let carries =
-            |run: &Run| run.route() == route && run.needs_majority() && run.writes_end() > 0;
-        (!self.run.has_commands() || self.run.route() == route)
-            && len < LONG_BATCH_BYTES
-            && self.runs().any(carries)
+        !self.conn.has_groups || mode.is_none() && self.runs.may_follow_write(self.log_route(), len)
     }
 
     /// Executes the request in `words`, or adds it to the run. A request that cannot join the run
     /// stays in the input until the run is answered.
     pub(super) fn execute(&mut self, len: usize) -> Taken {
-        let words = Args::new(self.input.unread(), &self.words);
+        let words = self.reader.request();
         let Call { spec, args, mode } = match admit(&self.conn, words) {
             Ok(call) if self.conn.awaits_level && self.must_await_level(&call) => {
-                return if self.owes_replies() { Taken::NotYet } else { Taken::AwaitLevel };
+                return if self.runs.owes_replies() { Taken::NotYet } else { Taken::AwaitLevel };
             }
             Ok(call) => call,
             Err(refused) if self.may_be_lifted(&refused, words) => return Taken::NotYet,
             Err(refused) => return self.refuse_request(len, refused.reply(&self.conn, true)),
         };
         if spec.is_keyless_or_noscript {
-            let owes = self.owes_replies();
+            let owes = self.runs.owes_replies();
             let Session { conn, audited, transaction, index_check, .. } = self;
             if conn.audited.is_some() && !audited.begin(conn, transaction, spec, args, owes) {
                 return Taken::NotYet;
@@ -188,7 +183,8 @@ impl Session {
             let queued = queue(&mut self.transaction, &mut self.conn, Call { spec, args, mode });
             return self.reply_now(len, Some(spec), queued.map(Response::plain));
         }
-        let (database, mut names) = (self.conn.profile.database, Vec::new());
+        let database = self.conn.profile.database;
+        let mut names = Vec::new();
         let parsed = match spec.handler {
             Handler::Store(_) => read((spec, args), database, &mut names, &self.conn),
             Handler::Transaction(TransactionStep::Watch) if !self.transaction.is_open() => {
@@ -206,8 +202,9 @@ impl Session {
                 let consistency = mode.unwrap_or_else(|| self.conn.consistency_of(&parsed.command));
                 if let Some(timeout) = spec.timeout(args) {
                     let pop = BlockingPop::new(&parsed.command).called_by(&self.conn, args);
-                    let (pop, is_strong) = (Arc::new(pop), consistency == Consistency::Strong);
-                    let ask = |patience| Question::Pop { pop, patience, is_strong };
+                    let pop = Arc::new(pop);
+                    let is_strong = consistency == Consistency::Strong;
+                    let ask = |timeout| Question::Pop { pop, timeout, is_strong };
                     let response = timeout.map(|it| Response::Ask(ask(it), parsed.shape));
                     return self.reply_now(len, Some(spec), response);
                 }
@@ -216,20 +213,29 @@ impl Session {
                     own = Route::Update;
                 }
                 let piggybacks = matches!(own, Route::ReadLocal | Route::Stamp)
-                    && (self.run.writes_end() > 0 || !self.others.is_empty())
+                    && (self.runs.current().writes_end() > 0 || self.runs.has_others())
                     && mode.is_none()
                     && !stays_out_of_log(&parsed.command, len, &self.conn)
                     && self.may_piggyback(len)
                     && self.adapt_to_log(&mut parsed.command);
                 let route = if piggybacks { self.log_route() } else { own };
                 // Another route or a full run: this command begins the next run.
-                if !self.run.push(&parsed, route, len, &self.conn) {
+                if !self.runs.current_mut().push(&parsed, route, len, &self.conn) {
                     return Taken::NotYet;
                 }
                 if piggybacks {
-                    self.run.note_piggybacked_command(&parsed.command, own, &self.conn);
+                    self.runs.current_mut().note_piggybacked_command(
+                        &parsed.command,
+                        own,
+                        &self.conn,
+                    );
                 }
-                note_keys(&mut self.run, &mut self.conn, &self.transaction, &parsed.command);
+                note_keys(
+                    self.runs.current_mut(),
+                    &mut self.conn,
+                    &self.transaction,
+                    &parsed.command,
+                );
                 self.joined(len, spec)
             }
             Err(reply) => self.reply_now(len, Some(spec), Err(reply)),
@@ -247,7 +253,7 @@ impl Session {
 
     /// Executes a request that is neither a store command nor a script.
     fn execute_own(&mut self, len: usize, spec: &'static CommandSpec) -> Taken {
-        let args = Args::new(self.input.unread(), &self.words);
+        let args = self.reader.request();
         let response = match spec.handler {
             Handler::Transaction(TransactionStep::Exec) => return self.exec(len, spec),
             Handler::Transaction(step) => {
@@ -257,7 +263,7 @@ impl Session {
                 Err(Reply::error("ERR WITH takes a command that reads or writes keys"))
             }
             // These concern only how the later requests are read.
-            _ if !self.owes_replies()
+            _ if !self.runs.owes_replies()
                 || matches!(spec.name, "select" | "client|caching" | "client|getredir") =>
             {
                 spec.run(args, &mut self.conn, TABLE)
@@ -267,7 +273,8 @@ impl Session {
                 return self.carry_message(len, spec);
             }
             _ if spec.may_be_deferred(args, &self.conn) => {
-                let ((request, words), has_return) = (args.to_owned(), self.lines.has_return);
+                let (request, words) = args.to_owned();
+                let has_return = self.reader.has_return();
                 return self.defer(
                     len,
                     Some(spec),
@@ -291,7 +298,7 @@ impl Session {
 
     /// Refuses the first request in the input with this reply.
     pub(super) fn refuse_request(&mut self, len: usize, reply: Reply) -> Taken {
-        let request = Args::new(self.input.unread(), &self.words);
+        let request = self.reader.request();
         if calls(request, "exec") {
             return self.refuse_exec(len, reply);
         }
@@ -320,7 +327,7 @@ impl Session {
         spec: Option<&'static CommandSpec>,
         response: Result<Response, Reply>,
     ) -> Taken {
-        if self.owes_replies() {
+        if self.runs.owes_replies() {
             return match response {
                 Ok(Response::Now(reply, _)) | Err(reply) => {
                     self.defer(len, spec, Action::Reply(reply))
@@ -330,7 +337,7 @@ impl Session {
         }
         self.note_call(spec);
         self.conn.profile.request_bytes = len;
-        let has_return = self.lines.has_return;
+        let has_return = self.reader.has_return();
         self.consume(len);
         match response {
             // A health check that ends with QUIT expects `+OK`. The lines of telnet end alike, but

@@ -1,10 +1,8 @@
 //! EXEC in a pipeline: when its transaction may join a run, and how its reply is written.
 
-use std::iter;
-
 use nodesync_base::types::{Key, KeyState, Outcome};
 use nodesync_commands::Watch;
-use nodesync_commands::table::{Args, Reply};
+use nodesync_commands::table::Reply;
 
 use super::deferred::Action;
 use super::exec_reply::{ExecReply, Item};
@@ -16,14 +14,17 @@ use crate::command::{self, CommandSpec, Handler, Response};
 impl Session {
     /// EXEC: the queued commands become one operation of the store, or one job.
     pub(super) fn exec(&mut self, len: usize, spec: &'static CommandSpec) -> Taken {
-        let Some(pending) = self.pending_states() else { return Taken::NotYet };
+        // Among groups a WATCH and its EXEC may be sent apart.
+        let stays_together = !self.transaction.commands().is_empty() && !self.conn.has_groups;
+        let pending = self.runs.pending_states(self.transaction.epoch(), stays_together);
+        let Some(pending) = pending else { return Taken::NotYet };
         let needs_store = !self.transaction.commands().is_empty()
             || self.transaction.has_script()
             || self.transaction.watches()
             || !pending.is_empty();
         let messages = self.carried_messages(needs_store);
-        if self.transaction.is_barrier(&self.conn) && self.owes_replies()
-            || !messages.is_empty() && self.owes_message()
+        if self.transaction.is_barrier(&self.conn) && self.runs.owes_replies()
+            || !messages.is_empty() && self.runs.owes_message()
         {
             return Taken::NotYet;
         }
@@ -49,15 +50,15 @@ impl Session {
             return Taken::NotYet;
         }
         self.conn.has_carried_message |= carried > 0;
-        self.run.take_keys(&mut self.conn);
+        self.runs.current_mut().take_keys(&mut self.conn);
         let mut reply = self.transaction.close(&mut self.conn);
         reply.carried = carried;
         reply.is_local = !needs_store;
         if !pending.is_empty() {
-            let position = self.run.len() - 1;
+            let position = self.runs.current().len() - 1;
             reply.pending = Some(Box::new(LateStates { position, answers: Vec::new() }));
         }
-        self.run.note_exec(reply);
+        self.runs.current_mut().note_exec(reply);
         self.joined(len, spec)
     }
 
@@ -103,15 +104,15 @@ impl Session {
                 commands = [exec.commands, &messages.concat()[..]].concat();
                 exec.commands = &commands;
             }
-            return self.run.push_exec(exec, !needs_store, route, len, &self.conn);
+            return self.runs.current_mut().push_exec(exec, !needs_store, route, len, &self.conn);
         }
-        if self.run.has_commands() {
+        if self.runs.current().has_commands() {
             return false;
         }
         let steps = self.transaction.take_steps(messages);
         let mut watched = self.transaction.watched();
         watched.extend_from_slice(pending);
-        self.run.push_transaction(steps, watched, route, len, &self.conn);
+        self.runs.current_mut().push_transaction(steps, watched, route, len, &self.conn);
         // As in Redis, MONITOR shows EXEC after the commands of its scripts.
         self.conn.calls.run.script_at = self.conn.calls.run.shown.len();
         true
@@ -119,7 +120,7 @@ impl Session {
 
     fn exec_without_store(&mut self, len: usize, spec: &'static CommandSpec) -> Taken {
         let mut reply = Box::new(self.transaction.close(&mut self.conn));
-        if self.owes_replies() {
+        if self.runs.owes_replies() {
             // Nothing can discard this transaction, so later requests know their database.
             reply.settle_database(true, &mut self.conn);
             return self.defer(len, Some(spec), Action::Exec(reply));
@@ -142,45 +143,16 @@ impl Session {
         self.reply_now(len, None, Err(reply))
     }
 
-    /// True if any key is watched, or will be once its WATCH is answered.
-    pub(super) fn watches(&self) -> bool {
-        let epoch = Some(self.transaction.epoch());
-        self.transaction.watches()
-            || self.runs().any(|it| it.watches.last().map(|it| it.epoch) == epoch)
-    }
-
-    /// The keys of the WATCHes in flight that EXEC must check. `None` if it must wait for them.
-    fn pending_states(&self) -> Option<Vec<(Key, KeyState)>> {
-        let (epoch, mut pending) = (self.transaction.epoch(), Vec::new());
-        // A WATCH right before its EXEC in the same run needs no check: it can take effect at the
-        // moment of the transaction, even if that is sent again.
-        // Among groups the two may be sent apart.
-        let stays_together = !self.transaction.commands().is_empty() && !self.conn.has_groups;
-        let mut next = stays_together.then(|| self.run.len());
-        for run in self.runs() {
-            for watch in run.watches.iter().rev().take_while(|watch| watch.epoch == epoch) {
-                if next == Some(watch.position + 1) {
-                    next = Some(watch.position);
-                    continue;
-                }
-                let Watch { keys, id } = watch.command()?;
-                for (key, nth) in keys.into_iter().zip(0..) {
-                    pending.push((Key::from(key), KeyState::Pending(id?, nth)));
-                }
-            }
-            next = None;
-        }
-        Some(pending)
-    }
-
     /// Takes the outcome of the WATCH that is being answered.
     #[cold]
     pub(super) fn take_states(&mut self, states: &[KeyState]) {
-        let Some((Watch { keys, id }, epoch)) = self.run.answered_watch() else { return };
+        let Some((Watch { keys, id }, epoch)) = self.runs.current().answered_watch() else {
+            return;
+        };
         if epoch == self.transaction.epoch() {
             return self.transaction.watch(&keys, states);
         }
-        let runs = iter::once(&mut self.run).chain(&mut self.others);
+        let runs = self.runs.iter_mut();
         let next = runs.flat_map(|run| &mut run.transactions).find(|it| !it.is_implicit);
         if let Some(reply) = next.filter(|it| it.epoch == epoch)
             && let (Some(pending), Some(id)) = (&mut reply.pending, id)
@@ -193,7 +165,7 @@ impl Session {
     /// as changed: the client may not have read the error before it has sent EXEC.
     #[cold]
     pub(super) fn note_failed_command(&mut self) {
-        let count = self.run.answered_watch().map(|(watch, _)| watch.keys.len());
+        let count = self.runs.current().answered_watch().map(|(watch, _)| watch.keys.len());
         if let Some(count) = count {
             self.take_states(&vec![CHANGED; count]);
         }
@@ -203,7 +175,10 @@ impl Session {
     /// one request to this group, and only the session can send a part of it again.
     #[inline]
     pub fn has_pending_states(&self) -> bool {
-        self.run.next_pending().is_some_and(|position| position < self.run.end())
+        self.runs
+            .current()
+            .next_pending()
+            .is_some_and(|position| position < self.runs.current().end())
     }
 
     /// True if the first request in the input needs the database that an EXEC in flight decides.
@@ -212,7 +187,7 @@ impl Session {
         if conn.selecting.is_empty() || conn.queued_database.is_some() {
             return false;
         }
-        let args = Args::new(self.input.unread(), &self.words);
+        let args = self.reader.request();
         let has_keys = command::find(args.at(0)).map(|it| it.named(args)).is_some_and(|spec| {
             matches!(spec.handler, Handler::Store(_) | Handler::Script(_) | Handler::With)
                 || spec.name == "watch"

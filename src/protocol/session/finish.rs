@@ -35,7 +35,7 @@ impl Session {
         if stamper.is_none() {
             self.forwarded_stamp_end = (self.input_len() > 0).then_some(self.conn.profile.commands);
         }
-        let outcomes = result.map(|existed| self.run.stamped_outcomes(&existed));
+        let outcomes = result.map(|existed| self.runs.current().stamped_outcomes(&existed));
         self.finish_writes(outcomes, stamper);
     }
 
@@ -52,9 +52,10 @@ impl Session {
             Ok(read) => read,
             Err(unserved) => return self.finish_writes(Err(unserved), None),
         };
-        let (mut needs_rest, end) = (false, self.run.end());
-        while self.run.answered() < end {
-            let Some((command, shape)) = self.run.next_command() else { break };
+        let mut needs_rest = false;
+        let end = self.runs.current().end();
+        while self.runs.current().answered() < end {
+            let Some((command, shape)) = self.runs.current_mut().next_command() else { break };
             if shape == ReplyShape::Exec {
                 drop(command);
                 self.send_carried();
@@ -66,21 +67,24 @@ impl Session {
                 Outcome::States(states) => self.take_states(states),
                 Outcome::Failed(_) => self.note_failed_command(),
                 Outcome::Elsewhere(encoded) => {
-                    (self.in_progress, self.run.phase) = (InProgress::Run, Phase::Rest);
-                    return self.run.put_back(encoded.len());
+                    self.in_progress = InProgress::Run;
+                    self.runs.current_mut().phase = Phase::Rest;
+                    return self.runs.current_mut().put_back(encoded.len());
                 }
                 _ => {}
             }
             self.conn.calls.look_up(shape, &outcome);
             self.put(shape, self.limits().reply(shape, outcome));
-            let must_wait = self.run.is_deferred_due() && !self.answer_deferred();
-            if must_wait || needs_rest || self.is_output_full() {
+            let must_wait = self.runs.current().is_deferred_due() && !self.answer_deferred();
+            if must_wait || needs_rest || self.writer.is_full() {
                 break;
             }
         }
         if self.question.is_some()
-            || !self.run.finish()
-                && (self.run.is_deferred_due() || self.run.has_refusal() || self.is_message_due())
+            || !self.runs.current_mut().finish()
+                && (self.runs.current().is_deferred_due()
+                    || self.runs.current().has_refusal()
+                    || self.is_message_due())
         {
             self.write_replies(WriteResults::default());
         }
@@ -89,15 +93,16 @@ impl Session {
     /// Executes the next transaction, which has not reached the log and needs no store.
     #[cold]
     fn send_carried(&mut self) {
-        let reply = self.run.transactions.pop_front().expect("each EXEC has one");
+        let reply = self.runs.current_mut().transactions.pop_front().expect("each EXEC has one");
         self.reply_to_exec(reply, Outcome::All(Vec::new()));
     }
 
     /// Finishes a write that [has pending states](Session::has_pending_states) with the outcomes of
     /// its first commands. The others are not done, and become new work.
     pub fn finish_prefix(&mut self, outcomes: Vec<Outcome>, by: Option<NodeId>) {
-        let end = self.run.answered() + outcomes.len();
-        let (outcomes, replies) = (outcomes.into_iter(), Default::default());
+        let end = self.runs.current().answered() + outcomes.len();
+        let outcomes = outcomes.into_iter();
+        let replies = Default::default();
         self.take_results(WriteResults { end, outcomes, replies, by });
     }
 
@@ -128,37 +133,35 @@ impl Session {
 
     /// Keeps the working memory of the latest reply until that is written.
     pub fn hold(&mut self, reserved: Reserved) {
-        if reserved.bytes() > 0 && self.is_output_full() {
-            self.parts.hold(reserved);
-            self.held_revision += 1;
-        }
+        self.writer.hold(reserved);
     }
 
     /// Hands that memory to the front end, which frees it when it has written all replies. The
     /// session asks for that write before its next command, which may need the same memory.
     pub fn take_reply_memory(&mut self) -> Reserved {
-        let reserved = self.parts.take_reserved();
-        self.note_reply_part(self.output.len());
+        let reserved = self.writer.take_reserved();
+        self.note_reply_part(0);
         self.owes_flush = self.has_waiting_replies();
         reserved
     }
 
-    /// True if replies wait for room in the output.
+    /// True if replies wait for space in the output.
     #[inline]
     pub fn has_waiting_replies(&self) -> bool {
-        !self.parts.is_empty() || self.unreplied.is_some()
+        self.writer.is_within_reply() || self.unreplied.is_some()
     }
 
     /// Writes bytes that are no reply, during a [`Work::Ask`](crate::Work::Ask).
     pub fn put_raw(&mut self, bytes: &[u8]) {
-        self.output.extend_from_slice(bytes);
+        self.writer.output().extend_from_slice(bytes);
     }
 
     /// Finishes a [`Work::AwaitLevel`](crate::Work::AwaitLevel). If the wait
     /// `is_overdue`, the command is judged by the level that the node knows so far.
     pub fn finish_level_wait(&mut self, is_overdue: bool) {
         debug_assert_eq!(self.in_progress, InProgress::AwaitLevel);
-        (self.in_progress, self.is_level_overdue) = (InProgress::Nothing, is_overdue);
+        self.in_progress = InProgress::Nothing;
+        self.is_level_overdue = is_overdue;
     }
 
     /// Finishes a [`Question::Pop`](crate::Question::Pop) with NOPERM if the user may no
@@ -189,10 +192,10 @@ impl Session {
                 return self.take_results(WriteResults::default());
             }
         };
-        let mut end = self.run.end();
-        if self.run.is_forwarded {
-            end = self.run.spare(&mut outcomes, &mut Vec::new());
-        } else if self.run.has_piggybacked()
+        let mut end = self.runs.current().end();
+        if self.runs.current().is_forwarded {
+            end = self.runs.current_mut().spare(&mut outcomes, &mut Vec::new());
+        } else if self.runs.current().has_piggybacked()
             && let Some(&Outcome::Failed(Failure::Unserved(why))) = outcomes.last()
             && (self.later_runs() == 0 || why == Rejected::NoQuorum.into())
         {
@@ -203,7 +206,8 @@ impl Session {
             }
             self.refuse(why);
         }
-        let (outcomes, replies) = (outcomes.into_iter(), Default::default());
+        let outcomes = outcomes.into_iter();
+        let replies = Default::default();
         self.take_results(WriteResults { end, outcomes, replies, by });
     }
 
@@ -214,33 +218,34 @@ impl Session {
         self.write_replies(results);
     }
 
-    /// True unless the next reply waits for room in the output, or for an answer of the node.
+    /// True unless the next reply waits for space in the output, or for an answer of the node.
     pub(super) fn may_reply(&self) -> bool {
-        !self.is_output_full() && self.question.is_none()
+        !self.writer.is_full() && self.question.is_none()
     }
 
-    /// Writes the next replies of the oldest run, as far as they are known and the output has room.
+    /// Writes the known replies of the oldest run, until the output is full.
     pub(super) fn write_replies(&mut self, mut results: WriteResults) {
-        let (start, offset) = (self.run.answered(), self.run.offset());
+        let start = self.runs.current().answered();
+        let offset = self.runs.current().offset();
         while self.may_reply() {
-            if self.run.is_deferred_due() {
+            if self.runs.current().is_deferred_due() {
                 self.answer_deferred();
-            } else if self.run.answered() < results.end {
+            } else if self.runs.current().answered() < results.end {
                 self.reply_to_write(&mut results);
-            } else if !self.run.has_refusal() || !self.reply_with_refusal() {
+            } else if !self.runs.current().has_refusal() || !self.reply_with_refusal() {
                 if !self.is_message_due() {
                     break;
                 }
-                self.run.next_shape();
+                self.runs.current_mut().next_shape();
                 self.send_carried();
             }
         }
-        if self.question.is_none() && self.run.finish() {
+        if self.question.is_none() && self.runs.current_mut().finish() {
             return;
         }
-        self.run.skip_answered(start, offset);
+        self.runs.current_mut().skip_answered(start, offset);
         if !self.may_reply() {
-            self.held_revision += 1;
+            self.writer.note_shared_values();
             self.unreplied = Some(results);
         }
     }
@@ -249,13 +254,15 @@ impl Session {
     #[inline]
     fn reply_to_write(&mut self, results: &mut WriteResults) {
         let is_line = self.conn.profile.protocol == Protocol::Line;
-        let Some((shape, key)) = self.run.next_write(is_line) else { return results.end = 0 };
+        let Some((shape, key)) = self.runs.current_mut().next_write(is_line) else {
+            return results.end = 0;
+        };
         let outcome = if shape == ReplyShape::Script { None } else { results.outcomes.next() };
         let reply = match outcome {
             // The most frequent reply needs no `Reply`. The line protocol needs the key for it.
             Some(Outcome::Done) if shape == ReplyShape::Stored && key.is_some() == is_line => {
                 self.conn.calls.answer(None);
-                let out = self.output.own();
+                let out = self.writer.output().own();
                 let len = out.len();
                 if self.conn.wants_reply() {
                     match key.map(Database::split) {
@@ -266,7 +273,8 @@ impl Session {
                 return self.conn.calls.note_reply(out.len() - len);
             }
             Some(outcome) if shape == ReplyShape::Exec => {
-                let reply = self.run.transactions.pop_front().expect("each EXEC has one");
+                let reply =
+                    self.runs.current_mut().transactions.pop_front().expect("each EXEC has one");
                 return self.reply_to_exec(reply, outcome);
             }
             Some(outcome) => {
@@ -299,30 +307,33 @@ impl Session {
         let is_sent_write = |run: &Run| run.phase == Phase::Ahead && run.writes_end() > 0;
         let spares_from = match unserved {
             Unserved::Rejected(_) => 0,
-            Unserved::Unknown(_) if self.others.iter().any(is_sent_write) => usize::MAX,
-            Unserved::Unknown(_) => self.run.writes_end(),
+            Unserved::Unknown(_) if self.runs.others().any(is_sent_write) => usize::MAX,
+            Unserved::Unknown(_) => self.runs.current().writes_end(),
         };
-        self.run.refuse(awaited.map_or(Reply::Unserved(unserved), Reply::Loading), spares_from);
+        self.runs
+            .current_mut()
+            .refuse(awaited.map_or(Reply::Unserved(unserved), Reply::Loading), spares_from);
     }
 
     /// Ends work that is not done, and answers its commands with this error.
     pub(super) fn refuse_with(&mut self, reply: Reply) {
-        self.run.refuse(reply, 0);
+        self.runs.current_mut().refuse(reply, 0);
         self.take_results(WriteResults::default());
     }
 
     /// Writes the error for the next command. False if that command is not refused.
     #[cold]
     fn reply_with_refusal(&mut self) -> bool {
-        let Some((shape, mut reply)) = self.run.next_refused() else { return false };
+        let Some((shape, mut reply)) = self.runs.current_mut().next_refused() else { return false };
         self.note_failed_command();
         if shape == ReplyShape::Exec {
             let may_be_done = matches!(reply, Reply::Unserved(Unserved::Unknown(_)));
-            if self.run.transactions[0].is_local && !may_be_done {
+            if self.runs.current().transactions[0].is_local && !may_be_done {
                 self.send_carried();
                 return true;
             }
-            let refused = self.run.transactions.pop_front().expect("each EXEC has one");
+            let refused =
+                self.runs.current_mut().transactions.pop_front().expect("each EXEC has one");
             refused.settle_database(false, &mut self.conn);
             if let Reply::Unserved(why) = reply
                 && why.is_oom()

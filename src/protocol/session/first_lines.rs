@@ -30,11 +30,11 @@ const READ_AHEAD_MAX: Duration = Duration::from_secs(10);
 
 /// The time that any client has to send more. `redis-cli --pipe` sends its end mark within
 /// microseconds after the last line.
-const PATIENCE: Duration = Duration::from_millis(20);
+const GRACE_PERIOD: Duration = Duration::from_millis(20);
 
 /// The time that each line adds. A file earns enough to outlast a busy processor or a slow network.
 /// A client that types, or that sends a line now and then, earns next to nothing.
-const PATIENCE_PER_LINE: Duration = Duration::from_millis(2);
+const GRACE_PER_LINE: Duration = Duration::from_millis(2);
 
 /// The shortest wait for more bytes. It finds those that came while the node was busy.
 const PAUSE_MIN: Duration = Duration::from_millis(1);
@@ -113,7 +113,8 @@ impl FirstLines {
         // A client that waits for a reply has ended its line.
         let is_within_line = !bytes.ends_with(b"\n");
         let waited = Duration::from_millis(conn.clock.0.saturating_sub(self.since.0));
-        let (is_long, is_overdue) = (bytes.len() >= READ_AHEAD_BYTES_MAX, waited >= READ_AHEAD_MAX);
+        let is_long = bytes.len() >= READ_AHEAD_BYTES_MAX;
+        let is_overdue = waited >= READ_AHEAD_MAX;
         if has_paused || is_long || is_overdue {
             let is_load = match load_of(bytes) {
                 Some(Load::WithOptions) => true,
@@ -129,7 +130,7 @@ impl FirstLines {
         if is_within_line {
             return Speaker::Unclear(PAUSE_MAX);
         }
-        let earned = PATIENCE + PATIENCE_PER_LINE * u32::try_from(self.lines).unwrap_or(u32::MAX);
+        let earned = GRACE_PERIOD + GRACE_PER_LINE * u32::try_from(self.lines).unwrap_or(u32::MAX);
         Speaker::Unclear(earned.saturating_sub(waited).clamp(PAUSE_MIN, PAUSE_MAX))
     }
 
@@ -153,7 +154,8 @@ fn load_of(bytes: &[u8]) -> Option<Load> {
         return None;
     }
     let sample = &bytes[..bytes.len().min(SAMPLE_BYTES)];
-    let (mut load, mut spans) = (Load::Plain, Vec::new());
+    let mut load = Load::Plain;
+    let mut spans = Vec::new();
     for line in sample[..memrchr(b'\n', sample)?].split(|byte| *byte == b'\n') {
         let mut line = line.to_vec();
         spans.clear();
@@ -251,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_gets_more_patience_than_a_line_now_and_then() {
+    fn a_file_gets_more_time_than_a_line_now_and_then() {
         let mut file = Client::new();
         assert_eq!(file.send(0, "SET a 1\nSET b"), waits(500));
         assert_eq!(file.send(400, &" 1\nSET a 1\n".repeat(500)), waits(500));

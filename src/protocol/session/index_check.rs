@@ -65,7 +65,8 @@ pub(super) fn due_check(
         return Some(Ok(words));
     };
     if conn.profile.commands == check.commands + 1 && len <= check.later_bytes {
-        (check.commands, check.later_bytes) = (check.commands + 1, check.later_bytes - len);
+        check.commands = check.commands + 1;
+        check.later_bytes = check.later_bytes - len;
     }
     match check.answer.as_ref().filter(|_| conn.profile.commands == check.commands) {
         None => Some(Ok(words)),
@@ -108,7 +109,7 @@ impl Session {
     ) -> Taken {
         let words = match due {
             // An earlier request may create the index.
-            Ok(_) if self.owes_replies() => return Taken::NotYet,
+            Ok(_) if self.runs.owes_replies() => return Taken::NotYet,
             Ok(words) => words,
             Err(error) => {
                 self.transaction.spoil();
@@ -118,7 +119,7 @@ impl Session {
         self.index_check = Some(Box::new(IndexCheck {
             words: words.clone(),
             commands: self.conn.profile.commands,
-            later_bytes: self.input.unread().len().saturating_sub(len),
+            later_bytes: self.reader.len().saturating_sub(len),
             answer: None,
         }));
         self.in_progress = InProgress::Check;

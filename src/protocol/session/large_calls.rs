@@ -21,7 +21,8 @@ fn large_call(request: Args<'_>, part: LargePart, len: usize) -> Option<SlowCall
 /// Notes those of the answered `requests` whose replies are large. With `goes_on`, the last reply
 /// is only partly written.
 pub(super) fn note_large_replies(conn: &mut ConnState, requests: &[u8], goes_on: bool) {
-    let ([_, len_min], calls) = (conn.server_info.config.large_bytes_min(), &mut conn.calls);
+    let [_, len_min] = conn.server_info.config.large_bytes_min();
+    let calls = &mut conn.calls;
     if len_min == usize::MAX || !goes_on && calls.reply_lens.iter().all(|len| *len < len_min) {
         return;
     }
@@ -41,22 +42,22 @@ impl Session {
     /// Notes the first request in the input, if it is large. Its bytes may be gone by its reply.
     #[cold]
     pub(super) fn note_large_request(&mut self) {
-        let request = Args::new(self.input.unread(), &self.words);
-        let ([len_min, _], len) =
-            (self.conn.server_info.config.large_bytes_min(), request.end() + "\r\n".len());
+        let request = self.reader.request();
+        let [len_min, _] = self.conn.server_info.config.large_bytes_min();
+        let len = request.end() + "\r\n".len();
         if len >= len_min {
             self.conn.calls.answered.slow.extend(large_call(request, LargePart::Request, len));
         }
     }
 
-    /// Counts a further part of the latest reply. Before it the output had this length.
-    pub(super) fn note_reply_part(&mut self, len_before: usize) {
-        let (added, calls) = (self.output.len() - len_before, &mut self.conn.calls);
+    /// Counts a further part of the latest reply. It has `added` this many bytes.
+    pub(super) fn note_reply_part(&mut self, added: usize) {
+        let calls = &mut self.conn.calls;
         if let Some((_, len)) = calls.replying.as_mut().and_then(|call| call.large.as_mut()) {
             *len += added;
             let [_, len_min] = self.conn.server_info.config.large_bytes_min();
             let is_large = *len >= len_min;
-            let ended = calls.replying.take_if(|_| self.parts.is_empty());
+            let ended = calls.replying.take_if(|_| !self.writer.is_within_reply());
             calls.answered.slow.extend(ended.filter(|_| is_large).map(|call| *call));
         } else if let Some(len) = calls.reply_lens.last_mut() {
             *len += added;

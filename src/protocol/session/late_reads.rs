@@ -197,7 +197,8 @@ impl LateReads {
                 (mem::take(&mut self.changes).into(), mem::take(&mut self.keys).into())
             });
             let keys = if reads_documents(name) { keys.slice(keys_len..) } else { Bytes::new() };
-            let (earlier, later) = (changes.slice(..changes_len), changes.slice(changes_len..));
+            let earlier = changes.slice(..changes_len);
+            let later = changes.slice(changes_len..);
             let precedes_script = self.last_script > Some(item);
             if keys.is_empty() && later.is_empty() && !precedes_script {
                 continue;

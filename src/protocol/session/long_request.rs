@@ -2,7 +2,7 @@
 //! on, and holds it until the answer comes. Meanwhile the socket holds the client back.
 
 use nodesync_base::types::{Consistency, REQUEST_COPIES};
-use nodesync_commands::table::{Args, Reply};
+use nodesync_commands::table::Reply;
 
 use super::Session;
 use super::work::Work;
@@ -47,19 +47,21 @@ impl Session {
 
     /// Reserves the memory for a [`Work::AwaitMemory`]. False if the request must wait.
     pub fn reserve_request(&mut self) -> bool {
-        let (limits, needed) = (&self.conn.server_info.limits, self.parser.needed());
+        let limits = &self.conn.server_info.limits;
+        let needed = self.reader.announced_len();
         // An estimate may be far too high, so it is capped, and never leads to OOM.
-        let estimate = self.parser.expected(self.words.len()).min(limits.working_memory.max() / 2);
+        let estimate = self.reader.expected_len().min(limits.working_memory.max() / 2);
         let bytes = self.request_memory() + REQUEST_COPIES * estimate.saturating_sub(needed);
         let permit = self.long.permit.get_or_insert_with(|| limits.long_requests.permit());
         if !permit.grow_to(bytes, &limits.working_memory) {
             return false;
         }
-        if calls(Args::new(self.input.unread(), &self.words), "restore") {
+        if calls(self.reader.request(), "restore") {
             permit.release_memory();
         }
-        self.input.reserve(needed.max(estimate));
-        (self.long.admitted_len, self.long.arrived_len) = (self.known_len(), self.arrived_len());
+        self.reader.reserve(needed.max(estimate));
+        self.long.admitted_len = self.known_len();
+        self.long.arrived_len = self.arrived_len();
         true
     }
 
@@ -71,10 +73,10 @@ impl Session {
     /// Runs before the session launches its run, or reads on. Returns work that must come first.
     #[cold]
     pub(super) fn admit_long_request(&mut self) -> Option<Work> {
-        self.input.release();
-        if !self.run.is_empty() {
+        self.reader.release();
+        if !self.runs.current().is_empty() {
             self.long.permit.as_ref()?.launch();
-            self.input.release_consumed();
+            self.reader.release_consumed();
             return None;
         }
         let small_bytes = self.conn.server_info.limits.working_memory.small_bytes();
@@ -82,8 +84,7 @@ impl Session {
             && self.request_memory() > small_bytes;
         if self.long.admitted_len > 0 && (self.long.permit.is_none() || !is_long) {
             // The previous long request is over, and its client may now be silent or wait.
-            self.input.trim();
-            self.words.shrink_to_fit();
+            self.reader.trim();
             self.long = LongRequest::default();
         }
         self.long.is_possible = is_long || self.transaction.is_open();
@@ -129,12 +130,12 @@ impl Session {
     /// cannot refuse a copy.
     fn lacks_memory_for_copies(&self, missing: usize) -> bool {
         let memory = &self.conn.server_info.limits.working_memory;
-        let len = self.parser.needed();
+        let len = self.reader.announced_len();
         if len <= memory.max() / HUGE_PARTS {
             return false;
         }
         let is_eventual = self.conn.profile.consistency == Consistency::Eventual
-            || !self.words.is_empty() && Args::new(self.input.unread(), &self.words).is(0, "with");
+            || self.reader.word_count() > 0 && self.reader.request().is(0, "with");
         let copies = if is_eventual { FURTHER_EVENTUAL_COPIES } else { FURTHER_COPIES };
         // The allocator rounds each copy up.
         missing + copies * (len + len / 8) > memory.free_in_process()
@@ -142,15 +143,15 @@ impl Session {
 
     /// The length of the transaction and of the incomplete request, as far as it is announced.
     fn known_len(&self) -> usize {
-        self.transaction.queued_len() + self.parser.needed()
+        self.transaction.queued_len() + self.reader.announced_len()
     }
 
     fn arrived_len(&self) -> usize {
-        self.transaction.queued_len() + self.input.unread().len()
+        self.transaction.queued_len() + self.reader.len()
     }
 
     fn request_memory(&self) -> usize {
-        let words = self.words.len() + self.transaction.queued().unwrap_or(0);
+        let words = self.reader.word_count() + self.transaction.queued().unwrap_or(0);
         REQUEST_COPIES * self.known_len() + WORD_BYTES * words
     }
 
@@ -158,12 +159,12 @@ impl Session {
     fn drop_request(&mut self, reason: &'static str) {
         self.long.permit = None;
         // A short request after MULTI may be EXEC itself, which must end the transaction.
-        let is_short = self.transaction.is_open() && self.parser.needed() < STEP_BYTES;
+        let is_short = self.transaction.is_open() && self.reader.announced_len() < STEP_BYTES;
         self.transaction.drop_queued(reason);
-        if !is_short && let Some((parsed_len, rest)) = self.parser.rest() {
+        if !is_short && let Some((parsed_len, rest)) = self.reader.rest() {
             self.note_call(None);
             self.consume(parsed_len);
-            self.refused = Some((rest, Reply::error(reason)));
+            self.reader.refuse(rest, Reply::error(reason));
         }
     }
 }
@@ -181,7 +182,8 @@ mod tests {
     fn replies(input: &str, read_len: usize) -> String {
         let server_info = ServerInfo::new(NodeId(1), "1");
         server_info.limits.working_memory.set_max(8 << 20);
-        let (mut session, mut input) = (Session::new(1, Arc::new(server_info)), input.as_bytes());
+        let mut session = Session::new(1, Arc::new(server_info));
+        let mut input = input.as_bytes();
         loop {
             match session.next() {
                 Work::AwaitMemory => session.give_up_request(),

@@ -42,35 +42,37 @@ pub(super) fn encode_messages(items: &mut [Item], conn: &mut ConnState) -> Vec<V
 impl Session {
     /// True if a run should carry the messages of a request of `len` bytes.
     pub(super) fn carries_messages(&self, len: usize, needs_store: bool) -> bool {
-        let has_scripts = self.jobs > 0 || self.runs().any(Run::has_scripts);
+        let has_scripts = self.jobs > 0 || self.runs.iter().any(Run::has_scripts);
         let may_be_overtaken = has_scripts && self.conn.mixes_scripts()
             || self.conn.server_info.config.notifies_keyspace();
         // A message by itself needs no majority.
         may_be_overtaken
-            && (needs_store || self.runs().any(Run::needs_majority))
+            && (needs_store || self.runs.iter().any(Run::needs_majority))
             && self.conn.overlaps_runs()
             && len <= CARRIED_BYTES_MAX
     }
 
-    /// True if the session has yet to send a message, which a carried one would overtake.
-    pub(super) fn owes_message(&self) -> bool {
-        self.runs().any(Run::has_publications)
-    }
-
     /// Lets the run carry the PUBLISH at the front of the input.
     pub(super) fn carry_message(&mut self, len: usize, spec: &'static CommandSpec) -> Taken {
-        let args = Args::new(self.input.unread(), &self.words);
+        let args = self.reader.request();
         let (request, words) = args.to_owned();
         let mut items = vec![Item::Session { spec, request, words, keys_len: 0, has_step: false }];
         let Some(commands) = encode_messages(&mut items, &mut self.conn).pop() else {
             let error = spec.run(args, &mut self.conn, TABLE);
             return self.reply_now(len, Some(spec), error);
         };
-        let (exec, route) = (Exec { watched: Vec::new(), commands: &commands }, self.log_route());
-        if self.owes_message() || !self.run.push_exec(exec, true, route, len, &self.conn) {
+        let exec = Exec { watched: Vec::new(), commands: &commands };
+        let route = self.log_route();
+        if self.runs.owes_message()
+            || !self.runs.current_mut().push_exec(exec, true, route, len, &self.conn)
+        {
             return Taken::NotYet;
         }
-        self.run.note_exec(ExecReply::of_publish(items, len, self.conn.profile.database));
+        self.runs.current_mut().note_exec(ExecReply::of_publish(
+            items,
+            len,
+            self.conn.profile.database,
+        ));
         self.conn.has_carried_message = true;
         self.joined(len, spec);
         self.conn.calls.leave_untimed();
@@ -80,10 +82,15 @@ impl Session {
     /// True if the rest of a run among groups begins with a carried message. All before it has
     /// ended and nothing after it is under way, so it needs no log.
     pub(super) fn is_message_due(&self) -> bool {
-        self.run.messages > 0
+        self.runs.current().messages > 0
             && self.conn.has_groups
-            && matches!(self.run.phase, Phase::Launched | Phase::Rest)
-            && self.run.peek_shape() == Some(ReplyShape::Exec)
-            && self.run.transactions.front().is_some_and(|it| it.is_local && it.pending.is_none())
+            && matches!(self.runs.current().phase, Phase::Launched | Phase::Rest)
+            && self.runs.current().peek_shape() == Some(ReplyShape::Exec)
+            && self
+                .runs
+                .current()
+                .transactions
+                .front()
+                .is_some_and(|it| it.is_local && it.pending.is_none())
     }
 }

@@ -25,6 +25,15 @@
 //! }
 //! ```
 //!
+//! A request passes these parts. Each has private fields, and knows nothing of the session:
+//!
+//! | part | holds |
+//! |---|---|
+//! | `RequestReader` | the received bytes, and the words of the first request |
+//! | `Transaction` | the watched keys, and the commands since MULTI |
+//! | `RunQueue` | the requests that have no reply yet, in batches called runs |
+//! | `ReplyWriter` | the output, and the rest of a long reply |
+//!
 //! Rules:
 //! - Replies leave in the order of the requests. Successive commands with the same route share a
 //!   run, with the requests between them that need no store (PING, MULTI, a wrong argument). A
@@ -52,8 +61,11 @@ mod pushes;
 mod redirect;
 pub(super) mod remote;
 mod reply_sizes;
+mod reply_writer;
+mod request_reader;
 mod requests;
 mod run;
+mod run_queue;
 mod scripts;
 mod sentinel_port;
 mod slow_calls;
@@ -65,64 +77,45 @@ pub(super) mod work;
 pub use reply_sizes::ValueSize;
 pub use run::LONG_BATCH_BYTES;
 
-use std::collections::VecDeque;
 use std::sync::Arc;
-use std::time::Duration;
 
 use nodesync_base::types::groups::SlotSet;
 use nodesync_base::types::{Level, NodeId, Outcome, Rejected, UnixTime, Value};
 use nodesync_commands::Command;
-use nodesync_commands::table::{Args, Reply, ReplyShape, Span};
+use nodesync_commands::table::{Reply, ReplyShape};
 
 use crate::admission::too_long;
-use crate::command::{self, Question};
+use crate::command::Question;
 use crate::connection::state::{ConnState, Profile};
 use crate::connection::topics::Listening;
 use crate::connection::tracking::{RunKeys, Tracking};
 use crate::framing::Protocol;
-use crate::framing::inline::Inline;
-use crate::framing::input::{InputBuffer, KEEP_BYTES};
-use crate::framing::line::{BadLine, Lines};
+use crate::framing::input::KEEP_BYTES;
 use crate::framing::output::Output;
-use crate::framing::parts::Parts;
-use crate::framing::resp::{BadRequest, Parser, Rest, TooLong};
+use crate::framing::resp::{Rest, TooLong};
 use crate::server::info::{Limits, ServerInfo};
 use crate::session::exec_reply::ExecReply;
-use crate::session::first_lines::{FirstLines, Speaker};
 use crate::session::long_request::LongRequest;
-use crate::session::run::{Phase, Run};
+use crate::session::reply_writer::ReplyWriter;
+use crate::session::request_reader::{BadFrame, RequestReader};
+use crate::session::run::Phase;
+use crate::session::run_queue::RunQueue;
 use crate::session::transaction::Transaction;
 use crate::session::work::Work;
 
 /// One client connection. The module's text shows the loop that drives it.
 pub struct Session {
     conn: ConnState,
-    input: InputBuffer,
-    /// The words of the first request in the input.
-    words: Vec<Span>,
-    parser: Parser,
+    reader: RequestReader,
     long: LongRequest,
-    /// The rest of a refused request, and the reply to it.
-    refused: Option<(Rest, Reply)>,
-    lines: Lines,
-    first_lines: FirstLines,
-    /// How long to wait for more of the first lines, while their sender is not known.
-    awaits_lines: Option<Duration>,
     /// True once the client has sent a line that no health check sends.
     is_by_hand: bool,
-    inline: Inline,
-    /// The oldest run. Within `next_ahead` it is the newest one.
-    run: Run,
-    /// The other runs, oldest first. Only the last one may be open.
-    others: VecDeque<Run>,
-    /// Within `next_ahead`: the expected length of their replies. Otherwise 0.
-    other_reply_bytes: u64,
-    value_size: Option<ValueSize>,
+    runs: RunQueue,
     transaction: Transaction,
     index_check: Option<Box<index_check::IndexCheck>>,
     audited: audit::AuditedRequest,
     in_progress: InProgress,
-    /// The results of writes whose replies wait for room in the output, or for `question`.
+    /// The results of writes whose replies wait for space in the output, or for `question`.
     unreplied: Option<WriteResults>,
     /// The question to the node whose answer the next reply needs.
     question: Option<(Question, ReplyShape)>,
@@ -130,25 +123,15 @@ pub struct Session {
     asking: Option<Box<ExecReply>>,
     /// The leader, which the line protocol names in its reply to a SET within a job.
     leader: Option<NodeId>,
-    /// The rest of a reply that had no room in the output.
-    parts: Parts,
-    output: Output,
-    /// The number of output bytes that the client does not read, see [`Session::buffer_unread`].
-    unread: usize,
-    /// From this many other bytes on, the output is full.
-    output_room: usize,
-    /// See [`Session::held_revision`].
-    held_revision: u64,
+    writer: ReplyWriter,
     /// The number of its jobs so far.
     jobs: u64,
     /// The number of commands up to the latest forwarded eventual write, if more had arrived.
     forwarded_stamp_end: Option<u64>,
     /// The number of replaced tracking options that the node keeps for its requests in flight.
     former_trackings: usize,
-    /// True while the front end holds the memory of replies that wait for room in the output.
+    /// True while the front end holds the memory of replies that wait for space in the output.
     owes_flush: bool,
-    /// True once the client sends no more.
-    input_has_ended: bool,
     /// True if a request in the input has waited for the feature level in vain. The others that
     /// have come with it do not wait again.
     is_level_overdue: bool,
@@ -178,21 +161,6 @@ struct WriteResults {
     by: Option<NodeId>,
 }
 
-/// Why the bytes at the front of the input are not a valid request.
-enum BadFrame {
-    /// The connection ends after this reply, if there is one.
-    Last(Option<Reply>),
-    /// The request has this word, which is too long. The connection continues after it.
-    TooLong(TooLong),
-    /// A line of this length has unbalanced quotes. A person has mistyped, and goes on.
-    Unbalanced(usize),
-}
-
-/// The reply to bytes that cannot be understood.
-fn broken(text: impl std::fmt::Display) -> Reply {
-    Reply::error(format!("ERR Protocol error: {text}"))
-}
-
 /// What happened to the first request in the input.
 enum Taken {
     /// The request is answered, or has joined the run.
@@ -209,22 +177,12 @@ impl Session {
     /// A new connection. `id` is its number on this node, which CLIENT ID returns.
     pub fn new(id: u64, server_info: Arc<ServerInfo>) -> Session {
         Session {
-            output_room: server_info.limits.output_bytes_max,
+            writer: ReplyWriter::new(server_info.limits.output_bytes_max),
             conn: ConnState::new(id, server_info),
-            input: InputBuffer::default(),
-            words: Vec::new(),
-            parser: Parser::default(),
+            reader: RequestReader::default(),
             long: LongRequest::default(),
-            refused: None,
-            lines: Lines::default(),
-            first_lines: FirstLines::default(),
-            awaits_lines: None,
             is_by_hand: false,
-            inline: Inline::default(),
-            run: Run::default(),
-            others: VecDeque::new(),
-            other_reply_bytes: 0,
-            value_size: None,
+            runs: RunQueue::default(),
             transaction: Transaction::default(),
             index_check: None,
             audited: audit::AuditedRequest::default(),
@@ -233,15 +191,10 @@ impl Session {
             question: None,
             asking: None,
             leader: None,
-            parts: Parts::avoiding_disk(),
-            output: Output::default(),
-            unread: 0,
-            held_revision: 0,
             jobs: 0,
             forwarded_stamp_end: None,
             former_trackings: 0,
             owes_flush: false,
-            input_has_ended: false,
             is_level_overdue: false,
         }
     }
@@ -251,14 +204,8 @@ impl Session {
     /// afterwards.
     pub fn space(&mut self) -> &mut [u8] {
         self.save_requests();
-        self.output.shrink_to(KEEP_BYTES);
-        if self.words.is_empty() {
-            self.words.shrink_to(KEEP_BYTES / size_of::<Span>());
-        }
-        self.input.space(match self.conn.profile.protocol {
-            Protocol::Undecided => self.first_lines.needed(),
-            _ => self.parser.needed(),
-        })
+        self.writer.output().shrink_to(KEEP_BYTES);
+        self.reader.space(self.conn.profile.protocol)
     }
 
     /// Adds the first `len` bytes of the space to the input.
@@ -266,23 +213,23 @@ impl Session {
     /// # Panics
     /// If the space was shorter.
     pub fn filled(&mut self, len: usize) {
-        self.input.filled(len);
+        self.reader.filled(len);
     }
 
     /// The number of received bytes that no request has consumed yet.
     pub fn input_len(&self) -> usize {
-        self.input.unread().len()
+        self.reader.len()
     }
 
     /// Frees the received bytes. The session closes after the runs that are under way.
     pub fn drop_input(&mut self) {
-        (self.input, self.words) = (InputBuffer::default(), Vec::new());
+        self.reader.free();
         self.close();
     }
 
     /// Notes that the node has no memory for more of the first lines, after `WaitFor`.
     pub fn stop_reading_ahead(&mut self) {
-        self.first_lines.is_cut_short = true;
+        self.reader.stop_reading_ahead();
     }
 
     /// Notes that the client sends no more. Call it when its bytes have ended and `next` has
@@ -291,18 +238,15 @@ impl Session {
     /// `next` until it returns `Close`.
     pub fn end_input(&mut self) -> bool {
         let is_undecided = self.conn.profile.protocol == Protocol::Undecided;
-        if is_undecided && !self.input.unread().is_empty() {
+        if is_undecided && !self.reader.is_empty() {
             self.conn.set_protocol(Protocol::Line);
         }
         let is_line = self.conn.profile.protocol == Protocol::Line;
-        if !is_line || self.input_has_ended || self.input.unread().is_empty() {
+        if !is_line || self.reader.has_ended() || self.reader.is_empty() {
             return false;
         }
         self.save_requests();
-        let Some(end) = self.input.space(0).first_mut() else { return false };
-        (*end, self.input_has_ended) = (b'\n', true);
-        self.input.filled(1);
-        true
+        self.reader.end_last_line()
     }
 
     /// The next work for the driver. Call it until it returns `Wait` or `Close`.
@@ -311,12 +255,10 @@ impl Session {
         if self.in_progress != InProgress::Nothing {
             return Work::Wait;
         }
-        self.unread = self.unread.min(self.output.len());
+        self.writer.note_sent();
         if self.has_waiting_replies() {
-            let (bytes_max, len) = (self.output_max(), self.output.len());
-            self.parts.write_on(&mut self.output, bytes_max);
-            self.note_reply_part(len);
-            self.update_output_room();
+            let added = self.writer.continue_reply();
+            self.note_reply_part(added);
             if let Some(results) = self.unreplied.take() {
                 self.write_replies(results);
             }
@@ -331,7 +273,7 @@ impl Session {
             return Work::Ask(question);
         }
         self.settle();
-        if !self.others.is_empty() && self.run.is_empty() {
+        if self.runs.has_others() && self.runs.current().is_empty() {
             self.advance();
             return self.next();
         }
@@ -346,25 +288,25 @@ impl Session {
                 return Work::Pause(pause);
             }
             // After QUIT or a protocol error: answer the earlier requests, and drop the later ones.
-            if self.run.is_empty() && self.conn.closing {
-                self.input.clear();
+            if self.runs.current().is_empty() && self.conn.closing {
+                self.reader.clear();
                 return Work::Close;
             }
             // Back pressure: make no more output before the client has read some of it.
-            if self.is_output_full() {
+            if self.writer.is_full() {
                 return Work::Flush;
             }
             // The run was launched ahead, or only a part of it has been answered.
-            if self.run.phase != Phase::Open {
+            if self.runs.current().phase != Phase::Open {
                 return self.launch();
             }
             // Without pipelines, every other call finds no bytes.
-            if self.input.unread().is_empty() && self.refused.is_none() {
+            if self.reader.is_empty() && !self.reader.is_skipping() {
                 return self.launch();
             }
             match self.take_request() {
                 // A request that has joined the run has changed nothing that is checked above.
-                Taken::Done if self.run.has_commands() && self.input.unread().is_empty() => {
+                Taken::Done if self.runs.current().has_commands() && self.reader.is_empty() => {
                     return self.launch();
                 }
                 Taken::Done => {}
@@ -387,12 +329,12 @@ impl Session {
 
     /// The output, which the driver writes to the client.
     pub fn output(&mut self) -> &mut Output {
-        &mut self.output
+        self.writer.output()
     }
 
     /// The number of output bytes since the last write, or since [`Session::buffer_unread`].
     pub fn new_output(&self) -> usize {
-        self.output.len() - self.unread.min(self.output.len())
+        self.writer.new_len()
     }
 
     /// Continues although the client does not read. Some clients send a whole pipeline before they
@@ -400,10 +342,11 @@ impl Session {
     /// `bytes_max` and no reply is partly written, the session ends with an error, and this returns
     /// true.
     pub fn buffer_unread(&mut self, bytes_max: usize) -> bool {
-        self.unread = self.output.len();
-        let is_between = !self.owes_replies() && self.parts.is_empty() && self.question.is_none();
+        let unread = self.writer.keep_unread();
+        let is_between =
+            !self.runs.owes_replies() && !self.writer.is_within_reply() && self.question.is_none();
         let may_end = is_between && self.in_progress == InProgress::Nothing && !self.conn.closing;
-        let ends = self.unread >= bytes_max && may_end;
+        let ends = unread >= bytes_max && may_end;
         if ends {
             self.end_with(Some(Reply::error(format!(
                 "ERR {bytes_max} bytes of replies are not read: read while you send. This command \
@@ -425,31 +368,31 @@ impl Session {
 
     /// The keys of the current run, as far as the client's tracking needs them.
     pub fn run_keys(&self) -> &RunKeys {
-        &self.run.keys
+        &self.runs.current().keys
     }
 
     /// The memory of this session, without the values that it shares with the store.
     pub fn own_bytes(&self) -> usize {
         let outcomes = self.unreplied.as_ref().map_or(&[][..], |held| held.outcomes.as_slice());
-        let words = self.words.capacity() * size_of::<Span>();
-        let replies = self.parts.own_bytes() + self.output.own_bytes() + size_of_val(outcomes);
-        let commands =
-            self.run.own_bytes() + self.transaction.own_bytes() + self.conn.calls.own_bytes();
+
+        let replies = self.writer.own_bytes() + size_of_val(outcomes);
+        let commands = self.runs.current().own_bytes()
+            + self.transaction.own_bytes()
+            + self.conn.calls.own_bytes();
         let topics = self.conn.topics.own_bytes() + self.conn.caching.own_bytes();
-        self.input.capacity() + words + commands + replies + topics + self.later_bytes()
+        self.reader.own_bytes() + commands + replies + topics + self.runs.later_bytes()
     }
 
     /// Increases whenever the session begins to share values with the store. While it stays the
     /// same, the shared values can only become fewer, so the node need not visit them again.
     pub fn held_revision(&self) -> u64 {
-        self.held_revision
+        self.writer.held_revision()
     }
 
     /// Calls a function for each shared value in the output. The store may have replaced these
     /// values since.
     pub fn for_each_held(&self, mut visit: impl FnMut(&Value)) {
-        self.output.shares().for_each(&mut visit);
-        self.parts.for_each_share(&mut visit);
+        self.writer.for_each_share(&mut visit);
         let outcomes = self.unreplied.as_ref().map_or(&[][..], |held| held.outcomes.as_slice());
         outcomes.iter().for_each(|outcome| outcome.for_each_value(&mut visit));
         let replies = self.unreplied.as_ref().map_or(&[][..], |held| held.replies.as_slice());
@@ -464,7 +407,8 @@ impl Session {
     /// Sets the cluster's feature level, which limits the commands that the log takes.
     /// `is_awaited`: the cluster is new and waits for its first level.
     pub fn set_level(&mut self, level: Level, is_awaited: bool) {
-        (self.conn.level, self.conn.awaits_level) = (level, is_awaited);
+        self.conn.level = level;
+        self.conn.awaits_level = is_awaited;
     }
 
     /// Sets whether databases other than 0 have keys, below the feature level that allows them.
@@ -475,6 +419,11 @@ impl Session {
     /// Sets whether the cluster follows a source, as far as the node knows.
     pub fn set_is_following(&mut self, is_following: bool) {
         self.conn.is_following = is_following;
+    }
+
+    /// Lets the session look up the sizes of values. Without that, all replies count as short.
+    pub fn set_sizes(&mut self, value_size: ValueSize) {
+        self.runs.set_sizes(value_size);
     }
 
     /// Sets whether the node is a standby.
@@ -535,84 +484,75 @@ impl Session {
 
     /// The number of commands in the run that the driver has taken.
     pub fn commands_under_way(&self) -> usize {
-        self.run.end().saturating_sub(self.run.answered())
+        self.runs.current().end().saturating_sub(self.runs.current().answered())
     }
 
     /// The encoded commands of the [`Work::Write`] that the driver has taken. Empty if they were
     /// too long to copy.
     pub fn writes_under_way(&self) -> &[u8] {
-        self.run.unanswered()
+        self.runs.current().unanswered()
     }
 
     /// The encoded commands of the [`Work::Read`] or [`Work::ReadLocal`] that the driver has taken.
     pub fn reads_under_way(&self) -> &[u8] {
-        self.run.unanswered()
+        self.runs.current().unanswered()
     }
 
     /// Those reads, also one that stays out of the log. TYPE has the form that needs no value.
     pub fn next_reads(&self) -> impl Iterator<Item = Command<'_>> {
-        self.run.unlogged().into_iter().chain(self.run.reads())
+        self.runs.current().unlogged().into_iter().chain(self.runs.current().reads())
     }
 
     /// The same reads, also one that stays out of the log, encoded for another group.
     pub fn reads_for_other_group(&self) -> Vec<u8> {
-        self.run.for_other_group()
+        self.runs.current().for_other_group()
     }
 
     /// The command of the [`Work::Read`] or [`Work::ReadLocal`] that the driver has taken, if it
     /// reads the whole store. Such a command has a run of its own.
     pub fn unlogged_read_under_way(&self) -> Option<Command<'_>> {
-        self.run.unlogged()
-    }
-
-    fn is_output_full(&self) -> bool {
-        self.new_output() >= self.output_room
-    }
-
-    /// From this length on, the output must be written first.
-    fn output_max(&self) -> usize {
-        self.unread.saturating_add(self.conn.server_info.limits.output_bytes_max)
+        self.runs.current().unlogged()
     }
 
     /// Gives the run to the driver. Without a run, the driver waits for more bytes.
     fn launch(&mut self) -> Work {
-        if (self.long.is_possible || self.input.is_large())
+        if (self.long.is_possible || self.reader.is_large())
             && let Some(work) = self.admit_long_request()
         {
             return work;
         }
-        if self.run.is_empty() {
-            if let Some(pause) = self.awaits_lines.take() {
+        if self.runs.current().is_empty() {
+            if let Some(pause) = self.reader.take_pause() {
                 return Work::WaitFor(pause);
             }
             self.is_level_overdue = false;
-            return if self.input_has_ended { Work::Close } else { Work::Wait };
+            return if self.reader.has_ended() { Work::Close } else { Work::Wait };
         }
         self.in_progress = InProgress::Run;
-        if self.run.phase == Phase::Ahead {
-            self.run.phase = Phase::Launched;
+        if self.runs.current().phase == Phase::Ahead {
+            self.runs.current_mut().phase = Phase::Launched;
             return Work::Resume;
         }
         // The line protocol repeats the key of a SET in its reply, so the run must keep its
         // commands.
         let keep = self.conn.profile.protocol == Protocol::Line;
-        self.run.launch(keep, self.conn.clock)
+        self.runs.current_mut().launch(keep, self.conn.clock)
     }
 
     /// Takes the first request in the input.
     fn take_request(&mut self) -> Taken {
-        if self.refused.is_some() {
+        if self.reader.is_skipping() {
             return self.drop_refused();
         }
-        let is_mixed = self.run.is_mixed() || !self.others.is_empty();
-        if is_mixed && (self.run.is_closed() || self.expects_long_replies()) {
+        let is_mixed = self.runs.current().is_mixed() || self.runs.has_others();
+        if is_mixed && (self.runs.current().is_closed() || self.runs.expects_long_replies()) {
             return Taken::NotYet;
         }
-        let len = match self.frame() {
+        let len = match self.reader.frame(&mut self.conn) {
             Ok(Some(len)) => len,
             Ok(None) => return Taken::NotYet,
             // Replies keep the order of the requests. That includes the reply to a protocol error.
-            Err(_) if self.owes_replies() => return Taken::NotYet,
+            Err(_) if self.runs.owes_replies() => return Taken::NotYet,
             Err(BadFrame::TooLong(word)) => return self.refuse_long(word),
             Err(BadFrame::Unbalanced(len)) => {
                 let text = "ERR unbalanced quotes: close the quote, and put a blank after it";
@@ -620,7 +560,7 @@ impl Session {
             }
             Err(BadFrame::Last(reply)) => return self.end_with(reply),
         };
-        if self.words.is_empty() {
+        if self.reader.word_count() == 0 {
             self.consume(len);
             return Taken::Done;
         }
@@ -647,71 +587,24 @@ impl Session {
     /// Refuses the first request in the input because of this word. The reply follows once the rest
     /// of the request has come.
     fn refuse_long(&mut self, word: TooLong) -> Taken {
-        let reply = too_long(Args::new(self.input.unread(), &self.words), word, self.limits());
+        let reply = too_long(self.reader.request(), word, self.limits());
         self.transaction.spoil();
         self.note_call(None);
         self.consume(word.at);
-        self.refused = Some((Rest::new(word), reply));
+        self.reader.refuse(Rest::new(word), reply);
         Taken::Done
     }
 
     /// Drops the part of a refused request that has come. At its end, sends the reply.
     fn drop_refused(&mut self) -> Taken {
-        let Some((mut rest, reply)) = self.refused.take() else { return Taken::Done };
-        match rest.poll(self.input.unread()) {
-            Err(text) => return self.end_with(Some(broken(text))),
-            Ok(len) => self.input.consume(len),
-        }
-        if !rest.is_over() {
-            self.refused = Some((rest, reply));
-            return Taken::NotYet;
-        }
-        self.put(ReplyShape::Plain, reply);
-        Taken::Done
-    }
-
-    /// Finds the first request in the input. Returns its length if it is complete, with its words
-    /// in `words`.
-    fn frame(&mut self) -> Result<Option<usize>, BadFrame> {
-        let unread = self.input.unread();
-        // The first byte that is not a line break decides the protocol of the connection.
-        if self.conn.profile.protocol == Protocol::Undecided {
-            match unread {
-                [] => return Ok(None),
-                [b'\r' | b'\n', ..] => return Ok(Some(1)),
-                [b'*', ..] => self.conn.set_protocol(Protocol::Resp2),
-                _ => match self.first_lines.speaker(unread, &self.conn) {
-                    Speaker::Lines => self.conn.set_protocol(Protocol::Line),
-                    Speaker::Redis => self.conn.set_protocol(Protocol::Resp2),
-                    Speaker::Incomplete => return Ok(None),
-                    Speaker::Unclear(pause) => {
-                        self.awaits_lines = Some(pause);
-                        return Ok(None);
-                    }
-                },
+        match self.reader.skip_refused() {
+            Ok(Some(reply)) => {
+                self.put(ReplyShape::Plain, reply);
+                Taken::Done
             }
+            Ok(None) => Taken::NotYet,
+            Err(last_reply) => self.end_with(Some(last_reply)),
         }
-        if self.conn.profile.protocol == Protocol::Line {
-            let bytes_max = self.conn.server_info.limits.line_bytes_max;
-            let unread = self.input.unread_mut();
-            let line = self.lines.poll(unread, &mut self.words, bytes_max, command::tail_of);
-            return line.map_err(|bad| match bad {
-                BadLine::TooLong => BadFrame::Last(Some(broken("too big inline request"))),
-                BadLine::Http => BadFrame::Last(None),
-                BadLine::Unbalanced(len) => BadFrame::Unbalanced(len),
-            });
-        }
-        let is_inline = !matches!(unread, [] | [b'*' | b'\r' | b'\n', ..]);
-        if is_inline && self.parser.is_fresh() {
-            let bytes_max = self.conn.server_info.limits.line_bytes_max;
-            let found = self.inline.poll(self.input.unread_mut(), &mut self.words, bytes_max);
-            return found.map_err(|text| BadFrame::Last(Some(broken(text))));
-        }
-        let bounds = self.conn.bounds();
-        self.parser.poll(unread, &mut self.words, &bounds).map_err(|bad| match bad {
-            BadRequest::Broken(text) => BadFrame::Last(Some(broken(text))),
-            BadRequest::TooLong(word) => BadFrame::TooLong(word),
-        })
     }
 
     /// True if the rights of the client's user have changed since its latest command.
@@ -724,17 +617,8 @@ impl Session {
     /// Removes the first request from the input.
     #[inline(always)]
     fn consume(&mut self, len: usize) {
-        match self.conn.profile.protocol {
-            Protocol::Undecided => {}
-            Protocol::Line => self.lines.reset(self.input.unread_mut()),
-            Protocol::Resp2 | Protocol::Resp3 => {
-                self.parser.reset();
-                self.inline.reset(self.input.unread_mut());
-            }
-        }
-        self.input.consume(len);
+        self.reader.consume(len, self.conn.profile.protocol);
         self.conn.calls.consume(len);
-        self.words.clear();
     }
 
     /// Writes the reply to the next call, and counts it.
@@ -765,14 +649,6 @@ impl Session {
         if !self.conn.wants_reply() && !is_message {
             return 0;
         }
-        let bytes_max = self.output_max();
-        let protocol = self.conn.profile.protocol;
-        let (shares, len) = (self.output.shares_added(), self.output.len());
-        self.parts.begin(&mut self.output, protocol, (shape, reply), bytes_max);
-        if !self.parts.is_empty() || self.output.shares_added() != shares {
-            self.update_output_room();
-            self.held_revision += 1;
-        }
-        self.output.len() - len
+        self.writer.begin_reply(self.conn.profile.protocol, shape, reply)
     }
 }

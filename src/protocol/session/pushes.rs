@@ -64,17 +64,17 @@ impl Session {
     /// Sends a message to the client. False if it has to wait: then try again once more replies are
     /// written.
     pub fn push(&mut self, push: &Push) -> bool {
-        if !self.parts.is_empty() || self.unreplied.is_some() && self.is_output_full() {
+        if self.writer.is_within_reply() || self.unreplied.is_some() && self.writer.is_full() {
             return false;
         }
         // Later runs see the change, so the message also leaves a connection that is never idle.
         if let Some(at) = self.last_run_before(push) {
-            if self.run_at(at).own_bytes() < self.limits().push_bytes_max {
-                self.run_at_mut(at).defer(Deferred::push(push));
+            if self.runs.at(at).own_bytes() < self.limits().push_bytes_max {
+                self.runs.at_mut(at).defer(Deferred::push(push));
                 return true;
             }
             // Without memory it may precede the reply to its write, but never the old value.
-            if self.runs().any(|run| self.may_be_cached(run)) {
+            if self.runs.iter().any(|run| self.may_be_cached(run)) {
                 return false;
             }
         }
@@ -89,7 +89,7 @@ impl Session {
         }
         let may_be_own = push.entry.is_some() && self.conn.caching.tracking.is_some();
         (0..=self.later_runs()).rev().find(|at| {
-            let run = self.run_at(*at);
+            let run = self.runs.at(*at);
             let is_writing = run.phase != Phase::Open && run.writes_end() > 0;
             may_be_own && is_writing || self.may_be_cached(run)
         })
@@ -108,7 +108,7 @@ impl Session {
     pub fn is_before_requests(&self) -> bool {
         // A transaction that has subscribed confirms that before the first message.
         let is_between = self.question.is_none() && self.asking.is_none() && !self.conn.closing;
-        is_between && (self.input_len() > 0 || self.owes_replies())
+        is_between && (self.input_len() > 0 || self.runs.owes_replies())
     }
 
     /// Like [`Session::push`]. If the message waits for a long reply, further requests wait too.
@@ -121,30 +121,37 @@ impl Session {
     /// True if the oldest run has one command, and the session has taken no request after it.
     pub fn owes_one_reply(&self) -> bool {
         self.commands_under_way() <= 1
-            && self.others.is_empty()
-            && self.run.deferred.iter().all(|(_, it)| matches!(it.action, Action::Push(_)))
+            && !self.runs.has_others()
+            && self
+                .runs
+                .current()
+                .deferred
+                .iter()
+                .all(|(_, it)| matches!(it.action, Action::Push(_)))
     }
 
     /// Moves the deferred invalidations to their places, before the oldest run takes its answer.
     /// The entries in `own` may hold writes of that run. Earlier ones precede all its replies, and
     /// later ones stay deferred. `reads_anew`: the run has yet to track and read its keys.
     pub fn place_invalidations(&mut self, own: Range<Index>, reads_anew: bool) {
-        if !self.parts.is_empty() {
+        if self.writer.is_within_reply() {
             return;
         }
-        let is_oldest_cached = !reads_anew && self.may_be_cached(&self.run);
+        let is_oldest_cached = !reads_anew && self.may_be_cached(self.runs.current());
         let mut is_later_cached = false;
         let mut writes = None;
         let mut placed = Vec::new();
         for at in 0..=self.later_runs() {
-            is_later_cached |= at > 0 && self.may_be_cached(self.run_at(at));
-            let mut deferred = mem::take(&mut self.run_at_mut(at).deferred);
+            is_later_cached |= at > 0 && self.may_be_cached(self.runs.at(at));
+            let mut deferred = mem::take(&mut self.runs.at_mut(at).deferred);
             deferred.retain_mut(|(_, it)| {
                 let Action::Push(push) = &mut it.action else { return true };
                 // Without its entry, neither this invalidation nor its copy moves again.
                 let Some(entry) = push.entry.take_if(|entry| *entry < own.end) else { return true };
                 let position = if own.contains(&entry) {
-                    writes.get_or_insert_with(|| FirstWrites::of(&self.run)).position_of(push)
+                    writes
+                        .get_or_insert_with(|| FirstWrites::of(self.runs.current()))
+                        .position_of(push)
                 } else {
                     None
                 };
@@ -153,24 +160,22 @@ impl Session {
                     None => self.put_push(push),
                 }
                 // The original stays as the repetition after the replies that may be cached.
-                is_later_cached || is_oldest_cached && position != Some(self.run.len())
+                is_later_cached || is_oldest_cached && position != Some(self.runs.current().len())
             });
-            self.run_at_mut(at).deferred = deferred;
+            self.runs.at_mut(at).deferred = deferred;
         }
         if !placed.is_empty() {
             // The sort is stable, so an invalidation precedes the PING that follows its write.
-            placed.extend(mem::take(&mut self.run.deferred));
+            placed.extend(mem::take(&mut self.runs.current_mut().deferred));
             placed.sort_by_key(|(position, _)| *position);
-            self.run.deferred = placed.into();
+            self.runs.current_mut().deferred = placed.into();
         }
     }
 
     /// Writes a message now.
     pub(super) fn put_push(&mut self, push: &Push) {
         if !push.is_invalidation() || self.conn.hears_of_changes() {
-            let shares = self.output.shares_added();
-            self.output.put_value(push.encoded(self.conn.profile.protocol));
-            self.held_revision += u64::from(self.output.shares_added() != shares);
+            self.writer.put_push(push.encoded(self.conn.profile.protocol));
         }
     }
 }

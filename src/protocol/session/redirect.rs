@@ -1,7 +1,7 @@
 //! MOVED, by which a slot-aware client learns that slots have moved. No other client gets it.
 
 use nodesync_base::types::groups::key_slot;
-use nodesync_commands::table::{Args, ReplyShape};
+use nodesync_commands::table::ReplyShape;
 
 use super::{Session, Taken};
 use crate::admission::{Call, admit};
@@ -13,12 +13,13 @@ impl Session {
     #[cold]
     pub(super) fn moved_slot(&self) -> Option<u16> {
         // A transaction and its watches belong to this connection.
-        let is_bound = self.transaction.is_open() || self.watches();
+        let is_bound = self.transaction.is_open()
+            || self.transaction.watches()
+            || self.runs.has_watch(self.transaction.epoch());
         if is_bound || !self.conn.profile.is_slot_aware() {
             return None;
         }
-        let Call { spec, args, .. } =
-            admit(&self.conn, Args::new(self.input.unread(), &self.words)).ok()?;
+        let Call { spec, args, .. } = admit(&self.conn, self.reader.request()).ok()?;
         // Every node has all shard channels.
         if spec.names_channels() || spec.name == "watch" {
             return None;

@@ -2,7 +2,7 @@
 //! thread if they are cold.
 
 use nodesync_base::codec::byte_form;
-use nodesync_base::types::{RemoteReply, ReplyId};
+use nodesync_base::types::ReplyId;
 use nodesync_commands::table::{PortableShape, ReplyShape};
 
 use super::exec_reply::Item;
@@ -27,12 +27,12 @@ byte_form!(enum Rendering { 0 AtCaller, 1 Whole(shape), 2 Queued(shapes) });
 impl Session {
     /// The renderings of the commands under way that have no reply yet.
     pub fn renderings(&self) -> impl Iterator<Item = Rendering> {
-        let mut transactions = self.run.transactions.iter();
+        let mut transactions = self.runs.current().transactions.iter();
         let queued = |item: &Item| match item {
             Item::Store(_, shape) => Some(PortableShape::of(*shape)),
             _ => None,
         };
-        self.run.unanswered_shapes().iter().map(move |shape| match *shape {
+        self.runs.current().unanswered_shapes().iter().map(move |shape| match *shape {
             // On a line, the item of a list has other bytes than a whole reply.
             ReplyShape::Exec if self.conn.profile.protocol != Protocol::Line => {
                 let items = transactions.next().map_or(&[][..], |reply| reply.items());
@@ -46,15 +46,14 @@ impl Session {
     /// positions of its piggybacked commands. If there are any, a write may end before one of them.
     pub fn note_forwarded(&mut self) -> Vec<usize> {
         // A script in another group returns its messages to this node.
-        self.conn.has_direct_message |= self.run.has_scripts();
-        self.run.note_forwarded()
+        self.conn.has_direct_message |= self.runs.current().has_scripts();
+        self.runs.current_mut().note_forwarded()
     }
 
     /// The remote reply whose next window the session needs after a
     /// [`Work::Flush`](crate::Work::Flush). It then waits for [`Session::finish_window`].
     pub fn await_window(&mut self) -> Option<ReplyId> {
-        // Flow control: the client must take one window before the next one travels.
-        let id = self.parts.remote().filter(|_| self.new_output() == 0).map(RemoteReply::id)?;
+        let id = self.writer.awaited_remote()?;
         self.in_progress = InProgress::Ask(ReplyShape::Plain);
         Some(id)
     }
@@ -62,20 +61,15 @@ impl Session {
     /// Takes the next window of the remote reply, or `None` after the last one.
     pub fn finish_window(&mut self, window: Option<&[u8]>) {
         self.in_progress = InProgress::Nothing;
-        let len = self.output.len();
-        match window {
-            Some(window) => self.output.extend_from_slice(window),
-            None => self.parts.end_remote(),
-        }
-        self.note_reply_part(len);
-        self.update_output_room();
+        self.writer.put_remote_window(window);
+        self.note_reply_part(window.map_or(0, <[u8]>::len));
     }
 
     /// The cold reply whose next window the session needs after a
     /// [`Work::Flush`](crate::Work::Flush). It then waits for
     /// [`Session::finish_cold_window`].
     pub fn await_cold_window(&mut self) -> Option<Box<ColdReply>> {
-        let reply = if self.new_output() == 0 { self.parts.take_cold()? } else { return None };
+        let reply = self.writer.take_cold()?;
         self.in_progress = InProgress::Ask(ReplyShape::Plain);
         Some(reply)
     }
@@ -84,16 +78,7 @@ impl Session {
     pub fn finish_cold_window(&mut self, mut reply: Box<ColdReply>) {
         self.in_progress = InProgress::Nothing;
         reply.take_errors().into_iter().for_each(|code| self.conn.calls.count_error(code));
-        let len = self.output.len();
-        self.parts.return_cold(reply, &mut self.output);
-        self.note_reply_part(len);
-        self.held_revision += 1;
-        self.update_output_room();
-    }
-
-    /// Lets the output count as full during such a reply, so that no later reply overtakes it.
-    pub(super) fn update_output_room(&mut self) {
-        self.output_room =
-            if self.parts.awaits_window() { 0 } else { self.limits().output_bytes_max };
+        let added = self.writer.return_cold(reply);
+        self.note_reply_part(added);
     }
 }

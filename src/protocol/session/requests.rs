@@ -60,7 +60,8 @@ pub(super) fn for_each_request(
     protocol: Protocol,
     mut visit: impl FnMut(Args<'_>),
 ) {
-    let (mut spans, mut copy) = (Vec::new(), Vec::new());
+    let mut spans = Vec::new();
+    let mut copy = Vec::new();
     while let Some(first) = bytes.first() {
         spans.clear();
         let is_resp = matches!(protocol, Protocol::Resp2 | Protocol::Resp3);

@@ -344,7 +344,8 @@ impl Run {
         let writes_end = self.writes_end;
         let has_joined = self.push(&parsed, route, len, conn);
         if has_joined && only_publishes {
-            (self.writes_end, self.messages) = (writes_end, self.messages + 1);
+            self.writes_end = writes_end;
+            self.messages = self.messages + 1;
         }
         has_joined
     }
@@ -511,7 +512,7 @@ impl Run {
     /// The commands as one write batch. With `keep`, the run can still read them afterwards.
     fn batch(&mut self, keep: bool) -> Bytes {
         // Copy a small batch: then the log holds exactly its bytes, and the next run reuses the
-        // buffer. Give a large buffer away, and a long one that has no spare room.
+        // buffer. Give a large buffer away, and a long one that has no spare capacity.
         let len = self.encoded.len();
         if keep || len < LONG_BATCH_BYTES {
             return Bytes::copy_from_slice(&self.encoded);
@@ -630,13 +631,20 @@ impl Run {
             self.reset();
             return true;
         }
-        (self.phase, self.at, self.answered, self.section) = (Phase::Open, 0, 0, None);
-        (self.writes_end, self.may_take_long, self.unlogged) = (0, false, None);
+        self.phase = Phase::Open;
+        self.at = 0;
+        self.answered = 0;
+        self.section = None;
+        self.writes_end = 0;
+        self.may_take_long = false;
+        self.unlogged = None;
         if !self.blind.commands.is_empty() {
             self.blind.clear();
         }
-        (self.step_bytes, self.tracks_keys) = (0, false);
-        (self.reply_bytes, self.estimated) = (0, 0);
+        self.step_bytes = 0;
+        self.tracks_keys = false;
+        self.reply_bytes = 0;
+        self.estimated = 0;
         true
     }
 
@@ -644,6 +652,7 @@ impl Run {
     #[cold]
     fn reset(&mut self) {
         let Run { encoded, shapes, .. } = std::mem::take(self);
-        (self.encoded, self.shapes) = (encoded, shapes);
+        self.encoded = encoded;
+        self.shapes = shapes;
     }
 }

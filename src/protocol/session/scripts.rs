@@ -33,12 +33,12 @@ impl Session {
             Step::Run(call) if self.may_piggyback(len) => (self.log_route(), Some(call.clone())),
             _ => (Route::ReadLocal, None),
         };
-        let must_wait = self.run.has_commands() && self.expects_long_replies();
-        if must_wait || !self.run.push_step(step, route, len, &self.conn) {
+        let must_wait = self.runs.current().has_commands() && self.runs.expects_long_replies();
+        if must_wait || !self.runs.current_mut().push_step(step, route, len, &self.conn) {
             return Taken::NotYet;
         }
         if let Some(call) = piggybacked {
-            self.run.note_piggybacked_call(call, len, &self.conn);
+            self.runs.current_mut().note_piggybacked_call(call, len, &self.conn);
         }
         let taken = self.joined(len, spec);
         self.conn.calls.run.script_at = self.conn.calls.run.shown.len();
@@ -55,23 +55,24 @@ impl Session {
             Step::Load(_) | Step::Flush => false,
             step => !step.is_read_only(),
         };
-        self.run.steps().iter().any(may_write) || Command::any_changes_data(self.run.unanswered())
+        self.runs.current().steps().iter().any(may_write)
+            || Command::any_changes_data(self.runs.current().unanswered())
     }
 
     /// The job of a [`Work::Script`](crate::Work::Script).
     pub fn take_job(&mut self) -> Job {
-        self.run.fill_in_states();
+        self.runs.current_mut().fill_in_states();
         self.job_of(0).expect("the run has scripts")
     }
 
     /// The run at this position as a job, even if it has no script. `None` for a scan, for a batch
     /// that was too long to keep, and while another job has its scripts.
     pub fn job_of(&mut self, at: usize) -> Option<Job> {
-        let follows_message = self.runs().take(at).any(|run| run.next_publication().is_some());
+        let follows_message = self.runs.iter().take(at).any(|run| run.next_publication().is_some());
         self.jobs += 1;
-        let (request_bytes, caller) =
-            (self.reserved_for_request(), Caller::new(&self.conn, self.jobs));
-        let run = self.run_at_mut(at);
+        let request_bytes = self.reserved_for_request();
+        let caller = Caller::new(&self.conn, self.jobs);
+        let run = self.runs.at_mut(at);
         if run.steps().is_empty() && (run.has_scripts() || run.unanswered().is_empty()) {
             return None;
         }
@@ -89,7 +90,7 @@ impl Session {
 
     /// Takes back the steps of the run at this position, whose job has done nothing.
     pub fn return_steps(&mut self, at: usize, steps: Vec<Step>) {
-        self.run_at_mut(at).put_steps_back(steps);
+        self.runs.at_mut(at).put_steps_back(steps);
     }
 
     /// Finishes a [`Work::Script`](crate::Work::Script).
@@ -104,19 +105,21 @@ impl Session {
                     calls.shown.extend(shown);
                     calls.shown.extend(later);
                 }
-                if self.run.job_watches.is_some() {
-                    if let Some(error) = self.run.transactions[0].take_replies(replies) {
+                if self.runs.current().job_watches.is_some() {
+                    if let Some(error) =
+                        self.runs.current_mut().transactions[0].take_replies(replies)
+                    {
                         return self.refuse_with(error);
                     }
                     (vec![Outcome::All(Vec::new())], Vec::new())
                 } else {
-                    self.run.put_steps_back(rest);
+                    self.runs.current_mut().put_steps_back(rest);
                     (outcomes, replies)
                 }
             }
             JobEnd::Returned(job) => {
                 self.in_progress = InProgress::Nothing;
-                return self.run.put_steps_back(job.steps);
+                return self.runs.current_mut().put_steps_back(job.steps);
             }
             JobEnd::Discarded => (vec![Outcome::Nil], Vec::new()),
             JobEnd::Failed(failure) => return self.refuse_with(Reply::of_failure(failure)),
@@ -124,8 +127,9 @@ impl Session {
             JobEnd::Overdue => return self.refuse_with(Reply::error(OVERDUE)),
             JobEnd::Unserved(unserved) => return self.finish_write(Err(unserved), None),
         };
-        let end = self.run.spare(&mut outcomes, &mut replies);
-        let (outcomes, replies) = (outcomes.into_iter(), replies.into_iter());
+        let end = self.runs.current_mut().spare(&mut outcomes, &mut replies);
+        let outcomes = outcomes.into_iter();
+        let replies = replies.into_iter();
         self.take_results(WriteResults { end, outcomes, replies, by: self.leader });
     }
 }

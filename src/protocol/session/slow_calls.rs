@@ -51,13 +51,15 @@ impl CallReader {
     /// The call of a request that may have been timed, or that `is_wanted` anyway.
     fn read(&mut self, request: Args<'_>, is_wanted: bool) -> Option<SlowCall> {
         let inner = command::without_mode(request);
-        let (mut in_multi, mut fingerprint) = (InMulti::No, fingerprint(inner));
+        let mut in_multi = InMulti::No;
+        let mut fingerprint = fingerprint(inner);
         if command::calls(request, "multi") {
             self.queued_bytes = Some(0);
         } else if command::calls(request, "exec") || command::calls(request, "discard") {
             // The store goes by the encoded commands, which may be longer than their requests.
             let is_long = self.queued_bytes.take() >= Some(TIMED_TRANSACTION_BYTES / 4);
-            (in_multi, fingerprint) = (InMulti::End, is_long.then_some(Fingerprint::EXEC));
+            in_multi = InMulti::End;
+            fingerprint = is_long.then_some(Fingerprint::EXEC);
         } else if let Some(bytes) = &mut self.queued_bytes {
             *bytes += request.end();
             in_multi = InMulti::Queued;

@@ -2,7 +2,7 @@
 //! one does. So the node begins to track when ON is read, and stops only when OFF has its turn.
 //! Options that ON replaces hold beside the new ones until ON has its turn.
 
-use nodesync_commands::table::{Args, Reply, ReplyShape};
+use nodesync_commands::table::{Reply, ReplyShape};
 
 use super::deferred::Action;
 use super::{Session, Taken};
@@ -17,7 +17,7 @@ const FORMER_PREFIX_BYTES_MAX: usize = 1 << 10;
 impl Session {
     /// Takes a CLIENT TRACKING that follows unanswered requests.
     pub(super) fn track_ahead(&mut self, len: usize, spec: &'static CommandSpec) -> Taken {
-        let args = Args::new(self.input.unread(), &self.words);
+        let args = self.reader.request();
         let wanted = match spec.run(args, &mut self.conn, TABLE) {
             Ok(Response::Ask(Question::Track(wanted), _)) => wanted,
             response => return self.reply_now(len, Some(spec), response),
@@ -32,7 +32,7 @@ impl Session {
             return self.defer(len, Some(spec), Action::EndTracking(number));
         };
         // Only `next_ahead` can ask out of turn.
-        if self.others.is_empty() {
+        if !self.runs.has_others() {
             return Taken::NotYet;
         }
         let Some(former) = held.filter(|held| !wanted.covers(held)) else {
@@ -54,7 +54,9 @@ impl Session {
             if let Question::Track(Some(wanted)) | Question::TrackAhead(wanted) = question {
                 self.conn.set_tracking(Some(wanted));
             }
-        } else if let Some(deferred) = self.others.back_mut().and_then(|run| run.last_deferred()) {
+        } else if let Some(deferred) =
+            self.runs.iter_mut().last().and_then(|run| run.last_deferred())
+        {
             deferred.action = Action::Reply(answer);
         }
     }

@@ -43,6 +43,9 @@ const QUEUED: Reply = Reply::Simple("QUEUED");
 const NAMED_KEYS_MAX: usize = 64;
 
 /// A connection's transaction, from WATCH to EXEC.
+///
+/// Invariants: the queue has one item for each reply of EXEC, and one encoded command for each
+/// [`Item::Store`]. The end of a transaction also forgets the watched keys, and begins a new epoch.
 #[derive(Debug, Default)]
 pub(super) struct Transaction {
     watched: Watched,
@@ -183,7 +186,8 @@ impl Transaction {
 
     /// Drops the queue and the watched keys.
     pub fn discard(&mut self, conn: &mut ConnState) {
-        (self.queue, conn.queued_database) = (None, None);
+        self.queue = None;
+        conn.queued_database = None;
         conn.caching.forget_keys();
         self.watched.clear();
     }
@@ -359,7 +363,8 @@ impl Transaction {
         let queue = self.queue.take().expect("EXEC follows MULTI");
         let written_keys = queue.late_reads.into_keys();
         let mut reply = ExecReply::new(queue.items, queue.words_len, written_keys, database);
-        (reply.epoch, reply.selects) = (self.epoch(), database.and(selected(conn)));
+        reply.epoch = self.epoch();
+        reply.selects = database.and(selected(conn));
         if reply.selects.is_some() {
             let start = if conn.selecting.is_empty() { reply.epoch } else { conn.selecting.start };
             conn.selecting = start..reply.epoch + 1;
@@ -437,7 +442,7 @@ impl Queue {
         self.commands.len() + self.words_len + self.late_reads.bytes()
     }
 
-    /// Returns an error if there is no room for another command.
+    /// Returns an error if there is no space for another command.
     fn check_len(&mut self, limits: &Limits) -> Result<(), Reply> {
         if self.len() > limits.request_bytes_max / 2 {
             self.is_spoiled = true;

@@ -79,7 +79,8 @@ impl Watched {
     pub fn clear(&mut self) {
         self.epoch += 1;
         if !self.is_empty() {
-            (self.states, self.bytes) = (BTreeMap::new(), 0);
+            self.states = BTreeMap::new();
+            self.bytes = 0;
         }
     }
 

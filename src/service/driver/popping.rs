@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use nodesync_base::clock::Now;
-use nodesync_base::types::{Awaited, Failure, Index, Key, Outcome, Reserved};
+use nodesync_base::types::{Awaited, Failure, Key, Outcome, Reserved};
 use nodesync_base::values::cold;
 use nodesync_commands::Command;
 use nodesync_protocol::{BlockingPop, Reply, Unblocked};

@@ -180,8 +180,8 @@ impl RunWait {
             }
             Question::Migrate(migration) => RunWait::Event(AwaitedEvent::Migration(migration)),
             Question::Search(call) => RunWait::Search(Box::new(SearchWait::new(call))),
-            Question::Pop { pop, patience, is_strong } => {
-                RunWait::Pop(Box::new(PopWait::new(pop, view.now(), patience, is_strong)))
+            Question::Pop { pop, timeout, is_strong } => {
+                RunWait::Pop(Box::new(PopWait::new(pop, view.now(), timeout, is_strong)))
             }
             Question::Changes { .. } => return self.begin_changes(cx, view, question),
             Question::Rdb { only_functions } => {

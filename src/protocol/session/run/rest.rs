@@ -38,7 +38,8 @@ pub(super) struct Refusal {
 impl Run {
     /// The work for a run that may have sections.
     pub(super) fn launch_mixed(&mut self, clock: UnixTime) -> Work {
-        (self.section, self.is_forwarded) = (None, false);
+        self.section = None;
+        self.is_forwarded = false;
         if let Some(steps) = self.later_steps.take() {
             self.steps = steps;
         }
@@ -63,7 +64,8 @@ impl Run {
         let is_watch = pending == Some(self.answered);
         let limit = if is_watch { Some(self.answered + 1) } else { pending };
         let mut reader = Reader::new(&self.encoded[self.at..]);
-        let (mut end, mut needs_log) = (self.answered, self.is_eventual() && !is_watch);
+        let mut end = self.answered;
+        let mut needs_log = self.is_eventual() && !is_watch;
         while self.shapes.get(end).is_some_and(|shape| *shape != ReplyShape::Script)
             && limit != Some(end)
             && (own_route.is_none() || self.own_route(end) == own_route)
@@ -99,7 +101,8 @@ impl Run {
 
     /// Gives the next command its states, if it is such an EXEC. Each WATCH before it is answered.
     pub fn fill_in_states(&mut self) {
-        let (next, position) = (self.transactions.front_mut(), self.answered);
+        let next = self.transactions.front_mut();
+        let position = self.answered;
         let pending = next.and_then(|it| it.pending.take_if(|it| it.position == position));
         let Some(pending) = pending else { return };
         if let Some(watched) = &mut self.job_watches {
@@ -110,7 +113,8 @@ impl Run {
             unreachable!("the run holds what was encoded");
         };
         exec.watched.iter_mut().for_each(|(_, state)| pending.fill_in(state));
-        let (end, exec) = (self.encoded.len() - reader.rest().len(), Command::Exec(exec).to_vec());
+        let end = self.encoded.len() - reader.rest().len();
+        let exec = Command::Exec(exec).to_vec();
         self.encoded.splice(self.at..end, exec);
         self.estimated = self.encoded.len();
     }
@@ -139,7 +143,8 @@ impl Run {
         let mut positions = Vec::new();
         if self.has_piggybacked() {
             // The second group may be newer than the run.
-            (self.is_forwarded, self.piggybacks_among_groups) = (true, true);
+            self.is_forwarded = true;
+            self.piggybacks_among_groups = true;
             let all = (self.answered..self.end()).filter(|at| self.own_route(*at).is_some());
             positions.extend(all.map(|at| at - self.answered));
         }

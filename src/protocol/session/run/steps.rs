@@ -79,13 +79,15 @@ impl Run {
     ) {
         self.shapes.push(ReplyShape::Exec);
         self.writes_end = usize::from(!steps.iter().all(Step::is_read_only));
-        (self.steps, self.job_watches) = (steps, Some(watched));
+        self.steps = steps;
+        self.job_watches = Some(watched);
         self.note_steps(route, len, conn);
     }
 
     fn note_steps(&mut self, route: Route, len: usize, conn: &ConnState) {
         self.tracks_keys |= conn.caching.tracks_reads();
-        (self.route, self.step_bytes) = (route, self.step_bytes + len);
+        self.route = route;
+        self.step_bytes = self.step_bytes + len;
     }
 
     /// The state that its job must see.
@@ -110,7 +112,8 @@ impl Run {
         if self.encoded.is_empty() {
             return scripts;
         }
-        let (mut scripts, mut reader) = (scripts.into_iter(), Reader::new(self.unanswered()));
+        let mut scripts = scripts.into_iter();
+        let mut reader = Reader::new(self.unanswered());
         let mut steps = Vec::with_capacity(self.len() - self.answered);
         for shape in self.unanswered_shapes() {
             steps.push(if *shape == ReplyShape::Script {
