@@ -311,8 +311,10 @@ impl World {
                 && request.skipped > 0
             {
                 request.skipped -= 1;
-                // Without WATCH the transaction would replace any value.
-                request.is_watched &= reply.is_ok();
+                // A failed WATCH aborts the next transaction, whichever that is.
+                if reply.is_err() && std::mem::take(&mut request.is_watched) {
+                    self.load.clients[client].has_left_watch = true;
+                }
                 continue;
             }
             let Some(request) = self.load.clients[client].open.pop_front() else {

@@ -165,7 +165,7 @@ pub struct SimClient {
     pub replies: Vec<u8>,
     /// The queue and the element that it works on.
     pub work: Option<(QueueKind, Vec<u8>, Vec<u8>)>,
-    /// True if a GET behind WATCH was not served. No transaction has followed, so the WATCH guards
+    /// True if a WATCH or its GET was not served. No transaction has followed, so the WATCH guards
     /// the next one.
     pub has_left_watch: bool,
     /// True if it reads its replies itself: see `groups/inspectors.rs`.
