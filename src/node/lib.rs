@@ -61,7 +61,7 @@
 //! | `script` | jobs, answers | runs the scripts of this node's clients | `workers/script.rs` |
 //! | `groups` | requests, calls | talks with other groups, moves slots | `groups/mod.rs` |
 //! | `search-i` | jobs | runs queries | `search/queries.rs` |
-//! | `disk-i` | jobs, the disk | reads cold values | `state/readers.rs` |
+//! | `disk-i` | jobs, the disk | runs slow and cold reads | `state/readers.rs` |
 //! | `index` | backlogs of indexes | builds indexes, and updates them | `search/indexer.rs` |
 //! | `index-cache` | changes of indexes | saves them; starts with `index` | `search/cache.rs` |
 //! | `load` | the disk | merges the key files at a start, ends | `lifecycle/recovery.rs` |

@@ -29,14 +29,14 @@
 //! | `lookahead` | whether a later run is sent now, and how it names its predecessor |
 //! | `waiting` | the wait of the oldest run, which is one of the kinds below |
 //! | `reading`, `writing`, `scripting` | the waits of runs |
-//! | `cold_reads`, `cold_window` | the reads and the replies that wait for reader threads |
+//! | `read_pass` | executes reads on the client's thread |
+//! | `read_tasks`, `cold_window` | the reads and the replies that wait for reader threads |
 //! | `popping`, `searching`, `rdb`, `events`, `exchange` | the waits of single commands |
 //! | `admission` | work that may not begin yet |
 //! | `routing`, `retrying` | between a wait and the log: other groups, and refused commands |
 //! | `context` | what all waits share |
 
 mod admission;
-mod cold_reads;
 mod cold_window;
 mod context;
 mod events;
@@ -45,6 +45,8 @@ mod lookahead;
 mod pipeline;
 mod popping;
 mod rdb;
+mod read_pass;
+mod read_tasks;
 mod reading;
 mod retrying;
 mod routing;
@@ -365,7 +367,7 @@ impl SessionDriver {
         }
         let reads_anew =
             matches!((&self.waiting, answer), (RunWait::Read(_), ClientAnswer::MayRead))
-                && self.cx.cold_reads.is_none();
+                && self.cx.read_tasks.is_none();
         self.cx.invalidate_before(view, own, reads_anew);
     }
 
@@ -561,7 +563,7 @@ impl SessionDriver {
 
     /// True while a reader thread works on the next reply.
     pub fn awaits_reader(&self) -> bool {
-        matches!(self.waiting, RunWait::ColdWindow(_) | RunWait::Read(ReadWait::Disk { .. }))
+        matches!(self.waiting, RunWait::ColdWindow(_) | RunWait::Read(ReadWait::Readers { .. }))
     }
 
     /// True while the client is in the queues of keys, or has not taken the element that it got.
@@ -576,8 +578,8 @@ impl SessionDriver {
             RunWait::Pop(popping) => popping.own_bytes(),
             _ => 0,
         };
-        let cold_reads = self.cx.cold_reads.as_ref().map_or(0, |it| it.own_bytes());
-        self.cx.session.own_bytes() + waiting + cold_reads + self.pipeline.own_bytes()
+        let read_tasks = self.cx.read_tasks.as_ref().map_or(0, |it| it.own_bytes());
+        self.cx.session.own_bytes() + waiting + read_tasks + self.pipeline.own_bytes()
     }
 
     /// Increases whenever the client begins to share values with the store.

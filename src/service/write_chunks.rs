@@ -47,12 +47,12 @@ fn swaps(command: &Command<'_>) -> bool {
     }
 }
 
-/// The work of a read that has been done. BITPOS stops at the first match, so it may have read
-/// less.
-pub(super) fn work_done(command: &Command<'_>, outcome: &Outcome, sizes: impl Sizes) -> u64 {
+/// The work of a read that was `estimated` before it ran. BITPOS stops at the first match, so it
+/// may have read less.
+pub(super) fn work_done(command: &Command<'_>, outcome: &Outcome, estimated: u64) -> u64 {
     match (command, outcome) {
         (Command::BitPos(_), Outcome::Integer(at @ 0..)) => at.cast_unsigned() / 8,
-        _ => Estimate::new(sizes).next(command).work,
+        _ => estimated,
     }
 }
 
@@ -487,7 +487,9 @@ mod tests {
     #[test]
     fn a_question_costs_the_part_of_the_value_that_it_reads() {
         let key = b"long";
-        let made = |command: Command<'_>, outcome| work_done(&command, &outcome, OneLong);
+        let made = |command: Command<'_>, outcome| {
+            work_done(&command, &outcome, nodesync_store::read_work(&command, OneLong))
+        };
         let range = |start, end| made(GetRange { key, start, end }.into(), Outcome::string(b"x"));
         assert_eq!([range(0, 9), range(-5, -1), range(9, 5)], [10, 5, 0]);
         let count = |span| made(BitCount { key, span }.into(), Outcome::Integer(7));

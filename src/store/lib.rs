@@ -219,9 +219,11 @@ pub use optimistic::{
     Abort, ColdMiss, OptimisticTransaction, PrefetchedValues, ReadWriteSet, Savepoint, StagedWrites,
 };
 pub use proposals::requests::{Admission, AppliedRequests};
-pub use read::cold_reads::{ColdRead, ReadCounts, ReadSet};
+pub use read::captured::CapturedCommand;
+pub use read::load_admission::ReadCounts;
 pub use read::ranges::slots_of_range;
 pub use read::reader_job::{Pending, ReaderJob};
+pub use read::task::{INLINE_WORK_MAX, ReadPosition, ReadTask, RunningRead, TaskResult, read_work};
 pub use read::walk::Walk;
 pub use records::entropy::seed_entropy;
 pub use records::garbage::Garbage;
@@ -278,7 +280,7 @@ pub struct Store {
     pub tiering: TieringState,
     /// The hits and misses of tiering.
     pub read_counts: ReadCounts,
-    stalled: read::cold_reads::StalledMemory,
+    stalled: read::load_admission::StalledMemory,
     /// Times the commands that may take long.
     pub timer: ExecutionTimer,
 }
@@ -359,7 +361,7 @@ impl Store {
             counters: Counters::default(),
             tiering: TieringState::default(),
             read_counts: ReadCounts::default(),
-            stalled: read::cold_reads::StalledMemory::default(),
+            stalled: read::load_admission::StalledMemory::default(),
             timer: ExecutionTimer::default(),
         }
     }

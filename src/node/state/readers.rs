@@ -1,4 +1,4 @@
-//! The threads `disk-i`, which run the jobs that read cold values. They start with their first
+//! The threads `disk-i`, which read cold values and run slow reads. They start with their first
 //! work. Each has one read in flight, so their number is the depth of the disk's queue.
 //!
 //! A reader that wakes often takes the core of its waker. So a loop only *stages* the jobs of its

@@ -12,7 +12,7 @@ use nodesync_protocol::{JobHandle, Reply, RunKeys, Session, Unblocked, Work};
 use nodesync_store::Store;
 
 use super::Next;
-use super::cold_reads::ColdReads;
+use super::read_tasks::ReadTasks;
 use crate::load_gate::LoadGate;
 use crate::node_view::{AwaitedEntry, NodeView, Signal};
 use crate::shell::Request;
@@ -80,7 +80,7 @@ pub(super) struct RunContext {
     /// True once the client has sent an eventual write.
     pub has_stamped: bool,
     /// Set once a read of the run has needed the disk.
-    pub cold_reads: Option<Box<ColdReads>>,
+    pub read_tasks: Option<Box<ReadTasks>>,
     /// The wait of cold replies for memory, …
     pub load_gate: LoadGate,
     /// … and for a repair, with the time at which they have last met damage.
@@ -101,7 +101,7 @@ impl RunContext {
             own_changes: None,
             has_read_index: false,
             has_stamped: false,
-            cold_reads: None,
+            read_tasks: None,
             load_gate: LoadGate::default(),
             reply_repair: Default::default(),
             uncached: Vec::new(),

@@ -14,7 +14,7 @@ use nodesync_commands::Command;
 use nodesync_protocol::{BlockingPop, Reply, Unblocked};
 use nodesync_raft::replica::timeouts::commit_timeout;
 use nodesync_store::slot::slot_number;
-use nodesync_store::{ColdRead, Store};
+use nodesync_store::{ReadPosition, RunningRead, ServedSizes, Store, read_work};
 
 use super::Next;
 use super::context::{NO_OWN_ENTRIES, Polled, RunContext, UNBLOCKED, waiting_time};
@@ -49,7 +49,7 @@ enum PopStage {
     /// the command came.
     Look { is_sure: bool },
     /// A reader thread looks at the cold streams of an XREAD.
-    Reading(ColdRead),
+    Reading(RunningRead),
     /// It has found no element, and this node's store would not know better.
     Missed,
     /// The client is in the queues of its keys.
@@ -87,7 +87,7 @@ impl PopWait {
         match self.stage {
             PopStage::Look { is_sure } => self.look(cx, view, is_sure),
             PopStage::Reading(ref read) if !read.is_ready() => cx.sleep_until_woken(view),
-            PopStage::Reading(_) => self.finish_cold_read(cx, view),
+            PopStage::Reading(_) => self.finish_read(cx, view),
             PopStage::Missed => self.join_queues(view, false),
             PopStage::Queued(id) => self.wait_in_queues(cx, view, id),
             PopStage::Overdue(id, until) => match view.pop_state(id, true) {
@@ -154,31 +154,32 @@ impl PopWait {
         }
     }
 
-    /// Runs an XREAD, on a reader thread if it needs the disk.
+    /// Runs an XREAD, on a reader thread if it is slow or needs the disk.
     fn read(&mut self, cx: &mut RunContext, view: &impl NodeView) -> Polled {
         let pop = Arc::clone(&self.pop);
         let (command, clock) = (pop.decoded(), view.clock());
         let Some(store) = view.store() else {
             return self.end_read(cx, view, view.read(&command, clock));
         };
-        let (records, mut jobs) = (store.applied_view(clock), Vec::new());
-        if let Some(outcome) = records.read_resident(&command) {
+        let records = store.applied_view(clock);
+        let work = read_work(&command, ServedSizes(Some(store)));
+        if let Some(outcome) = records.read_at_once(&command, work, || records.read(&command)) {
             return self.end_read(cx, view, outcome);
         }
-        let before = records.read_set(&command);
-        let read = records.begin_cold_read(&command, before, Reserved::default(), false, &mut jobs);
+        let layout = store.layout();
+        let task = records
+            .read_task(&command, ReadPosition { layout: layout.as_ref(), obeys_locks: true });
+        let mut jobs = Vec::new();
+        let read = task.start(Reserved::default(), &mut jobs);
         jobs.into_iter().for_each(|job| view.submit_read(job));
         self.stage = PopStage::Reading(read);
         Polled::Continue
     }
 
-    fn finish_cold_read(&mut self, cx: &mut RunContext, view: &impl NodeView) -> Polled {
+    fn finish_read(&mut self, cx: &mut RunContext, view: &impl NodeView) -> Polled {
         let stage = mem::replace(&mut self.stage, PopStage::Look { is_sure: true });
-        let (PopStage::Reading(read), Some(store)) = (stage, view.store()) else {
-            unreachable!("the caller has matched it");
-        };
-        let result = read.finish(&store.applied_view(view.clock()), &self.pop.decoded(), true);
-        let Some(result) = result else { return Polled::Continue };
+        let PopStage::Reading(read) = stage else { unreachable!("the caller has matched it") };
+        let Some(result) = read.finish() else { return Polled::Continue };
         self.end_read(cx, view, result.unwrap_or(Outcome::OUT_OF_MEMORY))
     }
 

@@ -1,22 +1,20 @@
-//! The wait of a run that only reads, and the execution of its reads on the client's thread.
+//! The wait of a run that only reads.
 
 use std::borrow::Cow;
 
 use nodesync_base::clock::Now;
-use nodesync_base::types::{Outcome, Rejected, Reserved, Shortage, UnixTime, WorkingMemory};
-use nodesync_base::values::cold;
-use nodesync_commands::Command;
+use nodesync_base::types::{Rejected, Shortage, WorkingMemory};
 use nodesync_protocol::{Session, Work};
-use nodesync_store::{ServedSizes, Store, Verdict, Walk, serves_all};
+use nodesync_store::{ReadPosition, ReaderJob, Store, Walk, serves_all};
 
 use super::Next;
-use super::cold_reads::ColdReads;
 use super::context::{Polled, RunContext, layout_revision, track_reads, waiting_time};
+use super::read_pass::{PassEnd, ReadPass};
 use crate::completion::ClientAnswer;
 use crate::forwarded::{ForwardedRequest, RoutedCommand};
 use crate::node_view::{Kind, NodeView};
 use crate::shell::Request;
-use crate::write_chunks::{CHUNK_WORK_MAX, work_done};
+use crate::write_chunks::CHUNK_WORK_MAX;
 
 /// Encoded reads up to this length name only a few keys.
 const SHORT_READS_BYTES: usize = 128;
@@ -32,7 +30,7 @@ pub(super) enum ReadWait {
     /// The first read waits until other requests have freed memory. Its ReadIndex stays valid.
     Memory { shortage: Shortage, is_local: bool, until: Now },
     /// Reader threads work on the next reads. Or the first one waits for a repair, until this time.
-    Disk { is_local: bool, retry_at: Option<Now> },
+    Readers { is_local: bool, retry_at: Option<Now> },
     /// KEYS or SCAN, in turns, with the revisions of the store when it began.
     Walk { walk: Box<Walk>, layout_revision: u64, copy_revision: u64 },
 }
@@ -56,21 +54,20 @@ impl ReadWait {
                 Polled::Ask(Request::Read, 0)
             }
             ReadWait::Tick => Polled::Ask(Request::ReadAfterTick, 0),
-            ReadWait::Memory { shortage, is_local, until } => {
-                let (needed, is_local, until) = (shortage.0, *is_local, *until);
+            &mut ReadWait::Memory { shortage: Shortage(needed), is_local, until } => {
                 self.await_memory(cx, view, needed, is_local, until)
             }
             ReadWait::Walk { walk, layout_revision, copy_revision } => {
                 walk_on(cx, view, walk, *layout_revision, *copy_revision)
             }
-            ReadWait::Disk { retry_at: Some(at), .. } if view.now() < *at => {
+            ReadWait::Readers { retry_at: Some(at), .. } if view.now() < *at => {
                 Polled::sleep_until(*at)
             }
-            ReadWait::Disk { .. } if cx.cold_reads.as_ref().is_some_and(|it| !it.is_ready()) => {
+            ReadWait::Readers { .. } if cx.read_tasks.as_ref().is_some_and(|it| !it.is_ready()) => {
                 await_readers(cx, view)
             }
-            &mut ReadWait::Disk { is_local, .. } => {
-                let may_wait = cx.cold_reads.as_ref().is_none_or(|it| it.may_wait(view.now()));
+            &mut ReadWait::Readers { is_local, .. } => {
+                let may_wait = cx.read_tasks.as_ref().is_none_or(|it| it.may_wait(view.now()));
                 self.execute(cx, view, is_local, may_wait).unwrap_or_else(|| restart(cx, is_local))
             }
         }
@@ -141,24 +138,27 @@ impl ReadWait {
         cx.forbid_caching_linked();
         // A single short read has too few keys.
         if (cx.session.commands_under_way() > 1 || !are_short(&cx.session))
-            && cx.cold_reads.is_none()
+            && cx.read_tasks.is_none()
         {
             view.prefetch(cx.session.reads_under_way());
         }
-        let reader = ReadPass { is_local, may_wait, holds_layout: layout.is_some(), copy_revision };
-        let work = match view.store().filter(|store| store.has_cold()) {
-            None if cx.cold_reads.is_none() => reader.read_all(&mut cx.session, view),
-            _ => match reader.read_tiered(cx, view) {
-                Some(work) => work,
-                None => return Some(self.await_disk(cx, view, is_local, may_wait)),
-            },
+        let pass = ReadPass { is_local, may_wait, holds_layout: layout.is_some(), copy_revision };
+        let polled = match pass.run(cx, view) {
+            PassEnd::Done { work: ..CHUNK_WORK_MAX } => Polled::Done,
+            PassEnd::Done { .. } => Polled::DoneSlowly,
+            PassEnd::NeedsMemory(shortage) => self.lack_memory(cx, view, shortage, is_local),
+            PassEnd::NeedsReader => {
+                let position =
+                    ReadPosition { layout: layout.as_deref(), obeys_locks: locks.is_some() };
+                let (polled, jobs) = self.begin_tasks(cx, view, is_local, position, may_wait);
+                // A job takes these locks itself, and runs on this thread if the node has no other.
+                drop((locks, layout));
+                jobs.into_iter().for_each(|job| view.submit_read(job));
+                return Some(polled);
+            }
         };
         cx.note_time(view);
-        Some(match work {
-            Ok(..CHUNK_WORK_MAX) => Polled::Done,
-            Ok(_) => Polled::DoneSlowly,
-            Err(shortage) => self.lack_memory(cx, view, shortage, is_local),
-        })
+        Some(polled)
     }
 
     #[cold]
@@ -171,35 +171,41 @@ impl ReadWait {
     ) -> Polled {
         let until = view.now() + cx.request_timeout;
         let until =
-            cx.cold_reads.as_mut().map_or(until, |it| *it.memory_until.get_or_insert(until));
+            cx.read_tasks.as_mut().map_or(until, |it| *it.memory_until.get_or_insert(until));
         *self = ReadWait::Memory { shortage, is_local, until };
         Polled::Need(Next::Yield)
     }
 
-    /// Hands the next read, which needs the disk, to the readers. Its ReadIndex stays valid.
+    /// Captures the next read for the readers, and returns their jobs. Its ReadIndex stays valid.
     #[inline(never)]
-    fn await_disk(
+    fn begin_tasks(
         &mut self,
         cx: &mut RunContext,
         view: &impl NodeView,
         is_local: bool,
+        position: ReadPosition<'_>,
         may_wait: bool,
-    ) -> Polled {
-        let reads = cx.cold_reads.get_or_insert_default();
-        let mut retry_at = reads.take_pause().map(|pause| view.now() + pause);
-        if retry_at.is_none()
-            && let Err(shortage) = reads.begin(&cx.session, view, is_local, may_wait)
-        {
-            let until = *reads.memory_until.get_or_insert(view.now() + cx.request_timeout);
-            let is_free = view.store().is_some_and(|it| it.working_memory().free() >= shortage.0);
-            if !is_free || waiting_time(view) >= until {
-                return self.lack_memory(cx, view, shortage, is_local);
+    ) -> (Polled, Vec<ReaderJob>) {
+        let tasks = cx.read_tasks.get_or_insert_default();
+        let mut pause = tasks.take_pause();
+        let mut jobs = Vec::new();
+        if pause.is_none() {
+            match tasks.begin(&cx.session, view, is_local, position, may_wait) {
+                Ok(begun) => jobs = begun,
+                Err(shortage) => {
+                    let until = *tasks.memory_until.get_or_insert(view.now() + cx.request_timeout);
+                    let is_free =
+                        view.store().is_some_and(|it| it.working_memory().free() >= shortage.0);
+                    if !is_free || waiting_time(view) >= until {
+                        return (self.lack_memory(cx, view, shortage, is_local), jobs);
+                    }
+                    // Loads have further limits. Only another attempt shows when these admit it.
+                    pause = Some(WorkingMemory::PAUSE);
+                }
             }
-            // Loads have further limits, and only another attempt shows when those have room.
-            retry_at = Some(view.now() + WorkingMemory::PAUSE);
         }
-        *self = ReadWait::Disk { is_local, retry_at };
-        Polled::Continue
+        *self = ReadWait::Readers { is_local, retry_at: pause.map(|pause| view.now() + pause) };
+        (Polled::Continue, jobs)
     }
 
     /// Reads again once the `needed` bytes are free, or at `until`.
@@ -235,192 +241,15 @@ impl ReadWait {
     }
 }
 
-/// The working memory of the latest large reply, or the memory for which the next read waits.
-type ReplyMemory = Option<Result<Reserved, Shortage>>;
-
-/// The conditions under which reads are executed.
-#[derive(Clone, Copy)]
-struct ReadPass {
-    is_local: bool,
-    may_wait: bool,
-    /// True among several groups, where no slot can leave meanwhile.
-    holds_layout: bool,
-    copy_revision: u64,
-}
-
-impl ReadPass {
-    /// Executes reads until the session has enough. Returns their work, or the memory for which the
-    /// next read waits.
-    #[inline]
-    fn read_all(self, session: &mut Session, view: &impl NodeView) -> Result<u64, Shortage> {
-        let (clock, mut work, mut large) = (view.clock(), 0, None);
-        let touches = |store: &&Store| store.tracks_access() && !session.profile().no_touch;
-        let touched = view.store().filter(touches);
-        session.finish_read(Ok(&mut |command, needs_rest| {
-            if let Some(store) = touched {
-                store.note_access(command, clock);
-            }
-            let outcome = self.read_one(view, command, clock, &mut large);
-            if matches!(large, Some(Err(_))) {
-                return Outcome::Elsewhere(command.to_vec().into());
-            }
-            if let Some(rejected) = self.refusal(view, command) {
-                return rejected.into();
-            }
-            if command.may_take_long() {
-                work += work_done(command, &outcome, ServedSizes(view.store()));
-                *needs_rest = work >= CHUNK_WORK_MAX;
-            }
-            outcome
-        }));
-        if let Some(admitted) = large {
-            session.hold(admitted?);
-        }
-        Ok(work)
-    }
-
-    /// The reason why the outcome that a read has just had is of no use.
-    #[inline(always)]
-    fn refusal(self, view: &impl NodeView, command: &Command<'_>) -> Option<Rejected> {
-        let store = view.store()?;
-        // This thread has stood still from before the second group until after a move.
-        if !self.holds_layout && store.verdict(command) != Verdict::Here {
-            return Some(Rejected::Busy);
-        }
-        (!store.was_whole_since(self.copy_revision)).then_some(Rejected::Copying)
-    }
-
-    /// Like [`ReadPass::read_all`], for a store with cold values. `None` if the next read needs
-    /// the disk.
-    #[inline(never)]
-    fn read_tiered(
-        self,
-        cx: &mut RunContext,
-        view: &impl NodeView,
-    ) -> Option<Result<u64, Shortage>> {
-        let (store, clock) = (view.store().expect("only a store has cold values"), view.clock());
-        let RunContext { session, cold_reads, .. } = cx;
-        let touches = store.tracks_access() && !session.profile().no_touch;
-        let (count, mut done, mut misses) = (session.commands_under_way(), 0, 0);
-        let (mut work, mut large, mut needs_disk) = (0, None, false);
-        session.finish_read(Ok(&mut |command, needs_rest| {
-            let of_readers = cold_reads.as_deref_mut().and_then(|reads| {
-                self.take_cold(reads, view, command, count - done, &mut large, &mut misses)
-            });
-            let resident =
-                || cold::without_reads(|| self.read_one(view, command, clock, &mut large));
-            let deferred = || store.view(self.is_local, clock).defer_long_mget(command);
-            let outcome = match of_readers.or_else(resident).or_else(deferred) {
-                Some(outcome) if !matches!(large, Some(Err(_))) => outcome,
-                unfinished => {
-                    needs_disk = unfinished.is_none();
-                    return Outcome::Elsewhere(command.to_vec().into());
-                }
-            };
-            done += 1;
-            // Only now, so that an attempt does not count as a use.
-            if touches {
-                store.note_access(command, clock);
-            }
-            if let Some(rejected) = self.refusal(view, command) {
-                return rejected.into();
-            }
-            if command.may_take_long() {
-                work += work_done(command, &outcome, ServedSizes(Some(store)));
-                *needs_rest = work >= CHUNK_WORK_MAX;
-            }
-            misses += usize::from(
-                matches!(outcome, Outcome::Elements(_) | Outcome::Deferred(_)) && outcome.is_cold(),
-            );
-            outcome
-        }));
-        store.read_counts.add(done.saturating_sub(misses), misses.min(done));
-        if done == count {
-            *cold_reads = None;
-        } else if let Some(reads) = cold_reads.as_mut().filter(|_| done > 0) {
-            reads.memory_until = None;
-        }
-        match large {
-            _ if needs_disk => return None,
-            Some(Err(shortage)) => return Some(Err(shortage)),
-            Some(Ok(reserved)) => session.hold(reserved),
-            None => {}
-        }
-        Some(Ok(work))
-    }
-
-    /// Executes one read. The outcome does not count if `large` becomes a shortage.
-    #[inline(always)]
-    fn read_one(
-        self,
-        view: &impl NodeView,
-        command: &Command<'_>,
-        clock: UnixTime,
-        large: &mut ReplyMemory,
-    ) -> Outcome {
-        let outcome =
-            if self.is_local { view.read_local(command, clock) } else { view.read(command, clock) };
-        let Some(store) = view.store().filter(|it| it.is_large_read(command, &outcome)) else {
-            return outcome;
-        };
-        // The run has gone on, so an earlier reply is copied into the output.
-        *large = None;
-        let records = store.view(self.is_local, clock);
-        self.keep_memory(records.read_for_client(command, outcome, self.may_wait), large)
-    }
-
-    /// The same for a read that the readers have done. It has `rest` reads to the end of its run.
-    fn take_cold(
-        self,
-        reads: &mut ColdReads,
-        view: &impl NodeView,
-        command: &Command<'_>,
-        rest: usize,
-        large: &mut ReplyMemory,
-        misses: &mut usize,
-    ) -> Option<Outcome> {
-        let store = view.store()?;
-        let result =
-            reads.take(&store.view(self.is_local, view.clock()), command, rest, view.turn())?;
-        // TYPE has needed no reader.
-        let is_type = matches!((command, &result), (Command::Get(_), Ok(Outcome::Names(_))));
-        *misses += usize::from(!is_type);
-        // The values are in memory already, so a wait would save nothing.
-        let memory = store.working_memory();
-        let counted = result.map(|outcome| match outcome.own_bytes() {
-            bytes if bytes > memory.small_bytes() => (outcome, memory.count(bytes)),
-            _ => (outcome, Reserved::default()),
-        });
-        Some(self.keep_memory(counted, large))
-    }
-
-    fn keep_memory(
-        self,
-        result: Result<(Outcome, Reserved), Shortage>,
-        large: &mut ReplyMemory,
-    ) -> Outcome {
-        match result {
-            Ok((outcome, reserved)) => {
-                *large = Some(Ok(reserved));
-                outcome
-            }
-            Err(shortage) => {
-                *large = self.may_wait.then_some(Err(shortage));
-                Rejected::Busy.into()
-            }
-        }
-    }
-}
-
 /// Waits for the readers, or refuses the rest of the run if the disk hangs.
 fn await_readers(cx: &mut RunContext, view: &impl NodeView) -> Polled {
     let now = view.now();
-    let until = cx.cold_reads.as_ref().and_then(|it| it.began).unwrap_or(now) + cx.request_timeout;
+    let until = cx.read_tasks.as_ref().and_then(|it| it.began).unwrap_or(now) + cx.request_timeout;
     if now < until {
         // The earlier replies of the run wait too, so that one write takes all of them.
         return Polled::Need(Next::Wait(until));
     }
-    cx.cold_reads = None;
+    cx.read_tasks = None;
     cx.note_unserved(view, Rejected::Busy.into());
     cx.session.finish_read(Err(Rejected::Busy.into()));
     cx.done(view)
@@ -452,7 +281,8 @@ fn walk_on(
 
 /// Begins reads anew after a slot has gone or a key was locked. They then find that out.
 fn restart(cx: &mut RunContext, is_local: bool) -> Polled {
-    (cx.has_read_index, cx.cold_reads) = (false, None);
+    cx.has_read_index = false;
+    cx.read_tasks = None;
     Polled::Restart(Box::new(if is_local { Work::ReadLocal } else { Work::Read }), None)
 }
 
@@ -460,7 +290,8 @@ fn restart(cx: &mut RunContext, is_local: bool) -> Polled {
 fn forward(cx: &mut RunContext, view: &impl NodeView, is_eventual: bool) -> Polled {
     track_reads(view, cx.session.run_keys());
     // Later reads must not see an older state than these.
-    (cx.has_read_index, cx.cold_reads) = (false, None);
+    cx.has_read_index = false;
+    cx.read_tasks = None;
     let mut commands = RoutedCommand::decode_all(&cx.session.reads_for_other_group().into());
     // A slot-aware client asks each group, and adds up their replies.
     let store = view.store().filter(|_| cx.session.profile().is_slot_aware());

@@ -3,7 +3,7 @@
 //! It never refuses a write because the slot seems to be elsewhere. An earlier copy of the call may
 //! be done, or a later one may still come: only the log can say "not here" for all copies.
 
-mod cold_calls;
+mod reader_calls;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -21,7 +21,7 @@ use nodesync_commands::{Command, Foreign, GroupStepExt, LabelScope};
 use nodesync_protocol::{ForwardedEnd, Job, JobEnd, Rendering, Reply, SearchQuery};
 use nodesync_store::AppliedSizes;
 
-use self::cold_calls::{ColdCall, StoreWork};
+use self::reader_calls::{ReaderCall, StoreWork};
 use super::backup::Member;
 use super::calls::{Context, Ended, Purpose};
 use super::compat::compounds;
@@ -65,7 +65,7 @@ pub(super) struct Gateway {
     pub watchers: Watchers,
     pub replies: KeptReplies,
     parked: ParkedCalls<(Origin, Then)>,
-    cold_calls: Vec<ColdCall>,
+    reader_calls: Vec<ReaderCall>,
     /// The time of the next look for cold outcomes that no caller waits for any more.
     forget_at: Now,
     /// The calls for a window or a part that a reader prepares.
@@ -679,7 +679,7 @@ impl Gateway {
             };
             body.into_iter().for_each(|body| respond(cx, origin, body));
         }
-        self.tick_cold_calls(cx);
+        self.tick_reader_calls(cx);
         cx.offers.tick(now);
         self.replies.tick(cx, now);
         self.backups.tick(cx);
@@ -708,7 +708,7 @@ impl Gateway {
         [
             scatter_read,
             asked,
-            self.cold_calls.iter().filter_map(|call| call.retry_at).min(),
+            self.reader_calls.iter().filter_map(|call| call.retry_at).min(),
             self.watchers.next_at(),
             self.parked.next_at(),
             self.replies.next_at(),

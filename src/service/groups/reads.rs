@@ -1,14 +1,16 @@
 //! The reads of one call, at a member of the group that has their keys.
 //!
-//! Resident values are read while the layout and the locks are held. The writer would wait for
-//! those, so a read that needs the disk checks both before and after it instead.
+//! They begin in order, while the layout and the locks are held. Each runs at once or is captured
+//! (`src/store/read/task.rs`), so the thread `groups` neither computes for long nor reads the disk.
 
 use nodesync_base::types::groups::Layout;
 use nodesync_base::types::{Failure, Outcome, Rejected, UnixTime, Unknown};
 use nodesync_base::values::cold;
 use nodesync_commands::Command;
 use nodesync_store::slot::slot_number;
-use nodesync_store::{Locks, ReadSet, ServedSizes, Store, Verdict, View, verdict};
+use nodesync_store::{
+    Locks, ReadPosition, ReadTask, ServedSizes, Store, Verdict, read_work, verdict,
+};
 
 use super::message::Body;
 use crate::write_chunks::{CHUNK_WORK_MAX, work_done};
@@ -27,155 +29,173 @@ pub(super) enum Reading {
     Eventual,
 }
 
-/// The encoded reads of a call, at a node whose clock shows `clock`.
-pub(super) struct Reads<'a> {
-    pub store: &'a Store,
-    pub clock: UnixTime,
-    pub commands: &'a [u8],
-    pub reading: Reading,
+/// The first reads of a call. Each has its outcome, or is a task.
+pub(super) struct CallReads {
+    reads: Vec<Begun>,
+    /// False for a call that only asks for a ReadIndex.
+    has_commands: bool,
+    clock: UnixTime,
+    obeys_locks: bool,
+    copy_revision: u64,
 }
 
-impl Reads<'_> {
-    /// The outcomes of the first reads. `None` if one of them needs the disk.
-    pub fn without_disk(&self) -> Option<Body> {
-        let (store, view) = (self.store, self.view());
-        let Some(layout) = store.hold_layout() else {
-            return Some(Body::Unserved(Rejected::Loading.into()));
-        };
-        let locks = (self.reading == Reading::Strong).then(|| store.hold_locks());
-        store.prefetch_commands([self.commands]);
-        let mut read = |command: &Command<'_>| {
-            refusal(&layout, locks.as_deref(), command).or_else(|| {
-                let read = || self.finish(&view, command, view.read(command));
-                if !command.follows_links() {
-                    return read();
-                }
-                let is_locked =
-                    |key: &[u8]| locks.as_ref().is_some_and(|it| !it.queue(key).is_empty());
-                self.read_linked(command, &layout, &is_locked, &read)
-            })
-        };
-        cold::without_reads(|| self.collect(&mut read))
-    }
+enum Begun {
+    Done(Outcome),
+    Task(ReadTask),
+}
 
-    /// The outcomes of the first reads, on a thread that may wait.
-    pub fn with_disk(&self) -> Body {
-        self.collect(&mut |command| self.read_cold(command))
-    }
+impl CallReads {
+    /// Begins encoded reads at a node whose clock shows `clock`.
+    ///
+    /// # Errors
+    /// The response that refuses the whole call.
+    pub fn begin(
+        store: &Store,
+        clock: UnixTime,
+        commands: &[u8],
+        reading: Reading,
+    ) -> Result<CallReads, Body> {
+        let layout = store.hold_layout().ok_or(Body::Unserved(Rejected::Loading.into()))?;
+        let obeys_locks = reading == Reading::Strong;
+        let locks = obeys_locks.then(|| store.hold_locks());
+        let is_locked = |key: &[u8]| locks.as_ref().is_some_and(|it| !it.queue(key).is_empty());
+        let view = store.view(reading == Reading::Eventual, clock);
+        let copy_revision = store.copy_revision();
+        store.prefetch_commands([commands]);
 
-    fn view(&self) -> View<'_> {
-        self.store.view(self.reading == Reading::Eventual, self.clock)
-    }
-
-    /// Goes on with the `first` outcome of a read. `None` if it must wait for working memory.
-    fn finish(&self, view: &View<'_>, command: &Command<'_>, first: Outcome) -> Option<Outcome> {
-        let outcome = view.read_large(command, first).ok()?;
-        if self.store.tracks_access() && !cold::has_declined() {
-            self.store.note_access(command, self.clock);
-        }
-        Some(outcome)
-    }
-
-    /// Runs a read that follows links, unless one leads to a key that is elsewhere or locked.
-    fn read_linked(
-        &self,
-        command: &Command<'_>,
-        layout: &Layout,
-        is_locked: &dyn Fn(&[u8]) -> bool,
-        read: &dyn Fn() -> Option<Outcome>,
-    ) -> Option<Outcome> {
-        let is_usable = |key: &Vec<u8>| layout.serves(slot_number(key)) && !is_locked(key);
-        let refusal = || match cold::catch(|| self.store.linked_keys(command)) {
-            Ok(keys) if keys.iter().all(is_usable) => None,
-            Ok(_) => Some(Outcome::Elsewhere([].into())),
-            Err(_) => Some(Outcome::Failed(Failure::Unreadable)),
-        };
-        // Afterwards too: the decider of a transaction changes a link without locking its key.
-        refusal().or_else(|| read().map(|outcome| refusal().unwrap_or(outcome)))
-    }
-
-    fn read_cold(&self, command: &Command<'_>) -> Option<Outcome> {
-        let (store, view) = (self.store, self.view());
-        let layout = store.layout()?;
-        let locks = (self.reading == Reading::Strong).then(|| store.hold_locks());
-        if let Some(refusal) = refusal(&layout, locks.as_deref(), command) {
-            return Some(refusal);
-        }
-        let (before, locks_revision) = (view.read_set(command), store.locks_revision());
-        drop(locks);
-
-        if command.follows_links() {
-            let is_locked = |key: &[u8]| self.reading == Reading::Strong && store.is_locked(key);
-            let read = || self.load(command, &before);
-            let outcome = self.read_linked(command, &layout, &is_locked, &read)?;
-            let was_still =
-                store.locks_revision() == locks_revision && store.layout()?.owners == layout.owners;
-            return Some(if was_still { outcome } else { Outcome::Elsewhere([].into()) });
-        }
-
-        let mut slots = Vec::new();
-        command.for_each_key(&mut |key| slots.push(slot_number(key)));
-        let is_one_key = slots.len() == 1 && !command.concerns_all_keys();
-        let outcome = self.load(command, &before)?;
-
-        // A slot with the same epoch has had its records here all the time.
-        let after = store.layout()?;
-        let has_stayed = if command.concerns_all_keys() {
-            after.owners == layout.owners
-        } else {
-            slots.iter().all(|slot| after.owners.get(*slot) == layout.owners.get(*slot))
-        };
-        // A transaction may have locked one key and committed elsewhere, before another key was
-        // written. The read must not show that write without the transaction.
-        let is_atomic = is_one_key
-            || self.reading != Reading::Strong
-            || store.locks_revision() == locks_revision
-            || before.is_current(&view, command);
-        Some(if has_stayed && is_atomic { outcome } else { Outcome::Elsewhere([].into()) })
-    }
-
-    /// Loads the values of a read, and runs it. `None` if it must wait for working memory.
-    fn load(&self, command: &Command<'_>, before: &ReadSet) -> Option<Outcome> {
-        let (view, memory) = (self.view(), self.store.working_memory());
-        if let Some(deferred) = view.defer_long_mget(command) {
-            return self.finish(&view, command, deferred);
-        }
-        if before.is_too_much(self.store, command) {
-            return Some(Outcome::Failed(Failure::TooMuchToRead));
-        }
-        let _reserved = match before.loaded_bytes() {
-            bytes if bytes <= memory.small_bytes() => None,
-            bytes => Some(memory.reserve(bytes.min(memory.nearly_all()))?),
-        };
-        self.finish(&view, command, view.read_bounded(command))
-    }
-
-    fn collect(&self, read: &mut dyn FnMut(&Command<'_>) -> Option<Outcome>) -> Body {
-        let copy_revision = self.store.copy_revision();
-        let (mut outcomes, mut weight, mut work) = (Vec::new(), 0, 0);
-        for command in Command::decode_all(self.commands).map_while(Result::ok) {
+        let mut reads = Vec::new();
+        let mut bytes = 0;
+        let mut work = 0;
+        for command in Command::decode_all(commands).map_while(Result::ok) {
             if command.is_write() {
-                return Body::Refused("a write is no read".into());
+                return Err(Body::Refused("a write is no read".into()));
             }
-            let outcome = match read(&command) {
-                Some(outcome) => outcome,
-                // The caller asks again, after a pause.
-                None if outcomes.is_empty() => return Body::Unserved(Unknown::Dropped.into()),
-                None => break,
+            // Links on the disk are left to the reader thread.
+            let link_refusal = || {
+                let check = || refusal_of_links(store, &layout, &is_locked, &command);
+                if command.follows_links() { cold::without_reads(check).flatten() } else { None }
             };
-            weight += outcome.quick_weight();
-            if command.may_take_long() {
-                work += work_done(&command, &outcome, ServedSizes(Some(self.store)));
+            if let Some(refusal) =
+                refusal(&layout, locks.as_deref(), &command).or_else(link_refusal)
+            {
+                reads.push(Begun::Done(refusal));
+                continue;
             }
-            outcomes.push(outcome);
-            if weight >= READ_BYTES || work >= CHUNK_WORK_MAX || cold::has_declined() {
+
+            let estimated = read_work(&command, ServedSizes(Some(store)));
+            let mut lacks_memory = false;
+            let outcome = view.read_at_once(&command, estimated, || {
+                let result = view.read_large(&command, view.read(&command));
+                lacks_memory = result.is_err();
+                result.unwrap_or(Outcome::OUT_OF_MEMORY)
+            });
+            let read = match outcome {
+                Some(_) if lacks_memory => break,
+                Some(outcome) => {
+                    bytes += outcome.quick_weight();
+                    work += work_done(&command, &outcome, estimated);
+                    Begun::Done(outcome)
+                }
+                None => {
+                    let position = ReadPosition { layout: Some(&layout), obeys_locks };
+                    let mut task = view.read_task(&command, position);
+                    if task.count_captured(store, true).is_err() {
+                        break;
+                    }
+                    bytes += task.load_bytes(store);
+                    work += estimated;
+                    Begun::Task(task)
+                }
+            };
+            // A load asks whether its key was used before, so a task counts only after its run.
+            if store.tracks_access() && matches!(read, Begun::Done(_)) {
+                store.note_access(&command, clock);
+            }
+            // A later read would show an older state than a task that runs on the store itself.
+            let must_be_last = matches!(&read, Begun::Task(task) if !task.is_captured());
+            // Afterwards too: the decider of a transaction changes a link without locking its key.
+            reads.push(link_refusal().map_or(read, Begun::Done));
+            if must_be_last || bytes >= READ_BYTES || work >= CHUNK_WORK_MAX {
                 break;
             }
         }
-        if !self.store.was_whole_since(copy_revision) {
+        Ok(CallReads {
+            reads,
+            has_commands: !commands.is_empty(),
+            clock,
+            obeys_locks,
+            copy_revision,
+        })
+    }
+
+    /// True if [`CallReads::finish`] belongs on a reader thread.
+    pub fn has_tasks(&self) -> bool {
+        self.reads.iter().any(|read| matches!(read, Begun::Task(_)))
+    }
+
+    /// Runs the tasks, and returns the response.
+    pub fn finish(self, store: &Store) -> Body {
+        let has_tasks = self.has_tasks();
+        let mut outcomes = Vec::with_capacity(self.reads.len());
+        let mut bytes = 0;
+        for read in self.reads {
+            let outcome = match read {
+                Begun::Done(outcome) => Some(outcome),
+                Begun::Task(task) => run(store, task, self.clock, self.obeys_locks),
+            };
+            let Some(outcome) = outcome else { break };
+            // Only the results of tasks can pass the limit that `begin` has kept.
+            bytes += if has_tasks { outcome.quick_weight() } else { 0 };
+            outcomes.push(outcome);
+            if bytes >= READ_BYTES {
+                break;
+            }
+        }
+        if outcomes.is_empty() && self.has_commands {
+            // The first read lacks working memory. The caller asks again, after a pause.
+            return Body::Unserved(Unknown::Dropped.into());
+        }
+        if !store.was_whole_since(self.copy_revision) {
             outcomes.fill(Rejected::Copying.into());
         }
         Body::Outcomes(outcomes)
+    }
+}
+
+/// Runs a task on a reader thread. `None` if it lacks working memory.
+fn run(store: &Store, mut task: ReadTask, clock: UnixTime, obeys_locks: bool) -> Option<Outcome> {
+    let link_refusal = |task: &ReadTask| {
+        let command = task.command();
+        let layout = store.layout().filter(|_| command.follows_links() && !task.is_captured())?;
+        refusal_of_links(store, &layout, &|key| obeys_locks && store.is_locked(key), &command)
+    };
+    if let Some(refusal) = link_refusal(&task) {
+        return Some(refusal);
+    }
+    let memory = store.working_memory();
+    let _reserved = match task.load_bytes(store) {
+        bytes if bytes <= memory.small_bytes() => None,
+        bytes => Some(memory.reserve(bytes.min(memory.nearly_all()))?),
+    };
+    let outcome = task.run(store).unwrap_or(Ok(Outcome::Elsewhere([].into()))).ok()?;
+    if store.tracks_access() {
+        store.note_access(&task.command(), clock);
+    }
+    Some(link_refusal(&task).unwrap_or(outcome))
+}
+
+/// The outcome of a read with a link to a key that is elsewhere or locked.
+fn refusal_of_links(
+    store: &Store,
+    layout: &Layout,
+    is_locked: &dyn Fn(&[u8]) -> bool,
+    command: &Command<'_>,
+) -> Option<Outcome> {
+    let is_usable = |key: &Vec<u8>| layout.serves(slot_number(key)) && !is_locked(key);
+    match cold::catch(|| store.linked_keys(command)) {
+        Ok(keys) if keys.iter().all(is_usable) => None,
+        Ok(_) => Some(Outcome::Elsewhere([].into())),
+        Err(_) => Some(Outcome::Failed(Failure::Unreadable)),
     }
 }
 

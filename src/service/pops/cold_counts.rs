@@ -3,7 +3,7 @@
 
 use nodesync_base::types::{Awaited, Failure, Key, Outcome, UnixTime};
 use nodesync_commands::{Command, Get};
-use nodesync_store::{Pending, ReadSet, ReaderJob, Store};
+use nodesync_store::{CapturedCommand, Pending, ReaderJob, Store};
 
 use super::remote_keys::Counts;
 
@@ -12,7 +12,7 @@ use super::remote_keys::Counts;
 pub struct ColdCount {
     pub key: Key,
     wanted: Vec<Awaited>,
-    before: ReadSet,
+    before: CapturedCommand,
     pub result: Pending<Result<Counts, Failure>>,
 }
 
@@ -24,7 +24,7 @@ impl ColdCount {
         key: &Key,
         wanted: Vec<Awaited>,
     ) -> (ColdCount, ReaderJob) {
-        let before = store.applied_view(clock).read_set(&Command::Get(Get { key }));
+        let before = store.applied_view(clock).capture(&Command::Get(Get { key }));
         let (own_key, own_wanted) = (key.clone(), wanted.clone());
         let (job, result) =
             ReaderJob::new(move |store: &Store| count(store, clock, &own_key, &own_wanted));
@@ -33,8 +33,7 @@ impl ColdCount {
 
     /// True unless the key has changed since, or a client waits for other elements.
     pub fn is_complete(&self, store: &Store, clock: UnixTime, wanted: &[Awaited]) -> bool {
-        let get = Command::Get(Get { key: &self.key });
-        wanted == self.wanted && self.before.is_current(&store.applied_view(clock), &get)
+        wanted == self.wanted && self.before.is_current(&store.applied_view(clock))
     }
 }
 

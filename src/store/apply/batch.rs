@@ -225,6 +225,12 @@ impl<'a> Batch<'a> {
         if self.replies.is_budget_spent() && self.stage.is_some() {
             return ReplyBudget::DROPPED;
         }
+        if self.purpose.is_apply()
+            && command.may_take_long()
+            && let Some(deferred) = self.defer_slow(command)
+        {
+            return deferred;
+        }
         // Only in an entry may a disk error become the reply. A script could catch that error, and
         // then log writes that depend on this node's disk.
         let may_fail = self.store.has_cold() && self.purpose.is_apply();
@@ -234,7 +240,7 @@ impl<'a> Batch<'a> {
 
     /// Counts the memory of an outcome. Returns it, or its replacement if it does not fit.
     #[inline]
-    fn keep_outcome(&mut self, outcome: Outcome) -> Outcome {
+    pub(crate) fn keep_outcome(&mut self, outcome: Outcome) -> Outcome {
         if matches!(outcome, Outcome::Done | Outcome::Nil | Outcome::Integer(_)) {
             return outcome;
         }

@@ -1,21 +1,17 @@
 //! Commands that follow the links of their keys to keys that they do not name.
-//! `commands/compactions` has the idea; this file runs them in the writer, and beside it.
+//! `commands/compactions` has the idea; this file runs them in the writer.
 
 use std::collections::BTreeMap;
 
 use nodesync_base::types::groups::{Layout, SlotSet};
-use nodesync_base::types::{Failure, Outcome, Record};
+use nodesync_base::types::{Outcome, Record};
 use nodesync_commands::{
-    Appends, Command, Edit, Keyspace, Need, Ran, Records, SMALL_LEN_MAX, may_have_links,
+    Appends, Command, Edit, Keyspace, Need, Records, SMALL_LEN_MAX, may_have_links,
 };
 
 use super::batch::Batch;
-use super::purpose::Purpose;
 use crate::Store;
-use crate::accounting::keyspace::Accounting;
 use crate::records::slot::slot_number;
-use crate::records::stage::Stage;
-use crate::records::view::View;
 
 /// This many samples stay within the budget of a transaction, even if each rewrites a full chunk.
 const SAFE_SAMPLES_MAX: usize = 32 << 10;
@@ -146,45 +142,5 @@ impl Store {
         command.linked_keys(self.time(), &mut |key| {
             self.stored(key).filter(may_have_links).map(Record::loaded)
         })
-    }
-}
-
-impl View<'_> {
-    /// [`Records::read_linked`]: the steps run on records of one point in time, without a lock.
-    pub(crate) fn read_captured(&self, command: &Command<'_>) -> Ran {
-        let mut named = Vec::new();
-        let mut linked = Vec::<Vec<u8>>::new();
-        command.for_each_key(&mut |key| named.push(key));
-        // While these exist, a stub is loaded only once.
-        let mut values = Vec::new();
-        // The second pass is the last one, unless a rule or a name has just changed.
-        let stage = loop {
-            let keys = Vec::from_iter(named.iter().copied().chain(linked.iter().map(|it| &it[..])));
-            let mut found = Vec::new();
-            let mut stage = Box::new(Stage::cleared());
-            self.see_all_stored(&keys, |held| found.extend(held.cloned()));
-            for mut record in found {
-                if record.is_stub() && may_have_links(&record) {
-                    let value = self.store.loaded.entry(&record);
-                    record = value.get(self.store).map_err(|_| Failure::Unreadable)?;
-                    values.push(value);
-                }
-                stage.put(record);
-            }
-            let needed = command.linked_keys(self.now(), &mut |key| {
-                stage.get(key).filter(|it| may_have_links(it)).cloned()
-            });
-            if needed == linked {
-                break stage;
-            }
-            linked = needed;
-        };
-        // At time 0 nothing expires: the view has decided which keys exist.
-        let mut accounting = Accounting::default();
-        let mut batch =
-            Batch::new(self.store, &mut accounting, Purpose::Evaluate { lists_overlay: false });
-        batch.stage = Some(stage);
-        batch.headroom = self.headroom();
-        batch.read_linked(command)
     }
 }

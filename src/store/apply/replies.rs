@@ -7,6 +7,8 @@
 use std::sync::Arc;
 
 use nodesync_base::types::{Outcome, Record, ReplyBudget, WorkingMemory};
+use nodesync_base::values::cold;
+use nodesync_commands::COMMAND_WORK_MAX;
 
 /// An outcome that shares fewer bytes is neither counted nor dropped.
 const SHARED_BYTES_MIN: usize = 256;
@@ -26,6 +28,8 @@ pub(crate) struct Replies {
     shared_bytes: usize,
     /// The bytes that writes have copied while outcomes shared values.
     copied_bytes: usize,
+    /// The estimated work of the slow reads that are left to reader threads.
+    deferred_work: u64,
 }
 
 impl Replies {
@@ -38,6 +42,7 @@ impl Replies {
             budget: ReplyBudget::UNLIMITED,
             shared_bytes: 0,
             copied_bytes: 0,
+            deferred_work: 0,
         }
     }
 
@@ -98,6 +103,14 @@ impl Replies {
         fits
     }
 
+    /// Counts the work of a slow read. False if the entry has deferred its share: further reads
+    /// then run at once, where the budget of a transaction bounds them.
+    pub fn try_defer(&mut self, work: u64) -> bool {
+        let fits = self.deferred_work < COMMAND_WORK_MAX;
+        self.deferred_work = self.deferred_work.saturating_add(work);
+        fits
+    }
+
     /// Counts the copies in an outcome. Returns it, or its replacement if they do not fit.
     #[inline]
     pub fn admit(&mut self, outcome: Outcome, memory: &Arc<WorkingMemory>) -> Outcome {
@@ -146,9 +159,16 @@ fn drop_replaced(outcomes: &mut [Outcome], is_replaced: &impl Fn(&Record) -> boo
             // The other replies of a transaction still reach its client.
             drop_replaced(inner, is_replaced);
         } else if stored_bytes(outcome, is_replaced) >= SHARED_BYTES_MIN {
-            *outcome = ReplyBudget::DROPPED;
+            *outcome = short_result(outcome).unwrap_or(ReplyBudget::DROPPED);
         }
     }
+}
+
+/// The result of a deferred read such as BITCOUNT, if it needs neither the disk nor its records.
+fn short_result(outcome: &Outcome) -> Option<Outcome> {
+    let Outcome::Deferred(read) = outcome else { return None };
+    let result = cold::without_reads(|| read.is_long().then(|| read.outcome()))??;
+    (result.own_bytes() + stored_bytes(&result, &|_| true) < SHARED_BYTES_MIN).then_some(result)
 }
 
 #[cfg(test)]

@@ -145,7 +145,9 @@ impl Load {
             Target::ValueToRead(value) => value.get(store).map(drop).or(Ok(())),
             Target::PagesToRead(read) => {
                 let view = store.applied_view(store.time());
-                Command::decode_all(read).flatten().for_each(|it| _ = view.read_bounded(&it));
+                Command::decode_all(read)
+                    .flatten()
+                    .for_each(|it| _ = view.within_headroom(&|view| view.read(&it)));
                 Ok(())
             }
             Target::Database(database) => {

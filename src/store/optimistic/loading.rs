@@ -12,7 +12,7 @@ use nodesync_commands::{Command, Need};
 
 use super::{Abort, OptimisticTransaction};
 use crate::Store;
-use crate::read::deferred_reads::{Capture, CapturedCommand};
+use crate::read::captured::{Capture, CapturedCommand};
 use crate::records::entropy::key_hash;
 use crate::records::loaded_values::LoadedValue;
 use crate::records::map::Map;
@@ -67,7 +67,7 @@ impl ColdMiss {
     /// Reads the disk. The pages stay in all versions of their collections. The command itself
     /// meets any failure again.
     pub fn load(self, store: &Store) -> PrefetchedValues {
-        let stubs = self.0.records().filter(|record| record.is_stub());
+        let stubs = self.0.stubs();
         let values = stubs.map(|stub| (store.loaded.entry(stub), stub.value_weight()));
         let values = PrefetchedValues(values.collect()).load(store);
         let _ = cold::catch(|| {
@@ -91,7 +91,7 @@ impl ColdMiss {
         let command = self.0.command();
         let bytes_max = store.read_load_max();
         if !command.is_write() {
-            let _ = self.0.read(store, &Record::clone).load_pages(bytes_max);
+            let _ = store.read_without_waiting(&self.0).load_pages(bytes_max);
             return;
         }
         command.needs(&mut |key, need| {
@@ -101,7 +101,7 @@ impl ColdMiss {
                 && edit.properties().kind == held.kind()
                 && edit.loaded_bytes_max(held) <= bytes_max as u64
             {
-                edit.load(held, self.0.now, store.working_memory());
+                edit.load(held, self.0.now(), store.working_memory());
             }
         });
     }
@@ -142,7 +142,11 @@ impl OptimisticTransaction {
         }
         let mut found = Capture::default();
         command.needs(&mut |key, _| found.add(self.peek(key)));
-        let miss = ColdMiss(found.finish(store, &self.accounting, command));
+        let miss = ColdMiss(found.finish(
+            command,
+            self.accounting.time(),
+            self.accounting.time_of_fields(),
+        ));
         (lacks_value || miss.lacks_pages(store)).then(|| Box::new(miss))
     }
 

@@ -76,7 +76,7 @@ impl Store {
 
 impl View<'_> {
     /// The deferred outcome of an MGET whose cold values are too many to load at once.
-    pub fn defer_long_mget(&self, command: &Command<'_>) -> Option<Outcome> {
+    pub(super) fn defer_long_mget(&self, command: &Command<'_>) -> Option<Outcome> {
         let Command::MGet(mget) = command else { return None };
         let (mut strings, mut cold_bytes) = (Vec::with_capacity(mget.keys.len()), 0);
         self.see_all_stored(&mget.keys, |held| {

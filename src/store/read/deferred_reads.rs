@@ -1,68 +1,22 @@
-//! The reads of an entry that need the disk. All clients would wait for the writer, so it only
-//! captures their records. A reader thread evaluates each read when its reply is due.
+//! The reads of an entry that are slow, or need the disk. All clients would wait for the writer, so
+//! it only captures their records. A reader thread evaluates each read when its reply is due.
 
 use std::sync::{Arc, Weak};
 
-use nodesync_base::codec::Reader;
 use nodesync_base::types::{
-    CapturedRead, DeferredRead, Failure, Outcome, Record, Rejected, UnixTime, Value,
+    CapturedRead, DeferredRead, Failure, Outcome, Record, Rejected, ReplyBudget, Value,
 };
 use nodesync_base::values::cold;
-use nodesync_commands::{Command, Records, Sort};
+use nodesync_commands::{Command, Records, Scope, Sort};
 
+use super::captured::{Capture, CapturedCommand};
 use super::cold_strings::{Form, capture};
+use super::task::{INLINE_WORK_MAX, needs_only_named_keys, read_work};
 use crate::Store;
-use crate::accounting::keyspace::Accounting;
 use crate::apply::batch::Batch;
-use crate::apply::purpose::Purpose;
-use crate::records::map::Map;
-use crate::records::stage::Stage;
 
 /// A read of an entry may always load this many bytes. Unlike other reads it cannot wait for them.
 const LOAD_BYTES_MIN: usize = 8 << 20;
-
-/// A command with the records that it has found at one point in time.
-#[derive(Debug)]
-pub(crate) struct CapturedCommand {
-    store: Weak<Store>,
-    encoded: Vec<u8>,
-    /// A share of each record, in the order in which the command has named them.
-    records: Vec<Value>,
-    pub now: UnixTime,
-    time_of_fields: UnixTime,
-}
-
-/// Collects records, each once.
-#[derive(Default)]
-pub(crate) struct Capture {
-    seen: Map,
-    records: Vec<Value>,
-}
-
-impl Capture {
-    pub fn add(&mut self, record: Option<Record>) {
-        if let Some(record) = record.filter(|it| !self.seen.contains(it.key())) {
-            self.records.push(record.share_key());
-            self.seen.put(record);
-        }
-    }
-
-    /// Joins the records with their command, which runs at the times of this accounting.
-    pub fn finish(
-        self,
-        store: &Store,
-        accounting: &Accounting,
-        command: &Command<'_>,
-    ) -> CapturedCommand {
-        CapturedCommand {
-            store: store.this.clone(),
-            encoded: command.to_vec(),
-            records: self.records,
-            now: accounting.time(),
-            time_of_fields: accounting.time_of_fields(),
-        }
-    }
-}
 
 impl Batch<'_> {
     /// Runs a read of an entry, or defers it. No other replica depends on its outcome, so a value
@@ -73,6 +27,24 @@ impl Batch<'_> {
         // A value that looks shared would not count against the budget of replies.
         self.last_loaded.set(None);
         outcome
+    }
+
+    /// The deferred outcome of a slow read. `None` if the read must run now.
+    #[inline(never)]
+    pub(crate) fn defer_slow(&mut self, command: &Command<'_>) -> Option<Outcome> {
+        // The outcome of XREAD decides whether its client blocks.
+        let is_capturable = needs_only_named_keys(command) || command.follows_links();
+        if !is_capturable || matches!(command, Command::XRead(_)) {
+            return None;
+        }
+        // The estimate may need a cold value. Then the read is deferred for that reason.
+        let work = cold::without_reads(|| read_work(command, &*self))?;
+        if work <= INLINE_WORK_MAX || !self.replies.try_defer(work) {
+            return None;
+        }
+        let deferred = cold::without_reads(|| self.deferred(command, self.capture_keys(command)))?;
+        // Without the memory to keep its records, the result itself may still fit.
+        Some(self.keep_outcome(deferred)).filter(|outcome| *outcome != ReplyBudget::DROPPED)
     }
 
     fn read_or_defer(&self, command: &Command<'_>) -> Outcome {
@@ -97,20 +69,37 @@ impl Batch<'_> {
                 let strings = mget.keys.iter().map(|key| string(key)).collect();
                 self.store.strings_outcome(Form::List, strings)
             }
+            // The names of all keys cannot be captured.
+            _ if matches!(command.scope(), Scope::AllKeys(_))
+                && !matches!(command, Command::Sort(_)) =>
+            {
+                command.read(self)
+            }
             _ => {
-                let mut found = Capture::default();
-                command.for_each_key(&mut |key| found.add(self.live(key)));
-                self.linked_keys(command).iter().for_each(|key| found.add(self.live(key)));
+                let mut found = self.capture_keys(command);
                 if let Command::Sort(sort) = command
                     && sort.has_patterns()
                     && self.capture_patterns(sort, &mut found).is_err()
                 {
                     return command.read(self);
                 }
-                let captured = found.finish(self.store, self.accounting, command);
-                Outcome::Deferred(DeferredRead(Arc::new(captured)))
+                self.deferred(command, found)
             }
         }
+    }
+
+    /// Captures the keys that a command names, and those that they link to.
+    fn capture_keys(&self, command: &Command<'_>) -> Capture {
+        let mut found = Capture::default();
+        command.for_each_key(&mut |key| found.add(self.live(key)));
+        self.linked_keys(command).iter().for_each(|key| found.add(self.live(key)));
+        found
+    }
+
+    fn deferred(&self, command: &Command<'_>, found: Capture) -> Outcome {
+        let captured = found.finish(command, self.now(), self.time_of_fields());
+        let read = EntryRead { store: self.store.this.clone(), captured };
+        Outcome::Deferred(DeferredRead(Arc::new(read)))
     }
 
     /// Captures the keys that the patterns of a SORT may name. That needs its elements, which were
@@ -138,6 +127,14 @@ impl Store {
         }
     }
 
+    /// Runs a captured read that cannot wait for memory, because writes beside it are done.
+    pub(crate) fn read_without_waiting(&self, captured: &CapturedCommand) -> Outcome {
+        if captured.loads_more_than(self.entry_read_load_max()) {
+            return Outcome::Failed(Failure::TooMuchToRead);
+        }
+        self.bounded(&mut || self.evaluate(captured, &|| self.memory.measured_headroom()))
+    }
+
     fn entry_read_load_max(&self) -> usize {
         self.read_load_max().max(LOAD_BYTES_MIN)
     }
@@ -150,53 +147,22 @@ impl Store {
     }
 }
 
-impl CapturedCommand {
-    pub fn command(&self) -> Command<'_> {
-        Command::decode(&mut Reader::new(&self.encoded)).expect("it was encoded")
-    }
-
-    pub fn records(&self) -> impl Iterator<Item = &Record> {
-        self.records.iter().map(Value::record)
-    }
-
-    fn stub_weights(&self) -> impl Iterator<Item = usize> {
-        self.records().filter(|record| record.is_stub()).map(Record::value_weight)
-    }
-
-    /// Runs the read on a stage of its own, with the form of each record that `form` returns.
-    pub fn read(&self, store: &Store, form: &dyn Fn(&Record) -> Record) -> Outcome {
-        let command = self.command();
-        let (mut stage, mut accounting) = (Box::new(Stage::cleared()), Accounting::default());
-        (accounting.totals.time, accounting.log_time) = (self.now, Some(self.time_of_fields));
-        // While these exist, a key that is named twice is loaded once.
-        let (mut values, is_all_at_once) = (Vec::new(), needs_all_at_once(&command));
-        for record in self.records().map(form) {
-            if is_all_at_once && record.is_stub() {
-                values.push(store.loaded.entry(&record));
-            }
-            stage.put(record);
-        }
-        if values.len() > 1 && self.stub_weights().sum::<usize>() > store.entry_read_load_max() {
-            return Outcome::Failed(Failure::TooMuchToRead);
-        }
-        let mut batch =
-            Batch::new(store, &mut accounting, Purpose::Evaluate { lists_overlay: false });
-        batch.stage = Some(stage);
-        store.bounded(&mut || command.read(&batch))
-    }
+/// A read of an entry that is not evaluated yet.
+struct EntryRead {
+    store: Weak<Store>,
+    captured: CapturedCommand,
 }
 
-/// False for a read that needs its values only one after the other.
-pub(crate) fn needs_all_at_once(command: &Command<'_>) -> bool {
-    !matches!(command, Command::MGet(_) | Command::JsonMGet(_) | Command::Sort(_))
-}
-
-impl CapturedRead for CapturedCommand {
+impl CapturedRead for EntryRead {
     fn outcome(&self) -> Outcome {
         let Some(store) = self.store.upgrade() else { return Rejected::Stopping.into() };
-        let outcome = self.read(&store, &Record::clone);
-        if outcome.has_unreadable() && self.records().any(|it| store.healed(it).is_some()) {
-            return self.read(&store, &|it| store.healed(it).unwrap_or_else(|| it.clone()));
+        let outcome = store.read_without_waiting(&self.captured);
+        // This read cannot begin anew, so it takes the records that a repair has brought since.
+        if outcome.has_unreadable() && self.captured.records().any(|it| store.healed(it).is_some())
+        {
+            let healed =
+                self.captured.with_records(|it| store.healed(it).unwrap_or_else(|| it.clone()));
+            return store.read_without_waiting(&healed);
         }
         outcome
     }
@@ -207,18 +173,19 @@ impl CapturedRead for CapturedCommand {
 
     fn load_bytes(&self) -> usize {
         let bytes_max = self.store.upgrade().map_or(0, |store| store.entry_read_load_max());
-        self.stub_weights().sum::<usize>().min(self.stub_weights().fold(bytes_max, usize::max))
+        let weights = || self.captured.stubs().map(Record::value_weight);
+        weights().sum::<usize>().min(weights().fold(bytes_max, usize::max))
     }
 
     fn own_bytes(&self) -> usize {
-        self.encoded.len() + size_of_val(&self.records[..])
+        self.captured.own_bytes()
     }
 
     fn is_long(&self) -> bool {
-        self.command().may_take_long()
+        self.captured.command().may_take_long()
     }
 
     fn for_each_share(&self, visit: &mut dyn FnMut(&Value)) {
-        self.records.iter().for_each(visit);
+        self.captured.shares().iter().for_each(visit);
     }
 }

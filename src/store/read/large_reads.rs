@@ -24,25 +24,34 @@ impl Store {
 }
 
 impl View<'_> {
-    /// Like [`View::read`], but the cold pages that it keeps must fit its headroom too.
-    pub fn read_bounded(&self, command: &Command<'_>) -> Outcome {
-        let (load_max, headroom) = (self.store.read_load_max(), self.headroom().0 as usize);
-        let bytes = load_max.min(headroom).max(PINNED_BYTES_MIN);
+    /// Runs a read on this view. The cold pages that it keeps must fit the headroom too.
+    pub(crate) fn within_headroom(&self, read: &dyn Fn(&View<'_>) -> Outcome) -> Outcome {
+        let load_max = self.store.read_load_max();
+        let bytes = load_max.min(self.headroom().0 as usize).max(PINNED_BYTES_MIN);
         // After OOM the read runs again with more headroom.
         let failure =
             if bytes < load_max { Failure::OUT_OF_MEMORY } else { Failure::TooMuchToRead };
-        cold::within(bytes, || self.read(command)).unwrap_or(Outcome::Failed(failure))
+        cold::within(bytes, || read(self)).unwrap_or(Outcome::Failed(failure))
     }
 
     /// The final outcome of a read whose `first` one came from [`View::read`].
     pub fn read_large(&self, command: &Command<'_>, first: Outcome) -> Result<Outcome, Shortage> {
+        self.repeat_with_memory(first, &|view| view.read(command))
+    }
+
+    /// Repeats a read with reserved memory, if its `first` outcome has lacked some.
+    pub(super) fn repeat_with_memory(
+        &self,
+        first: Outcome,
+        read: &dyn Fn(&View<'_>) -> Outcome,
+    ) -> Result<Outcome, Shortage> {
         let mut outcome = first;
         if lacks_memory(&outcome) {
             let memory = self.store.working_memory();
             memory.compute(&mut |bytes| {
                 let reserved_by_others = memory.used().saturating_sub(bytes);
                 let reserved_bytes = bytes.min(memory.result_bytes_max(reserved_by_others));
-                outcome = View { reserved_bytes, ..*self }.read_bounded(command);
+                outcome = View { reserved_bytes, ..*self }.within_headroom(read);
                 !lacks_memory(&outcome)
             })?;
         }

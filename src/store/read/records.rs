@@ -110,7 +110,7 @@ impl Records for View<'_> {
     }
 
     fn read_linked(&self, command: &Command<'_>) -> Ran {
-        self.read_captured(command)
+        Ok(self.capture_linked(command).evaluate(self.store, &|| self.headroom()))
     }
 
     fn scan(&self, command: &Command<'_>) -> Outcome {
@@ -237,6 +237,11 @@ impl View<'_> {
         } else {
             self.read_untimed(command)
         }
+    }
+
+    /// The outcome of [`View::read`], unless that needs the disk.
+    pub fn read_resident(&self, command: &Command<'_>) -> Option<Outcome> {
+        cold::without_reads(|| self.read(command))
     }
 
     #[cold]

@@ -7,7 +7,7 @@ use nodesync_base::types::{Failure, Reserved};
 use super::stubs::Node;
 use super::*;
 use crate::testing::requests::encoded;
-use crate::{ColdRead, ReaderJob};
+use crate::{ReadPosition, ReaderJob, RunningRead};
 
 const CLOCK: UnixTime = UnixTime(1);
 
@@ -15,11 +15,11 @@ fn decoded(bytes: &[u8]) -> Command<'_> {
     Command::decode_all(bytes).next().unwrap().unwrap()
 }
 
-fn begin(node: &Node, request: &str) -> (ColdRead, Vec<ReaderJob>) {
+fn begin(node: &Node, request: &str) -> (RunningRead, Vec<ReaderJob>) {
     let (store, bytes, mut jobs) = (node.writer.store(), encoded(request), Vec::new());
     let (view, command) = (store.applied_view(CLOCK), decoded(&bytes));
-    let before = view.read_set(&command);
-    (view.begin_cold_read(&command, before, Reserved::default(), true, &mut jobs), jobs)
+    let task = view.read_task(&command, ReadPosition { layout: None, obeys_locks: false });
+    (task.start(Reserved::default(), &mut jobs), jobs)
 }
 
 /// Runs the jobs of a read, with a `write` after the first one.
@@ -30,8 +30,8 @@ fn read_beside(request: &str, write: &str, is_in_order: bool) -> Option<Outcome>
     jobs.remove(0).run(&store);
     node.run(write);
     jobs.into_iter().for_each(|job| _ = job.run(&store));
-    let bytes = encoded(request);
-    read.finish(&store.applied_view(CLOCK), &decoded(&bytes), is_in_order).map(Result::unwrap)
+    let counts = is_in_order || read.is_current(&store.applied_view(CLOCK));
+    read.finish().filter(|_| counts).map(Result::unwrap)
 }
 
 #[test]
@@ -63,10 +63,10 @@ fn a_read_before_its_turn_counts_only_if_its_keys_stay() {
 }
 
 #[test]
-fn the_parts_of_an_mget_are_of_one_moment() {
+fn the_parts_of_an_mget_are_of_one_point_in_time() {
     let both = Outcome::Values(vec![Some((*b"1").into()), Some((*b"2").into())]);
-    assert_eq!(read_beside("MGET a b", "SET c 3", true), Some(both));
-    assert_eq!(read_beside("MGET a b", "MSET a 3 b 4", true), None);
+    assert_eq!(read_beside("MGET a b", "SET c 3", true), Some(both.clone()));
+    assert_eq!(read_beside("MGET a b", "MSET a 3 b 4", true), Some(both));
 }
 
 #[test]

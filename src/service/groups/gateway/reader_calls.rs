@@ -1,7 +1,7 @@
-//! The calls that wait for the disk.
+//! The calls that compute for long, or wait for the disk.
 //!
-//! The gateway first tries a call on resident values. If that fails, a reader thread does the
-//! call's work on the store, and the gateway goes on with the result.
+//! All forwarded requests of a node share the thread `groups`. So a reader thread does such work,
+//! and the gateway goes on with the result.
 
 use std::mem;
 use std::ops::Range;
@@ -12,8 +12,8 @@ use nodesync_base::clock::Now;
 use nodesync_base::types::groups::GroupStep;
 use nodesync_base::types::{Failure, Outcome, Rejected, UnixTime, Unknown};
 use nodesync_base::values::cold;
-use nodesync_commands::{Command, Foreign, GroupStepExt};
-use nodesync_store::{Pending, ReaderJob, Store};
+use nodesync_commands::{Command, Estimate, Foreign, GroupStepExt};
+use nodesync_store::{INLINE_WORK_MAX, Pending, ReaderJob, ServedSizes, Store};
 
 use super::{Gateway, Then, respond, send_response};
 use crate::Request;
@@ -21,11 +21,11 @@ use crate::forwarded::with_bytes;
 use crate::groups::calls::Context;
 use crate::groups::message::{Body, Execute, Setback};
 use crate::groups::node::Origin;
-use crate::groups::reads::{Reading, Reads};
+use crate::groups::reads::{CallReads, Reading};
 use crate::groups::transactions::participant;
 use crate::write_loads::{RepairWait, with_damage};
 
-/// The part of a call that may need cold values. It changes nothing, so it can be repeated.
+/// The part of a call that may need a reader. It changes nothing, so it can be repeated.
 #[derive(Clone, Debug)]
 pub(super) enum StoreWork {
     Read(Bytes, Reading),
@@ -49,71 +49,102 @@ enum Worked {
 
 /// A call whose work a reader does.
 #[derive(Debug)]
-pub(super) struct ColdCall {
+pub(super) struct ReaderCall {
     origin: Origin,
     work: StoreWork,
     then: Then,
     pending: Pending<Worked>,
+    is_long: bool,
     repair: RepairWait,
     /// After a damaged block the work is repeated at this time.
     pub retry_at: Option<Now>,
 }
 
+impl ReaderCall {
+    /// The origin of a call that may compute for long.
+    pub fn origin_if_long(&self) -> Option<Origin> {
+        self.is_long.then_some(self.origin)
+    }
+}
+
+type ReaderWork = Box<dyn FnOnce(&Arc<Store>) -> Worked + Send>;
+
+/// The result of work, or the rest of it for a reader.
+enum Begun {
+    Done(Body),
+    Later(ReaderWork),
+}
+
+impl Begun {
+    fn later(rest: impl FnOnce(&Arc<Store>) -> Worked + Send + 'static) -> Begun {
+        Begun::Later(Box::new(rest))
+    }
+}
+
 impl StoreWork {
-    /// Its result, unless that needs the disk.
-    fn without_disk(&self, store: &Arc<Store>, clock: UnixTime) -> Option<Body> {
+    /// Does the work at once if it is short and its values are resident.
+    fn begin(&self, store: &Arc<Store>, clock: UnixTime) -> Begun {
         match self {
-            &StoreWork::Read(ref commands, reading) => {
-                Reads { store, clock, commands, reading }.without_disk()
+            StoreWork::Read(commands, reading) => {
+                match CallReads::begin(store, clock, commands, *reading) {
+                    Ok(reads) if reads.has_tasks() => {
+                        Begun::later(|store| Worked::Done(reads.finish(store)))
+                    }
+                    Ok(reads) => Begun::Done(reads.finish(store)),
+                    Err(refusal) => Begun::Done(refusal),
+                }
             }
-            StoreWork::Execute(execute) => cold::without_reads(|| executed(store, clock, execute)),
+            StoreWork::Execute(execute) => {
+                let work = || Estimate::new(ServedSizes(Some(store))).all(&execute.commands).work;
+                let is_slow = self.is_long() && work() > INLINE_WORK_MAX;
+                if !is_slow
+                    && let Some(body) = cold::without_reads(|| executed(store, clock, execute))
+                {
+                    return Begun::Done(body);
+                }
+                let execute = execute.clone();
+                Begun::later(move |store| Worked::Done(executed(store, clock, &execute)))
+            }
             StoreWork::Preload(request) => {
-                store.plan_loads(request).is_none().then_some(Body::Done(true))
+                if store.plan_loads(request).is_none() {
+                    return Begun::Done(Body::Done(true));
+                }
+                let request = request.clone();
+                Begun::later(move |store| {
+                    match store.plan_loads(&request).map(|it| it.run(store)) {
+                        Some(Err(damaged)) => Worked::Reduced(without_commands(&request, damaged)),
+                        _ => Worked::Done(Body::Done(true)),
+                    }
+                })
             }
-            StoreWork::TryFinish(_) | StoreWork::Respond(..) => None,
+            StoreWork::TryFinish(request) => {
+                let request = request.clone();
+                Begun::later(move |store| match with_stalls(store, &request) {
+                    reduced if reduced != request => Worked::Reduced(reduced),
+                    _ => Worked::Done(Body::Done(true)),
+                })
+            }
+            &StoreWork::Respond(ref body, are_writes) => {
+                let body = body.clone();
+                Begun::later(move |store| Worked::Done(loaded(store, body, are_writes)))
+            }
         }
     }
 
-    fn with_disk(self, store: &Arc<Store>, clock: UnixTime) -> Worked {
-        Worked::Done(match self {
-            StoreWork::Read(commands, reading) => {
-                Reads { store, clock, commands: &commands, reading }.with_disk()
-            }
-            StoreWork::Execute(execute) => executed(store, clock, &execute),
-            StoreWork::Preload(request) => {
-                if let Some(Err(damaged)) = store.plan_loads(&request).map(|it| it.run(store)) {
-                    return Worked::Reduced(without_commands(&request, damaged));
-                }
-                Body::Done(true)
-            }
-            StoreWork::TryFinish(request) => {
-                let reduced = with_stalls(store, &request);
-                if reduced != request {
-                    return Worked::Reduced(reduced);
-                }
-                Body::Done(true)
-            }
-            StoreWork::Respond(body, are_writes) => loaded(store, body, are_writes),
-        })
-    }
-
-    fn submit(&self, cx: &mut Context<'_>) -> Pending<Worked> {
-        let (work, store, clock) = (self.clone(), Arc::clone(cx.node.store()), cx.node.clock());
-        let (mut job, pending) = ReaderJob::new(move |_: &Store| work.with_disk(&store, clock));
-        job.is_long = match self {
+    /// True if it may keep a reader for long.
+    fn is_long(&self) -> bool {
+        match self {
             StoreWork::Read(commands, _) | StoreWork::Execute(Execute { commands, .. }) => {
                 Command::decode_all(commands).flatten().any(|it| it.may_take_long())
             }
             StoreWork::Respond(body, _) => body.outcomes().any(is_long),
             StoreWork::Preload(_) | StoreWork::TryFinish(_) => false,
-        };
-        cx.node.load(job);
-        pending
+        }
     }
 }
 
 impl Gateway {
-    /// Does the work of a call, at once if its values are resident. `then` takes the result.
+    /// Does the work of a call, here or on a reader thread. `then` takes the result.
     pub(super) fn work_on_store(
         &mut self,
         cx: &mut Context<'_>,
@@ -121,11 +152,28 @@ impl Gateway {
         work: StoreWork,
         then: Then,
     ) {
-        if let Some(body) = work.without_disk(cx.node.store(), cx.node.clock()) {
-            return self.take_result(cx, origin, work, then, body);
-        }
-        let (pending, repair) = (work.submit(cx), RepairWait::default());
-        self.cold_calls.push(ColdCall { origin, work, then, pending, repair, retry_at: None });
+        self.attempt(cx, origin, work, then, RepairWait::default());
+    }
+
+    fn attempt(
+        &mut self,
+        cx: &mut Context<'_>,
+        origin: Origin,
+        work: StoreWork,
+        then: Then,
+        repair: RepairWait,
+    ) {
+        let rest = match work.begin(cx.node.store(), cx.node.clock()) {
+            Begun::Done(body) => return self.take_result(cx, origin, work, then, body),
+            Begun::Later(rest) => rest,
+        };
+        let store = Arc::clone(cx.node.store());
+        let is_long = work.is_long();
+        let (mut job, pending) = ReaderJob::new(move |_: &Store| rest(&store));
+        job.is_long = is_long;
+        cx.node.load(job);
+        let call = ReaderCall { origin, work, then, pending, is_long, repair, retry_at: None };
+        self.reader_calls.push(call);
     }
 
     /// Sends a response once the pages of its outcomes are loaded.
@@ -136,7 +184,8 @@ impl Gateway {
         body: Body,
         are_writes: bool,
     ) {
-        if cx.node.store().has_cold() && body.outcomes().any(Outcome::is_cold) {
+        let has_cold = cx.node.store().has_cold();
+        if body.outcomes().any(|it| is_long(it) || has_cold && it.is_cold()) {
             self.work_on_store(cx, origin, StoreWork::Respond(body, are_writes), Then::Done);
         } else {
             // The store keeps the outcomes of writes anyway, so waiting would free no memory.
@@ -145,21 +194,22 @@ impl Gateway {
     }
 
     /// Goes on with the calls whose readers have ended.
-    pub(super) fn tick_cold_calls(&mut self, cx: &mut Context<'_>) {
+    pub(super) fn tick_reader_calls(&mut self, cx: &mut Context<'_>) {
         let now = cx.node.now();
         // Gossip brings a tick often enough.
         if now >= self.forget_at && cx.node.store().has_cold() {
             self.forget_at = now + cx.settings.request_timeout;
             cx.node.store().forget_cold_outcomes();
         }
-        for mut call in mem::take(&mut self.cold_calls) {
-            if call.retry_at.take_if(|at| *at <= now).is_some() {
-                call.pending = call.work.submit(cx);
+        for mut call in mem::take(&mut self.reader_calls) {
+            if call.retry_at.is_some_and(|at| at <= now) {
+                self.attempt(cx, call.origin, call.work, call.then, call.repair);
+                continue;
             }
             match call.pending.take() {
                 Some(worked) if has_met_damage(&worked) && call.repair.goes_on(now) => {
                     call.retry_at = Some(now + RepairWait::PAUSE);
-                    self.cold_calls.push(call);
+                    self.reader_calls.push(call);
                 }
                 Some(Worked::Done(body)) => {
                     self.take_result(cx, call.origin, call.work, call.then, body);
@@ -171,7 +221,7 @@ impl Gateway {
                 Some(Worked::Reduced(request)) => {
                     self.ask(cx, call.origin, Request::Write(request), call.then);
                 }
-                None => self.cold_calls.push(call),
+                None => self.reader_calls.push(call),
             }
         }
         for (origin, call) in mem::take(&mut self.streaming) {
@@ -255,9 +305,11 @@ fn is_long(outcome: &Outcome) -> bool {
 
 /// A response whose outcomes need no disk.
 fn loaded(store: &Store, mut body: Body, are_writes: bool) -> Body {
-    let mut room = store.working_memory().response_bytes_max();
+    let mut bytes_left = store.working_memory().response_bytes_max();
     let mut load = |outcome: &mut Outcome| {
-        outcome.load_pages(room).inspect(|()| room = room.saturating_sub(outcome.quick_weight()))
+        outcome
+            .load_pages(bytes_left)
+            .inspect(|()| bytes_left = bytes_left.saturating_sub(outcome.quick_weight()))
     };
     match &mut body {
         Body::Outcomes(all) => {

@@ -1,0 +1,189 @@
+//! Executes the reads of a run on the client's thread, up to the first one that must wait.
+
+use nodesync_base::types::{Outcome, Rejected, Reserved, Shortage, UnixTime};
+use nodesync_commands::Command;
+use nodesync_store::{ServedSizes, Store, Verdict, read_work};
+
+use super::context::RunContext;
+use super::read_tasks::FinishedRead;
+use crate::node_view::NodeView;
+use crate::write_chunks::{CHUNK_WORK_MAX, work_done};
+
+/// The conditions under which reads are executed.
+#[derive(Clone, Copy)]
+pub(super) struct ReadPass {
+    /// True for eventual reads.
+    pub is_local: bool,
+    /// False if a read that lacks working memory fails.
+    pub may_wait: bool,
+    /// True among several groups, where no slot can leave meanwhile.
+    pub holds_layout: bool,
+    pub copy_revision: u64,
+}
+
+/// The reason why a pass has ended.
+pub(super) enum PassEnd {
+    /// The session has all replies, or enough for this turn.
+    Done {
+        work: u64,
+    },
+    /// The next read is slow, or needs the disk.
+    NeedsReader,
+    NeedsMemory(Shortage),
+}
+
+/// The working memory of the latest large reply, or the memory for which the next read waits.
+type ReplyMemory = Option<Result<Reserved, Shortage>>;
+
+impl ReadPass {
+    /// Gives the session the outcomes of its next reads.
+    #[inline]
+    pub fn run(self, cx: &mut RunContext, view: &impl NodeView) -> PassEnd {
+        let RunContext { session, read_tasks, .. } = cx;
+        let clock = view.clock();
+        let Some(store) = view.store() else {
+            session.finish_read(Ok(&mut |command, _| self.read(view, command, clock)));
+            return PassEnd::Done { work: 0 };
+        };
+        let records = store.view(self.is_local, clock);
+        let touches = store.tracks_access() && !session.profile().no_touch;
+        let has_cold = store.has_cold();
+        let count = session.commands_under_way();
+        let mut done = 0;
+        let mut misses = 0;
+        let mut work = 0;
+        let mut memory = None;
+        let mut needs_reader = false;
+
+        session.finish_read(Ok(&mut |command, needs_rest| {
+            let mut estimated = 0;
+            let outcome = if let Some(tasks) = read_tasks
+                && let Some(finished) = tasks.take(&records, command, count - done, view.turn())
+            {
+                misses += usize::from(finished.was_cold);
+                Some(self.admit_finished(store, finished, &mut memory))
+            } else {
+                estimated = read_work(command, ServedSizes(Some(store)));
+                let read = || self.read_with_memory(view, store, command, clock, &mut memory);
+                records.read_at_once(command, estimated, read)
+            };
+            let outcome = match outcome {
+                Some(outcome) if !matches!(memory, Some(Err(_))) => outcome,
+                // The session keeps this read and the later ones.
+                unfinished => {
+                    needs_reader = unfinished.is_none();
+                    return Outcome::Elsewhere(command.to_vec().into());
+                }
+            };
+            done += 1;
+            // Only now, so that an attempt does not count as a use.
+            if touches {
+                store.note_access(command, clock);
+            }
+            if let Some(rejected) = self.refusal(store, command) {
+                return rejected.into();
+            }
+            if estimated > 0 {
+                work += work_done(command, &outcome, estimated);
+                *needs_rest = work >= CHUNK_WORK_MAX;
+            }
+            misses += usize::from(has_cold && loads_while_replying(&outcome));
+            outcome
+        }));
+
+        if has_cold {
+            store.read_counts.add(done.saturating_sub(misses), misses.min(done));
+        }
+        match read_tasks {
+            Some(_) if done == count => *read_tasks = None,
+            // Each read has its own time to wait for memory.
+            Some(tasks) if done > 0 => tasks.memory_until = None,
+            _ => {}
+        }
+        match memory {
+            _ if needs_reader => return PassEnd::NeedsReader,
+            Some(Err(shortage)) => return PassEnd::NeedsMemory(shortage),
+            Some(Ok(reserved)) => session.hold(reserved),
+            None => {}
+        }
+        PassEnd::Done { work }
+    }
+
+    #[inline(always)]
+    fn read(self, view: &impl NodeView, command: &Command<'_>, clock: UnixTime) -> Outcome {
+        if self.is_local { view.read_local(command, clock) } else { view.read(command, clock) }
+    }
+
+    /// Executes one read. The outcome does not count if `memory` becomes a shortage.
+    #[inline(always)]
+    fn read_with_memory(
+        self,
+        view: &impl NodeView,
+        store: &Store,
+        command: &Command<'_>,
+        clock: UnixTime,
+        memory: &mut ReplyMemory,
+    ) -> Outcome {
+        let outcome = self.read(view, command, clock);
+        if !store.is_large_read(command, &outcome) {
+            return outcome;
+        }
+        // The run has gone on, so an earlier reply is copied into the output.
+        *memory = None;
+        let records = store.view(self.is_local, clock);
+        self.keep_memory(records.read_for_client(command, outcome, self.may_wait), memory)
+    }
+
+    /// Reserves the memory for the reply to a read that the readers have run.
+    #[inline(never)]
+    fn admit_finished(
+        self,
+        store: &Store,
+        read: FinishedRead,
+        memory: &mut ReplyMemory,
+    ) -> Outcome {
+        *memory = None;
+        let budget = store.working_memory();
+        let admitted = read.result.and_then(|outcome| {
+            let reserved = match outcome.own_bytes() {
+                // Its loads were admitted, and a second attempt would repeat them.
+                bytes if read.was_cold && bytes > budget.small_bytes() => budget.count(bytes),
+                bytes => budget.admit_reply(bytes, self.may_wait)?,
+            };
+            Ok((outcome, reserved))
+        });
+        self.keep_memory(admitted, memory)
+    }
+
+    fn keep_memory(
+        self,
+        result: Result<(Outcome, Reserved), Shortage>,
+        memory: &mut ReplyMemory,
+    ) -> Outcome {
+        match result {
+            Ok((outcome, reserved)) => {
+                *memory = Some(Ok(reserved));
+                outcome
+            }
+            Err(shortage) => {
+                *memory = self.may_wait.then_some(Err(shortage));
+                Rejected::Busy.into()
+            }
+        }
+    }
+
+    /// The reason why the outcome that a read has just had is of no use.
+    #[inline(always)]
+    fn refusal(self, store: &Store, command: &Command<'_>) -> Option<Rejected> {
+        // This thread has stood still from before the second group until after a move.
+        if !self.holds_layout && store.verdict(command) != Verdict::Here {
+            return Some(Rejected::Busy);
+        }
+        (!store.was_whole_since(self.copy_revision)).then_some(Rejected::Copying)
+    }
+}
+
+/// True if the reply loads cold values or pages while it is written.
+fn loads_while_replying(outcome: &Outcome) -> bool {
+    matches!(outcome, Outcome::Elements(_) | Outcome::Deferred(_)) && outcome.is_cold()
+}
