@@ -1,6 +1,9 @@
 //! Calls under way. A call goes to one member of its group after the other until one has a result.
 //! It never goes to another group: only the group that may have done it can say that it has not.
 //!
+//! The next member gets a copy only if the last one has refused, or is silent. A member that
+//! reports progress (`progress.rs`) is not silent, so a slow call runs once.
+//!
 //! A call without a result is *not done* if each copy was refused or never left. Otherwise it is
 //! *unknown*.
 
@@ -17,6 +20,8 @@ use nodesync_base::types::{
 use nodesync_raft::replica::latency::RoundTrip;
 use nodesync_raft::replica::timeouts::commit_timeout;
 
+use super::compat::slow_calls;
+use super::progress::ProgressReports;
 use super::hints::Hints;
 use super::listen_calls::ListenCall;
 use super::message::{Addressed, BackupStep, Body, Call, Response};
@@ -28,7 +33,7 @@ use crate::Answers;
 pub(super) const OWN: &str = "";
 
 /// After this silence the next member of a fast group gets a copy. It is enough for an election.
-const PATIENCE: Duration = Duration::from_millis(500);
+const SILENCE_MAX: Duration = Duration::from_millis(500);
 
 /// A window has no other member to come from, so its call waits this much longer.
 const WINDOW_WAIT_MS: u64 = 1_500;
@@ -64,6 +69,7 @@ pub(super) enum Purpose {
     Fetch(u64),
     Window(ReplyId),
     Renewal,
+    Probe,
     Move(u64),
     MoveProgress(GroupId),
     Roster(GroupId),
@@ -145,7 +151,9 @@ impl Context<'_> {
         purpose: Purpose,
         until: Now,
     ) {
-        self.calls.begin(self.node.now(), (addresses, &call), purpose, until);
+        let reports_progress = self.hints.rules_of_log(call.to).has_call_progress;
+let callee = Callee { addresses, reports_progress };
+self.calls.begin(self.node.now(), callee, &call, purpose, until);
     }
 
     /// Makes a call that the group may hold back until it has news.
@@ -239,7 +247,8 @@ pub(super) struct Calls {
     pub remote_replies: Vec<(String, RemoteReply)>,
     /// The addresses of copies whose responses are no longer awaited.
     superseded: BTreeMap<u64, String>,
-    /// The measurements of the groups that answer, by the ids of their logs.
+    reports: ProgressReports,
+/// The measurements of the groups that answer, by the ids of their logs.
     pub latencies: BTreeMap<u64, GroupLatency>,
 }
 
@@ -266,9 +275,14 @@ pub(super) struct Offered {
     pub purpose: Option<Purpose>,
 }
 
+/// The members that a call may go to, in their order.
+struct Callee { addresses: Vec<String>, reports_progress: bool, }
+
 #[derive(Debug)]
 struct OpenCall {
     purpose: Purpose,
+/// The id of the called group's log.
+log: u64,
     bytes: Bytes,
     addresses: Vec<String>,
     /// The number of copies so far.
@@ -280,11 +294,19 @@ struct OpenCall {
     may_repeat: bool,
     /// True if it builds on earlier calls to its one member. Any failure ends it.
     is_pinned: bool,
-    /// True if it reads all keys of some slots, which may take long.
-    is_scatter_read: bool,
-    patience: Duration,
-    next_at: Now,
-    deadline: Now,
+    /// True if a member that may still execute a copy gets no second one.
+goes_once_to_each_member: bool,
+/// The silence after which the next member gets a copy.
+silence_max: Duration,
+/// A probe goes out this long before that copy. `None` if the group reports no progress.
+probe_lead: Option<Duration>,
+/// The time of the next copy.
+send_at: Now,
+/// Its time in the agenda: that of a probe, of the next copy, or its deadline.
+next_at: Now,
+deadline: Now,
+/// The time from its beginning to its first deadline.
+timeout: Duration,
     /// Why a copy may have been done.
     doubt: Option<Unknown>,
     /// The moment of the first refusal, and the reason of the latest.
@@ -316,25 +338,24 @@ impl Calls {
     fn begin(
         &mut self,
         now: Now,
-        (addresses, addressed): (Vec<String>, &Addressed),
-        purpose: Purpose,
-        deadline: Now,
-    ) {
+        callee: Callee, addressed: &Addressed, purpose: Purpose, deadline: Now) {
+let Callee { addresses, reports_progress } = callee;
         if addresses.is_empty() {
             return self.ended.push((purpose, Err(Rejected::NoOwner.into())));
         }
         let bytes = addressed.to_bytes();
-        let (seq, wait_ms) = match addressed.call {
-            Call::Write { id, .. }
-            | Call::RenderedWrite { id, .. }
-            | Call::Job { id: Some(id), .. } => (Some(id.request.seq), 0),
-            Call::Window { .. } => (None, WINDOW_WAIT_MS),
-            Call::Watch { millis, .. } => (None, millis),
-            // Each copy runs to its end, so a slow query must not go to one member after the other.
-            Call::Search { millis, .. } | Call::CheckedSearch { millis, .. } => (None, millis / 2),
-            Call::Listen(ref call) => (None, call.wait_ms()),
-            _ => (None, 0),
-        };
+        let seq = match addressed.call {
+Call::Write { id, .. } | Call::RenderedWrite { id, .. } | Call::Job { id: Some(id), .. } => Some(id.request.seq),
+_ => None,
+};
+// The time for which the member holds the call back on purpose.
+let wait_ms = match &addressed.call {
+Call::Window { .. } => WINDOW_WAIT_MS,
+Call::Watch { millis, .. } => *millis,
+Call::Listen(call) => call.wait_ms(),
+_ if reports_progress => 0,
+call => slow_calls::further_wait_ms(call),
+};
         self.open_seqs.extend(seq);
         let micros = wait_ms * 1_000 + bytes.len() as u64 / BYTES_PER_MICRO;
         let is_pinned = matches!(
@@ -345,15 +366,16 @@ impl Calls {
                 | Call::Backup(_, BackupStep::Cut)
                 | Call::Pause { .. }
                 | Call::RenewReplies(_)
+                | Call::Progress
         );
         let is_publication = matches!(addressed.call, Call::Publish(_) | Call::Deliver(_));
-        let is_scatter_read =
-            matches!(addressed.call, Call::Survey { .. } | Call::ScatterReadPastLocks { .. });
+        
         let latency = self.latencies.get(&addressed.to).copied().unwrap_or_default();
         let commits = seq.is_some() || matches!(addressed.call, Call::Backup(..));
         let expected = if commits { latency.write_time() } else { latency.round_trip.get() };
-        let call = OpenCall {
-            purpose,
+        let silence_max = commit_timeout(SILENCE_MAX, expected);
+let call = OpenCall {
+            purpose, log: addressed.to,
             bytes,
             addresses,
             sent: 0,
@@ -361,10 +383,10 @@ impl Calls {
             seq,
             may_repeat: !is_pinned && !is_publication,
             is_pinned,
-            is_scatter_read,
-            patience: commit_timeout(PATIENCE, expected) + Duration::from_micros(micros),
-            next_at: now,
-            deadline,
+            goes_once_to_each_member: reports_progress || slow_calls::goes_once_to_each_member(&addressed.call),
+silence_max: silence_max + Duration::from_micros(micros),
+probe_lead: reports_progress.then_some(silence_max / 2),
+send_at: now, next_at: now, deadline, timeout: deadline.since(now),
             doubt: None,
             refused: None,
             without_space: Vec::new(),
@@ -378,28 +400,82 @@ impl Calls {
     /// Sends a copy to the next member.
     fn send(&mut self, now: Now, name: u64) {
         let Some(call) = self.open.get_mut(&name) else { return };
-        let (place, rounds) = (call.sent % call.addresses.len(), call.sent / call.addresses.len());
+        let place = call.sent % call.addresses.len();
+        let round = call.sent / call.addresses.len();
+        let address = &call.addresses[place];
         call.sent += 1;
-        // A second walk at one member would take the time and the working memory of the first.
-        if call.is_scatter_read
-            && call.unanswered.iter().any(|it| self.copies.get(it) == Some(&(name, place)))
-        {
-            return self.schedule(name, now + PATIENCE);
+
+        let may_execute = |copy: &u64| {
+            self.copies.get(copy) == Some(&(name, place)) && self.reports.may_execute(address, *copy)
+        };
+        if call.goes_once_to_each_member && call.unanswered.iter().any(may_execute) {
+            return self.await_response(now, name, 1);
         }
         self.last_number += 1;
         call.unanswered.push(self.last_number);
         self.copies.insert(self.last_number, (name, place));
-        self.outbox.push((call.addresses[place].clone(), self.last_number, call.bytes.clone()));
-        // This node loses no call. And a call that takes long, such as KEYS, must get its time.
-        let is_final = !call.may_repeat || call.addresses[place] == OWN;
-        let silent = call.unanswered.len().min(rounds + 1).min(8) as u32;
-        let at = if is_final { call.deadline } else { now + call.patience * silent };
-        self.schedule(name, at);
+        self.outbox.push((address.clone(), self.last_number, call.bytes.clone()));
+
+        // The wait grows with each round, so that copies do not pile up at a silent group.
+        let back_off = call.unanswered.len().min(round + 1).min(8);
+        self.await_response(now, name, back_off as u32);
     }
 
+    /// Plans the next copy after `back_off` times the usual silence, and a probe before it.
+    fn await_response(&mut self, now: Now, name: u64, back_off: u32) {
+        let Some(call) = self.open.get_mut(&name) else { return };
+        if !call.may_repeat {
+            let deadline = call.deadline;
+            return self.schedule(name, deadline);
+        }
+        // This node loses no call to itself. It probes itself only to postpone the deadline.
+        let is_own = call.addresses == [OWN];
+        let wait = call.silence_max * back_off;
+        call.send_at = if is_own { call.deadline } else { now + wait };
+        let until_due = call.send_at.min(call.deadline).since(now);
+        let lead = call.probe_lead.unwrap_or_default().min(until_due / 2);
+        self.put_on_agenda(name, now + (until_due - lead));
+    }
+
+    /// Asks the members with unanswered copies of a call for their progress.
+    fn probe(&mut self, now: Now, name: u64) {
+        let call = &self.open[&name];
+        let probe = Addressed { to: call.log, call: Call::Progress };
+        let deadline = now + call.silence_max;
+        let address_of = |copy| call.addresses[self.copies[copy].1].clone();
+        let addresses: Vec<String> = call.unanswered.iter().map(address_of).collect();
+        // If this thread is late itself, the members still get their time to answer.
+let lateness = now.since(call.next_at);
+self.schedule(name, call.send_at + lateness);
+        for address in addresses {
+            if self.reports.begin_probe(now, &address) {
+                let callee = Callee { addresses: vec![address], reports_progress: true };
+                self.begin(now, callee, &probe, Purpose::Probe, deadline);
+            }
+        }
+    }
+
+    /// Lets the call of this copy wait anew, because its member still executes it.
+    fn note_progress(&mut self, now: Now, copy: u64) {
+        let Some(&(name, _)) = self.copies.get(&copy) else { return };
+        let call = self.open.get_mut(&name).expect("a call that ends takes its copies along");
+        // A client waits for a slow command as long as it would at the owner. Other callers may
+        // hold locks or leases, and keep their deadlines.
+        if matches!(call.purpose, Purpose::Route(_)) {
+            call.deadline = call.deadline.max(now + call.timeout);
+        }
+        self.await_response(now, name, 1);
+    }
+
+    /// Plans the next copy, without a probe.
     fn schedule(&mut self, name: u64, at: Now) {
         if let Some(call) = self.open.get_mut(&name) {
-            self.agenda.remove(&(call.next_at, name));
+            call.send_at = at;
+        }
+        self.put_on_agenda(name, at);
+    }
+
+    fn put_on_agenda(&mut self, name: u64, at: Now) { if let Some(call) = self.open.get_mut(&name) { self.agenda.remove(&(call.next_at, name));
             call.next_at = at.min(call.deadline);
             self.agenda.insert((call.next_at, name));
         }
@@ -410,7 +486,7 @@ impl Calls {
         let body = body.or_else(|| call.fallback.take().map(Body::Outcomes));
         self.agenda.remove(&(call.next_at, name));
         self.supersede(&call.unanswered, &call.addresses);
-        call.seq.iter().for_each(|seq| _ = self.open_seqs.remove(seq));
+        if let Some(seq) = call.seq { self.open_seqs.remove(&seq); }
         self.ended.push((call.purpose, body.ok_or_else(|| call.unserved())));
     }
 
@@ -436,7 +512,7 @@ impl Calls {
         let call = self.open.get_mut(&name).expect("a call that ends takes its copies along");
         call.fallback = fallback;
         let others: Vec<u64> = call.unanswered.extract_if(.., |it| *it != number).collect();
-        let (addresses, deadline) = (call.addresses.clone(), call.deadline);
+        let addresses = call.addresses.clone(); let deadline = call.deadline;
         let offered =
             Offered { address: addresses[place].clone(), len, purpose: Some(call.purpose) };
         self.supersede(&others, &addresses);
@@ -465,7 +541,7 @@ impl Calls {
         if let Some((name, _)) = self.copies.remove(&number)
             && let Some(call) = self.open.get_mut(&name)
         {
-            (call.unanswered, call.doubt) = (Vec::new(), Some(Unknown::Dropped));
+            call.unanswered.clear(); call.doubt = Some(Unknown::Dropped);
             self.end(name, None);
         }
     }
@@ -474,7 +550,11 @@ impl Calls {
     pub fn tick(&mut self, now: Now, hints: &mut Hints) {
         while let Some(&(_, name)) = self.agenda.first().filter(|(at, _)| *at <= now) {
             let call = &self.open[&name];
-            if let Some(number) = call.unanswered.last() {
+            if call.next_at < call.send_at.min(call.deadline) {
+self.probe(now, name);
+continue;
+}
+if let Some(number) = call.unanswered.last() {
                 hints.shun(now, &call.addresses[self.copies[number].1]);
             }
             if now >= call.deadline { self.end(name, None) } else { self.send(now, name) }
@@ -496,8 +576,17 @@ impl Calls {
         if let Some(Response { body: Body::Offered { len, fallback }, .. }) = got {
             return self.take_offer(number, len as usize, fallback);
         }
-        let Some(&(name, _)) = self.copies.get(&number) else { return };
-        got.iter().flat_map(|response| &response.owners).for_each(|told| hints.correct(told));
+        let Some(&(name, place)) = self.copies.get(&number) else { return };
+if let Some(Response { owners: Some(owners), .. }) = &got {
+hints.correct(owners);
+}
+if let Some(Response { body: Body::Progress { executing, has_leader }, .. }) = &got {
+self.reports.take(&self.open[&name].addresses[place], number, executing);
+// Without a leader the member may be cut off from its group, so another one must try.
+if *has_leader {
+executing.iter().for_each(|copy| self.note_progress(now, *copy));
+}
+}
         match got.map(|response| response.body) {
             None => self.failed(now, hints, number, Unknown::TimedOut.into()),
             Some(Body::Unserved(unserved)) => self.failed(now, hints, number, unserved),
@@ -533,7 +622,8 @@ impl Calls {
 
     /// Notes that no copy to this address will get its response.
     pub fn link_lost(&mut self, now: Now, hints: &mut Hints, address: &str) {
-        let is_lost = |(_, (name, place)): &(&u64, &(u64, usize))| {
+        self.reports.forget(address);
+let is_lost = |(_, (name, place)): &(&u64, &(u64, usize))| {
             self.open[name].addresses[*place] == address
         };
         let lost: Vec<u64> = self.copies.iter().filter(is_lost).map(|(it, _)| *it).collect();
@@ -572,12 +662,12 @@ impl Calls {
             (true, _) => self.end(name, None),
             // The member has computed a long response in vain. It needs time to send its others.
             _ if unserved == Unknown::Dropped.into() => {
-                let pause = PATIENCE * call.sent.min(4) as u32;
+                let pause = SILENCE_MAX * call.sent.min(4) as u32;
                 self.schedule(name, now + pause);
             }
             // Each copy may stop the group for a ballot.
             (false, true) if unserved == Rejected::Unreadable.into() => {
-                self.schedule(name, now + PATIENCE);
+                self.schedule(name, now + SILENCE_MAX);
             }
             (false, true) => self.schedule(name, now + PAUSE),
             (false, false) => self.send(now, name),
@@ -592,13 +682,56 @@ mod tests {
 
     use super::*;
 
+fn callee(reports_progress: bool) -> Callee {
+Callee { addresses: vec!["a".into(), "b".into()], reports_progress }
+}
+
+/// Lets 8 s pass on a call with a timeout of 5 s. Both members answer each probe with `report`.
+/// Returns the members that have got copies, and whether the call has ended.
+fn copies_beside(report: Option<Body>) -> (Vec<String>, bool) {
+let mut calls = Calls::default();
+let mut hints = Hints::default();
+let at = |millis: u64| Now(0) + Duration::from_millis(millis);
+let call = Addressed { to: 1, call: Call::Metadata };
+calls.begin(at(0), callee(true), &call, Purpose::Route(1), at(5_000));
+let mut asked = Vec::new();
+for now in (0..8_000).step_by(10).map(at) {
+calls.tick(now, &mut hints);
+for (address, number, bytes) in std::mem::take(&mut calls.outbox) {
+if bytes == call.to_bytes() { asked.push(address); } else if let Some(body) = report.clone() {
+calls.responded(now, &mut hints, number, Some(Response { body, owners: None }));
+}
+}
+}
+(asked, calls.ended.iter().any(|(purpose, _)| matches!(purpose, Purpose::Route(_))))
+}
+
+#[test]
+fn a_call_stays_with_the_member_that_executes_it() {
+let report = Body::Progress { executing: vec![1], has_leader: true };
+assert_eq!(copies_beside(Some(report)), (vec!["a".into()], false));
+}
+
+#[test]
+fn a_silent_member_gets_one_copy() {
+assert_eq!(copies_beside(None), (vec!["a".into(), "b".into()], true));
+}
+
+#[test]
+fn a_member_without_a_leader_keeps_its_copy_while_others_try() {
+let report = Body::Progress { executing: vec![1], has_leader: false };
+let (asked, has_ended) = copies_beside(Some(report));
+assert_eq!(asked[..3], ["a", "b", "b"]);
+assert!(has_ended);
+}
+
     #[test]
-    fn a_member_gets_a_scatter_read_again_only_if_its_copy_is_lost() {
+    fn an_older_member_gets_a_scatter_read_again_only_if_its_copy_is_lost() {
         let call = Call::Survey { slots: SlotSet::default(), command: Bytes::new() };
         let (mut calls, call) = (Calls::default(), Addressed { to: 1, call });
         let mut hints = Hints::default();
         let at = |seconds: u64| Now(0) + Duration::from_secs(seconds);
-        calls.begin(at(0), (vec!["a".into(), "b".into()], &call), Purpose::Route(1), at(60));
+        calls.begin(at(0), callee(false), &call, Purpose::Route(1), at(60));
         for second in 1..20 {
             if second == 10 {
                 calls.link_lost(at(second), &mut hints, "b");
@@ -612,7 +745,7 @@ mod tests {
     #[test]
     fn a_declined_response_loses_only_its_long_outcomes() {
         let (mut calls, call) = (Calls::default(), Addressed { to: 1, call: Call::Metadata });
-        calls.begin(Now(0), (vec!["owner".into()], &call), Purpose::Route(1), Now(1_000));
+        calls.begin(Now(0), callee(false), &call, Purpose::Route(1), Now(1_000));
         let [long, short] = [900, 100].map(|len| Outcome::string(&vec![b'v'; len]));
         let whole = Body::Outcomes(vec![long, short.clone(), Outcome::Integer(7)]);
         let body = Body::Offered { len: 1_100, fallback: whole.short_outcomes(1_000) };

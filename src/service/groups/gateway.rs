@@ -22,6 +22,7 @@ use nodesync_protocol::{ForwardedEnd, Job, JobEnd, Rendering, Reply, SearchQuery
 use nodesync_store::AppliedSizes;
 
 use self::reader_calls::{ReaderCall, StoreWork};
+use super::compat::responses::{downgrade, may_offer, may_pack, refusal_for_lock};
 use super::backup::Member;
 use super::calls::{Context, Ended, Purpose};
 use super::compat::compounds;
@@ -50,7 +51,7 @@ use crate::{Answer, Request, RequestHandle, SearchEnd, SearchJob, Share, Ticket}
 const LONG_WRITE_BYTES: usize = 2 << 20;
 
 /// A branch waits this long for a lock. Then its coordinator lets its other requests go on.
-const LOCK_PATIENCE: Duration = Duration::from_millis(250);
+const LOCK_TIMEOUT: Duration = Duration::from_millis(250);
 const NONSENSE: &str = "the call makes no sense";
 
 /// The calls that this node serves.
@@ -169,7 +170,10 @@ impl Gateway {
                 cx.offers.remove((way, number));
                 Some(Body::Done(true))
             }
-            Call::Window { .. } => self.stream(cx, origin, call),
+            Call::Progress => {
+Some(Body::Progress { executing: self.executing(origin), has_leader: cx.has_leader() })
+}
+Call::Window { .. } => self.stream(cx, origin, call),
             Call::RenewReplies(received) => {
                 self.replies.renew(cx.node.now(), &received);
                 Some(Body::Done(true))
@@ -186,6 +190,21 @@ impl Gateway {
             call => self.serve(cx, origin, call),
         };
         body.into_iter().for_each(|body| respond(cx, origin, body));
+    }
+
+    /// The numbers of the prober's calls that no other member would end sooner. A call that waits
+    /// for this member's log or for a short read of its disk is not among them: either may hang.
+    fn executing(&self, probe: Origin) -> Vec<u64> {
+        let jobs = self.jobs.values().copied();
+        let walks = self.scatter_reads.iter().map(|(origin, _)| *origin);
+        let parked = self.parked.iter().map(|(origin, _)| *origin);
+        let long_reads = self.reader_calls.iter().filter_map(ReaderCall::origin_if_long);
+        let number_on_link = |origin| match (origin, probe) {
+(Origin::Link(way, number), Origin::Link(probed, _)) if way == probed => Some(number),
+(Origin::Own(number), Origin::Own(_)) => Some(number),
+            _ => None,
+        };
+        jobs.chain(walks).chain(parked).chain(long_reads).filter_map(number_on_link).collect()
     }
 
     /// Takes a step that reads the store: after a ReadIndex if `is_fresh`, and else at once.
@@ -593,13 +612,13 @@ impl Gateway {
         has_waited: bool,
     ) -> Option<Body> {
         let store = cx.node.store();
-        let (ahead, patience) = match &then {
+        let (ahead, timeout) = match &then {
             Then::Execute(execute) => match participant::ahead_of(store, execute) {
                 Ok(ahead) if ahead.is_empty() => {
                     self.work_on_store(cx, origin, StoreWork::Execute(execute.clone()), then);
                     return None;
                 }
-                Ok(ahead) if !has_waited => (ahead, cx.timeout(LOCK_PATIENCE)),
+                Ok(ahead) if !has_waited => (ahead, cx.timeout(LOCK_TIMEOUT)),
                 ahead => return Some(Body::Setback(ahead.err().unwrap_or(Setback::Overtaken))),
             },
             Then::ScatterRead(slots, command, reading) => {
@@ -641,7 +660,7 @@ impl Gateway {
                 return Some(Body::Done(true));
             }
         };
-        self.parked.add(cx.node.now(), (origin, then), ahead, patience);
+        self.parked.add(cx.node.now(), (origin, then), ahead, timeout);
         None
     }
 
@@ -654,7 +673,7 @@ impl Gateway {
     ) -> Option<Body> {
         let (store, clock) = (cx.node.store(), cx.node.clock());
         let command = Command::decode(&mut Reader::new(encoded)).ok();
-        let read = command.and_then(|it| ScatterRead::new(store, slots, &it, clock, may_pack(cx)));
+        let read = command.and_then(|it| ScatterRead::new(store, slots, &it, clock, may_pack(cx.hints)));
         let Some(read) = read else { return Some(Body::Refused(NONSENSE.into())) };
         self.scatter_reads.push_back((origin, read));
         None
@@ -675,7 +694,7 @@ impl Gateway {
             let body = match then {
                 _ if have_ended => self.proceed(cx, origin, then, true),
                 Then::Execute(_) => Some(Body::Setback(Setback::Stuck)),
-                _ => Some(Body::Unserved(refusal_for_lock(cx).into())),
+                _ => Some(Body::Unserved(refusal_for_lock(cx.hints).into())),
             };
             body.into_iter().for_each(|body| respond(cx, origin, body));
         }
@@ -732,74 +751,6 @@ fn description(cx: &Context<'_>, recipient: Recipient<'_>) -> Body {
     own.map_or(Body::Unserved(Rejected::Loading.into()), Body::Description)
 }
 
-/// True if every group is known to join the packed names of KEYS. An old one would drop some.
-fn may_pack(cx: &Context<'_>) -> bool {
-    let groups = cx.hints.layout().into_iter().flat_map(|layout| layout.groups.keys());
-    Rules::if_known(groups.map(|it| cx.hints.reached_level(*it)).min().flatten()).has_long_responses
-}
-
-/// True unless the caller may be too old to fetch a long response. A group that this node has not
-/// heard does not count: it may be down for days, and an old caller only asks again.
-fn may_offer(cx: &Context<'_>) -> bool {
-    let groups = cx.hints.layout().into_iter().flat_map(|layout| layout.groups.keys());
-    Rules::if_known(groups.filter_map(|it| cx.hints.reached_level(*it)).min()).has_long_responses
-}
-
-/// Replaces the failures that a caller below the level of tiering cannot read.
-fn downgrade(cx: &Context<'_>, body: &mut Body) {
-    match body {
-        Body::Unserved(why) => downgrade_reason(cx, why),
-        Body::Job(end) if !may_offer(cx) => {
-            let Ok(ForwardedEnd::Done(mut replies)) = ForwardedEnd::from_bytes(end) else { return };
-            for reply in &mut replies {
-                if let Reply::Unserved(why) = reply {
-                    downgrade_reason(cx, why);
-                }
-            }
-            *end = ForwardedEnd::Done(replies).to_bytes();
-        }
-        Body::Setback(Setback::Failed(failure)) => downgrade_failure(cx, failure),
-        Body::Outcomes(outcomes) => downgrade_outcomes(cx, outcomes),
-        Body::Surveyed { outcome, .. } => downgrade_outcomes(cx, std::slice::from_mut(outcome)),
-        _ => {}
-    }
-}
-
-fn downgrade_outcomes(cx: &Context<'_>, outcomes: &mut [Outcome]) {
-    for outcome in outcomes {
-        match outcome {
-            Outcome::Failed(failure) => downgrade_failure(cx, failure),
-            Outcome::All(inner) => downgrade_outcomes(cx, inner),
-            _ => {}
-        }
-    }
-}
-
-fn downgrade_failure(cx: &Context<'_>, failure: &mut Failure) {
-    let older = match failure {
-        Failure::Unserved(why) => return downgrade_reason(cx, why),
-        Failure::TooMuchToRead => Rejected::OutOfMemory,
-        Failure::Unreadable => Rejected::DiskStalled,
-        _ => return,
-    };
-    if !may_offer(cx) {
-        *failure = Failure::Unserved(older.into());
-    }
-}
-
-fn downgrade_reason(cx: &Context<'_>, why: &mut Unserved) {
-    if (why.is_oom() || *why == Rejected::Unreadable.into()) && !may_offer(cx) {
-        *why = if why.is_oom() { Rejected::OutOfMemory } else { Rejected::DiskStalled }.into();
-    }
-}
-
-/// The caller may be in a group below the level of transactions, and cannot read `Locked` then.
-fn refusal_for_lock(cx: &Context<'_>) -> Rejected {
-    let mut groups = cx.hints.layout().into_iter().flat_map(|layout| layout.groups.keys());
-    let is_known_to_all = groups.all(|group| cx.hints.has_transactions(*group) == Some(true));
-    if is_known_to_all { Rejected::Locked } else { Rejected::Busy }
-}
-
 pub(super) fn respond(cx: &mut Context<'_>, origin: Origin, body: Body) {
     send_response(cx, origin, body, true);
 }
@@ -810,7 +761,7 @@ fn send_response(cx: &mut Context<'_>, origin: Origin, mut body: Body, may_wait:
     if weight > cx.settings.response_bytes_max {
         body.shorten_to(cx.settings.response_bytes_max, Failure::TooLongToForward);
     }
-    downgrade(cx, &mut body);
+    downgrade(cx.hints, &mut body);
     let is_misrouted = |outcome: &Outcome| match outcome {
         Outcome::Failed(failure) => failure.needs_transaction(),
         outcome => matches!(outcome, Outcome::Elsewhere(_)),
@@ -826,7 +777,7 @@ fn send_response(cx: &mut Context<'_>, origin: Origin, mut body: Body, may_wait:
     let response = Response { body, owners: layout.map(|layout| layout.owners.clone()) };
     match origin {
         Origin::Own(number) => cx.calls.responded(cx.node.now(), cx.hints, number, Some(response)),
-        Origin::Link(way, number) if weight > cx.settings.piece_bytes && may_offer(cx) => {
+        Origin::Link(way, number) if weight > cx.settings.piece_bytes && may_offer(cx.hints) => {
             let offer = cx.offers.add(cx.node, cx.settings, (way, number), response, may_wait);
             cx.node.respond(way, number, offer.to_bytes());
         }

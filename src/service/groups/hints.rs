@@ -229,6 +229,13 @@ impl Hints {
         Rules::if_known(self.level(group))
     }
 
+    /// The [rules](Hints::rules) of the group whose log has this id.
+    pub fn rules_of_log(&self, log: u64) -> Rules {
+        let mut groups = self.layout.iter().flat_map(|layout| &layout.groups);
+        let found = groups.find(|(_, group)| group.founding.id == log);
+        Rules::if_known(found.and_then(|(number, _)| self.level(*number)))
+    }
+
     /// The rules of [`Hints::reached_level`]. No rule holds while that level is not known.
     pub fn reached_rules(&self, group: GroupId) -> Rules {
         Rules::if_known(self.reached_level(group))

@@ -150,6 +150,8 @@ pub enum Call {
     Roster,
     /// Asks how long the group's commits take. From level 10 on.
     CommitTime,
+    /// → `Progress`. Asks this very member about the earlier calls on this link. From level 10 on
+    Progress,
 }
 
 /// What the clients of a node wait for at a key from now on.
@@ -267,6 +269,9 @@ pub enum Body {
         /// The expected time from an append to its commit.
         micros: u32,
     },
+    /// The numbers of the calls that the member still executes. Without a leader it may never
+    /// finish them.
+    Progress { executing: Vec<u64>, has_leader: bool },
     Listened(ListenReply),
     Backup(BackupReply),
     /// `None` while no copy is under way.
@@ -420,6 +425,7 @@ byte_form!(enum Call {
     135 RenewReplies(received),
     140 Roster,
     141 CommitTime,
+    142 Progress,
 });
 byte_form!(struct WantsChange { key, wants });
 byte_form!(struct Execute { holder, commands, time, copies });
@@ -452,6 +458,7 @@ byte_form!(enum Body {
     132 Window { bytes, is_last },
     140 Roster(roster),
     141 CommitTime { micros },
+    142 Progress { executing, has_leader },
 });
 byte_form!(struct Roster { standbys, zones });
 byte_form!(struct MoveProgress { bytes_per_second, seconds_left });

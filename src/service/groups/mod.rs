@@ -16,6 +16,7 @@
 //! | `node` | the node as this module uses it |
 //! | `message` | calls and responses |
 //! | `calls` | repeats a call at one member after the other; not done, or unknown |
+//! | `progress` | tells a slow call from a silent member |
 //! | `kept_replies`, `remote_replies` | a long reply, streamed from its owner to a client |
 //! | `offers`, `fetches` | any other long response, at the called node and at its caller |
 //! | `long_calls` | a long call holds up its link until it has working memory |
@@ -75,6 +76,7 @@ mod node;
 mod offers;
 mod parked_calls;
 mod pauses;
+mod progress;
 mod query_cut;
 mod reads;
 mod relay;
@@ -298,7 +300,7 @@ impl Groups {
                     Purpose::Route(number) => router.ended(cx, number, result),
                     Purpose::Fetch(number) => fetches.ended(cx, number, result),
                     Purpose::Window(id) => replies.ended(cx, id, result),
-                    Purpose::Renewal => {}
+                    Purpose::Renewal | Purpose::Probe => {}
                     Purpose::Wait(group, number) => waits.ended(cx, group, number, result),
                     Purpose::Scripts(number) => router.scripts.ended(cx, number, result),
                     Purpose::ScriptHandover(number) => gateway.handed_over(cx, number, result),

@@ -18,7 +18,7 @@ pub(super) struct ParkedCalls<T> {
 struct Parked<T> {
     call: T,
     ahead: Vec<TransactionId>,
-    patience: Duration,
+    timeout: Duration,
     until: Now,
 }
 
@@ -29,11 +29,16 @@ impl<T> Default for ParkedCalls<T> {
 }
 
 impl<T> ParkedCalls<T> {
-    /// Lets a call wait for these transactions, but for none of them longer than `patience`.
-    pub fn add(&mut self, now: Now, call: T, ahead: Vec<TransactionId>, patience: Duration) {
-        self.calls.push(Parked { call, ahead, patience, until: now + patience });
+    /// Lets a call wait for these transactions, but for none of them longer than `timeout`.
+    pub fn add(&mut self, now: Now, call: T, ahead: Vec<TransactionId>, timeout: Duration) {
+        self.calls.push(Parked { call, ahead, timeout, until: now + timeout });
         // They may have ended since the caller has looked.
         self.revision = None;
+    }
+
+    /// The calls that wait.
+    pub fn iter(&self) -> impl Iterator<Item = &T> {
+        self.calls.iter().map(|parked| &parked.call)
     }
 
     /// True if no call waits.
@@ -48,9 +53,9 @@ impl<T> ParkedCalls<T> {
         }
         if self.revision.replace(store.locks_revision()) != self.revision {
             let locks = store.hold_locks();
-            for Parked { ahead, patience, until, .. } in &mut self.calls {
+            for Parked { ahead, timeout, until, .. } in &mut self.calls {
                 if ahead.extract_if(.., |id| !locks.is_open(*id)).count() > 0 {
-                    *until = now + *patience;
+                    *until = now + *timeout;
                 }
             }
         }
