@@ -163,9 +163,7 @@ impl Gateway {
                 gossip.hear(cx, *theirs);
                 Some(locate(cx))
             }
-            Call::Fetch { number, offset } if let Origin::Link(way, _) = origin => {
-                Some(cx.offers.piece(cx.node, cx.settings, (way, number), offset))
-            }
+            
             Call::Dismiss(number) if let Origin::Link(way, _) = origin => {
                 cx.offers.remove((way, number));
                 Some(Body::Done(true))
@@ -173,9 +171,9 @@ impl Gateway {
             Call::Progress => {
 Some(Body::Progress { executing: self.executing(origin), has_leader: cx.has_leader() })
 }
-Call::Window { .. } => self.stream(cx, origin, call),
+Call::Fetch { .. } | Call::Window { .. } => self.stream(cx, origin, call),
             Call::RenewReplies(received) => {
-                self.replies.renew(cx.node.now(), &received);
+                self.replies.renew(cx, &received);
                 Some(Body::Done(true))
             }
             Call::Admit(newcomer) => self.admit(cx, origin, newcomer),
@@ -337,13 +335,12 @@ Call::Window { .. } => self.stream(cx, origin, call),
         }
     }
 
-    /// Serves a call for the next window of a reply, or the next part of a value.
+    /// Serves a call for the next window of a stream.
     fn stream(&mut self, cx: &mut Context<'_>, origin: Origin, call: Call) -> Option<Body> {
         let body = match call {
             Call::Window { id, offset, protocol } => self.replies.window(cx, id, offset, protocol),
-            Call::ReadPart { id, offset } => {
-                (!self.exports.is_loading(cx, id)).then(|| self.exports.part(cx, id, offset))
-            }
+            Call::ReadPart { id, offset } => self.exports.part(cx, id, offset),
+Call::Fetch { number, offset } if let Origin::Link(way, _) = origin => cx.offers.piece(cx.node, cx.settings, (way, number), offset),
             _ => Some(Body::Refused(NONSENSE.into())),
         };
         if body.is_none() {

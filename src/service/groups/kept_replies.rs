@@ -17,14 +17,14 @@ use nodesync_store::{Pending, ReaderJob, Store};
 
 use super::calls::Context;
 use super::message::Body;
-use super::node::Streaming;
+use super::streams::{NoWindow, Streams, Window};
 use crate::load_gate::LoadGate;
 
 /// The interval between two looks for readers that are gone, and for replaced values.
 const SWEEP_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A reader is stalled after this time without a window. A lease outlasts a request by as much.
-const PATIENCE: Duration = Duration::from_secs(2);
+const STALLED_AFTER: Duration = Duration::from_secs(2);
 
 /// The length of a window without working memory. So the replies that hold that memory can end.
 const WINDOW_BYTES_MIN: usize = 32 << 10;
@@ -35,7 +35,7 @@ const RESPONSE_BYTES: usize = 8 << 20;
 /// The replies by their names.
 #[derive(Debug, Default)]
 pub(super) struct KeptReplies {
-    replies: BTreeMap<ReplyId, KeptReply>,
+    replies: Streams<ReplyId, KeptReply>,
     last_seq: u64,
     /// For the values that the store has replaced, and that only these replies keep.
     retained: Reserved,
@@ -61,29 +61,56 @@ struct KeptReply {
     waiting_since: Option<Now>,
     /// The window that a reader writes, with its memory.
     loading: Option<(Pending<LoadedWindow>, Reserved)>,
-    /// The number of bytes in all windows so far.
-    written: u64,
-    /// The latest window, until the caller confirms it. A broken link may have lost it.
-    unconfirmed: Option<(Bytes, Reserved)>,
+
     /// For the part of the reply that is a copy.
     reserved: Reserved,
     /// The long values that it shares with the store, until the store replaces them.
     stored: Vec<Value>,
     /// The time of its latest window, which may be an empty one.
     read_at: Now,
-    renewed_at: Now,
 }
 
 impl KeptReply {
+    /// Reserves the memory for the values of a deferred read, before its first window.
+    fn admit_loads(&mut self, cx: &Context<'_>, gate: &mut LoadGate) -> Result<(), NoWindow> {
+        let Some(bytes) = self.unreserved else { return Ok(()) };
+        let now = cx.node.now();
+        let timeout = cx.settings.request_timeout;
+        // Each reply that gets memory ends the gate's wait, which must not starve this one.
+        match self.waiting_since {
+            Some(since) => gate.count_wait_from(since),
+            None => self.waiting_since = Some(now),
+        }
+        let Some(reserved) = gate.admit(cx.node.store(), bytes, now, timeout) else {
+            return Err(if gate.is_overdue(timeout) {
+                NoWindow::Gone
+            } else {
+                self.keep_alive(now)
+            });
+        };
+        self.reserved.merge(reserved);
+        self.unreserved = None;
+        Ok(())
+    }
+
     /// Writes the next window, begins a reader's job for it, or takes the result of that job.
-    fn write_window(&mut self, cx: &mut Context<'_>, streaming: Streaming, protocol: Protocol) {
-        self.unconfirmed = None;
+    fn next_window(
+        &mut self,
+        cx: &mut Context<'_>,
+        offset: u64,
+        protocol: Protocol,
+    ) -> Result<Window, NoWindow> {
+        self.read_at = cx.node.now();
         if let Some((pending, reserved)) = self.loading.take_if(|(it, _)| it.is_ready()) {
             return self.take_window(pending.take().flatten(), reserved);
         }
-        let Some(mut writer) = self.writer.take() else { return };
+        if self.loading.is_some() {
+            return Err(NoWindow::Pending);
+        }
+        let mut writer = self.writer.take().ok_or(NoWindow::Gone)?;
+        let streaming = cx.settings.streaming;
         // Windows double, so a client that does not read gets only short ones.
-        let len = (self.written as usize).max(streaming.bytes_min / 8);
+        let len = (offset as usize).max(streaming.bytes_min / 8);
         let len = len.min(streaming.window_bytes_max);
         let reserved = cx.node.store().working_memory().reserve(len);
         let len = if reserved.is_some() { len } else { len.min(WINDOW_BYTES_MIN) };
@@ -98,26 +125,33 @@ impl KeptReply {
         job.is_long = mem::take(&mut self.is_long);
         self.loading = Some((pending, reserved.unwrap_or_default()));
         cx.node.load(job);
+        Err(NoWindow::Pending)
     }
 
     /// An empty window for a call that has waited for memory. Its caller asks again, and so
     /// outlasts a wait that is longer than its own `--request-timeout`.
-    fn keep_alive(&mut self, now: Now) -> Option<Body> {
+    fn keep_alive(&mut self, now: Now) -> NoWindow {
         if now.since(self.read_at) < SWEEP_INTERVAL / 2 {
-            return None;
+            return NoWindow::Pending;
         }
         self.read_at = now;
-        Some(Body::Window { bytes: Bytes::new(), is_last: false })
+        NoWindow::Answered(Body::Window { bytes: Bytes::new(), is_last: false })
     }
 
-    fn take_window(&mut self, window: LoadedWindow, reserved: Reserved) {
-        let Some((window, writer)) = window else { return };
-        self.written += window.len() as u64;
+    fn take_window(
+        &mut self,
+        window: LoadedWindow,
+        reserved: Reserved,
+    ) -> Result<Window, NoWindow> {
+        let (bytes, writer) = window.ok_or(NoWindow::Gone)?;
+        let is_last = writer.is_complete();
         // The next reply of the same client may wait for this memory.
-        if self.is_cold && writer.is_complete() {
+        if self.is_cold && is_last {
             self.reserved = Reserved::default();
         }
-        (self.unconfirmed, self.writer) = (Some((window.into(), reserved)), Some(writer));
+        self.writer = Some(writer);
+        let len = bytes.len();
+        Ok(Window::new(Body::Window { bytes: bytes.into(), is_last }, len, reserved))
     }
 }
 
@@ -213,14 +247,12 @@ impl KeptReplies {
             unreserved,
             waiting_since: None,
             loading: None,
-            written: 0,
-            unconfirmed: None,
+
             reserved,
             stored,
             read_at: now,
-            renewed_at: now,
         };
-        self.replies.insert(id, kept);
+        self.replies.open(id, kept, lease_end(cx));
         true
     }
 
@@ -232,47 +264,22 @@ impl KeptReplies {
         offset: u64,
         protocol: Protocol,
     ) -> Option<Body> {
-        let gone = || Some(Body::Refused("the reply is gone".into()));
-        let Some(kept) = self.replies.get_mut(&id) else { return gone() };
-        let streaming = cx.settings.streaming;
-        let (now, timeout) = (cx.node.now(), cx.settings.request_timeout);
-        kept.renewed_at = now;
-        if let Some(bytes) = kept.unreserved {
-            // Each reply that finds room ends the gate's wait, which must not starve this one.
-            match kept.waiting_since {
-                Some(since) => self.gate.count_wait_from(since),
-                None => kept.waiting_since = Some(now),
-            }
-            let Some(reserved) = self.gate.admit(cx.node.store(), bytes, now, timeout) else {
-                return if self.gate.is_overdue(timeout) { gone() } else { kept.keep_alive(now) };
-            };
-            kept.reserved.merge(reserved);
-            kept.unreserved = None;
-        }
-        kept.read_at = now;
-        if offset == kept.written {
-            kept.write_window(cx, streaming, protocol);
-        }
-        match (&kept.unconfirmed, &kept.writer) {
-            _ if kept.loading.is_some() => None,
-            (Some((bytes, _)), Some(writer)) if offset == kept.written - bytes.len() as u64 => {
-                Some(Body::Window { bytes: bytes.clone(), is_last: writer.is_complete() })
-            }
-            _ => gone(),
-        }
+        self.replies.renew(id..=id, lease_end(cx));
+        let read = self.replies.read(id, offset, |kept| {
+            kept.admit_loads(cx, &mut self.gate)?;
+            kept.next_window(cx, offset, protocol)
+        });
+        read.map_or_else(|none| none.response(Body::Refused("the reply is gone".into())), Some)
     }
 
     /// Renews the lease of each reply that has its number of received bytes, and drops the others.
-    pub fn renew(&mut self, now: Now, received: &[(ReplyId, Option<u64>)]) {
-        for (id, received) in received {
-            match (self.replies.get_mut(id), received) {
-                (Some(kept), Some(received)) => {
-                    kept.renewed_at = now;
-                    if *received == kept.written {
-                        kept.unconfirmed = None;
-                    }
-                }
-                _ => _ = self.replies.remove(id),
+    pub fn renew(&mut self, cx: &Context<'_>, received: &[(ReplyId, Option<u64>)]) {
+        for &(id, received) in received {
+            if let Some(received) = received {
+                self.replies.renew(id..=id, lease_end(cx));
+                self.replies.confirm(id, received);
+            } else {
+                self.replies.close(id);
             }
         }
     }
@@ -283,8 +290,7 @@ impl KeptReplies {
             return;
         }
         self.sweep_at = now + SWEEP_INTERVAL;
-        let lease = cx.settings.request_timeout + PATIENCE;
-        self.replies.retain(|_, kept| now.since(kept.renewed_at) < lease);
+        self.replies.expire(now);
         self.bound_memory(cx.node.store(), now);
     }
 
@@ -296,14 +302,14 @@ impl KeptReplies {
     fn bound_memory(&mut self, store: &Store, now: Now) {
         let memory = store.working_memory();
         let (mut retained, mut stalled, mut counted) = (0, 0, BTreeSet::<usize>::new());
-        self.replies.retain(|_, kept| {
+        self.replies.retain(|kept| {
             let replaced: BTreeMap<usize, usize> = (kept.stored.iter())
                 .filter(|value| !counted.contains(&value.record_address()))
                 .filter(|value| !store.has_record_at(value.record().key(), value.record_address()))
                 .map(|value| (value.record_address(), value.record_bytes()))
                 .collect();
             let bytes: usize = replaced.values().sum();
-            let is_stalled = now.since(kept.read_at) >= PATIENCE;
+            let is_stalled = now.since(kept.read_at) >= STALLED_AFTER;
             let idle_bytes = if is_stalled { bytes + kept.reserved.bytes() } else { 0 };
             let fits = retained + bytes <= memory.max_with_spare()
                 && stalled + idle_bytes <= memory.max() / 2;
@@ -323,4 +329,8 @@ impl KeptReplies {
     pub fn next_at(&self) -> Option<Now> {
         (!self.replies.is_empty() || self.retained.bytes() > 0).then_some(self.sweep_at)
     }
+}
+
+fn lease_end(cx: &Context<'_>) -> Now {
+    cx.deadline() + STALLED_AFTER
 }

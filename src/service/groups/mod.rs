@@ -17,6 +17,7 @@
 //! | `message` | calls and responses |
 //! | `calls` | repeats a call at one member after the other; not done, or unknown |
 //! | `progress` | tells a slow call from a silent member |
+//! | `streams` | long data that another node pulls in windows |
 //! | `kept_replies`, `remote_replies` | a long reply, streamed from its owner to a client |
 //! | `offers`, `fetches` | any other long response, at the called node and at its caller |
 //! | `long_calls` | a long call holds up its link until it has working memory |
@@ -87,6 +88,7 @@ mod router;
 mod scatter_read;
 mod scatter_search;
 mod script_cache;
+mod streams;
 mod transactions;
 mod watchers;
 

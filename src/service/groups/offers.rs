@@ -4,8 +4,6 @@
 //! only once its caller has memory for it. It then travels in pieces, between the short responses
 //! of its link.
 
-use std::collections::BTreeMap;
-
 use bytes::Bytes;
 use nodesync_base::clock::Now;
 use nodesync_base::codec::ByteForm;
@@ -13,6 +11,7 @@ use nodesync_base::types::{Failure, Outcome, Reserved, Unknown};
 
 use super::message::{Body, Response, Setback};
 use super::node::{GroupNode, GroupSettings, Way};
+use super::streams::{NoWindow, Streams, Window};
 use crate::Share;
 
 /// The most pieces of a response. Each costs a round trip.
@@ -20,14 +19,12 @@ const PIECES_MAX: usize = 16;
 
 /// The responses by their link, and by their caller's number for the call.
 #[derive(Debug, Default)]
-pub(super) struct Offers(BTreeMap<(Way, u64), Offer>);
+pub(super) struct Offers(Streams<(Way, u64), Offer>);
 
 #[derive(Debug)]
 struct Offer {
     content: Content,
-    reserved: Reserved,
-    /// From then on its caller counts as gone.
-    until: Now,
+    _reserved: Reserved,
 }
 
 #[derive(Debug)]
@@ -35,6 +32,35 @@ enum Content {
     /// With about the length of its byte form.
     Waiting(Box<Response>, usize),
     Encoded(Bytes),
+}
+
+impl Offer {
+    /// The byte form of the response. `is_sending`: another response of this node is encoded.
+    fn encoded(
+        &mut self,
+        node: &dyn GroupNode,
+        settings: &GroupSettings,
+        is_sending: bool,
+    ) -> Result<Bytes, NoWindow> {
+        let (response, len) = match &self.content {
+            Content::Encoded(encoded) => return Ok(encoded.clone()),
+            Content::Waiting(response, len) => (response, *len),
+        };
+        let memory = node.store().working_memory();
+        // One response may always leave: two nodes that have reserved their memory for each
+        // other's responses must not wait for each other.
+        let reserved = if is_sending { memory.reserve(len) } else { Some(memory.count(len)) };
+        let reserved = reserved.ok_or(NoWindow::Answered(Body::Done(false)))?;
+        let mut encoded = Vec::new();
+        // Under `ulimit` a long block may find no place, although it fits the budget.
+        if encoded.try_reserve_exact(len + settings.piece_bytes).is_err() {
+            return Err(NoWindow::Answered(Body::Unserved(Unknown::Dropped.into())));
+        }
+        response.put(&mut encoded);
+        let encoded = Bytes::from(encoded);
+        *self = Offer { content: Content::Encoded(encoded.clone()), _reserved: reserved };
+        Ok(encoded)
+    }
 }
 
 impl Offers {
@@ -63,7 +89,7 @@ impl Offers {
         let fallback = response.body.short_outcomes(settings.piece_bytes);
         let content = Content::Waiting(Box::new(response), len);
         let until = node.now() + settings.request_timeout;
-        self.0.insert(call, Offer { content, reserved, until });
+        self.0.open(call, Offer { content, _reserved: reserved }, until);
         Response { body: Body::Offered { len: len as u64, fallback }, owners: None }
     }
 
@@ -74,54 +100,34 @@ impl Offers {
         settings: &GroupSettings,
         call: (Way, u64),
         offset: u64,
-    ) -> Body {
+    ) -> Option<Body> {
         // The caller's later responses wait for this one.
-        for (_, offer) in self.0.range_mut(call..=(call.0, u64::MAX)) {
-            offer.until = node.now() + settings.request_timeout;
-        }
-        let is_sending = self.0.values().any(|it| matches!(it.content, Content::Encoded(_)));
-        let Some(offer) = self.0.get_mut(&call) else {
-            return Body::Unserved(Unknown::Forgotten.into());
-        };
-        let encoded = match &offer.content {
-            Content::Encoded(encoded) => encoded.clone(),
-            Content::Waiting(response, len) => {
-                let memory = node.store().working_memory();
-                // One response may always leave: two nodes that have reserved their memory for
-                // each other's responses must not wait for each other.
-                let reserved =
-                    if is_sending { memory.reserve(*len) } else { Some(memory.count(*len)) };
-                let Some(reserved) = reserved else { return Body::Done(false) };
-                let mut encoded = Vec::new();
-                // Under `ulimit` a long block may find no place, although it fits the budget.
-                if encoded.try_reserve_exact(len + settings.piece_bytes).is_err() {
-                    return Body::Unserved(Unknown::Dropped.into());
-                }
-                response.put(&mut encoded);
-                offer.reserved = reserved;
-                Bytes::from(encoded)
-            }
-        };
-        let (total, start) = (encoded.len(), encoded.len().min(offset as usize));
-        let end = total.min(start + settings.piece_bytes.max(total.div_ceil(PIECES_MAX)));
-        let bytes = encoded.slice(start..end);
-        offer.content = Content::Encoded(encoded);
-        Body::Fetched { total: total as u64, bytes }
+        self.0.renew(call..=(call.0, u64::MAX), node.now() + settings.request_timeout);
+        let is_sending = self.0.sources().any(|it| matches!(it.content, Content::Encoded(_)));
+        let read = self.0.read(call, offset, |offer| {
+            let encoded = offer.encoded(node, settings, is_sending)?;
+            let total = encoded.len();
+            let len_max = settings.piece_bytes.max(total.div_ceil(PIECES_MAX));
+            let bytes = encoded.slice(offset as usize..total.min(offset as usize + len_max));
+            let len = bytes.len();
+            Ok(Window::new(Body::Fetched { total: total as u64, bytes }, len, Reserved::default()))
+        });
+        read.map_or_else(|none| none.response(Body::Unserved(Unknown::Forgotten.into())), Some)
     }
 
     /// Drops a response.
     pub fn remove(&mut self, call: (Way, u64)) {
-        self.0.remove(&call);
+        self.0.close(call);
     }
 
     /// Drops the responses whose callers are gone.
     pub fn tick(&mut self, now: Now) {
-        self.0.retain(|_, offer| offer.until > now);
+        self.0.expire(now);
     }
 
     /// The time at which [`Offers::tick`] has work.
     pub fn next_at(&self) -> Option<Now> {
-        self.0.values().map(|offer| offer.until).min()
+        self.0.next_expiry()
     }
 }
 
@@ -160,29 +166,29 @@ impl Body {
         }
     }
 
-    /// The outcomes that have room in this many bytes, and an error for each of the others.
-    pub(super) fn short_outcomes(&self, room: usize) -> Option<Vec<Outcome>> {
+    /// The outcomes that fit into this many bytes, and an error for each of the others.
+    pub(super) fn short_outcomes(&self, bytes_max: usize) -> Option<Vec<Outcome>> {
         let Body::Outcomes(outcomes) = self else { return None };
         let dropped = Outcome::Failed(Failure::Unserved(Unknown::Dropped.into()));
-        let all = outcomes.iter().zip(fitting(outcomes, room));
+        let all = outcomes.iter().zip(fitting(outcomes, bytes_max));
         Some(all.map(|(outcome, fits)| if fits { outcome } else { &dropped }).cloned().collect())
     }
 
-    /// Puts this failure in the place of each outcome that has no room in this many bytes.
-    pub(super) fn shorten_to(&mut self, room: usize, failure: Failure) {
+    /// Puts this failure in the place of each outcome that does not fit into this many bytes.
+    pub(super) fn shorten_to(&mut self, bytes_max: usize, failure: Failure) {
         let outcomes = match self {
             Body::Outcomes(outcomes) => &mut outcomes[..],
             Body::Surveyed { outcome, .. } => std::slice::from_mut(outcome),
             Body::Executed(_) => {
                 // A script must not go on as if one of its writes had failed.
-                if self.weight() > room {
+                if self.weight() > bytes_max {
                     *self = Body::Setback(Setback::Failed(failure));
                 }
                 return;
             }
             _ => return,
         };
-        for (fits, outcome) in fitting(outcomes, room).into_iter().zip(outcomes) {
+        for (fits, outcome) in fitting(outcomes, bytes_max).into_iter().zip(outcomes) {
             if !fits {
                 *outcome = Outcome::Failed(failure);
             }
@@ -190,15 +196,16 @@ impl Body {
     }
 }
 
-/// For each outcome, true if it has room in this many bytes. The shortest ones come first, so that
-/// one client's long reply takes no room from the others that share its call.
-fn fitting(outcomes: &[Outcome], room: usize) -> Vec<bool> {
+/// For each outcome, true if it fits into this many bytes. The shortest ones come first, so that
+/// one client's long reply does not displace the others that share its call.
+fn fitting(outcomes: &[Outcome], bytes_max: usize) -> Vec<bool> {
     let mut weights: Vec<(usize, usize)> = outcomes.iter().map(Outcome::weight).zip(0..).collect();
     weights.sort_unstable();
-    let (mut fits, mut sum) = (vec![false; outcomes.len()], 0);
+    let mut fits = vec![false; outcomes.len()];
+    let mut sum = 0;
     for (weight, position) in weights {
         sum += weight;
-        fits[position] = sum <= room || weight <= size_of::<Outcome>();
+        fits[position] = sum <= bytes_max || weight <= size_of::<Outcome>();
     }
     fits
 }

@@ -1,8 +1,6 @@
 //! The source's side of a transfer: a member cuts a long value into parts, as the coordinator asks
 //! for them. It shares the value with the store meanwhile.
 
-use std::collections::BTreeMap;
-use std::collections::btree_map::Entry;
 use std::time::Duration;
 
 use nodesync_base::clock::Now;
@@ -14,6 +12,7 @@ use crate::groups::calls::Context;
 use crate::groups::chunk_loader::ChunkLoader;
 use crate::groups::message::{Body, Setback};
 use crate::groups::mover::SNAPSHOT_BYTES_PER_MICRO;
+use crate::groups::streams::{NoWindow, Streams, Window};
 use crate::speculation::Executed;
 
 /// A node holds a part up to this many times while it passes it on.
@@ -61,55 +60,46 @@ impl ValueStream {
 
 /// The values that coordinators read from this member.
 #[derive(Debug, Default)]
-pub(in crate::groups) struct Exports(BTreeMap<StagedId, Export>);
+pub(in crate::groups) struct Exports(Streams<StagedId, Export>);
 
 #[derive(Debug)]
 struct Export {
     /// `None` after the last part: the value of a renamed key must be freed with the key.
     rest: Option<(ValueStream, Reserved)>,
     loader: ChunkLoader,
-    /// A call may come twice.
-    latest: Option<ValuePart>,
+
     read_set: Vec<(Key, KeyState)>,
-    /// From then on its coordinator counts as gone.
-    until: Now,
 }
 
 impl Exports {
     /// Keeps the value that the last command of a branch has returned.
     pub fn begin(&mut self, cx: &Context<'_>, id: StagedId, report: Executed) -> Body {
-        if let Entry::Vacant(vacant) = self.0.entry(id) {
+        // The call may come twice.
+        if !self.0.is_open(id) {
             match Export::new(cx, report) {
-                Ok(export) => _ = vacant.insert(export),
+                Ok(export) => self.0.open(id, export, cx.deadline()),
                 Err(setback) => return Body::Setback(setback),
             }
         }
         Body::Exporter(cx.settings.id)
     }
 
-    /// True while a reader loads the next part of a value. [`Exports::part`] must wait for that.
-    pub fn is_loading(&mut self, cx: &mut Context<'_>, id: StagedId) -> bool {
-        let Some(Export { rest: Some((value, _)), loader, .. }) = self.0.get_mut(&id) else {
-            return false;
-        };
-        !loader.poll(cx.node, &mut value.stream, cx.settings.chunk_bytes)
-    }
-
-    /// The part of a value at this offset.
-    pub fn part(&mut self, cx: &Context<'_>, id: StagedId, offset: u64) -> Body {
-        let part = self.0.get_mut(&id).map_or(Err(Setback::Changed), |it| it.part(cx, offset));
-        part.map_or_else(Body::Setback, Body::Part)
+    /// The part of a value at this offset. `None` while a reader loads it.
+    pub fn part(&mut self, cx: &mut Context<'_>, id: StagedId, offset: u64) -> Option<Body> {
+        self.0.renew(id..=id, patience_ends(cx, offset) + cx.settings.request_timeout);
+        let read = self.0.read(id, offset, |export| export.next_window(cx));
+        read.map_or_else(|none| none.response(Body::Setback(Setback::Changed)), Some)
     }
 
     /// Drops a value.
     pub fn end(&mut self, id: StagedId) -> Body {
-        self.0.remove(&id);
+        self.0.close(id);
         Body::Done(true)
     }
 
     /// Drops the values whose coordinators are gone. Gossip's timer brings a node here.
     pub fn tick(&mut self, now: Now) {
-        self.0.retain(|_, export| export.until > now);
+        self.0.expire(now);
     }
 }
 
@@ -120,21 +110,23 @@ impl Export {
         };
         let reserved = reserve_for_parts(cx)?;
         let rest = Some((ValueStream::new(value.record().clone()), reserved));
-        let (loader, read_set) = (ChunkLoader::default(), report.read_set);
-        Ok(Export { rest, loader, latest: None, read_set, until: cx.deadline() })
+        Ok(Export { rest, loader: ChunkLoader::default(), read_set: report.read_set })
     }
 
-    fn part(&mut self, cx: &Context<'_>, offset: u64) -> Result<ValuePart, Setback> {
+    fn next_window(&mut self, cx: &mut Context<'_>) -> Result<Window, NoWindow> {
+        let fail = |reason| NoWindow::Answered(Body::Setback(reason));
+        let (value, _) = self.rest.as_mut().ok_or(NoWindow::Gone)?;
+        if !self.loader.poll(cx.node, &mut value.stream, cx.settings.chunk_bytes) {
+            return Err(NoWindow::Pending);
+        }
         // The commit would fail. The next attempt locks the keys, so that it sends nothing in vain.
         if !self.read_set.iter().all(|(key, state)| cx.node.store().is_unchanged(key, *state)) {
-            return Err(Setback::Overtaken);
+            return Err(fail(Setback::Overtaken));
         }
-        self.until = patience_ends(cx, offset) + cx.settings.request_timeout;
-        if let Some((value, _)) = self.rest.as_mut().filter(|it| it.0.stream.offset() == offset) {
-            let part = self.latest.insert(value.next_part(cx.settings.chunk_bytes)?);
-            self.rest.take_if(|_| part.is_last);
-        }
-        self.latest.clone().filter(|part| part.offset == offset).ok_or(Setback::Changed)
+        let part = value.next_part(cx.settings.chunk_bytes).map_err(fail)?;
+        self.rest.take_if(|_| part.is_last);
+        let len = part.bytes.len();
+        Ok(Window::new(Body::Part(part), len, Reserved::default()))
     }
 }
 
