@@ -21,12 +21,12 @@ use nodesync_raft::replica::latency::RoundTrip;
 use nodesync_raft::replica::timeouts::commit_timeout;
 
 use super::compat::slow_calls;
-use super::progress::ProgressReports;
 use super::hints::Hints;
 use super::listen_calls::ListenCall;
 use super::message::{Addressed, BackupStep, Body, Call, Response};
 use super::node::{GroupNode, GroupSettings};
 use super::offers::Offers;
+use super::progress::ProgressReports;
 use crate::Answers;
 
 /// The address of this node itself.
@@ -73,8 +73,7 @@ pub(super) enum Purpose {
     Move(u64),
     MoveProgress(GroupId),
     Roster(GroupId),
-    /// The question that went to this log at this moment.
-    Latency(u64, Now),
+
     Gossip(Talk),
     Wait(GroupId, u64),
     Scripts(u64),
@@ -116,6 +115,8 @@ pub(super) enum ListenPurpose {
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Talk {
     Ask(GroupId),
+    /// For the details that only the leader of this node's own group has.
+    AskOwn,
     Learn(GroupId),
     Enter,
 }
@@ -152,8 +153,8 @@ impl Context<'_> {
         until: Now,
     ) {
         let reports_progress = self.hints.rules_of_log(call.to).has_call_progress;
-let callee = Callee { addresses, reports_progress };
-self.calls.begin(self.node.now(), callee, &call, purpose, until);
+        let callee = Callee { addresses, reports_progress };
+        self.calls.begin(self.node.now(), callee, &call, purpose, until);
     }
 
     /// Makes a call that the group may hold back until it has news.
@@ -248,7 +249,7 @@ pub(super) struct Calls {
     /// The addresses of copies whose responses are no longer awaited.
     superseded: BTreeMap<u64, String>,
     reports: ProgressReports,
-/// The measurements of the groups that answer, by the ids of their logs.
+    /// The measurements of the groups that answer, by the ids of their logs.
     pub latencies: BTreeMap<u64, GroupLatency>,
 }
 
@@ -276,13 +277,16 @@ pub(super) struct Offered {
 }
 
 /// The members that a call may go to, in their order.
-struct Callee { addresses: Vec<String>, reports_progress: bool, }
+struct Callee {
+    addresses: Vec<String>,
+    reports_progress: bool,
+}
 
 #[derive(Debug)]
 struct OpenCall {
     purpose: Purpose,
-/// The id of the called group's log.
-log: u64,
+    /// The id of the called group's log.
+    log: u64,
     bytes: Bytes,
     addresses: Vec<String>,
     /// The number of copies so far.
@@ -295,18 +299,18 @@ log: u64,
     /// True if it builds on earlier calls to its one member. Any failure ends it.
     is_pinned: bool,
     /// True if a member that may still execute a copy gets no second one.
-goes_once_to_each_member: bool,
-/// The silence after which the next member gets a copy.
-silence_max: Duration,
-/// A probe goes out this long before that copy. `None` if the group reports no progress.
-probe_lead: Option<Duration>,
-/// The time of the next copy.
-send_at: Now,
-/// Its time in the agenda: that of a probe, of the next copy, or its deadline.
-next_at: Now,
-deadline: Now,
-/// The time from its beginning to its first deadline.
-timeout: Duration,
+    goes_once_to_each_member: bool,
+    /// The silence after which the next member gets a copy.
+    silence_max: Duration,
+    /// A probe goes out this long before that copy. `None` if the group reports no progress.
+    probe_lead: Option<Duration>,
+    /// The time of the next copy.
+    send_at: Now,
+    /// Its time in the agenda: that of a probe, of the next copy, or its deadline.
+    next_at: Now,
+    deadline: Now,
+    /// The time from its beginning to its first deadline.
+    timeout: Duration,
     /// Why a copy may have been done.
     doubt: Option<Unknown>,
     /// The moment of the first refusal, and the reason of the latest.
@@ -338,24 +342,30 @@ impl Calls {
     fn begin(
         &mut self,
         now: Now,
-        callee: Callee, addressed: &Addressed, purpose: Purpose, deadline: Now) {
-let Callee { addresses, reports_progress } = callee;
+        callee: Callee,
+        addressed: &Addressed,
+        purpose: Purpose,
+        deadline: Now,
+    ) {
+        let Callee { addresses, reports_progress } = callee;
         if addresses.is_empty() {
             return self.ended.push((purpose, Err(Rejected::NoOwner.into())));
         }
         let bytes = addressed.to_bytes();
         let seq = match addressed.call {
-Call::Write { id, .. } | Call::RenderedWrite { id, .. } | Call::Job { id: Some(id), .. } => Some(id.request.seq),
-_ => None,
-};
-// The time for which the member holds the call back on purpose.
-let wait_ms = match &addressed.call {
-Call::Window { .. } => WINDOW_WAIT_MS,
-Call::Watch { millis, .. } => *millis,
-Call::Listen(call) => call.wait_ms(),
-_ if reports_progress => 0,
-call => slow_calls::further_wait_ms(call),
-};
+            Call::Write { id, .. }
+            | Call::RenderedWrite { id, .. }
+            | Call::Job { id: Some(id), .. } => Some(id.request.seq),
+            _ => None,
+        };
+        // The time for which the member holds the call back on purpose.
+        let wait_ms = match &addressed.call {
+            Call::Window { .. } => WINDOW_WAIT_MS,
+            Call::Watch { millis, .. } => *millis,
+            Call::Listen(call) => call.wait_ms(),
+            _ if reports_progress => 0,
+            call => slow_calls::further_wait_ms(call),
+        };
         self.open_seqs.extend(seq);
         let micros = wait_ms * 1_000 + bytes.len() as u64 / BYTES_PER_MICRO;
         let is_pinned = matches!(
@@ -369,13 +379,14 @@ call => slow_calls::further_wait_ms(call),
                 | Call::Progress
         );
         let is_publication = matches!(addressed.call, Call::Publish(_) | Call::Deliver(_));
-        
+
         let latency = self.latencies.get(&addressed.to).copied().unwrap_or_default();
         let commits = seq.is_some() || matches!(addressed.call, Call::Backup(..));
         let expected = if commits { latency.write_time() } else { latency.round_trip.get() };
         let silence_max = commit_timeout(SILENCE_MAX, expected);
-let call = OpenCall {
-            purpose, log: addressed.to,
+        let call = OpenCall {
+            purpose,
+            log: addressed.to,
             bytes,
             addresses,
             sent: 0,
@@ -383,10 +394,14 @@ let call = OpenCall {
             seq,
             may_repeat: !is_pinned && !is_publication,
             is_pinned,
-            goes_once_to_each_member: reports_progress || slow_calls::goes_once_to_each_member(&addressed.call),
-silence_max: silence_max + Duration::from_micros(micros),
-probe_lead: reports_progress.then_some(silence_max / 2),
-send_at: now, next_at: now, deadline, timeout: deadline.since(now),
+            goes_once_to_each_member: reports_progress
+                || slow_calls::goes_once_to_each_member(&addressed.call),
+            silence_max: silence_max + Duration::from_micros(micros),
+            probe_lead: reports_progress.then_some(silence_max / 2),
+            send_at: now,
+            next_at: now,
+            deadline,
+            timeout: deadline.since(now),
             doubt: None,
             refused: None,
             without_space: Vec::new(),
@@ -406,7 +421,8 @@ send_at: now, next_at: now, deadline, timeout: deadline.since(now),
         call.sent += 1;
 
         let may_execute = |copy: &u64| {
-            self.copies.get(copy) == Some(&(name, place)) && self.reports.may_execute(address, *copy)
+            self.copies.get(copy) == Some(&(name, place))
+                && self.reports.may_execute(address, *copy)
         };
         if call.goes_once_to_each_member && call.unanswered.iter().any(may_execute) {
             return self.await_response(now, name, 1);
@@ -445,8 +461,8 @@ send_at: now, next_at: now, deadline, timeout: deadline.since(now),
         let address_of = |copy| call.addresses[self.copies[copy].1].clone();
         let addresses: Vec<String> = call.unanswered.iter().map(address_of).collect();
         // If this thread is late itself, the members still get their time to answer.
-let lateness = now.since(call.next_at);
-self.schedule(name, call.send_at + lateness);
+        let lateness = now.since(call.next_at);
+        self.schedule(name, call.send_at + lateness);
         for address in addresses {
             if self.reports.begin_probe(now, &address) {
                 let callee = Callee { addresses: vec![address], reports_progress: true };
@@ -475,7 +491,9 @@ self.schedule(name, call.send_at + lateness);
         self.put_on_agenda(name, at);
     }
 
-    fn put_on_agenda(&mut self, name: u64, at: Now) { if let Some(call) = self.open.get_mut(&name) { self.agenda.remove(&(call.next_at, name));
+    fn put_on_agenda(&mut self, name: u64, at: Now) {
+        if let Some(call) = self.open.get_mut(&name) {
+            self.agenda.remove(&(call.next_at, name));
             call.next_at = at.min(call.deadline);
             self.agenda.insert((call.next_at, name));
         }
@@ -486,7 +504,9 @@ self.schedule(name, call.send_at + lateness);
         let body = body.or_else(|| call.fallback.take().map(Body::Outcomes));
         self.agenda.remove(&(call.next_at, name));
         self.supersede(&call.unanswered, &call.addresses);
-        if let Some(seq) = call.seq { self.open_seqs.remove(&seq); }
+        if let Some(seq) = call.seq {
+            self.open_seqs.remove(&seq);
+        }
         self.ended.push((call.purpose, body.ok_or_else(|| call.unserved())));
     }
 
@@ -512,7 +532,8 @@ self.schedule(name, call.send_at + lateness);
         let call = self.open.get_mut(&name).expect("a call that ends takes its copies along");
         call.fallback = fallback;
         let others: Vec<u64> = call.unanswered.extract_if(.., |it| *it != number).collect();
-        let addresses = call.addresses.clone(); let deadline = call.deadline;
+        let addresses = call.addresses.clone();
+        let deadline = call.deadline;
         let offered =
             Offered { address: addresses[place].clone(), len, purpose: Some(call.purpose) };
         self.supersede(&others, &addresses);
@@ -541,7 +562,8 @@ self.schedule(name, call.send_at + lateness);
         if let Some((name, _)) = self.copies.remove(&number)
             && let Some(call) = self.open.get_mut(&name)
         {
-            call.unanswered.clear(); call.doubt = Some(Unknown::Dropped);
+            call.unanswered.clear();
+            call.doubt = Some(Unknown::Dropped);
             self.end(name, None);
         }
     }
@@ -551,10 +573,10 @@ self.schedule(name, call.send_at + lateness);
         while let Some(&(_, name)) = self.agenda.first().filter(|(at, _)| *at <= now) {
             let call = &self.open[&name];
             if call.next_at < call.send_at.min(call.deadline) {
-self.probe(now, name);
-continue;
-}
-if let Some(number) = call.unanswered.last() {
+                self.probe(now, name);
+                continue;
+            }
+            if let Some(number) = call.unanswered.last() {
                 hints.shun(now, &call.addresses[self.copies[number].1]);
             }
             if now >= call.deadline { self.end(name, None) } else { self.send(now, name) }
@@ -577,16 +599,16 @@ if let Some(number) = call.unanswered.last() {
             return self.take_offer(number, len as usize, fallback);
         }
         let Some(&(name, place)) = self.copies.get(&number) else { return };
-if let Some(Response { owners: Some(owners), .. }) = &got {
-hints.correct(owners);
-}
-if let Some(Response { body: Body::Progress { executing, has_leader }, .. }) = &got {
-self.reports.take(&self.open[&name].addresses[place], number, executing);
-// Without a leader the member may be cut off from its group, so another one must try.
-if *has_leader {
-executing.iter().for_each(|copy| self.note_progress(now, *copy));
-}
-}
+        if let Some(Response { owners: Some(owners), .. }) = &got {
+            hints.correct(owners);
+        }
+        if let Some(Response { body: Body::Progress { executing, has_leader }, .. }) = &got {
+            self.reports.take(&self.open[&name].addresses[place], number, executing);
+            // Without a leader the member may be cut off from its group, so another one must try.
+            if *has_leader {
+                executing.iter().for_each(|copy| self.note_progress(now, *copy));
+            }
+        }
         match got.map(|response| response.body) {
             None => self.failed(now, hints, number, Unknown::TimedOut.into()),
             Some(Body::Unserved(unserved)) => self.failed(now, hints, number, unserved),
@@ -623,7 +645,7 @@ executing.iter().for_each(|copy| self.note_progress(now, *copy));
     /// Notes that no copy to this address will get its response.
     pub fn link_lost(&mut self, now: Now, hints: &mut Hints, address: &str) {
         self.reports.forget(address);
-let is_lost = |(_, (name, place)): &(&u64, &(u64, usize))| {
+        let is_lost = |(_, (name, place)): &(&u64, &(u64, usize))| {
             self.open[name].addresses[*place] == address
         };
         let lost: Vec<u64> = self.copies.iter().filter(is_lost).map(|(it, _)| *it).collect();
@@ -682,48 +704,50 @@ mod tests {
 
     use super::*;
 
-fn callee(reports_progress: bool) -> Callee {
-Callee { addresses: vec!["a".into(), "b".into()], reports_progress }
-}
+    fn callee(reports_progress: bool) -> Callee {
+        Callee { addresses: vec!["a".into(), "b".into()], reports_progress }
+    }
 
-/// Lets 8 s pass on a call with a timeout of 5 s. Both members answer each probe with `report`.
-/// Returns the members that have got copies, and whether the call has ended.
-fn copies_beside(report: Option<Body>) -> (Vec<String>, bool) {
-let mut calls = Calls::default();
-let mut hints = Hints::default();
-let at = |millis: u64| Now(0) + Duration::from_millis(millis);
-let call = Addressed { to: 1, call: Call::Metadata };
-calls.begin(at(0), callee(true), &call, Purpose::Route(1), at(5_000));
-let mut asked = Vec::new();
-for now in (0..8_000).step_by(10).map(at) {
-calls.tick(now, &mut hints);
-for (address, number, bytes) in std::mem::take(&mut calls.outbox) {
-if bytes == call.to_bytes() { asked.push(address); } else if let Some(body) = report.clone() {
-calls.responded(now, &mut hints, number, Some(Response { body, owners: None }));
-}
-}
-}
-(asked, calls.ended.iter().any(|(purpose, _)| matches!(purpose, Purpose::Route(_))))
-}
+    /// Lets 8 s pass on a call with a timeout of 5 s. Both members answer each probe with `report`.
+    /// Returns the members that have got copies, and whether the call has ended.
+    fn copies_beside(report: Option<Body>) -> (Vec<String>, bool) {
+        let mut calls = Calls::default();
+        let mut hints = Hints::default();
+        let at = |millis: u64| Now(0) + Duration::from_millis(millis);
+        let call = Addressed { to: 1, call: Call::Metadata };
+        calls.begin(at(0), callee(true), &call, Purpose::Route(1), at(5_000));
+        let mut asked = Vec::new();
+        for now in (0..8_000).step_by(10).map(at) {
+            calls.tick(now, &mut hints);
+            for (address, number, bytes) in std::mem::take(&mut calls.outbox) {
+                if bytes == call.to_bytes() {
+                    asked.push(address);
+                } else if let Some(body) = report.clone() {
+                    calls.responded(now, &mut hints, number, Some(Response { body, owners: None }));
+                }
+            }
+        }
+        (asked, calls.ended.iter().any(|(purpose, _)| matches!(purpose, Purpose::Route(_))))
+    }
 
-#[test]
-fn a_call_stays_with_the_member_that_executes_it() {
-let report = Body::Progress { executing: vec![1], has_leader: true };
-assert_eq!(copies_beside(Some(report)), (vec!["a".into()], false));
-}
+    #[test]
+    fn a_call_stays_with_the_member_that_executes_it() {
+        let report = Body::Progress { executing: vec![1], has_leader: true };
+        assert_eq!(copies_beside(Some(report)), (vec!["a".into()], false));
+    }
 
-#[test]
-fn a_silent_member_gets_one_copy() {
-assert_eq!(copies_beside(None), (vec!["a".into(), "b".into()], true));
-}
+    #[test]
+    fn a_silent_member_gets_one_copy() {
+        assert_eq!(copies_beside(None), (vec!["a".into(), "b".into()], true));
+    }
 
-#[test]
-fn a_member_without_a_leader_keeps_its_copy_while_others_try() {
-let report = Body::Progress { executing: vec![1], has_leader: false };
-let (asked, has_ended) = copies_beside(Some(report));
-assert_eq!(asked[..3], ["a", "b", "b"]);
-assert!(has_ended);
-}
+    #[test]
+    fn a_member_without_a_leader_keeps_its_copy_while_others_try() {
+        let report = Body::Progress { executing: vec![1], has_leader: false };
+        let (asked, has_ended) = copies_beside(Some(report));
+        assert_eq!(asked[..3], ["a", "b", "b"]);
+        assert!(has_ended);
+    }
 
     #[test]
     fn an_older_member_gets_a_scatter_read_again_only_if_its_copy_is_lost() {

@@ -14,18 +14,17 @@ use nodesync_base::codec::{ByteForm, Reader};
 use nodesync_base::types::groups::{
     ForeignId, GROUPS_MAX, Group, GroupStep, Ownership, SlotSet, StagedId, TransactionId,
 };
-use nodesync_base::types::{
-    Failure, Key, KeyState, Level, Outcome, Rejected, Rules, Unknown, Unserved,
-};
+use nodesync_base::types::{Failure, Key, KeyState, Level, Outcome, Rejected, Unknown};
 use nodesync_commands::{Command, Foreign, GroupStepExt, LabelScope};
-use nodesync_protocol::{ForwardedEnd, Job, JobEnd, Rendering, Reply, SearchQuery};
+use nodesync_protocol::{Job, JobEnd, Rendering, Reply, SearchQuery};
 use nodesync_store::AppliedSizes;
 
 use self::reader_calls::{ReaderCall, StoreWork};
-use super::compat::responses::{downgrade, may_offer, may_pack, refusal_for_lock};
 use super::backup::Member;
 use super::calls::{Context, Ended, Purpose};
 use super::compat::compounds;
+use super::compat::responses::{downgrade, may_offer, may_pack, refusal_for_lock};
+use super::details::own_details;
 use super::discovery::locate;
 use super::gossip::{Gossip, Recipient, describe};
 use super::kept_replies::KeptReplies;
@@ -154,24 +153,27 @@ impl Gateway {
         };
         let is_own = matches!(origin, Origin::Own(_));
         let body = match call {
-            Call::Describe(theirs) => {
-                theirs.iter().for_each(|theirs| gossip.hear(cx, Description::clone(theirs)));
-                let recipient = theirs.as_deref().map_or(Recipient::Unknown, Recipient::Caller);
-                Some(description(cx, recipient))
+            Call::Describe(theirs) => Some(exchange_descriptions(cx, gossip, theirs.as_deref())),
+            Call::DescribeInDetail(theirs) => {
+                Some(match exchange_descriptions(cx, gossip, theirs.as_deref()) {
+                    Body::Description(own) => Body::Detailed(own, Box::new(own_details(cx))),
+                    refusal => refusal,
+                })
             }
             Call::Locate(theirs) => {
                 gossip.hear(cx, *theirs);
                 Some(locate(cx))
             }
-            
+
             Call::Dismiss(number) if let Origin::Link(way, _) = origin => {
                 cx.offers.remove((way, number));
                 Some(Body::Done(true))
             }
-            Call::Progress => {
-Some(Body::Progress { executing: self.executing(origin), has_leader: cx.has_leader() })
-}
-Call::Fetch { .. } | Call::Window { .. } => self.stream(cx, origin, call),
+            Call::Progress => Some(Body::Progress {
+                executing: self.executing(origin),
+                has_leader: cx.has_leader(),
+            }),
+            Call::Fetch { .. } | Call::Window { .. } => self.stream(cx, origin, call),
             Call::RenewReplies(received) => {
                 self.replies.renew(cx, &received);
                 Some(Body::Done(true))
@@ -198,8 +200,8 @@ Call::Fetch { .. } | Call::Window { .. } => self.stream(cx, origin, call),
         let parked = self.parked.iter().map(|(origin, _)| *origin);
         let long_reads = self.reader_calls.iter().filter_map(ReaderCall::origin_if_long);
         let number_on_link = |origin| match (origin, probe) {
-(Origin::Link(way, number), Origin::Link(probed, _)) if way == probed => Some(number),
-(Origin::Own(number), Origin::Own(_)) => Some(number),
+            (Origin::Link(way, number), Origin::Link(probed, _)) if way == probed => Some(number),
+            (Origin::Own(number), Origin::Own(_)) => Some(number),
             _ => None,
         };
         jobs.chain(walks).chain(parked).chain(long_reads).filter_map(number_on_link).collect()
@@ -283,9 +285,7 @@ Call::Fetch { .. } | Call::Window { .. } => self.stream(cx, origin, call),
                 Some(Body::Done(true))
             }
             Call::MoveProgress => Some(Body::MoveProgress(cx.hints.meter.progress(cx.node.now()))),
-            Call::CommitTime => {
-                Some(Body::CommitTime { micros: cx.node.facts().commit_time.as_micros() as u32 })
-            }
+
             Call::Roster => Some(Body::Roster(Box::new(cx.node.facts().roster))),
             Call::Drain { freeze, slots } => Some(Body::Done(cx.node.drain(freeze, slots))),
             call => self.serve_coordinator(cx, origin, call),
@@ -340,7 +340,9 @@ Call::Fetch { .. } | Call::Window { .. } => self.stream(cx, origin, call),
         let body = match call {
             Call::Window { id, offset, protocol } => self.replies.window(cx, id, offset, protocol),
             Call::ReadPart { id, offset } => self.exports.part(cx, id, offset),
-Call::Fetch { number, offset } if let Origin::Link(way, _) = origin => cx.offers.piece(cx.node, cx.settings, (way, number), offset),
+            Call::Fetch { number, offset } if let Origin::Link(way, _) = origin => {
+                cx.offers.piece(cx.node, cx.settings, (way, number), offset)
+            }
             _ => Some(Body::Refused(NONSENSE.into())),
         };
         if body.is_none() {
@@ -670,7 +672,8 @@ Call::Fetch { number, offset } if let Origin::Link(way, _) = origin => cx.offers
     ) -> Option<Body> {
         let (store, clock) = (cx.node.store(), cx.node.clock());
         let command = Command::decode(&mut Reader::new(encoded)).ok();
-        let read = command.and_then(|it| ScatterRead::new(store, slots, &it, clock, may_pack(cx.hints)));
+        let read =
+            command.and_then(|it| ScatterRead::new(store, slots, &it, clock, may_pack(cx.hints)));
         let Some(read) = read else { return Some(Body::Refused(NONSENSE.into())) };
         self.scatter_reads.push_back((origin, read));
         None
@@ -741,6 +744,17 @@ fn is_removal(command: &Command<'_>) -> bool {
     let Command::Group(group) = command else { return false };
     let step: &GroupStep = &group.step;
     matches!(step, GroupStep::Leave(_))
+}
+
+fn exchange_descriptions(
+    cx: &mut Context<'_>,
+    gossip: &mut Gossip,
+    theirs: Option<&Description>,
+) -> Body {
+    if let Some(theirs) = theirs {
+        gossip.hear(cx, theirs.clone());
+    }
+    description(cx, theirs.map_or(Recipient::Unknown, Recipient::Caller))
 }
 
 fn description(cx: &Context<'_>, recipient: Recipient<'_>) -> Body {

@@ -17,6 +17,7 @@ use nodesync_commands::GroupStepExt;
 use nodesync_store::{completes_metadata, downgrade_metadata};
 
 use super::calls::{Context, Ended, OWN, Purpose, Talk};
+use super::details::{forget_stale_details, refresh_own_details, take_details};
 use super::message::{Addressed, Body, Call, Description};
 
 /// The time between two questions to a group.
@@ -39,7 +40,7 @@ pub(super) struct Gossip {
     learning: BTreeSet<GroupId>,
     /// The revisions of layout and metadata that the other groups were told.
     announced: (u64, u64),
-    /// The time of the next look for slots to report.
+    /// The time of the next look at this node's own group.
     report_at: Now,
     entry: Entry,
 }
@@ -47,7 +48,8 @@ pub(super) struct Gossip {
 #[derive(Debug, Default)]
 struct Partner {
     ask_at: Now,
-    is_asked: bool,
+    /// The time of the question that is under way.
+    asked_at: Option<Now>,
 }
 
 /// The way of a new group into its cluster.
@@ -158,14 +160,19 @@ impl Gossip {
             if has_news && cx.node.is_leader() {
                 partner.ask_at = now;
             }
-            if !partner.is_asked && partner.ask_at <= now {
+            if partner.asked_at.is_none() && partner.ask_at <= now {
                 let is_urgent = cx.node.is_leader() && waits_for(&layout, group);
                 partner.ask_at = now + if is_urgent { URGENT_INTERVAL } else { INTERVAL };
                 let heard = cx.hints.heard(group).map(|(_, heard)| heard);
                 if let Some(own) = describe(cx, Recipient::Callee(heard)) {
-                    partner.is_asked = true;
-                    let (call, purpose) = (Call::Describe(Some(Box::new(own))), Talk::Ask(group));
-                    cx.call(group, call, Purpose::Gossip(purpose), cx.deadline());
+                    partner.asked_at = Some(now);
+                    let own = Some(Box::new(own));
+                    let call = if cx.hints.rules(group).has_description_details {
+                        Call::DescribeInDetail(own)
+                    } else {
+                        Call::Describe(own)
+                    };
+                    cx.call(group, call, Purpose::Gossip(Talk::Ask(group)), cx.deadline());
                 }
             }
         }
@@ -173,6 +180,8 @@ impl Gossip {
         if self.report_at <= now {
             self.report_at = now + INTERVAL;
             self.report_restored_empty(cx, layout.own);
+            refresh_own_details(cx, &layout);
+            forget_stale_details(cx, &layout);
         }
     }
 
@@ -240,10 +249,28 @@ impl Gossip {
         match talk {
             Talk::Learn(group) => _ = self.learning.remove(&group),
             Talk::Ask(group) => {
-                self.partners.entry(group).or_default().is_asked = false;
-                if let Ok(Body::Description(description)) = ended {
-                    self.hear(cx, *description);
+                let asked_at = self.partners.entry(group).or_default().asked_at.take();
+                match ended {
+                    Ok(Body::Description(description)) => self.hear(cx, *description),
+                    Ok(Body::Detailed(description, details)) => {
+                        let log = description.report.group.founding.id;
+                        self.hear(cx, *description);
+                        // Another group may listen at the address by now.
+                        if let Some(asked_at) =
+                            asked_at.filter(|_| cx.hints.log_of(group) == Some(log))
+                        {
+                            take_details(cx, group, *details, cx.node.now().since(asked_at));
+                        }
+                    }
+                    _ => {}
                 }
+            }
+            Talk::AskOwn => {
+                let progress = match ended {
+                    Ok(Body::MoveProgress(progress)) => progress,
+                    _ => None,
+                };
+                cx.hints.set_move(cx.hints.own(), progress);
             }
             Talk::Enter => self.admitted(cx, ended),
         }
@@ -287,7 +314,7 @@ impl Gossip {
 
     /// The time at which [`Gossip::tick`] has work.
     pub fn next_at(&self) -> Option<Now> {
-        let idle = self.partners.values().filter(|partner| !partner.is_asked);
+        let idle = self.partners.values().filter(|partner| partner.asked_at.is_none());
         idle.map(|partner| partner.ask_at).chain(self.entry.call_at).min()
     }
 }

@@ -306,6 +306,11 @@ impl Hints {
         is_news
     }
 
+    /// The latest report on the move of a group.
+    pub fn move_of(&self, source: GroupId) -> Option<MoveProgress> {
+        self.moves.get(&source).copied()
+    }
+
     /// Notes what a source's leader has reported of its move.
     pub fn set_move(&mut self, source: GroupId, progress: Option<MoveProgress>) {
         let before = match progress {

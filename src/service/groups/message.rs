@@ -148,8 +148,8 @@ pub enum Call {
     RenewReplies(Vec<(ReplyId, Option<u64>)>),
     /// → `Roster`. From level 9 on
     Roster,
-    /// Asks how long the group's commits take. From level 10 on.
-    CommitTime,
+    /// `Describe` → `Detailed`. From level 10 on
+    DescribeInDetail(Option<Box<Description>>),
     /// → `Progress`. Asks this very member about the earlier calls on this link. From level 10 on
     Progress,
 }
@@ -264,14 +264,13 @@ pub enum Body {
         bytes: Bytes,
     },
     Roster(Box<Roster>),
-    /// The answer to [`Call::CommitTime`].
-    CommitTime {
-        /// The expected time from an append to its commit.
-        micros: u32,
-    },
+    Detailed(Box<Description>, Box<Details>),
     /// The numbers of the calls that the member still executes. Without a leader it may never
     /// finish them.
-    Progress { executing: Vec<u64>, has_leader: bool },
+    Progress {
+        executing: Vec<u64>,
+        has_leader: bool,
+    },
     Listened(ListenReply),
     Backup(BackupReply),
     /// `None` while no copy is under way.
@@ -384,6 +383,45 @@ pub struct Description {
     pub waits_for: String,
 }
 
+/// The optional fields of a [`Description`].
+///
+/// Each travels with a tag and a length, and a reader skips the tags that it does not know. So a
+/// new field needs no feature level. No log holds them.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Details {
+    /// The expected time from an append to its commit.
+    pub commit_micros: Option<u64>,
+    /// The standbys and zones.
+    pub roster: Option<Roster>,
+    /// From the leader, while it copies slots.
+    pub move_progress: Option<MoveProgress>,
+}
+
+impl ByteForm for Details {
+    fn put(&self, out: &mut Vec<u8>) {
+        let fields = [
+            (1_u8, self.commit_micros.as_ref().map(ByteForm::to_bytes)),
+            (2, self.roster.as_ref().map(ByteForm::to_bytes)),
+            (3, self.move_progress.as_ref().map(ByteForm::to_bytes)),
+        ];
+        let present: Vec<_> = fields.into_iter().filter_map(|(tag, it)| Some((tag, it?))).collect();
+        present.put(out);
+    }
+
+    fn take(reader: &mut Reader<'_>) -> Result<Details, Malformed> {
+        let mut details = Details::default();
+        for (tag, bytes) in Vec::<(u8, Bytes)>::take(reader)? {
+            match tag {
+                1 => details.commit_micros = Some(ByteForm::from_bytes(&bytes)?),
+                2 => details.roster = Some(ByteForm::from_bytes(&bytes)?),
+                3 => details.move_progress = Some(ByteForm::from_bytes(&bytes)?),
+                _ => {}
+            }
+        }
+        Ok(details)
+    }
+}
+
 byte_form!(struct Addressed { to, call });
 byte_form!(enum Call {
     0 Write { id, commands },
@@ -424,7 +462,7 @@ byte_form!(enum Call {
     134 Window { id, offset, protocol },
     135 RenewReplies(received),
     140 Roster,
-    141 CommitTime,
+    141 DescribeInDetail(own),
     142 Progress,
 });
 byte_form!(struct WantsChange { key, wants });
@@ -457,7 +495,7 @@ byte_form!(enum Body {
     131 Fetched { total, bytes },
     132 Window { bytes, is_last },
     140 Roster(roster),
-    141 CommitTime { micros },
+    141 Detailed(description, details),
     142 Progress { executing, has_leader },
 });
 byte_form!(struct Roster { standbys, zones });

@@ -39,10 +39,9 @@
 //! | `remote_waits` | the keys of other groups that this node's clients wait for |
 //! | `watchers` | the keys of this group that other groups' clients wait for |
 //! | `gossip` | groups describe themselves to each other; a new group enters |
+//! | `details` | the optional fields of a description: latency, roster, progress of a move |
 //! | `mover` | a leader works on its group's order |
-//! | `latency_poll` | the time of a commit in the slowest group, which the timeouts follow |
-//! | `roster_poll` | the standbys and zones of the other groups |
-//! | `move_meter`, `move_poll` | rate and time left of a move, at its leader and elsewhere |
+//! | `move_meter` | rate and time left of a move |
 //! | `backup` | a backup of all groups at one instant |
 //! | `discovery` | finds groups at new addresses |
 //! | `listening` | this node's listeners hear the other groups |
@@ -54,6 +53,7 @@ mod backup;
 mod calls;
 mod chunk_loader;
 mod compat;
+mod details;
 mod discovery;
 mod fan_out;
 mod fetches;
@@ -62,7 +62,6 @@ mod gossip;
 mod hints;
 mod job_forwarding;
 mod kept_replies;
-mod latency_poll;
 mod levels;
 mod library_repeats;
 mod listen_calls;
@@ -71,7 +70,6 @@ mod listening;
 mod long_calls;
 mod message;
 mod move_meter;
-mod move_poll;
 mod mover;
 mod node;
 mod offers;
@@ -83,7 +81,6 @@ mod reads;
 mod relay;
 mod remote_replies;
 mod remote_waits;
-mod roster_poll;
 mod router;
 mod scatter_read;
 mod scatter_search;
@@ -105,20 +102,20 @@ use nodesync_store::{Change, Snapshot, Store};
 use self::backup::BackupCoordinator;
 pub use self::backup::{BackupReader, Delivery, SnapshotBytes};
 use self::calls::{Calls, Context, OWN, Purpose};
+use self::compat::move_poll::{self, MovePoll};
+use self::compat::roster_poll::{self, RosterPoll};
 use self::discovery::Discovery;
 use self::fetches::Fetches;
 use self::gateway::{Gateway, respond};
 use self::gossip::Gossip;
 use self::hints::Hints;
 pub use self::hints::Picture;
-use self::latency_poll::LatencyPoll;
 pub use self::listen_calls::{GroupPage, ListenCall, ListenReply};
 use self::listening::ClusterListeners;
 pub use self::long_calls::{LongCall, LongCalls};
 pub use self::message::{
     Addressed, BackupId, Body, Call, Description, Execute, MoveProgress, Response, Roster, Setback,
 };
-use self::move_poll::MovePoll;
 use self::mover::Mover;
 use self::node::Origin;
 pub use self::node::{
@@ -128,7 +125,6 @@ use self::offers::Offers;
 use self::relay::Relay;
 use self::remote_replies::RemoteReplies;
 use self::remote_waits::RemoteWaits;
-use self::roster_poll::RosterPoll;
 use self::router::Router;
 use self::scatter_search::ScatterSearches;
 use self::transactions::Coordinator;
@@ -197,7 +193,6 @@ pub struct Groups {
     mover: Mover,
     move_poll: MovePoll,
     roster_poll: RosterPoll,
-    latency_poll: LatencyPoll,
     relay: Relay,
     listeners: ClusterListeners,
     searches: ScatterSearches,
@@ -225,7 +220,6 @@ impl Groups {
             mover,
             move_poll: MovePoll::default(),
             roster_poll: RosterPoll::default(),
-            latency_poll: LatencyPoll::default(),
             relay,
             listeners: ClusterListeners::default(),
             searches: ScatterSearches::default(),
@@ -310,7 +304,6 @@ impl Groups {
                     Purpose::Move(round) => mover.ended(cx, round, result),
                     Purpose::MoveProgress(group) => move_poll::ended(cx, group, result),
                     Purpose::Roster(group) => roster_poll::ended(cx, group, result),
-                    Purpose::Latency(log, at) => latency_poll::ended(cx, log, at, result),
                     Purpose::Gossip(talk) => gossip.ended(cx, talk, result),
                     Purpose::Transaction(call) => coordinator.ended(cx, call, result),
                     Purpose::Listen(purpose) => listeners.ended(cx, purpose, result),
@@ -327,7 +320,6 @@ impl Groups {
             mover.tick(cx);
             self.move_poll.tick(cx);
             self.roster_poll.tick(cx);
-            self.latency_poll.tick(cx);
             gossip.tick(cx);
             relay.tick(cx);
             listeners.tick(cx);

@@ -1,20 +1,19 @@
-//! Every node asks the other groups for their standbys and zones. Gossip cannot carry them: older
-//! programs must still read a description.
+//! Asks a group whose description has no details for its standbys and zones.
 
 use std::time::Duration;
 
 use nodesync_base::clock::Now;
 use nodesync_base::types::GroupId;
 
-use super::calls::{Context, Ended, Purpose};
-use super::message::{Body, Call};
+use crate::groups::calls::{Context, Ended, Purpose};
+use crate::groups::message::{Body, Call};
 
 /// The time between two questions to a group.
 const INTERVAL: Duration = Duration::from_secs(2);
 
 /// This node's questions for rosters. Gossip's timer brings the node here often enough.
 #[derive(Debug, Default)]
-pub(super) struct RosterPoll {
+pub struct RosterPoll {
     ask_at: Now,
 }
 
@@ -28,7 +27,11 @@ impl RosterPoll {
         let Some(layout) = cx.hints.layout().cloned() else { return };
         self.ask_at = now + INTERVAL;
         for group in layout.remaining().filter(|group| *group != layout.own) {
-            if cx.hints.rules(group).has_standbys && !cx.hints.seems_down(now, group) {
+            let rules = cx.hints.rules(group);
+            if rules.has_standbys
+                && !rules.has_description_details
+                && !cx.hints.seems_down(now, group)
+            {
                 cx.call(group, Call::Roster, Purpose::Roster(group), now + INTERVAL);
             }
         }
@@ -36,7 +39,7 @@ impl RosterPoll {
 }
 
 /// Takes the end of a call.
-pub(super) fn ended(cx: &mut Context<'_>, group: GroupId, ended: Ended) {
+pub fn ended(cx: &mut Context<'_>, group: GroupId, ended: Ended) {
     if let Ok(Body::Roster(roster)) = ended {
         cx.hints.set_roster(group, *roster);
     }
