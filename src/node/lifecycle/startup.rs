@@ -16,7 +16,7 @@ use nodesync_base::types::{AclFile, Index, Members};
 use nodesync_client::tls::Certificates;
 use nodesync_protocol::{
     Access, AuditLog, Awaited, Limits, Parameters, Password, SentinelSettings, ServerInfo,
-    parse_renames,
+    parse_renames, setting,
 };
 use nodesync_raft::replica::detector::FailureDetector;
 use nodesync_raft::replica::{Alarm, Input, RepairInput, Replica, RoleName, Settings, Standing};
@@ -288,7 +288,7 @@ fn random() -> Result<Rng, Fatal> {
 
 fn caches(clients: &Clients, server_info: &ServerInfo) -> Caches {
     let caches = Caches::new(Arc::clone(&clients.memory), server_info.limits.push_bytes_max);
-    caches.set_keys_max(server_info.config.get("tracking-table-max-keys").parse().unwrap_or(0));
+    caches.set_keys_max(server_info.config.read(setting::TRACKING_TABLE_MAX_KEYS) as usize);
     caches
 }
 

@@ -11,7 +11,7 @@ use std::time::Duration;
 use nodesync_base::clock::{Clock, Now, wall_micros};
 use nodesync_base::types::NodeId;
 use nodesync_commands::Fingerprint;
-use nodesync_protocol::{InMulti, LargePart, Parameters, Reply, SlowCall};
+use nodesync_protocol::{InMulti, LargePart, Parameters, Reply, SlowCall, setting};
 use nodesync_store::{Execution, ExecutionObserver};
 use parking_lot::Mutex;
 
@@ -164,13 +164,13 @@ impl Executions {
 
     fn log_if_large(&self, call: &SlowCall, address: &str, name: &str) {
         let Some((part, _)) = call.large else { return };
-        let len_max = self.parameters.get(match part {
-            LargePart::Request => "commandlog-large-request-max-len",
-            LargePart::Reply => "commandlog-large-reply-max-len",
+        let len_max = self.parameters.read(match part {
+            LargePart::Request => setting::COMMANDLOG_LARGE_REQUEST_MAX_LEN,
+            LargePart::Reply => setting::COMMANDLOG_LARGE_REPLY_MAX_LEN,
         });
         let entry = self.entry(call.clone(), Duration::ZERO, self.clock.now());
         let entry = SlowEntry { address: address.to_string(), name: name.into(), ..entry };
-        self.state.lock().large[part as usize].add(entry, len_max.parse().unwrap_or(0));
+        self.state.lock().large[part as usize].add(entry, len_max as usize);
     }
 
     /// COMMANDLOG GET

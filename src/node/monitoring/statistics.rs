@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use foldhash::fast::RandomState;
 use nodesync_base::clock::wall_micros;
-use nodesync_protocol::{Answered, CallCount, Parameters, Reply};
+use nodesync_protocol::{Answered, CallCount, Parameters, Reply, setting};
 use parking_lot::Mutex;
 
 use super::hot_keys::HotKeys;
@@ -134,10 +134,10 @@ impl Statistics {
 
     /// Applies parameters that CONFIG SET has changed.
     pub fn configure(&self, parameters: &Parameters) {
-        let threshold = parameters.get("latency-monitor-threshold").parse().unwrap_or(0);
+        let threshold = parameters.read(setting::LATENCY_MONITOR_THRESHOLD).as_millis() as u64;
         self.threshold_ms.store(threshold, Ordering::Relaxed);
         self.hot_keys.set_logs_large(parameters.large_bytes_min() != [usize::MAX; 2]);
-        self.is_untracked.store(parameters.get("latency-tracking") == "no", Ordering::Relaxed);
+        self.is_untracked.store(!parameters.read(setting::LATENCY_TRACKING), Ordering::Relaxed);
     }
 
     /// CONFIG RESETSTAT. It does not reset SLOWLOG and LATENCY, which have commands for that.

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::Ordering;
 
-use nodesync_protocol::{Changes, Reply};
+use nodesync_protocol::{Changes, Reply, setting};
 use nodesync_raft::replica::Input;
 
 use crate::config::redis_log_level;
@@ -57,13 +57,13 @@ pub fn kept_maxdisk(stop: &Stop) -> Option<u64> {
 /// Applies `maxmemory` and `maxdisk` together, if `changes` has one. Returns the refusal, if any.
 fn change_limits(shared: &Shared, changes: &Changes) -> Option<Reply> {
     let Shared { store, core, config, .. } = shared;
-    let changed =
-        |wanted: &str| changes.iter().find(|(name, _)| *name == wanted)?.1.parse::<u64>().ok();
-    changed("maxmemory").or(changed("maxdisk"))?;
+    let memory_max = setting::MAXMEMORY.changed(changes);
+    let disk_max = setting::MAXDISK.changed(changes);
+    memory_max.or(disk_max)?;
     // Otherwise two clients could leave the store and the replica with different limits.
     let _one_at_a_time = shared.limit_change.lock();
-    let memory_max = changed("maxmemory").unwrap_or(store.memory_max());
-    let disk_max = changed("maxdisk").unwrap_or(store.tiering.disk_max());
+    let memory_max = memory_max.unwrap_or(store.memory_max());
+    let disk_max = disk_max.unwrap_or(store.tiering.disk_max());
     let (data, process) = (store.stats().memory(), shared.memory.process);
     let data_max = if memory_max == 0 { process } else { memory_max.min(process) };
     let was_tiered = store.tiering.disk_max() > 0;
@@ -84,9 +84,11 @@ fn change_limits(shared: &Shared, changes: &Changes) -> Option<Reply> {
 
 /// Applies all `changes`, or none of them.
 pub fn configure(shared: &Shared, changes: &Changes) -> Reply {
-    let clients = changes.iter().find(|(name, _)| *name == "maxclients");
     // Each client needs a descriptor, and the node has reserved those that it needs itself.
-    if clients.is_some_and(|(_, value)| number(value) > shared.room.clients) {
+    if setting::MAXCLIENTS
+        .changed(changes)
+        .is_some_and(|count| count as usize > shared.room.clients)
+    {
         return Reply::error(format!(
             "ERR CONFIG SET failed (possibly related to argument 'maxclients') - The operating \
              system is not able to handle the specified number of clients, try with {}",
@@ -103,34 +105,33 @@ pub fn configure(shared: &Shared, changes: &Changes) -> Reply {
     Reply::OK
 }
 
-fn number(value: &str) -> usize {
-    value.parse().unwrap_or(usize::MAX)
-}
-
 /// Passes accepted changes on to the parts of the node that they concern.
 fn apply(shared: &Shared, changes: &Changes) {
     let parameters = &shared.server_info.config;
-    for (name, value) in changes {
-        match *name {
-            "maxclients" => shared.maxclients.store(number(value), Ordering::Relaxed),
-            "keep-flushed" => {
-                shared.kept_flushes.set_keep_seconds(number(value) as u64);
-                let _ = shared.snapshot_work.send(SnapshotWork::TrimFlushes);
-            }
-            "tracking-table-max-keys" => shared.core.caches.set_keys_max(number(value)),
-            "notify-keyspace-events" => shared.pubsub.set_events(value),
-            "loglevel" => log::set_max_level(redis_log_level(value)),
-            _ => {}
-        }
-    }
     parameters.change(changes.iter().cloned());
+    if let Some(count) = setting::MAXCLIENTS.changed(changes) {
+        shared.maxclients.store(count as usize, Ordering::Relaxed);
+    }
+    if let Some(time) = setting::KEEP_FLUSHED.changed(changes) {
+        shared.kept_flushes.set_keep_seconds(time.as_secs());
+        let _ = shared.snapshot_work.send(SnapshotWork::TrimFlushes);
+    }
+    if let Some(count) = setting::TRACKING_TABLE_MAX_KEYS.changed(changes) {
+        shared.core.caches.set_keys_max(count as usize);
+    }
+    if setting::NOTIFY_KEYSPACE_EVENTS.is_in(changes) {
+        shared.pubsub.set_events(&parameters.get(setting::NOTIFY_KEYSPACE_EVENTS.name()));
+    }
+    if let Some(level) = setting::LOGLEVEL.changed(changes) {
+        log::set_max_level(redis_log_level(&level));
+    }
     shared.statistics.configure(parameters);
     // A percentage follows `maxmemory`, also if one command changes both.
-    if changes.iter().any(|(name, _)| matches!(*name, "maxmemory" | "maxmemory-clients")) {
+    if setting::MAXMEMORY.is_in(changes) || setting::MAXMEMORY_CLIENTS.is_in(changes) {
         let [clients, data] = ["maxmemory-clients", "maxmemory"].map(|name| parameters.get(name));
         shared.clients.memory.set_max(client_bytes(&clients, &data));
     }
-    if changes.iter().any(|(name, _)| *name == "availability-zone") {
+    if setting::AVAILABILITY_ZONE.is_in(changes) {
         announce_zone(shared);
     }
 }

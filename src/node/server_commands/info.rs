@@ -16,7 +16,7 @@ use nodesync_base::platform::own_process::{processor_seconds, resident_bytes};
 use nodesync_base::types::{
     Database, Index, Level, LinkStatus, NodeId, Progress, Source, join_host_port,
 };
-use nodesync_protocol::{MODULES, Reason, Reply};
+use nodesync_protocol::{MODULES, Reason, Reply, setting};
 use nodesync_raft::replica::{PeerStatus, RoleName, Status};
 
 use super::eviction::ignored_flag;
@@ -327,7 +327,7 @@ fn memory(shared: &Shared, status: &Status, out: &mut String) {
     line(out, "pending_bytes", status.pending.1);
     line(out, "total_system_memory", limits.process);
     line(out, "total_system_memory_human", human(limits.process));
-    let bound = shared.server_info.config.get("maxmemory").parse().unwrap_or(0);
+    let bound = shared.server_info.config.read(setting::MAXMEMORY);
     line(out, "maxmemory", bound);
     line(out, "maxmemory_human", human(bound));
     line(out, "maxmemory_reached", yes_or_no(status.memory_full));

@@ -13,7 +13,7 @@ use crossbeam_channel::Sender;
 use nodesync_base::clock::Clock;
 use nodesync_base::types::{Date, Founding, MemberChange, NodeId, Unchangeable, join_host_port};
 use nodesync_client::tls::{Certificates, Demand, NotAfter, Tls};
-use nodesync_protocol::ServerInfo;
+use nodesync_protocol::{ServerInfo, setting};
 use nodesync_raft::replica::{Input, Status};
 use nodesync_raft::wal::{DataDir, FileDisk, FileWatch, LogScrubber, StartTrace};
 use nodesync_raft::wire::handshake;
@@ -266,7 +266,7 @@ impl Shared {
     /// # Errors
     /// This node trusts no authority, or this host cannot be in a certificate.
     pub fn call_source_by_tls(&self, host: &str) -> io::Result<Option<Tls>> {
-        if self.server_info.config.get("tls-replication") != "yes" {
+        if !self.server_info.config.read(setting::TLS_REPLICATION) {
             return Ok(None);
         }
         let missing = || io::Error::other("tls-replication needs --tls-ca-cert-file");
@@ -339,7 +339,7 @@ impl Shared {
     /// The availability zone of a member, if this node knows of one.
     pub fn zone_of(&self, id: NodeId) -> Option<String> {
         let zone = if id == self.id {
-            self.server_info.config.get("availability-zone")
+            self.server_info.config.read(setting::AVAILABILITY_ZONE)
         } else {
             self.contacts.zone(id)?
         };

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use nodesync_base::clock::wall_micros;
 use nodesync_base::types::NodeId;
 use nodesync_base::types::groups::SlotSet;
+use nodesync_protocol::setting;
 use nodesync_raft::replica::Status;
 use serde_json::{Value, json};
 
@@ -97,7 +98,7 @@ fn peers(shared: &Shared, status: &Status) -> Value {
 /// The bounds of memory and disk. `maxdisk` is among the figures of tiering.
 fn limits(shared: &Shared, status: &Status) -> Value {
     json!({
-        "maxmemory": shared.server_info.config.get("maxmemory").parse::<u64>().unwrap_or(0),
+        "maxmemory": shared.server_info.config.read(setting::MAXMEMORY),
         "disk_headroom_bytes": status.disk_headroom,
     })
 }

@@ -11,8 +11,8 @@ use nodesync_base::types::{Index, LinkStatus, Progress, Reserved, Source};
 use nodesync_client::dial;
 use nodesync_client::tls::{Tls, Wire};
 use nodesync_commands::rdb::{self, Decoder, Item};
-use nodesync_protocol::Translator;
 use nodesync_protocol::psync::{self, Link, Login, Position, SILENCE_MAX};
+use nodesync_protocol::{Translator, setting};
 use nodesync_service::{Follower, Need, Request};
 
 use crate::state::shared::{Shared, spawn};
@@ -123,8 +123,9 @@ impl Thread<'_> {
     /// Makes a connection, and uses it until the follower needs none or another one.
     fn connect(&mut self, source: &Source, from: Option<&Position>) -> Result<(), psync::Error> {
         let parameters = &self.shared.server_info.config;
-        let setting = |name| Some(parameters.get(name)).filter(|value| !value.is_empty());
-        let login = Login { user: setting("masteruser"), password: setting("masterauth") };
+        let given = |it| Some(parameters.read(it)).filter(|value: &String| !value.is_empty());
+        let login =
+            Login { user: given(setting::MASTERUSER), password: given(setting::MASTERAUTH) };
         let mut link = Link::new(Socket::connect(self.shared, source)?);
         link.log_in(&login)?;
         link.refuse_shard()?;

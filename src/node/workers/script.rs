@@ -12,7 +12,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use nodesync_base::clock::Now;
 use nodesync_base::types::{Rejected, RequestId, UnixTime, Version};
-use nodesync_protocol::{Question, Reply};
+use nodesync_protocol::{Question, Reply, setting};
 use nodesync_script::Isolated;
 use nodesync_service::groups::GroupInput;
 use nodesync_service::{
@@ -138,8 +138,7 @@ impl ScriptNode for Node {
     }
 
     fn time_limit(&self) -> Duration {
-        let millis = self.0.server_info.config.get("script-time-limit").parse();
-        Duration::from_millis(millis.expect("CONFIG SET takes only numbers"))
+        self.0.server_info.config.read(setting::SCRIPT_TIME_LIMIT)
     }
 
     fn is_leader(&self) -> bool {
@@ -174,7 +173,7 @@ impl ScriptNode for Node {
     }
 
     fn maxmemory(&self) -> Option<usize> {
-        self.0.server_info.config.get("maxmemory").parse().ok().filter(|bytes| *bytes > 0)
+        Some(self.0.server_info.config.read(setting::MAXMEMORY) as _).filter(|bytes| *bytes > 0)
     }
 
     fn has_address_limit(&self) -> bool {

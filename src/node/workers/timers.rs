@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use crossbeam_channel::{Receiver, RecvTimeoutError, Select};
 use nodesync_base::platform::own_process::resident_bytes;
 use nodesync_base::types::huge_loads;
+use nodesync_protocol::setting;
 use nodesync_raft::replica::{Alarm, Input, Status};
 use nodesync_service::{RoleReminders, exchange_request_tickets};
 
@@ -157,9 +158,9 @@ fn described(shared: &Shared) -> String {
 
 /// Closes clients that have been idle for the setting `timeout`, in seconds. 0 means never.
 fn close_idle(shared: &Shared) {
-    let timeout = shared.server_info.config.get("timeout").parse().unwrap_or(0);
-    if timeout > 0 {
-        shared.clients.close_idle(Duration::from_secs(timeout));
+    let timeout = shared.server_info.config.read(setting::TIMEOUT);
+    if !timeout.is_zero() {
+        shared.clients.close_idle(timeout);
     }
 }
 

@@ -7,6 +7,7 @@
 //! | `access` | the users, and the log of refused requests |
 //! | `audit` | the events of the audit log, and the limit on their rate |
 //! | `parameters`, `event_classes` | the settings of CONFIG GET and CONFIG SET |
+//! | `setting`, `setting_kind` | the table of those with an effect; their valid values |
 //! | `renames` | `rename-command` |
 //! | `shard` | the cluster as CLUSTER shows it |
 //! | `sentinel` | the group as SENTINEL shows it |
@@ -20,4 +21,6 @@ pub mod long_requests;
 pub mod parameters;
 pub mod renames;
 pub mod sentinel;
+pub mod setting;
+pub mod setting_kind;
 pub mod shard;

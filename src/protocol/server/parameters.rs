@@ -5,84 +5,20 @@
 //! encodings of lists. Tools set them routinely, so they can be set and have no effect.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use nodesync_base::types::units::TimeUnit::{self, Micros, Millis, Seconds};
-use nodesync_base::types::units::{Kilo, parse_size, parse_time, split_unit};
-use nodesync_base::types::{Database, EvictionPolicy, SharedPolicies, parse_integer};
+use nodesync_base::types::{Database, EvictionPolicy, SharedPolicies};
 use nodesync_commands::StreamTrim;
 use parking_lot::Mutex;
 
-use crate::server::event_classes::EventClasses;
+use super::setting::{self, APPLIED, Setting, SettingValue};
+use super::setting_kind::COUNT;
+use super::setting_kind::Kind::{self, Bytes, Number, OneOf, Text, YesNo};
 
 /// The name of the eviction policy. CONFIG SET changes it through the log.
 pub(crate) const POLICY: &str = "maxmemory-policy";
-
-/// The longest name of a zone, in bytes: that of a label's value in Kubernetes.
-const ZONE_BYTES_MAX: usize = 63;
-
-/// The values that a setting takes.
-enum Kind {
-    YesNo,
-    /// An integer between these two.
-    Number(i64, i64),
-    /// Such an integer in this unit, or a time with another unit.
-    Time(TimeUnit, i64, i64),
-    /// Bytes, with a unit such as `10mb`.
-    Bytes,
-    /// Bytes, or a part of `maxmemory` such as `5%`.
-    BytesOrPercent,
-    OneOf(&'static [&'static str]),
-    /// Numbers from 0 to 100.
-    Percentiles,
-    /// Letters of `notify-keyspace-events`.
-    Events,
-    /// The name of an availability zone, or nothing.
-    Zone,
-    Text,
-}
-
-use Kind::{Bytes, BytesOrPercent, Events, Number, OneOf, Percentiles, Text, Time, YesNo, Zone};
-
-const COUNT: Kind = Number(0, i64::MAX);
-
-/// The settings that the node or its sessions apply, with their initial values. Each is also a flag
-/// (`config/parameters.rs`). For `maxclients`, `maxmemory`, `maxmemory-clients` and `loglevel`, the
-/// node has its own initial values.
-#[rustfmt::skip]
-static APPLIED: &[(&str, Kind, &str)] = &[
-    ("availability-zone", Zone, ""),
-    ("commandlog-large-reply-max-len", Number(0, 1_000_000), "128"),
-    ("commandlog-large-request-max-len", Number(0, 1_000_000), "128"),
-    // Valkey has 1 MB. Here a session measures its commands only on request.
-    ("commandlog-reply-larger-than", Number(-1, i64::MAX), "-1"),
-    ("commandlog-request-larger-than", Number(-1, i64::MAX), "-1"),
-    ("hll-sparse-max-bytes", Bytes, "3000"),
-    ("keep-flushed", Time(Seconds, 0, i64::MAX), "3600"),
-    ("latency-monitor-threshold", Time(Millis, 0, i64::MAX), "0"),
-    ("latency-tracking", YesNo, "yes"),
-    ("latency-tracking-info-percentiles", Percentiles, "50 99 99.9"),
-    ("loglevel", OneOf(&["debug", "verbose", "notice", "warning", "nothing"]), "notice"),
-    ("masterauth", Text, ""),
-    ("masteruser", Text, ""),
-    ("maxclients", Number(1, u32::MAX as i64), "10000"),
-    ("maxdisk", Bytes, "0"),
-    ("maxmemory", Bytes, "0"),
-    ("maxmemory-clients", BytesOrPercent, "0"),
-    ("notify-keyspace-events", Events, ""),
-    ("script-time-limit", Time(Millis, 1, i32::MAX as i64), "5000"),
-    ("search-default-dialect", Number(1, 4), "1"),
-    ("search-timeout", Time(Millis, 0, i64::MAX), "10000"),
-    // Ten times Redis's default: a write waits for disks and other nodes.
-    ("slowlog-log-slower-than", Time(Micros, -1, i64::MAX), "100000"),
-    ("slowlog-max-len", Number(0, 1_000_000), "128"),
-    ("stream-node-max-entries", COUNT, "100"),
-    ("timeout", Time(Seconds, 0, i32::MAX as i64), "0"),
-    ("tls-replication", YesNo, "no"),
-    ("tracking-table-max-keys", COUNT, "1000000"),
-];
 
 /// The settings that CONFIG SET accepts, and that have no effect.
 #[rustfmt::skip]
@@ -174,9 +110,6 @@ const ALIASES: [(&str, &str); 2] = [
     ("commandlog-slow-execution-max-len", "slowlog-max-len"),
 ];
 
-/// The thresholds of COMMANDLOG, for requests and for replies.
-const LARGER_THAN: [&str; 2] = ["commandlog-request-larger-than", "commandlog-reply-larger-than"];
-
 /// The settings of a node, which all its sessions share.
 #[derive(Clone, Default)]
 pub struct Parameters(Arc<Shared>);
@@ -189,30 +122,23 @@ impl std::fmt::Debug for Parameters {
 
 struct Shared {
     values: Mutex<BTreeMap<&'static str, String>>,
-    /// `slowlog-log-slower-than` and `slowlog-max-len`, cached because each run reads them.
-    slow: (AtomicI64, AtomicUsize),
-    /// The values of [`LARGER_THAN`], with `usize::MAX` for none.
-    larger_than: [AtomicUsize; 2],
-    /// `hll-sparse-max-bytes`, cached because each PFADD reads it.
-    sparse_len_max: AtomicU32,
-    /// `stream-node-max-entries`, cached because many an XADD reads it.
-    trim_step: AtomicU64,
-    /// True unless `notify-keyspace-events` is empty, cached because each PUBLISH reads it.
-    notifies_keyspace: AtomicBool,
+    /// The [number](Kind::number) of each applied setting, so that commands read it without a lock.
+    numbers: [AtomicI64; APPLIED.len()],
     /// `maxmemory-policy`, which belongs to the cluster.
     policies: OnceLock<SharedPolicies>,
 }
 
 impl Default for Shared {
     fn default() -> Shared {
-        let slow = (AtomicI64::new(-1), AtomicUsize::new(0));
+        let mut numbers = std::array::from_fn(|row| {
+            let (_, kind, default) = &APPLIED[row];
+            kind.number(default)
+        });
+        // Only a node keeps a slow log.
+        numbers[setting::SLOWLOG_LOG_SLOWER_THAN.row] = -1;
         Shared {
             values: Mutex::default(),
-            slow,
-            larger_than: [usize::MAX; 2].map(AtomicUsize::new),
-            sparse_len_max: AtomicU32::new(3000),
-            trim_step: StreamTrim::DEFAULT_STEP.into(),
-            notifies_keyspace: AtomicBool::new(false),
+            numbers: numbers.map(AtomicI64::new),
             policies: OnceLock::new(),
         }
     }
@@ -289,43 +215,42 @@ impl Parameters {
                 values.insert(alias, value);
             }
         }
-        let number = |name: &str| values.get(name).and_then(|value| value.parse::<i64>().ok());
-        let (slower_than, len) = (number("slowlog-log-slower-than"), number("slowlog-max-len"));
-        self.0.slow.0.store(slower_than.unwrap_or(-1), Ordering::Relaxed);
-        let len = len.and_then(|len| usize::try_from(len).ok());
-        self.0.slow.1.store(len.unwrap_or(0), Ordering::Relaxed);
-        for (cached, name) in self.0.larger_than.iter().zip(LARGER_THAN) {
-            let bytes = number(name).and_then(|bytes| usize::try_from(bytes).ok());
-            cached.store(bytes.unwrap_or(usize::MAX), Ordering::Relaxed);
+        for ((name, kind, _), number) in APPLIED.iter().zip(&self.0.numbers) {
+            if let Some(value) = values.get(name) {
+                number.store(kind.number(value), Ordering::Relaxed);
+            }
         }
-        if let Some(len) = number("hll-sparse-max-bytes") {
-            self.0.sparse_len_max.store(len.try_into().unwrap_or(u32::MAX), Ordering::Relaxed);
-        }
-        let step = number("stream-node-max-entries").filter(|step| *step > 0);
-        let step = step.map_or(StreamTrim::DEFAULT_STEP, i64::cast_unsigned);
-        self.0.trim_step.store(step, Ordering::Relaxed);
-        let notifies = values.get("notify-keyspace-events").is_some_and(|it| !it.is_empty());
-        self.0.notifies_keyspace.store(notifies, Ordering::Relaxed);
+    }
+
+    /// The present value of a setting.
+    #[inline]
+    pub fn read<T: SettingValue>(&self, setting: Setting<T>) -> T {
+        let number = self.0.numbers[setting.row].load(Ordering::Relaxed);
+        T::of(setting.row, number, || self.get(setting.name()))
     }
 
     /// The lengths from which a request and a reply belong into COMMANDLOG; `usize::MAX` for none.
     pub fn large_bytes_min(&self) -> [usize; 2] {
-        self.0.larger_than.each_ref().map(|bytes| bytes.load(Ordering::Relaxed))
+        [setting::COMMANDLOG_REQUEST_LARGER_THAN, setting::COMMANDLOG_REPLY_LARGER_THAN]
+            .map(|it| self.read(it).map_or(usize::MAX, |bytes| bytes as usize))
     }
 
     /// True if writes may cause keyspace notifications on this node.
     pub fn notifies_keyspace(&self) -> bool {
-        self.0.notifies_keyspace.load(Ordering::Relaxed)
+        self.read(setting::NOTIFY_KEYSPACE_EVENTS)
     }
 
     /// With `~`, XTRIM and XADD remove entries only in multiples of this number.
     pub fn trim_step(&self) -> u64 {
-        self.0.trim_step.load(Ordering::Relaxed)
+        match self.read(setting::STREAM_NODE_MAX_ENTRIES) {
+            0 => StreamTrim::DEFAULT_STEP,
+            step => step,
+        }
     }
 
     /// The length beyond which a HyperLogLog becomes dense.
     pub(crate) fn sparse_len_max(&self) -> u32 {
-        self.0.sparse_len_max.load(Ordering::Relaxed)
+        self.read(setting::HLL_SPARSE_MAX_BYTES).try_into().unwrap_or(u32::MAX)
     }
 
     /// The settings whose name fulfils the condition. A password is shown as empty.
@@ -337,7 +262,7 @@ impl Parameters {
         wanted.map(|(name, value)| (*name, shown(*name, value))).collect()
     }
 
-    /// The value of a setting; empty if there is none.
+    /// The text of any setting, as CONFIG GET shows it; empty if there is none.
     pub fn get(&self, name: &str) -> String {
         self.0.values.lock().get(name).cloned().unwrap_or_default()
     }
@@ -358,9 +283,8 @@ impl Parameters {
     /// If a command that `took` this long belongs into SLOWLOG: the number of commands that SLOWLOG
     /// keeps.
     pub fn keeps_slow(&self, took: Duration) -> Option<usize> {
-        let slower_than = u64::try_from(self.0.slow.0.load(Ordering::Relaxed)).ok()?;
-        let is_slow = took.as_micros() >= u128::from(slower_than);
-        is_slow.then(|| self.0.slow.1.load(Ordering::Relaxed))
+        let is_slow = took >= self.read(setting::SLOWLOG_LOG_SLOWER_THAN)?;
+        is_slow.then(|| self.read(setting::SLOWLOG_MAX_LEN) as usize)
     }
 
     /// The change that `CONFIG SET name value` asks for.
@@ -402,69 +326,6 @@ impl Parameters {
     }
 }
 
-impl Kind {
-    /// The canonical form of `value`. An error is the reason in Redis's words.
-    fn parse(&self, value: &str) -> Result<String, String> {
-        match *self {
-            YesNo if ["yes", "no"].iter().any(|word| value.eq_ignore_ascii_case(word)) => {
-                Ok(value.to_ascii_lowercase())
-            }
-            YesNo => Err("argument must be 'yes' or 'no'".into()),
-            Number(min, max) => {
-                let number = parse_integer(value.as_bytes())
-                    .ok_or("argument couldn't be parsed into an integer")?;
-                let is_within = (min..=max).contains(&number);
-                let range = || format!("argument must be between {min} and {max} inclusive");
-                is_within.then(|| number.to_string()).ok_or_else(range)
-            }
-            Time(unit, min, max) => {
-                let count =
-                    parse_time(value, unit).ok().filter(|_| !split_unit(value).1.is_empty());
-                Number(min, max).parse(&count.map_or(value.into(), |count| count.to_string()))
-            }
-            Bytes => {
-                let bytes = parse_bytes(value).ok_or("argument must be a memory value")?;
-                Ok(bytes.to_string())
-            }
-            BytesOrPercent => match value.strip_suffix('%').map(str::parse) {
-                Some(Ok(0..=100)) => Ok(value.into()),
-                Some(Ok(101u64..)) => {
-                    Err("percentage argument must be less or equal to 100".into())
-                }
-                Some(Err(_)) => Err("argument must be a memory or percent value".into()),
-                None => parse_bytes(value)
-                    .map(|bytes| bytes.to_string())
-                    .ok_or_else(|| "argument must be a memory or percent value".into()),
-            },
-            OneOf(words) => {
-                let found = words.iter().find(|word| value.eq_ignore_ascii_case(word));
-                let others = || {
-                    let words = words.join(", ");
-                    format!("argument(s) must be one of the following: {words}")
-                };
-                found.map(|word| String::from(*word)).ok_or_else(others)
-            }
-            Percentiles => {
-                let name = "latency-tracking-info-percentiles parameters";
-                let numbers = value.split_whitespace().map(str::parse::<f64>);
-                let numbers: Vec<f64> =
-                    numbers.collect::<Result<_, _>>().map_err(|_| format!("Invalid {name}"))?;
-                if !numbers.iter().all(|number| (0.0..=100.0).contains(number)) {
-                    return Err(format!("{name} should sit between [0.0,100.0]"));
-                }
-                Ok(numbers.iter().map(f64::to_string).collect::<Vec<_>>().join(" "))
-            }
-            Events => {
-                EventClasses::parse(value).map(|classes| classes.to_string()).ok_or_else(|| {
-                    "Invalid event class character. Use 'Ag$lshzxeKEtmdnocaSTIV'.".into()
-                })
-            }
-            Zone => zone_name(value),
-            Text => Ok(value.to_owned()),
-        }
-    }
-}
-
 /// Checks a `maxmemory` against `feed-memory`, for a start and for CONFIG SET.
 ///
 /// # Errors
@@ -477,24 +338,32 @@ pub fn check_maxmemory(data: u64, feed: u64) -> Result<(), String> {
     Ok(())
 }
 
-/// Checks the name of a zone. It becomes a part of lines of INFO, which clients split at `,`,
-/// `=` and `:`.
-pub fn zone_name(text: &str) -> Result<String, String> {
-    let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
-    if text.len() > ZONE_BYTES_MAX || !text.chars().all(is_plain) {
-        return Err(format!("expected at most {ZONE_BYTES_MAX} letters, digits, `-`, `_` and `.`"));
-    }
-    Ok(text.to_owned())
-}
-
-/// A number of bytes, with Redis's units: `k` is 1000 and `kb` 1024.
-pub fn parse_bytes(value: &str) -> Option<u64> {
-    parse_size(value, Kilo::Decimal).ok()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_reader_gets_the_value_in_its_type() {
+        let parameters = Parameters::new(Vec::new());
+        assert_eq!(
+            parameters.read(setting::SLOWLOG_LOG_SLOWER_THAN),
+            Some(Duration::from_millis(100))
+        );
+        assert!(parameters.read(setting::LATENCY_TRACKING));
+        let given = [
+            ("slowlog-log-slower-than", "-1"),
+            ("latency-tracking", "NO"),
+            ("timeout", "120"),
+            ("maxmemory", "2kb"),
+            ("masteruser", "ann"),
+        ];
+        parameters.change(given.map(|(name, value)| (name, parse(name, value).unwrap())));
+        assert_eq!(parameters.read(setting::SLOWLOG_LOG_SLOWER_THAN), None);
+        assert!(!parameters.read(setting::LATENCY_TRACKING));
+        assert_eq!(parameters.read(setting::TIMEOUT), Duration::from_secs(120));
+        assert_eq!(parameters.read(setting::MAXMEMORY), 2_048);
+        assert_eq!(parameters.read(setting::MASTERUSER), "ann");
+    }
 
     fn parse(name: &str, value: &str) -> Result<String, String> {
         let parameters = Parameters::new(vec![("appendonly", "yes".into())]);

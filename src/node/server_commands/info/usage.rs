@@ -1,7 +1,7 @@
 //! The resources of clients and commands: CLIENT LIST, the statistics of commands in INFO, MEMORY.
 
 use nodesync_base::platform::own_process::resident_bytes;
-use nodesync_protocol::{Protocol, Reply};
+use nodesync_protocol::{Protocol, Reply, setting};
 use nodesync_raft::replica::Status;
 
 use super::{human, line};
@@ -68,7 +68,7 @@ pub fn error_stats(shared: &Shared, _: &Status, out: &mut String) {
 }
 
 pub fn latency_stats(shared: &Shared, _: &Status, out: &mut String) {
-    let percents = shared.server_info.config.get("latency-tracking-info-percentiles");
+    let percents = shared.server_info.config.read(setting::LATENCY_TRACKING_INFO_PERCENTILES);
     for (name, usage) in shared.statistics.commands() {
         let value = percents.split(' ').filter_map(|text| {
             let micros = usage.percentile(text.parse().ok()?)?;

@@ -1,0 +1,124 @@
+//! The values that settings take, and their validation for a start and for CONFIG SET.
+
+use nodesync_base::types::parse_integer;
+use nodesync_base::types::units::{Kilo, TimeUnit, parse_size, parse_time, split_unit};
+
+use super::event_classes::EventClasses;
+
+/// The longest name of a zone, in bytes: that of a label's value in Kubernetes.
+const ZONE_BYTES_MAX: usize = 63;
+
+/// The values that a setting takes.
+pub(super) enum Kind {
+    YesNo,
+    /// An integer between these two.
+    Number(i64, i64),
+    /// Such an integer in this unit, or a time with another unit.
+    Time(TimeUnit, i64, i64),
+    /// Bytes, with a unit such as `10mb`.
+    Bytes,
+    /// Bytes, or a part of `maxmemory` such as `5%`.
+    BytesOrPercent,
+    OneOf(&'static [&'static str]),
+    /// Numbers from 0 to 100.
+    Percentiles,
+    /// Letters of `notify-keyspace-events`.
+    Events,
+    /// The name of an availability zone, or nothing.
+    Zone,
+    Text,
+}
+
+use Kind::{Bytes, BytesOrPercent, Events, Number, OneOf, Percentiles, Text, Time, YesNo, Zone};
+
+pub(super) const COUNT: Kind = Number(0, i64::MAX);
+
+impl Kind {
+    /// A canonical value as a number. That of a text only tells whether it is empty.
+    pub fn number(&self, value: &str) -> i64 {
+        match self {
+            YesNo => i64::from(value == "yes"),
+            Number(..) | Time(..) => value.parse().unwrap_or(i64::MAX),
+            Bytes => value.parse().map_or(0, u64::cast_signed),
+            BytesOrPercent | OneOf(_) | Percentiles | Events | Zone | Text => {
+                i64::from(!value.is_empty())
+            }
+        }
+    }
+
+    /// The canonical form of `value`. An error is the reason in Redis's words.
+    pub fn parse(&self, value: &str) -> Result<String, String> {
+        match *self {
+            YesNo if ["yes", "no"].iter().any(|word| value.eq_ignore_ascii_case(word)) => {
+                Ok(value.to_ascii_lowercase())
+            }
+            YesNo => Err("argument must be 'yes' or 'no'".into()),
+            Number(min, max) => {
+                let number = parse_integer(value.as_bytes())
+                    .ok_or("argument couldn't be parsed into an integer")?;
+                let is_within = (min..=max).contains(&number);
+                let range = || format!("argument must be between {min} and {max} inclusive");
+                is_within.then(|| number.to_string()).ok_or_else(range)
+            }
+            Time(unit, min, max) => {
+                let count =
+                    parse_time(value, unit).ok().filter(|_| !split_unit(value).1.is_empty());
+                Number(min, max).parse(&count.map_or(value.into(), |count| count.to_string()))
+            }
+            Bytes => {
+                let bytes = parse_bytes(value).ok_or("argument must be a memory value")?;
+                Ok(bytes.to_string())
+            }
+            BytesOrPercent => match value.strip_suffix('%').map(str::parse) {
+                Some(Ok(0..=100)) => Ok(value.into()),
+                Some(Ok(101u64..)) => {
+                    Err("percentage argument must be less or equal to 100".into())
+                }
+                Some(Err(_)) => Err("argument must be a memory or percent value".into()),
+                None => parse_bytes(value)
+                    .map(|bytes| bytes.to_string())
+                    .ok_or_else(|| "argument must be a memory or percent value".into()),
+            },
+            OneOf(words) => {
+                let found = words.iter().find(|word| value.eq_ignore_ascii_case(word));
+                let others = || {
+                    let words = words.join(", ");
+                    format!("argument(s) must be one of the following: {words}")
+                };
+                found.map(|word| String::from(*word)).ok_or_else(others)
+            }
+            Percentiles => {
+                let name = "latency-tracking-info-percentiles parameters";
+                let numbers = value.split_whitespace().map(str::parse::<f64>);
+                let numbers: Vec<f64> =
+                    numbers.collect::<Result<_, _>>().map_err(|_| format!("Invalid {name}"))?;
+                if !numbers.iter().all(|number| (0.0..=100.0).contains(number)) {
+                    return Err(format!("{name} should sit between [0.0,100.0]"));
+                }
+                Ok(numbers.iter().map(f64::to_string).collect::<Vec<_>>().join(" "))
+            }
+            Events => {
+                EventClasses::parse(value).map(|classes| classes.to_string()).ok_or_else(|| {
+                    "Invalid event class character. Use 'Ag$lshzxeKEtmdnocaSTIV'.".into()
+                })
+            }
+            Zone => zone_name(value),
+            Text => Ok(value.to_owned()),
+        }
+    }
+}
+
+/// Checks the name of a zone. It becomes a part of lines of INFO, which clients split at `,`,
+/// `=` and `:`.
+pub fn zone_name(text: &str) -> Result<String, String> {
+    let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
+    if text.len() > ZONE_BYTES_MAX || !text.chars().all(is_plain) {
+        return Err(format!("expected at most {ZONE_BYTES_MAX} letters, digits, `-`, `_` and `.`"));
+    }
+    Ok(text.to_owned())
+}
+
+/// A number of bytes, with Redis's units: `k` is 1000 and `kb` 1024.
+pub fn parse_bytes(value: &str) -> Option<u64> {
+    parse_size(value, Kilo::Decimal).ok()
+}
