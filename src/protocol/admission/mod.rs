@@ -12,14 +12,14 @@ mod revocation;
 
 use nodesync_base::types::{Consistency, Database, Failure, Level, RedisVersion};
 use nodesync_commands::table::{
-    Args, ParsedCommand, Reply, check_len, excerpt, level_is_unknown, longer_than,
-    no_such_database, not_allowed_yet, unknown_command, users_are_unknown,
+    Args, ParsedCommand, Reply, check_len, excerpt, longer_than, no_such_database, not_allowed_yet,
+    unknown_command, users_are_unknown,
 };
 use nodesync_commands::{Command, Dump, LengthLimits, NodeSettings, Query};
 
 use crate::admission::databases::{RequestContext, direct};
 use crate::command::{self, BlockingPop, CommandSpec, Denied, Handler};
-use crate::connection::state::{ConnState, Standing};
+use crate::connection::state::ConnState;
 use crate::framing::Protocol;
 use crate::framing::resp::TooLong;
 use crate::server::access::Reason;
@@ -222,38 +222,65 @@ fn check_values(args: Args<'_>, limits: &Limits) -> Result<(), Reply> {
 /// Refuses a store command that the log may not hold yet. The names of keys are read beside the
 /// log, except inside of MULTI.
 pub fn check_level(command: &Command<'_>, conn: &ConnState) -> Result<(), Reply> {
-    match conn.standing(command) {
-        Standing::Known => Ok(()),
-        // An older node of another group could not read KEYRANGE.
-        _ if command.seeks_names() && command.level() < Level::STREAMS => Ok(()),
-        Standing::Awaited => Err(level_is_unknown()),
-        Standing::Refused => Err(not_allowed_yet()),
-    }
+    // An older node of another group could not read KEYRANGE.
+    let avoids_log = || command.seeks_names() && command.level() < Level::STREAMS;
+    if conn.may_log(command) || avoids_log() { Ok(()) } else { Err(not_allowed_yet()) }
 }
 
-/// True if a higher feature level could change the reply to this call in `database`.
-pub fn depends_on_level(call: &Call<'_>, database: Database, conn: &ConnState) -> bool {
-    match call.spec.handler {
-        Handler::Store(_) => {
+/// What a call does while the node is loading, and may find a higher feature level.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LevelNeed {
+    /// It runs, because a higher level would not change its reply.
+    None,
+    /// It waits. If the wait fails, it runs by the rules of the level so far.
+    Preferred,
+    /// It waits. If the wait fails, it gets LOADING.
+    Required,
+}
+
+/// The need of a call in `database`. No handler sees a call that requires an unknown level.
+pub fn level_need(call: &Call<'_>, database: Database, conn: &ConnState) -> LevelNeed {
+    let rules = conn.level.rules();
+    let required_unless = |is_known| if is_known { LevelNeed::None } else { LevelNeed::Required };
+    match (call.spec.handler, call.spec.name) {
+        (Handler::Store(_), _) => {
             let context =
                 RequestContext { database, limits: &conn.server_info.limits, log: Level::NEWEST };
             let mut names = Vec::new();
-            let parsed = read_in(call.spec, call.args, context, &mut names);
-            parsed.is_ok_and(|ParsedCommand { command, .. }| {
-                // Only the memory limit in its entry bounds a short command that adds much.
-                let lacks_limit =
-                    !conn.level.rules().has_memory_limit && command.cost_flags().amplifies;
-                lacks_limit || command.level() > conn.level
-            })
+            let Ok(ParsedCommand { command, .. }) =
+                read_in(call.spec, call.args, context, &mut names)
+            else {
+                return LevelNeed::None;
+            };
+            // The first writes to a new cluster must not get the rules of the first release. But an
+            // eventual write needs no leader, and so does not wait for the leader's level.
+            let is_first_write = conn.level == Level::FIRST
+                && command.is_write()
+                && call.mode.unwrap_or_else(|| conn.consistency_of(&command))
+                    == Consistency::Strong;
+            // Only the memory limit in its entry bounds a short command that adds much.
+            let lacks_limit = !rules.has_memory_limit && command.cost_flags().amplifies;
+            if !conn.may_log(&command) {
+                LevelNeed::Required
+            } else if is_first_write || lacks_limit {
+                LevelNeed::Preferred
+            } else {
+                LevelNeed::None
+            }
         }
         // A script may call any command.
-        Handler::Script(_) => true,
-        // This level knows all eviction policies, and all rules of users.
-        _ if conn.level.rules().has_tenants => false,
-        _ if call.spec.name == "config|set" => {
-            (2..call.args.count()).step_by(2).any(|index| call.args.is(index, POLICY))
+        (Handler::Script(_), _) if rules.has_pipelines => LevelNeed::Preferred,
+        (Handler::Script(_), _) => LevelNeed::Required,
+        (_, "config|set") => {
+            let sets_policy = (2..call.args.count()).step_by(2).any(|at| call.args.is(at, POLICY));
+            required_unless(!sets_policy || rules.has_tenants)
         }
-        _ => matches!(call.spec.name, "acl|setuser" | "acl|deluser"),
+        (_, "acl|setuser" | "acl|deluser") => required_unless(rules.has_tenants),
+        (_, "replicaof" | "slaveof") => required_unless(conn.level >= Level::REPLICAOF),
+        (_, "slots|accept" | "slots|cancel" | "slots|move" | "slots|remove") => {
+            required_unless(rules.has_group_removal)
+        }
+        _ => LevelNeed::None,
     }
 }
 
@@ -266,11 +293,10 @@ pub fn read<'a>(
     conn: &ConnState,
 ) -> Result<ParsedCommand<'a>, Reply> {
     // The old form of FLUSHDB clears all databases below level 9. It must not be chosen by a node
-    // that does not know the level yet, or that has other databases.
-    let is_unsure = !conn.level.rules().has_databases
-        && (conn.awaits_level || conn.has_restored_databases)
-        && spec.name == "flushdb";
-    let log = if is_unsure { Level::NEWEST } else { conn.level };
+    // that has other databases.
+    let needs_new_form =
+        !conn.level.rules().has_databases && conn.has_restored_databases && spec.name == "flushdb";
+    let log = if needs_new_form { Level::NEWEST } else { conn.level };
     let context = RequestContext { database, limits: &conn.server_info.limits, log };
     let mut parsed = read_in(spec, args, context, names);
     if let Ok(parsed) = &mut parsed {
@@ -398,17 +424,37 @@ mod tests {
     use crate::ServerInfo;
 
     #[test]
-    fn a_command_waits_for_its_feature_level() {
+    fn a_command_needs_its_feature_level() {
         let mut conn = ConnState::new(1, Arc::new(ServerInfo::new(NodeId(1), "0.1.0")));
-        let mut check = |command: Command<'_>, level, is_awaited| {
-            (conn.level, conn.awaits_level) = (level, is_awaited);
+        let mut check = |command: Command<'_>, level| {
+            conn.level = level;
             check_level(&command, &conn).err()
         };
         let new = || Command::ChangeUser(ChangeUser { by: b"a", name: b"b", rules: None });
-        assert_eq!(check(new(), Level::MEMBERS, false), Some(not_allowed_yet()));
-        assert_eq!(check(new(), Level::FIRST, true), Some(level_is_unknown()));
-        assert_eq!(check(new(), Level::USERS, false), None);
-        assert_eq!(check(Command::RandomKey(RandomKey), Level::FIRST, false), None);
+        assert_eq!(check(new(), Level::MEMBERS), Some(not_allowed_yet()));
+
+        assert_eq!(check(new(), Level::USERS), None);
+        assert_eq!(check(Command::RandomKey(RandomKey), Level::FIRST), None);
+    }
+
+    #[test]
+    fn a_new_cluster_takes_strong_writes_only_once_it_has_its_level() {
+        let mut conn = ConnState::new(1, Arc::new(ServerInfo::new(NodeId(1), "0.1.0")));
+        conn.knows_users = true;
+        conn.level = Level::FIRST;
+        for (line, need) in [
+            ("PING", LevelNeed::None),
+            ("GET k", LevelNeed::None),
+            ("WITH eventual SET k v", LevelNeed::None),
+            ("DEL k", LevelNeed::Preferred),
+            ("LPUSH k v", LevelNeed::Required),
+            ("FLUSHDB", LevelNeed::Required),
+            ("FUNCTION LIST", LevelNeed::Required),
+        ] {
+            let (request, spans) = Args::join(&Vec::from_iter(line.split(' '))).unwrap();
+            let call = admit(&conn, Args::new(&request, &spans)).ok().unwrap();
+            assert_eq!(level_need(&call, Database::ZERO, &conn), need, "{line}");
+        }
     }
 
     #[test]
@@ -418,9 +464,9 @@ mod tests {
         for words in [&["ACL", "DELUSER", "ann"][..], &["CONFIG", "SET", POLICY, "noeviction"]] {
             let (request, spans) = Args::join(words).unwrap();
             let call = admit(&conn, Args::new(&request, &spans)).ok().unwrap();
-            for (level, waits) in [(Level(8), true), (Level(9), false)] {
+            for (level, need) in [(Level(8), LevelNeed::Required), (Level(9), LevelNeed::None)] {
                 conn.level = level;
-                assert_eq!(depends_on_level(&call, Database::ZERO, &conn), waits, "{words:?}");
+                assert_eq!(level_need(&call, Database::ZERO, &conn), need, "{words:?}");
             }
         }
     }

@@ -10,9 +10,7 @@ use nodesync_base::types::{
     Grants, RuleError, User, Users, hashed_rule, is_removal_at_node, is_user_name, parse_integer,
     removal_at_node, split_rules,
 };
-use nodesync_commands::table::{
-    Args, Reply, excerpt, integer, level_is_unknown, not_an_integer, syntax_error,
-};
+use nodesync_commands::table::{Args, Reply, excerpt, integer, not_an_integer, syntax_error};
 use nodesync_commands::{ChangeUser, Command};
 
 use crate::command::catalog::{self, all_categories, is_in};
@@ -21,7 +19,7 @@ use crate::command::missing::is_missing;
 use crate::command::question::Question;
 use crate::command::rights::{check, check_indexes};
 use crate::command::spec::{CommandSpec, Handled, Handler, WITH_WORDS};
-use crate::connection::state::{ConnState, Standing};
+use crate::connection::state::ConnState;
 
 type Table = &'static [CommandSpec];
 
@@ -120,16 +118,13 @@ pub fn getuser(args: Args<'_>, conn: &mut ConnState, _: Table) -> Handled {
 fn change(conn: &ConnState, commands: &[Command<'_>]) -> Handled {
     let mut encoded = Vec::new();
     for command in commands {
-        match conn.standing(command) {
-            Standing::Known => command.encode(&mut encoded),
-            Standing::Awaited => return Err(level_is_unknown()),
-            Standing::Refused => {
-                return Err(Reply::error(
-                    "ERR users cannot be changed until all nodes are upgraded: see feature_level \
+        if !conn.may_log(command) {
+            return Err(Reply::error(
+                "ERR users cannot be changed until all nodes are upgraded: see feature_level \
                      in INFO",
-                ));
-            }
+            ));
         }
+        command.encode(&mut encoded);
     }
     ask(Question::ChangeUsers(encoded.into()))
 }

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use nodesync_base::types::{PolicyChange, TopicKind, Value, parse_integer};
-use nodesync_commands::table::{Args, Reply, integer, level_is_unknown, misused, syntax_error};
+use nodesync_commands::table::{Args, Reply, integer, misused, syntax_error};
 use nodesync_commands::{Command, SetEvictionPolicy};
 
 use crate::command::acl;
@@ -14,7 +14,7 @@ use crate::command::member::parse_id;
 use crate::command::question::Question;
 use crate::command::spec::Handled;
 use crate::connection::slow_call::LargePart;
-use crate::connection::state::{ConnState, Replies, Standing};
+use crate::connection::state::{ConnState, Replies};
 use crate::connection::topics::Listening;
 use crate::server::parameters::{Changes, POLICY};
 
@@ -166,22 +166,21 @@ fn set_policy(value: &[u8], others: Changes, conn: &ConnState) -> Handled {
     change.check_databases(conn.server_info.limits.databases).map_err(policy_error)?;
     let evicts = change.evicts();
     let command = Command::from(SetEvictionPolicy { change, is_initial: false });
-    match conn.standing(&command) {
-        // The node may still refuse that setting, and the policy could not be taken back.
-        Standing::Known if evicts && others.iter().any(|(name, _)| *name == "maxclients") => {
-            Err(policy_error("it holds for the whole cluster: set it apart from maxclients"))
-        }
-        Standing::Known => {
-            let others = Box::new(conn.server_info.config.beside_policy(others));
-            ask(Question::ChangePolicy { command: command.to_vec().into(), others })
-        }
-        Standing::Awaited => Err(level_is_unknown()),
-        Standing::Refused if evicts => {
-            Err(policy_error("no eviction until all nodes are upgraded: see feature_level in INFO"))
+    if !conn.may_log(&command) {
+        if evicts {
+            return Err(policy_error(
+                "no eviction until all nodes are upgraded: see feature_level in INFO",
+            ));
         }
         // Nothing is evicted at this level anyway.
-        Standing::Refused => ask(Question::Configure(others)),
+        return ask(Question::Configure(others));
     }
+    // The node may still refuse that setting, and the policy could not be taken back.
+    if evicts && others.iter().any(|(name, _)| *name == "maxclients") {
+        return Err(policy_error("it holds for the whole cluster: set it apart from maxclients"));
+    }
+    let others = Box::new(conn.server_info.config.beside_policy(others));
+    ask(Question::ChangePolicy { command: command.to_vec().into(), others })
 }
 
 /// `CONFIG REWRITE`: refused, because a node never writes its settings. The first words are

@@ -1,14 +1,12 @@
 //! REPLICAOF: the cluster follows a Redis or Valkey, or stops doing so.
 
 use nodesync_commands::FollowStep;
-use nodesync_commands::table::{
-    Args, Reply, level_is_unknown, not_allowed_yet, parse_u64, syntax_error,
-};
+use nodesync_commands::table::{Args, Reply, not_allowed_yet, parse_u64, syntax_error};
 
 use crate::command::connection::ask;
 use crate::command::question::Question;
 use crate::command::spec::Handled;
-use crate::connection::state::{ConnState, Standing};
+use crate::connection::state::ConnState;
 
 /// The longest name of a host (RFC 1035 §2.3.4).
 const HOST_BYTES_MAX: usize = 255;
@@ -22,11 +20,10 @@ pub fn replicaof(args: Args<'_>, conn: &mut ConnState) -> Handled {
         _ => return Err(syntax_error()),
     };
     let command = step.command();
-    match conn.standing(&command) {
-        Standing::Known => ask(Question::Follow(command.to_vec().into())),
-        Standing::Awaited => Err(level_is_unknown()),
-        Standing::Refused => Err(not_allowed_yet()),
+    if !conn.may_log(&command) {
+        return Err(not_allowed_yet());
     }
+    ask(Question::Follow(command.to_vec().into()))
 }
 
 fn host(word: &[u8]) -> Result<String, Reply> {

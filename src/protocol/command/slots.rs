@@ -2,15 +2,13 @@
 
 use nodesync_base::types::GroupId;
 use nodesync_base::types::groups::{GroupStep, Order, SlotRange};
-use nodesync_commands::table::{
-    Args, Reply, level_is_unknown, not_allowed_yet, parse_u64, syntax_error,
-};
+use nodesync_commands::table::{Args, Reply, not_allowed_yet, parse_u64, syntax_error};
 use nodesync_commands::{Command, Group, GroupStepExt};
 
 use super::connection::ask;
 use super::spec::Handled;
 use crate::command::question::Question;
-use crate::connection::state::{ConnState, Standing};
+use crate::connection::state::ConnState;
 
 /// `SLOTS LIST`
 pub fn list(_: Args<'_>, _: &mut ConnState) -> Handled {
@@ -60,9 +58,8 @@ pub fn remove(args: Args<'_>, conn: &mut ConnState) -> Handled {
 }
 
 fn ask_if_allowed(step: GroupStep, conn: &ConnState) -> Handled {
-    match conn.standing(&Command::Group(Group { step: Box::new(step.clone()) })) {
-        Standing::Known => ask(Question::MoveSlots(step.command())),
-        Standing::Awaited => Err(level_is_unknown()),
-        Standing::Refused => Err(not_allowed_yet()),
+    if !conn.may_log(&Command::Group(Group { step: Box::new(step.clone()) })) {
+        return Err(not_allowed_yet());
     }
+    ask(Question::MoveSlots(step.command()))
 }

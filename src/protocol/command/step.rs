@@ -7,7 +7,7 @@ use bytes::Bytes;
 use nodesync_base::codec::byte_form;
 use nodesync_base::types::{Database, Key, Level};
 use nodesync_commands::Command;
-use nodesync_commands::table::{Args, Reply, ReplyShape, Span, level_is_unknown, not_allowed_yet};
+use nodesync_commands::table::{Args, Reply, ReplyShape, Span, not_allowed_yet};
 
 use crate::connection::state::ConnState;
 
@@ -195,12 +195,9 @@ impl Step {
             step if conn.level >= step.level() => Ok(step),
             Step::Exists(names) => Err(Reply::Array(vec![Reply::Integer(0); names.len()])),
             Step::Flush => Err(Reply::OK),
-            // A node that does not know the level yet may find libraries in the log.
-            Step::Library(LibraryStep::Flush) if !conn.awaits_level => Err(Reply::OK),
-            Step::Library(LibraryStep::List { .. }) if !conn.awaits_level => {
-                Err(Reply::Array(Vec::new()))
-            }
-            _ if conn.awaits_level => Err(level_is_unknown()),
+            Step::Library(LibraryStep::Flush) => Err(Reply::OK),
+            Step::Library(LibraryStep::List { .. }) => Err(Reply::Array(Vec::new())),
+
             _ => Err(not_allowed_yet()),
         }
     }

@@ -232,25 +232,12 @@ pub struct ConnState {
     pub foreign_slots: Option<SlotSet>,
     /// The cluster's feature level.
     pub level: Level,
-    /// True while a new cluster waits for its first feature level.
-    pub awaits_level: bool,
     /// True if a backup has brought databases that the feature level does not allow yet.
     pub has_restored_databases: bool,
     /// The time on the node's clock.
     pub clock: UnixTime,
     /// True if the commands come from a script of the client.
     pub is_script: bool,
-}
-
-/// Whether the log may hold a command: an older member would stop at a tag that it does not know.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Standing {
-    /// All members know the command.
-    Known,
-    /// A new cluster chooses its first feature level soon.
-    Awaited,
-    /// Some member is too old.
-    Refused,
 }
 
 impl ConnState {
@@ -298,7 +285,6 @@ impl ConnState {
             has_groups: false,
             foreign_slots: None,
             level: Level::NEWEST,
-            awaits_level: false,
             has_restored_databases: false,
             clock: UnixTime::default(),
             refused_for_memory: 0,
@@ -307,14 +293,10 @@ impl ConnState {
         }
     }
 
-    /// What the cluster's feature level says about `command`.
-    pub fn standing(&self, command: &Command<'_>) -> Standing {
+    /// True if the log may hold this command at the cluster's feature level.
+    pub fn may_log(&self, command: &Command<'_>) -> bool {
         // Nearly always the cluster knows all commands of this program, and none is looked at.
-        match self.level >= Level::NEWEST || command.level() <= self.level {
-            true => Standing::Known,
-            false if self.awaits_level => Standing::Awaited,
-            false => Standing::Refused,
-        }
+        self.level >= Level::NEWEST || command.level() <= self.level
     }
 
     /// True if the connection may have several runs in flight.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use nodesync_base::types::groups::key_slot;
 use nodesync_base::types::{Consistency, Database};
-use nodesync_commands::table::{Args, Reply, ReplyShape};
+use nodesync_commands::table::{Args, Reply, ReplyShape, level_is_unknown};
 use nodesync_commands::{Command, InDatabase, Scope};
 
 use super::deferred::Action;
@@ -12,7 +12,7 @@ use super::index_check::due_check;
 use super::run::{Route, Run, stays_out_of_log};
 use super::transaction::Transaction;
 use super::{InProgress, Session, Taken};
-use crate::admission::{Call, Refused, admit, check_level, depends_on_level, read};
+use crate::admission::{Call, LevelNeed, Refused, admit, check_level, level_need, read};
 use crate::command::{
     BlockingPop, CommandSpec, CommandSpecExt, Handler, Question, Response, TABLE, TransactionStep,
     calls,
@@ -160,8 +160,16 @@ impl Session {
     pub(super) fn execute(&mut self, len: usize) -> Taken {
         let words = self.reader.request();
         let Call { spec, args, mode } = match admit(&self.conn, words) {
-            Ok(call) if self.conn.awaits_level && self.must_await_level(&call) => {
-                return if self.runs.owes_replies() { Taken::NotYet } else { Taken::AwaitLevel };
+            Ok(call) if self.is_level_pending => {
+                match level_need(&call, self.conn.next_database(), &self.conn) {
+                    LevelNeed::None => call,
+                    _ if !self.is_level_overdue && self.runs.owes_replies() => {
+                        return Taken::NotYet;
+                    }
+                    _ if !self.is_level_overdue => return Taken::AwaitLevel,
+                    LevelNeed::Preferred => call,
+                    LevelNeed::Required => return self.refuse_request(len, level_is_unknown()),
+                }
             }
             Ok(call) => call,
             Err(refused) if self.may_be_lifted(&refused, words) => return Taken::NotYet,
@@ -287,13 +295,6 @@ impl Session {
             self.transaction.discard(&mut self.conn);
         }
         self.reply_now(len, Some(spec), response)
-    }
-
-    /// True if a call waits while the node does not know the feature level of its cluster.
-    #[cold]
-    fn must_await_level(&self, call: &Call<'_>) -> bool {
-        let database = self.conn.next_database();
-        !self.is_level_overdue && depends_on_level(call, database, &self.conn)
     }
 
     /// Refuses the first request in the input with this reply.

@@ -135,6 +135,8 @@ pub struct Session {
     /// True if a request in the input has waited for the feature level in vain. The others that
     /// have come with it do not wait again.
     is_level_overdue: bool,
+    /// True while the node is loading, and may find a higher feature level.
+    is_level_pending: bool,
 }
 
 /// The work that the driver has taken and not finished yet.
@@ -196,6 +198,7 @@ impl Session {
             former_trackings: 0,
             owes_flush: false,
             is_level_overdue: false,
+            is_level_pending: false,
         }
     }
 
@@ -408,7 +411,7 @@ impl Session {
     /// `is_awaited`: the cluster is new and waits for its first level.
     pub fn set_level(&mut self, level: Level, is_awaited: bool) {
         self.conn.level = level;
-        self.conn.awaits_level = is_awaited;
+        self.is_level_pending = is_awaited;
     }
 
     /// Sets whether databases other than 0 have keys, below the feature level that allows them.

@@ -23,14 +23,12 @@ use std::sync::Arc;
 
 use nodesync_base::codec::Reader;
 use nodesync_base::types::{Database, Key, KeyAccess, KeyState, User, WatchId};
-use nodesync_commands::table::{
-    Args, ParsedCommand, Reply, ReplyShape, level_is_unknown, not_in_transactions_yet,
-};
+use nodesync_commands::table::{Args, ParsedCommand, Reply, ReplyShape, not_in_transactions_yet};
 use nodesync_commands::{Command, Exec, Watch};
 
 use crate::admission::databases::{RequestContext, direct};
 use crate::command::{CommandSpec, CommandSpecExt, Queued, Step, TransactionStep, database_named};
-use crate::connection::state::{ConnState, Standing};
+use crate::connection::state::ConnState;
 use crate::server::audit::AuditEvent;
 use crate::server::info::Limits;
 use crate::session::exec_reply::{ExecReply, Item};
@@ -273,22 +271,17 @@ impl Transaction {
         let Some(queue) = &mut self.queue else { return Ok(Reply::OK) };
         queue.check_len(&conn.server_info.limits)?;
         queue.items.push(match parsed {
-            Ok(parsed) => match conn.standing(&parsed.command) {
-                Standing::Known => {
-                    parsed.command.encode(&mut queue.commands);
-                    Item::Store(name, parsed.shape)
-                }
-                Standing::Awaited => {
-                    queue.is_spoiled = true;
-                    return Err(level_is_unknown());
-                }
-                // The other writes must not be done without this one.
-                Standing::Refused if parsed.command.is_write() => {
-                    queue.is_spoiled = true;
-                    return Err(not_in_transactions_yet());
-                }
-                Standing::Refused => Item::Reply(name, not_in_transactions_yet()),
-            },
+            Ok(parsed) if conn.may_log(&parsed.command) => {
+                parsed.command.encode(&mut queue.commands);
+                Item::Store(name, parsed.shape)
+            }
+
+            // The other writes must not be done without this one.
+            Ok(parsed) if parsed.command.is_write() => {
+                queue.is_spoiled = true;
+                return Err(not_in_transactions_yet());
+            }
+            Ok(_) => Item::Reply(name, not_in_transactions_yet()),
             Err(reply) => Item::Reply(name, reply),
         });
         Ok(QUEUED)

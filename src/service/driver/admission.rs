@@ -17,7 +17,7 @@ use crate::shell::Request;
 /// How long a node that has just started lets a client wait for the latest data. After a quick
 /// start no client sees an error. After a slow start the client soon gets one, and tries another
 /// node.
-const LOADING_PATIENCE: Duration = Duration::from_millis(100);
+const LOADING_WAIT_MAX: Duration = Duration::from_millis(100);
 
 /// The backlog of eventual writes is long above the working memory divided by this.
 const BACKLOG_PARTS: usize = 16;
@@ -36,7 +36,7 @@ impl Hold {
         if let Some(until) = paused_until(cx, view, work) {
             Some(Hold { until, refusal: view.is_stopping().then_some(Rejected::Stopping) })
         } else if must_await_progress(view, || is_too_early(view, work)) {
-            let until = cx.launched + LOADING_PATIENCE;
+            let until = cx.launched + LOADING_WAIT_MAX;
             Some(Hold { until, refusal: (view.now() >= until).then_some(Rejected::Loading) })
         } else {
             None
@@ -131,9 +131,9 @@ pub(super) fn await_level(cx: &mut RunContext, view: &impl NodeView) -> Polled {
         cx.session.finish_level_wait(is_over && is_level_awaited(view));
         return Polled::Done;
     }
-    // The node has met no leader yet. The replica holds a read while one may come, and refuses it
+    // The node knows no leader. The replica holds a read while one may come, and refuses it
     // at once otherwise. One read is enough: further ones could be granted in a busy loop.
-    if view.awaited() == Some(Index::MAX) && !cx.has_read_index {
+    if (view.awaited() == Some(Index::MAX) || view.leader().is_none()) && !cx.has_read_index {
         return Polled::Ask(Request::Read, 0);
     }
     Polled::hold(Work::AwaitLevel, deadline)
