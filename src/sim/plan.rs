@@ -97,6 +97,8 @@ pub struct Plan {
     pub flushes_documents: bool,
     /// True if a single group ends with a load of more data than memory.
     pub has_bulk_load: bool,
+    /// The least time of a long job on a reader thread.
+    pub long_read: Duration,
 }
 
 /// The behaviour of all links, as the seed draws it.
@@ -177,6 +179,7 @@ impl Plan {
             tombstone_weight: 1,
             flushes_documents: false,
             has_bulk_load: false,
+            long_read: Duration::ZERO,
             old_releases: Vec::new(),
         }
     }
@@ -503,6 +506,7 @@ pub fn for_scenario(drawn: Plan, scenario: Scenario, place: usize) -> Plan {
         rate_ppm_max: drawn.rate_ppm_max.min(100),
         faults: Vec::new(),
         slow_script_every: 0,
+        long_read: Duration::from_secs(if scenario == Scenario::SlowReads { 7 } else { 0 }),
         ..drawn
     }
 }

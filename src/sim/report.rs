@@ -113,6 +113,8 @@ pub struct Coverage {
     pub popped: u64,
     /// Times that workers at all nodes have shared jobs.
     pub shared: u64,
+    /// Jobs for reader threads that may compute for long.
+    pub long_reads: u64,
     /// Jobs with scripts that have ended.
     pub scripts: u64,
     /// Indexes that were compared with their data.

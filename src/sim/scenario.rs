@@ -121,6 +121,8 @@ pub enum Scenario {
     ColdReplies,
     /// Transactions, blocked pops, a backup and a move succeed although two groups are slow.
     SlowGroups,
+    /// A read through another group computes for longer than any timeout. It runs once.
+    SlowReads,
     /// Reads and scripts at a lagging follower see an acknowledged write, also after OOM.
     LaggingReads,
     /// A node that has missed a committed write wins no election.

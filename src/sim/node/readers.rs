@@ -23,8 +23,10 @@ impl World {
         let is_slow =
             !self.nemesis.is_calm() && self.rng.chance(1, if job.is_in_batch() { 2 } else { 8 });
         let micros = 1 + self.rng.below(if is_slow { SLOW_READ_MICROS } else { READ_MICROS });
+        let computation = if job.is_long { self.plan.long_read } else { Duration::ZERO };
+        self.coverage.long_reads += u64::from(job.is_long);
         let event = SimEvent::ColdRead { node, life, job, owner };
-        self.scheduler.after(Duration::from_micros(micros), event);
+        self.scheduler.after(computation + Duration::from_micros(micros), event);
     }
 
     /// A reader runs a job, and wakes its owner.

@@ -26,6 +26,7 @@ mod replies;
 mod restore;
 mod scripts;
 mod search;
+mod slow_reads;
 mod suspended_scripts;
 mod transactions;
 mod users;

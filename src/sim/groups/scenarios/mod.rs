@@ -37,6 +37,7 @@ mod policy_edits;
 mod removals;
 mod restores;
 mod search;
+mod slow_reads;
 mod slowness;
 mod stage;
 mod tenants;
@@ -120,6 +121,7 @@ impl Federation {
             Scenario::MissedGroups => self.read_feed_at_lagging_node(),
             Scenario::ColdReplies => self.read_cold_values_of_other_group(),
             Scenario::SlowGroups => self.work_across_slow_groups(),
+            Scenario::SlowReads => self.read_slowly_through_other_group(),
             _ => unreachable!("{scenario:?} has one group"),
         }
     }
