@@ -120,7 +120,7 @@ impl Replica {
     }
 
     /// The reason for turning `peer` away, if there is one. The two exchange no message until a
-    /// greeting was accepted and stepped as [`Input::Greeted`](super::Input::Greeted).
+    /// greeting was accepted and stepped as `Input::Greeted`.
     pub fn objection(&self, peer: NodeId, greeting: &Greeting) -> Option<Objection> {
         Objection::against(peer, greeting, &self.raft, &self.peers)
     }

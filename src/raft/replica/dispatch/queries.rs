@@ -67,7 +67,7 @@ impl Replica {
         self.retention.bytes()
     }
 
-    /// True from [`Apply::Snapshot`] until that snapshot is written, or has failed.
+    /// True from `Apply::Snapshot` until that snapshot is written, or has failed.
     pub fn is_taking_snapshot(&self) -> bool {
         self.snapshots.is_under_way()
     }
@@ -226,7 +226,7 @@ impl Replica {
         self.claims.holders()
     }
 
-    /// The index that a store at `applied` must reach for a claim of [`Effects::claimed`].
+    /// The index that a store at `applied` must reach for a claim of `Effects::claimed`.
     pub fn index_for_claim(&self, claim: &Proposal, applied: Index) -> Index {
         let log = self.raft.log();
         self.claims.last_write(claim, log, applied.max(log.cache_base()), self.raft.commit())
