@@ -28,6 +28,7 @@ use crate::linearizability::Seen;
 use crate::serializability::{End, Id, Transaction};
 
 const REPLIES_FIT: &str = "replies come in their connection's order";
+const GUARDED: &str = "a transaction after a refused WATCH is not executed";
 const SELECT_FITS: &str = "only an executed transaction changes the database";
 
 /// A client with this many requests in flight sends no more.
@@ -59,6 +60,8 @@ pub struct Setting {
     pub probes_databases: bool,
     /// True if the caller hears every message. A subscriber misses some when it reconnects.
     pub hears_all: bool,
+    /// True if no node is of a release that runs EXEC after a refused WATCH.
+    pub aborts_unguarded: bool,
 }
 
 /// The client's end of one connection. Dropping it leaves its open requests unknown.
@@ -88,7 +91,7 @@ pub struct Pipeline {
 #[derive(Debug)]
 struct Watch {
     key: usize,
-    is_served: bool,
+    end: End,
     /// The length of the list that the connection had seen before.
     len_before: usize,
     /// The first length that it has found afterwards. A transaction must find the same.
@@ -267,13 +270,21 @@ impl Pipelines {
         (transaction.end, transaction.follows) = (end, pipeline.latest_done);
         if kind == Kind::Watch {
             let len_before = pipeline.seen_lens.get(&key).copied().unwrap_or(0);
-            pipeline.watch = Some(Watch { key, is_served: is_done, len_before, len_after: None });
+            pipeline.watch = Some(Watch { key, end, len_before, len_after: None });
         } else if (kind.is_transaction() || kind == Kind::Unwatch)
             && let Some(watch) = pipeline.watch.take()
-            && watch.is_served
             && kind.is_transaction()
         {
-            transaction.reads.extend(watch.len_after.map(|len| (watch.key, len)));
+            match watch.end {
+                End::Done(_) => {
+                    transaction.reads.extend(watch.len_after.map(|len| (watch.key, len)))
+                }
+                End::Refused if is_done && self.setting.aborts_unguarded => {
+                    return Err((GUARDED, self.record.describe(&[id])));
+                }
+                // After UNKNOWN the log may have had the WATCH, and have checked it.
+                End::Refused | End::Unknown => {}
+            }
         }
         if is_done {
             pipeline.latest_done = Some(id);
@@ -326,7 +337,8 @@ impl Pipelines {
             (_, Ok(Seen::Nil)) if kind.is_transaction() => {
                 let watch = pipeline.watch.as_ref().ok_or_else(|| self.misfit(id, reply))?;
                 // A move counts as a change, and for an absent key so does a purge of tombstones.
-                if watch.is_served && watch.len_before > 0 && !self.setting.has_groups {
+                let is_served = matches!(watch.end, End::Done(_));
+                if is_served && watch.len_before > 0 && !self.setting.has_groups {
                     let abort = Abort { id, returned, key: watch.key, seen_len: watch.len_before };
                     self.record.aborts.push(abort);
                 }

@@ -210,5 +210,6 @@ pub fn workload(groups: usize, features: Features, restores: usize) -> Box<Pipel
         may_lack_rights: false,
         probes_databases: features.has(Feature::GuessedDatabases),
         hears_all: !has_groups,
+        aborts_unguarded: true,
     }))
 }

@@ -52,6 +52,7 @@ impl<'a> Pipeliners<'a> {
             may_lack_rights: true,
             probes_databases: false,
             hears_all: false,
+            aborts_unguarded: false,
         };
         Pipeliners { board, workload: Mutex::new(Pipelines::new(setting)) }
     }
