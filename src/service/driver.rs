@@ -300,38 +300,52 @@ impl SessionDriver {
         if self.cx.session.profile().redirect.is_some() {
             self.invalidate_before(view, &answer);
         }
-        if self.loads.is_some() && self.end_loads(view, &mut answer) {
-            return Polled::Continue;
+        let has_withheld = self.loads.is_some() && self.end_loads(&mut answer);
+        let has_stopped = match &answer {
+            ClientAnswer::Outcomes(all, _) if has_withheld || layout_revision(view) > 0 => {
+                all.iter().any(is_sent_back)
+            }
+            // A single group sends back all commands after the first one that it sends back.
+            ClientAnswer::Outcomes(all, _) => all.last().is_some_and(is_sent_back),
+            ClientAnswer::Unserved(_) => true,
+            _ => false,
+        };
+        if has_stopped || self.retry.is_some() {
+            return self.take_partial(view, answer);
         }
+        self.waiting.take(&mut self.cx, view, answer)
+    }
+
+    /// Takes an answer that has not the final outcomes of all commands. The rest goes again.
+    #[cold]
+    fn take_partial(&mut self, view: &impl NodeView, mut answer: ClientAnswer<'_>) -> Polled {
         match answer {
-            ClientAnswer::Outcomes(outcomes, entry)
-                if self.has_pending_states() && outcomes.iter().any(is_sent_back) =>
-            {
+            // Only the session can replace the name of a WATCH by its states.
+            ClientAnswer::Outcomes(outcomes, entry) if self.has_pending_states() => {
                 return writing::hand_back(&mut self.cx, view, outcomes, entry);
             }
             ClientAnswer::Unserved(why) if why.may_spare_others() && self.has_pending_states() => {
                 return writing::hand_back(&mut self.cx, view, Vec::new(), 0);
             }
+            // Only the router knows the owners.
             ClientAnswer::Outcomes(outcomes, entry)
                 if layout_revision(view) > 0 && outcomes.iter().any(is_sent_back) =>
             {
                 self.refused = Some(Box::new(ForwardedRequest::Rest(outcomes, entry)));
                 return Polled::Continue;
             }
-            ClientAnswer::Outcomes(outcomes, entry)
-                if outcomes.last().is_some_and(is_sent_back) && self.retry.is_none() =>
-            {
-                let may_pause = matches!(self.waiting, RunWait::Write(_));
-                self.retry = Some(Retry::new(outcomes, entry, view.now(), may_pause));
+            ClientAnswer::Outcomes(outcomes, entry) if self.retry.is_none() => {
+                self.retry = Some(Retry::new(&self.cx, view.now(), outcomes, entry));
                 return Polled::Continue;
             }
             ClientAnswer::Unserved(why) if self.cx.must_rediscover(view, why) => {
                 return Polled::Disconnect;
             }
+            // The refusal of a whole proposal must not end its reads and deletions.
             ClientAnswer::Unserved(why) if why.may_spare_others() && self.retry.is_none() => {
                 if let RunWait::Write(writing) = &self.waiting {
                     let pending = writing.as_sent_back(&self.cx, why);
-                    self.retry = pending.map(|it| Retry::new(it, 0, view.now(), true));
+                    self.retry = pending.map(|it| Retry::new(&self.cx, view.now(), it, 0));
                 }
             }
             _ => {}
@@ -448,22 +462,14 @@ impl SessionDriver {
         Some(self.after_flush(Next::Wait(until)))
     }
 
-    /// Frees the loaded values, and gives withheld commands their errors. True if a retry begins.
+    /// Frees the loaded values, and gives withheld commands their errors. True if there are any.
     #[cold]
-    fn end_loads(&mut self, view: &impl NodeView, answer: &mut ClientAnswer<'_>) -> bool {
-        let (Some((loads, _)), ClientAnswer::Outcomes(outcomes, entry)) =
-            (self.loads.take(), answer)
-        else {
-            return false;
-        };
-        loads.explain(outcomes);
-        // The last outcome no longer tells whether the log has sent commands back.
-        let may_retry = loads.has_withheld() && self.retry.is_none() && layout_revision(view) == 0;
-        let retries = may_retry && !self.has_pending_states() && outcomes.iter().any(is_sent_back);
-        if retries {
-            self.retry = Some(Retry::new(std::mem::take(outcomes), *entry, view.now(), true));
+    fn end_loads(&mut self, answer: &mut ClientAnswer<'_>) -> bool {
+        let Some((loads, _)) = self.loads.take() else { return false };
+        if let ClientAnswer::Outcomes(outcomes, _) = answer {
+            loads.explain(outcomes);
         }
-        retries
+        loads.has_withheld()
     }
 
     /// Routes a request of the oldest run, and notes that it is in flight.

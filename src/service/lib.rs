@@ -45,6 +45,7 @@
 //! | `role_reminders` | when a new leader makes StackExchange.Redis read the roles again |
 //! | `forwarded` | requests for other groups, decoded once to find their way |
 //! | `plan` | which steps of a pipeline go to other groups together: a call or a transaction |
+//! | `retry` | one table: why work has stopped, how long it waits, and its final error |
 //! | `groups` | commands for the keys of other groups, and moves of slots |
 //! | `follow` | REPLICAOF on the leader: the copy and the stream of a source become batches |
 //! | `feed` | the latest changes, for the command CHANGES |
@@ -82,6 +83,7 @@ mod parked_reads;
 mod plan;
 mod pops;
 mod request_tickets;
+mod retry;
 mod role_reminders;
 mod scripts;
 mod search;

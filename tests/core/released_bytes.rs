@@ -34,9 +34,15 @@ use nodesync::wire::{self, Frame, LongMessage};
 /// Variants outside of commands that came after the last release, each with the file that guards
 /// it: a node may write one only above [`Level::RELEASED`]. (A command states its level itself.)
 const UNRELEASED: &[&str] = &[
-    "Timing",     // raft/replica/dispatch/heartbeats.rs
-    "CommitTime", // service/groups/latency_poll.rs
-    "mark",       // store/apply/keyspace.rs
+    "CrossesGroups",         // service/groups/compat/responses.rs
+    "KeyLocked",             // service/groups/compat/responses.rs
+    "AwaitsEviction",        // service/groups/compat/responses.rs
+    "BudgetSpent",           // service/groups/compat/responses.rs
+    "PredecessorIncomplete", // service/groups/compat/responses.rs
+    "Setback(Unstated)",     // only a command has this reason
+    "Timing",                // raft/replica/dispatch/heartbeats.rs
+    "CommitTime",            // service/groups/latency_poll.rs
+    "mark",                  // store/apply/keyspace.rs
 ];
 
 /// Bytes of a frame's length and checksum.

@@ -5,7 +5,7 @@ use nodesync::store::{Applied, Writer};
 use nodesync::testing::replay::with_parsed;
 use nodesync::types::{
     Entry, Failure, Level, MemberChange, Members, NodeId, Outcome, Payload, Proposal, RequestId,
-    Stamp,
+    Stamp, StopReason,
 };
 use nodesync::values::time_series::Sample;
 
@@ -57,7 +57,9 @@ fn an_entry_that_has_had_its_share_sends_samples_and_their_transactions_back() {
         let outcomes = apply(&mut writer, request.repeat(10));
         let done = outcomes.iter().take_while(|it| !matches!(it, Outcome::Elsewhere(_))).count();
         assert_eq!(done, 7, "{outcomes:?}");
-        assert_eq!(outcomes[done..], vec![Outcome::Elsewhere(request.into()); 3]);
+        assert_eq!(outcomes[done], Outcome::sent_back(&request[..], StopReason::BudgetSpent));
+        let later = Outcome::sent_back(request, StopReason::PredecessorIncomplete);
+        assert_eq!(outcomes[done + 1..], vec![later; 2]);
     }
 }
 
@@ -80,7 +82,8 @@ fn a_transaction_of_too_many_late_samples_is_refused_whole() {
     let mut writer = source();
     let long = transaction(&[encoded("SET k 1"), encoded(LATE).repeat(1_000)].concat());
     let outcomes = apply(&mut writer, long.repeat(2));
-    assert_eq!(outcomes, [Outcome::Failed(Failure::TooMuchWork), Outcome::Elsewhere(long.into())]);
+    let second = Outcome::sent_back(long, StopReason::BudgetSpent);
+    assert_eq!(outcomes, [Outcome::Failed(Failure::TooMuchWork), second]);
     for read in ["GET k", "TS.GET 0"] {
         assert_eq!(apply(&mut writer, encoded(read)), [Outcome::Nil], "{read}");
     }

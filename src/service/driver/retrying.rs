@@ -1,9 +1,7 @@
 //! Proposes some commands of a request again. Its wait sees only their final outcomes.
 //!
-//! - A pipeline of short commands may add more than a cache has free. The store then sends the rest
-//!   back ([`Outcome::Elsewhere`]), and the leader evicts before it takes them again. Among several
-//!   groups the router sends them instead, like all commands with that outcome.
-//! - The store sends a run back in the same way if it does not know the predecessor to be complete.
+//! - The log has sent them back, with a [`StopReason`]. Among several groups the router sends such
+//!   commands again instead, because their owner may have changed.
 //! - A leader without memory or disk space refuses a whole proposal. Its reads and deletions must
 //!   be done.
 //! - An entry is void. The damage is known by now, so only the commands that need it fail.
@@ -12,7 +10,7 @@ use std::time::Duration;
 
 use nodesync_base::clock::Now;
 use nodesync_base::codec::sharing::LONG_LEN;
-use nodesync_base::types::{Failure, Index, Outcome, Rejected, ReplyBudget, Unserved};
+use nodesync_base::types::{Failure, Index, Outcome, Rejected, ReplyBudget, StopReason, Unserved};
 use nodesync_commands::Command;
 
 use super::context::{Polled, RunContext, waiting_time};
@@ -20,11 +18,9 @@ use crate::coalescer::WHOLE_ENTRY;
 use crate::completion::ClientAnswer;
 use crate::forwarded::with_bytes;
 use crate::node_view::NodeView;
+use crate::retry::RetrySchedule;
 use crate::shell::Request;
 use crate::tracking::ChangeSource;
-
-/// The pause after a proposal of which nothing was done: the leader has yet to measure its store.
-const PAUSE: Duration = Duration::from_millis(5);
 
 /// After this long without progress, the pending commands get an entry of their own.
 const ALONE_AFTER: Duration = Duration::from_millis(250);
@@ -41,15 +37,16 @@ pub(super) struct Retry {
     progress_at: Now,
     /// True after a refusal, which the writes of other clients in the proposal may have caused.
     is_alone: bool,
-    /// True for the writes of a run. Any other request has only stood after another client's write
-    /// in its entry, and needs no pause.
-    may_pause: bool,
+    schedule: RetrySchedule,
 }
 
 impl Retry {
-    pub fn new(outcomes: Vec<Outcome>, entry: Index, now: Now, may_pause: bool) -> Box<Retry> {
-        let (propose_at, progress_at) = (now, now);
-        Box::new(Retry { outcomes, entry, propose_at, progress_at, is_alone: false, may_pause })
+    pub fn new(cx: &RunContext, now: Now, outcomes: Vec<Outcome>, entry: Index) -> Box<Retry> {
+        let schedule = RetrySchedule::until(now + cx.request_timeout);
+        let mut retry =
+            Retry { outcomes, entry, propose_at: now, progress_at: now, is_alone: false, schedule };
+        retry.schedule_next(now);
+        Box::new(retry)
     }
 
     /// Proposes the pending commands when they are due.
@@ -88,19 +85,26 @@ impl Retry {
             }
             answer => self.fail(answer.unserved()),
         }
-        self.propose_at = now;
         if self.pending().count() < pending_before {
             self.progress_at = now;
-        } else if now.since(self.progress_at) >= cx.request_timeout {
-            self.fail(Rejected::OutOfMemory.into());
-        } else if self.may_pause {
-            self.propose_at = now + PAUSE;
+            self.schedule = RetrySchedule::until(now + cx.request_timeout);
         }
+        self.schedule_next(now);
         // The writes of other clients may use up the loads of each entry
         // (`store/apply/load_limit.rs`).
         self.is_alone |= now.since(self.progress_at) >= ALONE_AFTER;
         let is_done = self.pending().next().is_none();
         is_done.then(|| ClientAnswer::Outcomes(std::mem::take(&mut self.outcomes), self.entry))
+    }
+
+    /// Sets the time of the next proposal, or ends the commands whose deadline has passed.
+    fn schedule_next(&mut self, now: Now) {
+        // The later commands only wait for the first one.
+        let Some(reason) = self.outcomes.iter().find_map(Outcome::stop_reason) else { return };
+        match self.schedule.next_attempt(now, reason) {
+            Ok(at) => self.propose_at = at,
+            Err(error) => self.fail(error.into()),
+        }
     }
 
     /// The encoded commands that are not done.
@@ -132,7 +136,7 @@ pub(super) fn sent_back(commands: &[u8], why: Unserved) -> Option<Vec<Outcome>> 
         if bytes.len() >= LONG_LEN && command.grows() && why.is_lack_of_space() {
             return Outcome::Failed(Failure::Unserved(why));
         }
-        Outcome::Elsewhere(bytes.into())
+        Outcome::sent_back(bytes, StopReason::of(why))
     };
     with_bytes(commands).map(|(it, bytes)| it.has_outcome().then(|| outcome(&it, bytes))).collect()
 }

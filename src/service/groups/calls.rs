@@ -50,18 +50,6 @@ const REFUSALS_MAX: Duration = Duration::from_secs(1);
 /// The most superseded copies whose addresses are kept. The offer for an older one times out.
 const SUPERSEDED_MAX: usize = 1_024;
 
-/// The longest [`retry_pause`].
-const RETRY_PAUSE_MAX: Duration = Duration::from_millis(16);
-
-/// The pause before a request goes to the groups again, after this many earlier setbacks. After a
-/// first refusal the hints are new. A second one means that a slot is frozen or a key is contended.
-pub(super) fn retry_pause(setbacks: u32) -> Duration {
-    match setbacks {
-        0 | 1 => Duration::ZERO,
-        _ => Duration::from_millis(1 << (setbacks - 2).min(8)).min(RETRY_PAUSE_MAX),
-    }
-}
-
 /// The part of [`Groups`](super::Groups) that waits for a call, and its own name for it.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Purpose {

@@ -19,8 +19,8 @@ use bytes::Bytes;
 use nodesync_base::codec::{ByteForm, Reader};
 use nodesync_base::types::groups::{GroupStep, SlotRange, SlotSet};
 use nodesync_base::types::{
-    Elements, Failure, GroupId, KeyState, Level, Outcome, Rejected, Reserved, Unknown, Unserved,
-    WorkingMemory,
+    Elements, Failure, GroupId, KeyState, Level, Outcome, Rejected, Reserved, SentBack, StopReason,
+    Unknown, Unserved, WorkingMemory,
 };
 use nodesync_commands::{Command, Del, Exists, GroupStepExt, MGet, Watch};
 use nodesync_store::slot::slot_number;
@@ -31,9 +31,10 @@ use super::hints::Hints;
 use super::levels::{downgraded, is_allowed};
 use crate::forwarded::{RoutedCommand, Target};
 use crate::plan::{self, Destination, MessageRule, Plan, PlanStep};
+use crate::retry;
 
-/// A long command, which a transaction does twice, becomes one only after this many refusals.
-const LONG_REFUSALS_MAX: u32 = 8;
+/// A command that has stopped this many rounds becomes a transaction, whatever the reason.
+const STOPS_MAX: u32 = 8;
 
 /// A command, or the part of it that is not done yet.
 #[derive(Debug)]
@@ -45,8 +46,10 @@ pub(super) struct SubRequest {
     key_positions: Vec<usize>,
     /// The group that has got it last, and true if its keys seemed to be in several then.
     asked: Option<(GroupId, bool)>,
-    /// The number of times that it has come back.
-    refusals: u32,
+    /// Why it has come back last.
+    stop_reason: Option<StopReason>,
+    /// The number of rounds that have ended at it since it first came back.
+    stops: u32,
     /// True once a flush has reached the metadata group.
     has_dropped_indexes: bool,
     /// True if a flush goes only to the owners of slots.
@@ -99,7 +102,8 @@ impl SubRequest {
             command,
             key_positions,
             asked: None,
-            refusals: 0,
+            stop_reason: None,
+            stops: 0,
             has_dropped_indexes: false,
             skips_indexes: false,
         }
@@ -112,14 +116,15 @@ impl SubRequest {
         holds
     }
 
-    /// True if this outcome says that it is not done, and that another way may do it.
-    fn is_refused_by(&self, outcome: &Outcome) -> bool {
+    /// The reason if this outcome says that it is not done, and that another attempt may do it.
+    fn stopped_by(&self, outcome: &Outcome) -> Option<StopReason> {
+        let seemed_in_one_group = matches!(self.asked, Some((_, false)));
         match outcome {
             // A slot has moved, and its keys are in several groups now.
-            Outcome::Failed(failure) => {
-                failure.needs_transaction() && matches!(self.asked, Some((_, false)))
+            Outcome::Failed(failure) if failure.needs_transaction() && seemed_in_one_group => {
+                Some(StopReason::CrossesGroups)
             }
-            outcome => matches!(outcome, Outcome::Elsewhere(_)),
+            outcome => outcome.stop_reason(),
         }
     }
 
@@ -156,14 +161,16 @@ impl SubRequest {
         }
     }
 
-    /// True if the owner of all its keys has refused it, and another call would not help.
+    /// True if the owner of all its keys has sent it back, and another call would hardly help.
     fn is_blocked_at(&self, owner: GroupId) -> bool {
-        if self.refusals == 0 || self.asked != Some((owner, false)) {
+        let Some(reason) = self.stop_reason.filter(|_| self.asked == Some((owner, false))) else {
             return false;
-        }
-        // No wait brings a linked key into the group.
-        let follows_links = self.decoded().any_linking(|it| !matches!(it, Command::Move(_)));
-        follows_links || self.is_short() || self.refusals >= LONG_REFUSALS_MAX
+        };
+        // A transaction executes a command twice, so a long one first waits for the lock to end.
+        // But no wait brings a linked key into the group.
+        let follows_links = || self.decoded().any_linking(|it| !matches!(it, Command::Move(_)));
+        self.stops >= STOPS_MAX
+            || retry::policy(reason).wants_transaction() && (self.is_short() || follows_links())
     }
 
     /// True if the command may add data.
@@ -283,15 +290,18 @@ impl FanOut {
         let mut fan_out = FanOut::default();
         for outcome in outcomes {
             match outcome {
-                Outcome::Elsewhere(encoded) => {
+                Outcome::Elsewhere(SentBack { command: encoded, reason }) => {
                     let command = Command::decode(&mut Reader::new(&encoded));
                     let command = command.expect("the store has encoded it");
                     fan_out.push(RoutedCommand::new(&command, Bytes::copy_from_slice(&encoded)));
+                    if let Some(part) = fan_out.pending.back_mut().filter(|it| it.asked.is_none()) {
+                        part.asked = Some((own, false));
+                        part.stop_reason = Some(reason);
+                    }
                 }
                 outcome => fan_out.outcomes.push(Some(outcome)),
             }
         }
-        fan_out.pending.iter_mut().for_each(|it| (it.asked, it.refusals) = (Some((own, false)), 1));
         fan_out
     }
 
@@ -422,7 +432,7 @@ impl FanOut {
                     if !self.is_cautious && !part.group(hints, 0).1 =>
                 {
                     self.is_cautious = true;
-                    self.pending.push_back(SubRequest { refusals: 0, ..part });
+                    self.pending.push_back(SubRequest { stop_reason: None, stops: 0, ..part });
                 }
                 Some(outcome) => self.add(&part, outcome),
                 None => {
@@ -502,8 +512,8 @@ impl FanOut {
                 self.pending.push_back(part);
                 false
             }
-            Some(outcome) if part.is_refused_by(&outcome) => {
-                self.pending.push_back(SubRequest { refusals: part.refusals + 1, ..part });
+            Some(outcome) if let Some(reason) = part.stopped_by(&outcome) => {
+                self.pending.push_back(SubRequest { stop_reason: Some(reason), ..part });
                 false
             }
             // The step of a group has the slots that it has covered.
@@ -606,10 +616,25 @@ impl FanOut {
         self.add(part, Outcome::Failed(Failure::Unserved(unserved)));
     }
 
+    /// Notes that a round has left sub-requests. Returns the reason of the first one, for which the
+    /// others wait.
+    pub fn note_stop(&mut self) -> StopReason {
+        match self.pending.iter_mut().min_by_key(|part| part.position) {
+            Some(SubRequest { stop_reason: Some(reason), stops, .. }) => {
+                *stops += 1;
+                *reason
+            }
+            // It is for another group than that round, or for one whose level is not known yet.
+            _ => StopReason::Elsewhere,
+        }
+    }
+
     /// Ends all pending sub-requests, which are certainly not done.
-    pub fn fail_pending(&mut self, reason: Rejected) {
+    pub fn fail_pending(&mut self, error: Rejected) {
         for part in std::mem::take(&mut self.pending) {
-            self.add_unserved(&part, reason.into());
+            // As in Redis, only a command that may add data gets OOM.
+            let error = if error.is_oom() && !part.grows() { Rejected::Busy } else { error };
+            self.add_unserved(&part, error.into());
         }
     }
 

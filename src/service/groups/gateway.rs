@@ -14,7 +14,7 @@ use nodesync_base::codec::{ByteForm, Reader};
 use nodesync_base::types::groups::{
     ForeignId, GROUPS_MAX, Group, GroupStep, Ownership, SlotSet, StagedId, TransactionId,
 };
-use nodesync_base::types::{Failure, Key, KeyState, Level, Outcome, Rejected, Unknown};
+use nodesync_base::types::{Failure, Key, KeyState, Level, Outcome, Rejected, StopReason, Unknown};
 use nodesync_commands::{Command, Foreign, GroupStepExt, LabelScope};
 use nodesync_protocol::{Job, JobEnd, Rendering, Reply, SearchQuery};
 use nodesync_store::AppliedSizes;
@@ -32,7 +32,7 @@ use super::levels::is_allowed;
 use super::library_repeats::LibraryRepeats;
 use super::listen_calls::ListenCall;
 use super::listen_source::ListenSource;
-use super::message::{Addressed, BackupStep, Body, Call, Description, Execute, Response, Setback};
+use super::message::{Addressed, BackupStep, Body, Call, Description, Execute, Response};
 use super::node::Origin;
 use super::parked_calls::ParkedCalls;
 use super::reads::Reading;
@@ -618,7 +618,7 @@ impl Gateway {
                     return None;
                 }
                 Ok(ahead) if !has_waited => (ahead, cx.timeout(LOCK_TIMEOUT)),
-                ahead => return Some(Body::Setback(ahead.err().unwrap_or(Setback::Overtaken))),
+                ahead => return Some(Body::Setback(ahead.err().unwrap_or(StopReason::Overtaken))),
             },
             Then::ScatterRead(slots, command, reading) => {
                 // A prepared transaction may be committed, and its client may have the reply.
@@ -693,7 +693,7 @@ impl Gateway {
         for ((origin, then), have_ended) in self.parked.take_due(now, cx.node.store()) {
             let body = match then {
                 _ if have_ended => self.proceed(cx, origin, then, true),
-                Then::Execute(_) => Some(Body::Setback(Setback::Stuck)),
+                Then::Execute(_) => Some(Body::Setback(StopReason::Stuck)),
                 _ => Some(Body::Unserved(refusal_for_lock(cx.hints).into())),
             };
             body.into_iter().for_each(|body| respond(cx, origin, body));
@@ -781,7 +781,7 @@ fn send_response(cx: &mut Context<'_>, origin: Origin, mut body: Body, may_wait:
         Body::Outcomes(outcomes) => !outcomes.iter().any(is_misrouted),
         Body::Elements { elsewhere, .. } => elsewhere.is_empty(),
         Body::Job(_) | Body::Surveyed { .. } | Body::Searched(_) => false,
-        Body::Setback(Setback::Elsewhere) => false,
+        Body::Setback(StopReason::Elsewhere) => false,
         _ => true,
     };
     let layout = if is_settled { None } else { cx.node.store().layout() };

@@ -120,10 +120,10 @@ impl JobForwarding {
     }
 
     /// The end of a job whose time is over.
-    pub fn overdue(&mut self) -> JobEnd {
+    pub fn overdue(&mut self, error: Rejected) -> JobEnd {
         self.job.unserved_elsewhere(match self.spreading {
             Some(_) => Unknown::Partly.into(),
-            None => Rejected::NoOwner.into(),
+            None => error.into(),
         })
     }
 

@@ -9,8 +9,8 @@ use nodesync_base::types::groups::{
     TransactionId, ValuePart,
 };
 use nodesync_base::types::{
-    Awaited, Failure, GroupId, Index, Key, KeyState, Level, NodeId, Outcome, Publication, Rejected,
-    ReplyId, RequestId, UnixTime, Unserved,
+    Awaited, GroupId, Index, Key, KeyState, Level, NodeId, Outcome, Publication, ReplyId,
+    RequestId, StopReason, UnixTime, Unserved,
 };
 use nodesync_protocol::{Protocol, Rendering, SearchQuery};
 use nodesync_store::Resolution;
@@ -175,39 +175,6 @@ pub struct Execute {
     pub copies: (Vec<Key>, u64),
 }
 
-/// Why an attempt of a transaction is not done.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Setback {
-    /// A key has changed, or was locked.
-    Changed,
-    /// It has waited for a lock, and another transaction has taken that first.
-    Overtaken,
-    /// A transaction holds one of its keys for long, as while a decider is down.
-    Stuck,
-    /// A group does not serve one of its keys.
-    Elsewhere,
-    /// A group has refused it, or has not answered.
-    Failed(Failure),
-    /// Other requests hold the working memory of a node. From level 9 on.
-    NoMemory,
-}
-
-impl Setback {
-    pub(super) fn of(unserved: Unserved) -> Setback {
-        Setback::Failed(Failure::Unserved(unserved))
-    }
-
-    /// The failure of a request whose last attempt has ended so. It is certainly not done.
-    pub(super) fn when_overdue(self) -> Failure {
-        let reason = match self {
-            Setback::Elsewhere | Setback::Failed(_) => Rejected::NoOwner,
-            Setback::Changed | Setback::Overtaken | Setback::Stuck => Rejected::Locked,
-            Setback::NoMemory => Rejected::Busy,
-        };
-        Failure::Unserved(reason.into())
-    }
-}
-
 /// The response to a call.
 #[derive(Clone, Debug)]
 pub struct Response {
@@ -235,7 +202,7 @@ pub enum Body {
     /// This copy of the call has no result. Another member may have one.
     Unserved(Unserved),
     Executed(Box<Executed>),
-    Setback(Setback),
+    Setback(StopReason),
     Exporter(NodeId),
     Part(ValuePart),
     /// The keys that have elements, and those that the group does not serve. Their watches end.
@@ -467,10 +434,6 @@ byte_form!(enum Call {
 });
 byte_form!(struct WantsChange { key, wants });
 byte_form!(struct Execute { holder, commands, time, copies });
-byte_form!(enum Setback {
-    0 Changed, 1 Overtaken, 2 Stuck, 3 Elsewhere, 4 Failed(failure), 5 NoMemory,
-});
-byte_form!(struct Response { body, owners });
 byte_form!(enum Body {
     0 Outcomes(outcomes),
     1 Surveyed { slots, outcome },
@@ -480,7 +443,7 @@ byte_form!(enum Body {
     5 Refused(reason),
     6 Unserved(unserved),
     70 Executed(report),
-    71 Setback(setback),
+    71 Setback(reason),
     74 Exporter(node),
     75 Part(part),
     80 Elements { filled, elsewhere },
@@ -512,3 +475,58 @@ byte_form!(struct Held { node, index, layout, committed });
 byte_form!(struct Description {
     report, leader, away, level, time, room, keys, metadata_digest, waits_for,
 });
+
+/// The byte form of an outcome has no stop reason. From level 10 on, the reasons follow the other
+/// fields of a response, unless all are unstated.
+impl ByteForm for Response {
+    fn put(&self, out: &mut Vec<u8>) {
+        self.body.put(out);
+        self.owners.put(out);
+        let Body::Outcomes(outcomes) = &self.body else { return };
+        let reasons: Vec<StopReason> = outcomes.iter().filter_map(Outcome::stop_reason).collect();
+        if reasons.iter().any(|reason| *reason != StopReason::Unstated) {
+            reasons.put(out);
+        }
+    }
+
+    fn take(reader: &mut Reader<'_>) -> Result<Response, Malformed> {
+        let mut body = Body::take(reader)?;
+        let owners = ByteForm::take(reader)?;
+        if !reader.is_empty() && body.stop_reasons_mut().next().is_some() {
+            let stated: Vec<StopReason> = ByteForm::take(reader)?;
+            for (reason, stated) in body.stop_reasons_mut().zip(stated) {
+                *reason = stated;
+            }
+        }
+        Ok(Response { body, owners })
+    }
+}
+
+impl Body {
+    /// The reasons of the commands that it sends back.
+    fn stop_reasons_mut(&mut self) -> impl Iterator<Item = &mut StopReason> {
+        let outcomes = if let Body::Outcomes(all) = self { &mut all[..] } else { &mut [] };
+        outcomes.iter_mut().filter_map(|outcome| match outcome {
+            Outcome::Elsewhere(sent_back) => Some(&mut sent_back.reason),
+            _ => None,
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_stop_reason_reaches_the_caller_with_its_command() {
+        let outcomes = vec![
+            Outcome::Done,
+            Outcome::sent_back([], StopReason::Unstated),
+            Outcome::Nil,
+            Outcome::sent_back([], StopReason::KeyLocked),
+        ];
+        let sent = Response { body: Body::Outcomes(outcomes.clone()), owners: None };
+        let received = Response::from_bytes(&sent.to_bytes()).unwrap();
+        assert!(matches!(received.body, Body::Outcomes(all) if all == outcomes));
+    }
+}

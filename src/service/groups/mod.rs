@@ -114,7 +114,7 @@ pub use self::listen_calls::{GroupPage, ListenCall, ListenReply};
 use self::listening::ClusterListeners;
 pub use self::long_calls::{LongCall, LongCalls};
 pub use self::message::{
-    Addressed, BackupId, Body, Call, Description, Execute, MoveProgress, Response, Roster, Setback,
+    Addressed, BackupId, Body, Call, Description, Execute, MoveProgress, Response, Roster,
 };
 use self::mover::Mover;
 use self::node::Origin;

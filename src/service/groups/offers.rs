@@ -7,9 +7,9 @@
 use bytes::Bytes;
 use nodesync_base::clock::Now;
 use nodesync_base::codec::ByteForm;
-use nodesync_base::types::{Failure, Outcome, Reserved, Unknown};
+use nodesync_base::types::{Failure, Outcome, Reserved, StopReason, Unknown};
 
-use super::message::{Body, Response, Setback};
+use super::message::{Body, Response};
 use super::node::{GroupNode, GroupSettings, Way};
 use super::streams::{NoWindow, Streams, Window};
 use crate::Share;
@@ -182,7 +182,7 @@ impl Body {
             Body::Executed(_) => {
                 // A script must not go on as if one of its writes had failed.
                 if self.weight() > bytes_max {
-                    *self = Body::Setback(Setback::Failed(failure));
+                    *self = Body::Setback(StopReason::Failed(failure));
                 }
                 return;
             }

@@ -4,7 +4,7 @@
 //! (`src/store/read/task.rs`), so the thread `groups` neither computes for long nor reads the disk.
 
 use nodesync_base::types::groups::Layout;
-use nodesync_base::types::{Failure, Outcome, Rejected, UnixTime, Unknown};
+use nodesync_base::types::{Failure, Outcome, Rejected, StopReason, UnixTime, Unknown};
 use nodesync_base::values::cold;
 use nodesync_commands::Command;
 use nodesync_store::slot::slot_number;
@@ -194,7 +194,7 @@ fn refusal_of_links(
     let is_usable = |key: &Vec<u8>| layout.serves(slot_number(key)) && !is_locked(key);
     match cold::catch(|| store.linked_keys(command)) {
         Ok(keys) if keys.iter().all(is_usable) => None,
-        Ok(_) => Some(Outcome::Elsewhere([].into())),
+        Ok(_) => Some(Outcome::sent_back([], StopReason::CrossesGroups)),
         Err(_) => Some(Outcome::Failed(Failure::Unreadable)),
     }
 }
@@ -203,7 +203,8 @@ fn refusal_of_links(
 fn refusal(layout: &Layout, locks: Option<&Locks>, command: &Command<'_>) -> Option<Outcome> {
     match verdict(layout, command) {
         Verdict::Here if !locks.is_some_and(|locks| locks.block(command)) => None,
-        Verdict::Here | Verdict::Elsewhere => Some(Outcome::Elsewhere([].into())),
+        Verdict::Here => Some(Outcome::sent_back([], StopReason::KeyLocked)),
+        Verdict::Elsewhere => Some(Outcome::sent_back([], StopReason::Elsewhere)),
         Verdict::Refused(failure) => Some(Outcome::Failed(failure)),
     }
 }

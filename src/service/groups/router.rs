@@ -8,12 +8,12 @@ use bytes::Bytes;
 use nodesync_base::clock::Now;
 use nodesync_base::rng::Rng;
 use nodesync_base::types::{
-    Expiry, Failure, GroupId, Index, Outcome, Rejected, Unknown, Unserved, Write,
+    Expiry, Failure, GroupId, Index, Outcome, Rejected, StopReason, Unknown, Unserved, Write,
 };
 use nodesync_commands::{Boundary, Command, Del, Set, When};
 use nodesync_protocol::{JobEnd, Rendering};
 
-use super::calls::{Context, Ended, Purpose, retry_pause};
+use super::calls::{Context, Ended, Purpose};
 use super::fan_out::{FanOut, Order, Round, SubRequest};
 use super::job_forwarding::{JobForwarding, Unsent, choose_bundle};
 use super::message::{Body, Call};
@@ -21,6 +21,7 @@ use super::script_cache::{CacheChanges, ScriptCache};
 use super::transactions::Coordinator;
 use crate::forwarded::{ForwardedRequest, RoutedCommand};
 use crate::plan::Plan;
+use crate::retry::RetrySchedule;
 use crate::speculation::{Work, WorkEnd};
 use crate::{Answer, Answers, ReplyTo};
 
@@ -49,12 +50,9 @@ pub(super) struct Router {
 struct Underway {
     reply_to: ReplyTo,
     task: Task,
-    /// It begins no round after this time. Progress moves it.
-    deadline: Now,
+    schedule: RetrySchedule,
     /// The calls of its round that have not ended.
     calls: usize,
-    /// The number of rounds in a row without progress.
-    setbacks: u32,
     /// True once a full group has refused it because of other commands. It shares no further call.
     is_alone: bool,
     cache_changes: CacheChanges,
@@ -136,16 +134,10 @@ impl Router {
         if let (Task::Commands(fan_out, _), Some(positions)) = (&mut task, piggybacked) {
             fan_out.set_piggybacked(cx, positions);
         }
-        let (number, deadline) = (self.next_number(), cx.deadline());
-        let request = Underway {
-            reply_to,
-            task,
-            deadline,
-            calls: 0,
-            setbacks: 0,
-            is_alone: false,
-            cache_changes,
-        };
+        let number = self.next_number();
+        let schedule = RetrySchedule::until(cx.deadline());
+        let request =
+            Underway { reply_to, task, schedule, calls: 0, is_alone: false, cache_changes };
         self.requests.insert(number, request);
         self.agenda.insert((cx.node.now(), number));
     }
@@ -160,7 +152,8 @@ impl Router {
         for (number, end) in coordinator.take_ended() {
             self.transaction_ended(cx, number, end);
         }
-        let (now, mut gathered) = (cx.node.now(), BTreeMap::new());
+        let now = cx.node.now();
+        let mut gathered = BTreeMap::new();
         while let Some(&(at, number)) = self.agenda.first().filter(|(at, _)| *at <= now) {
             self.agenda.remove(&(at, number));
             self.begin_round(cx, coordinator, number, &mut gathered);
@@ -176,7 +169,7 @@ impl Router {
         gathered: &mut BTreeMap<(GroupId, Mode), Gathered>,
     ) {
         let Some(request) = self.requests.get_mut(&number) else { return };
-        let (purpose, deadline) = (Purpose::Route(number), request.deadline);
+        let deadline = request.schedule.deadline();
         let (fan_out, form) = match &mut request.task {
             Task::Commands(fan_out, form) => (fan_out, *form),
             Task::Transaction => return,
@@ -187,7 +180,7 @@ impl Router {
                     }
                     return;
                 }
-                return match job.call(cx, purpose, deadline) {
+                return match job.call(cx, Purpose::Route(number), deadline) {
                     Ok(()) => {}
                     Err(Unsent::LevelIsUnknown) => self.round_ended(cx, number),
                     Err(Unsent::Refused(end)) => self.end_job(cx, number, *end),
@@ -233,7 +226,7 @@ impl Router {
         round: Round,
         gathered: &mut BTreeMap<(GroupId, Mode), Gathered>,
     ) {
-        let Underway { deadline, is_alone, .. } = self.requests[&number];
+        let Underway { schedule, is_alone, .. } = self.requests[&number];
         let is_finishing = |part: &SubRequest| match part.slots() {
             Some(_) => coordinator.is_finishing_any(),
             None => part.any_key(|key| coordinator.is_finishing(key)),
@@ -268,7 +261,7 @@ impl Router {
             }
             parts.iter().for_each(|part| call.commands.extend_from_slice(&part.for_log()));
             call.parts.push((number, parts));
-            call.deadline = call.deadline.max(deadline);
+            call.deadline = call.deadline.max(schedule.deadline());
             if is_alone || call.commands.len() >= CALL_BYTES {
                 self.send(cx, (group, mode), mem::take(call));
             }
@@ -278,7 +271,8 @@ impl Router {
     fn send(&mut self, cx: &mut Context<'_>, (group, mode): (GroupId, Mode), call: Gathered) {
         let Gathered { commands, parts, deadline } = call;
         let Some((_, first)) = parts.first() else { return };
-        let (number, commands) = (self.next_number(), Bytes::from(commands));
+        let number = self.next_number();
+        let commands = Bytes::from(commands);
         let may_stream = group != cx.hints.own() && cx.hints.rules(group).has_long_responses;
         let renderings = || -> Vec<Rendering> {
             let all = parts.iter().flat_map(|(_, parts)| parts);
@@ -332,12 +326,13 @@ impl Router {
             let Task::Commands(fan_out, _) = &mut request.task else { continue };
             // The response was full with the outcomes of earlier requests, so the line has moved.
             if unserved.is_none() && outcomes.as_slice().is_empty() {
-                request.deadline = cx.deadline();
+                request.schedule.extend_to(cx.deadline());
             }
-            let (mut has_progress, mut is_behind) = (false, false);
+            let mut has_progress = false;
+            let mut has_stopped = false;
             for part in parts {
                 // A read must not overtake the one that is sent again.
-                let outcome = outcomes.next().filter(|_| !is_behind || part.command.is_write);
+                let outcome = outcomes.next().filter(|_| !has_stopped || part.command.is_write);
                 match (unserved, &covered, outcome) {
                     _ if is_refused_for_growth && !part.grows() => {
                         request.is_alone = true;
@@ -353,12 +348,12 @@ impl Router {
                     (.., outcome) => {
                         let is_done = fan_out.take(part, outcome);
                         has_progress |= is_done;
-                        is_behind |= !is_done;
+                        has_stopped |= !is_done;
                     }
                 }
             }
             if has_progress {
-                (request.deadline, request.setbacks) = (cx.deadline(), 0);
+                request.schedule = RetrySchedule::until(cx.deadline());
             }
             request.calls -= 1;
             if request.calls == 0 {
@@ -384,7 +379,7 @@ impl Router {
         {
             // After a time-out the later commands of the pipeline must not each have their own.
             if fan_out.take_transaction(cx.hints, parts, outcomes) {
-                (request.deadline, request.setbacks) = (cx.deadline(), 0);
+                request.schedule = RetrySchedule::until(cx.deadline());
             }
             self.round_ended(cx, number);
         }
@@ -400,28 +395,37 @@ impl Router {
         }
     }
 
+    /// Answers a request whose round has ended, or schedules its next round.
     fn round_ended(&mut self, cx: &mut Context<'_>, number: u64) {
         let Some(request) = self.requests.get_mut(&number) else { return };
-        let next_at = cx.node.now() + retry_pause(request.setbacks);
-        request.setbacks += 1;
-        let is_overdue = next_at >= request.deadline;
-        match &mut request.task {
+        let now = cx.node.now();
+        let next_at = match &mut request.task {
             Task::Commands(fan_out, form) => {
                 let has_enough = matches!(form, Form::Read { .. })
                     && (fan_out.weight >= READ_BYTES || fan_out.has_remote_reply);
-                if is_overdue && !fan_out.settle(cx) {
-                    fan_out.fail_pending(Rejected::NoOwner);
-                }
                 if fan_out.settle(cx) || has_enough && fan_out.has_first() {
                     return self.finish(cx, number);
                 }
+                match request.schedule.next_attempt(now, fan_out.note_stop()) {
+                    Ok(at) => at,
+                    Err(error) => {
+                        fan_out.fail_pending(error);
+                        // The messages after the failed commands are due now.
+                        fan_out.settle(cx);
+                        return self.finish(cx, number);
+                    }
+                }
             }
-            Task::Job(job) if is_overdue => {
-                let end = job.overdue();
-                return self.end_job(cx, number, end);
-            }
-            _ => {}
-        }
+            // A job goes again only to find its owner. The coordinator waits for its locks.
+            Task::Job(job) => match request.schedule.next_attempt(now, StopReason::Elsewhere) {
+                Ok(at) => at,
+                Err(error) => {
+                    let end = job.overdue(error);
+                    return self.end_job(cx, number, end);
+                }
+            },
+            Task::Transaction => return,
+        };
         self.agenda.insert((next_at, number));
     }
 

@@ -28,9 +28,10 @@ use nodesync_protocol::{Reply, SearchCall, SearchQuery};
 use nodesync_search::Definition;
 use nodesync_store::Store;
 
-use super::calls::{Context, Ended, Purpose, retry_pause};
+use super::calls::{Context, Ended, Purpose};
 use super::message::{Body, Call};
 use super::query_cut::QueryCut;
+use crate::retry::backoff;
 use crate::search::{Share, admit_partial, query_time};
 use crate::{Answer, Answers, ReplyTo};
 
@@ -302,9 +303,9 @@ impl ScatterSearch {
         } else if is_complete {
             return Some(Answer::Shares(mem::take(&mut self.parts)));
         }
-        // The round that asks for the definition is no setback, nor is a complete probe.
-        let setbacks = if is_complete { 0 } else { self.rounds - 1 };
-        self.next_at = Some(cx.node.now() + retry_pause(setbacks));
+        // The round that asks for the definition needs no pause, nor does a complete probe.
+        let attempts = if is_complete { 0 } else { self.rounds - 1 };
+        self.next_at = Some(cx.node.now() + backoff(attempts));
         (cx.node.now() >= self.deadline).then_some(Answer::Unserved(self.cut.when_overdue().into()))
     }
 }

@@ -2,7 +2,9 @@
 //! whichever group it comes from: no command, no library and no value of a slot that arrives.
 
 use nodesync_base::types::groups::{Action, GroupStep, Layout, SlotRange};
-use nodesync_base::types::{Entry, Level, Members, Payload, Rejected, UnixTime, Unserved};
+use nodesync_base::types::{
+    Entry, Level, Members, Outcome, Payload, Rejected, StopReason, UnixTime, Unserved,
+};
 use nodesync_commands::{Command, Foreign, Scripted};
 use nodesync_store::SlotCopy;
 
@@ -100,6 +102,15 @@ impl Federation {
         }
         if why == Rejected::Busy.into() {
             self.coverage.count("calls of an older group that were put off");
+        }
+    }
+
+    /// Another group has sent commands of this one back. Below level 10 it cannot decode a reason.
+    pub fn check_level_of_stop_reasons(&mut self, place: usize, outcomes: &[Outcome]) {
+        let mut reasons = outcomes.iter().filter_map(Outcome::stop_reason);
+        let Some(reason) = reasons.find(|it| *it != StopReason::Unstated) else { return };
+        if self.lower_level(place).is_some_and(|level| !level.rules().has_stop_reasons) {
+            self.fail(INVARIANT, format!("group {place} is told the reason {reason:?}"));
         }
     }
 

@@ -167,6 +167,7 @@ impl Federation {
         match Response::from_bytes(bytes).map(|response| response.body) {
             Ok(Body::Outcomes(all)) if all.iter().any(|it| matches!(it, Outcome::Elsewhere(_))) => {
                 self.coverage.count("calls that found their slot elsewhere");
+                self.check_level_of_stop_reasons(self.links.all[way].ends[0].0.group, &all);
             }
             Ok(Body::Fetched { .. }) => self.worlds[0].coverage.exercise(Feature::LongResponses),
             Ok(Body::Window { .. }) => self.worlds[0].coverage.exercise(Feature::WorkingMemory),

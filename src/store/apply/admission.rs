@@ -25,7 +25,7 @@
 
 use std::collections::BTreeSet;
 
-use nodesync_base::types::{Failure, Outcome};
+use nodesync_base::types::{Failure, Outcome, StopReason};
 use nodesync_commands::{Command, CostFlags, Estimate, Sizes};
 
 use super::batch::Batch;
@@ -94,9 +94,12 @@ impl Batch<'_> {
     /// The outcome of a command or a transaction for which there is no memory.
     #[cold]
     pub fn memory_refusal(&mut self, command: &Command<'_>) -> Outcome {
+        if self.limits.take_deferred() {
+            return self.send_back(command, StopReason::BudgetSpent);
+        }
         // Retry only a command that adds data: the leader delays those until it has evicted keys.
-        if self.limits.take_deferred() || self.awaits_eviction() && command.grows() {
-            return self.send_back(command);
+        if self.awaits_eviction() && command.grows() {
+            return self.send_back(command, StopReason::AwaitsEviction);
         }
         self.capacity().oom_outcome()
     }

@@ -8,7 +8,7 @@ use nodesync_base::codec::Malformed;
 use nodesync_base::types::groups::Layout;
 use nodesync_base::types::{
     Database, Failure, Level, MemoryLimit, Outcome, Record, ReplyBudget, RequestId, RuleError,
-    Value, is_user_name,
+    StopReason, Value, is_user_name,
 };
 use nodesync_commands::{
     ChangeUser, Command, Event, Foreign, Headroom, Keyspace, LoadUsers, Records, Scripted,
@@ -207,7 +207,7 @@ impl<'a> Batch<'a> {
             Command::Group(group) => self.group_step(&group.step)?,
             Command::Follow(follow) => self.follow(&follow.step)?,
             Command::TsWrite(_) | Command::TsMAdd(_) if self.has_compacted_its_share() => {
-                self.send_back(command)
+                self.send_back(command, StopReason::BudgetSpent)
             }
             // A transaction was checked as a whole, before its first command.
             _ if self.stage.is_none() && !self.admits(command) => self.memory_refusal(command),

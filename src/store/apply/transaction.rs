@@ -8,7 +8,7 @@ use std::mem;
 use std::sync::Arc;
 
 use nodesync_base::codec::Malformed;
-use nodesync_base::types::{Database, Failure, Outcome, Record};
+use nodesync_base::types::{Database, Failure, Outcome, Record, StopReason};
 use nodesync_commands::{CLEAR_WORK, Command, Exec, Keyspace};
 
 use super::batch::Batch;
@@ -32,11 +32,13 @@ impl Batch<'_> {
         Ok(match self.are_as_watched(&exec.watched) {
             // The log lacks the pipelined WATCH. The session sends the EXEC again, with the states
             // from the reply to that WATCH.
-            None => self.send_back(command),
+            None => self.send_back(command, StopReason::PredecessorIncomplete),
             Some(false) => Outcome::Nil,
-            Some(true) if self.limits.has_loaded_its_share() => self.send_back(command),
+            Some(true) if self.limits.has_loaded_its_share() => {
+                self.send_back(command, StopReason::BudgetSpent)
+            }
             Some(true) if self.has_compacted_its_share() && command.cost_flags().recomputes => {
-                self.send_back(command)
+                self.send_back(command, StopReason::BudgetSpent)
             }
             Some(true) => match self.transaction(exec.commands)? {
                 // Its dry run has done more work than the share of an entry.

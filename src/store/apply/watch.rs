@@ -1,6 +1,6 @@
 //! WATCH in the log: the states that it finds, and their check at EXEC.
 
-use nodesync_base::types::{KeyState, Outcome};
+use nodesync_base::types::{KeyState, Outcome, StopReason};
 use nodesync_commands::{Command, Watch};
 
 use super::batch::Batch;
@@ -31,7 +31,7 @@ impl Batch<'_> {
     pub fn unexecuted(&mut self, command: &Command<'_>, outcome: Outcome) -> Outcome {
         let Command::Exec(exec) = command else { return outcome };
         let is_guessed = exec.watched.iter().any(|(_, state)| *state == KeyState::GUESSED);
-        if is_guessed { self.send_back(command) } else { outcome }
+        if is_guessed { self.send_back(command, StopReason::Changed) } else { outcome }
     }
 
     /// True if no watched key has changed. `None` if that depends on a WATCH that the log has not

@@ -8,7 +8,7 @@ use nodesync_base::types::groups::{
     Arriving, ForeignId, GossipReport, GroupStep, Layout, Leaving, Order, Owner, Ownership,
     Receipt, SlotRange, SlotSet, Stage,
 };
-use nodesync_base::types::{Failure, Outcome, Record, Rejected, Value};
+use nodesync_base::types::{Failure, Outcome, Record, Rejected, StopReason, Value};
 use nodesync_commands::{Command, EnvelopeKind, Event, Keyspace, Scope, Scripted};
 
 use super::arrived::Arrived;
@@ -31,22 +31,31 @@ impl Batch<'_> {
         // In a single group, a write waits for eviction or for its predecessor. All later commands
         // wait with it, so that the last outcome tells a driver whether it must send any again.
         if self.layout.is_none() && command.has_outcome() {
-            return self.parts.is_interrupted().then(|| self.send_back(command));
+            return self
+                .parts
+                .is_interrupted()
+                .then(|| self.send_back(command, StopReason::PredecessorIncomplete));
         }
         // A transaction was checked as a whole, before its first command.
         let layout = self.layout.as_ref().filter(|_| self.stage.is_none())?;
-        let verdict = match verdict(layout, command) {
+        let follows_refusal = self.parts.is_interrupted() && command.is_on_keys()
+            || keeps_order && is_of_client(command.scope());
+        let (verdict, reason) = match verdict(layout, command) {
             // A client's later command must not overtake the one that is sent again.
-            _ if self.parts.is_interrupted() && command.is_on_keys() => Verdict::Elsewhere,
-            _ if keeps_order && is_of_client(command.scope()) => Verdict::Elsewhere,
-            Verdict::Here if self.is_blocked(command) => Verdict::Elsewhere,
-            Verdict::Here if self.lacks_linked_key(layout, command) => Verdict::Elsewhere,
-            verdict => verdict,
+            _ if follows_refusal => (Verdict::Elsewhere, StopReason::PredecessorIncomplete),
+            Verdict::Here if self.is_blocked(command) => {
+                (Verdict::Elsewhere, StopReason::KeyLocked)
+            }
+            Verdict::Here if self.lacks_linked_key(layout, command) => {
+                (Verdict::Elsewhere, StopReason::CrossesGroups)
+            }
+            Verdict::Here => return None,
+            Verdict::Elsewhere => (Verdict::Elsewhere, StopReason::Elsewhere),
+            refused @ Verdict::Refused(_) => (refused, StopReason::CrossesGroups),
         };
         let needs_transaction = self.level.rules().has_transactions
             && matches!(verdict, Verdict::Refused(failure) if failure.needs_transaction());
         match (verdict, command) {
-            (Verdict::Here, _) => None,
             // As for a changed key: the scripts run again, and find out.
             (_, Command::Scripted(Scripted::Effects { .. })) => {
                 if self.level.rules().has_pipelines {
@@ -71,14 +80,14 @@ impl Batch<'_> {
                 }
                 Some(Outcome::Failed(failure))
             }
-            (Verdict::Elsewhere | Verdict::Refused(_), _) => Some(self.send_back(command)),
+            _ => Some(self.send_back(command, reason)),
         }
     }
 
     /// The outcome of a command that its node must send again.
-    pub(crate) fn send_back(&mut self, command: &Command<'_>) -> Outcome {
+    pub(crate) fn send_back(&mut self, command: &Command<'_>, reason: StopReason) -> Outcome {
         self.parts.interrupt();
-        Outcome::Elsewhere(command.to_vec().into())
+        Outcome::sent_back(command.to_vec(), reason)
     }
 
     /// True if a command must wait for a transaction.

@@ -4,7 +4,8 @@ use nodesync_base::types::groups::{
     Action, GroupStep, Participant, TransactionId, TransactionStep,
 };
 use nodesync_base::types::{
-    GroupId, Key, KeyState, Level, NodeId, Outcome, Predecessor, RequestId, Unknown, Version,
+    GroupId, Key, KeyState, Level, NodeId, Outcome, Predecessor, RequestId, StopReason, Unknown,
+    Version,
 };
 use nodesync_commands::{After, Boundary, Command, Exec, Scripted, Watch};
 
@@ -40,7 +41,8 @@ fn a_part_that_overtakes_its_predecessor_is_skipped_with_its_successors_alone() 
     let mut writer = writer();
     let commands = [after(99, 0), set(b"a", b""), Boundary.into(), set(b"b", b"")];
     let (seq, outcomes) = propose(&mut writer, &commands);
-    assert_eq!(outcomes, [Outcome::Elsewhere(commands[1].to_vec().into()), Outcome::Done]);
+    let skipped = Outcome::sent_back(commands[1].to_vec(), StopReason::PredecessorIncomplete);
+    assert_eq!(outcomes, [skipped, Outcome::Done]);
     assert!(writer.store().newest(b"a").is_none());
     assert!(!is_complete(&mut writer, seq, 0) && is_complete(&mut writer, seq, 1));
 }

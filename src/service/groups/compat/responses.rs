@@ -2,16 +2,21 @@
 //! caller, so the oldest group decides.
 
 use nodesync_base::codec::ByteForm;
-use nodesync_base::types::{Failure, Outcome, Rejected, Rules, Unserved};
+use nodesync_base::types::{Failure, Outcome, Rejected, Rules, StopReason, Unserved};
 use nodesync_protocol::{ForwardedEnd, Reply};
 
 use crate::groups::hints::Hints;
-use crate::groups::message::{Body, Setback};
+use crate::groups::message::Body;
+
+/// The rules that every group is known to have.
+fn common_rules(hints: &Hints) -> Rules {
+    let groups = hints.layout().into_iter().flat_map(|layout| layout.groups.keys());
+    Rules::if_known(groups.map(|it| hints.reached_level(*it)).min().flatten())
+}
 
 /// True if every group is known to join the packed names of KEYS. An old one would drop some.
 pub fn may_pack(hints: &Hints) -> bool {
-    let groups = hints.layout().into_iter().flat_map(|layout| layout.groups.keys());
-    Rules::if_known(groups.map(|it| hints.reached_level(*it)).min().flatten()).has_long_responses
+    common_rules(hints).has_long_responses
 }
 
 /// True unless the caller may be too old to fetch a long response. A group that this node has not
@@ -21,7 +26,7 @@ pub fn may_offer(hints: &Hints) -> bool {
     Rules::if_known(groups.filter_map(|it| hints.reached_level(*it)).min()).has_long_responses
 }
 
-/// Replaces the failures that a caller below the level of tiering cannot read.
+/// Replaces the failures and the stop reasons that an older caller cannot read.
 pub fn downgrade(hints: &Hints, body: &mut Body) {
     match body {
         Body::Unserved(why) => downgrade_reason(hints, why),
@@ -34,7 +39,7 @@ pub fn downgrade(hints: &Hints, body: &mut Body) {
             }
             *end = ForwardedEnd::Done(replies).to_bytes();
         }
-        Body::Setback(Setback::Failed(failure)) => downgrade_failure(hints, failure),
+        Body::Setback(StopReason::Failed(failure)) => downgrade_failure(hints, failure),
         Body::Outcomes(outcomes) => downgrade_outcomes(hints, outcomes),
         Body::Surveyed { outcome, .. } => downgrade_outcomes(hints, std::slice::from_mut(outcome)),
         _ => {}
@@ -45,6 +50,9 @@ fn downgrade_outcomes(hints: &Hints, outcomes: &mut [Outcome]) {
     for outcome in outcomes {
         match outcome {
             Outcome::Failed(failure) => downgrade_failure(hints, failure),
+            Outcome::Elsewhere(sent_back) if !common_rules(hints).has_stop_reasons => {
+                sent_back.reason = StopReason::Unstated;
+            }
             Outcome::All(inner) => downgrade_outcomes(hints, inner),
             _ => {}
         }

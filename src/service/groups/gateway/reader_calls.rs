@@ -10,7 +10,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use nodesync_base::clock::Now;
 use nodesync_base::types::groups::GroupStep;
-use nodesync_base::types::{Failure, Outcome, Rejected, UnixTime, Unknown};
+use nodesync_base::types::{Failure, Outcome, Rejected, StopReason, UnixTime, Unknown};
 use nodesync_base::values::cold;
 use nodesync_commands::{Command, Estimate, Foreign, GroupStepExt};
 use nodesync_store::{INLINE_WORK_MAX, Pending, ReaderJob, ServedSizes, Store};
@@ -19,7 +19,7 @@ use super::{Gateway, Then, respond, send_response};
 use crate::Request;
 use crate::forwarded::with_bytes;
 use crate::groups::calls::Context;
-use crate::groups::message::{Body, Execute, Setback};
+use crate::groups::message::{Body, Execute};
 use crate::groups::node::Origin;
 use crate::groups::reads::{CallReads, Reading};
 use crate::groups::transactions::participant;
@@ -290,7 +290,7 @@ fn decode_request(request: &[u8]) -> Foreign<'_> {
 fn executed(store: &Arc<Store>, clock: UnixTime, execute: &Execute) -> Body {
     match participant::execute(store, clock, execute) {
         Ok(report) => Body::Executed(Box::new(report)),
-        Err(setback) => Body::Setback(setback),
+        Err(reason) => Body::Setback(reason),
     }
 }
 
@@ -329,7 +329,7 @@ fn loaded(store: &Store, mut body: Body, are_writes: bool) -> Body {
         }
         Body::Executed(report) => {
             if let Err(failure) = report.results.iter_mut().try_for_each(|it| load(&mut it.0)) {
-                return Body::Setback(Setback::Failed(failure));
+                return Body::Setback(StopReason::Failed(failure));
             }
         }
         _ => {}
@@ -339,6 +339,6 @@ fn loaded(store: &Store, mut body: Body, are_writes: bool) -> Body {
 
 fn has_met_damage(worked: &Worked) -> bool {
     let Worked::Done(body) = worked else { return true };
-    matches!(body, Body::Setback(Setback::Failed(Failure::Unreadable)))
+    matches!(body, Body::Setback(StopReason::Failed(Failure::Unreadable)))
         || body.outcomes().any(Outcome::has_unreadable)
 }

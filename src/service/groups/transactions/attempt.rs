@@ -22,7 +22,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use nodesync_base::clock::Now;
 use nodesync_base::types::groups::{Action, Branch, Participant, TransactionId};
-use nodesync_base::types::{Failure, GroupId, Key, Outcome, Unknown, Unserved};
+use nodesync_base::types::{Failure, GroupId, Key, Outcome, StopReason, Unknown, Unserved};
 use nodesync_commands::{Command, Exists};
 use nodesync_protocol::JobEnd;
 use nodesync_store::OptimisticTransaction;
@@ -31,7 +31,7 @@ use self::transfer::{Transfer, staging_groups};
 use super::queue::Batch;
 use super::steps::{Asker, Steps};
 use crate::groups::calls::{Context, Ended, Purpose, TransactionCall};
-use crate::groups::message::{Body, Call, Execute, Setback};
+use crate::groups::message::{Body, Call, Execute};
 use crate::groups::node::TransactionEnd;
 use crate::plan;
 use crate::speculation::{Branches, MemoryLack, RUNS_BEFORE_COPIES, Speculation, Work, WorkEnd};
@@ -40,7 +40,7 @@ use crate::speculation::{Branches, MemoryLack, RUNS_BEFORE_COPIES, Speculation, 
 pub(super) const RENEWAL: Duration = Duration::from_millis(120);
 /// The longest wait for a group while other requests share the attempt, and for the outcome of
 /// `commit`. It is enough to ask a second member.
-const PATIENCE: Duration = Duration::from_millis(750);
+const CALL_TIMEOUT: Duration = Duration::from_millis(750);
 /// `finish` waits this long for the entry of this node's next transaction, which an entry of its
 /// own would hold up for a sync.
 const FINISH_WAIT: Duration = Duration::from_millis(2);
@@ -60,7 +60,7 @@ const EARLY_COPY_BYTES_PER_RUN: u64 = 8 << 10;
 pub(super) enum Conclusion {
     /// The ends of the latest run count.
     Done(TransactionEnd),
-    Aborted(Setback),
+    Aborted(StopReason),
     Unknown(Unknown),
 }
 
@@ -69,10 +69,12 @@ impl Conclusion {
     pub fn suggests_outage(&self) -> bool {
         match self {
             Conclusion::Done(_) => false,
-            Conclusion::Aborted(Setback::Failed(failure)) => {
+            Conclusion::Aborted(StopReason::Failed(failure)) => {
                 !matches!(failure, Failure::Unserved(why) if why.is_oom())
             }
-            Conclusion::Aborted(setback) => matches!(setback, Setback::Stuck | Setback::Elsewhere),
+            Conclusion::Aborted(reason) => {
+                matches!(reason, StopReason::Stuck | StopReason::Elsewhere)
+            }
             Conclusion::Unknown(_) => true,
         }
     }
@@ -119,7 +121,7 @@ pub(super) struct Attempt {
     /// The calls and steps of its phase that have not ended.
     calls: usize,
     /// The worst news of its phase.
-    setback: Option<Setback>,
+    stop_reason: Option<StopReason>,
     /// The latest outcome of a step.
     outcome: Option<Outcome>,
     /// The keys that it has yet to lock.
@@ -136,7 +138,7 @@ pub(super) struct Attempt {
 }
 
 /// `Ok(None)`: the attempt has begun its next phase.
-type Progress = Result<Option<Conclusion>, Setback>;
+type Progress = Result<Option<Conclusion>, StopReason>;
 
 impl Attempt {
     pub fn new(cx: &Context<'_>, id: TransactionId, mut batch: Batch) -> Attempt {
@@ -158,7 +160,7 @@ impl Attempt {
             speculation: Some(Box::new(speculation)),
             phase: Phase::Begin,
             calls: 0,
-            setback: None,
+            stop_reason: None,
             outcome: None,
             unlocked,
             probed: BTreeSet::new(),
@@ -176,12 +178,12 @@ impl Attempt {
             match self.next_phase(cx, steps) {
                 Ok(None) => {}
                 Ok(Some(conclusion)) => return Some(conclusion),
-                Err(setback) => {
+                Err(reason) => {
                     if self.speculation().branches.is_waiting() {
                         cx.node.abandon_speculation(self.id.request.seq);
                     }
                     self.unlock(cx, steps);
-                    return Some(Conclusion::Aborted(setback));
+                    return Some(Conclusion::Aborted(reason));
                 }
             }
         }
@@ -189,15 +191,17 @@ impl Attempt {
     }
 
     fn next_phase(&mut self, cx: &mut Context<'_>, steps: &mut Steps) -> Progress {
-        let (setback, outcome) = (self.setback.take(), self.outcome.take());
-        let unknown = match setback {
-            Some(Setback::Failed(Failure::Unserved(Unserved::Unknown(unknown)))) => Some(unknown),
+        let (reason, outcome) = (self.stop_reason.take(), self.outcome.take());
+        let unknown = match reason {
+            Some(StopReason::Failed(Failure::Unserved(Unserved::Unknown(unknown)))) => {
+                Some(unknown)
+            }
             _ => None,
         };
-        match (mem::replace(&mut self.phase, Phase::Over), setback) {
+        match (mem::replace(&mut self.phase, Phase::Over), reason) {
             (Phase::Finish { is_answered }, _) => {
                 // Otherwise the leaders that keep the decision finish the transaction.
-                if setback.is_none() {
+                if reason.is_none() {
                     self.forget(cx, steps);
                 }
                 Ok((!is_answered).then_some(Conclusion::Done(TransactionEnd::Committed)))
@@ -209,14 +213,14 @@ impl Attempt {
             }
             (Phase::Resolve(unknown), _) => match outcome {
                 Some(Outcome::Integer(1)) => Ok(self.finish(cx, steps)),
-                Some(Outcome::Integer(_)) => Err(Setback::Changed),
+                Some(Outcome::Integer(_)) => Err(StopReason::Changed),
                 _ => Ok(Some(Conclusion::Unknown(unknown))),
             },
-            (Phase::Lock(..), Some(Setback::Changed)) => Err(Setback::Elsewhere),
+            (Phase::Lock(..), Some(StopReason::Changed)) => Err(StopReason::Elsewhere),
             (Phase::Transfer(transfer), _) => {
-                self.continue_transfer(cx, steps, transfer, setback.map_or(Ok(outcome), Err))
+                self.continue_transfer(cx, steps, transfer, reason.map_or(Ok(outcome), Err))
             }
-            (_, Some(setback)) => Err(setback),
+            (_, Some(reason)) => Err(reason),
             (Phase::Begin, None) => {
                 let keys = self.unlocked.get(&cx.hints.own()).cloned().unwrap_or_default();
                 self.merge(cx, &keys, true)
@@ -245,7 +249,7 @@ impl Attempt {
                 let Participant { group, log } =
                     self.decider.expect("it is chosen before `prepare`");
                 let commit = Action::Commit { log, prepared: self.prepared.clone(), branch };
-                self.step(steps, group, commit, cx.after(PATIENCE));
+                self.step(steps, group, commit, cx.after(CALL_TIMEOUT));
                 self.enter(Phase::Commit)
             }
             (Phase::Commit, None) => Ok(self.finish(cx, steps)),
@@ -263,7 +267,7 @@ impl Attempt {
         let (merges, newest) = cx.node.store().undrained(&exists(keys));
         if !merges.is_empty() {
             let admitted = cx.node.admit_merges(newest, merges.len());
-            admitted.map_err(|rejected| Setback::of(rejected.into()))?;
+            admitted.map_err(|rejected| StopReason::of(rejected.into()))?;
             let write = Call::Write { id: cx.next_id(), commands: merges.into() };
             self.call_any(cx, cx.hints.own(), write);
         }
@@ -293,14 +297,19 @@ impl Attempt {
         let decider = self.decider(cx, groups)?;
         participant(cx, group)?;
         self.hold(cx, group);
-        self.step(steps, group, Action::Lock { decider, keys: keys.clone() }, self.patience(cx));
+        self.step(
+            steps,
+            group,
+            Action::Lock { decider, keys: keys.clone() },
+            self.call_deadline(cx),
+        );
         self.enter(Phase::Lock(group, keys))
     }
 
     fn run(&mut self, cx: &mut Context<'_>) -> Progress {
         let (now, has_run) = (cx.node.now(), self.speculation().branches.runs() > 0);
         if has_run && self.batch.requests.iter().any(|(_, deadline)| *deadline <= now) {
-            return Err(Setback::Changed);
+            return Err(StopReason::Changed);
         }
         let (own, id, has_failed) = (cx.hints.own(), self.id, self.batch.conflicts > 0);
         let branches = &mut self.speculation().branches;
@@ -329,17 +338,17 @@ impl Attempt {
         let Speculation { branches, works, .. } = self.speculation();
         if let Some(group) = branches.too_old {
             return Err(match branches.older_groups[&group] {
-                Some(_) => Setback::Failed(Failure::OwnerNotUpgraded),
+                Some(_) => StopReason::Failed(Failure::OwnerNotUpgraded),
                 // The next attempt may know the group's level.
-                None => Setback::Elsewhere,
+                None => StopReason::Elsewhere,
             });
         }
         match branches.memory.lack() {
             _ if branches.is_too_large() => {
-                return Err(Setback::Failed(Failure::TransactionTooLarge));
+                return Err(StopReason::Failed(Failure::TransactionTooLarge));
             }
-            Some(MemoryLack::Lasting) => return Err(Setback::Failed(Failure::OUT_OF_MEMORY)),
-            Some(MemoryLack::Passing) => return Err(Setback::NoMemory),
+            Some(MemoryLack::Lasting) => return Err(StopReason::Failed(Failure::OUT_OF_MEMORY)),
+            Some(MemoryLack::Passing) => return Err(StopReason::NoMemory),
             None => {}
         }
         if let Some(value) = branches.take_long_value() {
@@ -347,7 +356,7 @@ impl Attempt {
         }
         // The other requests of a batch get guesses, so with such a script no run would count.
         if branches.is_nondeterministic() && branches.has_guessed() && works.len() > 1 {
-            return Err(Setback::Stuck);
+            return Err(StopReason::Stuck);
         }
         let own = cx.hints.own();
         if !is_complete || branches.needs_work_check() {
@@ -364,7 +373,7 @@ impl Attempt {
         let mut all = branches.finish(cx.hints.home(any_owner));
         self.note_keys();
         if all.values().any(|branch| branch.effects.len() > OptimisticTransaction::BYTES_MAX) {
-            return Err(Setback::Failed(Failure::TransactionTooLarge));
+            return Err(StopReason::Failed(Failure::TransactionTooLarge));
         }
         // All reads have ended. If each key is unchanged and unlocked at some later moment, then
         // all keys have had their states now.
@@ -381,7 +390,12 @@ impl Attempt {
         for (group, branch) in all {
             let peers = self.prepared.iter().copied().filter(|peer| peer.group != group).collect();
             self.hold(cx, group);
-            self.step(steps, group, Action::Prepare { decider, peers, branch }, self.patience(cx));
+            self.step(
+                steps,
+                group,
+                Action::Prepare { decider, peers, branch },
+                self.call_deadline(cx),
+            );
         }
         self.enter(Phase::Prepare(deciding))
     }
@@ -422,7 +436,11 @@ impl Attempt {
     }
 
     /// The decider. If there is none yet, one of these groups becomes it.
-    fn decider(&mut self, cx: &Context<'_>, groups: Vec<GroupId>) -> Result<Participant, Setback> {
+    fn decider(
+        &mut self,
+        cx: &Context<'_>,
+        groups: Vec<GroupId>,
+    ) -> Result<Participant, StopReason> {
         // Its own group saves a hop, and has applied the writes when the client reads them here.
         // Messages leave with the writes of that group, which no other group's may precede.
         let has_messages = || self.speculation.as_ref().is_some_and(|it| it.has_messages());
@@ -490,10 +508,10 @@ impl Attempt {
         }
     }
 
-    fn patience(&self, cx: &Context<'_>) -> Now {
+    fn call_deadline(&self, cx: &Context<'_>) -> Now {
         let deadline = self.batch.requests.first().map(|(_, deadline)| *deadline);
         let may_wait = self.batch.is_alone || self.has_staged;
-        cx.after(PATIENCE).max(deadline.filter(|_| may_wait).unwrap_or_default())
+        cx.after(CALL_TIMEOUT).max(deadline.filter(|_| may_wait).unwrap_or_default())
     }
 
     fn step(&mut self, steps: &mut Steps, group: GroupId, action: Action, deadline: Now) {
@@ -502,13 +520,13 @@ impl Attempt {
     }
 
     /// Makes a call that only a group with transactions can read.
-    fn call(&mut self, cx: &mut Context<'_>, group: GroupId, call: Call) -> Result<(), Setback> {
+    fn call(&mut self, cx: &mut Context<'_>, group: GroupId, call: Call) -> Result<(), StopReason> {
         participant(cx, group).map(|_| self.call_any(cx, group, call))
     }
 
     fn call_any(&mut self, cx: &mut Context<'_>, group: GroupId, call: Call) {
         self.calls += 1;
-        cx.call(group, call, self.purpose(group), self.patience(cx));
+        cx.call(group, call, self.purpose(group), self.call_deadline(cx));
     }
 
     fn purpose(&self, group: GroupId) -> Purpose {
@@ -517,40 +535,40 @@ impl Attempt {
 
     /// Takes the end of a call. True if the attempt can go on.
     pub fn call_ended(&mut self, group: GroupId, ended: Ended) -> bool {
-        let setback = match (ended, &mut self.phase, &mut self.speculation) {
+        let reason = match (ended, &mut self.phase, &mut self.speculation) {
             (Ok(body @ (Body::Exporter(_) | Body::Part(_))), Phase::Transfer(transfer), _) => {
                 transfer.response = Some(body);
                 None
             }
             (Ok(Body::Executed(report)), Phase::Execute(wanted), Some(speculation)) => {
                 let taken = speculation.branches.take(group, &wanted[&group], *report);
-                taken.err().map(|_| Setback::Changed)
+                taken.err().map(|_| StopReason::Changed)
             }
             (Ok(Body::Executed(_) | Body::Outcomes(_) | Body::Done(_)), ..) => None,
-            (Ok(Body::Setback(setback)), ..) => Some(setback),
-            (Ok(_), ..) => Some(Setback::of(Unknown::Forgotten.into())),
-            (Err(unserved), ..) => Some(Setback::of(unserved)),
+            (Ok(Body::Setback(reason)), ..) => Some(reason),
+            (Ok(_), ..) => Some(StopReason::of(Unknown::Forgotten.into())),
+            (Err(unserved), ..) => Some(StopReason::of(unserved)),
         };
-        self.one_ended(setback)
+        self.one_ended(reason)
     }
 
     /// Takes the outcome of a step. True if the attempt can go on.
     pub fn step_ended(&mut self, result: Result<Outcome, Unserved>) -> bool {
-        let setback = match &result {
+        let reason = match &result {
             Ok(Outcome::Done | Outcome::Integer(_)) => None,
-            Ok(Outcome::Failed(failure)) => Some(Setback::Failed(*failure)),
-            Ok(_) => Some(Setback::Changed),
-            Err(unserved) => Some(Setback::of(*unserved)),
+            Ok(Outcome::Failed(failure)) => Some(StopReason::Failed(*failure)),
+            Ok(_) => Some(StopReason::Changed),
+            Err(unserved) => Some(StopReason::of(*unserved)),
         };
         self.outcome = result.ok();
-        self.one_ended(setback)
+        self.one_ended(reason)
     }
 
-    fn one_ended(&mut self, setback: Option<Setback>) -> bool {
-        let is_worse =
-            self.setback.is_none() || matches!(setback, Some(Setback::Failed(_) | Setback::Stuck));
+    fn one_ended(&mut self, reason: Option<StopReason>) -> bool {
+        let is_worse = self.stop_reason.is_none()
+            || matches!(reason, Some(StopReason::Failed(_) | StopReason::Stuck));
         if is_worse {
-            self.setback = setback;
+            self.stop_reason = reason;
         }
         self.calls -= 1;
         self.calls == 0
@@ -603,12 +621,12 @@ impl Attempt {
 }
 
 /// A group with its present log, if it can take part in a transaction.
-fn participant(cx: &Context<'_>, group: GroupId) -> Result<Participant, Setback> {
+fn participant(cx: &Context<'_>, group: GroupId) -> Result<Participant, StopReason> {
     match (cx.hints.has_transactions(group), cx.hints.log_of(group)) {
         (Some(true), Some(log)) => Ok(Participant { group, log }),
-        (Some(false), _) => Err(Setback::Failed(Failure::SeveralGroups)),
+        (Some(false), _) => Err(StopReason::Failed(Failure::SeveralGroups)),
         // This node has not heard of the group yet.
-        _ => Err(Setback::Elsewhere),
+        _ => Err(StopReason::Elsewhere),
     }
 }
 

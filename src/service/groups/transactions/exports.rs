@@ -5,12 +5,14 @@ use std::time::Duration;
 
 use nodesync_base::clock::Now;
 use nodesync_base::types::groups::{StagedId, ValuePart};
-use nodesync_base::types::{Failure, Key, KeyState, Level, Outcome, Record, Reserved, UnixTime};
+use nodesync_base::types::{
+    Failure, Key, KeyState, Level, Outcome, Record, Reserved, StopReason, UnixTime,
+};
 use nodesync_store::{CopyError, CopyStream, SlotCopy};
 
 use crate::groups::calls::Context;
 use crate::groups::chunk_loader::ChunkLoader;
-use crate::groups::message::{Body, Setback};
+use crate::groups::message::Body;
 use crate::groups::mover::SNAPSHOT_BYTES_PER_MICRO;
 use crate::groups::streams::{NoWindow, Streams, Window};
 use crate::speculation::Executed;
@@ -19,11 +21,11 @@ use crate::speculation::Executed;
 const PART_COPIES: usize = 4;
 
 /// Reserves the working memory for the parts of one value.
-pub(super) fn reserve_for_parts(cx: &Context<'_>) -> Result<Reserved, Setback> {
+pub(super) fn reserve_for_parts(cx: &Context<'_>) -> Result<Reserved, StopReason> {
     let memory = cx.node.store().working_memory();
     let bytes = (PART_COPIES * cx.settings.chunk_bytes).min(memory.max() / 2);
     let fits = bytes <= memory.small_bytes() || bytes <= memory.free_with_spare();
-    fits.then(|| memory.count(bytes)).ok_or(Setback::NoMemory)
+    fits.then(|| memory.count(bytes)).ok_or(StopReason::NoMemory)
 }
 
 /// A value on its way into parts.
@@ -45,11 +47,11 @@ impl ValueStream {
     }
 
     /// The next part, of about this length.
-    pub fn next_part(&mut self, len: usize) -> Result<ValuePart, Setback> {
+    pub fn next_part(&mut self, len: usize) -> Result<ValuePart, StopReason> {
         let (offset, total_weight) = (self.stream.offset(), self.total_weight);
         let bytes = self.stream.take(len).map_err(|error| match error {
-            CopyError::TooLong => Setback::Failed(Failure::TransactionTooLarge),
-            CopyError::Unreadable => Setback::Failed(Failure::Unreadable),
+            CopyError::TooLong => StopReason::Failed(Failure::TransactionTooLarge),
+            CopyError::Unreadable => StopReason::Failed(Failure::Unreadable),
         })?;
         let is_last = self.stream.has_ended();
         let sent = if is_last { self.len } else { self.stream.offset().min(self.len) };
@@ -78,7 +80,7 @@ impl Exports {
         if !self.0.is_open(id) {
             match Export::new(cx, report) {
                 Ok(export) => self.0.open(id, export, cx.deadline()),
-                Err(setback) => return Body::Setback(setback),
+                Err(reason) => return Body::Setback(reason),
             }
         }
         Body::Exporter(cx.settings.id)
@@ -86,9 +88,9 @@ impl Exports {
 
     /// The part of a value at this offset. `None` while a reader loads it.
     pub fn part(&mut self, cx: &mut Context<'_>, id: StagedId, offset: u64) -> Option<Body> {
-        self.0.renew(id..=id, patience_ends(cx, offset) + cx.settings.request_timeout);
+        self.0.renew(id..=id, part_deadline(cx, offset) + cx.settings.request_timeout);
         let read = self.0.read(id, offset, |export| export.next_window(cx));
-        read.map_or_else(|none| none.response(Body::Setback(Setback::Changed)), Some)
+        read.map_or_else(|none| none.response(Body::Setback(StopReason::Changed)), Some)
     }
 
     /// Drops a value.
@@ -104,9 +106,9 @@ impl Exports {
 }
 
 impl Export {
-    fn new(cx: &Context<'_>, mut report: Executed) -> Result<Export, Setback> {
+    fn new(cx: &Context<'_>, mut report: Executed) -> Result<Export, StopReason> {
         let Some((Outcome::Value(value) | Outcome::Object(value), _)) = report.results.pop() else {
-            return Err(Setback::Changed);
+            return Err(StopReason::Changed);
         };
         let reserved = reserve_for_parts(cx)?;
         let rest = Some((ValueStream::new(value.record().clone()), reserved));
@@ -121,7 +123,7 @@ impl Export {
         }
         // The commit would fail. The next attempt locks the keys, so that it sends nothing in vain.
         if !self.read_set.iter().all(|(key, state)| cx.node.store().is_unchanged(key, *state)) {
-            return Err(fail(Setback::Overtaken));
+            return Err(fail(StopReason::Overtaken));
         }
         let part = value.next_part(cx.settings.chunk_bytes).map_err(fail)?;
         self.rest.take_if(|_| part.is_last);
@@ -132,6 +134,6 @@ impl Export {
 
 /// The time until which the part at this offset may wait for its destination. The parts fill the
 /// log there, and only a snapshot with all earlier ones frees it.
-pub(super) fn patience_ends(cx: &Context<'_>, offset: u64) -> Now {
+pub(super) fn part_deadline(cx: &Context<'_>, offset: u64) -> Now {
     cx.deadline() + Duration::from_micros(offset / SNAPSHOT_BYTES_PER_MICRO)
 }

@@ -24,7 +24,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use nodesync_base::clock::Now;
 use nodesync_base::types::groups::TransactionId;
-use nodesync_base::types::{Failure, RequestId, Unserved};
+use nodesync_base::types::{Failure, RequestId, StopReason, Unserved};
 
 use self::attempt::{Attempt, Conclusion};
 use self::key_counts::KeyCounts;
@@ -32,8 +32,8 @@ use self::queue::{Batch, Queue};
 use self::recovery::Recovery;
 use self::steps::{Asker, Steps};
 use super::calls::{Context, Ended, TransactionCall};
-use super::message::Setback;
 use super::pauses::PauseWait;
+use crate::retry;
 use crate::speculation::{Speculation, Work, WorkEnd};
 
 /// The transactions of this node's clients, and the recovery of those that other nodes have left.
@@ -195,9 +195,9 @@ impl Coordinator {
                         &mut self.ended,
                     );
                 }
-                Some(Conclusion::Aborted(setback)) => {
+                Some(Conclusion::Aborted(reason)) => {
                     let batch = attempt.take_batch();
-                    self.try_again(cx, batch, setback);
+                    self.try_again(cx, batch, reason);
                 }
             }
             if self.attempts.get(&number).is_some_and(Attempt::is_over) {
@@ -207,12 +207,13 @@ impl Coordinator {
     }
 
     /// Queues a batch whose attempt is not done, or refuses its requests.
-    fn try_again(&mut self, cx: &mut Context<'_>, mut batch: Batch, setback: Setback) {
+    fn try_again(&mut self, cx: &mut Context<'_>, mut batch: Batch, reason: StopReason) {
         let now = cx.node.now();
-        let may_pass = matches!(setback, Setback::Failed(Failure::Unserved(Unserved::Unknown(_))));
-        match setback {
+        let may_pass =
+            matches!(reason, StopReason::Failed(Failure::Unserved(Unserved::Unknown(_))));
+        match reason {
             // One request may be the cause, and must not take the others along.
-            Setback::Failed(_) | Setback::Stuck | Setback::NoMemory if !batch.is_alone => {
+            StopReason::Failed(_) | StopReason::Stuck | StopReason::NoMemory if !batch.is_alone => {
                 // They share keys, and each conflict between them would repeat a transfer.
                 let is_serial = batch.has_long_value;
                 let mut batches = batch.split();
@@ -221,16 +222,19 @@ impl Coordinator {
                 }
                 return self.queue.push_split(batches, is_serial);
             }
-            Setback::Failed(Failure::SeveralGroups) if batch.is_job_of_one_old_group(cx.hints) => {
+            StopReason::Failed(Failure::SeveralGroups)
+                if batch.is_job_of_one_old_group(cx.hints) =>
+            {
                 return batch.hand_back(&mut self.ended);
             }
-            Setback::Failed(failure) if !may_pass => {
+            StopReason::Failed(failure) if !may_pass => {
                 return batch.fail(cx, failure, &mut self.ended);
             }
-            _ => batch.note(now, setback),
+            _ => batch.note(now, reason),
         }
         for overdue in batch.take_overdue(now) {
-            overdue.fail(cx, setback.when_overdue(), &mut self.ended);
+            let error = retry::policy(reason).final_error;
+            overdue.fail(cx, Failure::Unserved(error.into()), &mut self.ended);
         }
         self.queue.push_front(batch);
     }

@@ -5,14 +5,14 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use nodesync_base::types::groups::{Action, GroupStep, TransactionId, TransactionStep};
-use nodesync_base::types::{Failure, Key, KeyState, Outcome, UnixTime};
+use nodesync_base::types::{Failure, Key, KeyState, Outcome, StopReason, UnixTime};
 use nodesync_commands::{
     COMMAND_WORK_MAX, Command, Dump, Estimate, Event, GroupStepExt, Put, Scope, Ttl,
 };
 use nodesync_store::{AppliedSizes, Store};
 
 use crate::forwarded::with_bytes;
-use crate::groups::message::{Execute, Setback};
+use crate::groups::message::Execute;
 use crate::speculation::{BranchStage, Executed, StageError};
 
 /// The transactions that must end before a branch can run.
@@ -22,20 +22,20 @@ use crate::speculation::{BranchStage, Executed, StageError};
 pub(in crate::groups) fn ahead_of(
     store: &Store,
     Execute { holder, commands, .. }: &Execute,
-) -> Result<Vec<TransactionId>, Setback> {
+) -> Result<Vec<TransactionId>, StopReason> {
     let mut keys = Vec::new();
     Command::decode_all(commands)
         .flatten()
         .for_each(|it| it.for_each_key(&mut |key| keys.push(key)));
     if !keys.iter().all(|key| store.serves_key(key)) {
-        return Err(Setback::Elsewhere);
+        return Err(StopReason::Elsewhere);
     }
     let (locks, mut ahead) = (store.hold_locks(), Vec::new());
     for key in keys {
         let others = locks.ahead_of(*holder, key);
         // It may hold locks that these transactions wait for, so it must not wait out of order.
         if !others.is_empty() && locks.is_open(*holder) && !locks.queue(key).contains(holder) {
-            return Err(Setback::Overtaken);
+            return Err(StopReason::Overtaken);
         }
         ahead.extend(others);
     }
@@ -49,16 +49,16 @@ pub(in crate::groups) fn execute(
     store: &Arc<Store>,
     clock: UnixTime,
     Execute { commands, time, copies, .. }: &Execute,
-) -> Result<Executed, Setback> {
+) -> Result<Executed, StopReason> {
     if Estimate::best_case(AppliedSizes(Some(store))).all(commands).work > COMMAND_WORK_MAX {
-        return Err(Setback::Failed(Failure::TooMuchWork));
+        return Err(StopReason::Failed(Failure::TooMuchWork));
     }
     let time = time.unwrap_or(clock.max(store.time()));
     let mut stage = BranchStage::at(store, time);
     let results = with_bytes(commands).map(|(command, encoded)| stage.execute(command, encoded));
     let results = results.collect::<Result<_, _>>().map_err(|error| match error {
-        StageError::Changed => Setback::Changed,
-        StageError::Failed(failure) => Setback::Failed(failure),
+        StageError::Changed => StopReason::Changed,
+        StageError::Failed(failure) => StopReason::Failed(failure),
     })?;
     let (read_set, copies) = (stage.read_set().to_vec(), copy(store, &copies.0, copies.1));
     Ok(Executed { time, results, read_set, copies })
@@ -83,7 +83,7 @@ pub(in crate::groups) fn stall_for(store: &Arc<Store>, command: &Command<'_>) ->
     let commands = Vec::from_iter(on_keys.map(|(_, bytes)| bytes)).concat().into();
     let writes = Execute { holder: id, commands, time: Some(time), copies: Default::default() };
     // A plan of loads would also stall the writes that only come near the damage.
-    if !matches!(execute(store, time, &writes), Err(Setback::Failed(Failure::Unreadable))) {
+    if !matches!(execute(store, time, &writes), Err(StopReason::Failed(Failure::Unreadable))) {
         return None;
     }
     let known = store.lost_keys(id);
@@ -116,7 +116,7 @@ pub(in crate::groups) fn validate(
     store: &Store,
     holder: TransactionId,
     read_set: &[(Key, KeyState)],
-) -> Result<(), Setback> {
+) -> Result<(), StopReason> {
     // The locks first: a key that is unlocked later has got its new version before.
     let locks = store.hold_locks();
     let is_free = read_set.iter().all(|(key, _)| locks.ahead_of(holder, key).is_empty());
@@ -124,5 +124,5 @@ pub(in crate::groups) fn validate(
     let holds = |(key, state): &(Key, KeyState)| {
         store.is_unchanged(key, *state) && !store.has_returned(key, *state)
     };
-    (is_free && read_set.iter().all(holds)).then_some(()).ok_or(Setback::Changed)
+    (is_free && read_set.iter().all(holds)).then_some(()).ok_or(StopReason::Changed)
 }

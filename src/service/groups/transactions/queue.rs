@@ -9,24 +9,22 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use nodesync_base::clock::Now;
-use nodesync_base::types::{Database, Failure, Key, Outcome, Unserved};
+use nodesync_base::types::{Database, Failure, Key, Outcome, StopReason, Unserved};
 use nodesync_commands::Command;
 use nodesync_protocol::JobEnd;
 use nodesync_store::slot::slot_number;
 
 use super::key_counts::KeyCounts;
-use crate::groups::calls::{Context, retry_pause};
+use crate::groups::calls::Context;
 use crate::groups::hints::Hints;
-use crate::groups::message::Setback;
 use crate::groups::node::{TransactionEnd, TransactionReport};
+use crate::retry;
 use crate::speculation::{Work, WorkEnd};
 
 /// After this many conflicts a batch locks its keys before it runs.
 const CONFLICTS_BEFORE_LOCKS: u32 = 2;
 /// The longest wait for another attempt of this node, which may wait for a group that is down.
 const WAIT_MAX: Duration = Duration::from_millis(250);
-/// The further pause for each attempt so far, after one that has found no working memory.
-const MEMORY_PAUSE: Duration = Duration::from_millis(100);
 /// A batch takes no further request beyond this number, …
 const REQUESTS_MAX: usize = 256;
 /// … or beyond this many bytes.
@@ -131,22 +129,18 @@ impl Batch {
     }
 
     /// Notes why an attempt is not done.
-    pub fn note(&mut self, now: Now, setback: Setback) {
-        self.conflicts = match setback {
-            Setback::Changed => self.conflicts + 1,
-            Setback::Overtaken => CONFLICTS_BEFORE_LOCKS.max(self.conflicts + 1),
+    pub fn note(&mut self, now: Now, reason: StopReason) {
+        self.conflicts = match reason {
+            StopReason::Changed => self.conflicts + 1,
+            StopReason::Overtaken => CONFLICTS_BEFORE_LOCKS.max(self.conflicts + 1),
             // Locks would not help, and would hold up the commands on its other keys.
-            Setback::Elsewhere | Setback::Stuck | Setback::Failed(_) | Setback::NoMemory => 1,
+            _ => 1,
         };
-        self.is_alone &= !matches!(setback, Setback::Changed | Setback::Overtaken);
+        self.is_alone &= !matches!(reason, StopReason::Changed | StopReason::Overtaken);
         // With company it would be split again, forget its conflicts, and so never lock.
         self.is_alone |= self.has_long_value;
         self.attempts += 1;
-        self.due_at = now + retry_pause(1 + self.attempts.saturating_sub(CONFLICTS_BEFORE_LOCKS));
-        // Such an attempt may have fetched and computed much in vain.
-        if setback == Setback::NoMemory {
-            self.due_at += MEMORY_PAUSE * self.attempts;
-        }
+        self.due_at = now + retry::policy(reason).pause(self.attempts);
     }
 
     /// One batch for the first command or script of each request.
@@ -294,8 +288,8 @@ impl Queue {
         let (mut ready, mut by_key) = (Vec::<Batch>::new(), BTreeMap::<Key, usize>::new());
         for batch in mem::take(&mut self.waiting) {
             let is_busy = batch.keys.iter().any(|key| self.busy.contains(key));
-            let is_patient = now < batch.due_at + WAIT_MAX;
-            if now < batch.due_at || !batch.is_alone && is_busy && is_patient {
+            let may_wait = now < batch.due_at + WAIT_MAX;
+            if now < batch.due_at || !batch.is_alone && is_busy && may_wait {
                 self.waiting.push_back(batch);
                 continue;
             }
@@ -306,7 +300,7 @@ impl Queue {
             let rivals: BTreeSet<usize> =
                 batch.keys.iter().filter_map(|key| by_key.get(key)).copied().collect();
             let company = rivals.first().copied().filter(|it| ready[*it].takes(&batch));
-            if is_patient && rivals.len() > usize::from(company.is_some()) {
+            if may_wait && rivals.len() > usize::from(company.is_some()) {
                 self.waiting.push_back(batch);
                 continue;
             }

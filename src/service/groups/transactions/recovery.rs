@@ -18,7 +18,7 @@ const SILENCE: Duration = Duration::from_millis(400);
 /// The time between two looks at the store, while it has locks or decisions.
 const INTERVAL: Duration = Duration::from_millis(100);
 /// The longest wait for a group. Then the leader asks again, perhaps of a restored one.
-const PATIENCE: Duration = Duration::from_secs(2);
+const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The transactions that this node has seen in its store.
 #[derive(Default)]
@@ -131,7 +131,7 @@ impl Recovery {
         // The signs of life come through the log, so they are as far apart as its commits.
         let is_silent = cx.node.now().since(self.seen[&id].1) >= cx.timeout(SILENCE);
         if is_silent && !self.inquiries.contains_key(&id) {
-            let deadline = cx.after(PATIENCE);
+            let deadline = cx.after(CALL_TIMEOUT);
             asked
                 .iter()
                 .for_each(|it| steps.add_for_recovery(it.group, id, action.clone(), deadline));
@@ -182,7 +182,7 @@ impl Recovery {
             (Question::Unfinished, _) if inquiry.have_all_answered => Action::Forget,
             _ => return,
         };
-        steps.add_for_recovery(cx.hints.own(), id, action, cx.after(PATIENCE));
+        steps.add_for_recovery(cx.hints.own(), id, action, cx.after(CALL_TIMEOUT));
         self.inquiries.insert(id, Inquiry::new(Question::Own, 1));
     }
 

@@ -13,13 +13,13 @@ use std::time::Duration;
 
 use nodesync_base::clock::Now;
 use nodesync_base::types::groups::{Action, Participant, ValuePart};
-use nodesync_base::types::{Failure, GroupId, Outcome, Reserved};
+use nodesync_base::types::{Failure, GroupId, Outcome, Reserved, StopReason};
 use nodesync_commands::record_bytes;
 
-use super::{Attempt, PATIENCE, Phase, Progress, participant};
+use super::{Attempt, CALL_TIMEOUT, Phase, Progress, participant};
 use crate::groups::calls::{Context, OWN, Purpose, TransactionCall};
-use crate::groups::message::{Addressed, Body, Call, Execute, Setback};
-use crate::groups::transactions::exports::{ValueStream, patience_ends, reserve_for_parts};
+use crate::groups::message::{Addressed, Body, Call, Execute};
+use crate::groups::transactions::exports::{ValueStream, part_deadline, reserve_for_parts};
 use crate::groups::transactions::steps::{Asker, Steps};
 use crate::speculation::{LongValue, ValueSource, Work};
 
@@ -72,7 +72,7 @@ impl Attempt {
         self.batch.has_long_value = true;
         // If the value of a later command did not fit, all earlier ones would have come in vain.
         if !self.batch.is_alone && !is_one_command(&self.speculation().works) {
-            return Err(Setback::Stuck);
+            return Err(StopReason::Stuck);
         }
         let _reserved = reserve_for_parts(cx)?;
         let reader = match &value.source {
@@ -100,7 +100,7 @@ impl Attempt {
         cx: &mut Context<'_>,
         steps: &mut Steps,
         mut transfer: Box<Transfer>,
-        result: Result<Option<Outcome>, Setback>,
+        result: Result<Option<Outcome>, StopReason>,
     ) -> Progress {
         let is_complete = self.advance_transfer(cx, steps, &mut transfer, result);
         if is_complete == Ok(false) {
@@ -121,10 +121,10 @@ impl Attempt {
         cx: &mut Context<'_>,
         steps: &mut Steps,
         transfer: &mut Transfer,
-        result: Result<Option<Outcome>, Setback>,
-    ) -> Result<bool, Setback> {
+        result: Result<Option<Outcome>, StopReason>,
+    ) -> Result<bool, StopReason> {
         match result {
-            Err(setback) => return self.pause(cx.node.now(), transfer, setback).map(|()| false),
+            Err(reason) => return self.pause(cx.node.now(), transfer, reason).map(|()| false),
             Ok(Some(Outcome::Integer(room))) => transfer.room = room.cast_unsigned(),
             Ok(_) => {}
         }
@@ -142,7 +142,7 @@ impl Attempt {
         let LongValue { to, ref key, allows_oom, .. } = transfer.value;
         part.weight += record_bytes(key);
         part.total_weight += record_bytes(key);
-        let until = patience_ends(cx, part.offset);
+        let until = part_deadline(cx, part.offset);
         // The first part is judged as the command. The others give way while memory is full.
         let allows_oom = allows_oom && part.offset == 0;
         // As the decider, the destination drops the parts of a dead coordinator without any help.
@@ -160,18 +160,18 @@ impl Attempt {
         cx: &mut Context<'_>,
         transfer: &mut Transfer,
         offset: u64,
-    ) -> Result<Option<ValuePart>, Setback> {
+    ) -> Result<Option<ValuePart>, StopReason> {
         match (transfer.response.take(), &transfer.value.source) {
             (Some(Body::Part(part)), _) => return Ok(Some(part)),
             (Some(Body::Exporter(node)), &ValueSource::Stored { group, .. }) => {
                 let is_own = group == cx.hints.own();
                 let address = if is_own { Some(OWN) } else { cx.hints.address_of(group, node) };
-                let address = address.ok_or(Setback::Elsewhere)?.to_owned();
+                let address = address.ok_or(StopReason::Elsewhere)?.to_owned();
                 transfer.reader = Some(PartReader::Member(participant(cx, group)?, address));
             }
             _ => {}
         }
-        match transfer.reader.as_mut().ok_or(Setback::Changed)? {
+        match transfer.reader.as_mut().ok_or(StopReason::Changed)? {
             PartReader::Local(stream) => stream.next_part(cx.settings.chunk_bytes).map(Some),
             PartReader::Member(source, address) => {
                 let call = Call::ReadPart { id: transfer.value.id, offset };
@@ -183,21 +183,21 @@ impl Attempt {
         }
     }
 
-    /// Lets a part wait for which the destination had no memory, or returns the setback.
+    /// Lets a part wait for which the destination had no memory, or returns the reason.
     fn pause(
         &mut self,
         now: Now,
         transfer: &mut Transfer,
-        setback: Setback,
-    ) -> Result<(), Setback> {
+        reason: StopReason,
+    ) -> Result<(), StopReason> {
         let waited = now.since(transfer.progress_at);
-        match (&mut transfer.unconfirmed, setback) {
-            (Some(sent), Setback::Failed(Failure::Unserved(why)))
+        match (&mut transfer.unconfirmed, reason) {
+            (Some(sent), StopReason::Failed(Failure::Unserved(why)))
                 if why.is_oom() && sent.part.offset > 0 =>
             {
                 let pause = if sent.allows_oom { HARD_LIMIT_PAUSE + waited } else { waited / 8 };
-                if now + pause + PATIENCE >= sent.until {
-                    return Err(setback);
+                if now + pause + CALL_TIMEOUT >= sent.until {
+                    return Err(reason);
                 }
                 // Half of the time is over, so other writes have taken the room, and not the log.
                 if now + waited >= sent.until {
@@ -210,11 +210,11 @@ impl Attempt {
                 Ok(())
             }
             // The exporting member is gone. Its group may be well, so the request gets its time.
-            (None, Setback::Failed(Failure::Unserved(_))) if transfer.reader.is_some() => {
+            (None, StopReason::Failed(Failure::Unserved(_))) if transfer.reader.is_some() => {
                 self.extend_deadlines(waited);
-                Err(Setback::Elsewhere)
+                Err(StopReason::Elsewhere)
             }
-            _ => Err(setback),
+            _ => Err(reason),
         }
     }
 
