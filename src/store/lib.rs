@@ -216,7 +216,8 @@ pub use loading::preload::Loads;
 pub use loading::promises::{Promise, Promises};
 pub use metadata::{MetadataSnapshot, SharedMetadata, completes_metadata, downgrade_metadata};
 pub use optimistic::{
-    Abort, ColdMiss, OptimisticTransaction, PrefetchedValues, ReadWriteSet, Savepoint, StagedWrites,
+    Abort, ColdMiss, OptimisticTransaction, PrefetchedValues, ReadWriteSet, Savepoint,
+    ShownExpiries, StagedWrites,
 };
 pub use proposals::requests::{Admission, AppliedRequests};
 pub use read::captured::CapturedCommand;

@@ -33,6 +33,9 @@ pub trait Target {
     /// Performs a command on keys.
     fn execute(&mut self, command: Command<'_>) -> Result<Outcome, Stopped>;
 
+    /// Notes that the script is about to see the expiries in this outcome as points in time.
+    fn show_expiries(&mut self, outcome: &Outcome) -> Result<(), Stopped>;
+
     /// Answers a question. `None` if a script may not ask it.
     fn answer(&mut self, question: &Question) -> Result<Option<Reply>, Stopped>;
 }
@@ -247,6 +250,12 @@ impl ScriptConn {
                     Ok(parsed) if let Err(reply) = check_level(&parsed.command, conn) => Err(reply),
                     Ok(parsed) => {
                         let outcome = target.execute(parsed.command)?;
+                        // TTL and EXPIRETIME are one command to the store: only the name differs.
+                        if matches!(outcome, Outcome::Lifetime(_) | Outcome::All(_))
+                            && spec.name.ends_with("expiretime")
+                        {
+                            target.show_expiries(&outcome)?;
+                        }
                         return Ok(conn.server_info.limits.reply(parsed.shape, outcome));
                     }
                     Err(reply) => Err(reply),

@@ -739,6 +739,14 @@ impl Target for Workspace {
         self.run(command).map_err(|interrupted| self.stop(interrupted))
     }
 
+    fn show_expiries(&mut self, outcome: &Outcome) -> Result<(), Stopped> {
+        if let Some(branches) = self.branches() {
+            branches.show_expiries(outcome);
+            return Ok(());
+        }
+        self.transaction.show_expiries(outcome).map_err(|abort| self.stop(self.aborted(abort)))
+    }
+
     fn answer(&mut self, question: &Question) -> Result<Option<Reply>, Stopped> {
         match question {
             Question::Time if let Some(speculating) = &mut self.speculating => {

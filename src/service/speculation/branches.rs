@@ -24,7 +24,7 @@ use nodesync_base::values::cold;
 use nodesync_commands::{COMMAND_WORK_MAX, Command, Estimate, MSetEx, Query, Set, When};
 use nodesync_protocol::Reply;
 use nodesync_store::slot::slot_number;
-use nodesync_store::{AppliedSizes, OptimisticTransaction, Scratch, Store};
+use nodesync_store::{AppliedSizes, OptimisticTransaction, Scratch, ShownExpiries, Store};
 
 use self::long_values::Staging;
 pub use self::long_values::{LongValue, LongWrite, ValueOrigin, ValueSource};
@@ -126,6 +126,7 @@ pub(super) struct Run {
     /// The encoded messages that the coordinator sends, each with the number of calls before it.
     messages: Vec<(usize, Vec<u8>)>,
     allows_oom: bool,
+    shown_expiries: ShownExpiries,
 }
 
 /// The calls of a run that the coordinator has executed itself.
@@ -140,9 +141,17 @@ struct LocalRun {
 
 impl Run {
     fn new(clock: UnixTime) -> Run {
-        let (called, keys, has_guessed, keyless, messages, allows_oom) = Default::default();
-        let (scratch, local) = (Scratch::new(clock), Some(LocalRun::default()));
-        Run { called, keys, scratch, has_guessed, local, keyless, messages, allows_oom }
+        Run {
+            called: Vec::new(),
+            keys: BTreeMap::new(),
+            scratch: Scratch::new(clock),
+            has_guessed: false,
+            local: Some(LocalRun::default()),
+            keyless: Vec::new(),
+            messages: Vec::new(),
+            allows_oom: false,
+            shown_expiries: ShownExpiries::default(),
+        }
     }
 }
 
@@ -389,6 +398,11 @@ impl Branches {
         keys
     }
 
+    /// Notes that a script is about to see the expiries in this outcome as points in time.
+    pub fn show_expiries(&mut self, outcome: &Outcome) {
+        self.run.shown_expiries.add(outcome);
+    }
+
     /// The time at which a group has executed the earlier calls.
     pub fn time_of(&self, group: GroupId) -> Option<UnixTime> {
         self.times.get(&group).copied()
@@ -491,7 +505,10 @@ impl Branches {
                 Some((_, Effect::Rewritten(command))) => command,
                 Some((_, Effect::None)) | None => continue,
             };
-            effects.entry(*group).or_default().extend_from_slice(effect);
+            // A group that has got only blind writes has no time, and those have no TTL.
+            let time = self.time_of(*group).unwrap_or_default();
+            let effect = self.run.shown_expiries.pin(effect, time);
+            effects.entry(*group).or_default().extend_from_slice(&effect);
         }
         if !self.run.keyless.is_empty() {
             effects.entry(home).or_default().append(&mut self.run.keyless);

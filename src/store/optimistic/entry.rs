@@ -39,7 +39,7 @@ pub(super) struct EntryDraft {
     /// The number of outcomes that these bytes will have.
     outcomes: usize,
     /// The start of the open segment.
-    sealed: Savepoint,
+    pub sealed: Savepoint,
     /// True if a result depends on the open segment.
     is_awaited: bool,
     /// The ends of the other nodes' jobs in the open segment.
@@ -160,6 +160,7 @@ impl OptimisticTransaction {
         let read_set = &self.read_set[start.read_set..end.read_set];
         let watched = read_set.iter().map(|(key, state)| (&key[..], *state)).collect();
         let commands = &self.commands[start.commands..end.commands];
+        let commands = &*self.shown_expiries.pin(commands, self.accounting.time());
         let len = commands.len() + read_set.len() * STATE_BYTES;
         entry.bytes.reserve(len.min(SHORT_EFFECTS_BYTES));
         Command::Scripted(Scripted::Effects { watched, commands, libraries })

@@ -26,16 +26,19 @@
 //! - A change of a stream is logged with the transaction's time, so that it makes the same ids.
 //! - The entry holds only as long as the fields that the transaction has seen
 //!   (`fields.rs`).
+//! - A TTL whose end a script has read is logged as that point in time (`shown_expiries.rs`).
 //! - An inherited expiry is neither shown nor compared before the log has confirmed it.
 
 mod entry;
 mod fields;
 mod loading;
 mod prediction;
+mod shown_expiries;
 mod staged;
 
 pub use entry::ReadWriteSet;
 pub use loading::{ColdMiss, PrefetchedValues};
+pub use shown_expiries::ShownExpiries;
 pub use staged::StagedWrites;
 
 use std::collections::{BTreeSet, HashSet};
@@ -124,6 +127,7 @@ pub struct OptimisticTransaction {
     own_expiries: BTreeSet<UnixTime>,
     /// … and those that it has inherited. They go by value, because RENAME and COPY pass them on.
     inherited_expiries: BTreeSet<UnixTime>,
+    shown_expiries: ShownExpiries,
     /// A staged record with a lower version is none of its writes.
     first_version: Version,
     /// True if it has read the names of the store.
@@ -186,6 +190,7 @@ impl OptimisticTransaction {
             inherited: Vec::new(),
             own_expiries: BTreeSet::new(),
             inherited_expiries: BTreeSet::new(),
+            shown_expiries: ShownExpiries::default(),
             first_version: Version::default(),
             has_listed: false,
             writes: 0,

@@ -301,6 +301,32 @@ fn a_later_round_sees_the_expiry_that_the_log_has_computed() {
 }
 
 #[test]
+fn the_log_stores_the_expiry_that_a_script_has_seen() {
+    const OF_KEY: &str = "!PEXPIRETIME a";
+    const OF_FIELD: &str = "!HPEXPIRETIME a FIELDS 1 f";
+    const BOTH: &str =
+        "EVAL redis.call('PSETEX','a',9000,1)return(redis.call('PEXPIRETIME','a')) 0";
+    // The leader's clock is 500 ms ahead of the node's.
+    let cases: [(&[&str], _, _, _); 6] = [
+        (&[BOTH], "1009000", OF_KEY, "1009000"),
+        (&["!SET b 1 EX 9", "!RENAME b a", OF_KEY], "OK OK 1009000", OF_KEY, "1009000"),
+        (&["!HSETEX a EX 9 FIELDS 1 f v", OF_FIELD], "1 1009000", OF_FIELD, "1009000"),
+        // The plain command seals the TTL, so the script waits for the log.
+        (&["!SET a 1 EX 9", "SET b 1", OF_KEY], "OK OK 1009500", OF_KEY, "1009500"),
+        // A TTL whose end no script has seen still counts from the time of its entry.
+        (&["!SET a 1 EX 9", "!PTTL a"], "OK 9000", OF_KEY, "1009500"),
+        (&["!SET a 1 EX 9", "!SET b 1 EX 8", "!EXPIRETIME b"], "OK OK 1008", OF_KEY, "1009500"),
+    ];
+    for (requests, replies, read, stored) in cases {
+        let mut bench = bench();
+        bench.send(&requests.join("; "));
+        assert_eq!(bench.finish().1, replies, "{requests:?}");
+        bench.send(read);
+        assert_eq!(bench.finish().1, stored, "{requests:?}");
+    }
+}
+
+#[test]
 fn an_expiry_from_the_store_is_inherited_without_a_wait() {
     let mut bench = bench();
     bench.write("SET a 1 PX 9000");

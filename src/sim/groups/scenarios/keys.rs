@@ -92,6 +92,18 @@ impl Federation {
                 self.demand(HOLDS, &format!("{key} has 100 s, and not {ttl}"), is_right);
             }
         }
+        self.read_own_expiries();
+    }
+
+    /// A script sets a TTL and reads its end, within one group and across two.
+    fn read_own_expiries(&mut self) {
+        const SCRIPT: &str = "redis.call('SET',KEYS[2],1)redis.call('SETEX',KEYS[1],100,1)\
+            return(redis.call('PEXPIRETIME',KEYS[1]))";
+        for (key, other) in [("k{a}", "now{a}"), ("k{a}", "now{b}"), ("k{b}", "now{a}")] {
+            let pending = self.send_lines(follower(A), &format!("EVAL {SCRIPT} 2 {key} {other}"));
+            let seen = self.reply(&pending);
+            self.expect(A, &format!("PEXPIRETIME {key}"), &seen);
+        }
     }
 
     /// Gives the nodes of B a bound on their memory; 0 for none.
