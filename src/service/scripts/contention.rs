@@ -1,14 +1,11 @@
-//! The keys that others change too often for a script to get through by itself. A follower
-//! delegates the scripts that need one. Otherwise the node [claims](nodesync_raft::replica::claims)
-//! them before each round. A job that loses all the same gets a long claim of its own.
+//! The keys that others change too often for a script to get through by itself. `placement.rs`
+//! decides what becomes of a script that needs one.
 
 use std::rc::Rc;
 use std::time::Duration;
 
 use nodesync_base::clock::Now;
 use nodesync_base::types::{Key, KeyState};
-use nodesync_commands::{Command, Scripted};
-use nodesync_protocol::ReadConsistency;
 use nodesync_store::Store;
 
 /// After this many conflicts of a job its changed keys are claimed; after more, all its keys.
@@ -23,12 +20,6 @@ const WIDESPREAD_KEYS: usize = 8;
 
 /// The time of a longer list is not prolonged, or the list could grow for ever.
 const KEYS_MAX: usize = 128;
-
-/// A job gets a long claim after this many conflicts, …
-const CONFLICTS_BEFORE_LONG_CLAIM: u32 = 4;
-
-/// … or once its lost runs have taken this long: it would hardly fit into a plain claim.
-const LOST_BEFORE_LONG_CLAIM: Duration = Duration::from_millis(20);
 
 /// The keys that need a claim.
 #[derive(Debug, Default)]
@@ -114,73 +105,4 @@ impl Contention {
         keys.dedup();
         self.keys = keys.into();
     }
-}
-
-/// The runs of one job that have not counted.
-#[derive(Debug, Default)]
-pub(super) struct Losses {
-    pub conflicts: u32,
-    /// Their time in the interpreter.
-    pub time: Duration,
-    /// The number of long claims that the job has asked for.
-    pub long_claims: u32,
-}
-
-impl Losses {
-    /// True if a job with this read consistency needs a long claim.
-    pub fn need_long_claim(&self, consistency: ReadConsistency) -> bool {
-        // A local job runs again at once, so it has many conflicts within one entry of the log.
-        let are_many =
-            consistency != ReadConsistency::Local && self.conflicts >= CONFLICTS_BEFORE_LONG_CLAIM;
-        are_many || self.time >= LOST_BEFORE_LONG_CLAIM
-    }
-
-    /// The keys of the next long claim, after a conflict with these states. No keys claim
-    /// everything.
-    pub fn next_long_claim(&mut self, store: &Store, read_set: &[(Key, KeyState)]) -> Vec<Key> {
-        self.long_claims += 1;
-        // Only a claim of everything stops the log's time.
-        let has_expired = |(key, state): &(Key, KeyState)| {
-            matches!(state, KeyState::Until(_)) && !store.is_unchanged(key, *state)
-        };
-        if self.long_claims > 1 || read_set.iter().any(has_expired) {
-            return Vec::new();
-        }
-        read_set.iter().map(|(key, _)| key.clone()).collect()
-    }
-}
-
-/// The claim that a node has.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum ClaimKind {
-    Plain,
-    /// For the job at the front of the queue alone.
-    Long,
-    /// A long claim without a job. The leader may still hold it.
-    Abandoned,
-}
-
-impl ClaimKind {
-    /// The encoded command that ends such a claim.
-    pub fn end(self) -> Vec<u8> {
-        match self {
-            ClaimKind::Plain => claim(&[]),
-            ClaimKind::Long | ClaimKind::Abandoned => long_claim(&[], Duration::ZERO),
-        }
-    }
-}
-
-/// The encoded claim of these keys.
-pub(super) fn claim(keys: &[Key]) -> Vec<u8> {
-    let (keys, mut encoded) = (keys.iter().map(|key| &key[..]).collect(), Vec::new());
-    Command::Scripted(Scripted::Claim { keys }).encode(&mut encoded);
-    encoded
-}
-
-/// The encoded long claim of these keys.
-pub(super) fn long_claim(keys: &[Key], time: Duration) -> Vec<u8> {
-    let (keys, mut encoded) = (keys.iter().map(|key| &key[..]).collect(), Vec::new());
-    let millis = time.as_millis().try_into().unwrap_or(u32::MAX);
-    Command::Scripted(Scripted::LongClaim { keys, millis }).encode(&mut encoded);
-    encoded
 }

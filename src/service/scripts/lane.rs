@@ -21,8 +21,8 @@ use nodesync_base::types::{Failure, Key, Outcome, Predecessor, Unserved};
 use nodesync_protocol::{Job, JobAfter, JobEnd, ReadConsistency, Reply, Step};
 use nodesync_store::{ColdMiss, PrefetchedValues, ReaderJob, Store};
 
-use super::contention::Losses;
 use super::linger::OpenJobs;
+use super::placement::Losses;
 use crate::completion::Ticket;
 use crate::write_loads::RepairWait;
 
@@ -105,10 +105,6 @@ pub(super) struct Attempts {
     pub is_slow: bool,
     /// The number of times that it has waited for the round of others, or has failed with it.
     pub delays: u32,
-    /// True if the leader has not run it, until it has run to its end at this node.
-    pub was_declined: bool,
-    /// The number of times that delegating it was in vain.
-    pub failed_delegations: u32,
     pub losses: Losses,
     /// The number of its runs that have ended at a cold value, …
     pub misses: u32,

@@ -12,9 +12,10 @@ use nodesync_protocol::{JobEnd, ReadConsistency, Step};
 use nodesync_store::{ReadWriteSet, StagedWrites, Store};
 
 use super::Scripts;
-use super::contention::{ClaimKind, claim};
+use super::claim::Claim;
 use super::host::{Blocker, Busy, Interrupted, ScriptNode};
 use super::lane::{LaneId, LaneWait};
+use super::placement::{Occasion, Placement};
 use super::requests::{
     LaunchedUnit, Purpose, ReadOnlyRound, ScriptShell, Tentative, UnderWay, lanes_of,
 };
@@ -84,7 +85,9 @@ impl<L> Scripts<L> {
         self.latest_size = round.size();
         self.spare_conn = round.take_conn();
 
-        let (begun, now, first) = (now, node.now(), self.requests.all.len());
+        let begun = now;
+        let now = node.now();
+        let first = self.requests.all.len();
         if self.lanes.front().is_none() {
             self.requests.begin_delay(now, now.since(begun));
             // A follower's rounds on contended keys wait for the leader or for a claim already. The
@@ -93,14 +96,16 @@ impl<L> Scripts<L> {
                 self.linger.begin(now, now.since(begun), self.lanes.open_jobs);
             }
         }
-        let (is_large, is_full) = (round.is_large(), round.is_out_of_time(now));
+        let is_large = round.is_large();
+        let is_full = round.is_out_of_time(now);
         let reserved = round.take_reserved();
         if !triage.ran.is_empty() {
             self.conclude(node, shell, round, &mut triage);
         }
         if let Some(request) = self.requests.all.get_mut(first) {
             request.is_exclusive |= is_large;
-            (request.is_full, request._reserved) = (is_full, reserved);
+            request.is_full = is_full;
+            request._reserved = reserved;
         }
         match self.requests.all.last_mut() {
             Some(latest) => latest.behind.append(&mut triage.unsettled),
@@ -114,9 +119,7 @@ impl<L> Scripts<L> {
             self.requests.ask(now, shell, Request::Read, Purpose::Wait).waiting = triage.stale;
         }
         if !triage.claiming.is_empty() {
-            let request = Request::Write(claim(&contended).into());
-            let request = self.requests.ask(now, shell, request, Purpose::Claim);
-            (request.waiting, request.keys) = (triage.claiming, contended);
+            self.requests.claim(now, shell, Claim::shared(contended), triage.claiming);
         }
     }
 
@@ -158,12 +161,15 @@ impl<L> Scripts<L> {
 
     /// Gives the lanes at the front of the queue their turns, for as long as the round takes them.
     fn fill(&mut self, node: &Rc<dyn ScriptNode>, round: &mut Round, triage: &mut Triage) {
-        let (mut is_first, is_drained) = (true, self.requests.all.is_empty());
+        let mut is_first = true;
+        let is_drained = self.requests.all.is_empty();
         // The entry may get the time of the claim, which is too early for a later job.
-        let has_long_claim = self.claim == Some(ClaimKind::Long);
-        let (mut now, has_cold) = (node.now(), node.store().has_cold());
+        let has_long_claim = self.claim.as_ref().is_some_and(Claim::is_long);
+        let mut now = node.now();
+        let has_cold = node.store().has_cold();
         while let Some(lane) = self.lanes.front() {
-            let (job, is_single) = (lane.next().0, lane.is_single() || has_long_claim);
+            let job = lane.next().0;
+            let is_single = lane.is_single() || has_long_claim;
             // The log drops a later copy of a forwarded job only if another entry has done it.
             let is_copy = job.forwarded.flatten().is_some_and(|id| triage.forwarded.contains(&id));
             let has_had_turn = lane.in_flight() == Some(self.requests.next_ticket);
@@ -186,7 +192,9 @@ impl<L> Scripts<L> {
             {
                 continue;
             }
-            if self.contention.is_on(now) && self.prefers_leader(now, &**node, id) {
+            if self.contention.is_on(now)
+                && self.placement(now, &**node, id, self.turn_of(id)) == Placement::Leader
+            {
                 self.await_delegation(id, triage);
                 continue;
             }
@@ -209,7 +217,10 @@ impl<L> Scripts<L> {
                 Err(Interrupted::Conflict) => {
                     self.lose_round(now, &node.store(), id, round, triage)
                 }
-                Err(Interrupted::Busy(Blocker::Claim)) if self.may_delegate(now, &**node, id) => {
+                Err(Interrupted::Busy(Blocker::Claim))
+                    if self.placement(now, &**node, id, Occasion::ContendedKey)
+                        == Placement::Leader =>
+                {
                     self.await_delegation(id, triage);
                 }
                 Err(Interrupted::Cold(at, miss)) => self.take_miss(&**node, id, at, *miss),
@@ -280,8 +291,9 @@ impl<L> Scripts<L> {
             let begun = mem::replace(&mut turn.now, node.now());
             result?;
             let lane = &mut self.lanes[turn.lane];
-            lane.attempts.was_declined = false;
-            (lane.attempts.misses, lane.attempts.missed_at) = (0, 0);
+            lane.attempts.losses.was_declined = false;
+            lane.attempts.misses = 0;
+            lane.attempts.missed_at = 0;
             if self.contention.is_near(begun) && lane.attempts.elsewhere.is_none() {
                 self.delegator.note_run(&node.store(), lane.latest(), turn.now.since(begun));
             }
@@ -311,10 +323,11 @@ impl<L> Scripts<L> {
         turn: &mut Turn,
     ) -> Result<(), Interrupted> {
         let lane = &mut self.lanes[turn.lane];
-        let (is_fresh, elsewhere) =
-            (lane.is_fresh() && !turn.is_successor, lane.attempts.elsewhere);
+        let is_fresh = lane.is_fresh() && !turn.is_successor;
+        let elsewhere = lane.attempts.elsewhere;
         let (job, at) = lane.begin_next(turn.now);
-        let (level, forwarded) = (job.caller.level, job.forwarded.flatten());
+        let level = job.caller.level;
+        let forwarded = job.forwarded.flatten();
         let (outcome, result) = if matches!(job.steps.get(at), Some(Step::Logged(_))) {
             let mut is_declared = |key: &[u8]| {
                 lane.stages_writes
@@ -432,7 +445,9 @@ impl<L> Scripts<L> {
         round: Round,
         triage: &mut Triage,
     ) {
-        let (now, store, is_local) = (node.now(), node.store(), round.is_local());
+        let now = node.now();
+        let store = node.store();
+        let is_local = round.is_local();
         if is_local && round.is_current() {
             return self.settle_all(now, mem::take(&mut triage.ran));
         }
@@ -455,7 +470,8 @@ impl<L> Scripts<L> {
             self.propose(now, shell, set, triage);
         } else {
             let ReadWriteSet { read_set, libraries, reads: commands, .. } = set;
-            let (ran, clock) = (mem::take(&mut triage.ran), node.clock());
+            let ran = mem::take(&mut triage.ran);
+            let clock = node.clock();
             let is_overdue = |(key, _): &(Key, KeyState)| store.is_overdue(key, clock);
             let needs_tick = triage.lacks_tick && read_set.iter().any(is_overdue);
             let has_read = !read_set.is_empty() || libraries.is_some() || !commands.is_empty();
@@ -489,8 +505,8 @@ impl<L> Scripts<L> {
     ) {
         let ReadWriteSet { read_set, staged, mut write_set, mut effects, .. } = set;
         let claim = self.claim.take();
-        if let Some(kind) = claim {
-            effects = [kind.end(), effects].concat();
+        if let Some(claim) = &claim {
+            effects = [claim.end().encoded(), effects].concat();
             triage.ran.iter_mut().for_each(|unit| unit.outcome += 1);
         }
         let request = Request::Write(effects.into());
@@ -507,7 +523,8 @@ impl<L> Scripts<L> {
             request.keys = write_set.into();
         }
         request.ran = mem::take(&mut triage.ran);
-        (request.follows, request.sources) = (mem::take(&mut triage.follows), set.sources);
-        request.has_long_claim = claim.is_some_and(|kind| kind != ClaimKind::Plain);
+        request.follows = mem::take(&mut triage.follows);
+        request.sources = set.sources;
+        request.claim = claim;
     }
 }

@@ -50,6 +50,8 @@
 //! | `requests` | the rounds in flight, and their dependencies |
 //! | `settle` | turns answers into replies, or into further runs |
 //! | `contention` | the keys that others keep changing |
+//! | `placement` | the table that decides where a script runs next |
+//! | `claim` | the keys that the leader keeps free for this node |
 //! | `delegation` | the rounds that the leader runs for followers |
 //! | `speculator` | the runs of transactions across groups |
 //!
@@ -67,6 +69,7 @@
 //!    After two conflicts the node delegates them, or claims their keys first
 //!    (`src/raft/replica/claims.rs:offer`).
 
+mod claim;
 mod contention;
 mod delegation;
 mod host;
@@ -75,6 +78,7 @@ mod launch;
 mod linger;
 mod loading;
 mod memory;
+mod placement;
 mod requests;
 mod round;
 mod settle;
@@ -97,7 +101,8 @@ use nodesync_protocol::{Job, JobEnd, MonitorLine, ReadConsistency, Reply, Script
 use nodesync_script::Engine;
 use nodesync_store::Savepoint;
 
-use self::contention::{ClaimKind, Contention, claim, long_claim};
+use self::claim::Claim;
+use self::contention::Contention;
 use self::delegation::{DelegatedRound, Delegator};
 use self::host::{MEMORY_IS_HELD, MEMORY_LIMIT_MIN};
 use self::lane::{Lane, LaneId, LaneWait, Lanes};
@@ -140,7 +145,7 @@ pub struct Scripts<L> {
     /// The number of runs that have not counted because a key had changed.
     conflicts: u64,
     /// The claim that the node has, from its answer to the request that ends it.
-    claim: Option<ClaimKind>,
+    claim: Option<Claim>,
     /// The commands of other nodes' jobs that have ended, for this node's MONITOR.
     shown: Vec<MonitorLine>,
     /// The transactions across groups that wait for a run, …
@@ -234,7 +239,7 @@ impl<L> Scripts<L> {
         {
             return self.requests.all.is_empty().then_some(0);
         }
-        if !self.requests.has_room() || self.waits_for_leader() {
+        if !self.requests.admits_round() || self.waits_for_leader() {
             return None;
         }
         // Other writers wait for the end of a claim.
@@ -246,7 +251,7 @@ impl<L> Scripts<L> {
     }
 
     /// True if a waiting job could run at once.
-    fn has_room(&self) -> bool {
+    fn admits_round(&self) -> bool {
         self.missing_steps() == Some(0)
     }
 
@@ -259,7 +264,7 @@ impl<L> Scripts<L> {
     }
 
     fn has_own_round(&self) -> bool {
-        if self.lanes.front().is_none() { self.claim.is_some() } else { self.has_room() }
+        if self.lanes.front().is_none() { self.claim.is_some() } else { self.admits_round() }
     }
 
     /// The time at which the oldest request is overdue, a job looks for memory again, or the next
@@ -280,7 +285,8 @@ impl<L> Scripts<L> {
         while let Some(request) = self.requests.all.iter_mut().find(is_overdue) {
             // Without an answer from `cancel`, another one is on its way.
             request.deadline = now + self.timeout;
-            let (ticket, answer) = (request.ticket, shell.cancel(request.handle));
+            let ticket = request.ticket;
+            let answer = shell.cancel(request.handle);
             answer.into_iter().for_each(|it| self.answered(now, &node.store(), ticket, it));
         }
         if self.memory_look.is_some_and(|at| at <= now) {
@@ -300,12 +306,12 @@ impl<L> Scripts<L> {
         self.run_delegated_rounds(node, shell);
         if !self.has_own_round() {
             // The leader gets another claim cheaply, and its own rounds may wait for this one.
-            if self.claim == Some(ClaimKind::Plain) && node.is_leader() {
+            if self.claim.as_ref().is_some_and(|claim| !claim.is_long()) && node.is_leader() {
                 self.end_claim(now, shell);
             }
             return;
         }
-        if self.claim == Some(ClaimKind::Abandoned) {
+        if self.claim.as_ref().is_some_and(Claim::is_abandoned) {
             return self.end_claim(now, shell);
         }
         if self.lanes.front().is_some_and(|lane| lane.attempts.long_claim.is_some()) {
@@ -325,13 +331,12 @@ impl<L> Scripts<L> {
         let may_need_it = |lane: &Lane<L>| {
             !lane.attempts.is_slow && lane.next().0.consistency != ReadConsistency::Local
         };
-        let has_own_round = self.lanes.front().is_some_and(may_need_it) && self.has_room();
+        let has_own_round = self.lanes.front().is_some_and(may_need_it) && self.admits_round();
         if self.claim.is_some() || !has_own_round && !self.has_delegated_round() {
             return false;
         }
         let keys = self.contention.keys(now);
-        let request = Request::Write(claim(&keys).into());
-        self.requests.ask(now, shell, request, Purpose::Claim).keys = keys;
+        self.requests.claim(now, shell, Claim::shared(keys), Vec::new());
         true
     }
 
@@ -367,7 +372,8 @@ impl<L> Scripts<L> {
 
     /// Asks for the long claim that the next lane needs. No other request is under way.
     fn claim_for_front(&mut self, node: &Rc<dyn ScriptNode>, shell: &mut dyn ScriptShell) {
-        let (now, id) = (node.now(), self.lanes.take_front());
+        let now = node.now();
+        let id = self.lanes.take_front();
         if self.ends_without_run(node, id, now) {
             return;
         }
@@ -379,15 +385,19 @@ impl<L> Scripts<L> {
             self.lanes[id].attempts.is_slow = false;
             return self.lanes.set(id, LaneWait::Turn);
         }
-        let claim = long_claim(&keys, node.time_limit().saturating_add(CLAIM_MARGIN));
-        let request = self.requests.ask(now, shell, Request::Write(claim.into()), Purpose::Claim);
-        (request.waiting, request.has_long_claim) = (vec![id], true);
+        let claim = Claim::long(keys, node.time_limit().saturating_add(CLAIM_MARGIN));
+        self.requests.claim(now, shell, claim, vec![id]);
     }
 
     /// Ends the node's claim, if it has one, by a request of its own.
     fn end_claim(&mut self, now: Now, shell: &mut dyn ScriptShell) {
-        if let Some(kind) = self.claim.take() {
-            self.requests.ask(now, shell, Request::Write(kind.end().into()), Purpose::Wait);
+        if let Some(claim) = self.claim.take() {
+            self.requests.ask(
+                now,
+                shell,
+                Request::Write(claim.end().encoded().into()),
+                Purpose::Wait,
+            );
         }
     }
 

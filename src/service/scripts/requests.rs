@@ -10,6 +10,7 @@ use nodesync_base::types::{Key, KeyState, Rejected, RequestId, Reserved, UnixTim
 use nodesync_protocol::{AuditEvent, JobEnd, MonitorLine, ReplyShapes, Suspicion};
 use nodesync_store::{StagedResults, StagedWrites};
 
+use super::claim::Claim;
 use super::lane::LaneId;
 use crate::commit_delay::{DELAY_MAX, SIBLINGS_MIN};
 use crate::completion::{Answer, Ticket};
@@ -150,8 +151,8 @@ pub(super) struct UnderWay {
     pub is_exclusive: bool,
     /// The working memory of its entry and of its results.
     pub _reserved: Option<Reserved>,
-    /// True if it begins a long claim, or ends one with the effects of its job.
-    pub has_long_claim: bool,
+    /// The claim that it begins, or ends with the effects of its round.
+    pub claim: Option<Claim>,
     /// At a follower: its units, if it asks the leader to run them.
     pub delegated: Vec<SentUnit>,
     /// At the leader: the follower's proposal whose entry it is.
@@ -159,6 +160,11 @@ pub(super) struct UnderWay {
 }
 
 impl UnderWay {
+    /// True if it begins or ends a long claim.
+    fn has_long_claim(&self) -> bool {
+        self.claim.as_ref().is_some_and(Claim::is_long)
+    }
+
     /// The id of its proposal.
     pub fn id(&self) -> Option<RequestId> {
         if let RequestHandle::Write(id) = self.handle { Some(id) } else { self.replaces }
@@ -208,12 +214,28 @@ impl Requests {
         let handle = shell.finish_delegated(id, entry.into(), self.next_ticket, now + self.timeout);
         let request = self.add(now, handle, Purpose::Wait);
         // Its own node decides its size.
-        (request.replaces, request.is_full) = (Some(id), true);
+        request.replaces = Some(id);
+        request.is_full = true;
         request
     }
 
+    /// Asks the leader for a claim, for which these lanes wait.
+    pub fn claim(
+        &mut self,
+        now: Now,
+        shell: &mut dyn ScriptShell,
+        claim: Claim,
+        waiting: Vec<LaneId>,
+    ) {
+        let request = self.ask(now, shell, Request::Write(claim.encoded().into()), Purpose::Claim);
+        request.keys = claim.awaited_keys();
+        request.claim = Some(claim);
+        request.waiting = waiting;
+    }
+
     fn add(&mut self, now: Now, handle: RequestHandle, purpose: Purpose) -> &mut UnderWay {
-        let (ticket, deadline) = (self.next_ticket, now + self.timeout);
+        let ticket = self.next_ticket;
+        let deadline = now + self.timeout;
         self.next_ticket += 1;
         self.all.push(UnderWay {
             ticket,
@@ -233,7 +255,7 @@ impl Requests {
             is_full: false,
             is_exclusive: false,
             _reserved: None,
-            has_long_claim: false,
+            claim: None,
             delegated: Vec::new(),
             replaces: None,
         });
@@ -245,9 +267,9 @@ impl Requests {
     }
 
     /// True if a round may begin.
-    pub fn has_room(&self) -> bool {
+    pub fn admits_round(&self) -> bool {
         // Another job would use up the time of a long claim, or wait for it at the leader.
-        !self.all.iter().any(|request| request.has_long_claim || request.is_exclusive)
+        !self.all.iter().any(|request| request.has_long_claim() || request.is_exclusive)
             && self.all.iter().filter(|request| !request.is_full).count() < REQUESTS_MAX
             && self.all.len() < FULL_REQUESTS_MAX
     }
@@ -269,10 +291,10 @@ impl Requests {
         self.delay_end.filter(|_| units() >= SIBLINGS_MIN)
     }
 
-    /// True if a delegated round may begin. Such rounds leave room for the node's own.
-    pub fn has_room_for_delegated(&self) -> bool {
+    /// True if a delegated round may begin. Such rounds leave capacity for the node's own.
+    pub fn admits_delegated_round(&self) -> bool {
         let delegated_rounds = self.all.iter().filter(|request| request.replaces.is_some());
-        !self.all.iter().any(|request| request.has_long_claim || request.is_exclusive)
+        !self.all.iter().any(|request| request.has_long_claim() || request.is_exclusive)
             && delegated_rounds.count() < FULL_REQUESTS_MAX - REQUESTS_MAX
     }
 
@@ -297,7 +319,8 @@ impl Requests {
         let mut failed = vec![id];
         for request in &mut self.all {
             if request.follows.iter().chain(&request.sources).any(|id| failed.contains(id)) {
-                (request.is_aborted, request.staged) = (true, None);
+                request.is_aborted = true;
+                request.staged = None;
                 failed.extend(request.id());
             }
         }

@@ -10,8 +10,9 @@ use nodesync_protocol::{AuditEvent, JobEnd, ReadConsistency};
 use nodesync_store::Store;
 
 use super::Scripts;
-use super::contention::ClaimKind;
+use super::claim::Claim;
 use super::lane::{Lane, LaneId};
+use super::placement::{Delegable, Occasion, Placement, place};
 use super::requests::{LaunchedUnit, Purpose, ReadOnlyRound, Tentative, UnderWay, lanes_of};
 use crate::completion::{Answer, Ticket};
 
@@ -50,8 +51,7 @@ impl<L> Scripts<L> {
         outcomes: Option<Vec<Outcome>>,
     ) {
         let proposal = request.id();
-        let UnderWay { ticket, purpose, mut ran, waiting, is_aborted, has_long_claim, .. } =
-            request;
+        let UnderWay { ticket, purpose, mut ran, waiting, is_aborted, claim, .. } = request;
         for id in ran.iter().map(|unit| unit.lane).chain(waiting.iter().copied()) {
             let lane = &mut self.lanes[id];
             // An entry of this node is later than all that was committed before it was proposed.
@@ -81,9 +81,7 @@ impl<L> Scripts<L> {
                 self.settle(now, store, ran, outcomes, read_set);
             }
             Purpose::Confirm(reads) => self.confirm(now, store, &reads, ran),
-            Purpose::Claim => {
-                self.claim = Some(if has_long_claim { ClaimKind::Long } else { ClaimKind::Plain });
-            }
+            Purpose::Claim => self.claim = claim,
             Purpose::Wait => {}
         }
         self.lanes.resume(&waiting);
@@ -100,8 +98,8 @@ impl<L> Scripts<L> {
             }
         }
         // The leader may have the claim, or may have refused its end with the script's effects.
-        if request.has_long_claim {
-            self.claim = Some(ClaimKind::Abandoned);
+        if let Some(claim) = request.claim.take().filter(Claim::is_long) {
+            self.claim = Some(claim.end());
         }
         if let Some(id) = request.id() {
             self.requests.cascade_abort(id);
@@ -218,7 +216,7 @@ impl<L> Scripts<L> {
             // Only the leader knows the keys of a delegated unit. And a conflict with the client's
             // own write is no contention: the next run sees that write.
             self.conflicts += suspects.len() as u64;
-            lanes.iter().for_each(|id| self.lanes[*id].attempts.failed_delegations += 1);
+            lanes.iter().for_each(|id| self.lanes[*id].attempts.losses.failed_delegations += 1);
             self.lanes.resume(suspects);
         } else {
             let read_set = &read_set[validated..last.read_set];
@@ -308,22 +306,33 @@ impl<L> Scripts<L> {
         lanes: &[LaneId],
     ) {
         self.conflicts += lanes.len() as u64;
+        let has_expired_field = read_set.iter().any(|(key, state)| {
+            matches!(state, KeyState::Until(_)) && !store.is_unchanged(key, *state)
+        });
         // One at a time: a long claim costs two round trips that no other job shares.
         let mut may_claim = true;
         for &id in lanes {
             let job = self.lanes[id].first();
-            let (level, consistency) = (job.caller.level, job.consistency);
+            let conflict = Occasion::Conflict {
+                may_claim: may_claim && job.caller.level.rules().has_long_claims,
+                is_local: job.consistency == ReadConsistency::Local,
+                has_expired_field,
+            };
             let Lane { attempts, took, .. } = &mut self.lanes[id];
             attempts.losses.conflicts += 1;
             attempts.losses.time += *took;
-            let keeps_losing =
-                level.rules().has_long_claims && attempts.losses.need_long_claim(consistency);
-            if keeps_losing && mem::take(&mut may_claim) {
-                attempts.long_claim = Some(attempts.losses.next_long_claim(store, read_set));
-                attempts.is_slow = true;
-                if attempts.losses.long_claims <= LONG_CLAIMS_IN_TIME {
-                    attempts.deadline += *took;
-                }
+            // The leader comes into question only at the lane's next turn.
+            let keys = match place(conflict, &attempts.losses, || Delegable::No) {
+                Placement::ClaimOfOwnKeys => read_set.iter().map(|(key, _)| key.clone()).collect(),
+                Placement::ClaimOfAll => Vec::new(),
+                Placement::Here | Placement::Leader | Placement::SharedClaim => continue,
+            };
+            may_claim = false;
+            attempts.long_claim = Some(keys);
+            attempts.is_slow = true;
+            attempts.losses.long_claims += 1;
+            if attempts.losses.long_claims <= LONG_CLAIMS_IN_TIME {
+                attempts.deadline += *took;
             }
         }
     }

@@ -16,6 +16,7 @@ use super::{DelegatedCalls, EncodedUnit, Followed, LeaderReport, UnitResult};
 use crate::scripts::Scripts;
 use crate::scripts::host::ScriptNode;
 use crate::scripts::lane::{LaneId, LaneWait};
+use crate::scripts::placement::{Delegable, Occasion, Placement, place};
 use crate::scripts::requests::{LaunchedUnit, Purpose, ScriptShell, SentUnit, Tentative, lanes_of};
 use crate::shell::Request;
 
@@ -30,9 +31,6 @@ const TIME_MAX: Duration = Duration::from_millis(10);
 
 /// … with calls of up to twice that call's size, and this much more.
 const SPARE_BYTES: usize = 1 << 10;
-
-/// After this many failed delegations a unit stays at its node, where it can get a long claim.
-const FAILURES_MAX: u32 = 4;
 
 /// While this many rounds that are not full are with the leader, …
 const ROUNDS_IN_FLIGHT_MAX: usize = 3;
@@ -94,7 +92,9 @@ impl ProposalDraft {
     }
 
     fn add(&mut self, lane: LaneId, call: EncodedUnit, sent: SentUnit) {
-        let (outcome, result, shown) = (self.sent.len(), Tentative::Check, Vec::new());
+        let outcome = self.sent.len();
+        let result = Tentative::Check;
+        let shown = Vec::new();
         self.ran.push(LaunchedUnit {
             lane,
             outcome,
@@ -199,14 +199,21 @@ impl<L> Scripts<L> {
         true
     }
 
-    /// True if the leader may run the next unit of a lane.
-    pub(in crate::scripts) fn may_delegate(
+    /// Where the next unit of a lane runs.
+    pub(in crate::scripts) fn placement(
         &self,
         now: Now,
         node: &dyn ScriptNode,
         id: LaneId,
-    ) -> bool {
-        let (lane, store) = (&self.lanes[id], node.store());
+        occasion: Occasion,
+    ) -> Placement {
+        place(occasion, &self.lanes[id].attempts.losses, || self.delegable(now, node, id))
+    }
+
+    /// Whether the leader can run the next unit of a lane.
+    fn delegable(&self, now: Now, node: &dyn ScriptNode, id: LaneId) -> Delegable {
+        let lane = &self.lanes[id];
+        let store = node.store();
         let (job, at) = lane.next();
         let steps = &job.steps[job.unit_at(at)];
         let needs_overlay = match job.consistency {
@@ -221,37 +228,35 @@ impl<L> Scripts<L> {
             || !job.watched.is_empty()
             || job.tracks_keys
             || node.is_monitored();
-        // A standby gets no claim, so on a busy key only the leader can run its script.
-        let has_had_trouble = lane.attempts.was_declined
-            || lane.is_single()
-            || lane.attempts.failed_delegations >= FAILURES_MAX && !node.is_standby();
-        job.caller.level.rules().has_pipelines
+        let can_run = job.caller.level.rules().has_pipelines
             && !needs_node
-            && !has_had_trouble
+            && !lane.is_single()
             && node.is_follower()
             && node.can_isolate()
             && now >= self.delegator.paused_until
             && (1..=SCRIPTS_MAX).contains(&steps.len())
-            && steps.iter().all(|step| self.delegator.admits(now, &store, step))
+            && steps.iter().all(|step| self.delegator.admits(now, &store, step));
+        if !can_run {
+            Delegable::No
+        } else if node.is_standby() {
+            Delegable::OnlyWay
+        } else {
+            Delegable::Yes
+        }
     }
 
-    /// True if the next unit of a lane should go to the leader, whichever keys it needs.
-    pub(in crate::scripts) fn prefers_leader(
-        &mut self,
-        now: Now,
-        node: &dyn ScriptNode,
-        id: LaneId,
-    ) -> bool {
+    /// The facts about the turn of a lane's next unit.
+    pub(in crate::scripts) fn turn_of(&self, id: LaneId) -> Occasion {
         let lane = &self.lanes[id];
-        // At this node it would have to wait for the commit of its lane's earlier units.
-        let latest = lane.in_flight().and_then(|ticket| self.requests.find(ticket));
+        let latest = lane
+            .in_flight()
+            .and_then(|ticket| self.requests.all.iter().find(|it| it.ticket == ticket));
         let follows_delegated = latest.is_some_and(|request| !request.delegated.is_empty());
-        // Finding each of many busy keys by its own conflicts would fail most rounds.
         let (job, at) = lane.next();
         let is_at_risk = self.contention.is_widespread()
             && self.claim.is_none()
             && calls_in(&job.steps[job.unit_at(at)]).any(|call| !call.is_read_only);
-        (follows_delegated || is_at_risk) && self.may_delegate(now, node, id)
+        Occasion::Turn { follows_delegated, is_at_risk }
     }
 
     /// Sends the next units of these lanes to the leader.
@@ -262,7 +267,8 @@ impl<L> Scripts<L> {
         shell: &mut dyn ScriptShell,
         lanes: &[LaneId],
     ) {
-        let (mut draft, mut left) = (ProposalDraft::default(), Vec::new());
+        let mut draft = ProposalDraft::default();
+        let mut left = Vec::new();
         for &id in lanes {
             // A lost round has taken the lane back.
             if self.lanes[id].awaits != LaneWait::Delegation {
@@ -283,7 +289,9 @@ impl<L> Scripts<L> {
         draft.calls.put(&mut commands);
         let request = Request::Write(commands.into());
         let request = self.requests.ask(now, shell, request, Purpose::Commit(Vec::new()));
-        (request.ran, request.follows, request.delegated) = (draft.ran, draft.follows, draft.sent);
+        request.ran = draft.ran;
+        request.follows = draft.follows;
+        request.delegated = draft.sent;
     }
 
     /// Adds the units of a lane. Returns the event that its next unit waits for.
@@ -306,7 +314,8 @@ impl<L> Scripts<L> {
             let (unit, shapes) = job.delegate(at);
             draft.calls.level = draft.calls.level.max(job.caller.level.0);
             draft.bytes += unit.bytes();
-            let (steps, suspicion) = (job.unit_at(at), Some(draft.suspicion.clone()));
+            let steps = job.unit_at(at);
+            let suspicion = Some(draft.suspicion.clone());
             for step in &mut job.steps[steps] {
                 if let Step::Run(call) = step {
                     call.suspicion.clone_from(&suspicion);
@@ -317,8 +326,11 @@ impl<L> Scripts<L> {
             if !lane.has_next() {
                 return LaneWait::Job;
             }
+            let turn = Occasion::Turn { follows_delegated: true, is_at_risk: false };
             if !lane.is_amid_commands()
-                && (draft.is_full() || lane.owes_replies(now) || !self.may_delegate(now, node, id))
+                && (draft.is_full()
+                    || lane.owes_replies(now)
+                    || self.placement(now, node, id, turn) != Placement::Leader)
             {
                 return LaneWait::Turn;
             }
@@ -330,7 +342,8 @@ impl<L> Scripts<L> {
     /// # Errors
     /// The lane has to wait for this event.
     fn draft_order(&mut self, id: LaneId, draft: &mut ProposalDraft) -> Result<(), LaneWait> {
-        let (lane, sends_one_round) = (&mut self.lanes[id], self.delegator.sends_one_round);
+        let lane = &mut self.lanes[id];
+        let sends_one_round = self.delegator.sends_one_round;
         if let Some(ticket) = lane.in_flight() {
             let before = self.requests.find(ticket).filter(|it| !it.is_aborted && !sends_one_round);
             let before = before.ok_or(LaneWait::Answers)?;
@@ -385,16 +398,18 @@ impl<L> Scripts<L> {
                 }
                 let bytes = outcomes[0].weight() / sent.len();
                 for unit in &mut ran {
-                    let (at, taken) = (unit.outcome, (0, UnitResult::Checked));
+                    let at = unit.outcome;
+                    let taken = (0, UnitResult::Checked);
                     let (outcome, result) = mem::replace(&mut results[at], taken);
-                    (unit.outcome, unit.bytes) = (outcome as usize + 1, bytes);
+                    unit.outcome = outcome as usize + 1;
+                    unit.bytes = bytes;
                     unit.result = self.tentative(unit.lane, result, &sent[at]);
                 }
                 return ran;
             }
             Some(Ok(LeaderReport::Declined { unit, needs_node })) => {
                 if let Some(unit) = ran.iter().find(|it| it.outcome == unit as usize) {
-                    self.lanes[unit.lane].attempts.was_declined = true;
+                    self.lanes[unit.lane].attempts.losses.was_declined = true;
                     let stays_until = if needs_node { now + STAY } else { now };
                     for script in &sent[unit.outcome].scripts {
                         let known = KnownScript { bytes_max: 0, stays_until };
@@ -412,12 +427,13 @@ impl<L> Scripts<L> {
             None => {
                 // One of them may have ended the former leader. Each must run here again first.
                 self.delegator.known.clear();
-                ran.iter().for_each(|unit| self.lanes[unit.lane].attempts.was_declined = true);
+                ran.iter()
+                    .for_each(|unit| self.lanes[unit.lane].attempts.losses.was_declined = true);
                 self.delegator.paused_until = now + PAUSE;
             }
         }
         let lanes = self.take_back(&ran);
-        lanes.iter().for_each(|id| self.lanes[*id].attempts.failed_delegations += 1);
+        lanes.iter().for_each(|id| self.lanes[*id].attempts.losses.failed_delegations += 1);
         self.lanes.resume(&lanes);
         Vec::new()
     }

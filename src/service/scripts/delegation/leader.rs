@@ -20,7 +20,7 @@ use nodesync_store::{ReadWriteSet, StagedWrites, Store};
 use super::{DelegatedCalls, EncodedUnit, Followed, LeaderReport, UnitResult};
 use crate::completion::Ticket;
 use crate::scripts::Scripts;
-use crate::scripts::contention::ClaimKind;
+use crate::scripts::claim::Claim;
 use crate::scripts::host::{Blocker, Interrupted, MEMORY_LIMIT_MIN, ScriptNode};
 use crate::scripts::lane::Lane;
 use crate::scripts::requests::{Purpose, ScriptShell, Tentative};
@@ -202,14 +202,14 @@ impl<L> Scripts<L> {
         let Some(delegated) = self.delegated_rounds.front() else { return false };
         // An own job that waits for all rounds to drain would starve.
         if self.lanes.front().is_some_and(Lane::needs_drain)
-            || self.claim.is_some_and(|kind| kind != ClaimKind::Plain)
+            || self.claim.as_ref().is_some_and(Claim::is_long)
         {
             return false;
         }
         if delegated.needs_drain() {
             return self.requests.all.is_empty();
         }
-        self.requests.has_room_for_delegated()
+        self.requests.admits_delegated_round()
             && self.requests.all.iter().all(|request| Some(request.ticket) != delegated.behind)
     }
 

@@ -1,0 +1,176 @@
+//! Where the next run of a script takes place. The first row that fits decides.
+//!
+//! | occasion | condition | placement |
+//! |---|---|---|
+//! | its turn | its client's earlier scripts are at the leader, and it may go | `Leader` |
+//! | its turn | it may write while many keys are contended, and it may go | `Leader` |
+//! | its turn | | `Here` |
+//! | a contended key | it may go | `Leader` |
+//! | a contended key | | `SharedClaim` |
+//! | a conflict | it has lost little, or cannot get a long claim now | `Here` |
+//! | a conflict | it has had a long claim, or a field has expired | `ClaimOfAll` |
+//! | a conflict | | `ClaimOfOwnKeys` |
+//!
+//! A script *may go* if the leader can run it, has not declined it, and has not run it in vain too
+//! often. It has *lost little* until it has had several conflicts, or a long run without a result.
+
+use std::time::Duration;
+
+/// A job gets a long claim after this many conflicts, …
+const CONFLICTS_BEFORE_LONG_CLAIM: u32 = 4;
+
+/// … or once its lost runs have taken this long: it would hardly fit into a plain claim.
+const LOST_BEFORE_LONG_CLAIM: Duration = Duration::from_millis(20);
+
+/// After this many failed delegations a unit stays at its node, where it can get a long claim.
+const FAILURES_MAX: u32 = 4;
+
+/// The runs of one unit that have not counted.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Losses {
+    pub conflicts: u32,
+    /// Their time in the interpreter.
+    pub time: Duration,
+    /// The number of long claims that the unit has asked for.
+    pub long_claims: u32,
+    /// The number of times that delegating it was in vain.
+    pub failed_delegations: u32,
+    /// True if the leader has not run it, until it has run to its end at this node.
+    pub was_declined: bool,
+}
+
+/// The reason to choose a placement, with the facts that count then.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Occasion {
+    /// The unit is about to run.
+    Turn {
+        /// True if earlier units of its client are at the leader.
+        follows_delegated: bool,
+        /// True if it may write, while many keys are contended and none is claimed.
+        is_at_risk: bool,
+    },
+    /// Its run has stopped at a contended key.
+    ContendedKey,
+    /// Its run has not counted, because a key had changed.
+    Conflict {
+        /// False if the feature level has no long claims, or another loser of its round gets one.
+        may_claim: bool,
+        /// True if it reads only this node's state.
+        is_local: bool,
+        /// True if a field that the run has seen has expired since.
+        has_expired_field: bool,
+    },
+}
+
+/// Whether the leader can run a unit for this node.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Delegable {
+    No,
+    Yes,
+    /// It can, and this node is a standby, which gets no claims.
+    OnlyWay,
+}
+
+/// The place of a unit's next run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Placement {
+    /// In an ordinary round of this node.
+    Here,
+    /// In a round of the leader.
+    Leader,
+    /// In a round of this node, once that has claimed all contended keys.
+    SharedClaim,
+    /// In a round of its own, under a long claim of the keys of its latest run.
+    ClaimOfOwnKeys,
+    /// In a round of its own, under a long claim of everything.
+    ClaimOfAll,
+}
+
+/// Decides by the table of this module. `delegable` looks at each step of the unit, so it is called
+/// only if the answer counts.
+pub(super) fn place(
+    occasion: Occasion,
+    losses: &Losses,
+    delegable: impl FnOnce() -> Delegable,
+) -> Placement {
+    let may_go = || {
+        !losses.was_declined
+            && match delegable() {
+                Delegable::No => false,
+                Delegable::Yes => losses.failed_delegations < FAILURES_MAX,
+                Delegable::OnlyWay => true,
+            }
+    };
+    match occasion {
+        Occasion::Turn { follows_delegated, is_at_risk } => {
+            // Here it would wait for the commit of its client's earlier units. And finding each of
+            // many busy keys by its own conflicts would fail most rounds.
+            if (follows_delegated || is_at_risk) && may_go() {
+                Placement::Leader
+            } else {
+                Placement::Here
+            }
+        }
+        Occasion::ContendedKey => {
+            if may_go() {
+                Placement::Leader
+            } else {
+                Placement::SharedClaim
+            }
+        }
+        Occasion::Conflict { may_claim, is_local, has_expired_field } => {
+            // A local job runs again at once, so it has many conflicts within one entry of the log.
+            let loses_often = !is_local && losses.conflicts >= CONFLICTS_BEFORE_LONG_CLAIM;
+            let keeps_losing = loses_often || losses.time >= LOST_BEFORE_LONG_CLAIM;
+            if !may_claim || !keeps_losing {
+                Placement::Here
+            } else if losses.long_claims > 0 || has_expired_field {
+                // Its keys differ from run to run, or it needs the log's time to stand still.
+                Placement::ClaimOfAll
+            } else {
+                Placement::ClaimOfOwnKeys
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Delegable::*;
+    use super::Occasion::*;
+    use super::Placement::*;
+    use super::*;
+
+    #[test]
+    fn each_row_of_the_table_holds() {
+        let turn = |follows_delegated, is_at_risk| Turn { follows_delegated, is_at_risk };
+        let conflict = |may_claim, is_local, has_expired_field| Conflict {
+            may_claim,
+            is_local,
+            has_expired_field,
+        };
+        let none = Losses::default();
+        let in_vain = Losses { failed_delegations: FAILURES_MAX, ..none };
+        let many = Losses { conflicts: CONFLICTS_BEFORE_LONG_CLAIM, ..none };
+        let long = Losses { time: LOST_BEFORE_LONG_CLAIM, ..none };
+        for (occasion, losses, delegable, expected) in [
+            (turn(true, false), none, Yes, Leader),
+            (turn(false, true), none, Yes, Leader),
+            (turn(true, true), none, No, Here),
+            (turn(false, false), none, Yes, Here),
+            (ContendedKey, none, Yes, Leader),
+            (ContendedKey, in_vain, Yes, SharedClaim),
+            (ContendedKey, in_vain, OnlyWay, Leader),
+            (ContendedKey, Losses { was_declined: true, ..none }, OnlyWay, SharedClaim),
+            (conflict(true, false, true), none, No, Here),
+            (conflict(false, false, false), many, No, Here),
+            (conflict(true, true, false), many, No, Here),
+            (conflict(true, true, false), long, No, ClaimOfOwnKeys),
+            (conflict(true, false, false), many, No, ClaimOfOwnKeys),
+            (conflict(true, false, true), many, No, ClaimOfAll),
+            (conflict(true, false, false), Losses { long_claims: 1, ..many }, No, ClaimOfAll),
+        ] {
+            assert_eq!(place(occasion, &losses, || delegable), expected, "{occasion:?} {losses:?}");
+        }
+    }
+}
