@@ -53,6 +53,8 @@ impl World {
             (spared, "WATCH nobody"),
             (worker, "SET visitor 1"),
             (worker, "DEL visitor"),
+            // This one finds nothing. Its tombstone must pass the first deletion on to the history.
+            (worker, "DEL visitor"),
         ];
         let is_watched = lines.into_iter().all(|(client, line)| self.call(client, line).is_ok());
         self.delete_many_keys(worker);

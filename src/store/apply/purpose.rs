@@ -41,7 +41,7 @@ pub(crate) enum Origin {
     Client,
     /// A request that another group has forwarded.
     OtherGroup,
-    /// A script, or a branch of a transaction across groups. Its writes to linked time series are
-    /// commands of their own, so the batch must not derive them again.
+    /// A script, a branch of a transaction across groups, or any other evaluation. Its writes to
+    /// linked time series are commands of their own, so the batch must not derive them again.
     Effects,
 }

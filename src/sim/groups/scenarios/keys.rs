@@ -35,7 +35,13 @@ impl Federation {
     pub(super) fn watch_across_moves(&mut self) {
         // One entry of a log, a script's run, and a transaction across groups each check a WATCH.
         let bodies = ["SET k{b} 1", "EVAL return(redis.call('SET',KEYS[1],1)) 1 k{b}", MSET];
-        let cases = [("absent", "[OK]"), ("early", "nil"), ("late", "nil"), ("expired", "nil")];
+        let cases = [
+            ("absent", "[OK]"),
+            ("missed", "[OK]"),
+            ("early", "nil"),
+            ("late", "nil"),
+            ("expired", "nil"),
+        ];
         for (from, to) in [(B, C), (C, B)] {
             let (key, mut watchers) = (|name: &str| format!("{name}{to}{{b}}"), Vec::new());
             for (name, reply) in cases {
@@ -48,8 +54,12 @@ impl Federation {
             let come_and_go = |name| format!("SET {0} 1; DEL {0}", key(name));
             self.expect(A, &format!("SET {} 1 PX 1", key("expired")), "OK");
             self.expect(A, &come_and_go("early"), "1");
+            // A DEL that finds nothing is no change, and must not hide an earlier change either.
+            let delete_all = format!("DEL {}", ["missed", "early", "late"].map(key).join(" "));
+            self.expect(A, &delete_all, "0");
             self.move_tag(B, from, to);
             self.expect(A, &come_and_go("late"), "1");
+            self.expect(A, &delete_all, "0");
             for (watcher, body, reply) in watchers {
                 let pending = self.send_more(&watcher, &format!("MULTI; {body}; EXEC"));
                 self.expect_reply(&pending, reply);
@@ -205,6 +215,7 @@ impl Federation {
         let early = self.send_lines(follower(A), "WATCH visitor{b}");
         self.expect_reply(&early, "OK");
         self.expect(B, "SET visitor{b} 1; DEL visitor{b}", "1");
+        self.expect(B, "DEL visitor{b}", "0");
         self.purge_tombstones(B, "busy{b}", 0);
         let late = self.send_lines(follower(A), "WATCH visitor{b}");
         self.expect_reply(&late, "OK");
