@@ -1,7 +1,7 @@
 //! Expiry on the leader: the sweeper brings time into the log, and removes keys after their
 //! deadlines.
 //!
-//! The state's time is that of the latest log entry (`store/mod.rs`). On an idle cluster there is
+//! The state's time is that of the latest log entry (`store/lib.rs`). On an idle cluster there is
 //! no new entry, so the leader proposes one as soon as a deadline has passed. The same proposal
 //! names the records to remove. Applying it checks each deadline again, so a late, lost or repeated
 //! proposal does no harm, even from a former leader.

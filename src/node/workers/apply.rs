@@ -35,7 +35,7 @@ use crate::state::queues::{ApplyJob, SnapshotHold, SnapshotWork};
 use crate::state::shared::Shared;
 use crate::threading::stop::Fatal;
 
-/// The warning about the writes that [`Store::late`](nodesync_store::Store::late) counts.
+/// The warning about the writes that [`Counters::late`](nodesync_store::Counters::late) counts.
 const LATE_WRITES: &str = "Eventual writes to missing keys were refused, because they are older \
     than a flush or than purged tombstones. INFO counts them as eventual_late_writes";
 

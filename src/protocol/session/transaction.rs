@@ -14,9 +14,9 @@
 //! 1. WATCH is a strong read of versions (`src/store/read/records.rs:states`), which `watch` keeps.
 //! 2. After MULTI, `push_store` encodes and queues each command.
 //!    `src/protocol/session/exec.rs:exec` makes one command of all, which travels like a SET.
-//! 3. `src/store/apply/batch.rs:exec` does nothing if `are_as_watched` finds another version.
+//! 3. `src/store/apply/transaction.rs:exec` does nothing if `are_as_watched` finds another version.
 //!    Otherwise the commands write into a stage of their own, and
-//!    `src/store/apply/batch.rs:publish` shows all records at one moment.
+//!    `src/store/apply/transaction.rs:publish` shows all records at one moment.
 //! 4. `src/protocol/session/exec_reply.rs:finish` makes one reply.
 
 use std::sync::Arc;

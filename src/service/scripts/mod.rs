@@ -62,7 +62,7 @@
 //! 2. In a round (`src/service/scripts/round.rs:run`), each `redis.call` passes
 //!    `src/protocol/scripting/caller.rs:call`, and `src/store/optimistic/mod.rs:run` executes it on
 //!    a stage.
-//! 3. States and writes travel like a strong SET, and `src/store/apply/batch.rs:scripted` repeats
+//! 3. States and writes travel like a strong SET, and `src/store/apply/effects.rs:scripted` repeats
 //!    the writes if the states still hold. A round that only reads the store goes to
 //!    `src/service/scripts/settle.rs:confirm` instead.
 //! 4. `src/service/scripts/settle.rs:answered` releases the replies, or lets the jobs run again.

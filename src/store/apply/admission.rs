@@ -1,4 +1,4 @@
-//! Refuses the writes of an entry that would pass its [`MemoryLimit`].
+//! Refuses the writes of an entry that would pass its memory limit.
 //!
 //! The decision depends on the entry and on the replicated state alone, so all replicas refuse the
 //! same commands, and again at each start. A command, a transaction or the effects of a script are

@@ -19,7 +19,7 @@ use nodesync_commands::{Command, Edit, Need};
 use crate::Store;
 use crate::records::loaded_values::LoadedValue;
 
-/// The values that wait for their entries take at most [`Store::load_max`] divided by this.
+/// The values that wait for their entries take at most `NodeMemory::load_max` divided by this.
 const WAITING_PARTS: u64 = 4;
 
 /// The cold values of some commands. Those that were loaded stay in memory while this exists.

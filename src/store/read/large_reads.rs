@@ -1,4 +1,4 @@
-//! Reads that need the node's [`WorkingMemory`].
+//! Reads that need the node's working memory.
 //!
 //! No estimate says which these are. A read first runs with the headroom of a small request. If
 //! that is too little, it runs again with reserved memory.

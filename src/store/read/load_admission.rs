@@ -9,7 +9,7 @@ use crate::Store;
 /// A shorter load reserves no memory.
 const RESERVED_BYTES_MIN: usize = 256 << 10;
 
-/// The loads of requests that can wait share [`Store::load_max`] divided by this.
+/// The loads of requests that can wait share `NodeMemory::load_max` divided by this.
 const LOADS_PART: usize = 2;
 
 /// The working memory that loads do not wait for, such as the reply of a client that does not read.
