@@ -260,9 +260,9 @@ pub fn level_need(call: &Call<'_>, database: Database, conn: &ConnState) -> Leve
                     == Consistency::Strong;
             // Only the memory limit in its entry bounds a short command that adds much.
             let lacks_limit = !rules.has_memory_limit && command.cost_flags().amplifies;
-            if !conn.may_log(&command) {
+            if check_level(&command, conn).is_err() {
                 LevelNeed::Required
-            } else if is_first_write || lacks_limit {
+            } else if !conn.may_log(&command) || is_first_write || lacks_limit {
                 LevelNeed::Preferred
             } else {
                 LevelNeed::None

@@ -197,7 +197,6 @@ impl Step {
             Step::Flush => Err(Reply::OK),
             Step::Library(LibraryStep::Flush) => Err(Reply::OK),
             Step::Library(LibraryStep::List { .. }) => Err(Reply::Array(Vec::new())),
-
             _ => Err(not_allowed_yet()),
         }
     }

@@ -275,7 +275,6 @@ impl Transaction {
                 parsed.command.encode(&mut queue.commands);
                 Item::Store(name, parsed.shape)
             }
-
             // The other writes must not be done without this one.
             Ok(parsed) if parsed.command.is_write() => {
                 queue.is_spoiled = true;

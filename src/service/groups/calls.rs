@@ -61,7 +61,6 @@ pub(super) enum Purpose {
     Move(u64),
     MoveProgress(GroupId),
     Roster(GroupId),
-
     Gossip(Talk),
     Wait(GroupId, u64),
     Scripts(u64),

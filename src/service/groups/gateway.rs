@@ -164,7 +164,6 @@ impl Gateway {
                 gossip.hear(cx, *theirs);
                 Some(locate(cx))
             }
-
             Call::Dismiss(number) if let Origin::Link(way, _) = origin => {
                 cx.offers.remove((way, number));
                 Some(Body::Done(true))
@@ -198,13 +197,13 @@ impl Gateway {
         let jobs = self.jobs.values().copied();
         let walks = self.scatter_reads.iter().map(|(origin, _)| *origin);
         let parked = self.parked.iter().map(|(origin, _)| *origin);
-        let long_reads = self.reader_calls.iter().filter_map(ReaderCall::origin_if_long);
+        let slow_reads = self.reader_calls.iter().filter_map(ReaderCall::origin_if_slow);
         let number_on_link = |origin| match (origin, probe) {
             (Origin::Link(way, number), Origin::Link(probed, _)) if way == probed => Some(number),
             (Origin::Own(number), Origin::Own(_)) => Some(number),
             _ => None,
         };
-        jobs.chain(walks).chain(parked).chain(long_reads).filter_map(number_on_link).collect()
+        jobs.chain(walks).chain(parked).chain(slow_reads).filter_map(number_on_link).collect()
     }
 
     /// Takes a step that reads the store: after a ReadIndex if `is_fresh`, and else at once.
@@ -285,7 +284,6 @@ impl Gateway {
                 Some(Body::Done(true))
             }
             Call::MoveProgress => Some(Body::MoveProgress(cx.hints.meter.progress(cx.node.now()))),
-
             Call::Roster => Some(Body::Roster(Box::new(cx.node.facts().roster))),
             Call::Drain { freeze, slots } => Some(Body::Done(cx.node.drain(freeze, slots))),
             call => self.serve_coordinator(cx, origin, call),

@@ -61,7 +61,6 @@ struct KeptReply {
     waiting_since: Option<Now>,
     /// The window that a reader writes, with its memory.
     loading: Option<(Pending<LoadedWindow>, Reserved)>,
-
     /// For the part of the reply that is a copy.
     reserved: Reserved,
     /// The long values that it shares with the store, until the store replaces them.
@@ -247,7 +246,6 @@ impl KeptReplies {
             unreserved,
             waiting_since: None,
             loading: None,
-
             reserved,
             stored,
             read_at: now,

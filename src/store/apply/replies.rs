@@ -122,11 +122,12 @@ impl Replies {
     pub fn before_copy(
         &mut self,
         bytes: usize,
-        memory: &WorkingMemory,
+        memory: &Arc<WorkingMemory>,
         is_replaced: &impl Fn(&Record) -> bool,
     ) {
         if memory.is_short_after(self.copied_bytes, bytes) {
-            drop_replaced(&mut self.outcomes, is_replaced);
+            let admit = &mut |result| self.budget.take(result, memory);
+            drop_replaced(&mut self.outcomes, is_replaced, admit);
         }
         self.copied_bytes += bytes;
     }
@@ -153,22 +154,26 @@ fn stored_bytes(outcome: &Outcome, is_selected: &impl Fn(&Record) -> bool) -> us
     bytes
 }
 
-fn drop_replaced(outcomes: &mut [Outcome], is_replaced: &impl Fn(&Record) -> bool) {
+fn drop_replaced(
+    outcomes: &mut [Outcome],
+    is_replaced: &impl Fn(&Record) -> bool,
+    admit: &mut dyn FnMut(Outcome) -> Outcome,
+) {
+    let keeps_replaced = |outcome: &Outcome| stored_bytes(outcome, is_replaced) >= SHARED_BYTES_MIN;
     for outcome in outcomes {
         if let Outcome::All(inner) = outcome {
             // The other replies of a transaction still reach its client.
-            drop_replaced(inner, is_replaced);
-        } else if stored_bytes(outcome, is_replaced) >= SHARED_BYTES_MIN {
-            *outcome = short_result(outcome).unwrap_or(ReplyBudget::DROPPED);
+            drop_replaced(inner, is_replaced, admit);
+        } else if keeps_replaced(outcome) {
+            // A slow read such as BITCOUNT runs now instead, because its result needs no record.
+            let result = match outcome {
+                Outcome::Deferred(read) if read.is_long() => cold::without_reads(|| read.outcome()),
+                _ => None,
+            };
+            *outcome =
+                result.filter(|it| !keeps_replaced(it)).map_or(ReplyBudget::DROPPED, &mut *admit);
         }
     }
-}
-
-/// The result of a deferred read such as BITCOUNT, if it needs neither the disk nor its records.
-fn short_result(outcome: &Outcome) -> Option<Outcome> {
-    let Outcome::Deferred(read) = outcome else { return None };
-    let result = cold::without_reads(|| read.is_long().then(|| read.outcome()))??;
-    (result.own_bytes() + stored_bytes(&result, &|_| true) < SHARED_BYTES_MIN).then_some(result)
 }
 
 #[cfg(test)]

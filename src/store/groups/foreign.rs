@@ -93,12 +93,13 @@ impl KeptOutcomes {
         kept.push_back(KeptOutcome { request, outcome, weight, is_old: false });
     }
 
-    /// Drops the outcomes with cold values that were here at the previous call.
+    /// Drops the deferred outcomes, and those with cold values, that were here at the previous call.
     pub fn forget_cold(&mut self) {
         for of_node in self.by_node.values_mut() {
             of_node.retain_mut(|kept| {
                 let mut is_dropped = false;
                 if std::mem::replace(&mut kept.is_old, true) {
+                    is_dropped = is_deferred(&kept.outcome);
                     kept.outcome.for_each_value(&mut |it| is_dropped |= it.record().is_cold());
                 }
                 self.bytes -= if is_dropped { kept.weight } else { 0 };
@@ -127,4 +128,12 @@ impl KeptOutcomes {
 /// The bound on kept outcomes at this `maxmemory`, which is 0 if there is none.
 fn kept_bytes_max(memory_max: u64) -> u64 {
     if memory_max == 0 { KEPT_BYTES_MAX } else { KEPT_BYTES_MAX.min(memory_max / KEPT_PART) }
+}
+
+/// True if an outcome keeps records that its weight does not count.
+fn is_deferred(outcome: &Outcome) -> bool {
+    match outcome {
+        Outcome::All(inner) => inner.iter().any(is_deferred),
+        _ => matches!(outcome, Outcome::Deferred(_)),
+    }
 }

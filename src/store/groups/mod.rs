@@ -357,8 +357,8 @@ impl Store {
         state.requests.contains(id).then(|| state.outcomes.get(id))
     }
 
-    /// Drops those outcomes if they have cold values, and were kept at the previous call too. The
-    /// latest request of an idle node would keep their files on the disk for ever.
+    /// Drops those outcomes if they are deferred or cold, and were kept at the previous call too.
+    /// The latest request of an idle node would keep their records and files for ever.
     pub fn forget_cold_outcomes(&self) {
         self.groups.state.lock().outcomes.forget_cold();
     }

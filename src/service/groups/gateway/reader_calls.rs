@@ -54,16 +54,17 @@ pub(super) struct ReaderCall {
     work: StoreWork,
     then: Then,
     pending: Pending<Worked>,
-    is_long: bool,
+    /// True if it computes for long. Otherwise a delay means that this member's disk is slow.
+    is_slow: bool,
     repair: RepairWait,
     /// After a damaged block the work is repeated at this time.
     pub retry_at: Option<Now>,
 }
 
 impl ReaderCall {
-    /// The origin of a call that may compute for long.
-    pub fn origin_if_long(&self) -> Option<Origin> {
-        self.is_long.then_some(self.origin)
+    /// The origin of a call that computes for long.
+    pub fn origin_if_slow(&self) -> Option<Origin> {
+        self.is_slow.then_some(self.origin)
     }
 }
 
@@ -95,9 +96,7 @@ impl StoreWork {
                 }
             }
             StoreWork::Execute(execute) => {
-                let work = || Estimate::new(ServedSizes(Some(store))).all(&execute.commands).work;
-                let is_slow = self.is_long() && work() > INLINE_WORK_MAX;
-                if !is_slow
+                if !self.is_slow(store)
                     && let Some(body) = cold::without_reads(|| executed(store, clock, execute))
                 {
                     return Begun::Done(body);
@@ -128,6 +127,17 @@ impl StoreWork {
                 let body = body.clone();
                 Begun::later(move |store| Worked::Done(loaded(store, body, are_writes)))
             }
+        }
+    }
+
+    /// True if it is too much work for the thread `groups`, even on resident values.
+    fn is_slow(&self, store: &Store) -> bool {
+        match self {
+            StoreWork::Read(commands, _) | StoreWork::Execute(Execute { commands, .. }) => {
+                self.is_long()
+                    && Estimate::new(ServedSizes(Some(store))).all(commands).work > INLINE_WORK_MAX
+            }
+            _ => self.is_long(),
         }
     }
 
@@ -168,11 +178,11 @@ impl Gateway {
             Begun::Later(rest) => rest,
         };
         let store = Arc::clone(cx.node.store());
-        let is_long = work.is_long();
+        let is_slow = work.is_slow(&store);
         let (mut job, pending) = ReaderJob::new(move |_: &Store| rest(&store));
-        job.is_long = is_long;
+        job.is_long = work.is_long();
         cx.node.load(job);
-        let call = ReaderCall { origin, work, then, pending, is_long, repair, retry_at: None };
+        let call = ReaderCall { origin, work, then, pending, is_slow, repair, retry_at: None };
         self.reader_calls.push(call);
     }
 
@@ -197,7 +207,7 @@ impl Gateway {
     pub(super) fn tick_reader_calls(&mut self, cx: &mut Context<'_>) {
         let now = cx.node.now();
         // Gossip brings a tick often enough.
-        if now >= self.forget_at && cx.node.store().has_cold() {
+        if now >= self.forget_at {
             self.forget_at = now + cx.settings.request_timeout;
             cx.node.store().forget_cold_outcomes();
         }

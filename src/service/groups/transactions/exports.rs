@@ -69,7 +69,6 @@ struct Export {
     /// `None` after the last part: the value of a renamed key must be freed with the key.
     rest: Option<(ValueStream, Reserved)>,
     loader: ChunkLoader,
-
     read_set: Vec<(Key, KeyState)>,
 }
 
