@@ -102,8 +102,7 @@ use nodesync_store::{Change, Snapshot, Store};
 use self::backup::BackupCoordinator;
 pub use self::backup::{BackupReader, Delivery, SnapshotBytes};
 use self::calls::{Calls, Context, OWN, Purpose};
-use self::compat::move_poll::{self, MovePoll};
-use self::compat::roster_poll::{self, RosterPoll};
+use self::compat::polls::{self, Polls};
 use self::discovery::Discovery;
 use self::fetches::Fetches;
 use self::gateway::{Gateway, respond};
@@ -191,8 +190,7 @@ pub struct Groups {
     gateway: Gateway,
     gossip: Gossip,
     mover: Mover,
-    move_poll: MovePoll,
-    roster_poll: RosterPoll,
+    polls: Polls,
     relay: Relay,
     listeners: ClusterListeners,
     searches: ScatterSearches,
@@ -218,8 +216,7 @@ impl Groups {
             gateway,
             gossip,
             mover,
-            move_poll: MovePoll::default(),
-            roster_poll: RosterPoll::default(),
+            polls: Polls::default(),
             relay,
             listeners: ClusterListeners::default(),
             searches: ScatterSearches::default(),
@@ -302,8 +299,7 @@ impl Groups {
                     Purpose::ScriptHandover(number) => gateway.handed_over(cx, number, result),
                     Purpose::Search(number) => searches.ended(cx, number, result),
                     Purpose::Move(round) => mover.ended(cx, round, result),
-                    Purpose::MoveProgress(group) => move_poll::ended(cx, group, result),
-                    Purpose::Roster(group) => roster_poll::ended(cx, group, result),
+                    Purpose::Poll(group) => polls::take_answer(cx.hints, group, result.ok()),
                     Purpose::Gossip(talk) => gossip.ended(cx, talk, result),
                     Purpose::Transaction(call) => coordinator.ended(cx, call, result),
                     Purpose::Listen(purpose) => listeners.ended(cx, purpose, result),
@@ -318,8 +314,9 @@ impl Groups {
             waits.tick(cx);
             coordinator.tick(cx);
             mover.tick(cx);
-            self.move_poll.tick(cx);
-            self.roster_poll.tick(cx);
+            for (group, call) in self.polls.take_due(cx.node.now(), cx.hints) {
+                cx.call(group, call, Purpose::Poll(group), cx.node.now() + polls::POLL_TIMEOUT);
+            }
             gossip.tick(cx);
             relay.tick(cx);
             listeners.tick(cx);
