@@ -190,7 +190,7 @@ mod tests {
     fn only_long_replaced_values_are_dropped_and_each_outcome_keeps_its_position() {
         let with = |inner| [get(b"old", 1), Outcome::All(vec![inner, get(b"current", 999)])];
         let mut outcomes = with(get(b"old", 999));
-        drop_replaced(&mut outcomes, &|record| record.key() == b"old");
+        drop_replaced(&mut outcomes, &|record| record.key() == b"old", &mut |it| it);
         assert_eq!(outcomes, with(ReplyBudget::DROPPED));
     }
 }
