@@ -349,8 +349,8 @@ impl Node {
         }
         // A leader transfers its leadership (thesis §3.10), so that the others need no time-out.
         shared.core.step([Input::Stop]);
-        let patience = commit_timeout(FINISH_MAX, shared.core.timeouts().commit);
-        let deadline = Instant::now() + patience.min(SLOW_FINISH_MAX);
+        let wait_max = commit_timeout(FINISH_MAX, shared.core.timeouts().commit);
+        let deadline = Instant::now() + wait_max.min(SLOW_FINISH_MAX);
         let idle = || {
             let is_forwarding = !shared.groups.is_idle.load(Ordering::Relaxed);
             shared.core.is_idle()

@@ -392,7 +392,7 @@ impl Coalescer {
         let is_short =
             |it: &Coalesced| matches!(&it.contents, Contents::Batch(it) if !it.is_long());
         let latest = self.coalesced.iter().rposition(is_short);
-        if let Some(index) = latest.filter(|index| self.has_room(*index, run, count)) {
+        if let Some(index) = latest.filter(|index| self.has_capacity(*index, run, count)) {
             return index;
         }
         let contents = Contents::Batch(WriteBatch::default());
@@ -401,7 +401,7 @@ impl Coalescer {
         self.coalesced.len() - 1
     }
 
-    fn has_room(&self, index: usize, run: &Bytes, count: usize) -> bool {
+    fn has_capacity(&self, index: usize, run: &Bytes, count: usize) -> bool {
         let Contents::Batch(batch) = &self.coalesced[index].contents else { return false };
         !is_long(run)
             && !batch.is_long()
@@ -439,7 +439,9 @@ impl Coalescer {
     /// True if this run can follow the client's latest write now. If not, that must be sent first.
     pub(super) fn may_follow(&self, client: usize, run: &Bytes, count: usize) -> bool {
         self.latest_write(client).is_some()
-            || self.unsent_write(client).is_some_and(|(index, _)| self.has_room(index, run, count))
+            || self
+                .unsent_write(client)
+                .is_some_and(|(index, _)| self.has_capacity(index, run, count))
     }
 
     /// Lets the client's unsent writes leave without a delay.

@@ -136,7 +136,7 @@ pub use shell::{AfterStep, Failure, Request, RequestHandle, Shell, Taken};
 pub use snapshot_target::SnapshotTarget;
 pub use speculation::{RUNS_BEFORE_SUSPENSION, Speculation};
 pub use subscriptions::{Heard, Listeners, Subscriptions};
-pub use sweeper::{SWEEP_PATIENCE, Sweep, Sweeper};
+pub use sweeper::{SWEEP_TIMEOUT, Sweep, Sweeper};
 pub use tracking::{ChangeSource, Stale, TrackedKeys, TrackingCounts, TrackingLimits, stale_after};
 pub use turns::{YIELD_MAX, other_proposer};
 pub use wait::{Wait, WaitingForReplicas, held_indexes};

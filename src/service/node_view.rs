@@ -221,7 +221,7 @@ pub trait Throttling {
     fn work_permit(&self) -> Option<WorkPermit>;
 
     /// True if a client that holds this much memory may take more, for runs that it sends ahead.
-    fn has_room_to_overlap(&self, own_bytes: usize) -> bool;
+    fn may_overlap_more(&self, own_bytes: usize) -> bool;
 
     /// The refusal of commands that add data, while memory or disk space is missing.
     fn growth_refusal(&self) -> Option<Rejected>;

@@ -237,12 +237,12 @@ struct Chosen {
 impl Chosen {
     /// Adds the pop of a client. False if the request is full.
     fn add(&mut self, id: BlockedId, pop: &Arc<BlockingPop>) -> bool {
-        let has_room = self.pops.len() < CLIENTS_MAX && self.bytes < REQUEST_BYTES;
-        if has_room {
+        let has_capacity = self.pops.len() < CLIENTS_MAX && self.bytes < REQUEST_BYTES;
+        if has_capacity {
             self.bytes += pop.command.len();
             self.pops.insert(id, Arc::clone(pop));
         }
-        has_room
+        has_capacity
     }
 }
 

@@ -18,7 +18,7 @@ use nodesync_base::types::{NodeId, Term};
 
 /// How long a question for the master waits for the end of an election. Without this wait,
 /// node-redis sleeps for a second, and Predis drops one sentinel after the other from its list.
-pub const ELECTION_PATIENCE: Duration = Duration::from_secs(1);
+pub const ELECTION_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// After this many election timeouts without a master, a node disconnects clients even if it hears
 /// a majority. Writes under way end with UNKNOWN after the same time.

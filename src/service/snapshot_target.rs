@@ -10,7 +10,7 @@ use nodesync_base::types::groups::TransactionId;
 use nodesync_store::Store;
 
 /// A backup is most wanted while another group is down, and that group decides nothing.
-const PATIENCE: Duration = Duration::from_secs(2);
+const WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// What a snapshot must hold.
 #[derive(Debug)]
@@ -24,7 +24,7 @@ impl SnapshotTarget {
     pub fn new(store: &Store, now: Now) -> SnapshotTarget {
         let open = store.open_transactions().into_iter();
         let prepared = open.filter(|open| open.is_prepared).map(|open| open.id).collect();
-        SnapshotTarget { prepared, until: now + PATIENCE }
+        SnapshotTarget { prepared, until: now + WAIT_MAX }
     }
 
     /// False while the snapshot must wait for a transaction.

@@ -41,7 +41,7 @@ const LOADED_BYTES_MAX: u64 = 1 << 20;
 const RECORDS_MAX: usize = 20_000;
 
 /// The longest wait for the answer to a proposal.
-pub const SWEEP_PATIENCE: Duration = Duration::from_secs(2);
+pub const SWEEP_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The state of the leader's sweeper.
 #[derive(Debug, Default)]
@@ -132,9 +132,9 @@ impl Sweeper {
         let mut commands = Vec::new();
         let mut bytes = 0;
         let fits = |key: &&Key| {
-            let has_room = bytes < BYTES_MAX;
+            let has_capacity = bytes < BYTES_MAX;
             bytes += key.len();
-            has_room
+            has_capacity
         };
         let keys = keys.iter().take_while(fits).map(|key| &key[..]).collect();
         Command::DeleteExpired(DeleteExpired { keys }).encode(&mut commands);

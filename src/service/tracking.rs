@@ -403,7 +403,7 @@ impl<L: Clone> TrackedKeys<L> {
     }
 
     /// Removes keys until the table is within its limits. Their clients are told to drop them.
-    pub fn make_room(&mut self, limits: TrackingLimits, mut tell: impl FnMut(Stale, Vec<L>)) {
+    pub fn evict_excess(&mut self, limits: TrackingLimits, mut tell: impl FnMut(Stale, Vec<L>)) {
         while self.keys.len() > limits.keys_max || self.bytes() > limits.bytes_max {
             // Continue behind the last removed key, so that not the same keys are removed each
             // time.
@@ -631,7 +631,7 @@ mod tests {
         table.write(1, "a");
         let room = |table: &mut Table, keys_max, bytes_max| {
             let limits = TrackingLimits { keys_max, bytes_max };
-            table.tracked.make_room(limits, hear(&mut table.said));
+            table.tracked.evict_excess(limits, hear(&mut table.said));
         };
         room(&mut table, 4, usize::MAX);
         table.expect(&[]);

@@ -23,12 +23,12 @@ impl Wait {
     /// Begins to wait for `replicas` other nodes. In Redis a time-out of 0 means for ever; here
     /// `limit` bounds every wait.
     pub fn new(now: Now, status: &Status, replicas: i64, timeout_ms: u64, limit: Duration) -> Wait {
-        let patience = match timeout_ms {
+        let wait_max = match timeout_ms {
             0 => limit,
             millis => Duration::from_millis(millis).min(limit),
         };
         let replicas = usize::try_from(replicas).unwrap_or(0).min(status.peers.len());
-        Wait { replicas, index: status.commit, deadline: now + patience }
+        Wait { replicas, index: status.commit, deadline: now + wait_max }
     }
 
     /// The reply, once enough nodes hold the index or the time is over.

@@ -31,11 +31,11 @@ impl RepairWait {
     pub const PAUSE: Duration = Duration::from_millis(25);
 
     /// The longest wait of a request, for all its keys together.
-    const PATIENCE: Duration = Duration::from_millis(500);
+    const WAIT_MAX: Duration = Duration::from_millis(500);
 
     /// Notes a failed load. True if the request tries again.
     pub fn goes_on(&mut self, now: Now) -> bool {
-        now < *self.until.get_or_insert(now + RepairWait::PATIENCE)
+        now < *self.until.get_or_insert(now + RepairWait::WAIT_MAX)
     }
 }
 

@@ -14,7 +14,7 @@ pub fn run_at_once(mut job: SearchJob, store: &Store, now: Now) -> SearchEnd {
     let cursors = RefCell::new(Cursors::new(0, usize::MAX));
     match run_once(&mut job, store, &cursors, now, Duration::ZERO, usize::MAX) {
         SearchProgress::Done(end) => end,
-        SearchProgress::Later(_) => unreachable!("a job without patience does not wait"),
+        SearchProgress::Later(_) => unreachable!("a job with a timeout of zero does not wait"),
     }
 }
 
@@ -24,7 +24,7 @@ pub fn run_once(
     store: &Store,
     cursors: &RefCell<Cursors>,
     now: Now,
-    patience: Duration,
+    wait_max: Duration,
     batch_len_max: usize,
 ) -> SearchProgress {
     let context = SearchContext {
@@ -32,7 +32,7 @@ pub fn run_once(
         cursors: &|| Box::new(cursors.borrow_mut()),
         batch_len_max,
         now: &|| now,
-        patience,
+        wait_max,
         query_time: Duration::from_secs(1),
         bytes_max: 64 << 20,
     };

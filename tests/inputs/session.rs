@@ -243,7 +243,7 @@ impl Throttling for FakeNode<'_> {
         Some(Arc::new(()))
     }
 
-    fn has_room_to_overlap(&self, _: usize) -> bool {
+    fn may_overlap_more(&self, _: usize) -> bool {
         true
     }
 

@@ -439,7 +439,7 @@ impl Throttling for FakeNode {
         Some(Arc::new(()))
     }
 
-    fn has_room_to_overlap(&self, _: usize) -> bool {
+    fn may_overlap_more(&self, _: usize) -> bool {
         true
     }
 

@@ -15,7 +15,7 @@ pub const PIECE_BYTES: usize = 64 << 10;
 const PIECES_AHEAD: usize = 32;
 
 /// The longest wait for a piece: about the time of a read from a disk.
-const PATIENCE: Duration = Duration::from_millis(1);
+const WAIT_MAX: Duration = Duration::from_millis(1);
 
 /// What the encoding thread passes on.
 #[derive(Debug)]
@@ -92,7 +92,7 @@ impl BackupStream {
                 let mut missing = vec![0; len - self.buffer.len()];
                 return file.read_exact(&mut missing).map(|()| self.buffer.append(&mut missing));
             }
-            match self.parts.recv_timeout(PATIENCE) {
+            match self.parts.recv_timeout(WAIT_MAX) {
                 Ok(BackupPart::Piece(piece)) => self.buffer.extend_from_slice(&piece),
                 Ok(BackupPart::Spilled(file)) => self.spilled = Some(file),
                 Ok(BackupPart::Failed(error)) => return Err(error),

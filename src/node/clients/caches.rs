@@ -130,24 +130,24 @@ impl Caches {
     /// Sets the most keys that are tracked. 0 means no limit.
     pub fn set_keys_max(&self, keys_max: usize) {
         self.keys_max.store(keys_max, Ordering::Relaxed);
-        self.make_room(&mut self.table.lock());
+        self.evict_excess(&mut self.table.lock());
     }
 
     /// Registers a client for the keys of a run that it is about to execute.
     pub fn note(&self, client: &ConnectedClient, run: &RunKeys) {
         let mut table = self.table.lock();
         table.note(client.id, run);
-        self.make_room(&mut table);
+        self.evict_excess(&mut table);
     }
 
-    fn make_room(&self, table: &mut TrackedKeys<Way>) {
+    fn evict_excess(&self, table: &mut TrackedKeys<Way>) {
         let keys_max = match self.keys_max.load(Ordering::Relaxed) {
             0 => usize::MAX,
             keys_max => keys_max,
         };
         let bytes_max = BYTES_MAX.min(self.memory.max() / CLIENTS_PART);
         let limits = TrackingLimits { keys_max, bytes_max };
-        table.make_room(limits, |stale, ways| self.tell(stale, NO_ENTRY, ways));
+        table.evict_excess(limits, |stale, ways| self.tell(stale, NO_ENTRY, ways));
     }
 
     /// Ends the writes of a client, which has their outcomes: see [`TrackedKeys::end_writes`].

@@ -30,8 +30,8 @@ impl ClusterBackup {
     }
 
     /// The next delivery, if it comes within this time. Poke the thread `groups` after a piece.
-    pub fn next(&self, patience: Duration) -> Option<Delivery> {
-        match self.deliveries.recv_timeout(patience) {
+    pub fn next(&self, wait_max: Duration) -> Option<Delivery> {
+        match self.deliveries.recv_timeout(wait_max) {
             Ok(delivery) => Some(delivery),
             Err(RecvTimeoutError::Timeout) => None,
             Err(RecvTimeoutError::Disconnected) => {
@@ -46,7 +46,7 @@ impl BackupReader for SendingEnd {
         let _ = self.deliveries.send(delivery);
     }
 
-    fn has_room(&self) -> bool {
+    fn has_capacity(&self) -> bool {
         self.deliveries.len() < PIECES_AHEAD
     }
 

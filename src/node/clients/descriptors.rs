@@ -31,7 +31,7 @@ const PER_LOOP: usize = 2;
 
 /// The connections that a node admits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Room {
+pub struct ConnectionLimits {
     /// Most clients at a time: `--maxclients`, or what the system allows.
     pub clients: usize,
     /// The most strangers at a time, see `strangers.rs`. They count as clients.
@@ -44,14 +44,14 @@ pub struct Room {
     pub limit: Option<u64>,
 }
 
-impl Room {
+impl ConnectionLimits {
     /// Raises the process's limit as far as the configuration needs and the system allows, and
     /// computes what remains for clients. `taken` descriptors are already in use. New ones get
     /// higher numbers, and the limit applies to the number.
     ///
     /// # Errors
     /// A sentence for the operator, if there is no room for even one client.
-    pub fn make(config: &Config, loops: usize, taken: u64) -> Result<Room, String> {
+    pub fn make(config: &Config, loops: usize, taken: u64) -> Result<ConnectionLimits, String> {
         let own = own_descriptors(&config.peers, loops) + tiering::open_files(config).unwrap_or(0);
         let own = own + config.bind_also.len();
         let needed = taken + (own + config.maxclients) as u64;
@@ -62,12 +62,13 @@ impl Room {
             let _ = setrlimit(Resource::Nofile, Rlimit { current: Some(wanted), maximum });
         }
         let files = getrlimit(Resource::Nofile).current;
-        let room = Room::within(files, taken, own, config.maxclients)?;
-        Ok(address_space::limit().map_or(room, |bytes| room.with_addresses(bytes)))
+        let connection_limits = ConnectionLimits::within(files, taken, own, config.maxclients)?;
+        Ok(address_space::limit()
+            .map_or(connection_limits, |bytes| connection_limits.with_addresses(bytes)))
     }
 
     /// This room under a limit of `bytes` on the addresses of the process.
-    fn with_addresses(mut self, bytes: u64) -> Room {
+    fn with_addresses(mut self, bytes: u64) -> ConnectionLimits {
         self.threads = address_space::threads_max(bytes);
         // With either front end, a stranger that claims to be a peer gets a thread.
         self.strangers = self.strangers.min(self.threads / 4);
@@ -80,7 +81,7 @@ impl Room {
         taken: u64,
         own: usize,
         maxclients: usize,
-    ) -> Result<Room, String> {
+    ) -> Result<ConnectionLimits, String> {
         let for_clients = match limit {
             Some(limit) => limit.saturating_sub(taken + own as u64),
             None => maxclients as u64,
@@ -97,7 +98,13 @@ impl Room {
         // small node, 16 also suffice for the handshakes of its peers.
         let strangers = (clients / 4).max(16);
         let limit = limit.filter(|_| clients < maxclients);
-        Ok(Room { clients, strangers, threads: usize::MAX, client_threads: usize::MAX, limit })
+        Ok(ConnectionLimits {
+            clients,
+            strangers,
+            threads: usize::MAX,
+            client_threads: usize::MAX,
+            limit,
+        })
     }
 }
 
@@ -112,16 +119,32 @@ mod tests {
 
     #[test]
     fn clients_get_what_the_limit_leaves_and_no_more_than_asked_for() {
-        let room = |limit, maxclients| Room::within(limit, 5, 130, maxclients);
+        let connection_limits =
+            |limit, maxclients| ConnectionLimits::within(limit, 5, 130, maxclients);
         let (threads, client_threads) = (usize::MAX, usize::MAX);
-        let all = Room { clients: 10_000, strangers: 2_500, threads, client_threads, limit: None };
-        assert_eq!(room(None, 10_000), Ok(all));
-        assert_eq!(room(Some(10_135), 10_000), Ok(all));
+        let all = ConnectionLimits {
+            clients: 10_000,
+            strangers: 2_500,
+            threads,
+            client_threads,
+            limit: None,
+        };
+        assert_eq!(connection_limits(None, 10_000), Ok(all));
+        assert_eq!(connection_limits(Some(10_135), 10_000), Ok(all));
         let limit = Some(1024);
-        assert_eq!(room(limit, 10_000), Ok(Room { clients: 889, strangers: 222, limit, ..all }));
-        assert_eq!(room(limit, 20), Ok(Room { clients: 20, strangers: 16, ..all }));
-        assert_eq!(room(Some(136), 20).map(|room| room.clients), Ok(1));
-        let refusal = room(Some(135), 20).unwrap_err();
+        assert_eq!(
+            connection_limits(limit, 10_000),
+            Ok(ConnectionLimits { clients: 889, strangers: 222, limit, ..all })
+        );
+        assert_eq!(
+            connection_limits(limit, 20),
+            Ok(ConnectionLimits { clients: 20, strangers: 16, ..all })
+        );
+        assert_eq!(
+            connection_limits(Some(136), 20).map(|connection_limits| connection_limits.clients),
+            Ok(1)
+        );
+        let refusal = connection_limits(Some(135), 20).unwrap_err();
         assert!(refusal.contains("is 135") && refusal.contains("needs 136"), "{refusal}");
     }
 }

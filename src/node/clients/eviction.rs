@@ -175,7 +175,7 @@ impl Clients {
     /// If the clients exceed the limit, closes those with the most memory until the others are
     /// below it. Their memory is freed only when their front ends close them. It counts as freed at
     /// once, so that no more clients are closed than necessary.
-    pub fn make_room(&self) {
+    pub fn evict_excess(&self) {
         self.shrink_to(self.memory.max());
     }
 
@@ -197,7 +197,7 @@ impl Clients {
     /// much. New data takes the place of those values, so no exemption holds once memory is short.
     pub fn check_retained(&self) {
         self.memory.count_retained();
-        self.make_room();
+        self.evict_excess();
         let (working, large) = (&self.memory.working, &self.memory.large);
         let bytes_min = working.negligible_bytes();
         let is_kept = !large.lock().retainers(bytes_min).is_empty();
@@ -365,11 +365,11 @@ mod tests {
         };
         // 21 MiB of 10: without the two largest it is a little more than 10.
         for _ in 0..3 {
-            clients.make_room();
+            clients.evict_excess();
             assert_eq!(evicted(&all), [4, 5, 6]);
         }
         all.retain(|(client, _)| !client.is_evicted());
-        clients.make_room();
+        clients.evict_excess();
         assert!(evicted(&all).is_empty());
         assert_eq!(clients.memory.evicted.load(Ordering::Relaxed), 3);
     }

@@ -120,7 +120,7 @@ impl ClientMemory {
 
     /// True if a client with `own` bytes may take requests beside those in flight. Its memory may
     /// double by that. Half of the limit stays free, so that no client is closed for such requests.
-    pub fn has_room_to_overlap(&self, own: usize) -> bool {
+    pub fn may_overlap_more(&self, own: usize) -> bool {
         self.bytes().saturating_add(2 * own) <= self.max() / 2
     }
 

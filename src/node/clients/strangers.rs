@@ -3,7 +3,7 @@
 //! connections beyond `--maxclients` before their first byte.
 //!
 //! Each stranger takes a descriptor. So strangers have a limited share of the connections
-//! ([`Room::strangers`](super::descriptors::Room)) and a time limit ([`PATIENCE`]). When the share
+//! ([`ConnectionLimits::strangers`](super::descriptors::ConnectionLimits)) and a time limit ([`WAIT_MAX`]). When the share
 //! is used up, the oldest stranger is closed for the next one. So a client that authenticates at
 //! once always finds a place, however many others connect and stay silent.
 
@@ -19,7 +19,7 @@ use parking_lot::Mutex;
 use super::mailbox::{Eviction, LoopMailbox};
 
 /// The longest time that a connection may stay a stranger.
-pub const PATIENCE: Duration = Duration::from_secs(10);
+pub const WAIT_MAX: Duration = Duration::from_secs(10);
 
 /// The line for a client that has not authenticated in time. The first word is Redis's.
 const TOO_LATE: &[u8] = b"-NOAUTH no AUTH within 10 seconds\r\n";
@@ -121,7 +121,7 @@ impl Strangers {
         }
         let number = table.next;
         table.next += 1;
-        let present = Present { address, until: now + PATIENCE, place, is_client: false };
+        let present = Present { address, until: now + WAIT_MAX, place, is_client: false };
         table.present.insert(number, present);
         drop(table);
         too_many
@@ -131,13 +131,13 @@ impl Strangers {
     }
 
     /// Closes the oldest stranger to free its place. False if there is none.
-    pub fn make_room(&self) -> bool {
+    pub fn evict_one(&self) -> bool {
         let oldest = self.table.lock().present.pop_first();
         oldest.map(|(number, present)| self.close(number, present, TOO_MANY_CLIENTS)).is_some()
     }
 
     /// Closes the oldest stranger that takes a client's place. False if there is none.
-    pub fn make_room_for_a_client(&self) -> bool {
+    pub fn evict_for_a_client(&self) -> bool {
         let mut table = self.table.lock();
         let client = table.present.iter().find(|(_, present)| present.is_client);
         let number = client.map(|(number, _)| *number);
@@ -223,7 +223,7 @@ mod tests {
         let _fourth = take_in(3);
         assert_eq!((strangers.count(), strangers.closed.load(Ordering::Relaxed)), (2, 1));
         assert!(last_words(&mut pairs[1].0).contains("max number of clients"));
-        assert!(strangers.make_room() && strangers.make_room() && !strangers.make_room());
+        assert!(strangers.evict_one() && strangers.evict_one() && !strangers.evict_one());
         assert!(last_words(&mut pairs[2].0).contains("max number of clients"));
         // The first one has authenticated, so nothing has closed it.
         pairs[0].1.shutdown(Shutdown::Both).unwrap();
@@ -236,9 +236,9 @@ mod tests {
         let (strangers, now) = (Strangers::new(9), Instant::now());
         let (mut early, late) = (pair(&listener), pair(&listener));
         let _early = strangers.take_in(now, HOME, place(&early.1));
-        let _late = strangers.take_in(now + PATIENCE / 2, HOME, place(&late.1));
-        assert!(strangers.close_overdue(now + PATIENCE - Duration::from_millis(1)).is_empty());
-        assert_eq!(strangers.close_overdue(now + PATIENCE), [HOME]);
+        let _late = strangers.take_in(now + WAIT_MAX / 2, HOME, place(&late.1));
+        assert!(strangers.close_overdue(now + WAIT_MAX - Duration::from_millis(1)).is_empty());
+        assert_eq!(strangers.close_overdue(now + WAIT_MAX), [HOME]);
         assert!(last_words(&mut early.0).starts_with("-NOAUTH "));
         assert_eq!(strangers.count(), 1);
     }
@@ -250,9 +250,9 @@ mod tests {
         let (silent, mut client) = (pair(&listener), pair(&listener));
         let _silent = strangers.take_in(now, HOME, place(&silent.1));
         let registered = strangers.take_in(now, HOME, place(&client.1));
-        assert!(!strangers.make_room_for_a_client());
+        assert!(!strangers.evict_for_a_client());
         registered.set_is_client(true);
-        assert!(strangers.make_room_for_a_client() && !strangers.make_room_for_a_client());
+        assert!(strangers.evict_for_a_client() && !strangers.evict_for_a_client());
         assert!(last_words(&mut client.0).contains("max number of clients"));
         assert_eq!(strangers.count(), 1);
     }

@@ -114,7 +114,7 @@ pub enum Awaits {
     Delay(Instant),
     /// Room in the socket for its replies, since `since`. Then the connection closes, or the client
     /// continues.
-    Room { since: Instant, is_closing: bool },
+    ConnectionLimits { since: Instant, is_closing: bool },
     /// Bytes from the client, or room for its replies, since `since`: the client sends more and
     /// does not read.
     BytesOrRoom { since: Instant },
@@ -165,7 +165,7 @@ impl Conn {
             Stage::New(until) => *until,
             Stage::Lingering(lingering) => Some(lingering.close_at()),
             Stage::Client(client) => match client.awaits {
-                Awaits::Room { since, .. } | Awaits::BytesOrRoom { since } => {
+                Awaits::ConnectionLimits { since, .. } | Awaits::BytesOrRoom { since } => {
                     Some(since + WRITE_TIMEOUT)
                 }
                 Awaits::Bytes | Awaits::Turn | Awaits::Phase | Awaits::Answer => None,
@@ -180,12 +180,14 @@ impl Conn {
     /// that the node keeps.
     pub fn is_stuck(&mut self, now: Instant, bytes_max: usize) -> bool {
         let Stage::Client(client) = &mut self.stage else { return false };
-        let Awaits::Room { since, is_closing: false } = client.awaits else { return false };
-        let (patience, unread) = match client.driver.output().len() < bytes_max {
+        let Awaits::ConnectionLimits { since, is_closing: false } = client.awaits else {
+            return false;
+        };
+        let (wait_max, unread) = match client.driver.output().len() < bytes_max {
             true => (STUCK_AFTER, Unread::Keep),
             false => (UNREAD_TIMEOUT, Unread::End),
         };
-        let may_be_stuck = since + patience <= now && self.is_readable && !self.has_hung_up;
+        let may_be_stuck = since + wait_max <= now && self.is_readable && !self.has_hung_up;
         let mut bytes = [0; WAITING_BYTES];
         let is_stuck =
             may_be_stuck && self.stream.peek(&mut bytes).is_ok_and(|len| len == bytes.len());
@@ -266,10 +268,10 @@ impl ConnClient {
             Awaits::Runs => {
                 !self.has_input_ended
                     && self.driver.wants_input()
-                    && memory.has_room_to_overlap(self.driver.own_bytes())
+                    && memory.may_overlap_more(self.driver.own_bytes())
             }
             Awaits::Turn | Awaits::Phase | Awaits::Answer | Awaits::Event(_) => false,
-            Awaits::Delay(_) | Awaits::Element(_) | Awaits::Room { .. } => false,
+            Awaits::Delay(_) | Awaits::Element(_) | Awaits::ConnectionLimits { .. } => false,
         }
     }
 

@@ -61,7 +61,7 @@ pub fn by_the_pool(
         serve(watch.0, stream, tls, address);
         drop(counted);
     };
-    shared.pool.run_within(shared.room.threads, Box::new(task))
+    shared.pool.run_within(shared.connection_limits.threads, Box::new(task))
 }
 
 /// Runs `serve` on one of the pool's threads for HTTP.
@@ -74,7 +74,7 @@ pub fn by_a_web_thread(
     serve: impl Serve,
 ) -> io::Result<()> {
     // The other half of a small pool remains for peers.
-    let max = WEB_THREADS_MAX.min(shared.room.threads / 2);
+    let max = WEB_THREADS_MAX.min(shared.connection_limits.threads / 2);
     let too_many = || io::Error::other(format!("{max} connections speak HTTP already"));
     let counted = shared.clients.web_thread(max).ok_or_else(too_many)?;
     by_the_pool(shared, connection, move |shared: &Shared, stream, tls, address| {

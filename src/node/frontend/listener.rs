@@ -96,7 +96,7 @@ fn admit(shared: &Arc<Shared>, stream: TcpStream, address: SocketAddr, hand: Han
     let room = (shared.places() + RESERVED).saturating_sub(shared.clients.connections());
     // This may be a peer, and peers must always get in: close a stranger for it.
     if room <= RESERVED / 2 {
-        _ = shared.visitors.make_room() || shared.strangers.make_room();
+        _ = shared.visitors.evict_one() || shared.strangers.evict_one();
     }
     if room == 0 {
         shared.clients.refused.fetch_add(1, Ordering::Relaxed);
@@ -122,7 +122,7 @@ pub fn hand_over(shared: &Arc<Shared>, stream: TcpStream, address: SocketAddr) -
     let counted = shared.clients.connect();
     let connection = NewConnection { stream, tls: None, address, counted };
     match shared.config.io {
-        Io::Threads if shared.clients.connections() <= shared.room.client_threads => {
+        Io::Threads if shared.clients.connections() <= shared.connection_limits.client_threads => {
             by_the_pool(shared, connection, threads::serve)
         }
         Io::Threads | Io::Poll => shared.loops.take(connection),

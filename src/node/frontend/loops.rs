@@ -231,11 +231,11 @@ impl ServingLoop<'_> {
                 self.resume_in_phase(key);
             }
             // The replies of its jobs count as its memory while it does not read.
-            Awaits::Room { .. } => {
+            Awaits::ConnectionLimits { .. } => {
                 let (shared, turn) = (self.shared, self.turn);
                 client.driver.take_job_ends(&ClientView { shared, client: &client.client, turn });
                 let is_over = client.charge.update(&mut client.driver, true);
-                self.make_room(is_over);
+                self.evict_excess(is_over);
             }
             // Any other client finds the news when it continues.
             _ => {}
@@ -250,7 +250,7 @@ impl ServingLoop<'_> {
         let has_ended = conn.note(event);
         match &conn.stage {
             Stage::Client(client) => match client.awaits {
-                Awaits::Room { is_closing, .. } if has_ended || event.is_writable() => {
+                Awaits::ConnectionLimits { is_closing, .. } if has_ended || event.is_writable() => {
                     self.write_on(key, is_closing);
                 }
                 Awaits::BytesOrRoom { .. } if has_ended || event.is_writable() => {
@@ -258,7 +258,7 @@ impl ServingLoop<'_> {
                 }
                 // Nobody would read the element.
                 Awaits::Element(_) if has_ended => self.remove(key),
-                Awaits::BytesOrRoom { .. } | Awaits::Room { is_closing: true, .. }
+                Awaits::BytesOrRoom { .. } | Awaits::ConnectionLimits { is_closing: true, .. }
                     if conn.is_readable =>
                 {
                     self.ready.push(key);
@@ -287,7 +287,7 @@ impl ServingLoop<'_> {
                 Stage::New(_) => self.identify(registry, key),
                 Stage::Client(client) => match client.awaits {
                     Awaits::Turn => self.resume_in_phase(key),
-                    Awaits::Room { is_closing: true, .. } => self.drop_input(key),
+                    Awaits::ConnectionLimits { is_closing: true, .. } => self.drop_input(key),
                     _ => self.read(registry, key),
                 },
                 Stage::Lingering(_) => match conn.linger_on() {
@@ -391,7 +391,7 @@ impl ServingLoop<'_> {
         // Charge the buffer now: the client may keep it through a wait for memory or for an answer.
         let is_over = client.charge.update(&mut client.driver, is_blocked);
         let has_evicted = self.shared.clients.relieve_process();
-        self.make_room(is_over || has_evicted);
+        self.evict_excess(is_over || has_evicted);
         self.run_filled();
         if self.unasked_bytes >= UNASKED_BYTES_MAX {
             self.ask_core(registry);
@@ -513,7 +513,7 @@ impl ServingLoop<'_> {
         // A connection that is never idle would never be charged.
         if client.driver.has_later_runs() {
             let is_over = client.charge.update(&mut client.driver, true);
-            self.make_room(is_over);
+            self.evict_excess(is_over);
         }
     }
 
@@ -529,7 +529,7 @@ impl ServingLoop<'_> {
         client.awaits = Awaits::Element(until);
         let is_over = client.charge.update(&mut client.driver, false);
         until.iter().for_each(|until| self.watched.watch_until(key, *until));
-        self.make_room(is_over);
+        self.evict_excess(is_over);
     }
 
     /// Gives each client its part of an answer, and continues its driver.
@@ -566,9 +566,9 @@ impl ServingLoop<'_> {
                 client.awaits = Awaits::Phase;
                 self.filled.push(key);
             }
-            Awaits::Room { .. } => {
+            Awaits::ConnectionLimits { .. } => {
                 let is_over = client.charge.update(&mut client.driver, true);
-                self.make_room(is_over);
+                self.evict_excess(is_over);
             }
             // Any other client finds the answer when it continues.
             _ => {}

@@ -352,7 +352,7 @@ impl ClientThread<'_> {
     /// Updates the memory of the client before it waits.
     fn charge(&mut self, is_blocked: bool) {
         if self.charge.update(&mut self.driver, is_blocked) {
-            self.shared.clients.make_room();
+            self.shared.clients.evict_excess();
         }
     }
 

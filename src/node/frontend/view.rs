@@ -222,8 +222,8 @@ impl Throttling for ClientView<'_> {
         self.shared.core.waits.permit().map(|permit| Arc::new(permit) as WorkPermit)
     }
 
-    fn has_room_to_overlap(&self, own_bytes: usize) -> bool {
-        self.shared.clients.memory.has_room_to_overlap(own_bytes)
+    fn may_overlap_more(&self, own_bytes: usize) -> bool {
+        self.shared.clients.memory.may_overlap_more(own_bytes)
     }
 
     fn growth_refusal(&self) -> Option<Rejected> {

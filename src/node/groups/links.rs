@@ -161,7 +161,7 @@ impl Links {
     }
 
     fn put_call(&mut self, way: Way, number: u64, bytes: &Bytes) {
-        match self.open.get_mut(&way).filter(|link| link.has_room()) {
+        match self.open.get_mut(&way).filter(|link| link.has_capacity()) {
             None => self.inputs.push(GroupInput::Unsent(number)),
             Some(link) => {
                 link.put(number, bytes);
@@ -289,7 +289,7 @@ impl Link {
 
     /// Back pressure: a caller that takes no responses gets no further call served.
     fn may_read(&self) -> bool {
-        self.address.is_some() || self.has_room()
+        self.address.is_some() || self.has_capacity()
     }
 
     fn put(&mut self, number: u64, bytes: &Bytes) {
@@ -319,7 +319,7 @@ impl Link {
         }
     }
 
-    fn has_room(&self) -> bool {
+    fn has_capacity(&self) -> bool {
         self.output.len() + self.queued_bytes < BACKLOG_BYTES_MAX
     }
 

@@ -32,10 +32,10 @@ use crate::config::{Config, PeerAddress};
 use crate::threading::stop::Fatal;
 
 /// Within this time, a connected node learns of a change of the members.
-const NEWS_PATIENCE: Duration = Duration::from_secs(2);
+const NEWS_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The longest time that a cluster needs to add a node.
-const PATIENCE: Duration = Duration::from_secs(30);
+const WAIT_MAX: Duration = Duration::from_secs(30);
 
 /// The pause between two attempts.
 const PAUSE: Duration = Duration::from_millis(300);
@@ -100,13 +100,13 @@ fn ask(
     let tls = if config.tls.peers == Demand::No { None } else { certificates.client() };
     let options = Options { password: config.password.clone(), tls, ..Options::default() };
     let begun = Instant::now();
-    let deadline = begun + PATIENCE;
+    let deadline = begun + WAIT_MAX;
     loop {
         let reply = Connection::connect(&at.address(), &options).and_then(|mut at| at.call(words));
         let why = match reply {
             // The node was removed a moment ago, and this member may not know that yet.
             Ok(Reply::Error(text))
-                if text.contains("is a member already") && begun.elapsed() < NEWS_PATIENCE =>
+                if text.contains("is a member already") && begun.elapsed() < NEWS_TIMEOUT =>
             {
                 text
             }

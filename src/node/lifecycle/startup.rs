@@ -28,7 +28,7 @@ use parking_lot::{Mutex, RwLock};
 use super::recovery::Recovery;
 use super::{crash_loop, declared_users, directory, join, settings_watch};
 use crate::clients::caches::Caches;
-use crate::clients::descriptors::Room;
+use crate::clients::descriptors::ConnectionLimits;
 use crate::clients::mailbox::Loops;
 use crate::clients::registry::Clients;
 use crate::clients::strangers::Strangers;
@@ -100,7 +100,8 @@ pub fn start_on(
 ) -> Result<Node, Fatal> {
     let started = Instant::now();
     config.disk_max = kept_maxdisk(&stop).unwrap_or(config.disk_max);
-    let Means { port, room, maxclients_asked, memory } = means(&mut config, &listener)?;
+    let Means { port, connection_limits, maxclients_asked, memory } =
+        means(&mut config, &listener)?;
     let AccessFiles { certificates, acl_file } = files;
     let audit_file = audit::AuditFile::open(&config)?;
     let archive = Archive::open(&config, &stop)?;
@@ -178,10 +179,11 @@ pub fn start_on(
         pubsub: PubSub::default(),
         statistics: statistics(&server_info),
         executions: Arc::new(Executions::new(config.id, clock, server_info.config.clone())),
-        maxclients: AtomicUsize::new(room.clients),
-        room,
-        strangers: Strangers::new(room.strangers).with_open_discovery(config.has_open_discovery),
-        visitors: Strangers::new(WAITING_MAX.min(room.strangers)),
+        maxclients: AtomicUsize::new(connection_limits.clients),
+        connection_limits,
+        strangers: Strangers::new(connection_limits.strangers)
+            .with_open_discovery(config.has_open_discovery),
+        visitors: Strangers::new(WAITING_MAX.min(connection_limits.strangers)),
         memory,
         limit_change: Mutex::default(),
         saves: Mutex::new(Saves::new()),
@@ -243,7 +245,7 @@ struct Means {
     /// The port that it listens on.
     port: u16,
     /// The number of connections that the system allows.
-    room: Room,
+    connection_limits: ConnectionLimits,
     /// `--maxclients`, which may be more.
     maxclients_asked: usize,
     memory: MemoryLimits,
@@ -254,11 +256,12 @@ fn means(config: &mut Config, listener: &TcpListener) -> Result<Means, Fatal> {
     // The system always gives the lowest free number, so this is about the number of open
     // descriptors.
     let taken = listener.as_raw_fd() as u64 + 1;
-    let room = Room::make(config, io_loops(config), taken).map_err(Fatal::Config)?;
-    let maxclients_asked = std::mem::replace(&mut config.maxclients, room.clients);
+    let connection_limits =
+        ConnectionLimits::make(config, io_loops(config), taken).map_err(Fatal::Config)?;
+    let maxclients_asked = std::mem::replace(&mut config.maxclients, connection_limits.clients);
     let memory = MemoryLimits::new(config).map_err(Fatal::Config)?;
     let port = listener.local_addr().map_err(|e| Fatal::Io(e.to_string()))?.port();
-    Ok(Means { port, room, maxclients_asked, memory })
+    Ok(Means { port, connection_limits, maxclients_asked, memory })
 }
 
 /// The shell, and the two ends of the way by which forwarded requests reach the thread `groups`.
@@ -657,18 +660,18 @@ fn announce(shared: &Shared, last: Index, maxclients_asked: usize) {
             config.level_max
         );
     }
-    match shared.room.limit {
+    match shared.connection_limits.limit {
         None => log::info!(
             target: "NodeSync",
             routine = true;
-            "Up to {} clients", shared.room.clients
+            "Up to {} clients", shared.connection_limits.clients
         ),
         Some(limit) => log::warn!(
             target: "NodeSync",
             routine = true;
             "Up to {} clients instead of --maxclients {maxclients_asked}: the limit on open files \
              is {limit} (ulimit -n)",
-            shared.room.clients
+            shared.connection_limits.clients
         ),
     }
 }

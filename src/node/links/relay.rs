@@ -48,8 +48,8 @@ impl RelayQueue {
     pub fn add(&self, relayed: &Arc<Relayed>) -> bool {
         let mut waiting = self.0.lock();
         let bytes = waiting.bytes + len(relayed);
-        let has_room = bytes <= WAITING_BYTES_MAX || waiting.queue.is_empty();
-        let is_taken = waiting.is_up && has_room;
+        let has_capacity = bytes <= WAITING_BYTES_MAX || waiting.queue.is_empty();
+        let is_taken = waiting.is_up && has_capacity;
         if is_taken {
             waiting.bytes = bytes;
             waiting.queue.push_back(Arc::clone(relayed));

@@ -33,7 +33,7 @@ use crate::state::shared::Shared;
 const SILENCE_MAX: Duration = Duration::from_secs(10);
 
 /// Within this time, a new member is on the roster.
-const ROSTER_PATIENCE: Duration = Duration::from_secs(1);
+const ROSTER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// After the end of a stream, the time that a connection to the peer's port may take.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(100);
@@ -190,7 +190,7 @@ fn read_frames(shared: &Shared, wire: &mut Wire<'_, TcpStream>, peer: NodeId) ->
         let now = shared.clock.now();
         shared.contacts.heard(now, peer);
         // The peer has left the cluster. It learns of that when it connects again.
-        if now.since(accepted_at) > ROSTER_PATIENCE && !shared.contacts.knows(peer) {
+        if now.since(accepted_at) > ROSTER_TIMEOUT && !shared.contacts.knows(peer) {
             return Err(io::Error::other("it is no member any more"));
         }
         while let Some(frame) = frames.next().map_err(invalid)? {

@@ -287,7 +287,7 @@ struct QueueWriter(Arc<LineQueue>);
 impl Write for QueueWriter {
     /// Takes one line, because `env_logger` writes each record with one call.
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
-        self.0.put_if_room(line);
+        self.0.try_put(line);
         Ok(line.len())
     }
 
@@ -333,7 +333,7 @@ impl QueueState {
 
 impl LineQueue {
     /// Adds a line, or drops it if the queue is full. Never waits.
-    fn put_if_room(&self, line: &[u8]) {
+    fn try_put(&self, line: &[u8]) {
         let mut state = self.state.lock();
         // After an overflow, accept lines again only when half of the queue is free. Otherwise the
         // log would consist of gaps.
@@ -424,7 +424,7 @@ mod tests {
         let (queue, permit, lines) = queue_with_reader();
         let text = "x".repeat(1023) + "\n";
         let put = 3 * QUEUE_BYTES_MAX / text.len();
-        (0..put).for_each(|_| queue.put_if_room(text.as_bytes()));
+        (0..put).for_each(|_| queue.try_put(text.as_bytes()));
         assert!(queue.state.lock().bytes <= QUEUE_BYTES_MAX);
         assert!(!queue.wait_until_written(Duration::from_millis(1)));
         // The reader continues. Lines are accepted again once half of the queue is free.
@@ -433,7 +433,7 @@ mod tests {
         while queue.state.lock().bytes > QUEUE_BYTES_MAX / 4 {
             thread::yield_now();
         }
-        queue.put_if_room(b"after\n");
+        queue.try_put(b"after\n");
         let read: Vec<String> =
             std::iter::from_fn(|| lines.recv_timeout(limit).ok().filter(|l| l != "after\n"))
                 .collect();
@@ -447,8 +447,8 @@ mod tests {
     #[test]
     fn dropped_lines_are_told_though_no_further_line_follows() {
         let (queue, permit, lines) = queue_with_reader();
-        queue.put_if_room(b"first\n");
-        queue.put_if_room(&vec![b'x'; QUEUE_BYTES_MAX + 1]);
+        queue.try_put(b"first\n");
+        queue.try_put(&vec![b'x'; QUEUE_BYTES_MAX + 1]);
         (0..2).for_each(|_| permit.send(()).unwrap());
         let limit = Duration::from_secs(30);
         assert_eq!(lines.recv_timeout(limit).unwrap(), "first\n");
@@ -459,7 +459,7 @@ mod tests {
     #[test]
     fn the_last_line_finds_room_in_a_full_queue() {
         let (queue, permit, lines) = queue_with_reader();
-        (0..3).for_each(|_| queue.put_if_room(&[b'x'; QUEUE_BYTES_MAX / 2]));
+        (0..3).for_each(|_| queue.try_put(&[b'x'; QUEUE_BYTES_MAX / 2]));
         queue.put(b"fatal\n".to_vec());
         (0..5).for_each(|_| permit.send(()).unwrap());
         let limit = Duration::from_secs(30);
@@ -476,7 +476,7 @@ mod tests {
                 let (queue, begun) = (&queue, begun.clone());
                 scope.spawn(move || {
                     let _ = begun.recv();
-                    (0..100).for_each(|_| queue.put_if_room(format!("{number}\n").as_bytes()));
+                    (0..100).for_each(|_| queue.try_put(format!("{number}\n").as_bytes()));
                 });
             }
             drop(begin);

@@ -29,7 +29,7 @@ use crate::threading::stop::Stop;
 const LOOK_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The longest wait for a snapshot that the node writes for itself. A full disk may stall one.
-const PATIENCE: Duration = Duration::from_secs(10);
+const WAIT_MAX: Duration = Duration::from_secs(10);
 
 /// That wait grows by a second for this much data.
 const SLOW_DISK_BYTES_PER_SECOND: u64 = 10 << 20;
@@ -174,7 +174,7 @@ fn working_bytes(shared: &Shared, stats: Stats) -> usize {
 /// Waits while a condition holds, but no longer than a snapshot should take.
 fn wait_while(shared: &Shared, mut must_wait: impl FnMut() -> bool) -> io::Result<()> {
     let writing = Duration::from_secs(shared.store.stats().bytes / SLOW_DISK_BYTES_PER_SECOND);
-    let deadline = shared.clock.now() + (PATIENCE + writing);
+    let deadline = shared.clock.now() + (WAIT_MAX + writing);
     while must_wait() && shared.clock.now() < deadline {
         if shared.stop.wait_for(LOOK_INTERVAL) {
             return Err(stopping());

@@ -87,12 +87,12 @@ pub fn configure(shared: &Shared, changes: &Changes) -> Reply {
     // Each client needs a descriptor, and the node has reserved those that it needs itself.
     if setting::MAXCLIENTS
         .changed(changes)
-        .is_some_and(|count| count as usize > shared.room.clients)
+        .is_some_and(|count| count as usize > shared.connection_limits.clients)
     {
         return Reply::error(format!(
             "ERR CONFIG SET failed (possibly related to argument 'maxclients') - The operating \
              system is not able to handle the specified number of clients, try with {}",
-            shared.room.clients
+            shared.connection_limits.clients
         ));
     }
     if let Some(refusal) = change_limits(shared, changes) {

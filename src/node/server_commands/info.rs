@@ -276,9 +276,12 @@ fn server(shared: &Shared, status: &Status, mode: &str, port: u16, out: &mut Str
 fn clients(shared: &Shared, status: &Status, out: &mut String) {
     line(out, "connected_clients", shared.clients.count());
     line(out, "maxclients", shared.maxclients());
-    let limit = shared.room.limit.map_or("none".to_string(), |files| format!("nofile {files}"));
+    let limit = shared
+        .connection_limits
+        .limit
+        .map_or("none".to_string(), |files| format!("nofile {files}"));
     line(out, "maxclients_lowered_by", limit);
-    line(out, "maxclients_unauthenticated", shared.room.strangers);
+    line(out, "maxclients_unauthenticated", shared.connection_limits.strangers);
     let unknown = shared.strangers.count() + shared.visitors.count();
     line(out, "unauthenticated_connections", unknown);
     line(out, "blocked_clients", status.pending.0 + shared.clients.blocked());

@@ -82,7 +82,10 @@ fn begin(
         *client.migration.lock() = MigrationState::Ended(reply);
         client.wake();
     };
-    shared.pool.run_within(shared.room.threads, Box::new(task)).map_err(|error| error.to_string())
+    shared
+        .pool
+        .run_within(shared.connection_limits.threads, Box::new(task))
+        .map_err(|error| error.to_string())
 }
 
 /// A key as it is sent.

@@ -82,7 +82,7 @@ pub fn admit(
     let mut client = shared.clients.enter(address, max);
     // Close a client that has not authenticated, and give its place to this one. It leaves in a
     // moment.
-    if client.is_none() && !is_full && shared.strangers.make_room_for_a_client() {
+    if client.is_none() && !is_full && shared.strangers.evict_for_a_client() {
         client = shared.clients.enter(address, max + RESERVED);
     }
     if client.is_none() {

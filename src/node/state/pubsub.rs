@@ -294,7 +294,7 @@ fn tell<T>(
     }
     // Each of these clients may be below its limit, and all together above theirs.
     if memory.is_over() {
-        shared.clients.make_room();
+        shared.clients.evict_excess();
     }
     result
 }

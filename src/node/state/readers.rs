@@ -121,8 +121,9 @@ impl Readers {
     pub fn run(&self) {
         let (mut queue, own) = (self.queue.lock(), thread::current());
         loop {
-            let has_room = queue.running_long < LONG_THREADS_MAX;
-            let next = queue.long.pop_front_if(|_| has_room).or_else(|| queue.short.pop_front());
+            let has_capacity = queue.running_long < LONG_THREADS_MAX;
+            let next =
+                queue.long.pop_front_if(|_| has_capacity).or_else(|| queue.short.pop_front());
             if let Some((job, wake)) = next {
                 let long = usize::from(job.is_long);
                 queue.running += 1;

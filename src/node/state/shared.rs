@@ -38,7 +38,7 @@ use super::script_thread::ScriptThread;
 use super::search_threads::SearchThreads;
 use super::subscriptions::PubSub;
 use super::sweep_alarm::SweepAlarm;
-use crate::clients::descriptors::Room;
+use crate::clients::descriptors::ConnectionLimits;
 use crate::clients::mailbox::Loops;
 use crate::clients::registry::Clients;
 use crate::clients::strangers::Strangers;
@@ -136,7 +136,7 @@ pub(crate) struct Shared {
     /// Figures of INFO that need regular samples.
     pub samples: Samples,
     /// The number of connections that the system's limits allow.
-    pub room: Room,
+    pub connection_limits: ConnectionLimits,
     /// `maxclients`, at most the number of clients in `room`.
     pub maxclients: AtomicUsize,
     /// Connections that have not authenticated yet.

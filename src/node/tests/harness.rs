@@ -40,9 +40,9 @@ pub fn ask(
     core: &Core,
     request: Request,
     waiter: &Arc<Waiter>,
-    patience: Duration,
+    wait_max: Duration,
 ) -> Result<Answer, Unserved> {
-    match core.ask_and_wait(request, waiter, core.now() + patience) {
+    match core.ask_and_wait(request, waiter, core.now() + wait_max) {
         Answer::Unserved(unserved) => Err(unserved),
         answer => Ok(answer),
     }

@@ -58,7 +58,7 @@ impl<'a> TestClient<'a> {
     }
 
     /// The time that the next request may take: often about as long as its answer takes.
-    fn patience(&mut self) -> Duration {
+    fn wait_max(&mut self) -> Duration {
         match self.rng.below(4) {
             0 => Duration::ZERO,
             1 => SOON,
@@ -82,9 +82,9 @@ impl<'a> TestClient<'a> {
         let value = text.as_bytes();
         Command::set(key, value).encode(&mut commands);
         Command::Get(Get { key }).encode(&mut commands);
-        let patience = self.patience();
+        let wait_max = self.wait_max();
         let request = Request::Write(Bytes::from(commands));
-        let answer = ask(&self.shared.core, request, &self.waiter, patience)?;
+        let answer = ask(&self.shared.core, request, &self.waiter, wait_max)?;
         let Answer::Outcomes(outcomes, _) = answer else { panic!("{answer:?}") };
         assert_eq!(TestClient::number(&outcomes[1]), self.tried, "another request's answer");
         self.written = self.tried;
@@ -92,8 +92,8 @@ impl<'a> TestClient<'a> {
     }
 
     fn read(&mut self) -> Result<(), Unserved> {
-        let patience = self.patience();
-        ask(&self.shared.core, Request::Read, &self.waiter, patience)?;
+        let wait_max = self.wait_max();
+        ask(&self.shared.core, Request::Read, &self.waiter, wait_max)?;
         let found = self.shared.store.read(&Command::Get(Get { key: self.key.as_bytes() }));
         let found = TestClient::number(&found);
         assert!((self.written..=self.tried).contains(&found), "{found} after {}", self.written);
@@ -105,8 +105,8 @@ impl<'a> TestClient<'a> {
         let key = format!("eventual {}", self.key);
         let value = self.rng.below(u64::MAX).to_string();
         let write = Write::new(Version::default(), key.as_bytes(), Some(value.as_bytes()));
-        let patience = self.patience();
-        let answer = ask(&self.shared.core, Request::Stamp(vec![write]), &self.waiter, patience)?;
+        let wait_max = self.wait_max();
+        let answer = ask(&self.shared.core, Request::Stamp(vec![write]), &self.waiter, wait_max)?;
         let Answer::Stamped { existed, .. } = answer else { panic!("{answer:?}") };
         assert_eq!(existed.len(), 1, "another's answer");
         let seen = self.shared.store.read_newest(&Command::Get(Get { key: key.as_bytes() }));

@@ -106,12 +106,12 @@ mod tests {
         let waiter = Arc::<Waiter>::default();
         let mut late = 0;
         for request in 1..=REQUESTS {
-            let patience = match rng.below(4) {
+            let wait_max = match rng.below(4) {
                 0 => Duration::ZERO,
                 1 => Duration::from_secs(60),
                 _ => Duration::from_micros(rng.below(200)),
             };
-            let deadline = Instant::now() + patience;
+            let deadline = Instant::now() + wait_max;
             *open.lock() = Some((request, waiter.open(Now(0))));
             let answer = waiter.wait_until(deadline).or_else(|| {
                 late += 1;

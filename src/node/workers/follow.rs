@@ -167,12 +167,12 @@ impl Thread<'_> {
         while let Need::Bytes { applied, may_wait } = self.next() {
             if acknowledged.is_none_or(|(at, time)| at != applied || time.elapsed() >= ACK_INTERVAL)
             {
-                link.socket_mut().set_patience(Patience::OneLook)?;
+                link.socket_mut().set_wait_max(ReadTimeout::OneLook)?;
                 link.acknowledge(applied)?;
                 acknowledged = Some((applied, Instant::now()));
             }
-            let patience = if may_wait { Patience::OneLook } else { Patience::None };
-            link.socket_mut().set_patience(patience)?;
+            let wait_max = if may_wait { ReadTimeout::OneLook } else { ReadTimeout::None };
+            link.socket_mut().set_wait_max(wait_max)?;
             self.follower.take_bytes(link.receive()?);
         }
         Ok(())
@@ -212,7 +212,7 @@ fn log_change(before: &Source, after: &Source) {
 
 /// How long a read waits for the source.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Patience {
+enum ReadTimeout {
     None,
     /// For [`LOOK_INTERVAL`].
     OneLook,
@@ -227,7 +227,7 @@ struct Socket<'a> {
     link: Index,
     stream: TcpStream,
     tls: Option<Tls>,
-    patience: Patience,
+    wait_max: ReadTimeout,
     heard_at: Instant,
 }
 
@@ -240,14 +240,14 @@ impl<'a> Socket<'a> {
         let failed = |error| io::Error::other(format!("TLS handshake failed: {error}"));
         Wire::new(&stream, &mut tls).shake().map_err(failed)?;
         stream.set_read_timeout(Some(LOOK_INTERVAL))?;
-        let (link, patience, heard_at) = (source.link, Patience::Full, Instant::now());
-        Ok(Socket { shared, link, stream, tls, patience, heard_at })
+        let (link, wait_max, heard_at) = (source.link, ReadTimeout::Full, Instant::now());
+        Ok(Socket { shared, link, stream, tls, wait_max, heard_at })
     }
 
-    fn set_patience(&mut self, patience: Patience) -> io::Result<()> {
-        match std::mem::replace(&mut self.patience, patience) == patience {
+    fn set_wait_max(&mut self, wait_max: ReadTimeout) -> io::Result<()> {
+        match std::mem::replace(&mut self.wait_max, wait_max) == wait_max {
             true => Ok(()),
-            false => self.stream.set_nonblocking(patience == Patience::None),
+            false => self.stream.set_nonblocking(wait_max == ReadTimeout::None),
         }
     }
 }
@@ -267,7 +267,7 @@ impl Read for Socket<'_> {
                 let seconds = SILENCE_MAX.as_secs();
                 return Err(io::Error::other(format!("the source is silent for {seconds} s")));
             }
-            if self.patience != Patience::Full {
+            if self.wait_max != ReadTimeout::Full {
                 return Err(error);
             }
         }

@@ -43,7 +43,7 @@ fn run(shared: &Shared) {
         store: &shared.store,
         cursors: &|| Box::new(shared.search.cursors.lock()),
         now: &|| shared.clock.now(),
-        patience: timeout,
+        wait_max: timeout,
         query_time: timeout,
         bytes_max: shared.memory.query_bytes(),
         batch_len_max: usize::MAX,

@@ -47,7 +47,7 @@ pub struct ResidencyDriver<'a> {
     /// The bytes of the entries since the replica's latest measurement from here.
     unmeasured: u64,
     /// True if values may have left since then.
-    has_made_room: bool,
+    has_evicted_one: bool,
     /// Only a node that is forced cold rests between its snapshots.
     rests_until: Option<Instant>,
 }
@@ -61,8 +61,8 @@ fn with_input<T>(shared: &Shared, act: impl FnOnce(&PolicyInput<'_>) -> T) -> T 
 
 impl<'a> ResidencyDriver<'a> {
     pub fn new(shared: &'a Shared) -> ResidencyDriver<'a> {
-        let (policy, awaited, unmeasured, has_made_room) = Default::default();
-        ResidencyDriver { shared, policy, awaited, unmeasured, has_made_room, rests_until: None }
+        let (policy, awaited, unmeasured, has_evicted_one) = Default::default();
+        ResidencyDriver { shared, policy, awaited, unmeasured, has_evicted_one, rests_until: None }
     }
 
     /// Takes one step. True if the policy has further work.
@@ -90,8 +90,8 @@ impl<'a> ResidencyDriver<'a> {
         }
         let is_busy = advice == Advice::Continue;
         let unmeasured_max = TierMemory::write_buffer(store.memory_max()) / MEASURE_PART;
-        if self.has_made_room && !is_busy || (1..self.unmeasured).contains(&unmeasured_max) {
-            (self.unmeasured, self.has_made_room) = (0, is_busy);
+        if self.has_evicted_one && !is_busy || (1..self.unmeasured).contains(&unmeasured_max) {
+            (self.unmeasured, self.has_evicted_one) = (0, is_busy);
             core.step([self.shared.measure_store()]);
         }
         is_busy
@@ -99,7 +99,7 @@ impl<'a> ResidencyDriver<'a> {
 
     /// Waits until the write buffer has room for the next entry.
     #[inline]
-    pub fn make_room_for(
+    pub fn evict_for(
         &mut self,
         entry: &Entry,
         writer: &mut Writer,
@@ -164,6 +164,6 @@ impl<'a> ResidencyDriver<'a> {
             self.rests_until = Some(Instant::now() + rest.min(REST_MAX));
         }
         self.policy.end_snapshot(writer, stubs);
-        self.has_made_room = true;
+        self.has_evicted_one = true;
     }
 }

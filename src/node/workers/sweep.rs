@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use crossbeam_channel::Receiver;
 use nodesync_base::rng::Rng;
-use nodesync_service::{Evictor, Request, SWEEP_PATIENCE, Sweep, Sweeper};
+use nodesync_service::{Evictor, Request, SWEEP_TIMEOUT, Sweep, Sweeper};
 
 use super::follow::FollowThread;
 use super::index_expiry::IndexExpiryThread;
@@ -36,7 +36,7 @@ pub fn run(shared: &Arc<Shared>, sooner: &Receiver<()>) {
                 let _ = sooner.recv_timeout(time);
             }
             Sweep::Ask(commands) => {
-                let deadline = shared.clock.now() + SWEEP_PATIENCE;
+                let deadline = shared.clock.now() + SWEEP_TIMEOUT;
                 // Ignore the answer: keys that were not removed are found again.
                 shared.core.ask_and_wait(Request::Write(commands), &waiter, deadline);
             }

@@ -13,7 +13,7 @@ use super::Next;
 use super::context::{OTHER_RIGHTS, Polled, RunContext, must_await_progress, waiting_time};
 use crate::feed::{Followed, Following, NO_FEED};
 use crate::node_view::{NodeView, Signal};
-use crate::sentinel::ELECTION_PATIENCE;
+use crate::sentinel::ELECTION_WAIT_MAX;
 use crate::wait::{SyncWait, Wait};
 
 /// The most times that MEMBER repeats its change without an event, within the request time-out.
@@ -158,7 +158,7 @@ fn change_members(
 
 /// Answers a question of SENTINEL, or holds it during an election.
 pub(super) fn await_master(cx: &mut RunContext, view: &impl NodeView, asked: Question) -> Polled {
-    let deadline = cx.launched + ELECTION_PATIENCE;
+    let deadline = cx.launched + ELECTION_WAIT_MAX;
     let is_electing = || {
         let status = view.status();
         status.quorum && status.live_leader.is_none()

@@ -51,10 +51,10 @@ impl Lookahead<'_> {
     /// Sends as many runs as it can. Returns the client's next need.
     #[inline(never)]
     pub fn send(mut self, view: &impl NodeView) -> Next {
-        let has_room = view.has_room_to_overlap(self.cx.session.own_bytes());
+        let has_capacity = view.may_overlap_more(self.cx.session.own_bytes());
         // The request for a rest may leave another rest, which later runs would overtake. And a
         // stop waits for the requests in flight.
-        if self.cx.session.is_rest() || view.is_stopping() || !has_room {
+        if self.cx.session.is_rest() || view.is_stopping() || !has_capacity {
             self.pipeline.stall();
         }
         while self.pipeline.is_open() {

@@ -25,7 +25,7 @@ use crate::shell::Request;
 
 /// A client whose time is over while a pop for it is under way waits for that outcome, but no
 /// longer than this. Otherwise the element would have to go back. It is enough for a new leader.
-const PATIENCE: Duration = Duration::from_millis(500);
+const WAIT_MAX: Duration = Duration::from_millis(500);
 
 /// The memory of an entry in the queue of a key, approximately.
 const QUEUE_ENTRY_BYTES: usize = 200;
@@ -62,10 +62,10 @@ impl PopWait {
     pub fn new(
         pop: Arc<BlockingPop>,
         now: Now,
-        patience: Option<Duration>,
+        wait_max: Option<Duration>,
         is_strong: bool,
     ) -> PopWait {
-        let deadline = patience.map(|patience| now + patience);
+        let deadline = wait_max.map(|wait_max| now + wait_max);
         let (stage, must_ask) = (PopStage::Look { is_sure: !is_strong }, pop.is_of_consumer());
         PopWait { pop, deadline, stage, has_waited: false, must_ask, may_tick: is_strong }
     }
@@ -203,8 +203,8 @@ impl PopWait {
     ) -> Polled {
         let is_over = self.deadline.is_some_and(|deadline| view.now() >= deadline);
         if is_over || view.is_stopping() || view.unblocked().is_some() {
-            let patience = commit_timeout(PATIENCE, view.status().timeouts.commit);
-            self.stage = PopStage::Overdue(id, view.now() + patience);
+            let wait_max = commit_timeout(WAIT_MAX, view.status().timeouts.commit);
+            self.stage = PopStage::Overdue(id, view.now() + wait_max);
             return Polled::Continue;
         }
         match view.pop_state(id, false) {

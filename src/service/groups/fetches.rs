@@ -19,7 +19,7 @@ use super::router::Router;
 
 /// The wait for a piece. The first response in line waits as long for unread replies. Then it may
 /// use the whole budget, and `--max-client-memory` closes the clients that do not read.
-const PATIENCE: Duration = Duration::from_secs(2);
+const WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// The responses by the number of their call's copy.
 #[derive(Debug, Default)]
@@ -92,7 +92,7 @@ impl Fetches {
         }
         // A running fetch is progress.
         self.stalled_at = self.stalled_at.filter(|_| self.running.is_empty());
-        let may_wait = now.since(*self.stalled_at.get_or_insert(now)) < PATIENCE;
+        let may_wait = now.since(*self.stalled_at.get_or_insert(now)) < WAIT_MAX;
         let bytes = len.saturating_mul(2).min(memory.nearly_all());
         // A listing must not wait for the memory of its own earlier shares.
         let _reserved = if listed_bytes > 0 && memory.is_alone(listed_bytes) {
@@ -153,7 +153,7 @@ fn is_wanted(cx: &mut Context<'_>, number: u64, offered: &Offered) -> bool {
 /// Calls the node that has a response. Its link tells it the caller, so the call names no group.
 fn call(cx: &mut Context<'_>, number: u64, offered: &Offered, call: Call) {
     let until =
-        cx.node.now() + PATIENCE + Duration::from_micros(offered.len as u64 / BYTES_PER_MICRO);
+        cx.node.now() + WAIT_MAX + Duration::from_micros(offered.len as u64 / BYTES_PER_MICRO);
     cx.call_at(
         vec![offered.address.clone()],
         Addressed { to: 0, call },

@@ -506,7 +506,7 @@ impl Gateway {
         job: &[u8],
     ) -> Option<Body> {
         let facts = cx.node.facts();
-        let is_full = facts.room == 0 && cx.node.store().evictable_bytes() == 0;
+        let is_full = facts.free_memory == 0 && cx.node.store().evictable_bytes() == 0;
         let state = (facts.level, cx.node.clock(), is_full.then_some(facts.oom_reason));
         // The job's user may be newer than this group's copy of the users.
         let job = Job::of_forwarded(job, id, cx.node.server_info(), state);
@@ -574,8 +574,8 @@ impl Gateway {
                         let mut body = self.replies.keep_long(cx, outcomes, &renderings, false);
                         // The writes are done, so no error may invite their client to repeat them.
                         if let Origin::Link(..) = origin {
-                            let room = cx.node.store().working_memory().response_bytes_max();
-                            body.shorten_to(room, Failure::Unserved(Unknown::Dropped.into()));
+                            let bytes_left = cx.node.store().working_memory().response_bytes_max();
+                            body.shorten_to(bytes_left, Failure::Unserved(Unknown::Dropped.into()));
                         }
                         return self.respond_loaded(cx, origin, body, true);
                     }
@@ -616,7 +616,7 @@ impl Gateway {
                     return None;
                 }
                 Ok(ahead) if !has_waited => (ahead, cx.timeout(LOCK_TIMEOUT)),
-                ahead => return Some(Body::Setback(ahead.err().unwrap_or(StopReason::Overtaken))),
+                ahead => return Some(Body::Stopped(ahead.err().unwrap_or(StopReason::Overtaken))),
             },
             Then::ScatterRead(slots, command, reading) => {
                 // A prepared transaction may be committed, and its client may have the reply.
@@ -635,7 +635,7 @@ impl Gateway {
             }
             Then::Validate(holder, read_set) => {
                 let validated = participant::validate(store, *holder, read_set);
-                return Some(validated.map_or_else(Body::Setback, |()| Body::Done(true)));
+                return Some(validated.map_or_else(Body::Stopped, |()| Body::Done(true)));
             }
             Then::Read(commands, reading, _) => {
                 self.work_on_store(cx, origin, StoreWork::Read(commands.clone(), *reading), then);
@@ -691,7 +691,7 @@ impl Gateway {
         for ((origin, then), have_ended) in self.parked.take_due(now, cx.node.store()) {
             let body = match then {
                 _ if have_ended => self.proceed(cx, origin, then, true),
-                Then::Execute(_) => Some(Body::Setback(StopReason::Stuck)),
+                Then::Execute(_) => Some(Body::Stopped(StopReason::Stuck)),
                 _ => Some(Body::Unserved(refusal_for_lock(cx.hints).into())),
             };
             body.into_iter().for_each(|body| respond(cx, origin, body));
@@ -779,7 +779,7 @@ fn send_response(cx: &mut Context<'_>, origin: Origin, mut body: Body, may_wait:
         Body::Outcomes(outcomes) => !outcomes.iter().any(is_misrouted),
         Body::Elements { elsewhere, .. } => elsewhere.is_empty(),
         Body::Job(_) | Body::Surveyed { .. } | Body::Searched(_) => false,
-        Body::Setback(StopReason::Elsewhere) => false,
+        Body::Stopped(StopReason::Elsewhere) => false,
         _ => true,
     };
     let layout = if is_settled { None } else { cx.node.store().layout() };

@@ -125,7 +125,7 @@ pub(super) fn describe(cx: &Context<'_>, recipient: Recipient<'_>) -> Option<Des
         away: facts.away,
         level: facts.level,
         time: cx.group_time(),
-        room: facts.room.saturating_add(store.evictable_bytes()),
+        free_memory: facts.free_memory.saturating_add(store.evictable_bytes()),
         keys: store.stats().keys,
         metadata_digest: own_digest,
         waits_for: cx.hints.waits_for().to_owned(),

@@ -366,7 +366,7 @@ mod tests {
             away: Vec::new(),
             level: Level::NEWEST,
             time: UnixTime(time_ms),
-            room: 0,
+            free_memory: 0,
             keys: 0,
             metadata_digest: 0,
             waits_for: String::new(),

@@ -94,15 +94,15 @@ pub enum Call {
     Backup(BackupId, BackupStep),
     /// → `Located`. It brings the caller's description. From level 8 on
     Locate(Box<Description>),
-    /// → `Executed`, or `Setback`. With `is_fresh` it waits for a ReadIndex. From level 8 on
+    /// → `Executed`, or `Stopped`. With `is_fresh` it waits for a ReadIndex. From level 8 on
     Execute { execute: Execute, is_fresh: bool },
-    /// → `Done`, or `Setback`. After a ReadIndex these keys must have these states, and no lock but
+    /// → `Done`, or `Stopped`. After a ReadIndex these keys must have these states, and no lock but
     /// that of `holder`. From level 8 on
     Validate { holder: TransactionId, read_set: Vec<(Key, KeyState)> },
-    /// → `Exporter`, or `Setback`. After a ReadIndex the member executes a branch, and keeps the
+    /// → `Exporter`, or `Stopped`. After a ReadIndex the member executes a branch, and keeps the
     /// value that its last command returns. From level 9 on
     Export { id: StagedId, execute: Execute },
-    /// → `Part`, or `Setback`. The next part of a value that this very member keeps
+    /// → `Part`, or `Stopped`. The next part of a value that this very member keeps
     ReadPart { id: StagedId, offset: u64 },
     /// → `Done`. The member drops that value
     EndExport(StagedId),
@@ -202,7 +202,7 @@ pub enum Body {
     /// This copy of the call has no result. Another member may have one.
     Unserved(Unserved),
     Executed(Box<Executed>),
-    Setback(StopReason),
+    Stopped(StopReason),
     Exporter(NodeId),
     Part(ValuePart),
     /// The keys that have elements, and those that the group does not serve. Their watches end.
@@ -341,7 +341,7 @@ pub struct Description {
     /// The time that its log would give an entry.
     pub time: UnixTime,
     /// The bytes of memory that it has left for data, or can free by eviction.
-    pub room: u64,
+    pub free_memory: u64,
     /// The number of its keys.
     pub keys: u64,
     /// The digest of its metadata.
@@ -443,7 +443,7 @@ byte_form!(enum Body {
     5 Refused(reason),
     6 Unserved(unserved),
     70 Executed(report),
-    71 Setback(reason),
+    71 Stopped(reason),
     74 Exporter(node),
     75 Part(part),
     80 Elements { filled, elsewhere },
@@ -473,7 +473,7 @@ byte_form!(enum BackupReply {
 });
 byte_form!(struct Held { node, index, layout, committed });
 byte_form!(struct Description {
-    report, leader, away, level, time, room, keys, metadata_digest, waits_for,
+    report, leader, away, level, time, free_memory, keys, metadata_digest, waits_for,
 });
 
 /// The byte form of an outcome has no stop reason. From level 10 on, the reasons follow the other

@@ -29,10 +29,10 @@ use super::pauses::PauseWait;
 
 /// While slots are frozen, the attempt ends after this long without progress. Each such timeout
 /// doubles the time for the rest of the order, or a slow member would fail every attempt.
-const FROZEN_PATIENCE: Duration = Duration::from_secs(1);
+const FREEZE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The doubled patience stays below the default timeout of the requests that wait for the slots.
-const PATIENCE_DOUBLINGS_MAX: u32 = 3;
+/// The doubled timeout stays below the default timeout of the requests that wait for the slots.
+const TIMEOUT_DOUBLINGS_MAX: u32 = 3;
 
 /// The pause between two questions to members that have not drained, and between two looks at the
 /// pauses of queries.
@@ -139,7 +139,7 @@ impl Mover {
             cx.hints.meter = MoveMeter::default();
             return;
         };
-        if self.patience_ends(cx).is_some_and(|at| at <= now) {
+        if self.part_deadline(cx).is_some_and(|at| at <= now) {
             self.give_up(
                 cx,
                 "the destination, or a member with eventual writes, to answer in time",
@@ -156,20 +156,20 @@ impl Mover {
         // No event says that this node has become the leader, or has ceased to be: gossip's timer
         // brings it here often enough.
         let resume_at = (self.calls == 0 && self.resume_at > now).then_some(self.resume_at);
-        self.next_at = resume_at.into_iter().chain(self.patience_ends(cx)).min();
+        self.next_at = resume_at.into_iter().chain(self.part_deadline(cx)).min();
     }
 
-    fn patience_factor(&self) -> u32 {
-        1 << self.frozen_timeouts.min(PATIENCE_DOUBLINGS_MAX)
+    fn timeout_factor(&self) -> u32 {
+        1 << self.frozen_timeouts.min(TIMEOUT_DOUBLINGS_MAX)
     }
 
-    fn patience(&self, cx: &Context<'_>) -> Duration {
-        cx.timeout(FROZEN_PATIENCE * self.patience_factor())
+    fn wait_max(&self, cx: &Context<'_>) -> Duration {
+        cx.timeout(FREEZE_TIMEOUT * self.timeout_factor())
     }
 
-    fn patience_ends(&self, cx: &Context<'_>) -> Option<Now> {
+    fn part_deadline(&self, cx: &Context<'_>) -> Option<Now> {
         let Work::Attempt(attempt) = &self.work else { return None };
-        attempt.frozen_at.map(|at| at + self.patience(cx))
+        attempt.frozen_at.map(|at| at + self.wait_max(cx))
     }
 
     fn step(&mut self, cx: &mut Context<'_>, layout: &Layout) {
@@ -226,9 +226,9 @@ impl Mover {
         }
         cx.hints.meter = MoveMeter::default();
         let mut pause = (PAUSE_MIN * 2u32.pow(self.failures.min(10))).min(PAUSE_MAX);
-        if self.patience_ends(cx).is_some_and(|at| at <= cx.node.now()) {
+        if self.part_deadline(cx).is_some_and(|at| at <= cx.node.now()) {
             // The pause grows with the freeze, so that clients keep their share of the time.
-            pause *= self.patience_factor();
+            pause *= self.timeout_factor();
             self.frozen_timeouts += 1;
         }
         (self.resume_at, self.failures) = (cx.node.now() + pause, self.failures + 1);
@@ -337,7 +337,7 @@ impl Mover {
                 false => Some(address).into_iter().filter(|it| it != OWN).collect(),
             };
             let call = Addressed { to: cx.own_log(), call: call.clone() };
-            cx.call_at(addresses, call, purpose, cx.node.now() + self.patience(cx));
+            cx.call_at(addresses, call, purpose, cx.node.now() + self.wait_max(cx));
         }
     }
 
@@ -377,8 +377,8 @@ impl Mover {
             (Work::Attempt(attempt), ..) if is_full && attempt.phase == Phase::Copy => {
                 let now = cx.node.now();
                 let micros = attempt.stream.offset() / SNAPSHOT_BYTES_PER_MICRO;
-                let patience = cx.settings.request_timeout + Duration::from_micros(micros);
-                if now.since(*attempt.refused_at.get_or_insert(now)) < patience {
+                let wait_max = cx.settings.request_timeout + Duration::from_micros(micros);
+                if now.since(*attempt.refused_at.get_or_insert(now)) < wait_max {
                     attempt.stream.rewind();
                     self.resume_at = now + PAUSE_MIN;
                 } else if lacks_disk {
@@ -396,7 +396,7 @@ impl Mover {
                 self.cancel_for_disk_space(cx);
             }
             // But a long value that clients keep changing fills the log in every attempt. The wait
-            // is no progress, so it ends with the patience for frozen slots.
+            // is no progress, so it ends with the timeout for frozen slots.
             (Work::Attempt(attempt), ..) if is_full && attempt.stream.is_in_long_record() => {
                 attempt.stream.rewind();
                 self.resume_at = cx.node.now() + PAUSE_MIN;
@@ -448,15 +448,15 @@ impl Mover {
         let offset = cx.settings.clock_offset_max.as_millis() as u64;
         // The destination has read its time between these two, however slow its answer was.
         let (before, after) = (before.0, cx.group_time().0);
-        let step = if theirs.room < needed {
+        let step = if theirs.free_memory < needed {
             // A member of the destination may still hold the log or the copy of the last attempt.
             let is_under_way = layout.order_from > order.slots.first || self.failures > 0;
             if is_under_way && self.failures < SHORTAGES_MAX {
                 return self.give_up(cx, "memory at the destination");
             }
-            let (room, needed) = (theirs.room >> 20, needed.div_ceil(1 << 20));
+            let (free_memory, needed) = (theirs.free_memory >> 20, needed.div_ceil(1 << 20));
             GroupStep::Cancel(format!(
-                "group {to} has {room} MB of memory left, and needs {needed}"
+                "group {to} has {free_memory} MB of memory left, and needs {needed}"
             ))
         } else if theirs.level < cx.node.facts().level {
             GroupStep::Cancel(format!("group {to} is at a lower feature level: upgrade it first"))

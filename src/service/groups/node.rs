@@ -121,7 +121,7 @@ pub struct Facts {
     /// Its feature level.
     pub level: Level,
     /// The bytes of memory that it has left for data.
-    pub room: u64,
+    pub free_memory: u64,
     /// The longest write that adds data and has room at this node.
     pub write_bytes_max: u64,
     /// The refusal of new data once there is no room.
@@ -144,7 +144,7 @@ impl Facts {
             members: members.iter().map(|member| (member.id, member.address.clone())).collect(),
         });
         let away = status.peers.iter().filter(|peer| !peer.alive).map(|peer| peer.id).collect();
-        let (level, room) = (replica.committed_members().level(), replica.memory_left());
+        let (level, free_memory) = (replica.committed_members().level(), replica.memory_left());
         let standbys = members.iter().filter(|member| member.role == MemberRole::Standby);
         let standbys = standbys.map(|member| member.id).collect();
         Facts {
@@ -153,7 +153,7 @@ impl Facts {
             away,
             roster: Roster { standbys, ..Roster::default() },
             level,
-            room,
+            free_memory,
             write_bytes_max: replica.write_bytes_max(),
             oom_reason: replica.oom_reason(),
             awaited: status.awaited,

@@ -182,7 +182,7 @@ impl Body {
             Body::Executed(_) => {
                 // A script must not go on as if one of its writes had failed.
                 if self.weight() > bytes_max {
-                    *self = Body::Setback(StopReason::Failed(failure));
+                    *self = Body::Stopped(StopReason::Failed(failure));
                 }
                 return;
             }

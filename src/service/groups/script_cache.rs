@@ -20,7 +20,7 @@ use super::message::{Body, Call};
 use crate::{Answer, Answers, ReplyTo};
 
 /// The longest wait for a text. A client that gets NOSCRIPT sends it again.
-const PATIENCE: Duration = Duration::from_millis(500);
+const WAIT_MAX: Duration = Duration::from_millis(500);
 
 /// From this many bytes on, an entry of a handover takes no further text.
 const HANDOVER_BYTES: usize = 1 << 20;
@@ -95,7 +95,7 @@ impl ScriptCache {
         let number = self.wait(reply_to.clone(), JobEnd::Elsewhere(job), groups.len(), Vec::new());
         for group in groups {
             let call = Call::Scripts(names.iter().cloned().collect());
-            cx.call(group, call, Purpose::Scripts(number), cx.after(PATIENCE));
+            cx.call(group, call, Purpose::Scripts(number), cx.after(WAIT_MAX));
         }
         self.advance(cx, number);
         None
@@ -144,7 +144,7 @@ impl ScriptCache {
             }
         }
         // A group that has missed a text can fetch it. One that has missed a flush would serve it.
-        let deadline = if flushes.is_empty() { cx.after(PATIENCE) } else { cx.deadline() };
+        let deadline = if flushes.is_empty() { cx.after(WAIT_MAX) } else { cx.deadline() };
         let (number, commands) = (self.wait(reply_to, end, groups.len(), flushes), commands.into());
         for group in groups {
             cx.write(group, Bytes::clone(&commands), Purpose::Scripts(number), deadline);
@@ -235,10 +235,10 @@ impl ScriptHandover {
 
 /// The response to [`Call::Scripts`]: the texts that this group has, as far as they fit.
 pub(super) fn texts(cx: &Context<'_>, names: &[Vec<u8>]) -> Body {
-    let mut room = cx.settings.response_bytes_max;
+    let mut bytes_left = cx.settings.response_bytes_max;
     let text = |name: &Vec<u8>| {
         let text = cx.node.store().script(name)?;
-        room = room.checked_sub(text.len())?;
+        bytes_left = bytes_left.checked_sub(text.len())?;
         Some(Bytes::copy_from_slice(&text))
     };
     Body::Scripts(names.iter().filter_map(text).collect())

@@ -183,10 +183,10 @@ impl Round {
 
     /// True if this job may be its next one.
     pub fn takes(&self, job: &Job, now: Now) -> bool {
-        self.has_room(now) && !self.is_spoiled && job.consistency == self.consistency
+        self.has_capacity(now) && !self.is_spoiled && job.consistency == self.consistency
     }
 
-    fn has_room(&self, now: Now) -> bool {
+    fn has_capacity(&self, now: Now) -> bool {
         !self.is_out_of_time(now) && self.with(|it| it.bytes()) < BYTES
     }
 

@@ -51,7 +51,7 @@ pub struct SearchContext<'a> {
     /// The present moment. `Now(u64::MAX)` ends all jobs.
     pub now: &'a dyn Fn() -> Now,
     /// The longest wait for an index.
-    pub patience: Duration,
+    pub wait_max: Duration,
     /// The time of a query without TIMEOUT.
     pub query_time: Duration,
     /// The most memory of one query.
@@ -180,7 +180,7 @@ impl SearchJob {
     pub fn run(&mut self, cx: &SearchContext<'_>) -> SearchProgress {
         // Slow queries have had all threads. A backlog of them would keep these busy for minutes.
         let is_first_run = self.pause == PAUSE_MIN;
-        if is_first_run && (cx.now)() > self.began + cx.patience {
+        if is_first_run && (cx.now)() > self.began + cx.wait_max {
             return SearchProgress::Done(SearchEnd::Reply(Reply::Unserved(Rejected::Busy.into())));
         }
         let memory = Budget::unlimited().backed_by(cx.store.working_memory());
@@ -188,11 +188,11 @@ impl SearchJob {
         if used_bytes != self.used_bytes {
             (self.used_bytes, self.unchanged_since) = (used_bytes, (cx.now)());
         }
-        // Clients that do not read hold a query up for half of its patience. While replies come and
+        // Clients that do not read hold a query up for half of its timeout. While replies come and
         // go it waits on, or its reply would get a reading client closed. The partials of a merge
         // have waited already.
         let awaits_readers = !matches!(self.task, Task::Merge(..))
-            && (cx.now)() < self.unchanged_since + cx.patience / 2;
+            && (cx.now)() < self.unchanged_since + cx.wait_max / 2;
         let mut run = Run {
             cx,
             readiness: &mut self.readiness,
@@ -226,7 +226,7 @@ impl SearchJob {
             Err(Stop::Wait(lasting @ Obstacle::Index(Lag::OutOfMemory | Lag::Failed(_)))) => {
                 lasting.reply()
             }
-            Err(Stop::Wait(obstacle)) if (cx.now)() >= self.began + cx.patience => obstacle.reply(),
+            Err(Stop::Wait(obstacle)) if (cx.now)() >= self.began + cx.wait_max => obstacle.reply(),
             Err(Stop::Wait(_)) => {
                 let at = (cx.now)() + self.pause;
                 self.pause = (self.pause * 2).min(PAUSE_MAX);

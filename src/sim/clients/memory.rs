@@ -3,7 +3,7 @@
 
 use nodesync_base::types::UnixTime;
 use nodesync_raft::replica::Input;
-use nodesync_service::SWEEP_PATIENCE;
+use nodesync_service::SWEEP_TIMEOUT;
 use nodesync_store::Store;
 
 use crate::features::Feature;
@@ -84,7 +84,7 @@ impl World {
         let request =
             self.lend(|it| &mut it.greedy, |it, world| it.request(world, &store, level, clock));
         let Some(request) = request else { return };
-        let deadline = self.local(node) + SWEEP_PATIENCE;
+        let deadline = self.local(node) + SWEEP_TIMEOUT;
         let reply_to = self.greedy.reply_to(deadline);
         self.turn(node, |process, now| {
             let handle = process.shell.ask(now, request, reply_to);

@@ -31,8 +31,11 @@ impl Federation {
                 self.fail(invariant, how);
             }
         }
-        let has_room = self.backups.running.len() < RUNNING_MAX;
-        if !self.calm && has_room && self.one_in(self.plan.backup_every) && self.all_have_entered()
+        let has_capacity = self.backups.running.len() < RUNNING_MAX;
+        if !self.calm
+            && has_capacity
+            && self.one_in(self.plan.backup_every)
+            && self.all_have_entered()
         {
             self.begin_backup();
         }

@@ -124,8 +124,8 @@ impl Federation {
     }
 
     /// Lets the cluster go on until `done`. Fails the promise `what` if that takes too long.
-    pub fn wait(&mut self, what: &'static str, patience: Duration, done: impl Fn(&Self) -> bool) {
-        if !self.run_until(patience, done) {
+    pub fn wait(&mut self, what: &'static str, wait_max: Duration, done: impl Fn(&Self) -> bool) {
+        if !self.run_until(wait_max, done) {
             let layouts =
                 self.ownership.layouts().map(|(at, it)| format!("\n    {at}: {}", words(&it)));
             let locks = self.ownership.states.iter().map(Writer::store).map(|store| {
@@ -133,13 +133,13 @@ impl Federation {
             });
             let how: String =
                 layouts.chain(locks).chain(self.worlds.iter().map(World::describe)).collect();
-            self.fail(what, format!("not within {patience:?}:{how}"));
+            self.fail(what, format!("not within {wait_max:?}:{how}"));
         }
     }
 
-    /// Lets the cluster go on until `done`, at most for `patience`. True if it is done.
-    pub fn run_until(&mut self, patience: Duration, done: impl Fn(&Self) -> bool) -> bool {
-        let limit = self.now + patience;
+    /// Lets the cluster go on until `done`, at most for `wait_max`. True if it is done.
+    pub fn run_until(&mut self, wait_max: Duration, done: impl Fn(&Self) -> bool) -> bool {
+        let limit = self.now + wait_max;
         while !done(self) {
             if self.now >= limit || self.has_failed() {
                 return false;

@@ -19,7 +19,7 @@ use crate::state::{Address, CONSTANTS, TAGS, constants, is_unserved};
 const DEADLINE_MS: i64 = 1_900_000_000_000;
 
 /// An inspector hangs up after this time without all replies.
-const PATIENCE: Duration = Duration::from_secs(3);
+const WAIT_MAX: Duration = Duration::from_secs(3);
 
 /// Begins a command of an eventual session.
 const EVENTUAL: &str = "WITH eventual ";
@@ -177,7 +177,7 @@ impl Federation {
             world.note(node, [61, 0, 0], || format!("is inspected: {commands:?}"));
             world.connect_client(client).map(|it| world.send_bytes(it, &bytes, false)).is_some()
         });
-        let deadline = self.now + PATIENCE;
+        let deadline = self.now + WAIT_MAX;
         self.inspectors.all[place].task = is_sent.then_some(Task { purpose, commands, deadline });
     }
 

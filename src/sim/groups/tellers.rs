@@ -14,7 +14,7 @@ use crate::serializability::End;
 use crate::state::{MIXED, TAGS, tagged};
 
 /// A teller hangs up after this time without all replies.
-const PATIENCE: Duration = Duration::from_secs(4);
+const WAIT_MAX: Duration = Duration::from_secs(4);
 
 const CHANGES_ARE_COMMITTED: &str = "the changes show all that has committed, and nothing else";
 
@@ -143,7 +143,7 @@ impl Federation {
             return pipeline.iter().for_each(|request| self.tellers.bank.refuse(request));
         }
         let teller = &mut self.tellers.all[number];
-        (teller.open, teller.deadline) = (pipeline.into(), self.now + PATIENCE);
+        (teller.open, teller.deadline) = (pipeline.into(), self.now + WAIT_MAX);
     }
 
     fn take_replies(&mut self, number: usize) {

@@ -41,7 +41,7 @@ impl World {
                 store: &store,
                 cursors: &|| unreachable!("a drop opens no cursor"),
                 now: &|| now,
-                patience: timeout,
+                wait_max: timeout,
                 query_time: timeout,
                 bytes_max: 64 << 20,
                 batch_len_max,

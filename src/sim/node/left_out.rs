@@ -42,7 +42,7 @@ impl Throttling for RecordingView<'_> {
         Some(Arc::new(()))
     }
 
-    fn has_room_to_overlap(&self, _: usize) -> bool {
+    fn may_overlap_more(&self, _: usize) -> bool {
         true
     }
 

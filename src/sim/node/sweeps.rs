@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use nodesync_service::{
-    Answer, Inbox, IndexExpiry, ReplyTo, Request, SWEEP_PATIENCE, Sweep, Ticket,
+    Answer, Inbox, IndexExpiry, ReplyTo, Request, SWEEP_TIMEOUT, Sweep, Ticket,
 };
 
 use crate::state::SimEvent;
@@ -61,7 +61,7 @@ impl World {
             match step {
                 Sweep::Sleep(time) => time,
                 Sweep::Ask(commands) => {
-                    let deadline = now + SWEEP_PATIENCE;
+                    let deadline = now + SWEEP_TIMEOUT;
                     let reply_to = ReplyTo { inbox: Arc::new(Nobody), ticket: 0, deadline };
                     let handle = process.shell.ask(now, Request::Write(commands), reply_to);
                     process.sweep = Some((handle, deadline));

@@ -51,9 +51,9 @@ impl ServingLoop<'_> {
     }
 
     /// If `is_over`, closes clients, because all clients together take too much memory.
-    pub(super) fn make_room(&mut self, is_over: bool) {
+    pub(super) fn evict_excess(&mut self, is_over: bool) {
         if is_over {
-            self.shared.clients.make_room();
+            self.shared.clients.evict_excess();
             // Close them at once, because other clients of this turn will take more memory.
             self.close_evicted(self.mailbox.with_mail(|mail| mem::take(&mut mail.evicted)));
         }

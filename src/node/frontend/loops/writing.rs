@@ -66,14 +66,14 @@ impl ServingLoop<'_> {
                 return self.keep_unread(key, then, flushes);
             }
             Ok(Flushed::Blocked) => {
-                client.awaits = Awaits::Room { since: Instant::now(), is_closing };
+                client.awaits = Awaits::ConnectionLimits { since: Instant::now(), is_closing };
                 client.lingering = Lingering::begin();
                 if conn.is_readable && is_closing {
                     self.ready.push(key);
                 }
                 let is_over = client.charge.update(&mut client.driver, true);
                 self.watched.watch(key);
-                self.make_room(is_over);
+                self.evict_excess(is_over);
             }
             Ok(Flushed::All) if is_closing => self.linger(key),
             // There was no room for all messages.
@@ -87,7 +87,7 @@ impl ServingLoop<'_> {
                 if conn.is_readable {
                     self.ready.push(key);
                 }
-                self.make_room(is_over);
+                self.evict_excess(is_over);
             }
             // After this many outputs, other clients get their turn, even if this one reads fast.
             Ok(Flushed::All) if *flushes == FLUSHES_MAX => {
@@ -123,7 +123,7 @@ impl ServingLoop<'_> {
         if conn.is_readable || matches!(client.awaits, Awaits::Turn) {
             self.ready.push(key);
         }
-        self.make_room(is_over);
+        self.evict_excess(is_over);
         false
     }
 
@@ -140,7 +140,7 @@ impl ServingLoop<'_> {
             }
             Ok(Flushed::Blocked) => {
                 // The client has taken some bytes, so its time-out begins again.
-                client.awaits = Awaits::Room { since: Instant::now(), is_closing };
+                client.awaits = Awaits::ConnectionLimits { since: Instant::now(), is_closing };
             }
             Ok(Flushed::All) if is_closing => self.linger(key),
             Ok(Flushed::All) => self.resume(key),

@@ -16,7 +16,7 @@ use nodesync_service::{
     ClientAnswer, Coalescer, Inbox, Request, RequestHandle, Requester, SharedAnswer,
 };
 
-use super::PATIENCE;
+use super::WAIT_MAX;
 use crate::clients::mailbox::LoopMail;
 use crate::frontend::loops::PollLoop;
 use crate::state::core::Core;
@@ -150,8 +150,8 @@ impl<'a> Player<'a> {
             self.coalescer.ask(core.now(), |requests| core.ask(requests));
             if let Some(deadline) = self.coalescer.deadline() {
                 let sleeps = self.idle.mailbox.may_sleep();
-                let patience = if sleeps { deadline.since(core.now()) } else { Duration::ZERO };
-                self.idle.poll.poll(&mut events, Some(patience)).unwrap();
+                let wait_max = if sleeps { deadline.since(core.now()) } else { Duration::ZERO };
+                self.idle.poll.poll(&mut events, Some(wait_max)).unwrap();
             }
             late += self.take_mail();
             let now = core.now();
@@ -178,7 +178,7 @@ fn race(scale: u64) -> Vec<(u64, u64, usize)> {
     in_time("all is settled", move || {
         let micros = [0, 300, 1_000, 2_000, 3_000, 5_000, 10_000];
         let timeouts = micros.map(|micros| Duration::from_micros(micros * scale));
-        let timeouts = [&timeouts[..], &[PATIENCE]].concat();
+        let timeouts = [&timeouts[..], &[WAIT_MAX]].concat();
         let scratch = tempfile::tempdir().unwrap();
         let node = start(scratch.path(), &[]);
         let shared = &node.shared;
@@ -226,7 +226,7 @@ fn each_coalesced_request_is_answered_once_and_as_its_own_whenever_its_time_is_o
 #[test]
 fn a_long_write_is_not_copied_and_short_ones_join_around_it() {
     let (_, mailbox) = PollLoop::new().unwrap();
-    let mut coalescer = Coalescer::new(mailbox, PATIENCE, &Limits::default());
+    let mut coalescer = Coalescer::new(mailbox, WAIT_MAX, &Limits::default());
     let long = Bytes::from(vec![0; LONG_BATCH_BYTES]);
     for (client, commands) in ["a".into(), long.clone(), "b".into()].into_iter().enumerate() {
         coalescer.add(Requester::new(client, 1), Request::Write(commands));

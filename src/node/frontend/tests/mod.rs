@@ -30,7 +30,7 @@ use crate::tests::harness::{config, start_as, wait_until_it_serves};
 use crate::tests::time::eventually;
 
 /// If a client waits for longer, its loop has forgotten it.
-const PATIENCE: Duration = Duration::from_secs(30);
+const WAIT_MAX: Duration = Duration::from_secs(30);
 
 /// Starts a node with one loop, so that all clients meet there. A request is cancelled after
 /// `timeout`.
@@ -44,8 +44,8 @@ fn start_loop(dir: &Path, timeout: Duration) -> Node {
 fn connect(shared: &Shared) -> TcpStream {
     let stream = TcpStream::connect(("127.0.0.1", shared.port)).unwrap();
     stream.set_nodelay(true).unwrap();
-    stream.set_read_timeout(Some(PATIENCE)).unwrap();
-    stream.set_write_timeout(Some(PATIENCE)).unwrap();
+    stream.set_read_timeout(Some(WAIT_MAX)).unwrap();
+    stream.set_write_timeout(Some(WAIT_MAX)).unwrap();
     stream
 }
 
@@ -184,7 +184,7 @@ fn stay(shared: &Shared, name: &str, rng: &mut Rng) {
 fn every_client_gets_its_own_replies_in_order_beside_those_that_vanish_trickle_and_half_close() {
     const CLIENTS: u64 = 320;
     let scratch = tempfile::tempdir().unwrap();
-    let node = start_loop(scratch.path(), PATIENCE);
+    let node = start_loop(scratch.path(), WAIT_MAX);
     let shared = &node.shared;
     let together = Barrier::new(CLIENTS as usize);
     scope(|scope| {
@@ -226,8 +226,8 @@ fn narrow(shared: &Arc<Shared>, listener: &TcpListener) -> TcpStream {
     SockRef::from(&far).set_send_buffer_size(ROOM).unwrap();
     super::listener::hand_over(shared, far, from).unwrap();
     let near = TcpStream::from(near);
-    near.set_read_timeout(Some(PATIENCE)).unwrap();
-    near.set_write_timeout(Some(PATIENCE)).unwrap();
+    near.set_read_timeout(Some(WAIT_MAX)).unwrap();
+    near.set_write_timeout(Some(WAIT_MAX)).unwrap();
     near
 }
 
@@ -237,7 +237,7 @@ fn a_loop_holds_back_clients_that_do_not_read_and_serves_the_others_and_loses_no
     const GETS: usize = 400;
     const VALUE: usize = 32 << 10;
     let scratch = tempfile::tempdir().unwrap();
-    let node = start_loop(scratch.path(), PATIENCE);
+    let node = start_loop(scratch.path(), WAIT_MAX);
     let shared = &node.shared;
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let value = "v".repeat(VALUE);
@@ -345,7 +345,7 @@ fn count_on(shared: &Shared, base: u64, end: Instant) -> (u64, u64) {
 #[test]
 fn a_message_waits_for_the_reply_that_begins_its_topic() {
     let scratch = tempfile::tempdir().unwrap();
-    let node = start_loop(scratch.path(), PATIENCE);
+    let node = start_loop(scratch.path(), WAIT_MAX);
     let shared = &node.shared;
     let client = shared.clients.enter("127.0.0.1:1".parse().unwrap(), 1).unwrap();
     client.tell(&Said::new(Push::new(Reply::OK), &shared.clients.memory), 0);

@@ -14,7 +14,7 @@ use nodesync_base::types::{GroupId, Level, NodeId, RequestId, Rules};
 use nodesync_store::Manifest;
 
 use super::cut::Cut;
-use super::member::hold_patience;
+use super::member::hold_timeout;
 use crate::groups::calls::{Context, Ended, OWN, Purpose};
 use crate::groups::message::{Addressed, BackupId, BackupReply, BackupStep, Body, Call, Held};
 use crate::groups::node::Origin;
@@ -35,7 +35,7 @@ pub trait BackupReader: fmt::Debug + Send + Sync {
 
     /// True if it takes another piece now. When that changes, it lets
     /// [`Groups`](crate::groups::Groups) work.
-    fn has_room(&self) -> bool;
+    fn has_capacity(&self) -> bool;
 
     /// True if it wants nothing any more.
     fn has_left(&self) -> bool;
@@ -244,7 +244,7 @@ impl Backup {
 
     fn hold(&mut self, cx: &mut Context<'_>) -> Result<(), Trouble> {
         check_levels(cx)?;
-        let until = cx.node.now() + hold_patience(cx);
+        let until = cx.node.now() + hold_timeout(cx);
         self.call_groups(cx, Round::Hold, &Call::Backup(self.id, BackupStep::Hold), until);
         Ok(())
     }
@@ -335,7 +335,7 @@ impl Backup {
             *renew_at = now + cx.settings.request_timeout / 2;
             self.resume_at = *renew_at;
             self.call_members(cx, |_| BackupStep::Renew);
-        } else if reader.has_room() && !self.has_read {
+        } else if reader.has_capacity() && !self.has_read {
             (self.calls, self.has_read) = (1, true);
             self.members[group].call(cx, self.id, BackupStep::Read(*offset), self.number);
         }

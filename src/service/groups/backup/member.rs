@@ -17,7 +17,7 @@ use crate::{Answer, Request, RequestHandle, Ticket};
 
 /// A coordinator waits for the holds for this many leases. A hold that comes late still counts if
 /// no other group has written meanwhile.
-const HOLD_PATIENCE_LEASES: u32 = 25;
+const HOLD_TIMEOUT_LEASES: u32 = 25;
 
 /// The most backups at one member. Each has a snapshot in memory or on the disk.
 const BACKUPS_MAX: usize = 4;
@@ -234,8 +234,8 @@ fn claim(millis: u32) -> Request {
 }
 
 /// The time for which a coordinator waits for the holds.
-pub(super) fn hold_patience(cx: &Context<'_>) -> Duration {
-    cx.timeout(cx.settings.hold_lease * HOLD_PATIENCE_LEASES)
+pub(super) fn hold_timeout(cx: &Context<'_>) -> Duration {
+    cx.timeout(cx.settings.hold_lease * HOLD_TIMEOUT_LEASES)
 }
 
 /// The time until which a part is kept after a call. A snapshot keeps each replaced value alive,
@@ -243,7 +243,7 @@ pub(super) fn hold_patience(cx: &Context<'_>) -> Duration {
 fn expiry(cx: &Context<'_>, stage: &Stage) -> Now {
     match stage {
         Stage::Writing | Stage::Written(_) => cx.node.now() + cx.settings.request_timeout * 3,
-        _ => cx.node.now() + 2 * hold_patience(cx),
+        _ => cx.node.now() + 2 * hold_timeout(cx),
     }
 }
 

@@ -39,7 +39,7 @@ pub fn downgrade(hints: &Hints, body: &mut Body) {
             }
             *end = ForwardedEnd::Done(replies).to_bytes();
         }
-        Body::Setback(StopReason::Failed(failure)) => downgrade_failure(hints, failure),
+        Body::Stopped(StopReason::Failed(failure)) => downgrade_failure(hints, failure),
         Body::Outcomes(outcomes) => downgrade_outcomes(hints, outcomes),
         Body::Surveyed { outcome, .. } => downgrade_outcomes(hints, std::slice::from_mut(outcome)),
         _ => {}

@@ -300,7 +300,7 @@ fn decode_request(request: &[u8]) -> Foreign<'_> {
 fn executed(store: &Arc<Store>, clock: UnixTime, execute: &Execute) -> Body {
     match participant::execute(store, clock, execute) {
         Ok(report) => Body::Executed(Box::new(report)),
-        Err(reason) => Body::Setback(reason),
+        Err(reason) => Body::Stopped(reason),
     }
 }
 
@@ -339,7 +339,7 @@ fn loaded(store: &Store, mut body: Body, are_writes: bool) -> Body {
         }
         Body::Executed(report) => {
             if let Err(failure) = report.results.iter_mut().try_for_each(|it| load(&mut it.0)) {
-                return Body::Setback(StopReason::Failed(failure));
+                return Body::Stopped(StopReason::Failed(failure));
             }
         }
         _ => {}
@@ -349,6 +349,6 @@ fn loaded(store: &Store, mut body: Body, are_writes: bool) -> Body {
 
 fn has_met_damage(worked: &Worked) -> bool {
     let Worked::Done(body) = worked else { return true };
-    matches!(body, Body::Setback(StopReason::Failed(Failure::Unreadable)))
+    matches!(body, Body::Stopped(StopReason::Failed(Failure::Unreadable)))
         || body.outcomes().any(Outcome::has_unreadable)
 }

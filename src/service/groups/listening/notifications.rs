@@ -23,7 +23,7 @@ const WAIT_MS: u64 = 1_000;
 const RENEWAL: Duration = Duration::from_secs(3);
 
 /// A reply waits this long for a silent group, and a renewal for a silent member.
-const PATIENCE: Duration = Duration::from_secs(1);
+const WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// The pause after a call has failed.
 const PAUSE: Duration = Duration::from_millis(100);
@@ -32,7 +32,7 @@ const PAUSE: Duration = Duration::from_millis(100);
 #[derive(Debug, Default)]
 pub(super) struct Notifications {
     streams: BTreeMap<GroupId, Stream>,
-    /// Replies to SUBSCRIBE and CONFIG SET, each with the end of its patience. They wait until all
+    /// Replies to SUBSCRIBE and CONFIG SET, each with the end of its timeout. They wait until all
     /// groups keep their events: the client's next command may cause one.
     held: VecDeque<(Now, Reply, ReplyTo)>,
     last_call: u64,
@@ -55,7 +55,7 @@ struct Stream {
 impl Notifications {
     /// Holds a reply back until this node hears all groups.
     pub fn hold(&mut self, cx: &Context<'_>, reply: Reply, reply_to: ReplyTo) {
-        self.held.push_back((cx.after(PATIENCE), reply, reply_to));
+        self.held.push_back((cx.after(WAIT_MAX), reply, reply_to));
     }
 
     /// Asks the groups whose turn it is, and releases replies.
@@ -92,7 +92,7 @@ impl Notifications {
             for address in addresses {
                 let call = Addressed { to, call: Call::Listen(ListenCall::KeepEvents) };
                 let purpose = Purpose::Listen(ListenPurpose::Lease);
-                cx.call_at(vec![address], call, purpose, now + PATIENCE);
+                cx.call_at(vec![address], call, purpose, now + WAIT_MAX);
             }
         }
         if stream.call.map_or(stream.call_at <= now, |(_, then)| then != wanted) {
@@ -130,7 +130,7 @@ impl Notifications {
         publications.iter().for_each(|publication| cx.node.notify(publication));
     }
 
-    /// Gives the clients the replies whose patience ends by this time.
+    /// Gives the clients the replies whose timeout ends by this time.
     pub fn release(&mut self, by: Now, answers: &mut Answers) {
         let due = self.held.partition_point(|(until, ..)| *until <= by);
         for (_, reply, reply_to) in self.held.drain(..due) {

@@ -13,7 +13,7 @@ use crate::groups::message::{Addressed, Body, Call};
 use crate::{Answer, ReplyTo};
 
 /// A node that is silent for this long is left out: a message might not reach it either.
-const PATIENCE: Duration = Duration::from_secs(1);
+const WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// The calls of PUBSUB under way.
 #[derive(Debug, Default)]
@@ -36,7 +36,7 @@ impl SubscriberCounts {
     /// Asks all nodes.
     pub fn begin(&mut self, cx: &mut Context<'_>, query: SubscribersQuery, reply_to: ReplyTo) {
         self.last_number += 1;
-        let (nodes, until) = (nodes(cx), cx.after(PATIENCE));
+        let (nodes, until) = (nodes(cx), cx.after(WAIT_MAX));
         let purpose = Purpose::Listen(ListenPurpose::Subscribers(self.last_number));
         let calls = nodes.len();
         for (to, address) in nodes {

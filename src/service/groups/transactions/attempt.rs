@@ -545,7 +545,7 @@ impl Attempt {
                 taken.err().map(|_| StopReason::Changed)
             }
             (Ok(Body::Executed(_) | Body::Outcomes(_) | Body::Done(_)), ..) => None,
-            (Ok(Body::Setback(reason)), ..) => Some(reason),
+            (Ok(Body::Stopped(reason)), ..) => Some(reason),
             (Ok(_), ..) => Some(StopReason::of(Unknown::Forgotten.into())),
             (Err(unserved), ..) => Some(StopReason::of(unserved)),
         };

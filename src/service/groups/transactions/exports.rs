@@ -79,7 +79,7 @@ impl Exports {
         if !self.0.is_open(id) {
             match Export::new(cx, report) {
                 Ok(export) => self.0.open(id, export, cx.deadline()),
-                Err(reason) => return Body::Setback(reason),
+                Err(reason) => return Body::Stopped(reason),
             }
         }
         Body::Exporter(cx.settings.id)
@@ -89,7 +89,7 @@ impl Exports {
     pub fn part(&mut self, cx: &mut Context<'_>, id: StagedId, offset: u64) -> Option<Body> {
         self.0.renew(id..=id, part_deadline(cx, offset) + cx.settings.request_timeout);
         let read = self.0.read(id, offset, |export| export.next_window(cx));
-        read.map_or_else(|none| none.response(Body::Setback(StopReason::Changed)), Some)
+        read.map_or_else(|none| none.response(Body::Stopped(StopReason::Changed)), Some)
     }
 
     /// Drops a value.
@@ -115,7 +115,7 @@ impl Export {
     }
 
     fn next_window(&mut self, cx: &mut Context<'_>) -> Result<Window, NoWindow> {
-        let fail = |reason| NoWindow::Answered(Body::Setback(reason));
+        let fail = |reason| NoWindow::Answered(Body::Stopped(reason));
         let (value, _) = self.rest.as_mut().ok_or(NoWindow::Gone)?;
         if !self.loader.poll(cx.node, &mut value.stream, cx.settings.chunk_bytes) {
             return Err(NoWindow::Pending);

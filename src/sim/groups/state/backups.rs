@@ -38,7 +38,7 @@ impl BackupReader for Deliveries {
         self.0.lock().push(delivery);
     }
 
-    fn has_room(&self) -> bool {
+    fn has_capacity(&self) -> bool {
         true
     }
 

@@ -38,7 +38,7 @@ pub(super) struct Transfer {
     pub response: Option<Body>,
     unconfirmed: Option<SentPart>,
     /// The weight that the destination has room for below `maxmemory`.
-    room: u64,
+    free_memory: u64,
     progress_at: Now,
     _reserved: Reserved,
 }
@@ -89,8 +89,15 @@ impl Attempt {
             }
         };
         let (response, unconfirmed, progress_at) = (None, None, cx.node.now());
-        let transfer =
-            Transfer { value, reader, response, unconfirmed, room: 0, progress_at, _reserved };
+        let transfer = Transfer {
+            value,
+            reader,
+            response,
+            unconfirmed,
+            free_memory: 0,
+            progress_at,
+            _reserved,
+        };
         self.enter(Phase::Transfer(Box::new(transfer)))
     }
 
@@ -125,7 +132,9 @@ impl Attempt {
     ) -> Result<bool, StopReason> {
         match result {
             Err(reason) => return self.pause(cx.node.now(), transfer, reason).map(|()| false),
-            Ok(Some(Outcome::Integer(room))) => transfer.room = room.cast_unsigned(),
+            Ok(Some(Outcome::Integer(free_memory))) => {
+                transfer.free_memory = free_memory.cast_unsigned()
+            }
             Ok(_) => {}
         }
         let mut offset = 0;
@@ -201,10 +210,10 @@ impl Attempt {
                 }
                 // Half of the time is over, so other writes have taken the room, and not the log.
                 if now + waited >= sent.until {
-                    transfer.room = 0;
+                    transfer.free_memory = 0;
                 }
                 // As in one group, a command that has begun below `maxmemory` may end above it.
-                sent.allows_oom = sent.part.weight > transfer.room;
+                sent.allows_oom = sent.part.weight > transfer.free_memory;
                 sent.repeat_at = Some(now + pause);
                 self.calls += 1;
                 Ok(())
