@@ -16,7 +16,7 @@ const LOADS_PART: usize = 2;
 #[derive(Debug, Default)]
 pub(crate) struct StalledMemory {
     bytes: AtomicUsize,
-    /// True if a load has found room in the share since the latest look.
+    /// True if a load has fitted into the share since the latest look.
     has_progress: AtomicBool,
 }
 

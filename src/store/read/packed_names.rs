@@ -36,7 +36,7 @@ impl PackedNames {
     /// Appends a name.
     ///
     /// # Errors
-    /// The memory has no room for it: `Busy` if other requests hold some.
+    /// It does not fit into memory: `Busy` if other requests hold some.
     pub fn push(&mut self, name: &[u8], memory: &WorkingMemory) -> Result<(), Rejected> {
         let (list, reserved_bytes) = (self.list.as_ref(), self.reserved.bytes());
         let (count, bytes) = (list.count(), list.weight() + name.len());
@@ -77,7 +77,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn listings_share_some_room_beside_a_computation_that_has_the_whole_budget() {
+    fn listings_share_some_memory_beside_a_computation_that_has_the_whole_budget() {
         let memory = Arc::<WorkingMemory>::default();
         memory.set_max(8 << 20);
         let list = |kilobytes: usize| {

@@ -111,7 +111,7 @@ impl Walk {
         })
     }
 
-    /// Keeps the keys of other slots off a page of KEYRANGE, where they would take the room of
+    /// Keeps the keys of other slots off a page of KEYRANGE, where they would take the place of
     /// wanted ones. Also bounds a page of SCAN.
     pub fn within(mut self, wanted: &SlotSet) -> Walk {
         self.page.iter_mut().for_each(|page| page.restrict(wanted));
