@@ -39,9 +39,12 @@ const UNRELEASED: &[&str] = &[
     "AwaitsEviction",        // service/groups/compat/responses.rs
     "BudgetSpent",           // service/groups/compat/responses.rs
     "PredecessorIncomplete", // service/groups/compat/responses.rs
-    "Setback(Unstated)",     // only a command has this reason
+    "Stopped(Unstated)",     // only a command has this reason
     "Timing",                // raft/replica/dispatch/heartbeats.rs
-    "CommitTime",            // service/groups/latency_poll.rs
+    "DescribeInDetail",      // service/groups/gossip.rs
+    "Detailed",              // only that call gets it
+    "Progress",              // service/groups/calls.rs
+    "WithMessages",          // only a job that returns its messages
     "mark",                  // store/apply/keyspace.rs
 ];
 

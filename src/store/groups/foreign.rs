@@ -93,7 +93,7 @@ impl KeptOutcomes {
         kept.push_back(KeptOutcome { request, outcome, weight, is_old: false });
     }
 
-    /// Drops the deferred outcomes, and those with cold values, that were here at the previous call.
+    /// Drops the deferred and the cold outcomes that were here at the previous call.
     pub fn forget_cold(&mut self) {
         for of_node in self.by_node.values_mut() {
             of_node.retain_mut(|kept| {

@@ -26,7 +26,11 @@ impl Federation {
 
             self.pass(Duration::from_secs(6));
             let reply = self.reply(&reader);
-            self.demand(HOLDS, &format!("{reply} has the captured sample"), reply.contains("777"));
+            self.demand(
+                HOLDS,
+                &format!("{reply} has the captured sample"),
+                reply.contains("[[1, "),
+            );
             self.demand(HOLDS, "the read has run once", self.long_reads() == before + 1);
         }
     }
