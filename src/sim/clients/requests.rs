@@ -171,14 +171,7 @@ impl World {
         let pieces = self.rng.chance(1, 5);
         let alone = self.load.clients[client].open.is_empty() && !pieces;
         let writes = parts.iter().any(|(_, action)| *action != Action::Get);
-        let needs_script = [MONEY, SKETCHES].iter().any(|name| parts[0].0.starts_with(name));
-        let quarters = if parts[0].0.starts_with(BUSY) { 3 } else { 1 };
-        let by_scripts = self.plan.has_scripts() && (needs_script || self.rng.chance(quarters, 4));
-        let means = match by_scripts {
-            true if self.calls_functions(node) => Means::Functions,
-            true => Means::Scripts,
-            false => Means::Commands,
-        };
+        let means = self.draw_means(node, &parts[0].0);
         let mut bytes = Vec::new();
         let is_watched = |key: &[u8], action: &Action| *action == Action::Get && key[0] == b'w';
         // Other clients rely on this library, so most calls come without a load before them. None
@@ -201,7 +194,7 @@ impl World {
         let fits = parts.len() <= batch_commands_max && bytes.len() <= batch_bytes_max;
         // A SELECT between two requests ends the batch.
         let is_in_one = parts.iter().all(|(key, _)| Database::of(key) == *selected);
-        let one_batch = alone && writes && fits && is_in_one && !by_scripts;
+        let one_batch = alone && writes && fits && is_in_one && means == Means::Commands;
         // The log applies a batch at one moment. An eventual session has no such promise, nor
         // has a batch whose keys several groups own.
         let group = (one_batch && !eventual && self.membership.is_none()).then_some(first as u64);
@@ -233,6 +226,20 @@ impl World {
         let at = self.scheduler.now() + self.plan.request_timeout * HANG_UP_TIMEOUTS;
         self.scheduler.at(at, SimEvent::HangUp { connection, request: first });
         first..self.load.requests.len()
+    }
+
+    /// Draws whether a pipeline that begins with this key uses commands, scripts or functions.
+    fn draw_means(&mut self, node: usize, key: &[u8]) -> Means {
+        let needs_script = [MONEY, SKETCHES].iter().any(|name| key.starts_with(name));
+        let quarters = if key.starts_with(BUSY) { 3 } else { 1 };
+        let by_scripts = self.plan.has_scripts() && (needs_script || self.rng.chance(quarters, 4));
+        if !by_scripts {
+            Means::Commands
+        } else if self.calls_functions(node) {
+            Means::Functions
+        } else {
+            Means::Scripts
+        }
     }
 
     /// The client's connection. If it has none, it connects.

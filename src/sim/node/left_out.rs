@@ -18,7 +18,8 @@ use nodesync_service::{
 use super::sessions::RecordingView;
 
 /// Only the node's progress wakes a client. Readers of CHANGES look again at random times
-/// (`clients/changes.rs`), no client calls WAIT or CLIENT UNBLOCK, and a permit is always free.
+/// (`workloads/feed_readers.rs`), no client calls WAIT or CLIENT UNBLOCK, and a permit is always
+/// free.
 /// Clients that wait for an element or a script are woken by `pops` and `scripts`.
 impl WakeUps for RecordingView<'_> {
     fn wake_at(&self, signal: &Signal) {
