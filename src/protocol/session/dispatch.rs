@@ -299,14 +299,10 @@ impl Session {
 
     /// Refuses the first request in the input with this reply.
     pub(super) fn refuse_request(&mut self, len: usize, reply: Reply) -> Taken {
-        let request = self.reader.request();
-        if calls(request, "exec") {
+        if calls(self.reader.request(), "exec") {
             return self.refuse_exec(len, reply);
         }
-        // As in Redis, a WATCH with wrong arguments or without the right watches nothing.
-        if calls(request, "watch") && matches!(reply, Reply::Unserved(_) | Reply::Loading(_)) {
-            self.transaction.refuse_watch();
-        }
+
         self.transaction.spoil();
         if matches!(reply, Reply::Unserved(why) if why.is_oom()) {
             self.conn.refused_for_memory += 1;
@@ -328,6 +324,9 @@ impl Session {
         spec: Option<&'static CommandSpec>,
         response: Result<Response, Reply>,
     ) -> Taken {
+        if let Err(error) = &response {
+            self.transaction.note_refusal(self.reader.request(), error);
+        }
         if self.runs.owes_replies() {
             return match response {
                 Ok(Response::Now(reply, _)) | Err(reply) => {

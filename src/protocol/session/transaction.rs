@@ -27,7 +27,9 @@ use nodesync_commands::table::{Args, ParsedCommand, Reply, ReplyShape, not_in_tr
 use nodesync_commands::{Command, Exec, Watch};
 
 use crate::admission::databases::{RequestContext, direct};
-use crate::command::{CommandSpec, CommandSpecExt, Queued, Step, TransactionStep, database_named};
+use crate::command::{
+    CommandSpec, CommandSpecExt, Queued, Step, TransactionStep, calls, database_named, without_mode,
+};
 use crate::connection::state::ConnState;
 use crate::server::audit::AuditEvent;
 use crate::server::info::Limits;
@@ -196,7 +198,7 @@ impl Transaction {
     /// There would be too many watched keys. All of them are a part of the operation that EXEC
     /// proposes.
     pub fn read_watch<'a>(
-        &mut self,
+        &self,
         (spec, args): (&CommandSpec, Args<'a>),
         names: &'a mut Vec<u8>,
         may_be_logged: bool,
@@ -204,7 +206,6 @@ impl Transaction {
     ) -> Result<ParsedCommand<'a>, Reply> {
         let limits = &conn.server_info.limits;
         if self.watched.bytes() + Watched::bytes_of(args.rest(1)) > limits.request_bytes_max / 2 {
-            self.refuse_watch();
             return Err(Reply::error("ERR too many watched keys"));
         }
         let keys: Vec<&[u8]> = args.rest(1).collect();
@@ -223,9 +224,17 @@ impl Transaction {
         }
     }
 
-    /// Lets the next EXEC find a conflict, because a WATCH was refused before it joined a run.
-    pub fn refuse_watch(&mut self) {
-        self.watched.add_conflict();
+    /// Notes a request that is refused before it joins a run. After such a WATCH, the next EXEC
+    /// finds a conflict.
+    #[cold]
+    pub fn note_refusal(&mut self, request: Args<'_>, error: &Reply) {
+        // As in Redis, a WATCH without keys, without the right or after MULTI watches nothing.
+        if request.count() < 2 || self.is_open() || !calls(without_mode(request), "watch") {
+            return;
+        }
+        if !error.error_code().is_some_and(|code| code == "NOPERM" || code == "NOAUTH") {
+            self.watched.add_conflict();
+        }
     }
 
     /// Marks the transaction as failed, because a command was refused.
