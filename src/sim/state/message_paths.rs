@@ -35,6 +35,8 @@ pub struct MessagePaths {
     listeners: BTreeMap<NodeId, Listener>,
     /// The number of connections of listeners so far.
     connections: u64,
+    /// The latest entry whose marker was sent.
+    marked: Index,
 }
 
 #[derive(Debug, Default)]
@@ -42,6 +44,8 @@ struct Listener {
     /// The process that it is connected to.
     life: u64,
     connection: u64,
+    /// The latest entry whose marker was sent before that process had its links.
+    missed: Index,
     order: MessageOrder<Value>,
     /// The publications on their way from each node, with their earliest times of arrival.
     links: BTreeMap<NodeId, VecDeque<(Now, Publication)>>,
@@ -51,7 +55,7 @@ struct Listener {
 
 impl Default for MessagePaths {
     fn default() -> MessagePaths {
-        MessagePaths { rng: Rng::new(0), listeners: BTreeMap::new(), connections: 0 }
+        MessagePaths { rng: Rng::new(0), listeners: BTreeMap::new(), connections: 0, marked: 0 }
     }
 }
 
@@ -60,19 +64,26 @@ impl MessagePaths {
     pub fn connect(&mut self, node: NodeId, life: u64) {
         if self.listeners.get(&node).is_none_or(|it| it.life != life) {
             self.connections += 1;
-            let listener = Listener { life, connection: self.connections, ..Listener::default() };
+            let listener = Listener {
+                life,
+                connection: self.connections,
+                missed: self.marked,
+                ..Listener::default()
+            };
             self.listeners.insert(node, listener);
         }
     }
 
     /// Starts messages on their paths, as `send_messages` in `node/workers/apply.rs` does.
     pub fn publish(&mut self, now: Now, node: NodeId, published: Published) {
-        let Some(Listener { order, .. }) = self.listeners.get_mut(&node) else { return };
+        let Some(Listener { order, missed, .. }) = self.listeners.get_mut(&node) else { return };
         match published {
             Published::Direct(publication) => {
                 order.add(None, publication.message.clone(), 0);
                 self.send(now, node, &publication);
             }
+            // A server that starts delivers no message of the entries that it catches up on.
+            Published::Logged { entry, .. } if entry <= *missed => order.applied(entry),
             Published::Logged { entry, proposer, follows_direct, messages } => {
                 if let Some(proposer) = proposer.filter(|it| follows_direct && *it != node) {
                     order.await_marker(now, proposer, entry);
@@ -80,6 +91,7 @@ impl MessagePaths {
                 messages.into_iter().for_each(|it| order.add(None, it.message, 0));
                 order.applied(entry);
                 if proposer.is_none() {
+                    self.marked = self.marked.max(entry);
                     self.send(now, node, &Marker(entry).to_note());
                 }
             }
