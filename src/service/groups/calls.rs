@@ -295,6 +295,8 @@ struct OpenCall {
     /// Its time in the agenda: that of a probe, of the next copy, or its deadline.
     next_at: Now,
     deadline: Now,
+    /// Its deadline before reports of progress have postponed that.
+    plain_deadline: Now,
     /// The time from its beginning to its first deadline.
     timeout: Duration,
     /// Why a copy may have been done.
@@ -387,6 +389,7 @@ impl Calls {
             send_at: now,
             next_at: now,
             deadline,
+            plain_deadline: deadline,
             timeout: deadline.since(now),
             doubt: None,
             refused: None,
@@ -538,6 +541,7 @@ impl Calls {
             && let Some(call) = self.open.get_mut(&name).filter(|call| call.deadline < deadline)
         {
             call.deadline = deadline;
+            call.plain_deadline = deadline;
             self.schedule(name, deadline);
         }
     }
@@ -642,6 +646,11 @@ impl Calls {
         let Some((name, place)) = self.copies.remove(&number) else { return };
         let call = self.open.get_mut(&name).expect("a call that ends takes its copies along");
         call.unanswered.retain(|other| *other != number);
+        // Progress has bought time only for its own copy. Otherwise the members could take turns at
+        // a stuck lock for ever.
+        if call.unanswered.is_empty() {
+            call.deadline = call.plain_deadline;
+        }
         match unserved {
             Unserved::Unknown(unknown) => call.doubt = Some(unknown),
             Unserved::Rejected(reason) => {
@@ -659,7 +668,7 @@ impl Calls {
         }
         let has_asked_all = call.sent.is_multiple_of(call.addresses.len());
         let is_hopeless = match (call.unserved(), call.refused) {
-            _ if call.is_pinned => true,
+            _ if call.is_pinned || now >= call.deadline => true,
             (Unserved::Unknown(_), _) => !call.may_repeat,
             // A lock ends by itself, so the call waits for as long as its client does.
             (_, Some((_, Rejected::Locked))) => false,
