@@ -220,6 +220,11 @@ impl Parts {
         matches!(self.open.last(), Some(Part::Remote(_) | Part::Cold(_)))
     }
 
+    /// True if the next bytes come from a long read that a reader thread has yet to run.
+    pub fn awaits_long_read(&self) -> bool {
+        matches!(self.open.last(), Some(Part::Cold(Some(reply))) if reply.is_long())
+    }
+
     /// Takes the cold reply whose bytes come next, until [`Parts::return_cold`].
     pub fn take_cold(&mut self) -> Option<Box<ColdReply>> {
         if let Some(Part::Cold(reply)) = self.open.last_mut() { reply.take() } else { None }

@@ -47,6 +47,10 @@ impl Session {
         if is_waiting || !self.runs.current().is_empty() || self.question.is_some() {
             return;
         }
+        // SLOWLOG finds the client of an execution only if that has ended.
+        if self.writer.awaits_long_read() {
+            return;
+        }
         let Some((took, bytes)) = self.conn.calls.settle() else { return };
         let slow = self.conn.server_info.config.keeps_slow(took);
         let calls = &self.conn.calls;

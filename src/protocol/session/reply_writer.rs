@@ -127,6 +127,12 @@ impl ReplyWriter {
         self.update_limit();
     }
 
+    /// True if the next bytes come from a long read that a reader thread has yet to run.
+    #[inline]
+    pub fn awaits_long_read(&self) -> bool {
+        self.is_within_reply() && self.rest.awaits_long_read()
+    }
+
     /// Lends out the cold reply whose next window is due, for a reader thread.
     pub fn take_cold(&mut self) -> Option<Box<ColdReply>> {
         if self.new_len() == 0 { self.rest.take_cold() } else { None }

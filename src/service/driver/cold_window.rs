@@ -17,11 +17,13 @@ pub(super) struct ColdWindow {
     retry_at: Now,
     /// The reader's job, with the memory of its values. It returns nothing after a failure.
     writing: Option<(Pending<Option<Box<ColdReply>>>, Reserved)>,
+    /// The beginning of a long read, whose time counts as that of its command.
+    long_since: Option<Now>,
 }
 
 impl ColdWindow {
     pub fn new(reply: Box<ColdReply>) -> ColdWindow {
-        ColdWindow { reply: Some(reply), retry_at: Now(0), writing: None }
+        ColdWindow { reply: Some(reply), retry_at: Now(0), writing: None, long_since: None }
     }
 
     /// Continues until the session has the window.
@@ -45,11 +47,13 @@ impl ColdWindow {
             let is_long = reply.is_long();
             let (mut job, pending) =
                 ReaderJob::new(move |_: &Store| reply.write_window().then_some(reply));
-            (job.is_long, self.writing) = (is_long, Some((pending, reserved)));
+            job.is_long = is_long;
+            self.writing = Some((pending, reserved));
+            self.long_since = is_long.then_some(now);
             view.submit_read(job);
         }
         match self.writing.as_ref().and_then(|(pending, _)| pending.take()) {
-            Some(reply) => self.take(cx, now, reply),
+            Some(reply) => self.take(cx, view.now(), reply),
             None => cx.sleep_until_woken(view),
         }
     }
@@ -59,6 +63,9 @@ impl ColdWindow {
         let Some(mut reply) = reply else { return Polled::Disconnect };
         if !reply.awaits_repair() {
             cx.session.finish_cold_window(reply);
+            if let Some(since) = self.long_since {
+                cx.session.note_time(now.since(since));
+            }
             return Polled::Done;
         }
         // Damaged values that follow each other share one wait: a reply may have thousands.

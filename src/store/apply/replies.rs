@@ -103,12 +103,11 @@ impl Replies {
         fits
     }
 
-    /// Counts the work of a slow read. False if the entry has deferred its share: further reads
-    /// then run at once, where the budget of a transaction bounds them.
+    /// Counts the work of a slow read. False if the deferred reads might spend a whole budget. This
+    /// one and the later ones then run at once, where the work that they really do counts.
     pub fn try_defer(&mut self, work: u64) -> bool {
-        let fits = self.deferred_work < COMMAND_WORK_MAX;
         self.deferred_work = self.deferred_work.saturating_add(work);
-        fits
+        self.deferred_work < COMMAND_WORK_MAX
     }
 
     /// Counts the copies in an outcome. Returns it, or its replacement if they do not fit.

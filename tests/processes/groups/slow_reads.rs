@@ -10,7 +10,7 @@ use crate::common::groups::{Groups, UPPER, key_in};
 
 const MEMBERS: u64 = 20_000;
 
-/// The number of times that a slow ZINTERCARD names its key.
+/// The number of keys in a slow ZINTERCARD.
 const OPERANDS: usize = 150;
 
 /// Sends `requests`, and counts the commands of another client that end before their last reply.
@@ -36,8 +36,13 @@ fn other_clients_are_served_while_a_read_computes() {
     let [large, small] = ["large", "small"].map(|name| key_in(UPPER, name));
     let members: String = (0..MEMBERS).map(|number| format!(" 1 {number}")).collect();
     expect(&mut groups.node(2).resp(), &format!("ZADD {large}{members}"), &format!(":{MEMBERS}"));
+    // The copies share their pages.
+    let copies: Vec<String> = (0..OPERANDS).map(|number| format!("{{{large}}}{number}")).collect();
+    let requests: Vec<_> = copies.iter().map(|copy| vec!["COPY", &large, copy]).collect();
+    groups.node(2).resp().pipeline(&requests).unwrap();
     let count = OPERANDS.to_string();
-    let read = [vec!["ZINTERCARD", &count], vec![&large; OPERANDS]].concat();
+    let mut read = vec!["ZINTERCARD", &count];
+    read.extend(copies.iter().map(String::as_str));
     let transaction = [vec!["MULTI"], vec!["SET", &small, "0"], read.clone(), vec!["EXEC"]];
 
     // The read takes as long as thousands of short commands. If it held them up, only the few that
