@@ -157,6 +157,7 @@ impl Session {
 
     /// Executes the request in `words`, or adds it to the run. A request that cannot join the run
     /// stays in the input until the run is answered.
+    #[expect(clippy::too_many_lines, reason = "the way of a request reads best in one piece")]
     pub(super) fn execute(&mut self, len: usize) -> Taken {
         let words = self.reader.request();
         let Call { spec, args, mode } = match admit(&self.conn, words) {

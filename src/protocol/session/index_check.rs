@@ -65,8 +65,8 @@ pub(super) fn due_check(
         return Some(Ok(words));
     };
     if conn.profile.commands == check.commands + 1 && len <= check.later_bytes {
-        check.commands = check.commands + 1;
-        check.later_bytes = check.later_bytes - len;
+        check.commands += 1;
+        check.later_bytes -= len;
     }
     match check.answer.as_ref().filter(|_| conn.profile.commands == check.commands) {
         None => Some(Ok(words)),

@@ -345,7 +345,7 @@ impl Run {
         let has_joined = self.push(&parsed, route, len, conn);
         if has_joined && only_publishes {
             self.writes_end = writes_end;
-            self.messages = self.messages + 1;
+            self.messages += 1;
         }
         has_joined
     }

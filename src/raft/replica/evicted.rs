@@ -81,7 +81,7 @@ impl EvictedEntries {
             && run.bytes + bytes <= cache_bytes.min(RUN_BYTES_MAX)
         {
             run.last = last;
-            run.bytes = run.bytes + bytes;
+            run.bytes += bytes;
             return;
         }
         self.push_run(last, term, bytes);

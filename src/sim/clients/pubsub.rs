@@ -53,7 +53,7 @@ impl World {
             }
             _ => {
                 let command = if choice < 6 { "SPUBLISH c0" } else { "PUBLISH c" };
-                let channel = ["0", "1"][usize::from(choice % 2 == 0)];
+                let channel = ["0", "1"][usize::from(choice.is_multiple_of(2))];
                 let channel = if choice < 6 { "" } else { channel };
                 let talker = &mut self.audience.talkers[at];
                 let mut line = || {

@@ -133,6 +133,7 @@ impl<'a> Batch<'a> {
         outcome
     }
 
+    #[expect(clippy::too_many_lines, reason = "one flat match over the kinds of commands")]
     fn run_untimed(&mut self, command: &Command<'_>) -> Result<Option<Outcome>, Malformed> {
         // A single group serves every key, so it refuses only after an earlier refusal.
         if (self.layout.is_some() || self.parts.is_interrupted())

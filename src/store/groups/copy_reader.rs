@@ -125,8 +125,8 @@ impl CopyReader {
             let piece = self.body.lock().pieces.get(number).cloned();
             let Some(piece) = piece else { return self.encode_decoded(offset, put) };
             put(&piece);
-            number = number + 1;
-            offset = offset + piece.len();
+            number += 1;
+            offset += piece.len();
         }
     }
 

@@ -168,7 +168,7 @@ impl<'s> Planner<'s> {
             rest = reader.rest();
             while let Some(after_repetition) = rest.strip_prefix(encoded) {
                 rest = after_repetition;
-                times = times + 1;
+                times += 1;
             }
             self.times = outer_times.saturating_mul(times);
             if self.depth == self.numbered_depth {
@@ -189,7 +189,7 @@ impl<'s> Planner<'s> {
             }
             previous_end = end;
         }
-        self.depth = self.depth - 1;
+        self.depth -= 1;
         self.times = outer_times;
     }
 
@@ -441,7 +441,7 @@ impl<'s> Planner<'s> {
             None => self.push(key, Target::Consumed(encoded(command), reach)),
         }
         self.consumed_bytes = bytes;
-        chain.consumed = chain.consumed + count;
+        chain.consumed += count;
         next
     }
 

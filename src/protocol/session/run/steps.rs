@@ -87,7 +87,7 @@ impl Run {
     fn note_steps(&mut self, route: Route, len: usize, conn: &ConnState) {
         self.tracks_keys |= conn.caching.tracks_reads();
         self.route = route;
-        self.step_bytes = self.step_bytes + len;
+        self.step_bytes += len;
     }
 
     /// The state that its job must see.

@@ -107,7 +107,7 @@ impl Replica {
     }
 
     /// The address of a member, if a list of members has it.
-    pub fn address_of<'a>(&'a self, id: NodeId) -> Option<&'a str> {
+    pub fn address_of(&self, id: NodeId) -> Option<&str> {
         self.raft.address_of(id)
     }
 
