@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crate::common::client::{Reply, Resp, request};
 use crate::common::cluster::{Cluster, Node};
-use crate::common::groups::Groups;
+use crate::common::groups::{Groups, UPPER};
 use crate::common::{SOON, eventually, shared};
 
 /// Messages that each publisher sends.
@@ -50,13 +50,23 @@ fn wait_until_heard(nodes: &[&Node]) {
 
 #[test]
 fn the_messages_of_scripts_and_transactions_keep_their_order_with_publish() {
-    const SCRIPT: &str = "EVAL redis.call('INCR',KEYS[1])redis.call('PUBLISH','c',ARGV[1])";
     let _shared = shared();
-    let groups = Groups::halved([3, 1], &[]);
+    let groups = Groups::start([3, 1], &[]);
+    // A group without slots takes part in no transaction, so its log cannot order messages.
+    check_order_of_messages(&groups, &["1 n".into()]);
+
+    groups.move_slots(UPPER, 2);
     let [near, far] = [1, 2].map(|group| groups.key_of(group, "n"));
+    let key_lists = [format!("1 {near}"), format!("1 {far}"), format!("2 {near} {far}")];
+    check_order_of_messages(&groups, &key_lists);
+}
+
+/// Mixes PUBLISH at each node with a script that publishes, on each of these lists of keys.
+fn check_order_of_messages(groups: &Groups, key_lists: &[String]) {
+    const SCRIPT: &str = "EVAL redis.call('INCR',KEYS[1])redis.call('PUBLISH','c',ARGV[1])";
     wait_until_heard(&Vec::from_iter(groups.nodes()));
     let mut listeners = Vec::from_iter(groups.nodes().map(|it| listener(it, &["SUBSCRIBE", "c"])));
-    for keys in [format!("1 {near}"), format!("1 {far}"), format!("2 {near} {far}")] {
+    for keys in key_lists {
         for requests in [
             "$ 0; PUBLISH c 1; $ 2",
             "PUBLISH c 0; $ 1; PUBLISH c 2",
@@ -79,6 +89,25 @@ fn the_messages_of_scripts_and_transactions_keep_their_order_with_publish() {
             }
         }
     }
+}
+
+#[test]
+fn publish_beside_a_forwarded_script_counts_the_subscribers_of_the_asked_node() {
+    let _shared = shared();
+    let groups = Groups::halved([1, 1], &[]);
+    let _listener = listener(groups.node(1), &["SUBSCRIBE", "heard"]);
+    let far = groups.key_of(2, "n");
+    let script = "redis.call('INCR', KEYS[1]) redis.call('PUBLISH', 'other', 'm') return 7";
+    let requests = [
+        vec!["MULTI"],
+        vec!["PUBLISH", "heard", "m"],
+        vec!["EVAL", script, "1", &far],
+        vec!["PUBLISH", "other", "m"],
+        vec!["EXEC"],
+    ];
+    let replies = groups.node(1).resp().pipeline(&requests).unwrap();
+    let numbers = Vec::from_iter(replies[4].items().iter().map(|it| it.number()));
+    assert_eq!(numbers, [Some(1), Some(7), Some(0)]);
 }
 
 #[test]

@@ -38,6 +38,19 @@ impl Job {
         }
     }
 
+    /// Completes the replies to PUBLISH in a transaction that has returned its messages. Each is
+    /// the position of its message so far, and `counts` has the subscribers of each message.
+    pub fn insert_subscriber_counts(&self, replies: &mut [Reply], counts: &[usize]) {
+        for (step, reply) in self.steps.iter().zip(replies) {
+            if let Reply::Integer(position) = *reply
+                && step.has_messages()
+            {
+                let count = usize::try_from(position).ok().and_then(|at| counts.get(at));
+                *reply = Reply::of(Outcome::count(count.copied().unwrap_or(0)));
+            }
+        }
+    }
+
     /// True if its first step is a plain command in no bundle. That goes as an ordinary request,
     /// which cannot conflict, and whose reply may have any length.
     pub fn begins_with_lone_command(&self) -> bool {

@@ -93,7 +93,7 @@ impl JobForwarding {
         if self.job.caller.relays_messages && !cx.can_log_messages() {
             self.job.caller.relays_messages = false;
         }
-        if !self.job.caller.relays_messages && (wants_transaction || self.job.is_transaction) {
+        if !self.job.caller.relays_messages && wants_transaction {
             self.job.end_before_messages();
         }
         if wants_transaction && !self.may_be_transaction(cx.hints) {
@@ -168,8 +168,14 @@ impl JobForwarding {
                 self.job.bundle_len = 1;
             }
         }
+        let level = cx.hints.reached_level(self.asked);
+        self.job.returns_messages = level.is_some_and(|it| it.rules().orders_messages);
+        // The messages of a MULTI keep their positions only if they return, or go through the log.
+        let loses_positions = self.job.is_transaction
+            && !self.job.returns_messages
+            && !self.job.caller.relays_messages;
         // An older group knows no carried message. And a wanted transaction may be impossible.
-        if self.needs_transaction || !cx.hints.rules(self.asked).has_pipelines {
+        if loses_positions || self.needs_transaction || !cx.hints.rules(self.asked).has_pipelines {
             self.job.end_before_messages();
         }
         if self.job.begins_with_lone_command() {
@@ -187,8 +193,6 @@ impl JobForwarding {
             }
             _ => {}
         }
-        let level = cx.hints.reached_level(self.asked);
-        self.job.returns_messages = level.is_some_and(|it| it.rules().orders_messages);
         let is_own = self.asked == cx.hints.own();
         // The script may have been loaded in this group alone.
         let job = self.job.forward(is_own, &|sha| cx.node.store().script(sha));
@@ -213,11 +217,13 @@ impl JobForwarding {
         };
         match end {
             Some(ForwardedEnd::Done(replies)) => self.done(replies),
-            Some(ForwardedEnd::WithMessages(replies, messages)) => {
+            Some(ForwardedEnd::WithMessages(mut replies, messages)) => {
                 // Send them before the client has its reply, and can publish again.
+                let mut counts = Vec::with_capacity(messages.len());
                 for message in &messages {
-                    cx.node.publish_for_client(message);
+                    counts.push(cx.node.publish_for_client(message));
                 }
+                self.job.insert_subscriber_counts(&mut replies, &counts);
                 self.done(replies)
             }
             Some(ForwardedEnd::Discarded) => Some(JobEnd::Discarded),

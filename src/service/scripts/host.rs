@@ -253,7 +253,7 @@ pub(super) struct Workspace {
     pub relays_messages: bool,
     /// True for the job of another group's node, which sends the carried messages itself.
     pub skips_messages: bool,
-    /// The messages of such a job's scripts, if that node sends them too.
+    /// All messages of such a job in their order, if it returns them to that node.
     pub returned_messages: Option<Vec<Publication>>,
     slice_end: Option<Now>,
     /// The keys that the job has read, if its client tracks them.
@@ -591,6 +591,11 @@ impl Workspace {
         message: &[u8],
     ) -> Result<Outcome, Interrupted> {
         if self.skips_messages {
+            // Only the client's node can count its subscribers. It replaces this position.
+            if let Some(position) = self.return_message(is_sharded, channel, message) {
+                return self.check_size().map(|()| Outcome::count(position));
+            }
+            // That node sends the message after its reply, so no script may publish before then.
             self.may_publish = false;
             return Ok(Outcome::Nil);
         }
@@ -601,6 +606,20 @@ impl Workspace {
             Some(Reply::Integer(count)) => self.check_size().map(|()| Outcome::Integer(count)),
             _ => Err(Interrupted::Returned),
         }
+    }
+
+    /// Leaves a message to the client's node, and returns its position among the job's messages.
+    /// `None` if the job returns no messages.
+    fn return_message(
+        &mut self,
+        is_sharded: bool,
+        channel: &[u8],
+        message: &[u8],
+    ) -> Option<usize> {
+        let returned = self.returned_messages.as_mut()?;
+        self.result_bytes += size_of::<Publication>() + channel.len() + message.len();
+        returned.push(Publication { is_sharded, channel: channel.into(), message: message.into() });
+        Some(returned.len() - 1)
     }
 
     /// Counts the result of a script, which waits for the entry of its round.
@@ -765,9 +784,8 @@ impl Target for Workspace {
             // Nobody may hear of a run that is not done.
             Question::Publish(publication) => {
                 let Publication { is_sharded, ref channel, ref message } = *publication;
-                if let Some(returned) = &mut self.returned_messages {
-                    self.result_bytes += size_of::<Publication>() + channel.len() + message.len();
-                    returned.push(publication.clone());
+                if self.returned_messages.is_some() {
+                    self.return_message(is_sharded, channel, message);
                 } else if self.relays_messages {
                     self.add_relay(Scripted::Relay { is_sharded, channel, message });
                 } else {
