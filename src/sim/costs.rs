@@ -11,12 +11,13 @@ use nodesync_base::types::{Index, Level, NodeId};
 use nodesync_protocol::Limits;
 use nodesync_raft::replica::{Message, Settings};
 
-use crate::checks::ending::SERVICE_MAX;
 use crate::options::Options;
 use crate::plan::{Plan, Travel};
 use crate::resp::{encode, encoded, take_all};
+use crate::stage::{SERVICE_MAX, Stage};
 use crate::state::SimEvent;
 use crate::trace::Trace;
+use crate::workloads::cluster::Cluster;
 use crate::world::World;
 
 /// The time that a message takes from node to node, in microseconds.
@@ -96,14 +97,17 @@ impl Meter {
     /// Looks at the logs, and at the message that arrives next in each group.
     pub fn observe(&mut self, worlds: &[World]) {
         for (group, world) in worlds.iter().enumerate() {
-            let log = world.oracle.replicas[LEADER].log();
-            let (committed, last) = (world.oracle.commits(), log.last_index());
+            let log = world.oracle().replicas[LEADER].log();
+            let committed = world.oracle().commits();
+            let last = log.last_index();
             let depth = self.depths.get(&(group, committed)).copied().unwrap_or(0);
             self.commits = self.commits.max(depth);
             for index in committed + 1..=last {
                 self.depths.entry((group, index)).or_insert(self.commits + 1);
             }
-            let Some((_, SimEvent::Arrive(packet))) = world.scheduler.peek() else { continue };
+            let Some((_, SimEvent::Arrive(packet))) = world.view().scheduler.peek() else {
+                continue;
+            };
             let number = match &packet.envelope.message {
                 Message::Heartbeat(heartbeat) if heartbeat.read_round > 0 => heartbeat.read_round,
                 Message::ReadIndex { position } => *position,
@@ -182,16 +186,17 @@ impl Bench {
         };
         idealize(&mut plan);
         let mut world = World::new(rng, plan, Trace::new(0, false), &options, None);
-        world.nemesis.calm_down();
-        world.wait("the cluster serves", SERVICE_MAX, |world| {
-            world.all_serve_under_the_highest() && world.oracle.members().level() == Level::NEWEST
+        world.nemesis().calm_down();
+        world.wait("the cluster serves", SERVICE_MAX, |view| {
+            view.all_serve_under_the_highest() && view.oracle.members().level() == Level::NEWEST
         });
-        let (loader, mut load) = (world.add_reader(node), Vec::new());
+        let loader = world.new_client(node);
+        let mut load = Vec::new();
         encode(["FUNCTION", "LOAD", LIBRARY].map(Vec::from).into_iter(), &mut load);
-        let connection = world.connect_client(loader).unwrap();
-        world.send_bytes(connection, &load, false);
+        let connection = world.clients().connect_client(loader).unwrap();
+        world.clients().send_bytes(connection, &load, false);
         world.pass(Duration::from_secs(1));
-        let client = world.add_reader(node);
+        let client = world.new_client(node);
         let mut bench = Bench { world, client, meter: Meter::default() };
         // The first read of a term may need an entry, and the first EVAL stores its script.
         bench.cost(&[READ.into()]);
@@ -201,40 +206,39 @@ impl Bench {
 
     fn step(&mut self) {
         self.meter.observe(std::slice::from_ref(&self.world));
-        self.world
-            .run_for(self.world.scheduler.now() + SERVICE_MAX, self.world.scheduler.steps() + 1);
-        assert_eq!(self.world.journal.failure(), None);
+        self.world.run_for(self.world.now() + SERVICE_MAX, self.world.view().scheduler.steps() + 1);
+        assert_eq!(self.world.journal().failure(), None);
     }
 
     fn pass(&mut self, micros: u64) {
-        let until = self.world.scheduler.now() + Duration::from_micros(micros);
-        while self.world.scheduler.peek().is_some_and(|(at, _)| at <= until) {
+        let until = self.world.now() + Duration::from_micros(micros);
+        while self.world.view().scheduler.peek().is_some_and(|(at, _)| at <= until) {
             self.step();
         }
-        self.world.scheduler.set_time(until);
+        self.world.set_time(until);
     }
 
     /// Sends each piece when the node has dealt with the one before, and long before a commit.
     fn cost(&mut self, pieces: &[String]) -> Cost {
         let (begun, commits, rounds) =
-            (self.world.scheduler.now(), self.meter.commits, self.meter.read_rounds());
-        let connection = self.world.connect_client(self.client).unwrap();
+            (self.world.now(), self.meter.commits, self.meter.read_rounds());
+        let connection = self.world.clients().connect_client(self.client).unwrap();
         for piece in pieces {
-            self.world.send_bytes(connection, &bytes_of(piece), false);
+            self.world.clients().send_bytes(connection, &bytes_of(piece), false);
             self.pass(HOP_MICROS / pieces.len().max(50) as u64);
         }
         let commands: Vec<&str> = pieces.iter().flat_map(|piece| piece.split("; ")).collect();
         let replies = loop {
-            match take_all(&mut self.world.load.clients[self.client].replies, commands.len()) {
+            match take_all(self.world.received(self.client), commands.len()) {
                 Some(replies) => break replies,
                 None => self.step(),
             }
-            assert!(self.world.scheduler.now() < begun + SERVICE_MAX, "no replies to {pieces:?}");
+            assert!(self.world.now() < begun + SERVICE_MAX, "no replies to {pieces:?}");
         };
         for (command, reply) in commands.into_iter().zip(replies) {
             assert_eq!(reply.is_err(), command == MALFORMED, "{reply:?} in {pieces:?}");
         }
-        let hops = (self.world.scheduler.now().0 - begun.0) / HOP_MICROS;
+        let hops = (self.world.now().0 - begun.0) / HOP_MICROS;
         // The round of a read that has gone through the log may still be under way.
         self.pass(4 * HOP_MICROS);
         let read_rounds = self.meter.read_rounds() - rounds;
@@ -347,7 +351,7 @@ fn commits_of(first: &str, requests: &str, repeats: usize, hop_micros: u64) -> [
         let commits_at = |node| {
             let mut bench = Bench::new(node);
             bench.cost(&[first.into()]);
-            bench.world.plan.travel.delay_min_micros = hop_micros;
+            bench.world.plan_mut().travel.delay_min_micros = hop_micros;
             bench.cost(&pieces).commits
         };
         commits_at(LEADER).max(commits_at(FOLLOWER))

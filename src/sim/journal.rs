@@ -1,8 +1,10 @@
 //! The record of a run: its trace, its diagram, and the first broken invariant.
 
 use crate::recording::Recording;
+use crate::state::SimRequest;
 use crate::state::ids::id_of;
 use crate::trace::Trace;
+use crate::words;
 
 /// The name of a broken invariant, and the facts that contradict it.
 pub type Broken = (&'static str, String);
@@ -50,6 +52,13 @@ impl Journal {
         });
     }
 
+    /// Adds the end of the request with this number.
+    pub fn note_end(&mut self, age_micros: u64, number: usize, request: &SimRequest) {
+        self.note(age_micros, request.node, [31, number as u64, 0], || {
+            format!("request {number} ends: {}", words::state(&request.state))
+        });
+    }
+
     /// Adds an event that concerns the whole group.
     pub fn note_group(&mut self, age_micros: u64, text: impl FnOnce() -> String) {
         let group = self.group.unwrap_or(0);
@@ -71,6 +80,11 @@ impl Journal {
         if let Err(broken) = result {
             self.failure.get_or_insert(broken);
         }
+    }
+
+    /// Records a broken invariant.
+    pub fn fail(&mut self, invariant: &'static str, how: String) {
+        self.check(Err((invariant, how)));
     }
 
     /// The first broken invariant.

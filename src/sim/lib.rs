@@ -8,8 +8,8 @@
 //! for event, on every machine; [`Report::trace_hash`] proves it. So no code here reads a real
 //! clock, and none lets the order of a hash table decide anything.
 //!
-//! Begin with `run.rs`, then read `world.rs`. `nodesync verify` shares the checkers of histories:
-//! [`linearizability`], [`serializability`], [`pipelines`] and [`bank`].
+//! Begin with `run.rs`, then read `world/dispatch.rs`. `nodesync verify` shares the checkers of
+//! histories: [`linearizability`], [`serializability`], [`pipelines`] and [`bank`].
 //!
 //! A seed also draws the [`Feature`]s of its run, unless [`Options::features`] names them.
 //!
@@ -26,9 +26,8 @@
 //!
 //! ## Files
 //!
-//! The modules form layers. Each imports only modules that stand above it in this table. So the
-//! scheduler, the network, the checks of the oracle and the workloads do not know `World`. Its
-//! methods are the handlers that connect these parts, and the scripts that lead it through a run.
+//! The modules form layers. Each imports only modules that stand above it in this table. So no
+//! handler and no script of one group knows `World`: it gets only the parts that it needs.
 //!
 //! | layer | module | content |
 //! |---|---|---|
@@ -43,14 +42,15 @@
 //! | | `journal`, `report` | the record of a run; its result |
 //! | checks | `oracle/` | the invariants of each step, and the histories that they need |
 //! | clients | `resp`, `workloads/` | clients of indexes, time series, pipelines and CHANGES |
-//! | world | `world` | `World`: owns all of the above |
-//! | handlers | `dispatch` | the event loop: takes the next event and calls its handler |
-//! | | `node/` | the threads of a node |
-//! | | `nemesis/` | faults, changes of members, upgrades |
+//! | parts | `parts`, `view` | the parts of a world; the conditions that scripts wait for |
+//! | handlers | `node/` | the threads and links of one node, and its calls of the oracle |
 //! | | `clients/` | clients of keys, queues, documents, scripts and Pub/Sub |
-//! | | `checks/` | the calls of the oracle; the scripts of calm and judgement |
-//! | whole runs | `costs` | a test that counts the commits and read rounds of pipelines |
+//! | scripts | `stage` | all that a script can do with its group |
+//! | | `nemesis/` | faults, and changes of members |
+//! | | `checks/` | the scripts of calm and judgement |
 //! | | `scenarios/` | the scripts of the scenarios of one group |
+//! | world | `world/` | `World`: owns the parts, and gives each event to its handler |
+//! | whole runs | `costs` | a test that counts the commits and read rounds of pipelines |
 //! | | `groups/` | several worlds as the groups of one cluster |
 //! | | `run`, `shrink` | one run; the smallest run that fails alike |
 //!
@@ -152,7 +152,6 @@ mod clients;
 #[cfg(test)]
 mod costs;
 mod decisions;
-mod dispatch;
 mod faults;
 mod features;
 mod groups;
@@ -163,6 +162,7 @@ mod nemesis;
 mod node;
 mod options;
 mod oracle;
+mod parts;
 pub mod pipelines;
 mod plan;
 mod recording;
@@ -175,8 +175,10 @@ mod scheduler;
 pub mod search;
 pub mod serializability;
 mod shrink;
+mod stage;
 mod state;
 mod trace;
+mod view;
 mod words;
 mod workloads;
 mod world;

@@ -352,6 +352,11 @@ impl Plan {
         self.old_releases.first().map_or(Level::NEWEST, |release| release.level)
     }
 
+    /// Draws the time that bytes take between a client and its node.
+    pub fn draw_client_delay(&self, rng: &mut Rng) -> Duration {
+        Duration::from_micros(1 + rng.below(self.client_micros))
+    }
+
     /// The error of one clock's speed, in millionths.
     pub fn draw_rate(&self, rng: &mut Rng) -> i64 {
         rng.below(2 * self.rate_ppm_max + 1).cast_signed() - self.rate_ppm_max.cast_signed()

@@ -5,11 +5,16 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use nodesync_base::rng::Rng;
 use nodesync_store::seed_entropy;
 
+use crate::checks::ending::live;
+use crate::checks::following::live_following;
 use crate::features::Feature;
 use crate::groups;
 use crate::options::{Options, TraceDetail};
 use crate::plan::{Plan, for_scenario};
+use crate::recording::Recording;
 use crate::report::{Report, Violation, failure_of};
+use crate::scenarios::play;
+use crate::stage::Stage;
 use crate::trace::Trace;
 use crate::world::World;
 
@@ -43,31 +48,33 @@ fn attempt(seed: u64, options: &Options, trace: Trace) -> Result<Report, Box<Vio
     if let Some(scenario) = options.scenario {
         plan = for_scenario(plan, scenario, 0);
     }
-    let live = |world: &mut World| match options.scenario {
-        Some(scenario) => world.play(scenario, options),
-        None if features.has(Feature::Replicaof) => world.live_following(options),
-        None => world.live(options),
+    let act = |world: &mut World| match options.scenario {
+        Some(scenario) => play(world, scenario, options),
+        None if features.has(Feature::Replicaof) => live_following(world, options),
+        None => live(world, options),
     };
     let mut world = World::new(rng, plan, trace, options, None);
     // A panic may leave the world in any state. That is sound: only its trace is read afterwards.
-    let result = match catch_unwind(AssertUnwindSafe(|| live(&mut world))) {
-        Ok(report) => world.journal.failure().cloned().map_or(Ok(report), Err),
+    let result = match catch_unwind(AssertUnwindSafe(|| act(&mut world))) {
+        Ok(report) => world.journal().failure().cloned().map_or(Ok(report), Err),
         Err(panic) => Err(failure_of(&*panic)),
     };
-    let (lines, recording) = world.journal.finish();
+    let view = world.view();
+    let result = result.map_err(|(invariant, how)| Violation {
+        seed,
+        features,
+        at_micros: view.scheduler.age_micros(),
+        invariant,
+        how,
+        plan: format!("{:?}", view.plan),
+        struck: view.nemesis.struck().to_vec(),
+        steps: view.scheduler.steps(),
+        lines: Vec::new(),
+        recording: Recording::default(),
+    });
+    let (lines, recording) = world.into_journal().finish();
     match result {
         Ok(report) => Ok(Report { lines, recording, ..report }),
-        Err((invariant, how)) => Err(Box::new(Violation {
-            seed,
-            features,
-            at_micros: world.scheduler.age_micros(),
-            invariant,
-            how,
-            plan: format!("{:?}", world.plan),
-            struck: world.nemesis.struck().to_vec(),
-            steps: world.scheduler.steps(),
-            lines,
-            recording,
-        })),
+        Err(violation) => Err(Box::new(Violation { lines, recording, ..violation })),
     }
 }

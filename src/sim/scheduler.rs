@@ -5,12 +5,19 @@ use std::collections::BinaryHeap;
 use std::time::Duration;
 
 use nodesync_base::clock::Now;
+use nodesync_base::rng::Rng;
 
 use crate::state::SimEvent;
 
 /// The virtual time at which a run begins. It is not zero, so that a moment long ago can be written
 /// as a subtraction.
 pub const BEGINNING: Now = Now(3_600_000_000);
+
+/// Draws a delay of up to `millis`. Short ones are more likely.
+pub fn short_delay(rng: &mut Rng, millis: u64) -> Duration {
+    let bound = 1 + rng.below(millis * 1_000);
+    Duration::from_micros(1 + rng.below(bound))
+}
 
 /// The true time of a world, and its future events.
 ///

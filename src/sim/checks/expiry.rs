@@ -3,10 +3,10 @@
 
 use std::time::Duration;
 
-use super::ending::SERVICE_MAX;
+use super::stuck_logs::stick_logs;
 use crate::features::Feature;
 use crate::linearizability::Seen;
-use crate::world::World;
+use crate::stage::{SERVICE_MAX, Stage};
 
 const SET: &str = "SET overdue v PXAT {}";
 
@@ -19,81 +19,65 @@ const CASES: [(&str, &str); 5] = [
     ("HSETEX overdue-hash PXAT {} FIELDS 1 f v", "HGET overdue-hash f"),
 ];
 
-/// The TTL of the keys by the fastest clock.
-const TTL_MS: u64 = 40;
-
-impl World {
-    /// Reads keys after their expiries, while no sweeper runs.
-    pub fn read_expired_keys(&mut self) {
-        if self.has_failed() {
-            return;
-        }
-        self.wait_for_idle_logs();
-        self.stall_sweeps(true);
-        for (write, read) in CASES {
-            let node = self.rng.below(self.nodes.len() as u64) as usize;
-            let client = self.add_reader(node);
-            // The first call of a script logs its text, and so brings the time.
-            let _ = self.call(client, read);
-            self.write_and_outlive(client, write);
-            let begun = self.scheduler.now();
-            let reply = self.call(client, read);
-            let is_found = matches!(&reply, Ok(Seen::Value(_)))
-                || matches!(&reply, Ok(Seen::List(names)) if !names.is_empty());
-            // A read does not wait for a log that has stalled.
-            if is_found && self.scheduler.now().since(begun) < self.plan.settings.disk_timeout {
-                self.fail("a read after an expiry misses the key", format!("#{node}: {read}"));
-            }
-        }
-        if self.plan.has(Feature::StuckLogs) && !self.has_failed() {
-            self.read_without_ticks();
-        }
-        self.stall_sweeps(false);
+/// Reads keys after their expiries, while no sweeper runs.
+pub(super) fn read_expired_keys(stage: &mut impl Stage) {
+    if stage.has_failed() {
+        return;
     }
-
-    /// No log has space for a tick.
-    fn read_without_ticks(&mut self) {
-        let client = self.add_reader(0);
-        self.write_and_outlive(client, SET);
-        self.wait_for_idle_logs();
-        self.stick_logs(true);
-        let is_served = (0..5).any(|_| {
-            self.pass(Duration::from_millis(500));
-            matches!(self.call(client, "GET overdue"), Ok(Seen::Value(_) | Seen::Nil))
-        });
-        if !is_served {
-            self.fail("full disks stop no reads", format!("of an overdue key{}", self.describe()));
+    stage.wait_for_idle_logs();
+    stall_sweeps(stage, true);
+    for (write, read) in CASES {
+        let node = stage.any_node();
+        let client = stage.new_client(node);
+        // The first call of a script logs its text, and so brings the time.
+        let _ = stage.call(client, read);
+        write_and_outlive(stage, client, write);
+        let begun = stage.now();
+        let reply = stage.call(client, read);
+        let is_found = matches!(&reply, Ok(Seen::Value(_)))
+            || matches!(&reply, Ok(Seen::List(names)) if !names.is_empty());
+        // A read does not wait for a log that has stalled.
+        if is_found && stage.now().since(begun) < stage.plan().settings.disk_timeout {
+            stage.fail("a read after an expiry misses the key", format!("#{node}: {read}"));
         }
-        self.stick_logs(false);
-        self.wait_for_idle_logs();
     }
-
-    /// Writes a key, and runs until all clocks have passed its expiry.
-    fn write_and_outlive(&mut self, client: usize, write: &str) {
-        let expiry = self.near_expiry();
-        // After a refusal the key is absent anyway.
-        let _ = self.call(client, &write.replace("{}", &expiry.to_string()));
-        self.wait("all clocks pass an expiry", SERVICE_MAX, |world| world.has_passed(expiry));
+    if stage.plan().has(Feature::StuckLogs) && !stage.has_failed() {
+        read_without_ticks(stage);
     }
+    stall_sweeps(stage, false);
+}
 
-    /// A time shortly ahead of all clocks, in milliseconds since 1970.
-    pub fn near_expiry(&self) -> u64 {
-        (0..self.nodes.len()).map(|node| self.wall(node) / 1000).max().unwrap_or(0) + TTL_MS
+/// No log has space for a tick.
+fn read_without_ticks(stage: &mut impl Stage) {
+    let client = stage.new_client(0);
+    write_and_outlive(stage, client, SET);
+    stage.wait_for_idle_logs();
+    stick_logs(stage, true);
+    let is_served = (0..5).any(|_| {
+        stage.pass(Duration::from_millis(500));
+        matches!(stage.call(client, "GET overdue"), Ok(Seen::Value(_) | Seen::Nil))
+    });
+    if !is_served {
+        stage.fail(
+            "full disks stop no reads",
+            format!("of an overdue key{}", stage.view().describe()),
+        );
     }
+    stick_logs(stage, false);
+    stage.wait_for_idle_logs();
+}
 
-    /// True if all clocks have passed this time, and a new entry would get a later one.
-    pub fn has_passed(&self, expiry: u64) -> bool {
-        self.nodes.iter().enumerate().all(|(node, machine)| {
-            let replica = machine.process.as_ref().map(|it| it.shell.replica());
-            let logged = replica.and_then(|it| it.entry_time(self.local(node)));
-            self.wall(node) / 1000 > expiry && logged.is_none_or(|time| time.0 > expiry)
-        })
-    }
+/// Writes a key, and runs until all clocks have passed its expiry.
+fn write_and_outlive(stage: &mut impl Stage, client: usize, write: &str) {
+    let expiry = stage.view().near_expiry();
+    // After a refusal the key is absent anyway.
+    let _ = stage.call(client, &write.replace("{}", &expiry.to_string()));
+    stage.wait("all clocks pass an expiry", SERVICE_MAX, |view| view.has_passed(expiry));
+}
 
-    /// Stops the sweep threads, or lets them go on.
-    pub fn stall_sweeps(&mut self, is_stalled: bool) {
-        for process in self.nodes.iter_mut().filter_map(|node| node.process.as_mut()) {
-            process.is_sweep_stalled = is_stalled;
-        }
+/// Stops the sweep threads, or lets them go on.
+pub fn stall_sweeps(stage: &mut impl Stage, is_stalled: bool) {
+    for process in stage.machines().iter_mut().filter_map(|node| node.process.as_mut()) {
+        process.is_sweep_stalled = is_stalled;
     }
 }

@@ -4,112 +4,57 @@
 //! forgets its backlog. Clients of the cluster read, try to write, and name the source again. In
 //! calm the cluster must catch up, end the link, and go on from the source's last state.
 
-use std::time::Duration;
-
-use nodesync_base::rng::Rng;
-use nodesync_base::types::{Progress, UnixTime};
-
-use super::ending::{RECOVERY_MAX, SERVICE_MAX};
+use super::ending::{await_archive, compare_states, recover_from_disk};
+use super::roles::serve_in_other_roles;
 use crate::linearizability::Seen;
+use crate::nemesis::strikes::calm_down;
 use crate::options::Options;
 use crate::oracle::cold_values::{IS_HEALED, are_healed};
 use crate::report::Report;
-use crate::state::SimEvent;
-use crate::state::source::{COUNTERS, SourceModel};
-use crate::workloads::source_clients::SourceClients;
-use crate::world::World;
+use crate::stage::{RECOVERY_MAX, SERVICE_MAX, Stage};
+use crate::state::source::COUNTERS;
 
-/// The longest pause between two commands of the source, in microseconds.
-const PAUSE_MICROS: u64 = 20_000;
+/// The whole run. A broken promise is in the journal afterwards.
+pub fn live_following(stage: &mut impl Stage, options: &Options) -> Report {
+    let end = stage.now() + stage.plan().quiet + stage.plan().trouble;
+    stage.run_for(end, options.steps.unwrap_or(u64::MAX));
+    let steps = stage.view().scheduler.steps();
+    calm_down(stage);
+    stage.wait(IS_HEALED, RECOVERY_MAX, |view| are_healed(view.nodes));
+    stage.wait("the highest node leads, and follows the source", RECOVERY_MAX, |view| {
+        view.all_serve_under_the_highest() && !view.workloads.source_clients.await_link()
+    });
+    serve_in_other_roles(stage);
+    stage.silence_source();
+    stage.wait("all nodes catch up with the source", RECOVERY_MAX, |view| {
+        view.all_have_caught_up() && view.all_drained()
+    });
+    stage.wait("queries are answered", SERVICE_MAX, |view| view.are_queries_answered());
+    end_following(stage);
+    await_archive(stage);
+    stage.wait("all nodes agree", SERVICE_MAX, |view| {
+        view.all_changes_are_told() && view.all_agree()
+    });
+    compare_states(stage);
+    stage.check(stage.oracle().changes.check_sum(&stage.nodes()[0]));
+    recover_from_disk(stage);
+    Report { steps, ..stage.view().report() }
+}
 
-/// One in this many of these commands is followed by a fault of the source.
-const FAULT_EVERY: u64 = 120;
-
-impl World {
-    /// Starts the source, and the clients of the cluster.
-    pub fn begin_source(&mut self, seed: u64) {
-        self.source = Some(SourceModel::new(Rng::new(seed), self.plan.features));
-        self.lend(|it| &mut it.source_clients, SourceClients::begin);
-        self.scheduler.at_once(SimEvent::Source);
-    }
-
-    /// The source executes a command, and one client of the cluster has its turn.
-    pub fn run_source(&mut self) {
-        let time = UnixTime(self.wall(0) / 1000);
-        let Some(mut source) = self.source.take_if(|source| !source.is_quiet) else { return };
-        source.execute(time);
-        if !self.nemesis.is_calm() && source.rng.chance(1, FAULT_EVERY) {
-            source.generation += 1;
-            match source.rng.below(4) {
-                0 => {
-                    source.down_until =
-                        self.scheduler.now() + Duration::from_millis(source.rng.below(800))
-                }
-                1 => source.change_id(true),
-                2 => source.change_id(false),
-                _ => {}
-            }
-        }
-        let pause = Duration::from_micros(1 + source.rng.below(PAUSE_MICROS));
-        self.scheduler.after(pause, SimEvent::Source);
-        self.take_turn(|it| &mut it.source_clients, |it, world| it.turn(world, &mut source.rng));
-        self.source = Some(source);
-    }
-
-    /// The whole run. A broken promise is in `failure` afterwards.
-    pub fn live_following(&mut self, options: &Options) -> Report {
-        let end = self.scheduler.now() + self.plan.quiet + self.plan.trouble;
-        self.run_for(end, options.steps.unwrap_or(u64::MAX));
-        let steps = self.scheduler.steps();
-        self.calm_down();
-        self.wait(IS_HEALED, RECOVERY_MAX, |world| are_healed(&world.nodes));
-        self.wait("the highest node leads, and follows the source", RECOVERY_MAX, |world| {
-            world.all_serve_under_the_highest() && !world.source_clients.await_link()
-        });
-        self.serve_in_other_roles();
-        self.source.iter_mut().for_each(|source| source.is_quiet = true);
-        self.wait("all nodes catch up with the source", RECOVERY_MAX, |world| {
-            world.all_have_caught_up() && world.all_drained()
-        });
-        self.wait("queries are answered", SERVICE_MAX, |world| world.are_queries_answered());
-        self.end_following();
-        self.await_archive();
-        self.wait("all nodes agree", SERVICE_MAX, |world| {
-            world.all_changes_are_told() && world.all_agree()
-        });
-        self.compare_states();
-        self.journal.check(self.oracle.changes.check_sum(&self.nodes[0]));
-        self.recover_from_disk();
-        Report { steps, ..self.report() }
-    }
-
-    fn all_have_caught_up(&self) -> bool {
-        let end = self.source.as_ref().map(SourceModel::offset);
-        self.nodes.iter().all(|node| {
-            let source = node.process.as_ref().and_then(|process| process.writer.store().source());
-            source.is_some_and(|source| match source.progress {
-                Progress::Streaming { offset, .. } => {
-                    Some(offset) == end && source.behind_since.is_none()
-                }
-                _ => false,
-            })
-        })
-    }
-
-    /// After REPLICAOF NO ONE, another node at once counts on from the source's last value.
-    fn end_following(&mut self) {
-        // Calls that are under way end first.
-        self.pass(2 * self.plan.request_timeout);
-        self.wait("all nodes catch up with the source", RECOVERY_MAX, World::all_have_caught_up);
-        let count = self.source.as_ref().map_or(0, |source| source.data[&COUNTERS[0]].0);
-        let last = self.nodes.len() - 1;
-        let replies = [(last, "REPLICAOF NO ONE"), (0, "INCR count")].map(|(node, line)| {
-            let client = self.add_reader(node);
-            self.call(client, line)
-        });
-        if replies != [Ok(Seen::Done), Ok(Seen::Integer(count.cast_signed() + 1))] {
-            let how = format!("{replies:?} after {count}");
-            self.fail("the cluster goes on from the source's last state", how);
-        }
+/// After REPLICAOF NO ONE, another node at once counts on from the source's last value.
+fn end_following(stage: &mut impl Stage) {
+    // Calls that are under way end first.
+    stage.pass(2 * stage.plan().request_timeout);
+    stage
+        .wait("all nodes catch up with the source", RECOVERY_MAX, |view| view.all_have_caught_up());
+    let count = stage.view().source.map_or(0, |source| source.data[&COUNTERS[0]].0);
+    let last = stage.nodes().len() - 1;
+    let replies = [(last, "REPLICAOF NO ONE"), (0, "INCR count")].map(|(node, line)| {
+        let client = stage.new_client(node);
+        stage.call(client, line)
+    });
+    if replies != [Ok(Seen::Done), Ok(Seen::Integer(count.cast_signed() + 1))] {
+        let how = format!("{replies:?} after {count}");
+        stage.fail("the cluster goes on from the source's last state", how);
     }
 }

@@ -3,130 +3,85 @@
 
 use std::time::Duration;
 
-use nodesync_base::types::{Entry, Index, Payload};
-use nodesync_commands::Command;
-use nodesync_raft::testing::ReadFault;
-use nodesync_storage::read_promises;
 use nodesync_storage::testing::cold::noise;
-use nodesync_store::Writer;
 
-use super::ending::{RECOVERY_MAX, SERVICE_MAX};
+use super::bulk_load::bound_all;
 use crate::features::Feature;
-use crate::state::Death;
-use crate::world::World;
+use crate::stage::{RECOVERY_MAX, SERVICE_MAX, Stage};
 
-const KEY: &[u8] = b"doomed";
 const EDIT: &str = "APPEND doomed !";
 const GOES_ON: &str = "a lost value stops no group";
 
-impl World {
-    /// Plays one of three scenes, in half of the runs with tiering and repair.
-    pub fn lose_every_copy(&mut self) {
-        let is_on = self.plan.has(Feature::Tiering)
-            && self.plan.has(Feature::Repair)
-            && !self.plan.has(Feature::Replicaof)
-            && self.oracle.members().level().rules().has_tiering;
-        if self.has_failed() || !is_on || self.rng.chance(1, 2) {
-            return;
-        }
-        self.wait_for_idle_logs();
-        self.bound_all(0, 0);
-        let node = self.rng.below(self.nodes.len() as u64) as usize;
-        let client = self.add_reader(node);
-        if self.insist(client, &format!("SET doomed {}", noise(0, 600))).is_err() {
-            return;
-        }
-        self.wait("all nodes agree", SERVICE_MAX, World::all_agree);
-        match self.rng.below(3) {
-            0 => self.give_an_edit_up(client),
-            1 => self.crash_during_the_ballot(client),
-            _ => self.lose_before_a_replay(client),
-        }
-        (0..self.nodes.len()).for_each(|node| self.end_doom(node));
-        self.wait(GOES_ON, RECOVERY_MAX, World::all_agree);
-        self.wait_for_idle_logs();
+/// Plays one of three scenes, in half of the runs with tiering and repair.
+pub(super) fn lose_every_copy(stage: &mut impl Stage) {
+    let is_on = stage.plan().has(Feature::Tiering)
+        && stage.plan().has(Feature::Repair)
+        && !stage.plan().has(Feature::Replicaof)
+        && stage.oracle().members().level().rules().has_tiering;
+    if stage.has_failed() || !is_on || stage.chance(1, 2) {
+        return;
     }
+    stage.wait_for_idle_logs();
+    bound_all(stage, 0, 0);
+    let node = stage.any_node();
+    let client = stage.new_client(node);
+    if stage.insist(client, &format!("SET doomed {}", noise(0, 600))).is_err() {
+        return;
+    }
+    stage.wait("all nodes agree", SERVICE_MAX, |view| view.all_agree());
+    match stage.below(3) {
+        0 => give_an_edit_up(stage, client),
+        1 => crash_during_the_ballot(stage, client),
+        _ => lose_before_a_replay(stage, client),
+    }
+    (0..stage.nodes().len()).for_each(|node| end_doom(stage, node));
+    stage.wait(GOES_ON, RECOVERY_MAX, |view| view.all_agree());
+    stage.wait_for_idle_logs();
+}
 
-    fn give_an_edit_up(&mut self, client: usize) {
-        self.nodes.iter_mut().for_each(|node| node.disk.is_doomed = true);
-        // The request may time out during the ballot.
-        let _ = self.call(client, EDIT);
-        self.wait(GOES_ON, RECOVERY_MAX, World::all_agree);
-        self.wait_for_idle_logs();
-        if let Err(error) = self.insist(client, "DEL doomed") {
-            self.fail(GOES_ON, error);
-        }
+fn give_an_edit_up(stage: &mut impl Stage, client: usize) {
+    stage.machines().iter_mut().for_each(|node| node.disk.is_doomed = true);
+    // The request may time out during the ballot.
+    let _ = stage.call(client, EDIT);
+    stage.wait(GOES_ON, RECOVERY_MAX, |view| view.all_agree());
+    stage.wait_for_idle_logs();
+    if let Err(error) = stage.insist(client, "DEL doomed") {
+        stage.fail(GOES_ON, error);
     }
+}
 
-    /// A node restarts after its promise or after the decision, and can read the value again.
-    fn crash_during_the_ballot(&mut self, client: usize) {
-        self.nodes.iter_mut().for_each(|node| node.disk.is_doomed = true);
-        self.send_line(client, EDIT);
-        let node = self.rng.below(self.nodes.len() as u64) as usize;
-        let awaits_decision = self.rng.chance(1, 2);
-        let limit = self.scheduler.now() + SERVICE_MAX;
-        while let Some(process) =
-            self.nodes[node].process.as_ref().filter(|_| self.scheduler.now() < limit)
-        {
-            let promises = process.writer.store().promises();
-            let promises = if awaits_decision { promises.decided() } else { promises };
-            if promises.last_index() > 0 || self.has_failed() {
-                break;
-            }
-            self.pass(Duration::from_micros(300));
+/// A node restarts after its promise or after the decision, and can read the value again.
+fn crash_during_the_ballot(stage: &mut impl Stage, client: usize) {
+    stage.machines().iter_mut().for_each(|node| node.disk.is_doomed = true);
+    stage.send_line(client, EDIT);
+    let node = stage.any_node();
+    let awaits_decision = stage.chance(1, 2);
+    let limit = stage.now() + SERVICE_MAX;
+    while let Some(process) = stage.nodes()[node].process.as_ref().filter(|_| stage.now() < limit) {
+        let promises = process.writer.store().promises();
+        let promises = if awaits_decision { promises.decided() } else { promises };
+        if promises.last_index() > 0 || stage.has_failed() {
+            break;
         }
-        self.end_doom(node);
-        self.die(node, Death::PowerCut);
-        self.note_loss(node, false);
-        self.start(node);
-        self.pass(Duration::from_secs(1));
+        stage.pass(Duration::from_micros(300));
     }
+    end_doom(stage, node);
+    stage.node(node).cut_power();
+    stage.node(node).start();
+    stage.pass(Duration::from_secs(1));
+}
 
-    /// The edit is acknowledged, so the nodes must wait until the fault passes.
-    fn lose_before_a_replay(&mut self, client: usize) {
-        let _ = self.call(client, EDIT);
-        self.wait_for_idle_logs();
-        (0..self.nodes.len()).for_each(|node| self.kill(node));
-        self.nodes.iter_mut().for_each(|node| node.disk.is_doomed = true);
-        (0..self.nodes.len()).for_each(|node| self.start(node));
-        self.pass(Duration::from_secs(3));
-    }
+/// The edit is acknowledged, so the nodes must wait until the fault passes.
+fn lose_before_a_replay(stage: &mut impl Stage, client: usize) {
+    let _ = stage.call(client, EDIT);
+    stage.wait_for_idle_logs();
+    (0..stage.nodes().len()).for_each(|node| stage.node(node).kill());
+    stage.machines().iter_mut().for_each(|node| node.disk.is_doomed = true);
+    (0..stage.nodes().len()).for_each(|node| stage.node(node).start());
+    stage.pass(Duration::from_secs(3));
+}
 
-    fn end_doom(&mut self, node: usize) {
-        self.nodes[node].disk.is_doomed = false;
-        self.nodes[node].disk.files.end_read_faults();
-    }
-
-    /// A node is about to apply an entry. If that is the edit, all doomed nodes lose the value.
-    pub fn strike_doomed_value(&mut self, node: usize, entry: &Entry) {
-        let Payload::Batch { proposal, .. } = &entry.payload else { return };
-        let mut is_edit = false;
-        if self.nodes[node].disk.is_doomed {
-            for command in Command::decode_all(&proposal.commands).flatten() {
-                command.needs(&mut |key, _| is_edit |= key == KEY);
-            }
-        }
-        for machine in self.nodes.iter_mut().filter(|it| is_edit && it.disk.is_doomed) {
-            if let Some(process) = &mut machine.process
-                && let Some(Ok(plain)) = process.writer.store().stored(KEY).map(|it| it.load())
-                && let Ok(cold) = machine.disk.snapshots().spill().spill(&plain)
-                && cold.is_stub()
-            {
-                let fault = ReadFault { is_reported: false, len_max: u64::MAX, reads: None };
-                machine.disk.files.fail_next_read(fault);
-                machine.disk.is_doomed = false;
-                machine.disk.has_failed_reads = true;
-                let _ = cold.load();
-                process.writer.heal(cold);
-            }
-        }
-    }
-
-    /// Gives a new writer the promises on the disk of a node whose log ends at `last`.
-    pub fn resume_promises(&mut self, node: usize, writer: &Writer, last: Index) {
-        match read_promises(&*self.nodes[node].disk.files) {
-            Ok(promises) => writer.store().resume_promises(promises, last),
-            Err(error) => self.fail("every node recovers from its disk", error.to_string()),
-        }
-    }
+fn end_doom(stage: &mut impl Stage, node: usize) {
+    stage.machines()[node].disk.is_doomed = false;
+    stage.nodes()[node].disk.files.end_read_faults();
 }

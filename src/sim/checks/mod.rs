@@ -1,17 +1,16 @@
-//! `invariants` shows each step to the oracle. `ending` leads a run through calm and judgement.
-//! Each other file is a script for the calm: it provokes one case, and demands its promises.
+//! `ending` leads a run through calm and judgement. Each other file is a script for the calm: it
+//! provokes one case on a [`Stage`](crate::stage::Stage), and demands its promises.
 
 mod bulk_load;
 mod crash_loops;
 pub mod ending;
 mod eviction;
-mod expiry;
+pub mod expiry;
 mod fairness;
 mod fatal_scripts;
-mod following;
+pub mod following;
 mod fresh;
 mod full_disks;
-mod invariants;
 mod kept_flushes;
 mod long_requests;
 mod lost_values;

@@ -1,18 +1,18 @@
 //! Clients use JSON documents and sketches, in the seeds that have them. `state/documents.rs` has
 //! the commands on documents, and `script_calls.rs` those on sketches.
 
+use super::handle::Clients;
 use crate::linearizability::queue::{QueueKind, QueueStep};
 use crate::linearizability::{Action, Condition};
 use crate::state::documents::{DOCUMENT, DOCUMENT_PAIR};
 use crate::state::{SKETCHES, in_own_database};
-use crate::world::World;
 
 /// The registers of one document.
 const REGISTERS: u64 = 3;
 
-impl World {
+impl Clients<'_> {
     /// A client uses a register or a queue in a document, two documents at once, or sketches.
-    pub fn use_documents(&mut self, client: usize) {
+    pub(super) fn use_documents(&mut self, client: usize) {
         let own_time = self.scheduler.now().0 / 500_000;
         let (key, action) = match self.rng.below(10) {
             0..5 => {

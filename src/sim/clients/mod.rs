@@ -1,11 +1,13 @@
-//! The clients' side of the event loop. `requests` sends the commands whose history must be
-//! linearizable, and `turns` runs the [workloads](crate::workloads).
+//! The clients whose requests the world sends itself. `requests` has the commands whose history
+//! must be linearizable, and `pubsub` the publishers and listeners.
 
 mod documents;
+mod handle;
 mod hash_fields;
-pub mod memory;
 mod pubsub;
 mod queues;
-pub mod requests;
+mod requests;
 mod script_calls;
-mod turns;
+
+pub use handle::Clients;
+pub use pubsub::Talkers;

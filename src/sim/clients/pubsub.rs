@@ -9,12 +9,18 @@ use nodesync_base::types::{Publication, Relayed};
 use nodesync_protocol::{Push, Session};
 use nodesync_service::{Listeners, SessionDriver};
 
+use crate::journal::Journal;
 use crate::mutant::Mutant;
 use crate::node::sessions::{RecordingView, converse, server_info};
+use crate::parts::Environment;
+use crate::plan::Plan;
+use crate::report::Coverage;
 use crate::resp::encoded;
-use crate::state::SimEvent;
-use crate::state::audience::{RelayPacket, Talk, Talker, messages, text};
-use crate::world::World;
+use crate::scheduler::Scheduler;
+use crate::state::audience::{Audience, RelayPacket, Talk, Talker, messages, text};
+use crate::state::nemesis::Nemesis;
+use crate::state::node::SimNode;
+use crate::state::{Network, SimEvent};
 
 /// The longest pause between two turns, in microseconds.
 const PAUSE_MICROS: u64 = 20_000;
@@ -25,7 +31,43 @@ const LATE_MICROS: u64 = 200_000;
 /// The ways to listen. None of them brings a message twice.
 const TOPICS: [&str; 4] = ["SUBSCRIBE c0", "SUBSCRIBE c0 c1", "PSUBSCRIBE c*", "SSUBSCRIBE c0"];
 
-impl World {
+/// The clients that publish and listen.
+///
+/// Invariant: they draw only from the generator of their audience, and they only read the links.
+pub struct Talkers<'a> {
+    audience: &'a mut Audience,
+    nodes: &'a mut [SimNode],
+    network: &'a Network,
+    plan: &'a Plan,
+    mutant: Option<Mutant>,
+    nemesis: &'a Nemesis,
+    scheduler: &'a mut Scheduler,
+    journal: &'a mut Journal,
+    coverage: &'a mut Coverage,
+}
+
+impl<'a> Talkers<'a> {
+    /// The talkers of this audience, at these nodes.
+    pub fn new(
+        audience: &'a mut Audience,
+        nodes: &'a mut [SimNode],
+        network: &'a Network,
+        env: &'a mut Environment,
+    ) -> Talkers<'a> {
+        let Environment { plan, mutant, nemesis, scheduler, journal, coverage, .. } = env;
+        Talkers {
+            audience,
+            nodes,
+            network,
+            plan,
+            mutant: *mutant,
+            nemesis,
+            scheduler,
+            journal,
+            coverage,
+        }
+    }
+
     /// A talker has its turn: it connects, hangs up, listens to something else, or publishes.
     pub fn talk(&mut self) {
         let rng = &mut self.audience.rng;
@@ -37,7 +79,7 @@ impl World {
         let node = rng.below(self.nodes.len() as u64) as usize;
         self.scheduler.after(pause, SimEvent::Talk);
         let Talker { node: own, life, ref driver, .. } = self.audience.talkers[at];
-        if driver.is_none() || self.life(own) != Some(life) {
+        if driver.is_none() || self.nodes[own].life() != Some(life) {
             if self.connect_talker(at, node) {
                 self.request(at, &["HELLO 3".to_owned(), TOPICS[topic].to_owned()]);
             }
@@ -68,7 +110,9 @@ impl World {
 
     /// Connects a talker to a node. False if no process runs there.
     fn connect_talker(&mut self, at: usize, node: usize) -> bool {
-        let Some(life) = self.life(node).filter(|_| !self.nodes[node].paused) else { return false };
+        let Some(life) = self.nodes[node].life().filter(|_| !self.nodes[node].paused) else {
+            return false;
+        };
         self.audience.connections += 1;
         let connection = self.audience.connections;
         let session = Session::new(connection, server_info(self.nodes[node].id, &self.plan.limits));
@@ -89,7 +133,7 @@ impl World {
     /// A talker sends a pipeline, and gets its replies at once.
     fn request(&mut self, at: usize, lines: &[String]) {
         let node = self.audience.talkers[at].node;
-        let clocks = (self.local(node), self.wall(node));
+        let clocks = self.nodes[node].clocks(self.scheduler.now());
         let Talker { connection, driver, .. } = &mut self.audience.talkers[at];
         let connection = *connection;
         let (Some(driver), Some(process)) = (driver, &self.nodes[node].process) else { return };
@@ -102,7 +146,9 @@ impl World {
         let talk = view.talk.into_inner();
         if output.split(|&byte| byte == b'\n').any(|line| line.starts_with(b"-")) {
             let how = format!("{lines:?}: {}", output.escape_ascii());
-            return self.fail("publishers and subscribers get the replies that they expect", how);
+            return self
+                .journal
+                .fail("publishers and subscribers get the replies that they expect", how);
         }
         for talk in talk {
             match talk {
@@ -168,7 +214,7 @@ impl World {
         let is_news = process.heard.is_news(from, &relayed);
         if is_calm && !is_news {
             let how = format!("#{to}: {relayed:?} from {from}");
-            return self.fail("a sound link loses no publication", how);
+            return self.journal.fail("a sound link loses no publication", how);
         }
         if is_news || self.mutant == Some(Mutant::HeardTwice) {
             self.coverage.heard += self.deliver(to, &relayed.publication);
@@ -195,14 +241,14 @@ impl World {
         let Some(driver) = &mut talker.driver else { return };
         if !driver.listens() || !driver.push(push) {
             let how = format!("{talker:?}: {push:?}");
-            return self.fail("a message is for one who listens", how);
+            return self.journal.fail("a message is for one who listens", how);
         }
         for (connection, number) in messages(&driver.output().take()) {
             let latest = talker.heard.insert(connection, number).unwrap_or(0);
             if number <= latest {
                 let text = text(connection, number);
                 let how = format!("{text} comes after number {latest} to {talker:?}");
-                return self.fail("a listener hears each message once, and in order", how);
+                return self.journal.fail("a listener hears each message once, and in order", how);
             }
         }
     }

@@ -7,6 +7,7 @@ use std::time::Duration;
 use nodesync_base::types::Database;
 use nodesync_protocol::Limits;
 
+use super::handle::Clients;
 use super::script_calls::{self, Means};
 use crate::features::Feature;
 use crate::linearizability::queue::QueueKind::Stream;
@@ -15,11 +16,10 @@ use crate::linearizability::{Action, Seen};
 use crate::resp::{encode, parse};
 use crate::state::documents::{self, is_document};
 use crate::state::{
-    KeyAction, MIXED, MONEY, PAIR, RequestState, SKETCHES, SimClient, SimEvent, SimRequest, TYPED,
-    WaitsFor, in_own_database, is_pair, tagged,
+    KeyAction, MIXED, MONEY, PAIR, RequestState, SKETCHES, SimEvent, SimRequest, TYPED,
+    in_own_database, is_pair, tagged,
 };
 use crate::words;
-use crate::world::World;
 
 /// A client hangs up when its first reply has not come within this many request time-outs.
 const HANG_UP_TIMEOUTS: u32 = 3;
@@ -27,7 +27,7 @@ const HANG_UP_TIMEOUTS: u32 = 3;
 /// The beginning of the name of a counter that all clients increment.
 const BUSY: &[u8] = b"k-busy";
 
-impl World {
+impl Clients<'_> {
     /// A client may send its next requests.
     pub fn client_turn(&mut self, client: usize) {
         if self.nemesis.is_calm() {
@@ -49,7 +49,7 @@ impl World {
             return self.rush_to_busy_key(client);
         }
         if self.rng.chance(self.plan.eventual_share, 4) {
-            let parts = self.load.eventual_parts(client, self.scheduler.now().0, &mut self.rng);
+            let parts = self.load.eventual_parts(client, self.scheduler.now().0, self.rng);
             self.send_requests(client, parts, true);
             return;
         }
@@ -66,7 +66,7 @@ impl World {
         let length = if self.rng.chance(1, 5) { 1 + self.rng.below(3) } else { 1 };
         let mut parts = Vec::new();
         for _ in 0..length {
-            parts.push((self.key(client), self.load.action(&mut self.rng)));
+            parts.push((self.key(client), self.load.action(self.rng)));
         }
         self.send_requests(client, parts, false);
     }
@@ -80,7 +80,7 @@ impl World {
         match self.rng.below(if is_busy { 1 } else { 4 }) {
             0 => {
                 let key = in_own_database(client, &format!("t{own_time}-{}", self.rng.below(2)));
-                let action = self.load.lease(&mut self.rng);
+                let action = self.load.lease(self.rng);
                 self.send_requests(client, vec![(key, action)], false);
             }
             1 => {
@@ -90,7 +90,7 @@ impl World {
             }
             2 => {
                 let key = [TYPED, own_time.to_string().as_bytes()].concat();
-                let action = self.load.typed(&mut self.rng);
+                let action = self.load.typed(self.rng);
                 self.send_requests(client, vec![(key, action)], false);
             }
             _ => {
@@ -138,12 +138,6 @@ impl World {
             client,
             &format!("k{}-{}", self.scheduler.now().0 / 500_000, self.rng.below(3)),
         )
-    }
-
-    /// A new client of a node.
-    pub fn add_client(&mut self, node: usize) -> usize {
-        self.load.clients.push(SimClient { node, ..SimClient::default() });
-        self.load.clients.len() - 1
     }
 
     /// A client sends a pipeline. Returns the numbers of its requests.
@@ -216,7 +210,7 @@ impl World {
                 invoked,
                 state,
             };
-            self.note(node, [30, number as u64, 0], || {
+            self.journal.note(self.scheduler.age_micros(), node, [30, number as u64, 0], || {
                 format!("gets request {number} of {}", words::request(&request))
             });
             self.load.requests.push(request);
@@ -242,56 +236,6 @@ impl World {
         }
     }
 
-    /// The client's connection. If it has none, it connects.
-    pub fn connect_client(&mut self, client: usize) -> Option<usize> {
-        if let Some(connection) = self.load.clients[client].connection {
-            return Some(connection);
-        }
-        let node = self.load.clients[client].node;
-        let connection = self.open_connection(client, node)?;
-        self.load.clients[client].connection = Some(connection);
-        self.load.clients[client].database = Database::ZERO;
-        Some(connection)
-    }
-
-    /// A client hangs up if this request has no reply yet.
-    pub fn hang_up_unanswered(&mut self, connection: usize, request: usize) {
-        let open = self.load.requests[request].state == RequestState::Open;
-        if open && self.connections[connection].is_open() {
-            self.close_connection(connection);
-        }
-    }
-
-    /// A client's connection is gone. Its open requests may or may not be done.
-    pub fn connection_lost(&mut self, connection: usize) {
-        let client = &mut self.load.clients[self.connections[connection].client];
-        // The client has another connection by now.
-        if client.connection != Some(connection) {
-            return;
-        }
-        client.connection = None;
-        client.has_left_watch = false;
-        // The rest of a reply is lost with its client, and so are the elements in it.
-        let is_in_reply = !std::mem::take(&mut client.replies).is_empty();
-        for request in std::mem::take(&mut client.open) {
-            // An element that is there at once is popped by an ordinary write: that one's outcome
-            // is lost with its client, as that of any other write.
-            let has_asked = self.connections[connection].waits_for == WaitsFor::Answer;
-            let waits = self.load.requests[request].awaits_element() && !has_asked && !is_in_reply;
-            let state = if waits { RequestState::Left } else { RequestState::Unknown };
-            self.end_request(request, state);
-            self.connections[connection].left.push(request);
-        }
-    }
-
-    /// A random client loses its connection.
-    pub fn lose_client(&mut self) {
-        let at = self.rng.below(self.load.clients.len() as u64) as usize;
-        if let Some(connection) = self.load.clients[at].connection {
-            self.close_connection(connection);
-        }
-    }
-
     /// Replies come to a client.
     pub fn replies(&mut self, connection: usize, bytes: &[u8]) {
         if !self.connections[connection].is_open() {
@@ -303,9 +247,7 @@ impl World {
         }
         let client = self.connections[connection].client;
         if self.load.clients[client].is_inspector {
-            self.load.clients[client].replies.extend_from_slice(bytes);
-            return self
-                .take_turn(|it| &mut it.pipeliners, |it, world| it.take_replies(world, client));
+            return self.load.clients[client].replies.extend_from_slice(bytes);
         }
         let mut replies = std::mem::take(&mut self.load.clients[client].replies);
         replies.extend_from_slice(bytes);
@@ -325,7 +267,9 @@ impl World {
                 continue;
             }
             let Some(request) = self.load.clients[client].open.pop_front() else {
-                return self.fail("a request has one reply", format!("one more: {reply:?}"));
+                return self
+                    .journal
+                    .fail("a request has one reply", format!("one more: {reply:?}"));
             };
             if reply.as_ref().is_err_and(|error| error.starts_with("MISCONF ")) {
                 self.load.refused_for_disk.insert(request);
@@ -343,7 +287,9 @@ impl World {
                 }
                 None => {
                     let request = &self.load.requests[request];
-                    return self.fail("replies make sense", format!("{request:?}: {reply:?}"));
+                    return self
+                        .journal
+                        .fail("replies make sense", format!("{request:?}: {reply:?}"));
                 }
             }
         }
@@ -386,7 +332,7 @@ impl World {
         let may_lack_transactions =
             self.membership.is_some() && self.plan.has(Feature::UpgradeFrom6);
         let has_two_slots = may_lack_transactions && is_pair(&sent.key);
-        let has_seen_restore = self.membership.as_ref().is_some_and(|it| it.has_seen_restore);
+        let has_seen_restore = self.membership.is_some_and(|it| it.has_seen_restore);
         let reads_pair = is_pair(&sent.key) && sent.action == Action::Get;
         // JSON.MGET is never divided among groups: it needs a transaction, as a write does.
         let is_mget = reads_pair && sent.key == PAIR;
@@ -434,11 +380,8 @@ impl World {
     }
 
     fn end_request(&mut self, number: usize, state: RequestState) {
-        let request = &mut self.load.requests[number];
-        let node = request.node;
-        let text = format!("request {number} ends: {}", words::state(&state));
-        request.state = state;
-        self.note(node, [31, number as u64, 0], || text);
+        self.load.requests[number].state = state;
+        self.journal.note_end(self.scheduler.age_micros(), number, &self.load.requests[number]);
     }
 }
 

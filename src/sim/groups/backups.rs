@@ -11,6 +11,7 @@ use nodesync_store::{BackupFile, Manifest, SnapshotError};
 
 use super::federation::Federation;
 use super::state::backups::{Deliveries, RunningBackup};
+use crate::stage::Stage;
 use crate::state::{Address, CONSTANTS, constants};
 
 /// The most backups at a time. Two of them compete for the holds.
@@ -63,7 +64,7 @@ impl Federation {
             restores: self.restores.former.len(),
             has_constants: self.inspectors.has_constants,
         });
-        self.act(at.group, |world| world.tell_groups(at.node, input));
+        self.act(at.group, |world| world.nodes()[at.node].tell_groups(input));
     }
 
     fn judge_backup(&mut self, backup: &RunningBackup) -> Result<(), Finding> {

@@ -3,10 +3,11 @@
 use std::time::Duration;
 
 use super::federation::Federation;
-use crate::checks::ending::RECOVERY_MAX;
 use crate::features::Feature;
+use crate::stage::{RECOVERY_MAX, Stage};
 use crate::state::TAGS;
 use crate::state::bursts::SELECT;
+use crate::workloads::cluster::Cluster;
 
 /// The memory that each group gets beside its data, in bytes.
 const FREE_BYTES: u64 = 60_000;
@@ -23,22 +24,22 @@ const SETTLING: Duration = Duration::from_millis(500);
 impl Federation {
     /// Bounds the memory of all groups, and sends a burst to each tag, and then the transactions.
     pub fn burst_in_calm(&mut self) {
-        if !self.worlds[0].plan.has(Feature::Bursts) {
+        if !self.worlds[0].plan().has(Feature::Bursts) {
             return;
         }
         for (world, state) in self.worlds.iter_mut().zip(&self.ownership.states) {
-            world.plan.calm_memory_max = state.store().memory() + FREE_BYTES;
+            world.plan_mut().calm_memory_max = state.store().memory() + FREE_BYTES;
         }
         self.pass(SETTLING);
         for tag in TAGS {
             let at = self.any_node();
             self.act(at.group, |world| world.send_burst(at.node, tag, FREE_BYTES / 6));
             self.wait("fresh requests end", RECOVERY_MAX, |cluster| {
-                cluster.worlds[at.group].bursts.are_answered()
+                cluster.worlds[at.group].view().workloads.bursts.are_answered()
             });
         }
         self.prepare_together();
-        self.worlds.iter_mut().for_each(|world| world.plan.calm_memory_max = 0);
+        self.worlds.iter_mut().for_each(|world| world.plan_mut().calm_memory_max = 0);
         self.pass(SETTLING);
     }
 

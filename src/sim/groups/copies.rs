@@ -7,6 +7,7 @@ use crate::bank::{Reply, Request, command};
 use crate::features::Feature;
 use crate::linearizability::Seen;
 use crate::state::TAGS;
+use crate::workloads::cluster::Cluster;
 
 /// The beginning of the keys that only one MULTI uses.
 const PREFIX: &str = "copy";
@@ -69,7 +70,7 @@ impl Federation {
         if staged == 0 {
             return;
         }
-        self.worlds[0].coverage.exercise(Feature::StagedValues);
+        self.worlds[0].coverage().exercise(Feature::StagedValues);
         if store.open_transactions().iter().all(|open| !open.has_staged) {
             self.fail("staged values end with their transaction", format!("group {place}"));
         }

@@ -10,15 +10,17 @@ use nodesync_store::Writer;
 use super::federation::Federation;
 use super::ownership::words;
 use crate::bank::Job;
-use crate::checks::ending::{RECOVERY_MAX, SERVICE_MAX};
+use crate::checks::ending::{compare_states, judge, recover_from_disk};
 use crate::linearizability::queue::QueueStep;
 use crate::linearizability::{Action, Operation};
+use crate::nemesis::strikes::calm_down;
 use crate::oracle::cold_values::{IS_HEALED, are_healed};
 use crate::report::Report;
+use crate::stage::{RECOVERY_MAX, SERVICE_MAX, Stage as _};
 use crate::state::RequestState;
 use crate::state::clock::{SKEW_MICROS, exact_wall};
 use crate::trace::mix;
-use crate::world::World;
+use crate::workloads::cluster::Cluster;
 
 /// The time that new groups need to enter the cluster if no fault strikes.
 const ENTRY: Duration = Duration::from_secs(2);
@@ -74,21 +76,24 @@ impl Federation {
     /// Heals everything. Cuts between groups end by themselves.
     pub fn calm_down(&mut self) {
         self.calm = true;
-        (0..self.worlds.len()).for_each(|place| self.act(place, World::calm_down));
+        (0..self.worlds.len()).for_each(|place| self.act(place, calm_down));
         self.wait("all groups reach the newest level", RECOVERY_MAX, |cluster| {
             let is_upgraded = |place: usize| {
-                cluster.worlds[place].plan.old_releases.is_empty()
+                cluster.worlds[place].plan().old_releases.is_empty()
                     || cluster.level(place) == Level::NEWEST
             };
             (0..cluster.worlds.len()).all(is_upgraded)
         });
-        self.wait(IS_HEALED, RECOVERY_MAX, |it| it.worlds.iter().all(|it| are_healed(&it.nodes)));
+        self.wait(IS_HEALED, RECOVERY_MAX, |it| it.worlds.iter().all(|it| are_healed(it.nodes())));
         self.settle();
     }
 
     fn read_series_in_calm(&mut self) {
         self.wait("time series are read", RECOVERY_MAX, |cluster| {
-            cluster.remaining().iter().all(|place| cluster.worlds[*place].samplers.are_content())
+            cluster
+                .remaining()
+                .iter()
+                .all(|place| cluster.worlds[*place].view().workloads.samplers.are_content())
         });
     }
 
@@ -96,9 +101,10 @@ impl Federation {
     fn await_archives(&mut self) {
         for place in 0..self.worlds.len() {
             let world = &self.worlds[place];
-            let (index, wall_ms) = (world.oracle.commits(), world.wall(0) / 1000);
+            let index = world.oracle().commits();
+            let wall_ms = world.view().wall(0) / 1000;
             self.wait("the archive catches up", RECOVERY_MAX, |cluster| {
-                cluster.worlds[place].has_archived(index, wall_ms)
+                cluster.worlds[place].view().has_archived(index, wall_ms)
             });
             self.worlds[place].check_archive();
         }
@@ -116,10 +122,13 @@ impl Federation {
             Federation::is_working_memory_free,
         );
         self.wait("clients learn of all changes", SERVICE_MAX, |cluster| {
-            cluster.worlds.iter().all(World::all_changes_are_told)
+            cluster.worlds.iter().all(|world| world.view().all_changes_are_told())
         });
         self.wait("all nodes agree", RECOVERY_MAX, |cluster| {
-            cluster.worlds.iter().all(|world| world.all_drained() && world.all_agree())
+            cluster
+                .worlds
+                .iter()
+                .all(|world| world.view().all_drained() && world.view().all_agree())
         });
     }
 
@@ -131,8 +140,10 @@ impl Federation {
             let locks = self.ownership.states.iter().map(Writer::store).map(|store| {
                 format!("\n    {:?} {:?}", store.open_transactions(), store.decisions())
             });
-            let how: String =
-                layouts.chain(locks).chain(self.worlds.iter().map(World::describe)).collect();
+            let how: String = layouts
+                .chain(locks)
+                .chain(self.worlds.iter().map(|world| world.view().describe()))
+                .collect();
             self.fail(what, format!("not within {wait_max:?}:{how}"));
         }
     }
@@ -152,11 +163,13 @@ impl Federation {
     /// Waits until all groups work, and no move is under way.
     pub fn settle(&mut self) {
         self.wait("the highest node leads, all serve, all requests end", RECOVERY_MAX, |cluster| {
-            cluster.worlds.iter().all(|it| it.all_serve_under_the_highest() && it.load.all_ended())
+            cluster.worlds.iter().all(|world| {
+                world.view().all_serve_under_the_highest() && world.view().load.all_ended()
+            })
         });
         self.wait("a new group enters its cluster", RECOVERY_MAX, Federation::all_have_entered);
         self.wait("each pipelined request ends", RECOVERY_MAX, |cluster| {
-            cluster.worlds.iter().all(World::are_pipelines_answered)
+            cluster.worlds.iter().all(|world| world.view().are_pipelines_answered())
         });
         self.wait("all moves end, and every slot is served", RECOVERY_MAX, Federation::is_at_rest);
     }
@@ -197,7 +210,7 @@ impl Federation {
     /// True if the time of a log is ahead of all sound clocks. Its group rightly refuses moves.
     pub fn has_log_ahead(&self) -> bool {
         let world = &self.worlds[0];
-        let wall = exact_wall(world.scheduler.now()).saturating_add_signed(SKEW_MICROS);
+        let wall = exact_wall(world.now()).saturating_add_signed(SKEW_MICROS);
         self.ownership.states.iter().any(|state| state.store().time().0 > wall / 1_000 + 100)
     }
 
@@ -223,29 +236,34 @@ impl Federation {
         self.wait("a dead destination locks no slot", SERVICE_MAX, is_free);
         self.leap(OUTAGE);
         self.run_until(Duration::from_secs(1), |_| false);
-        self.act(place, World::calm_down);
+        self.act(place, calm_down);
     }
 
     /// A client looks at what is left in the queues of all groups.
     fn look_at_queues(&mut self) {
         self.wait("elements are put back", SERVICE_MAX, |cluster| {
-            cluster.worlds.iter().all(World::pops_are_idle)
+            cluster.worlds.iter().all(|world| world.view().pops_are_idle())
         });
         let worlds = self.worlds.iter().chain(&self.restores.former);
-        let mut queues: BTreeMap<_, _> = worlds.flat_map(|world| world.load.queues()).collect();
+        let mut queues: BTreeMap<_, _> =
+            worlds.flat_map(|world| world.view().load.queues()).collect();
         let at = self.any_node();
-        // A node with little room for pending requests takes only some of them in each round.
+        // A node with a low limit on pending requests takes only some of them in each round.
         for _ in 0..ATTEMPTS + queues.len() {
             let mut sent = Vec::new();
             for (key, kind) in &queues {
                 let parts = vec![(key.clone(), Action::Queue(*kind, QueueStep::Look))];
                 sent.extend(self.act(at.group, |world| {
-                    let client = world.add_client(at.node);
-                    world.send_requests(client, parts, false)
+                    let client = world.clients().add_client(at.node);
+                    world.clients().send_requests(client, parts, false)
                 }));
             }
-            self.wait("fresh requests end", SERVICE_MAX, |it| it.worlds[at.group].load.all_ended());
-            for request in sent.into_iter().map(|it| &self.worlds[at.group].load.requests[it]) {
+            self.wait("fresh requests end", SERVICE_MAX, |it| {
+                it.worlds[at.group].view().load.all_ended()
+            });
+            for request in
+                sent.into_iter().map(|it| &self.worlds[at.group].view().load.requests[it])
+            {
                 if matches!(request.state, RequestState::Done { .. }) {
                     queues.remove(&request.key);
                 }
@@ -307,7 +325,7 @@ impl Federation {
     fn judge(&mut self) -> u64 {
         let mut histories: BTreeMap<Vec<u8>, Vec<Operation>> = BTreeMap::new();
         for world in self.worlds.iter().chain(&self.restores.former) {
-            for (key, history) in world.load.histories() {
+            for (key, history) in world.view().load.histories() {
                 histories.entry(key).or_default().extend(history);
             }
         }
@@ -317,18 +335,20 @@ impl Federation {
         self.judge_pipelines();
         for place in 0..self.worlds.len() {
             self.check_drained(place, SlotRange::ALL);
-            self.worlds[place].compare_states();
-            self.worlds[place].recover_from_disk();
+            compare_states(&mut self.worlds[place]);
+            recover_from_disk(&mut self.worlds[place]);
         }
-        self.worlds[0].judge(histories)
+        judge(&mut self.worlds[0], histories)
     }
 
     /// The sums of the reports of all worlds.
     fn report(&self) -> Report {
         let mut sum = Report { events: self.steps, ..Report::default() };
         sum.coverage.groups = self.coverage.clone();
-        sum.nodes = self.worlds.iter().map(|world| world.nodes.len()).sum();
-        for report in self.worlds.iter().chain(&self.restores.former).map(World::report) {
+        sum.nodes = self.worlds.iter().map(|world| world.nodes().len()).sum();
+        for report in
+            self.worlds.iter().chain(&self.restores.former).map(|world| world.view().report())
+        {
             sum.trace_hash = mix(sum.trace_hash, report.trace_hash);
             sum.add(&Report { events: 0, ..report });
         }

@@ -1,9 +1,10 @@
 //! In calm, a strong read at any node misses a key that has just expired, although no sweeper runs.
 
 use super::federation::Federation;
-use crate::checks::ending::{RECOVERY_MAX, SERVICE_MAX};
+use crate::checks::expiry::stall_sweeps;
+use crate::stage::{RECOVERY_MAX, SERVICE_MAX, Stage};
 use crate::state::bursts::SELECT;
-use crate::world::World;
+use crate::workloads::cluster::Cluster;
 
 /// A plain read, one that is usually a transaction, and one in all groups.
 const READS: [&str; 3] = ["GET overdue", "MGET overdue none{a} none{b} none{c}", "KEYS overdue"];
@@ -11,14 +12,15 @@ const READS: [&str; 3] = ["GET overdue", "MGET overdue none{a} none{b} none{c}",
 impl Federation {
     /// No reply has the key's name, which is also its value.
     pub fn read_expired_keys_in_calm(&mut self) {
-        self.worlds.iter_mut().for_each(|world| world.stall_sweeps(true));
+        self.worlds.iter_mut().for_each(|world| stall_sweeps(world, true));
         for read in READS {
-            let expiry = self.worlds.iter().map(World::near_expiry).max().unwrap_or(0);
+            let expiry =
+                self.worlds.iter().map(|world| world.view().near_expiry()).max().unwrap_or(0);
             if !self.is_done(&format!("SET overdue overdue PXAT {expiry}")) {
                 break;
             }
             self.wait("all clocks pass an expiry", SERVICE_MAX, |cluster| {
-                cluster.worlds.iter().all(|world| world.has_passed(expiry))
+                cluster.worlds.iter().all(|world| world.view().has_passed(expiry))
             });
             let (at, begun) = (self.any_node(), self.now);
             let client = self.send_lines(at, &format!("{SELECT}; {read}"));
@@ -27,7 +29,7 @@ impl Federation {
             });
             // A read does not wait for a log that has stalled.
             let took = self.now.since(begun);
-            if self.worlds.iter().all(|world| took < world.plan.settings.disk_timeout)
+            if self.worlds.iter().all(|world| took < world.plan().settings.disk_timeout)
                 && let Some(Ok(seen)) = self.replies_so_far(&client).and_then(|mut all| all.pop())
             {
                 self.coverage.count("reads after an expiry");
@@ -36,7 +38,7 @@ impl Federation {
                 }
             }
         }
-        self.worlds.iter_mut().for_each(|world| world.stall_sweeps(false));
+        self.worlds.iter_mut().for_each(|world| stall_sweeps(world, false));
         self.is_done("DEL overdue");
     }
 }

@@ -25,6 +25,7 @@ use crate::plan::{Plan, for_scenario};
 use crate::report::GroupCoverage;
 use crate::scenario::Scenario;
 use crate::scheduler::BEGINNING;
+use crate::stage::Stage;
 use crate::state::{Address, Membership};
 use crate::trace::Trace;
 use crate::workloads::pipeliners::workload;
@@ -160,15 +161,16 @@ impl Federation {
     /// Lets the next event happen. False if none is due by `until`.
     pub fn take_step(&mut self, until: Now) -> bool {
         let first = |(place, world): (usize, &World)| {
-            world.scheduler.peek().map(|(at, _)| (at, Some(place)))
+            world.view().scheduler.peek().map(|(at, _)| (at, Some(place)))
         };
         let events = self.worlds.iter().enumerate().filter_map(first);
         let next = events.chain(self.links.next_at().map(|at| (at, None))).min();
         let Some((at, place)) = next.filter(|(at, _)| *at <= until) else { return false };
-        (self.now, self.steps) = (at, self.steps + 1);
+        self.now = at;
+        self.steps += 1;
         match place {
             Some(place) => {
-                self.act(place, |world| world.run_for(at, world.scheduler.steps() + 1));
+                self.act(place, |world| world.run_for(at, world.view().scheduler.steps() + 1));
                 self.wake_tellers(place);
             }
             None => self.deliver(),
@@ -179,16 +181,14 @@ impl Federation {
     /// Lets something happen in one group, and then carries out its effects on the others.
     pub fn act<T>(&mut self, place: usize, act: impl FnOnce(&mut World) -> T) -> T {
         let world = &mut self.worlds[place];
-        world.scheduler.set_time(self.now);
-        // All groups write one history, in which no two moments and no two values are equal.
-        world.load.swap_counters(&mut self.counters);
-        world.pipeliners.swap_workload(&mut self.pipelines);
+        world.set_time(self.now);
+        world.swap_shared(&mut self.counters, &mut self.pipelines);
         let result = act(world);
-        world.pipeliners.swap_workload(&mut self.pipelines);
-        world.load.swap_counters(&mut self.counters);
-        (0..world.nodes.len()).for_each(|node| world.wake_groups(node));
+        world.swap_shared(&mut self.counters, &mut self.pipelines);
+        (0..world.nodes().len()).for_each(|node| world.threads(node).wake_groups());
         let Membership { outbox, committed, .. } = self.membership(place);
-        let (outbox, committed) = (mem::take(outbox), mem::take(committed));
+        let outbox = mem::take(outbox);
+        let committed = mem::take(committed);
         for (node, sent) in outbox {
             self.send(Address { group: place, node }, sent);
         }
@@ -200,14 +200,14 @@ impl Federation {
 
     /// The part of a world that concerns the cluster.
     pub fn membership(&mut self, place: usize) -> &mut Membership {
-        self.worlds[place].membership.as_mut().expect("every world of a cluster has one")
+        self.worlds[place].membership().expect("every world of a cluster has one")
     }
 
     /// Adds a headline to the trace of a group.
     pub fn note(&mut self, place: usize, text: impl FnOnce() -> String) {
         let world = &mut self.worlds[place];
-        world.scheduler.set_time(self.now);
-        world.journal.note_group(world.scheduler.age_micros(), text);
+        world.set_time(self.now);
+        world.note_group(text);
     }
 
     /// True in one of `every` calls; never for 0.
@@ -218,13 +218,13 @@ impl Federation {
     /// Any node of any group.
     pub fn any_node(&mut self) -> Address {
         let group = self.rng.below(self.worlds.len() as u64) as usize;
-        Address { group, node: self.rng.below(self.worlds[group].nodes.len() as u64) as usize }
+        Address { group, node: self.rng.below(self.worlds[group].nodes().len() as u64) as usize }
     }
 
     /// Reports a broken invariant, unless another one was broken before.
     pub fn fail(&mut self, invariant: &'static str, how: String) {
         if !self.has_failed() {
-            self.worlds[0].scheduler.set_time(self.now);
+            self.worlds[0].set_time(self.now);
             self.worlds[0].fail(invariant, how);
         }
     }

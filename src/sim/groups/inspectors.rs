@@ -13,7 +13,9 @@ use super::state::inspectors::Expected::{self, AllConstants, Any, Exactly};
 use super::state::inspectors::{Purpose, Task};
 use crate::linearizability::Seen;
 use crate::resp::{encoded, parse};
+use crate::stage::Stage;
 use crate::state::{Address, CONSTANTS, TAGS, constants, is_unserved};
+use crate::workloads::cluster::Cluster;
 
 /// The deadline of the constants, in milliseconds since 1970: years after the end of any run.
 const DEADLINE_MS: i64 = 1_900_000_000_000;
@@ -66,7 +68,9 @@ impl Federation {
     pub fn publish(&mut self, at: Address, message: &[u8]) {
         let publication =
             Publication { channel: b"c"[..].into(), message: message.into(), is_sharded: false };
-        self.act(at.group, |it| it.tell_groups(at.node, GroupInput::Published(publication)));
+        self.act(at.group, |world| {
+            world.nodes()[at.node].tell_groups(GroupInput::Published(publication))
+        });
     }
 
     /// A publication of another group reaches the listeners of a node.
@@ -123,7 +127,7 @@ impl Federation {
         });
         // An eventual write that comes too late is lost, in one group as well.
         let is_promised =
-            self.worlds.iter().all(|world| !world.oracle.eventual.tombstones_end_early());
+            self.worlds.iter().all(|world| !world.oracle().eventual.tombstones_end_early());
         let is_eventual = self.rng.chance(1, 2) && is_promised && !self.options.strong_only;
         let mode = if is_eventual { EVENTUAL } else { "" };
         let number = |number| Exactly(Seen::Integer(number));
@@ -166,16 +170,20 @@ impl Federation {
         self.inspectors.tasks += 1;
         let commands = self.commands_for(&purpose);
         let bytes: Vec<u8> = commands.iter().flat_map(|(line, _)| encoded(line)).collect();
-        let node = self.rng.below(self.worlds[place].nodes.len() as u64) as usize;
+        let node = self.rng.below(self.worlds[place].nodes().len() as u64) as usize;
         let client = &mut self.inspectors.all[place].client;
-        let client = *client.get_or_insert_with(|| self.worlds[place].add_client(node));
+        let client = *client.get_or_insert_with(|| self.worlds[place].clients().add_client(node));
         let is_sent = self.act(place, |world| {
-            let old = world.load.clients[client].connection;
-            old.into_iter().for_each(|connection| world.close_connection(connection));
-            let own = &mut world.load.clients[client];
-            (own.node, own.is_inspector) = (node, true);
+            world.hang_up(client);
+            let own = world.clients().into_client(client);
+            own.node = node;
+            own.is_inspector = true;
             world.note(node, [61, 0, 0], || format!("is inspected: {commands:?}"));
-            world.connect_client(client).map(|it| world.send_bytes(it, &bytes, false)).is_some()
+            world
+                .clients()
+                .connect_client(client)
+                .map(|it| world.clients().send_bytes(it, &bytes, false))
+                .is_some()
         });
         let deadline = self.now + WAIT_MAX;
         self.inspectors.all[place].task = is_sent.then_some(Task { purpose, commands, deadline });
@@ -183,8 +191,8 @@ impl Federation {
 
     fn look_for_replies(&mut self, place: usize, task: Task) {
         let Some(client) = self.inspectors.all[place].client else { return };
-        let client = &self.worlds[place].load.clients[client];
-        let is_removed = self.worlds[place].is_removed(client.node);
+        let client = &self.worlds[place].view().load.clients[client];
+        let is_removed = self.worlds[place].view().is_removed(client.node);
         let (mut rest, mut last) = (&client.replies[..], Seen::Nil);
         for (command, expected) in &task.commands {
             let Some((reply, len)) = parse(rest) else {

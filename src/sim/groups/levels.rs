@@ -10,6 +10,7 @@ use nodesync_store::SlotCopy;
 
 use super::federation::Federation;
 use crate::features::Feature;
+use crate::workloads::cluster::Cluster;
 
 const INVARIANT: &str = "a group gets nothing above its feature level";
 
@@ -86,7 +87,7 @@ impl Federation {
             return self.ownership.metadata_digests.extend([former, digest, older]);
         }
         // Such a group may still log a copy that it has asked for before its upgrade.
-        let began_lower = self.worlds[place].plan.has(Feature::UpgradeFrom6);
+        let began_lower = self.worlds[place].plan().has(Feature::UpgradeFrom6);
         if digest != former && !began_lower && !self.ownership.metadata_digests.contains(&digest) {
             self.fail("a group's copy of the metadata is whole", format!("group {place}"));
         }

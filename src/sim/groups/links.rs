@@ -11,12 +11,14 @@ use nodesync_service::groups::{Addressed, Body, Call, GroupInput, Response};
 use super::federation::Federation;
 use super::state::links::{Cut, End, Link, Message};
 use crate::features::Feature;
+use crate::stage::Stage;
 use crate::state::{Address, Sent};
+use crate::workloads::cluster::Cluster;
 
 impl Federation {
     /// The process that runs at an address.
     fn end(&self, address: Address) -> Option<End> {
-        Some((address, self.worlds[address.group].life(address.node)?))
+        Some((address, self.worlds[address.group].nodes()[address.node].life()?))
     }
 
     fn is_alive(&self, end: End) -> bool {
@@ -41,7 +43,7 @@ impl Federation {
                 self.read_calls_after(from, |reader| reader.long_calls.end(way, number));
             }
             Sent::Publication(publication) => {
-                let nodes = 0..self.worlds[from.group].nodes.len();
+                let nodes = 0..self.worlds[from.group].nodes().len();
                 nodes.for_each(|node| self.hear(Address { node, ..from }, &publication));
             }
             Sent::Delivery(publication) => self.hear(from, &publication),
@@ -78,7 +80,7 @@ impl Federation {
         };
         let free_at = self.links.cuts.iter().filter(holds).map(|cut| cut.until).max();
         let [there, back] =
-            [from, to].map(|end| self.worlds[end.group].nemesis.slowness().round_trip / 2);
+            [from, to].map(|end| self.worlds[end.group].view().nemesis.slowness().round_trip / 2);
         free_at.unwrap_or_default().max(self.now) + there.max(back) + Duration::from_micros(micros)
     }
 
@@ -147,7 +149,7 @@ impl Federation {
         }
         if self.is_alive(caller) {
             let input = GroupInput::LinkLost(callee.0.text());
-            self.act(caller.0.group, |world| world.tell_groups(caller.0.node, input));
+            self.act(caller.0.group, |world| world.nodes()[caller.0.node].tell_groups(input));
         }
     }
 
@@ -169,8 +171,8 @@ impl Federation {
                 self.coverage.count("calls that found their slot elsewhere");
                 self.check_level_of_stop_reasons(self.links.all[way].ends[0].0.group, &all);
             }
-            Ok(Body::Fetched { .. }) => self.worlds[0].coverage.exercise(Feature::LongResponses),
-            Ok(Body::Window { .. }) => self.worlds[0].coverage.exercise(Feature::WorkingMemory),
+            Ok(Body::Fetched { .. }) => self.worlds[0].coverage().exercise(Feature::LongResponses),
+            Ok(Body::Window { .. }) => self.worlds[0].coverage().exercise(Feature::WorkingMemory),
             Ok(Body::Unserved(why)) => {
                 self.check_level_of_refusal(self.links.all[way].ends[0].0.group, why);
             }

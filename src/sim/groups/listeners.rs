@@ -15,7 +15,9 @@ use nodesync_store::Change;
 
 use super::federation::Federation;
 use crate::features::Feature;
+use crate::stage::Stage;
 use crate::state::GroupInbox;
+use crate::workloads::cluster::Cluster;
 
 const IN_ORDER: &str = "the cluster's feed has each key's changes once, and in order";
 
@@ -74,7 +76,7 @@ impl Federation {
     }
 
     fn hear_notifications(&mut self) {
-        let process = self.worlds[0].nodes[0].process.as_mut();
+        let process = self.worlds[0].machines()[0].process.as_mut();
         let Some(thread) = process.and_then(|process| process.groups.as_mut()) else { return };
         thread.wanted_events = classes();
         for Publication { channel, message, .. } in mem::take(&mut thread.notifications) {
@@ -90,7 +92,7 @@ impl Federation {
     fn ask_for_changes(&mut self) {
         let rng = &mut self.listeners.rng;
         let place = rng.below(self.worlds.len() as u64) as usize;
-        let node = rng.below(self.worlds[place].nodes.len() as u64) as usize;
+        let node = rng.below(self.worlds[place].nodes().len() as u64) as usize;
         self.ask_for_changes_at(place, node);
     }
 
@@ -106,9 +108,10 @@ impl Federation {
         let since = self.listeners.position.clone();
         self.listeners.call = Some(inbox);
         self.act(place, |world| {
-            let request = ListenRequest::Changes { since, query, until: world.local(node) + block };
+            let request =
+                ListenRequest::Changes { since, query, until: world.view().local(node) + block };
             let request = ForwardedRequest::Listen(Box::new(request));
-            world.tell_groups(node, GroupInput::Forwarded(request, reply_to));
+            world.nodes()[node].tell_groups(GroupInput::Forwarded(request, reply_to));
         });
     }
 
@@ -144,7 +147,7 @@ impl Federation {
                     b"slots_in" => self.coverage.count("arrivals in the cluster's feed"),
                     b"slots_out" | b"flushall" => {}
                     _ => {
-                        self.worlds[0].coverage.exercise(Feature::ClusterFeed);
+                        self.worlds[0].coverage().exercise(Feature::ClusterFeed);
                         let unread = listeners.unread.get_mut(text(&fields[2]));
                         let next = unread.and_then(|unread| unread.pop_front());
                         let next = next.map(|(group, index)| format!("{group}:{index}"));

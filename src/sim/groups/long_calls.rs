@@ -5,8 +5,10 @@ use nodesync_service::groups::{Addressed, Call, GroupInput, LongCall};
 
 use super::federation::Federation;
 use crate::features::Feature;
+use crate::stage::Stage;
 use crate::state::Address;
 use crate::state::call_reader::{CallReader, LONG_CALL_LENS};
+use crate::workloads::cluster::Cluster;
 
 impl Federation {
     /// A message reaches a node. During the trouble, half of the calls that write count as long.
@@ -18,7 +20,7 @@ impl Federation {
                 let head = is_long.then_some(LongCall { way, number, len });
                 self.read_calls_after(at, |reader| reader.receive(way, input, head));
             }
-            _ => self.act(at.group, |world| world.tell_groups(at.node, input)),
+            _ => self.act(at.group, |world| world.nodes()[at.node].tell_groups(input)),
         }
     }
 
@@ -28,24 +30,25 @@ impl Federation {
             return;
         }
         let world = &mut self.worlds[at.group];
-        let Some(process) = &mut world.nodes[at.node].process else { return };
+        let Some(process) = &mut world.machines()[at.node].process else { return };
         let reader = &mut process.call_reader;
         event(reader);
         let inputs = reader.read();
+        let excess =
+            (!reader.is_within_budget()).then(|| format!("{at:?}: {:?}", reader.long_calls));
         if reader.has_unread_calls() {
-            world.coverage.exercise(Feature::LongCalls);
+            world.coverage().exercise(Feature::LongCalls);
         }
-        if !reader.is_within_budget() {
-            let how = format!("{at:?}: {:?}", reader.long_calls);
+        if let Some(how) = excess {
             self.fail("only a single long call exceeds the budget", how);
         }
         for input in inputs {
-            self.act(at.group, |world| world.tell_groups(at.node, input));
+            self.act(at.group, |world| world.nodes()[at.node].tell_groups(input));
         }
     }
 
     fn has_long_calls(&self) -> bool {
-        self.worlds[0].plan.has(Feature::LongCalls)
+        self.worlds[0].plan().has(Feature::LongCalls)
     }
 }
 

@@ -106,7 +106,9 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use self::federation::Federation;
 use crate::options::Options;
 use crate::report::{Report, Violation, failure_of};
+use crate::stage::Stage;
 use crate::trace::Trace;
+use crate::workloads::cluster::Cluster;
 
 /// Runs the cluster of `seed`. Each group gets a trace like this one.
 pub fn attempt(seed: u64, options: &Options, trace: &Trace) -> Result<Report, Box<Violation>> {
@@ -122,19 +124,23 @@ pub fn attempt(seed: u64, options: &Options, trace: &Trace) -> Result<Report, Bo
         Report::default()
     });
     let Federation { worlds, plan, steps, .. } = &cluster;
-    let lines = Trace::merged_lines(worlds.iter().map(|world| world.journal.trace().clone()));
-    let failure = worlds.iter().find_map(|world| world.journal.failure().cloned());
+    let lines = Trace::merged_lines(worlds.iter().map(|world| world.journal().trace().clone()));
+    let failure = worlds.iter().find_map(|world| world.journal().failure().cloned());
     let Some((invariant, how)) = panicked.or(failure) else {
         return Ok(Report { lines, ..report });
     };
     let mut struck: Vec<_> =
-        worlds.iter().flat_map(|world| world.nemesis.struck().to_vec()).collect();
+        worlds.iter().flat_map(|world| world.view().nemesis.struck().to_vec()).collect();
     struck.sort_by_key(|struck| struck.at_micros);
-    let plans: Vec<_> = worlds.iter().map(|world| &world.plan).collect();
+    let plans: Vec<_> = worlds.iter().map(|world| world.plan()).collect();
     Err(Box::new(Violation {
         seed,
         features: options.features_of(seed),
-        at_micros: worlds.iter().map(|world| world.scheduler.age_micros()).max().unwrap_or(0),
+        at_micros: worlds
+            .iter()
+            .map(|world| world.view().scheduler.age_micros())
+            .max()
+            .unwrap_or(0),
         invariant,
         how,
         plan: format!("{plan:?} {plans:?}"),

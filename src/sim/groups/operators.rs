@@ -14,7 +14,9 @@ use nodesync_store::{Snapshot, Writer};
 
 use super::federation::Federation;
 use crate::node::sweeps::Nobody;
+use crate::stage::Stage;
 use crate::state::{Address, Death, TAGS};
+use crate::workloads::cluster::Cluster;
 
 /// The most restores of a run.
 const RESTORES_MAX: usize = 2;
@@ -82,7 +84,7 @@ impl Federation {
 
     /// Sends an order, or its cancellation, to a node.
     pub fn give_order(&mut self, Address { group, node }: Address, step: GroupStep) {
-        let process = self.worlds[group].nodes[node].process.as_ref();
+        let process = self.worlds[group].nodes()[node].process.as_ref();
         // A session refuses it while its node knows one group only.
         if process.is_none_or(|process| process.writer.store().layout_revision() == 0) {
             return;
@@ -91,7 +93,9 @@ impl Federation {
         let commands = RoutedCommand::decode_all(&step.command());
         let request = Request::Forwarded(ForwardedRequest::Write(commands));
         let reply_to = ReplyTo { inbox: Arc::new(Nobody), ticket: 0, deadline: Now(u64::MAX) };
-        self.act(group, |world| world.turn(node, |it, now| it.shell.ask(now, request, reply_to)));
+        self.act(group, |world| {
+            world.node(node).turn(|it, now| it.shell.ask(now, request, reply_to))
+        });
     }
 
     /// All machines of a group are lost, and new ones begin with its backup.
@@ -102,9 +106,11 @@ impl Federation {
             return;
         };
         self.restart_pipeliners();
-        self.worlds.iter_mut().for_each(|world| world.temporary.start_over());
-        self.worlds.iter_mut().for_each(|world| world.samplers.forget());
-        self.act(place, |it| (0..it.nodes.len()).for_each(|node| it.die(node, Death::PowerCut)));
+        self.worlds.iter_mut().for_each(|world| world.workloads().temporary.start_over());
+        self.worlds.iter_mut().for_each(|world| world.workloads().samplers.forget());
+        self.act(place, |world| {
+            (0..world.nodes().len()).for_each(|node| world.node(node).die(Death::PowerCut))
+        });
         self.disconnect(place);
         self.note(place, || format!("IS RESTORED from index {}", backup.meta().index));
         self.coverage.count("groups restored");
@@ -126,8 +132,10 @@ impl Federation {
         self.tellers.begin_anew(place);
 
         let former = &self.worlds[place];
-        let (plan, trace) = (former.plan.clone(), former.journal.trace().clone());
-        let at_ms = (former.wall(0) / 1_000).max(layout.groups[&layout.own].founding.at_ms + 1);
+        let plan = former.plan().clone();
+        let trace = former.journal().trace().clone();
+        let at_ms =
+            (former.view().wall(0) / 1_000).max(layout.groups[&layout.own].founding.at_ms + 1);
         let (founding, index) = (Founding { id: self.rng.bits() | 1, at_ms }, backup.meta().index);
         let backup = backup.refounded(founding, index);
         self.check_alone(&backup);

@@ -13,6 +13,7 @@ use nodesync_store::slot::slot_number;
 use super::federation::Federation;
 use super::state::ownership::Given;
 use crate::oracle::eventual::{Versions, version};
+use crate::stage::Stage as _;
 
 /// The steps of groups in encoded commands, except for those that only carry commands of clients.
 fn steps_in(commands: &[u8]) -> Vec<GroupStep> {
@@ -47,7 +48,7 @@ fn step_between(before: &Layout, after: &Layout) -> Option<&'static str> {
 }
 
 impl Federation {
-    /// An entry of a group is committed. Returns its step, if faults may aim at that.
+    /// An entry of a group is committed. Returns its step, if a fault may strike at that step.
     pub fn commit(&mut self, place: usize, entry: &Entry) -> Option<&'static str> {
         let steps = match &entry.payload {
             Payload::Batch { proposal, .. } => steps_in(&proposal.commands),
@@ -105,7 +106,7 @@ impl Federation {
     /// A portion that is about to be given, and the versions of its keys with eventual writes.
     fn portion(&self, place: usize, Leaving { slots, to, .. }: Leaving) -> (Given, Versions) {
         let (store, promises) =
-            (self.ownership.states[place].store(), &self.worlds[place].oracle.eventual);
+            (self.ownership.states[place].store(), &self.worlds[place].oracle().eventual);
         let time = store.time();
         let written = promises.committed().keys().chain(promises.acked().keys());
         let mut versions = Versions::new();
@@ -167,10 +168,10 @@ impl Federation {
     pub fn check_drained(&mut self, place: usize, slots: SlotRange) {
         let (world, store) = (&self.worlds[place], self.ownership.states[place].store());
         // A member that an operator removes takes its writes along, in one group as well.
-        let is_removed = |node: &usize| world.is_removed(*node);
-        let removed: Vec<&Versions> = (0..world.nodes.len())
+        let is_removed = |node: &usize| world.view().is_removed(*node);
+        let removed: Vec<&Versions> = (0..world.nodes().len())
             .filter(is_removed)
-            .flat_map(|node| world.oracle.eventual.held_by(node))
+            .flat_map(|node| world.oracle().eventual.held_by(node))
             .collect();
         let left_behind = |(key, acked): (&Key, &Vec<Version>)| {
             let taken = store.version(key).max(version(&self.ownership.handed_on[place], key));
@@ -179,8 +180,8 @@ impl Federation {
                 acked.iter().find(|it| **it > excused && slots.contains(slot_number(key)))?;
             Some(format!("group {place}, {key:?}: {lost:?}, but the log has {taken:?}"))
         };
-        let broken = world.oracle.eventual.acked().iter().find_map(left_behind);
-        if let Some(how) = broken.filter(|_| !world.oracle.eventual.tombstones_end_early()) {
+        let broken = world.oracle().eventual.acked().iter().find_map(left_behind);
+        if let Some(how) = broken.filter(|_| !world.oracle().eventual.tombstones_end_early()) {
             self.fail("no acknowledged eventual write stays behind", how);
         }
     }

@@ -12,6 +12,7 @@ use super::federation::Federation;
 use super::state::past::{Commit, Past};
 use crate::state::clock::exact_wall;
 use crate::state::{CONSTANTS, constants};
+use crate::workloads::cluster::Cluster;
 
 /// The restores of a run from histories that end at different moments.
 const RAGGED_RESTORES: usize = 4;
@@ -47,7 +48,7 @@ impl Federation {
             GroupStep::Clear(command) if has_cleared => Some(command.clone()),
             _ => None,
         });
-        let time = UnixTime(exact_wall(world.scheduler.now()) / 1000);
+        let time = UnixTime(exact_wall(world.now()) / 1000);
         let has_constants = self.inspectors.has_constants;
         past.commits.push(Commit { place, entry: entry.clone(), time, flush, has_constants });
     }

@@ -2,13 +2,14 @@
 
 use super::federation::Federation;
 use crate::linearizability::Seen;
+use crate::workloads::cluster::Cluster;
 use crate::workloads::pipeliners::workload;
 use crate::world::World;
 
 impl Federation {
     /// Compares the messages that the nodes of a group have just delivered with the committed data.
     pub fn hear_pipeliners(&mut self, place: usize) {
-        for message in self.worlds[place].pipeliners.take_messages() {
+        for message in self.worlds[place].workloads().pipeliners.take_messages() {
             if let Some(key) = self.pipelines.hear(&message)
                 && let Some(list) = self.settled_list(&key)
             {
@@ -26,7 +27,7 @@ impl Federation {
 
     /// A restore takes keys back in time, so the clients begin anew with other keys.
     pub fn restart_pipeliners(&mut self) {
-        let (groups, features) = (self.worlds.len(), self.worlds[0].plan.features);
+        let (groups, features) = (self.worlds.len(), self.worlds[0].plan().features);
         if features.has_pipeliners() {
             (0..groups).for_each(|place| self.act(place, World::disconnect_pipeliners));
             if self.pipelines.keys().concat().iter().all(|key| self.settled_list(key).is_some()) {

@@ -10,8 +10,9 @@ use nodesync_base::types::groups::{GroupStep, Layout, Order, Owner, Ownership, S
 use super::federation::Federation;
 use super::state::inspectors::Purpose;
 use super::state::links::Cut;
-use crate::checks::ending::RECOVERY_MAX;
 use crate::features::Feature;
+use crate::stage::RECOVERY_MAX;
+use crate::workloads::cluster::Cluster;
 
 const NOT_NEEDED: &str = "a group leaves only when no other one needs it";
 
@@ -96,7 +97,7 @@ impl Federation {
         let metadata = self.metadata_digest(place);
         if before.ownership == Ownership::Valid && after.ownership == Ownership::Removed {
             self.coverage.count("groups removed");
-            self.worlds[place].coverage.exercise(Feature::Removals);
+            self.worlds[place].coverage().exercise(Feature::Removals);
             self.check_not_needed(place, after);
             if before.keeps_metadata() {
                 self.removals.last_metadata = Some(metadata);

@@ -2,19 +2,20 @@
 
 use super::federation::Federation;
 use super::state::transactions::DocumentWrite;
-use crate::checks::ending::SERVICE_MAX;
-use crate::oracle::search::{History, agrees, count_answer, is_covered, misfit, promise, window};
+use crate::oracle::search::{History, agrees, is_covered, misfit, promise, window};
+use crate::stage::{SERVICE_MAX, Stage};
 use crate::state::search::Answer;
+use crate::workloads::cluster::Cluster;
 
 impl Federation {
     /// Judges the latest answers.
     pub fn judge_answers(&mut self) {
         for place in 0..self.worlds.len() {
-            for answer in self.worlds[place].searchers.take_answers() {
+            for answer in self.worlds[place].workloads().searchers.take_answers() {
                 let histories: Vec<History<'_>> =
-                    self.worlds.iter().map(|world| world.oracle.documents.history()).collect();
+                    self.worlds.iter().map(|world| world.oracle().documents.history()).collect();
                 // A restored group has a new history, which lacks what the query may have seen.
-                let members = self.worlds.iter().filter_map(|world| world.membership.as_ref());
+                let members = self.worlds.iter().filter_map(|world| world.view().membership);
                 if members.map(|it| it.since).any(|since| since >= answer.during[0]) {
                     continue;
                 }
@@ -23,10 +24,7 @@ impl Federation {
                     None if let Some(how) = self.fracture(&answer) => {
                         self.fail("a query sees a transaction whole", how);
                     }
-                    None => {
-                        let world = &mut self.worlds[place];
-                        count_answer(&answer, &world.plan, &mut world.coverage);
-                    }
+                    None => self.worlds[place].count_answer(&answer),
                 }
             }
         }
@@ -35,7 +33,7 @@ impl Federation {
     /// Names a transaction of which an answer has one write and lacks another, if there is one.
     fn fracture(&self, answer: &Answer) -> Option<String> {
         // A node may not have heard of an upgrade yet. Each batch of a cursor has its own time.
-        let has_upgrade = self.worlds.iter().any(|world| !world.plan.old_releases.is_empty());
+        let has_upgrade = self.worlds.iter().any(|world| !world.plan().old_releases.is_empty());
         if has_upgrade || !answer.query.kind.is_atomic() || answer.found.is_none() {
             return None;
         }
@@ -51,7 +49,7 @@ impl Federation {
     /// Whether an answer has a write. `None` unless all states that explain the answer agree.
     fn is_seen(&self, answer: &Answer, write: &DocumentWrite) -> Option<bool> {
         let place = (0..self.worlds.len()).find(|place| self.log_of(*place) == write.log)?;
-        let (own, number) = (&self.worlds[place].oracle.documents, write.number);
+        let (own, number) = (&self.worlds[place].oracle().documents, write.number);
         let first_with = match write.entry {
             None => usize::MAX,
             Some(entry) => {
@@ -63,7 +61,7 @@ impl Federation {
         };
         let mut verdict = None;
         for (holder, world) in self.worlds.iter().enumerate() {
-            let history = world.oracle.documents.history();
+            let history = world.oracle().documents.history();
             for at in window(answer, history) {
                 let held = history[at].1.keys[number].as_ref();
                 let is_seen = at >= first_with;
@@ -80,7 +78,10 @@ impl Federation {
     /// Each searcher of a group that is still in the cluster gets an answer.
     pub fn search_in_calm(&mut self) {
         self.wait("queries are answered", SERVICE_MAX, |cluster| {
-            cluster.remaining().iter().all(|place| cluster.worlds[*place].are_queries_answered())
+            cluster
+                .remaining()
+                .iter()
+                .all(|place| cluster.worlds[*place].view().are_queries_answered())
         });
     }
 }

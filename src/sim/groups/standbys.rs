@@ -4,17 +4,18 @@ use nodesync_base::types::groups::{GroupStep, SlotSet};
 
 use super::ending::ATTEMPTS;
 use super::federation::Federation;
-use crate::checks::ending::{RECOVERY_MAX, SERVICE_MAX};
 use crate::features::Feature;
+use crate::stage::{RECOVERY_MAX, SERVICE_MAX, Stage};
 use crate::state::node::Duty;
-use crate::state::{Address, Death, SimEvent};
+use crate::state::{Address, SimEvent};
+use crate::workloads::cluster::Cluster;
 
 impl Federation {
     /// Plays the scene in calm, if the run changes roles.
     pub(super) fn move_beside_dead_standbys(&mut self) {
         let mut places = self.remaining();
-        places.retain(|place| self.worlds[*place].nodes.len() >= 3);
-        let plan = &self.worlds[0].plan;
+        places.retain(|place| self.worlds[*place].nodes().len() >= 3);
+        let plan = self.worlds[0].plan();
         if !plan.changes_roles() || places.is_empty() {
             return;
         }
@@ -25,13 +26,12 @@ impl Federation {
         if lowest == Duty::Standby {
             for &place in &places {
                 self.act(place, |world| {
-                    world.die(0, Death::Killed);
-                    world.note_loss(0, false);
+                    world.node(0).kill();
                 });
             }
             self.move_without_standbys();
             for &place in &places {
-                self.act(place, |world| world.scheduler.at_once(SimEvent::Start(0)));
+                self.act(place, |world| world.schedule(world.now(), SimEvent::Start(0)));
             }
         }
         self.assign(&places, Duty::Voter, Duty::Voter);
@@ -41,12 +41,12 @@ impl Federation {
     /// Gives these duties to the lowest and the highest node of some groups.
     fn assign(&mut self, places: &[usize], lowest: Duty, highest: Duty) {
         for &place in places {
-            if let [first, .., last] = &mut self.worlds[place].nodes[..] {
+            if let [first, .., last] = &mut self.worlds[place].machines()[..] {
                 (first.duty, last.duty) = (lowest, highest);
             }
         }
         self.wait("the highest voter on duty leads", RECOVERY_MAX, |cluster| {
-            places.iter().all(|place| cluster.worlds[*place].all_do_their_duty())
+            places.iter().all(|place| cluster.worlds[*place].view().all_do_their_duty())
         });
     }
 
@@ -63,7 +63,7 @@ impl Federation {
             if has_all(self) || self.has_failed() || self.has_log_ahead() {
                 return;
             }
-            let node = self.worlds[group].nodes.len() - 1;
+            let node = self.worlds[group].nodes().len() - 1;
             self.give_order(Address { group, node }, GroupStep::Order(order));
             self.run_until(SERVICE_MAX, has_all);
         }

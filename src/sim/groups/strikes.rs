@@ -5,7 +5,8 @@ use std::time::Duration;
 use super::federation::Federation;
 use super::state::links::Cut;
 use crate::faults::FaultStep;
-use crate::state::{Death, SimEvent};
+use crate::stage::Stage;
+use crate::state::SimEvent;
 
 impl Federation {
     /// Links between groups may break or be cut in this turn.
@@ -45,8 +46,8 @@ impl Federation {
             // At once no other node has heard of the commit. A little later some have.
             let at = self.now + Duration::from_micros(self.rng.below(2) * self.rng.below(5_000));
             let world = &mut self.worlds[group];
-            if let Some(leader) = world.leader() {
-                world.scheduler.at(at, SimEvent::FaultStep(FaultStep::Crash(leader)));
+            if let Some(leader) = world.view().leader() {
+                world.schedule(at, SimEvent::FaultStep(FaultStep::Crash(leader)));
             }
         }
     }
@@ -55,9 +56,8 @@ impl Federation {
     pub fn take_quorum(&mut self, place: usize) {
         self.note(place, || "LOSES ITS QUORUM".to_owned());
         self.act(place, |world| {
-            for node in world.nodes.len() / 2..world.nodes.len() {
-                world.die(node, Death::Killed);
-                world.note_loss(node, false);
+            for node in world.nodes().len() / 2..world.nodes().len() {
+                world.node(node).kill();
             }
         });
     }
@@ -68,8 +68,7 @@ impl Federation {
         self.now += time;
         self.links.postpone(time);
         for world in &mut self.worlds {
-            world.scheduler.postpone(time);
-            world.nemesis.note_leap();
+            world.leap(time);
         }
     }
 }

@@ -11,7 +11,9 @@ use crate::features::Feature;
 use crate::linearizability::Seen;
 use crate::resp::{encode, take_all};
 use crate::serializability::End;
+use crate::stage::Stage;
 use crate::state::{MIXED, TAGS, tagged};
+use crate::workloads::cluster::Cluster;
 
 /// A teller hangs up after this time without all replies.
 const WAIT_MAX: Duration = Duration::from_secs(4);
@@ -47,7 +49,7 @@ impl Federation {
     /// True in a run whose groups begin below the feature level of transactions. Even after the
     /// upgrade a node may not have heard of it.
     pub fn may_lack_transactions(&self) -> bool {
-        self.worlds.iter().any(|world| !world.plan.initial_level().rules().has_transactions)
+        self.worlds.iter().any(|world| !world.plan().initial_level().rules().has_transactions)
     }
 
     fn begin_pipeline(&mut self, teller: usize) {
@@ -72,7 +74,7 @@ impl Federation {
 
     fn draw_pipeline(&mut self) -> Vec<Request> {
         let mut pipeline: Vec<Request> = Vec::new();
-        let has_copies = self.worlds[0].plan.has(Feature::StagedValues);
+        let has_copies = self.worlds[0].plan().has(Feature::StagedValues);
         for _ in 0..[1, 1, 2, 4][self.rng.below(4) as usize] {
             let job = match self.tellers.bank.draw(&mut self.rng) {
                 // Groups below the level answer for their own keys, each at its own moment.
@@ -124,19 +126,20 @@ impl Federation {
         let teller = &mut self.tellers.all[number];
         let (group, follows_watch) =
             (teller.group, matches!(first.job, Job::WatchedTransfer { .. }));
-        let node = self.rng.below(self.worlds[group].nodes.len() as u64) as usize;
-        let client = *teller.client.get_or_insert_with(|| self.worlds[group].add_reader(node));
+        let node = self.rng.below(self.worlds[group].nodes().len() as u64) as usize;
+        let client = *teller.client.get_or_insert_with(|| self.worlds[group].new_client(node));
         let moves_on = !follows_watch
             && (std::mem::take(&mut teller.must_reconnect) || self.rng.chance(1, 20));
         let is_sent = self.act(group, |world| {
-            let old = world.load.clients[client].connection;
-            old.filter(|_| moves_on).into_iter().for_each(|it| world.close_connection(it));
-            world.load.clients[client].node = node;
-            let Some(connection) = world.connect_client(client) else { return false };
+            if moves_on {
+                world.hang_up(client);
+            }
+            world.clients().into_client(client).node = node;
+            let Some(connection) = world.clients().connect_client(client) else { return false };
             let words = || pipeline.iter().map(Request::to_string).collect::<Vec<_>>().join(", ");
-            let node = world.connections[connection].node;
+            let node = world.view().connections[connection].node;
             world.note(node, [62, 0, 0], || format!("gets from teller {number}: {}", words()));
-            world.send_bytes(connection, &bytes, false);
+            world.clients().send_bytes(connection, &bytes, false);
             true
         });
         if !is_sent {
@@ -152,7 +155,7 @@ impl Federation {
             let (Some(client), Some(request)) = (teller.client, teller.open.front()) else {
                 return;
             };
-            let client = &mut self.worlds[teller.group].load.clients[client];
+            let client = self.worlds[teller.group].clients().into_client(client);
             if let Some(replies) = take_all(&mut client.replies, request.commands.len())
                 && let Some(request) = teller.open.pop_front()
             {

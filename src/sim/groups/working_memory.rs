@@ -3,11 +3,12 @@
 use std::time::Duration;
 
 use super::federation::Federation;
-use crate::checks::ending::RECOVERY_MAX;
 use crate::features::Feature;
 use crate::linearizability::Seen;
+use crate::stage::{RECOVERY_MAX, Stage};
 use crate::state::bursts::SELECT;
 use crate::state::{Process, is_unserved};
+use crate::workloads::cluster::Cluster;
 
 /// The length of the long string. Two copies of it are more than replies may take at once.
 const VALUE_LEN: usize = 70_000;
@@ -22,7 +23,7 @@ impl Federation {
     /// Each reader that stays gets the whole value or a refusal, and then its next reply.
     pub fn read_long_value_in_calm(&mut self) {
         let write = format!("SETRANGE long {} x", VALUE_LEN - 1);
-        if !self.worlds[0].plan.has(Feature::WorkingMemory) || !self.is_done(&write) {
+        if !self.worlds[0].plan().has(Feature::WorkingMemory) || !self.is_done(&write) {
             return;
         }
         let mut readers = Vec::new();
@@ -76,7 +77,7 @@ impl Federation {
     }
 
     fn running(&self) -> impl Iterator<Item = &Process> {
-        let nodes = self.worlds.iter().flat_map(|world| &world.nodes);
+        let nodes = self.worlds.iter().flat_map(|world| world.nodes());
         nodes.filter_map(|node| node.process.as_ref())
     }
 }

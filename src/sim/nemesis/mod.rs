@@ -1,10 +1,7 @@
-//! Everything that is done to a cluster: faults, mixed-up directories, changes of members,
-//! upgrades, and a founding from a backup.
+//! The scripts that disturb a cluster: faults, mixed-up directories, and changes of members and
+//! roles. Each gets a [`Stage`](crate::stage::Stage).
 
-mod damage;
-mod directories;
-mod operators;
+pub mod directories;
+pub mod operators;
 mod roles;
-pub mod seeding;
-mod strikes;
-mod upgrades;
+pub mod strikes;

@@ -6,11 +6,12 @@ use nodesync_base::types::{Entry, Index, Key, Payload, RequestId, Version, contr
 use nodesync_commands::Event;
 use nodesync_raft::replica::Input;
 use nodesync_service::{
-    Answers, ApplyWork, Consequence, RequestHandle, Superseded, consequence, other_proposer,
-    own_request,
+    Answers, ApplyWork, Consequence, Superseded, consequence, other_proposer, own_request,
 };
 use nodesync_store::{Applied, ApplyError, GoodCopy, LookAhead, Snapshot};
 
+use super::handle::Node;
+use super::threads::Threads;
 use crate::features::Feature;
 use crate::journal::Checked;
 use crate::mutant::Mutant;
@@ -26,7 +27,6 @@ use crate::state::{Process, SimEvent};
 use crate::words;
 use crate::workloads::greedy::bounded_size;
 use crate::workloads::heavy_transactions::check_work;
-use crate::world::World;
 
 /// The facts about a store that the checks of an entry need from before it is applied.
 struct Before {
@@ -37,62 +37,55 @@ struct Before {
     arrived_bytes: u64,
 }
 
-impl World {
+impl Node<'_> {
     /// Queues work for the apply thread.
-    pub fn hand_to_apply(&mut self, node: usize, work: ApplyWork) {
-        self.check_apply(node, &work);
-        let Some(process) = &mut self.nodes[node].process else { return };
+    pub(super) fn hand_to_apply(&mut self, work: ApplyWork) {
+        self.check_apply(&work);
+        let Some(process) = &mut self.machine.process else { return };
         process.apply_queue.push_back(work);
         if !std::mem::replace(&mut process.apply_is_busy, true) {
-            self.schedule_apply(node);
+            self.threads().schedule_apply();
         }
     }
 
-    pub fn schedule_apply(&mut self, node: usize) {
-        let Some(life) = self.life(node) else { return };
-        let at = self.scheduler.now()
-            + Duration::from_micros(1 + self.rng.below(self.plan.apply_micros));
-        self.scheduler.at(at, SimEvent::Apply { node, life });
-    }
-
     /// The apply thread takes the next work from its queue.
-    pub fn apply_next(&mut self, node: usize) {
-        let process = self.nodes[node].process.as_mut();
+    pub fn apply_next(&mut self) {
+        let process = self.machine.process.as_mut();
         let Some(process) = process.filter(|it| !it.cold.is_waiting) else { return };
         let work = process.apply_queue.pop_front();
         process.apply_is_busy = !process.apply_queue.is_empty();
         let work = work.and_then(|work| process.cold.held.admit(work, &process.writer));
-        self.apply_work(node, work, true);
+        self.apply_work(work, true);
     }
 
     /// The apply thread replaces damaged values, and goes on with the work that they have held up.
-    pub fn heal(&mut self, node: usize, copies: Vec<GoodCopy>) {
-        let Some(process) = &mut self.nodes[node].process else { return };
+    pub(super) fn heal(&mut self, copies: Vec<GoodCopy>) {
+        let Some(process) = &mut self.machine.process else { return };
         for good in copies {
             self.coverage.healed_keys += u64::from(process.writer.take_copy(good));
         }
-        while let Some(process) = &mut self.nodes[node].process
+        while let Some(process) = &mut self.machine.process
             && let Some(work) = process.cold.held.retry(&process.writer)
         {
-            self.apply_work(node, Some(work), false);
-            if self.nodes[node].process.as_ref().is_some_and(|it| it.writer.blocked().is_some()) {
+            self.apply_work(Some(work), false);
+            if self.machine.process.as_ref().is_some_and(|it| it.writer.blocked().is_some()) {
                 break;
             }
         }
     }
 
     /// Work that `is_queued` may go back into the queue, to wait for memory.
-    fn apply_work(&mut self, node: usize, work: Option<ApplyWork>, is_queued: bool) {
-        let now = self.local(node);
-        let Some(process) = &mut self.nodes[node].process else { return };
+    fn apply_work(&mut self, work: Option<ApplyWork>, is_queued: bool) {
+        let now = self.local();
+        let Some(process) = &mut self.machine.process else { return };
         let mut answers = Answers::default();
         match work {
             Some(ApplyWork::Entries(entries)) => {
-                self.apply_entries(node, &entries, is_queued, &mut answers)
+                self.apply_entries(&entries, is_queued, &mut answers)
             }
-            Some(ApplyWork::Stored(wanted)) => match self.read_stored(node, wanted) {
-                Some(entries) => self.apply_entries(node, &entries, is_queued, &mut answers),
-                None => self.exit(node, "the log cannot be replayed"),
+            Some(ApplyWork::Stored(wanted)) => match self.threads().read_stored(wanted) {
+                Some(entries) => self.apply_entries(&entries, is_queued, &mut answers),
+                None => self.exit("the log cannot be replayed"),
             },
             Some(ApplyWork::Read(index, reply_to)) => {
                 process.parked_reads.park(now, index, reply_to, &mut answers);
@@ -101,74 +94,68 @@ impl World {
                 process.parked_reads.refuse(reason, &mut answers);
             }
             Some(ApplyWork::Restore(snapshot)) => {
-                self.restore(node, *snapshot, &mut answers);
-                self.wake_for_progress(node);
+                self.restore(*snapshot, &mut answers);
+                self.wake_for_progress();
             }
-            Some(ApplyWork::Snapshot(meta)) => self.take_snapshot(node, meta),
+            Some(ApplyWork::Snapshot(meta)) => self.take_snapshot(meta),
             None => {}
         }
-        let Some(process) = &mut self.nodes[node].process else { return };
+        let Some(process) = &mut self.machine.process else { return };
         process.parked_reads.wake(process.writer.applied().index, &mut answers);
         let busy = process.apply_is_busy && is_queued;
         if self.plan.has(Feature::Eviction) {
-            self.note_evictable(node);
+            self.note_evictable();
         }
         answers.deliver();
-        self.wake_loops(node);
-        self.wake_search(node);
+        self.threads().wake_loops();
+        self.threads().wake_search();
         if busy {
-            self.schedule_apply(node);
+            self.threads().schedule_apply();
         }
     }
 
-    fn apply_entries(
-        &mut self,
-        node: usize,
-        entries: &[Entry],
-        may_wait: bool,
-        answers: &mut Answers,
-    ) {
-        if let Some(start) = &self.nodes[node].traced_start {
+    fn apply_entries(&mut self, entries: &[Entry], may_wait: bool, answers: &mut Answers) {
+        if let Some(start) = &self.machine.traced_start {
             entries.iter().for_each(|entry| start.meet_entry(entry.index));
         }
         for (at, entry) in entries.iter().enumerate() {
-            if may_wait && !self.free_memory(node) {
-                let Some(process) = &mut self.nodes[node].process else { break };
+            if may_wait && !self.free_memory() {
+                let Some(process) = &mut self.machine.process else { break };
                 process.apply_queue.push_front(ApplyWork::Entries(entries[at..].to_vec()));
                 process.cold.is_waiting = true;
-                self.note(node, [53, entry.index, 0], || "waits for its snapshot".to_owned());
+                self.note([53, entry.index, 0], || "waits for its snapshot".to_owned());
                 break;
             }
-            self.strike_doomed_value(node, entry);
-            self.load_ahead(node, entries);
-            self.apply_entry(node, entry, answers);
-            if let Some(process) = &mut self.nodes[node].process
+            self.strike_doomed_value(entry);
+            self.threads().load_ahead(entries);
+            self.apply_entry(entry, answers);
+            if let Some(process) = &mut self.machine.process
                 && process.writer.blocked().is_some()
             {
                 process.cold.held.put_back(entries, &process.writer);
                 break;
             }
             if self.nemesis.is_calm() {
-                self.journal.check(check_resident_bytes(&self.nodes[node]));
+                self.journal.check(check_resident_bytes(self.machine));
             }
-            self.spill_now_and_then(node);
+            self.threads().spill_now_and_then();
         }
-        self.load_ahead(node, &[]);
-        self.wake_for_progress(node);
+        self.threads().load_ahead(&[]);
+        self.wake_for_progress();
     }
 
     /// A node's store applies an entry, and the node's clients get their results.
-    fn apply_entry(&mut self, node: usize, entry: &Entry, answers: &mut Answers) {
-        if !self.can_read(node, entry) {
+    fn apply_entry(&mut self, entry: &Entry, answers: &mut Answers) {
+        if !self.can_read(entry) {
             return;
         }
-        let spoilt = self.spoil_entry(node, entry);
-        let SimNode { id, disk, process: Some(process), .. } = &mut self.nodes[node] else {
+        let spoilt = self.threads().spoil_entry(entry);
+        let SimNode { id, disk, process: Some(process), .. } = &mut *self.machine else {
             return;
         };
         let store = process.writer.store();
-        let Oracle { eventual, log, .. } = &mut self.oracle;
-        self.journal.check(eventual.check_merge(&store, entry, log, &self.plan));
+        let Oracle { eventual, log, .. } = &mut *self.oracle;
+        self.journal.check(eventual.check_merge(&store, entry, log, self.plan));
         let before = Before {
             victims: allowed_victims(&store, entry),
             versions: versions_before(entry, &store),
@@ -179,54 +166,51 @@ impl World {
             Ok(applied) => applied,
             Err(ApplyError::Unreadable { .. }) => {
                 let blocked = process.writer.blocked().cloned();
-                self.note(node, [52, 0, 0], || format!("-- {blocked:?}"));
+                self.note([52, 0, 0], || format!("-- {blocked:?}"));
                 self.coverage.blocked_entries += 1;
-                return self.journal.check(check_blocked(&self.nodes[node]));
+                return self.journal.check(check_blocked(self.machine));
             }
-            Err(error) => return self.fail("committed entries can be applied", error.to_string()),
+            Err(error) => {
+                return self.journal.fail("committed entries can be applied", error.to_string());
+            }
         };
         // The checks read cold values too, and must not meet the node's read faults.
         let _observer = disk.files.observe();
         let own = own_request(entry, *id, process.life);
         note_messages(process, entry, own);
-        let checked = self.check_applied(node, entry, &applied, &before);
+        let checked = self.check_applied(entry, &applied, &before);
         self.journal.check(checked);
-        self.count_expiring_fields(node);
-        self.note_pops(node, entry);
-        self.publish_changes(node);
-        self.compare_changes(node, entry.index);
-        self.note_filled(node);
+        self.threads().count_expiring_fields();
+        self.threads().note_pops(entry);
+        self.threads().publish_changes();
+        self.compare_changes(entry.index);
+        self.threads().note_filled();
         if let (Payload::Batch { proposal, .. }, Applied::Done(_)) = (&entry.payload, &applied) {
             self.journal.check(self.oracle.requests.check_executed(proposal.id, entry.index));
             if own.is_some() {
-                count_dependencies(proposal, &store, &mut self.coverage);
+                count_dependencies(proposal, &store, self.coverage);
             }
             self.coverage.claims += u64::from(control::claim_in(&proposal.commands).is_some());
         }
         // A client still waits, so no earlier copy of its request may have been executed: that one
         // would have answered it.
         let copy = matches!(applied, Applied::Duplicate | Applied::Stale);
-        if let Some(own) = own.filter(|own| copy && self.is_waited_for(node, *own)) {
+        if let Some(own) = own.filter(|own| copy && self.machine.is_waited_for(*own)) {
             let how = format!("{own:?} at {}", entry.index);
-            return self.fail("the first copy of a request is answered", how);
+            return self.journal.fail("the first copy of a request is answered", how);
         }
-        self.pass_result(node, entry, own, applied, answers);
+        self.pass_result(entry, own, applied, answers);
     }
 
     /// Shows the oracle the state and the results of a node after an entry.
-    fn check_applied(
-        &mut self,
-        node: usize,
-        entry: &Entry,
-        applied: &Applied,
-        before: &Before,
-    ) -> Checked {
-        let machine = &self.nodes[node];
+    fn check_applied(&mut self, entry: &Entry, applied: &Applied, before: &Before) -> Checked {
+        let node = self.position;
+        let machine = &*self.machine;
         let Some(process) = &machine.process else { return Ok(()) };
         let store = process.writer.store();
         let index = entry.index;
         let now = self.scheduler.now();
-        let World { oracle, plan, coverage, .. } = self;
+        let Node { oracle, plan, coverage, .. } = self;
         if self.archive.is_some() {
             oracle.archive.note_applied(&process.writer, index, now);
         }
@@ -271,8 +255,8 @@ impl World {
     }
 
     /// The changes of the entry that a node has applied must equal those of every other node.
-    fn compare_changes(&mut self, node: usize, index: Index) {
-        let machine = &mut self.nodes[node];
+    fn compare_changes(&mut self, index: Index) {
+        let machine = &mut *self.machine;
         // A copy of a damaged collection cannot be told, so this node's feed begins anew.
         if !machine.is_sound()
             && let Some(process) = &mut machine.process
@@ -287,67 +271,73 @@ impl World {
     /// Gives the result of an entry to the client that waits for it, or to the replica.
     fn pass_result(
         &mut self,
-        node: usize,
         entry: &Entry,
         own: Option<RequestId>,
         applied: Applied,
         answers: &mut Answers,
     ) {
+        let node = self.position;
         match consequence(entry.index, own, applied) {
             Ok(Some(Consequence::Answer(request, answer))) => {
                 // A client is about to get its answer: the write must survive any minority.
-                if self.is_waited_for(node, request) {
+                if self.machine.is_waited_for(request) {
+                    let nodes = self.peers.with(self.machine);
                     let checked =
-                        check_survives(&self.nodes, &self.lists(), entry.index, entry.term);
+                        check_survives(&nodes, self.tolerance().lists(), entry.index, entry.term);
                     self.journal.check(checked);
                 }
-                if let Some(process) = &mut self.nodes[node].process {
+                if let Some(process) = &mut self.machine.process {
                     process.shell.applied([(request, answer)], answers);
                 }
             }
             Ok(Some(Consequence::Digest(index, digest))) => {
                 let digest = digest.get();
                 self.journal.check(self.oracle.states.check_checkpoint(
-                    &self.nodes[node],
+                    self.machine,
                     index,
                     digest,
                 ));
-                self.step(node, vec![Input::CheckpointApplied { index, digest }]);
+                self.step(vec![Input::CheckpointApplied { index, digest }]);
             }
             Ok(None) => {}
-            Err(Superseded) => self.fail("no process is superseded", format!("#{node}: {own:?}")),
+            Err(Superseded) => {
+                self.journal.fail("no process is superseded", format!("#{node}: {own:?}"))
+            }
         }
     }
 
-    /// True if a client of the node waits for this request.
-    fn is_waited_for(&self, node: usize, id: RequestId) -> bool {
-        let process = self.nodes[node].process.as_ref();
-        process.is_some_and(|process| process.shell.waits_for(RequestHandle::Write(id)))
-    }
-
     /// The apply thread replaces the store by a peer's snapshot.
-    fn restore(&mut self, node: usize, snapshot: Snapshot, answers: &mut Answers) {
+    fn restore(&mut self, snapshot: Snapshot, answers: &mut Answers) {
         let meta = snapshot.meta();
-        let spoilt = self.spoil_snapshot(snapshot);
-        self.note(node, [6, meta.index, 0], || format!("restores {}", words::meta(&meta)));
-        let Some(process) = &mut self.nodes[node].process else { return };
+        let spoilt = self.threads().spoil_snapshot(snapshot);
+        self.note([6, meta.index, 0], || format!("restores {}", words::meta(&meta)));
+        let Some(process) = &mut self.machine.process else { return };
         process.writer.restore(spoilt);
-        self.oracle.states.reset(node, meta.index);
+        self.oracle.states.reset(self.position, meta.index);
         process.snapshot = meta.index;
         let Process { shell, writer, cold, .. } = process;
         cold.policy.forget_state(&writer.store());
         cold.look_ahead = LookAhead::default();
         let dropped_snapshots = cold.held.clear();
         shell.restored(writer.latest(), |id| writer.lost_result(id), answers);
-        self.publish_changes(node);
-        dropped_snapshots.iter().for_each(|_| self.step(node, vec![Input::SnapshotFailed]));
+        self.threads().publish_changes();
+        dropped_snapshots.iter().for_each(|_| self.step(vec![Input::SnapshotFailed]));
+    }
+}
+
+impl Threads<'_> {
+    /// Lets the apply thread wake up soon.
+    pub(super) fn schedule_apply(&mut self) {
+        let Some(life) = self.machine.life() else { return };
+        let at = self.scheduler.now()
+            + Duration::from_micros(1 + self.rng.below(self.plan.apply_micros));
+        self.scheduler.at(at, SimEvent::Apply { node: self.position, life });
     }
 
     /// Passes the changes of the latest entry or snapshot to blocked clients and to the feed, as
     /// `node/workers/apply.rs` does.
-    pub fn publish_changes(&mut self, node: usize) {
-        let Some(Process { writer, pops, feed, storage, .. }) = &mut self.nodes[node].process
-        else {
+    fn publish_changes(&mut self) {
+        let Some(Process { writer, pops, feed, storage, .. }) = &mut self.machine.process else {
             return;
         };
         if let Some(kept) = &storage.kept_flushes {
@@ -366,6 +356,28 @@ impl World {
             feed.restart(index);
         } else {
             drop(feed.add(index, changes));
+        }
+    }
+
+    /// Stops the apply thread of a node, or lets it go on.
+    pub fn stall_apply(&mut self, is_stalled: bool) {
+        if let Some(process) = &mut self.machine.process {
+            process.cold.is_waiting = is_stalled;
+        }
+        self.schedule_apply();
+    }
+
+    /// Counts the hashes with expiring fields that a node's latest entry has written.
+    fn count_expiring_fields(&mut self) {
+        let Some(process) = &self.machine.process else { return };
+        if !self.plan.has(Feature::FieldExpiry) || self.nemesis.is_calm() {
+            return;
+        }
+        let store = process.writer.store();
+        for change in process.writer.changes() {
+            if store.newest(&change.key).is_some_and(|record| record.has_field_expiries()) {
+                self.coverage.exercise(Feature::FieldExpiry);
+            }
         }
     }
 }

@@ -15,11 +15,11 @@ use nodesync_storage::archive::upload::{
 };
 use nodesync_store::Store;
 
+use super::handle::Node;
 use crate::oracle::archive::check_archived_entries;
 use crate::state::archive::ArchiveThreads;
 use crate::state::node::SimNode;
 use crate::state::{LoopInbox, SimDisk, SimEvent};
-use crate::world::World;
 
 /// A node during one step of its uploaders.
 struct Member<'a> {
@@ -62,22 +62,22 @@ impl LocalData for Member<'_> {
     }
 }
 
-impl World {
+impl Node<'_> {
     /// A new process keeps its log until the archive has answered.
-    pub fn start_archiving(&mut self, node: usize) {
-        if let Some(life) = self.life(node).filter(|_| self.archive.is_some()) {
-            self.step(node, vec![Input::HoldLog(0)]);
-            self.scheduler.at_once(SimEvent::Archive { node, life });
+    pub(super) fn start_archiving(&mut self) {
+        if let Some(life) = self.machine.life().filter(|_| self.archive.is_some()) {
+            self.step(vec![Input::HoldLog(0)]);
+            self.scheduler.at_once(SimEvent::Archive { node: self.position, life });
         }
     }
 
     /// Both threads of a node make a step.
-    pub fn work_for_archive(&mut self, node: usize) {
-        self.disturb_archive(node);
-        let is_busy = self.step_uploaders(node).unwrap_or(false);
+    pub fn work_for_archive(&mut self) {
+        self.disturb_archive();
+        let is_busy = self.step_uploaders().unwrap_or(false);
         // A failed removal is repeated by the next one.
-        let _ = self.nodes[node].disk.snapshots().remove_unpinned();
-        let Some(archive) = &mut self.archive else { return };
+        let _ = self.machine.disk.snapshots().remove_unpinned();
+        let Some(archive) = self.archive.as_deref_mut() else { return };
         let now = self.scheduler.now();
         if self.oracle.archive.take_turn(now, self.nemesis.is_calm())
             && let Some(catalog) = archive.catalog()
@@ -87,24 +87,26 @@ impl World {
                 archive.schedule.keep,
                 now,
                 &mut archive.rng,
-                &mut self.coverage,
+                self.coverage,
             ));
         }
-        let Some(life) = self.nodes[node].life() else { return };
+        let Some(life) = self.machine.life() else { return };
         let round_micros = archive.schedule.round.as_micros() as u64;
         // A late step writes a head or deletes an object by outdated knowledge.
         let is_late = is_busy && !self.nemesis.is_calm() && archive.rng.chance(1, 200);
         let usual_max = if is_busy { round_micros / 20 } else { round_micros };
         let delay_max = if is_late { 20 * round_micros } else { usual_max };
         let delay = Duration::from_micros(1 + archive.rng.below(delay_max));
-        self.scheduler.after(delay, SimEvent::Archive { node, life });
+        self.scheduler.after(delay, SimEvent::Archive { node: self.position, life });
     }
 
     /// Decides how the store treats the next calls of a node.
-    fn disturb_archive(&mut self, node: usize) {
-        let Some(archive) = &mut self.archive else { return };
+    fn disturb_archive(&mut self) {
+        let node = self.position;
+        let Some(archive) = self.archive.as_deref_mut() else { return };
         let rng = &mut archive.rng;
-        if self.scheduler.now() >= archive.outage.0 && rng.chance(1, 200 * self.nodes.len() as u64)
+        if self.scheduler.now() >= archive.outage.0
+            && rng.chance(1, 200 * self.peers.group_size() as u64)
         {
             let end = self.scheduler.now() + Duration::from_millis(rng.below(3_000));
             archive.outage = (end, rng.chance(1, 2).then_some(node));
@@ -119,25 +121,25 @@ impl World {
     }
 
     /// The view of a node that belongs to the cluster, and knows its id.
-    fn member_view(&self, node: usize) -> Option<MemberView> {
-        let process = self.nodes[node].process.as_ref()?;
+    fn member_view(&self) -> Option<MemberView> {
+        let process = self.machine.process.as_ref()?;
         let replica = process.shell.replica();
         // A retention of seconds means nothing to a clock that jumps by more.
-        let wall = self.nodes[node].clock.without_jumps().wall(self.scheduler.now());
+        let wall = self.machine.clock.without_jumps().wall(self.scheduler.now());
         // The founding of a foreign directory has no time, and its entries are made up.
         let founding = replica.greeting().founding.filter(|founding| founding.at_ms > 0)?;
         let wall = UnixTime(wall / 1000);
         let store = process.writer.store();
-        let view = MemberView::new(self.local(node), wall, founding, &replica.status(), &store);
+        let view = MemberView::new(self.local(), wall, founding, &replica.status(), &store);
         Some(MemberView { is_stopping: process.stopping, written: wall, ..view })
     }
 
     /// Returns true if either uploader has more to do.
-    fn step_uploaders(&mut self, node: usize) -> Option<bool> {
-        let is_reading = self.await_archive_read(node).is_some();
-        let view = self.member_view(node)?;
-        let archive = self.archive.as_mut()?;
-        let SimNode { process, disk, .. } = &mut self.nodes[node];
+    fn step_uploaders(&mut self) -> Option<bool> {
+        let is_reading = self.await_archive_read().is_some();
+        let view = self.member_view()?;
+        let archive = self.archive.as_deref_mut()?;
+        let SimNode { process, disk, .. } = &mut *self.machine;
         let process = process.as_mut()?;
         let log = view.identity.founding.id;
         let threads = process.archive.get_or_insert_with(|| {
@@ -173,19 +175,19 @@ impl World {
                 &self.oracle.log,
                 &self.oracle.states,
             ));
-            self.note(node, [60, view.commit, 0], || format!("uploads after {before:?}"));
+            self.note([60, view.commit, 0], || format!("uploads after {before:?}"));
         }
         if !inputs.is_empty() {
-            self.step(node, inputs);
+            self.step(inputs);
         }
         if next == Next::Read {
-            self.begin_archive_read(node);
+            self.begin_archive_read();
         }
         Some(next != Next::Pause || other != Next::Pause)
     }
 
-    fn begin_archive_read(&mut self, node: usize) {
-        self.turn(node, |process, now| {
+    fn begin_archive_read(&mut self) {
+        self.turn(|process, now| {
             let inbox = Arc::<LoopInbox>::default();
             let deadline = now + Duration::from_millis(40);
             let reply_to = ReplyTo { inbox: Arc::clone(&inbox) as _, ticket: 0, deadline };
@@ -197,9 +199,9 @@ impl World {
     }
 
     /// Passes on the answer to a node's read. `Some` while the node still waits for it.
-    fn await_archive_read(&mut self, node: usize) -> Option<()> {
-        let now = self.local(node);
-        let process = self.nodes[node].process.as_mut()?;
+    fn await_archive_read(&mut self) -> Option<()> {
+        let now = self.local();
+        let process = self.machine.process.as_mut()?;
         let threads = process.archive.as_mut()?;
         let (handle, deadline, inbox) = threads.read.take()?;
         let answer = inbox.0.lock().pop();
@@ -212,7 +214,7 @@ impl World {
                 threads.read = Some((handle, deadline, inbox));
                 return Some(());
             }
-            None => _ = self.turn(node, |process, now| process.shell.cancel(now, handle)),
+            None => _ = self.turn(|process, now| process.shell.cancel(now, handle)),
         }
         None
     }

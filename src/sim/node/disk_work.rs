@@ -10,10 +10,12 @@ use nodesync_raft::replica::{Input, Standing, StoredAppend};
 use nodesync_raft::wal::{WalError, is_full};
 use nodesync_store::{Snapshot, SnapshotError};
 
+use super::handle::Node;
+use super::threads::Threads;
 use crate::mutant::Mutant;
 use crate::oracle::disks::{check_key_files, check_transfer};
+use crate::state::ids::id_of;
 use crate::state::{ChunkPacket, IncomingSnapshot, SimEvent, SnapshotPause, Storage};
-use crate::world::World;
 use crate::{LogJob, words};
 
 /// The interval at which the log tries a full disk again.
@@ -33,56 +35,36 @@ const CHUNK_BYTES: u64 = 700;
 /// stay slow: only then does a follower show that it needs one after the other for ever.
 const SLOW_BYTES_MAX: u64 = 50 * CHUNK_BYTES;
 
-impl World {
-    pub fn storage(&mut self, node: usize) -> Option<&mut Storage> {
-        self.nodes[node].process.as_mut().map(|process| &mut process.storage)
-    }
-
+impl Node<'_> {
     /// The log's thread gets a job.
-    pub fn persist(&mut self, node: usize, mut job: LogJob) {
+    pub(super) fn persist(&mut self, mut job: LogJob) {
         let number = job.number;
         if self.mutant == Some(Mutant::AckBeforeSync) {
             for envelope in std::mem::take(&mut job.after) {
-                self.post(node, envelope);
+                self.post(envelope);
             }
         }
-        self.load_appended(node, &job.records);
-        self.nodes[node].disk.push(job);
-        self.begin_sync(node);
+        self.threads().load_appended(&job.records);
+        self.machine.disk.push(job);
+        self.threads().begin_sync();
         if self.mutant == Some(Mutant::PersistedTooEarly) {
-            self.step(node, vec![Input::Persisted(number)]);
+            self.step(vec![Input::Persisted(number)]);
         }
-    }
-
-    /// Begins to write all jobs that wait, unless a sync is under way.
-    fn begin_sync(&mut self, node: usize) {
-        let Some(life) = self.life(node) else { return };
-        if !self.nodes[node].disk.begin_sync() {
-            return;
-        }
-        // The faults of a disk: slow, or stalled until a later time.
-        let slow = self.scheduler.now() < self.nodes[node].disk_slow_until;
-        let factor = if slow { 50 } else { 1 };
-        let micros = self.plan.sync_micros / 2 + self.rng.below(self.plan.sync_micros);
-        let from = self.scheduler.now().max(self.nodes[node].disk_stalled_until)
-            + self.nemesis.slowness().sync;
-        self.scheduler
-            .at(from + Duration::from_micros(micros * factor), SimEvent::Synced { node, life });
     }
 
     /// A sync ends. The messages that waited for it leave, then the replica learns of it.
-    pub fn synced(&mut self, node: usize) {
-        let jobs = match self.nodes[node].disk.end_sync() {
+    pub fn synced(&mut self) {
+        let jobs = match self.machine.disk.end_sync() {
             Ok(jobs) => jobs,
-            Err(WalError::Full) => return self.log_is_full(node),
+            Err(WalError::Full) => return self.log_is_full(),
             // A failed sync is final: the system may have dropped the unsynced pages.
-            Err(error) => return self.exit(node, &error.to_string()),
+            Err(error) => return self.exit(&error.to_string()),
         };
-        self.oracle.eventual.note_durable(&self.nodes[node]);
+        self.oracle.eventual.note_durable(self.machine);
         let last = jobs.last().map_or(0, |job| job.number);
-        self.check_reach(node, last);
+        self.threads().check_reach(last);
         // A durable voter has caught up: its lost directories count no longer.
-        let machine = &mut self.nodes[node];
+        let machine = &mut *self.machine;
         match machine.disk.synced.hard.standing {
             Standing::Voter { .. } if !machine.rolled_back && machine.own.is_none() => {
                 machine.founded = true;
@@ -91,39 +73,39 @@ impl World {
             Standing::RolledBack => machine.rolled_back = false,
             _ => {}
         }
-        self.note(node, [5, last, 0], || format!("synced job {last}"));
+        self.note([5, last, 0], || format!("synced job {last}"));
         // Votes and acknowledgements leave only now (§5.2, §5.3): their records are durable.
         for envelope in jobs.into_iter().flat_map(|job| job.after) {
-            self.post(node, envelope);
+            self.post(envelope);
         }
         let mut inputs = vec![Input::Persisted(last)];
-        let Some(storage) = self.storage(node) else { return };
+        let Some(storage) = self.machine.storage() else { return };
         if std::mem::take(&mut storage.log_full) {
             inputs.push(Input::DiskFull(false));
         }
         if std::mem::take(&mut storage.new_snapshots) > 0 {
             storage.measure_at = None;
-            self.nodes[node].disk.remove_older_snapshots();
+            self.machine.disk.remove_older_snapshots();
         }
-        self.want_spare(node);
-        self.begin_sync(node);
-        self.step(node, inputs);
+        self.threads().want_spare();
+        self.threads().begin_sync();
+        self.step(inputs);
     }
 
     /// The log has found no space. It tries again, and tells the replica once.
-    fn log_is_full(&mut self, node: usize) {
-        let Some(life) = self.life(node) else { return };
-        self.nodes[node].disk.was_full = true;
-        self.scheduler.after(FULL_RETRY, SimEvent::SyncAgain { node, life });
-        let Some(storage) = self.storage(node) else { return };
+    fn log_is_full(&mut self) {
+        let Some(life) = self.machine.life() else { return };
+        self.machine.disk.was_full = true;
+        self.scheduler.after(FULL_RETRY, SimEvent::SyncAgain { node: self.position, life });
+        let Some(storage) = self.machine.storage() else { return };
         if !std::mem::replace(&mut storage.log_full, true) {
-            self.step(node, vec![Input::DiskFull(true)]);
+            self.step(vec![Input::DiskFull(true)]);
         }
     }
 
     /// At a heartbeat: measures the disk, if that is due.
-    pub fn measure_space(&mut self, node: usize) {
-        let machine = &mut self.nodes[node];
+    pub fn measure_space(&mut self) {
+        let machine = &mut *self.machine;
         let Some(process) = &mut machine.process else { return };
         // `synced` may have come too early for this. A real node waits for the snapshot's record.
         machine.disk.remove_older_snapshots();
@@ -135,68 +117,58 @@ impl World {
             Ok(_) if self.mutant == Some(Mutant::NoDiskReserve) => {}
             Ok(space) => {
                 machine.disk.was_small |= space.is_some();
-                self.step(node, vec![Input::DiskMeasured(space)]);
+                self.step(vec![Input::DiskMeasured(space)]);
             }
-            Err(error) => self.exit(node, &error.to_string()),
+            Err(error) => self.exit(&error.to_string()),
         }
     }
 
-    /// Orders a spare segment, if the log wants one.
-    pub fn want_spare(&mut self, node: usize) {
-        let Some(life) = self.life(node) else { return };
-        let Some(job) = self.nodes[node].disk.spare_wanted() else { return };
-        let Some(storage) = self.storage(node) else { return };
-        storage.spare = Some(job);
-        let at =
-            self.scheduler.now() + Duration::from_micros(self.rng.below(self.plan.snapshot_micros));
-        self.scheduler.at(at, SimEvent::MakeSpare { node, life });
-    }
-
     /// A spare segment is made. After there was no space, another attempt begins.
-    pub fn make_spare(&mut self, node: usize) {
-        let Some(life) = self.life(node) else { return };
-        let Some(storage) = self.storage(node) else { return };
+    pub fn make_spare(&mut self) {
+        let Some(life) = self.machine.life() else { return };
+        let Some(storage) = self.machine.storage() else { return };
         let failed_before = storage.spare_failed;
-        let Some(job) = storage.spare.take() else { return self.look_for_spare(node) };
+        let Some(job) = storage.spare.take() else { return self.look_for_spare() };
         let may_wait = !job.is_urgent();
         let made = job.run();
-        let Some(storage) = self.storage(node) else { return };
+        let Some(storage) = self.machine.storage() else { return };
         match made {
             Ok(()) => {
                 storage.spare_failed = false;
                 if failed_before {
-                    self.step(node, vec![Input::DiskFull(false)]);
+                    self.step(vec![Input::DiskFull(false)]);
                 }
             }
             // The next sync orders another one.
             Err(error) if is_full(&error) && may_wait && !failed_before => {}
             Err(error) if is_full(&error) => {
                 storage.spare_failed = true;
-                self.scheduler.after(SPARE_RETRY, SimEvent::MakeSpare { node, life });
+                self.scheduler
+                    .after(SPARE_RETRY, SimEvent::MakeSpare { node: self.position, life });
                 if !failed_before {
-                    self.step(node, vec![Input::DiskFull(true)]);
+                    self.step(vec![Input::DiskFull(true)]);
                 }
             }
-            Err(error) => self.exit(node, &error.to_string()),
+            Err(error) => self.exit(&error.to_string()),
         }
     }
 
     /// There was no space for a spare segment. Since then the log may have gained one: a segment
     /// that it needs no longer.
-    fn look_for_spare(&mut self, node: usize) {
-        let has_spare = self.nodes[node].disk.has_spare();
-        let Some(storage) = self.storage(node) else { return };
+    fn look_for_spare(&mut self) {
+        let has_spare = self.machine.disk.has_spare();
+        let Some(storage) = self.machine.storage() else { return };
         // The log has space again.
         if has_spare && std::mem::take(&mut storage.spare_failed) {
-            self.step(node, vec![Input::DiskFull(false)]);
+            self.step(vec![Input::DiskFull(false)]);
         }
-        self.want_spare(node);
+        self.threads().want_spare();
     }
 
     /// The apply thread takes a snapshot of its state.
-    pub fn take_snapshot(&mut self, node: usize, meta: SnapshotMeta) {
-        self.prepare_snapshot(node);
-        let Some(process) = &mut self.nodes[node].process else { return };
+    pub(super) fn take_snapshot(&mut self, meta: SnapshotMeta) {
+        self.threads().prepare_snapshot();
+        let Some(process) = &mut self.machine.process else { return };
         let life = process.life;
         let applied = process.writer.applied();
         if process.writer.store().open_transactions().iter().any(|open| open.is_prepared) {
@@ -206,63 +178,58 @@ impl World {
         // The snapshot belongs between two entries, exactly behind the one that the replica has
         // named.
         if applied != meta {
-            return self.fail("a snapshot is of its index", format!("{meta:?} at {applied:?}"));
+            return self
+                .journal
+                .fail("a snapshot is of its index", format!("{meta:?} at {applied:?}"));
         }
-        let machine = &self.nodes[node];
-        self.journal.check(self.oracle.states.check_snapshot(machine, &snapshot, &self.plan));
-        let Some(storage) = self.storage(node) else { return };
+        let machine = &*self.machine;
+        self.journal.check(self.oracle.states.check_snapshot(machine, &snapshot, self.plan));
+        let Some(storage) = self.machine.storage() else { return };
         storage.snapshots.push_back(snapshot);
-        let at = self.in_snapshot_time();
-        self.scheduler.at(at, SimEvent::SnapshotWritten { node, life });
-    }
-
-    /// The time at which work on a snapshot that begins now ends.
-    fn in_snapshot_time(&mut self) -> Now {
-        self.scheduler.now()
-            + Duration::from_micros(500 + self.rng.below(self.plan.snapshot_micros))
+        let at = self.threads().in_snapshot_time();
+        self.scheduler.at(at, SimEvent::SnapshotWritten { node: self.position, life });
     }
 
     /// A snapshot of the node's own state has been written, or could not be.
-    pub fn snapshot_written(&mut self, node: usize) {
-        let Some(snapshot) = self.storage(node).and_then(|storage| storage.snapshots.pop_front())
+    pub fn snapshot_written(&mut self) {
+        let Some(snapshot) =
+            self.machine.storage().and_then(|storage| storage.snapshots.pop_front())
         else {
             return;
         };
         let meta = snapshot.meta();
         let fails = !self.nemesis.is_calm() && self.rng.chance(self.plan.snapshots_failed, 1000);
-        let now = self.local(node);
+        let now = self.local();
         let delay = self.plan.settings.snapshot_retry_delay;
-        if let Some(Storage { snapshot_pause: pause, .. }) = self.storage(node) {
+        if let Some(Storage { snapshot_pause: pause, .. }) = self.machine.storage() {
             *pause = fails.then(|| SnapshotPause::after(*pause, now, delay));
         }
         if fails {
-            self.pass_stubs(node, false);
-            return self.step(node, vec![Input::SnapshotFailed]);
+            self.pass_stubs(false);
+            return self.step(vec![Input::SnapshotFailed]);
         }
-        let written = self.nodes[node].disk.write(snapshot);
-        self.pass_stubs(node, written.is_ok());
+        let written = self.machine.disk.write(snapshot);
+        self.pass_stubs(written.is_ok());
         match written {
             Ok(bytes) => {
-                self.note(node, [7, meta.index, 0], || {
-                    format!("has snapshot {}", words::meta(&meta))
-                });
-                let machine = &self.nodes[node];
-                self.journal.check(check_key_files(machine, meta, &self.plan, &mut self.coverage));
-                self.save_flushes(node, meta.index);
-                self.tidy_snapshots(node);
-                self.step(node, vec![Input::SnapshotTaken { meta, bytes }]);
+                self.note([7, meta.index, 0], || format!("has snapshot {}", words::meta(&meta)));
+                let machine = &*self.machine;
+                self.journal.check(check_key_files(machine, meta, self.plan, self.coverage));
+                self.threads().save_flushes(meta.index);
+                self.tidy_snapshots();
+                self.step(vec![Input::SnapshotTaken { meta, bytes }]);
             }
             // It has found no space, or must copy a value that is not healed yet.
             Err(error) if is_full(&error) || error.kind() == ErrorKind::InvalidData => {
-                self.step(node, vec![Input::SnapshotFailed]);
+                self.step(vec![Input::SnapshotFailed]);
             }
-            Err(error) => self.exit(node, &error.to_string()),
+            Err(error) => self.exit(&error.to_string()),
         }
     }
 
     /// There is a new snapshot: the older ones may go with the next sync.
-    fn tidy_snapshots(&mut self, node: usize) {
-        let Some(storage) = self.storage(node) else { return };
+    fn tidy_snapshots(&mut self) {
+        let Some(storage) = self.machine.storage() else { return };
         storage.new_snapshots += 1;
         let waiting = storage.new_snapshots;
         self.oracle.bounds.note_waiting_snapshots(waiting);
@@ -271,11 +238,11 @@ impl World {
     /// A chunk of a snapshot comes to its node. The last one makes the snapshot ready to be
     /// verified.
     pub fn chunk_arrives(&mut self, packet: &ChunkPacket) {
-        let ChunkPacket { from, to: node, generation, ref chunk, .. } = *packet;
-        let peer = self.nodes[from].id;
-        let life = self.life(node);
-        let machine = &mut self.nodes[node];
-        let (Some(process), Some(life)) = (&mut machine.process, life) else { return };
+        let ChunkPacket { from, generation, ref chunk, .. } = *packet;
+        let peer = id_of(from);
+        let machine = &mut *self.machine;
+        let Some(process) = &mut machine.process else { return };
+        let life = process.life;
         let (current, incoming) = process.storage.incoming.entry(from).or_default();
         if generation < *current {
             return; // It comes from a connection that has been replaced.
@@ -293,102 +260,147 @@ impl World {
         });
         if let Some(part) = complete {
             process.storage.parts.push_back((from, chunk.meta, part));
-            let at = self.in_snapshot_time();
-            self.scheduler.at(at, SimEvent::SnapshotVerified { node, life });
+            let at = self.threads().in_snapshot_time();
+            self.scheduler.at(at, SimEvent::SnapshotVerified { node: self.position, life });
         } else if lacks_space {
-            self.step(node, vec![Input::NoSpaceForSnapshot(chunk.total)]);
+            self.step(vec![Input::NoSpaceForSnapshot(chunk.total)]);
         }
     }
 
     /// A snapshot from a peer has been verified and is durable, or it is damaged.
-    pub fn snapshot_verified(&mut self, node: usize) {
-        let Some((from, meta, part)) = self.storage(node).and_then(|s| s.parts.pop_front()) else {
+    pub fn snapshot_verified(&mut self) {
+        let Some((from, meta, part)) = self.machine.storage().and_then(|s| s.parts.pop_front())
+        else {
             return;
         };
-        let from = self.nodes[from].id;
-        let verified = self.nodes[node].disk.verify(part, meta);
+        let from = id_of(from);
+        let verified = self.machine.disk.verify(part, meta);
         let text = || {
             let damage = verified.as_ref().err().map(ToString::to_string);
             let outcome = damage.as_deref().unwrap_or("sound");
             format!("snapshot {} from {from}: {outcome}", words::meta(&meta))
         };
-        self.note(node, [8, meta.index, u64::from(verified.is_ok())], text);
+        self.note([8, meta.index, u64::from(verified.is_ok())], text);
         match verified {
-            Ok(snapshot) => self.accept_snapshot(node, from, snapshot),
-            Err(SnapshotError::Io(error)) if !is_full(&error) => {
-                self.exit(node, &error.to_string())
-            }
+            Ok(snapshot) => self.accept_snapshot(from, snapshot),
+            Err(SnapshotError::Io(error)) if !is_full(&error) => self.exit(&error.to_string()),
             // Damaged, or no space: the leader will send it again.
             Err(_) => {}
         }
     }
 
     /// Gives the replica a peer's state, which is durable.
-    pub fn accept_snapshot(&mut self, node: usize, from: NodeId, snapshot: Snapshot) {
-        self.save_flushes(node, snapshot.meta().index);
-        self.tidy_snapshots(node);
-        self.turn(node, |process, now| {
+    pub(super) fn accept_snapshot(&mut self, from: NodeId, snapshot: Snapshot) {
+        self.threads().save_flushes(snapshot.meta().index);
+        self.tidy_snapshots();
+        self.turn(|process, now| {
             process.shell.snapshot_arrived(now, from, Box::new(snapshot));
         });
     }
 
     /// Begins to send a snapshot.
-    pub fn send_snapshot(&mut self, from: usize, to: usize, generation: u64, meta: SnapshotMeta) {
-        let (Some(life), peer) = (self.life(from), self.nodes[to].id) else { return };
-        let Ok(snapshot) = self.nodes[from].disk.open_to_send(meta, CHUNK_BYTES) else {
+    pub(super) fn send_snapshot(&mut self, to: usize, generation: u64, meta: SnapshotMeta) {
+        let Some(life) = self.machine.life() else { return };
+        let peer = id_of(to);
+        let Ok(snapshot) = self.machine.disk.open_to_send(meta, CHUNK_BYTES) else {
             // A newer snapshot has taken its place. The replica will ask for that one.
-            return self.step(from, vec![Input::SnapshotSent { to: peer, sent: false }]);
+            return self.step(vec![Input::SnapshotSent { to: peer, sent: false }]);
         };
-        self.note(from, [14, to as u64, meta.index], || {
+        self.note([14, to as u64, meta.index], || {
             format!("sends snapshot {} to {peer}", words::meta(&meta))
         });
-        if let Some(process) = &mut self.nodes[from].process {
+        if let Some(process) = &mut self.machine.process {
             let term = process.shell.replica().status().term;
             process.storage.outgoing.insert(to, (term, snapshot));
-            self.scheduler.at_once(SimEvent::SendChunk { from, to, life, generation });
+            self.scheduler.at_once(SimEvent::SendChunk {
+                from: self.position,
+                to,
+                life,
+                generation,
+            });
         }
     }
 
     /// The thread of a link reads evicted entries and sends them. Now and then the read fails.
-    pub fn send_stored(&mut self, from: usize, append: StoredAppend) {
+    pub(super) fn send_stored(&mut self, append: StoredAppend) {
         let wanted = append.entries;
         let fails = !self.nemesis.is_calm() && self.rng.chance(self.plan.snapshots_failed, 20_000);
-        match self.read_stored(from, wanted) {
+        match self.threads().read_stored(wanted) {
             Some(entries) if !fails => {
                 let bytes = entries.iter().map(|entry| entry.encoded_len()).sum();
                 self.oracle.bounds.note_stored_append(bytes);
-                self.post(from, append.complete(entries));
+                self.post(append.complete(entries));
             }
-            _ => self.step(from, vec![Input::EntriesUnreadable(wanted.last)]),
+            _ => self.step(vec![Input::EntriesUnreadable(wanted.last)]),
         }
     }
 
     /// The thread of a link sends the next chunk of a snapshot, or has sent the last one.
-    pub fn send_chunk(&mut self, from: usize, to: usize, generation: u64) {
-        let (Some(life), peer) = (self.life(from), self.nodes[to].id) else { return };
+    pub fn send_chunk(&mut self, to: usize, generation: u64) {
+        let from = self.position;
+        let Some(life) = self.machine.life() else { return };
+        let peer = id_of(to);
         let fails = !self.nemesis.is_calm() && self.rng.chance(self.plan.snapshots_failed, 5_000);
         // The connection breaks in the middle of the snapshot.
         if fails {
-            self.break_link(from, to);
+            self.links().break_link(to);
         }
         let is_connected = self.network.is_connected(from, to, generation);
-        let Some(storage) = self.storage(from) else { return };
+        let Some(storage) = self.machine.storage() else { return };
         let Some((term, snapshot)) = storage.outgoing.get_mut(&to) else { return };
         let sent = match (is_connected, snapshot.next(*term)) {
             (true, Ok(Some(chunk))) => {
                 let is_slow = !self.nemesis.is_calm() || chunk.offset < SLOW_BYTES_MAX;
-                self.journal.check(check_transfer(&self.nodes[from], peer, &chunk, &self.plan));
-                self.dispatch_chunk(from, to, chunk);
-                let at = if is_slow { self.in_snapshot_time() } else { self.scheduler.now() };
+                self.journal.check(check_transfer(self.machine, peer, &chunk, self.plan));
+                self.links().dispatch_chunk(to, chunk);
+                let at =
+                    if is_slow { self.threads().in_snapshot_time() } else { self.scheduler.now() };
                 return self.scheduler.at(at, SimEvent::SendChunk { from, to, life, generation });
             }
             (true, Ok(None)) => true,
             _ => false,
         };
         storage.outgoing.remove(&to);
-        self.note(from, [15, to as u64, u64::from(sent)], || {
+        self.note([15, to as u64, u64::from(sent)], || {
             format!("snapshot to {peer}: {}", if sent { "sent" } else { "not sent" })
         });
-        self.step(from, vec![Input::SnapshotSent { to: peer, sent }]);
+        self.step(vec![Input::SnapshotSent { to: peer, sent }]);
+    }
+}
+
+impl Threads<'_> {
+    /// Begins to write all jobs that wait, unless a sync is under way.
+    fn begin_sync(&mut self) {
+        let Some(life) = self.machine.life() else { return };
+        if !self.machine.disk.begin_sync() {
+            return;
+        }
+        // The faults of a disk: slow, or stalled until a later time.
+        let slow = self.scheduler.now() < self.machine.disk_slow_until;
+        let factor = if slow { 50 } else { 1 };
+        let micros = self.plan.sync_micros / 2 + self.rng.below(self.plan.sync_micros);
+        let from = self.scheduler.now().max(self.machine.disk_stalled_until)
+            + self.nemesis.slowness().sync;
+        self.scheduler.at(
+            from + Duration::from_micros(micros * factor),
+            SimEvent::Synced { node: self.position, life },
+        );
+    }
+
+    /// Orders a spare segment, if the log wants one.
+    pub(super) fn want_spare(&mut self) {
+        let Some(life) = self.machine.life() else { return };
+        let Some(job) = self.machine.disk.spare_wanted() else { return };
+        let Some(storage) = self.machine.storage() else { return };
+        storage.spare = Some(job);
+        let at =
+            self.scheduler.now() + Duration::from_micros(self.rng.below(self.plan.snapshot_micros));
+        self.scheduler.at(at, SimEvent::MakeSpare { node: self.position, life });
+    }
+
+    /// The time at which work on a snapshot that begins now ends.
+    fn in_snapshot_time(&mut self) -> Now {
+        self.scheduler.now()
+            + Duration::from_micros(500 + self.rng.below(self.plan.snapshot_micros))
     }
 }

@@ -7,13 +7,13 @@ use nodesync_raft::replica::LogRead;
 use nodesync_raft::testing::MemoryDisk;
 use nodesync_storage::archive::flushed::{KeptFlushes, NodeState};
 
+use super::threads::Threads;
 use crate::state::node::SimNode;
-use crate::world::World;
 
-impl World {
+impl Threads<'_> {
     /// A new process finds its kept states. They never expire, because clocks jump.
-    pub fn open_kept_flushes(&mut self, node: usize) {
-        let SimNode { process, disk, .. } = &mut self.nodes[node];
+    pub(super) fn open_kept_flushes(&mut self) {
+        let SimNode { process, disk, .. } = &mut *self.machine;
         if let Some(process) = process {
             let keep_seconds = if self.plan.keeps_flushes() { u64::MAX } else { 0 };
             let files = disk.files.clone();
@@ -24,30 +24,23 @@ impl World {
     }
 
     /// The kept states of a running node.
-    pub fn kept_flushes(
-        &self,
-        node: usize,
-    ) -> Option<(&KeptFlushes<MemoryDisk>, NodeState<'_, MemoryDisk>)> {
-        let process = self.nodes[node].process.as_ref()?;
+    pub fn kept_flushes(&self) -> Option<(&KeptFlushes<MemoryDisk>, NodeState<'_, MemoryDisk>)> {
+        let process = self.machine.process.as_ref()?;
         let kept = process.storage.kept_flushes.as_ref()?;
         let data_bytes = process.writer.store().stats().memory_with_tombstones();
-        self.nodes[node]
-            .disk
-            .snapshots()
-            .volume
-            .update(&process.shell.replica().status(), data_bytes);
+        self.machine.disk.snapshots().volume.update(&process.shell.replica().status(), data_bytes);
         let state = NodeState {
-            snapshots: self.nodes[node].disk.snapshots(),
+            snapshots: self.machine.disk.snapshots(),
             relied_on: process.shell.replica().status().snapshot,
-            now: UnixTime(self.wall(node) / 1000),
+            now: UnixTime(self.wall() / 1000),
         };
         Some((kept, state))
     }
 
     /// The replica is about to learn of a snapshot at `covered`.
-    pub fn save_flushes(&self, node: usize, covered: Index) {
-        let SimNode { process: Some(process), disk, .. } = &self.nodes[node] else { return };
-        let Some((kept, state)) = self.kept_flushes(node) else { return };
+    pub(super) fn save_flushes(&self, covered: Index) {
+        let SimNode { process: Some(process), disk, .. } = &*self.machine else { return };
+        let Some((kept, state)) = self.kept_flushes() else { return };
         let logged = |first| match process.shell.replica().read_committed(first, 300) {
             LogRead::Cached(entries) => Ok(entries),
             LogRead::Stored(stored) => disk.read_entries(stored),
@@ -59,8 +52,8 @@ impl World {
     }
 
     /// At a heartbeat: drops the states that must go.
-    pub fn trim_flushes(&self, node: usize) {
-        if let Some((kept, state)) = self.kept_flushes(node) {
+    pub fn trim_flushes(&self) {
+        if let Some((kept, state)) = self.kept_flushes() {
             let _ = kept.trim(&state);
         }
     }

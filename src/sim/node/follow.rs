@@ -9,10 +9,10 @@ use nodesync_protocol::psync::Resync;
 use nodesync_protocol::{Limits, Translator};
 use nodesync_service::{Follower, Inbox, Need, ReplyTo, Request};
 
+use super::handle::Node;
 use crate::node::sessions::server_info;
 use crate::state::SimEvent;
 use crate::state::source::FollowThread;
-use crate::world::World;
 
 /// The time between two looks at a proposal that is under way, or at a silent connection.
 const LOOK: Duration = Duration::from_millis(2);
@@ -26,18 +26,18 @@ const STALL_EVERY: u64 = 25;
 
 const STALL_MICROS: u64 = 1_500_000;
 
-impl World {
+impl Node<'_> {
     /// The follow thread of a node begins, or wakes up.
-    pub fn follow(&mut self, node: usize) {
-        let Some(process) = &mut self.nodes[node].process else { return };
+    pub fn follow(&mut self) {
+        let Some(process) = &mut self.machine.process else { return };
         let life = process.life;
         let is_following = process.writer.store().is_following();
         let level = process.shell.replica().committed_members().level();
         let mut thread = process.follow.take();
-        if thread.is_none() && is_following && self.leads(node) {
+        if thread.is_none() && is_following && self.machine.leads() {
             // The small requests of some plans would stop the link.
             let limits = Limits { request_bytes_max: 1 << 20, ..self.plan.limits.clone() };
-            let translator = Translator::new(server_info(self.nodes[node].id, &limits), level);
+            let translator = Translator::new(server_info(self.machine.id, &limits), level);
             let follower = Follower::new(translator);
             let inbox = Arc::default();
             let proposal = None;
@@ -45,39 +45,36 @@ impl World {
             let connection = None;
             thread = Some(FollowThread { follower, inbox, proposal, request, connection });
         }
-        let sleep = thread.as_mut().and_then(|thread| self.step_follower(node, thread));
-        if let Some(process) = &mut self.nodes[node].process {
+        let sleep = thread.as_mut().and_then(|thread| self.step_follower(thread));
+        if let Some(process) = &mut self.machine.process {
             process.follow = thread.filter(|_| sleep.is_some());
-            self.scheduler.after(sleep.unwrap_or(IDLE), SimEvent::Follow { node, life });
+            self.scheduler
+                .after(sleep.unwrap_or(IDLE), SimEvent::Follow { node: self.position, life });
         }
     }
 
-    fn leads(&self, node: usize) -> bool {
-        self.nodes[node].process.as_ref().is_some_and(|it| it.shell.replica().is_leader())
-    }
-
     /// Serves the follower's next need. Returns the time until its next step; `None` if it ends.
-    fn step_follower(&mut self, node: usize, thread: &mut FollowThread) -> Option<Duration> {
+    fn step_follower(&mut self, thread: &mut FollowThread) -> Option<Duration> {
         if let Some(commands) = thread.proposal.take() {
-            let deadline = self.local(node) + self.plan.request_timeout;
+            let deadline = self.local() + self.plan.request_timeout;
             let inbox = Arc::clone(&thread.inbox) as Arc<dyn Inbox>;
             let request = Request::Write(commands);
             let reply_to = ReplyTo { inbox, ticket: 0, deadline };
-            let handle = self.turn(node, |it, now| it.shell.ask(now, request, reply_to))?;
+            let handle = self.turn(|it, now| it.shell.ask(now, request, reply_to))?;
             thread.request = Some((handle, deadline));
         }
         // A node that has lost the leadership still waits, and forwards its batch to the next one.
         if let Some((handle, deadline)) = thread.request {
             let mut answer = thread.inbox.0.lock().pop().map(|(_, answer)| answer);
-            if answer.is_none() && self.local(node) >= deadline {
-                answer = self.turn(node, |process, now| process.shell.cancel(now, handle))?;
+            if answer.is_none() && self.local() >= deadline {
+                answer = self.turn(|process, now| process.shell.cancel(now, handle))?;
             }
             let Some(answer) = answer else { return Some(LOOK) };
             thread.request = None;
             thread.follower.answered(&answer);
         }
-        let store = self.nodes[node].process.as_ref().filter(|_| self.leads(node))?.writer.store();
-        let clock = UnixTime(self.wall(node) / 1000);
+        let store = self.machine.process.as_ref().filter(|_| self.machine.leads())?.writer.store();
+        let clock = UnixTime(self.wall() / 1000);
         match thread.follower.next(&store, clock) {
             Need::End => return None,
             Need::Pause(time) => return Some(time),
@@ -117,7 +114,7 @@ impl World {
             }
             (Need::Bytes { applied, .. }, _) if applied > highest => {
                 let how = format!("offset {applied}, and nodes have applied {}", highest);
-                self.fail("a source is told only of what is committed", how);
+                self.journal.fail("a source is told only of what is committed", how);
             }
             (Need::Bytes { .. }, Some(connection)) => {
                 // Pieces end anywhere.

@@ -24,7 +24,7 @@ use nodesync_store::slot::slot_number;
 use crate::mutant::Mutant;
 use crate::state::{CONSTANTS, constants};
 
-/// The time after which an impatient group takes its slots back, or aborts a transaction.
+/// The time after which a mutant group takes its slots back, or aborts a transaction.
 const TIME_OUT: Duration = Duration::from_millis(200);
 
 /// The request that a mutant makes instead of this one.

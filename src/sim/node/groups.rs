@@ -26,14 +26,16 @@ use nodesync_store::{Change, ReaderJob, Resolution, Snapshot, Store, Writer};
 use super::group_mutants::{
     decide_alone, hide_arrivals, hide_lapse, hide_versions, spoil_call, spoil_request, take_back,
 };
+use super::handle::Node;
 use super::sessions::{server_info, with_notifications};
+use super::threads::Threads;
 use crate::mutant::Mutant;
+use crate::state::ids::position_of;
 use crate::state::search::SearchThreads;
 use crate::state::{
     Address, FORWARDED, GroupInbox, GroupThread, Process, ReadOwner, Sent, SimEvent,
 };
 use crate::words;
-use crate::world::World;
 
 /// The node during one turn, in which no time passes.
 struct Turn<'a> {
@@ -252,11 +254,11 @@ fn revisions(process: &Process) -> (u64, u64, Term) {
     (store.layout_revision(), store.metadata().gossip_revision(), process.writer.applied().term)
 }
 
-impl World {
+impl Node<'_> {
     /// Gives a process that has just started its thread, if the world is one group of several.
-    pub fn start_groups(&mut self, node: usize) {
-        let id = self.nodes[node].id;
-        let (Some(membership), Some(process)) = (&self.membership, &mut self.nodes[node].process)
+    pub(super) fn start_groups(&mut self) {
+        let id = self.machine.id;
+        let (Some(membership), Some(process)) = (&self.membership, &mut self.machine.process)
         else {
             return;
         };
@@ -266,81 +268,52 @@ impl World {
         process.groups = Some(Box::new(thread));
     }
 
-    /// Gives the thread of a node an input, if a process runs there.
-    pub fn tell_groups(&self, node: usize, input: GroupInput) {
-        let thread = self.nodes[node].process.as_ref().and_then(|it| it.groups.as_ref());
-        if let Some(thread) = thread {
-            thread.inbox.push(input);
-        }
-    }
-
-    /// Lets the thread wake up when there is work for it.
-    pub fn wake_groups(&mut self, node: usize) {
-        let Some(process) = &self.nodes[node].process else { return };
-        let Some(thread) = &process.groups else { return };
-        let has_work = thread.seen != revisions(process)
-            || thread.groups.lags(&process.writer.store())
-            || !thread.inbox.0.lock().is_empty();
-        let due = || thread.due.map(|at| self.globally(node, at).max(self.scheduler.now()));
-        let at = has_work.then_some(self.scheduler.now()).or_else(due);
-        let life = process.life;
-        let thread = self.nodes[node].process.as_mut().and_then(|it| it.groups.as_mut());
-        if let (Some(at), Some(thread)) = (at, thread)
-            && thread.turn_at.is_none_or(|turn_at| at < turn_at)
-        {
-            thread.turn_at = Some(at);
-            let late = Duration::from_micros(1 + self.rng.below(self.plan.wake_micros));
-            self.scheduler.at(at + late, SimEvent::Groups { node, life });
-        }
-    }
-
     /// The thread wakes up.
-    pub fn work_for_groups(&mut self, node: usize) {
+    pub fn work_for_groups(&mut self) {
         let now = self.scheduler.now();
-        let process = self.nodes[node].process.as_mut();
+        let process = self.machine.process.as_mut();
         let Some(thread) = process.and_then(|it| it.groups.as_mut()) else { return };
         // An earlier turn has done the work of this one.
         if thread.turn_at.take_if(|turn_at| *turn_at <= now).is_none() {
             return;
         }
-        let output = self.turn_for_groups(node).unwrap_or_default();
+        let output = self.turn_for_groups().unwrap_or_default();
         for line in output.lines {
             if line.starts_with("Transaction ") && line.contains("is aborted") {
                 self.coverage.groups.count("aborts reported in a node's log");
             }
-            self.note(node, [50, 0, 0], || format!("-- {line}"));
+            self.note([50, 0, 0], || format!("-- {line}"));
         }
         for sent in output.sent {
             if let Sent::Call(_, number, bytes) | Sent::Response(_, number, bytes) = &sent {
                 // Only the length: the order of the keys of a slot is that of a hash table.
-                self.note(node, [51, *number, bytes.len() as u64], || words::sent(&sent));
+                self.note([51, *number, bytes.len() as u64], || words::sent(&sent));
             }
             if let Some(membership) = &mut self.membership {
-                membership.outbox.push((node, sent));
+                membership.outbox.push((self.position, sent));
             }
         }
         for job in output.loads {
-            self.submit_read(node, job, ReadOwner::Groups);
+            self.threads().submit_read(job, ReadOwner::Groups);
         }
         if let Some(reason) = output.failure {
-            self.fail("a new group enters its cluster", reason);
+            self.journal.fail("a new group enters its cluster", reason);
         }
-        self.wake_loops(node);
-        self.wake_search(node);
+        self.threads().wake_loops();
+        self.threads().wake_search();
     }
 
     /// One turn of the thread.
-    fn turn_for_groups(&mut self, node: usize) -> Option<Output> {
+    fn turn_for_groups(&mut self) -> Option<Output> {
         let group = self.membership.as_ref()?.place;
-        let first = self.nodes[0].id;
-        let address_of = &|id: NodeId| Address { group, node: (id.0 - first.0) as usize }.text();
-        let id = self.nodes[node].id;
+        let address_of = &|id: NodeId| Address { group, node: position_of(id) }.text();
+        let id = self.machine.id;
         let limits = self.plan.limits.clone();
-        let notifies = self.plan.notifying_node == Some(node);
+        let notifies = self.plan.notifying_node == Some(self.position);
         let server_info = &|| with_notifications(server_info(id, &limits), notifies);
-        let clock = UnixTime(self.wall(node) / 1_000);
+        let clock = UnixTime(self.wall() / 1_000);
         let mutant = self.mutant;
-        self.turn(node, |process, now| {
+        self.turn(|process, now| {
             let seen = revisions(process);
             let store = &process.writer.store();
             let Process { shell, scripts, search, pops, groups, writer, feed, .. } = process;
@@ -395,10 +368,33 @@ impl World {
             Some(all)
         })?
     }
+}
+
+impl Threads<'_> {
+    /// Lets the thread wake up when there is work for it.
+    pub fn wake_groups(&mut self) {
+        let Some(process) = &self.machine.process else { return };
+        let Some(thread) = &process.groups else { return };
+        let has_work = thread.seen != revisions(process)
+            || thread.groups.lags(&process.writer.store())
+            || !thread.inbox.0.lock().is_empty();
+        let due =
+            || thread.due.map(|at| self.machine.clock.true_time(at).max(self.scheduler.now()));
+        let at = has_work.then_some(self.scheduler.now()).or_else(due);
+        let life = process.life;
+        let thread = self.machine.process.as_mut().and_then(|it| it.groups.as_mut());
+        if let (Some(at), Some(thread)) = (at, thread)
+            && thread.turn_at.is_none_or(|turn_at| at < turn_at)
+        {
+            thread.turn_at = Some(at);
+            let late = Duration::from_micros(1 + self.rng.below(self.plan.wake_micros));
+            self.scheduler.at(at + late, SimEvent::Groups { node: self.position, life });
+        }
+    }
 
     /// A node has applied an entry. Calls may wait for the keys that it has filled.
-    pub fn note_filled(&self, node: usize) {
-        let Some(Process { groups: Some(thread), writer, .. }) = &self.nodes[node].process else {
+    pub(super) fn note_filled(&self) {
+        let Some(Process { groups: Some(thread), writer, .. }) = &self.machine.process else {
             return;
         };
         let is_seen = self.mutant != Some(Mutant::FilledUnseen);

@@ -4,22 +4,23 @@ use std::sync::Arc;
 
 use nodesync_service::{IndexExpiry, ReplyTo, SearchContext};
 
+use super::handle::Node;
+use super::search::batch_len_max;
 use crate::state::temporary::{ExpiryThread, KeptAnswer};
-use crate::world::World;
 
-impl World {
+impl Node<'_> {
     /// Lets the thread take its answer and ask again. False if the node has no such thread.
-    pub fn expire_indexes(&mut self, node: usize) -> bool {
+    pub(super) fn expire_indexes(&mut self) -> bool {
         // Most runs have no temporary index, and each turn is followed by all checks of a step.
-        let Some(process) = &mut self.nodes[node].process else { return false };
+        let Some(process) = &mut self.machine.process else { return false };
         let thread = &mut process.search.get_mut().expiry;
         if thread.asked.is_none() && !IndexExpiry::is_needed(&process.writer.store()) {
             *thread = ExpiryThread::default();
             return false;
         }
         let timeout = self.plan.request_timeout;
-        let batch_len_max = self.batch_len_max();
-        let has_thread = self.turn(node, |process, now| {
+        let batch_len_max = batch_len_max(self.plan);
+        let has_thread = self.turn(|process, now| {
             let store = process.writer.store();
             let thread = &mut process.search.get_mut().expiry;
             let mut answer = None;

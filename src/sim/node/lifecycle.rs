@@ -2,17 +2,21 @@
 
 use std::time::Duration;
 
-use nodesync_base::types::Members;
+use nodesync_base::types::{Index, Members};
 use nodesync_raft::replica::{Input, Recovered, Settings};
 use nodesync_raft::wal::{WalError, WalOptions};
+use nodesync_storage::read_promises;
 use nodesync_store::{Snapshot, Writer};
 
+use super::handle::Node;
+use super::threads::Threads;
 use crate::features::Feature;
 use crate::mutant::Mutant;
+use crate::scheduler::short_delay;
 use crate::state::clock::SKEW_MICROS;
-use crate::state::{Death, Process, SimConnection, SimEvent, Unfinished, Unreadable};
+use crate::state::ids::id_of;
+use crate::state::{Death, Process, SimEvent, Unfinished, Unreadable};
 use crate::words;
-use crate::world::World;
 
 /// The budget of a node with [`Feature::WorkingMemory`].
 const WORKING_BYTES: usize = 256 << 10;
@@ -20,54 +24,55 @@ const WORKING_BYTES: usize = 256 << 10;
 /// Its budget if scripts are suspended too, because each of them reserves a whole interpreter.
 const SUSPENDING_WORKING_BYTES: usize = 16 << 20;
 
-impl World {
+impl Node<'_> {
     /// A process begins, with the content of its node's disk.
-    pub fn start(&mut self, node: usize) {
-        if self.nodes[node].process.is_some() || self.nodes[node].is_out {
+    pub fn start(&mut self) {
+        let node = self.position;
+        if self.machine.process.is_some() || self.machine.is_out {
             return;
         }
-        let id = self.nodes[node].id;
-        self.nodes[node].disk.reset_snapshots(self.plan.snapshot_limits);
-        let interrupted = self.interrupt_start(node);
-        let (mut recovered, snapshot) = match self.open_directory(node) {
+        let id = self.machine.id;
+        self.machine.disk.reset_snapshots(self.plan.snapshot_limits);
+        let interrupted = self.threads().interrupt_start();
+        let (mut recovered, snapshot) = match self.open_directory() {
             Ok(found) => found,
             // The power has failed once more, while the node recovered.
             Err(_) if interrupted => {
-                self.die(node, Death::PowerCut);
-                return self.start_again(node, 1_000);
+                self.die(Death::PowerCut);
+                return self.threads().start_again(1_000);
             }
-            Err(why) => return self.cannot_start(node, &why),
+            Err(why) => return self.cannot_start(&why),
         };
         // The start has ended before the moment for which its interruption was planned.
-        self.nodes[node].disk.files.kill();
-        self.nodes[node].forget_damage();
-        self.journal.check(self.oracle.elections.check_recovered_vote(&self.nodes[node]));
-        self.copy_directory(node);
-        let Some(incarnation) = self.claim(node) else { return };
-        self.spoil_recovered(node, &mut recovered);
-        let writer = self.load_store(node, snapshot, &mut recovered);
-        self.oracle.note_start(&self.nodes[node], &recovered);
+        self.machine.disk.files.kill();
+        self.machine.forget_damage();
+        self.journal.check(self.oracle.elections.check_recovered_vote(self.machine));
+        self.threads().copy_directory();
+        let Some(incarnation) = self.claim() else { return };
+        self.threads().spoil_recovered(&mut recovered);
+        let writer = self.load_store(snapshot, &mut recovered);
+        self.oracle.note_start(self.machine, &recovered);
         if !self.nemesis.is_calm() && self.rng.chance(1, 4) {
             // The machine has restarted as well, and has set its clock.
-            self.set_clock(node, SKEW_MICROS);
+            self.threads().set_clock(SKEW_MICROS);
         }
-        self.nodes[node].boot += 1 + self.rng.below(3);
-        let boot = self.nodes[node].boot;
-        self.nodes[node].boots.push(boot);
-        self.choose_program(node);
-        let program = self.nodes[node].program;
+        self.machine.boot += 1 + self.rng.below(3);
+        let boot = self.machine.boot;
+        self.machine.boots.push(boot);
+        self.choose_program();
+        let program = self.machine.program;
         let settings = Settings {
             id,
-            members: self.snapshot_members(node, &writer),
+            members: self.snapshot_members(&writer),
             heard_members: self.oracle.members().clone(),
             boot,
-            boots: self.nodes[node].boots.clone(),
-            directory: self.nodes[node].incarnation,
+            boots: self.machine.boots.clone(),
+            directory: self.machine.incarnation,
             incarnation,
             level_known: program,
             level_max: program,
-            memory_max: self.memory_max(node),
-            wall_micros: self.wall(node),
+            memory_max: self.memory_max(),
+            wall_micros: self.wall(),
             ..self.plan.settings.clone()
         };
         let handed = recovered.snapshot.index;
@@ -76,30 +81,30 @@ impl World {
             let hard = words::hard(&recovered.hard);
             format!("STARTS boot {boot}, {hard}, snapshot {handed}, last {last}")
         };
-        self.note(node, [1, boot, handed], what);
-        let now = self.local(node);
+        self.note([1, boot, handed], what);
+        let now = self.local();
         let rng = self.rng.fork();
-        let process = Process::new(now, settings, recovered, writer, &self.plan, rng);
-        self.install(node, process);
-        self.record_status(node);
-        for peer in (0..self.nodes.len()).filter(|&peer| peer != node) {
+        let process = Process::new(now, settings, recovered, writer, self.plan, rng);
+        self.install(process);
+        self.threads().record_status();
+        for peer in (0..self.peers.group_size()).filter(|&peer| peer != node) {
             let at = self.scheduler.now() + Duration::from_micros(self.rng.below(2_000));
             self.scheduler.at(at, SimEvent::Connect { from: node, to: peer, life: boot });
         }
-        self.want_spare(node);
-        self.schedule_sweep(node, Duration::from_millis(1));
-        self.schedule_timers(node);
-        self.start_archiving(node);
-        self.set_tier_settings(node, self.nodes[node].tier);
+        self.threads().want_spare();
+        self.threads().schedule_sweep(Duration::from_millis(1));
+        self.threads().schedule_timers();
+        self.start_archiving();
+        self.set_tier_settings(self.machine.tier);
     }
 
     /// Reads the log and its snapshot. The whole log is compared with its model first.
-    fn open_directory(&mut self, node: usize) -> Result<(Recovered, Option<Snapshot>), Unreadable> {
-        let log_id = self.nodes[node].incarnation;
+    fn open_directory(&mut self) -> Result<(Recovered, Option<Snapshot>), Unreadable> {
+        let log_id = self.machine.incarnation;
         let segment_bytes = self.plan.segment_bytes;
-        self.draw_tier_settings(node);
-        self.nodes[node].disk.may_salvage = self.nodes[node].is_rotten();
-        let disk = &mut self.nodes[node].disk;
+        self.draw_tier_settings();
+        self.machine.disk.may_salvage = self.machine.is_rotten();
+        let disk = &mut self.machine.disk;
         let (_, snapshot) = disk.open(log_id, segment_bytes)?;
         let options = WalOptions { segment_bytes, ..WalOptions::new(log_id) };
         let recovered = disk.reopen_with_cache(options, self.plan.settings.log_cache_bytes)?;
@@ -107,25 +112,20 @@ impl World {
     }
 
     /// The store with which a process begins.
-    fn load_store(
-        &mut self,
-        node: usize,
-        snapshot: Option<Snapshot>,
-        log: &mut Recovered,
-    ) -> Writer {
+    fn load_store(&mut self, snapshot: Option<Snapshot>, log: &mut Recovered) -> Writer {
         let mut writer = Writer::new();
         if let Some(snapshot) = snapshot {
-            writer.restore(self.spoil_snapshot(snapshot));
+            writer.restore(self.threads().spoil_snapshot(snapshot));
             writer.note_changed_keys();
         }
-        if let Some(start) = self.nodes[node].traced_start.clone() {
+        if let Some(start) = self.machine.traced_start.clone() {
             start.prepare(&writer.store());
         }
-        self.open_index_cache(node, &writer.store());
-        self.resume_promises(node, &writer, log.last_index());
+        self.threads().open_index_cache(&writer.store());
+        self.threads().resume_promises(&writer, log.last_index());
         writer.store().put_overlay(&log.held);
         log.logged = writer.latest();
-        if let Some(salvaged) = &self.nodes[node].disk.salvaged {
+        if let Some(salvaged) = &self.machine.disk.salvaged {
             writer.block_until_restore(log.snapshot.index + 1);
             log.logged = salvaged.outline.latest();
         }
@@ -133,51 +133,52 @@ impl World {
     }
 
     /// The members in the snapshot with which a process begins.
-    pub fn snapshot_members(&self, node: usize, writer: &Writer) -> Members {
-        let salvaged = self.nodes[node].disk.salvaged.as_ref();
+    fn snapshot_members(&self, writer: &Writer) -> Members {
+        let salvaged = self.machine.disk.salvaged.as_ref();
         let members = salvaged.map_or(writer.members(), |it| it.outline.members());
         members.cloned().unwrap_or_else(|| self.founders())
     }
 
     /// Gives a node its process, and starts the threads of that process.
-    fn install(&mut self, node: usize, mut process: Process) {
+    fn install(&mut self, mut process: Process) {
+        let node = self.position;
         if self.plan.has(Feature::WorkingMemory) {
             let suspends = self.plan.has(Feature::SuspendedScripts);
             let bytes = if suspends { SUSPENDING_WORKING_BYTES } else { WORKING_BYTES };
             process.writer.store().working_memory().set_max(bytes);
         }
         process.is_hasty = self.mutant == Some(Mutant::ReadyAtOnce);
-        let members = self.snapshot_members(node, &process.writer);
-        self.nodes[node].process = Some(process);
+        let members = self.snapshot_members(&process.writer);
+        self.machine.process = Some(process);
         let history = &self.oracle.replicas[node];
-        self.journal.check(history.check_recovered_members(&self.nodes[node], members));
-        self.start_repair(node);
-        self.open_kept_flushes(node);
+        self.journal.check(history.check_recovered_members(self.machine, members));
+        self.threads().start_repair();
+        self.threads().open_kept_flushes();
         // In a server's order: the kept states pin their snapshots before the others are removed.
-        let disk = &self.nodes[node].disk;
+        let disk = &self.machine.disk;
         let _ = disk.snapshots().remove_redundant(disk.synced.snapshot, disk.synced.last_index());
-        self.start_groups(node);
-        if let Some(life) = self.life(node).filter(|_| self.plan.has(Feature::Replicaof)) {
+        self.start_groups();
+        if let Some(life) = self.machine.life().filter(|_| self.plan.has(Feature::Replicaof)) {
             self.scheduler.at_once(SimEvent::Follow { node, life });
         }
     }
 
-    pub fn founders(&self) -> Members {
-        let founders = self.nodes.iter().take(self.plan.founders).map(|node| node.id);
+    fn founders(&self) -> Members {
+        let founders = (0..self.peers.group_size()).take(self.plan.founders).map(id_of);
         Members::founders(&founders.collect::<Vec<_>>())
     }
 
     /// The incarnation of the node's directory, by which its peers know it. The first record of a
     /// new log claims the directory. `None` if the disk fails, and with it the start.
-    fn claim(&mut self, node: usize) -> Option<u64> {
-        let machine = &mut self.nodes[node];
+    fn claim(&mut self) -> Option<u64> {
+        let machine = &mut *self.machine;
         // The directory had a log and has none: to its peers it is another directory.
         if machine.has_log && machine.disk.is_new() {
             return Some(self.rng.bits());
         }
         if machine.disk.is_new() && machine.disk.begin_log().is_err() {
-            self.die(node, Death::Killed);
-            self.start_again(node, 1_000);
+            self.die(Death::Killed);
+            self.threads().start_again(1_000);
             return None;
         }
         machine.has_log = true;
@@ -185,43 +186,43 @@ impl World {
     }
 
     /// A node refuses its directory: the operator's part.
-    fn cannot_start(&mut self, node: usize, why: &Unreadable) {
-        let id = self.nodes[node].id;
-        self.note(node, [22, 0, 0], || format!("CANNOT START: {why}"));
+    fn cannot_start(&mut self, why: &Unreadable) {
+        let id = self.machine.id;
+        self.note([22, 0, 0], || format!("CANNOT START: {why}"));
         match why {
             // If a file is rotten, records may be missing: a rotten last batch looks like a torn
             // write, if no later segment has begun.
-            Unreadable::Forgotten(how) if !self.nodes[node].is_rotten() => {
+            Unreadable::Forgotten(how) if !self.machine.is_rotten() => {
                 let how = format!("{id}: {how}");
-                self.fail("what was synced is found again, and nothing else", how);
+                self.journal.fail("what was synced is found again, and nothing else", how);
             }
             // An I/O error passes: try again.
             Unreadable::Log(WalError::Io(_)) => {
-                self.die(node, Death::Killed);
-                self.start_again(node, 1_000);
+                self.die(Death::Killed);
+                self.threads().start_again(1_000);
             }
             // With tiering, a start on an image needs space for its values.
             Unreadable::Snapshot(failed) if failed.lacks_space() => {
-                self.die(node, Death::Killed);
-                self.start_again(node, 1_000);
+                self.die(Death::Killed);
+                self.threads().start_again(1_000);
             }
             // Bits have flipped, and the node has noticed. It starts again with an empty directory.
-            _ if self.nodes[node].is_rotten() => {
-                self.die(node, Death::Killed);
-                self.wipe(node);
-                self.start_again(node, 1_000);
+            _ if self.machine.is_rotten() => {
+                self.die(Death::Killed);
+                self.wipe();
+                self.threads().start_again(1_000);
             }
-            _ => self.fail("what was written can be read", format!("{id}: {why}")),
+            _ => self.journal.fail("what was written can be read", format!("{id}: {why}")),
         }
     }
 
     /// The process dies, in the middle of whatever its threads are doing.
-    pub fn die(&mut self, node: usize, death: Death) {
-        let process = self.nodes[node].process.take();
+    pub fn die(&mut self, death: Death) {
+        let process = self.machine.process.take();
         let (mut unfinished, rest) = match process {
             Some(mut process) => {
-                self.load.lossy.insert((node, process.life));
-                self.note(node, [2, process.life, 0], || format!("DIES: {}", words::death(death)));
+                self.load.lossy.insert((self.position, process.life));
+                self.note([2, process.life, 0], || format!("DIES: {}", words::death(death)));
                 (process.storage.unfinished(), Some(process))
             }
             None => (Unfinished::default(), None),
@@ -230,53 +231,45 @@ impl World {
         if death == Death::Killed && self.rng.chance(1, 2) {
             unfinished = Unfinished::default();
         }
-        self.record_status(node);
+        self.threads().record_status();
         if rest.is_some() {
-            self.forget_deferred(node);
-            self.links_of_the_dead(node);
-            self.connections_of_the_dead(node);
+            self.threads().forget_deferred();
+            self.links().links_of_the_dead();
+            self.connections_of_the_dead();
         }
-        self.nodes[node].disk.die(death, &mut self.rng, unfinished, rest);
+        self.machine.disk.die(death, self.rng, unfinished, rest);
     }
 
     /// The process exits by itself, because of `why`.
-    pub fn exit(&mut self, node: usize, why: &str) {
-        self.note(node, [23, 0, 0], || format!("EXITS: {why}"));
-        self.die(node, Death::Killed);
-        self.note_loss(node, false);
-        self.start_again(node, 1_000);
-    }
-
-    /// The node is started within `millis`.
-    pub fn start_again(&mut self, node: usize, millis: u64) {
-        if self.nodes[node].is_out {
-            return;
-        }
-        let at = self.soon(millis);
-        self.scheduler.at(at, SimEvent::Start(node));
+    pub(super) fn exit(&mut self, why: &str) {
+        self.note([23, 0, 0], || format!("EXITS: {why}"));
+        self.kill();
+        self.threads().start_again(1_000);
     }
 
     /// The process is asked to stop: it hands over the leadership and finishes what is under way.
-    pub fn stop(&mut self, node: usize) {
-        let Some(process) = &mut self.nodes[node].process else { return };
+    pub fn stop(&mut self) {
+        let node = self.position;
+        let Some(process) = &mut self.machine.process else { return };
         if std::mem::replace(&mut process.stopping, true) {
             return;
         }
         let life = process.life;
         self.scheduler.at_once(SimEvent::StopCheck { node, life, checks_left: 50 });
-        self.step(node, vec![Input::Stop]);
+        self.step(vec![Input::Stop]);
         // Nobody waits for an element any more.
         for connection in 0..self.connections.len() {
-            let SimConnection { node: own, life: own_life, .. } = self.connections[connection];
-            if (own, own_life) == (node, life) {
-                self.has_turn_soon(connection);
+            let end = &self.connections[connection];
+            if end.node == node && end.life == life {
+                self.threads().has_turn_soon(connection);
             }
         }
     }
 
     /// A stopping process checks whether it has finished. After the last check it ends anyway.
-    pub fn stop_check(&mut self, node: usize, checks_left: u32) {
-        let Some(process) = &self.nodes[node].process else { return };
+    pub fn stop_check(&mut self, checks_left: u32) {
+        let node = self.position;
+        let Some(process) = &self.machine.process else { return };
         let is_forwarding = process.groups.as_ref().is_some_and(|thread| !thread.groups.is_idle());
         let idle = process.shell.is_idle() && process.pops.borrow().is_idle() && !is_forwarding;
         if checks_left > 0 && !idle {
@@ -288,17 +281,65 @@ impl World {
         if !idle {
             self.load.lossy.insert((node, process.life));
         }
-        let process = self.nodes[node].process.take();
-        self.record_status(node);
-        self.note(node, [25, 0, 0], || "STOPS".to_owned());
-        self.forget_deferred(node);
-        self.links_of_the_dead(node);
-        self.connections_of_the_dead(node);
+        let process = self.machine.process.take();
+        self.threads().record_status();
+        self.note([25, 0, 0], || "STOPS".to_owned());
+        self.threads().forget_deferred();
+        self.links().links_of_the_dead();
+        self.connections_of_the_dead();
         drop(process);
-        if let Err(error) = self.nodes[node].disk.close() {
-            self.note(node, [26, 0, 0], || format!("the log was not closed cleanly: {error}"));
+        if let Err(error) = self.machine.disk.close() {
+            self.note([26, 0, 0], || format!("the log was not closed cleanly: {error}"));
         }
-        self.note_loss(node, false);
-        self.start_again(node, 2_000);
+        self.note_loss(false);
+        self.threads().start_again(2_000);
+    }
+
+    /// Ends a node's process, and starts no other.
+    pub fn kill(&mut self) {
+        self.die(Death::Killed);
+        self.note_loss(false);
+    }
+
+    /// Cuts the power of a node, and starts no process.
+    pub fn cut_power(&mut self) {
+        self.die(Death::PowerCut);
+        self.note_loss(false);
+    }
+
+    /// The process dies, alone or with its machine.
+    pub fn crash(&mut self, death: Death) {
+        let ran = self.machine.process.is_some();
+        // A power cut also strikes a machine without a process: its disk may have unsynced changes.
+        if !ran && death == Death::Killed {
+            return;
+        }
+        self.die(death);
+        self.threads().spoil_disk();
+        self.note_loss(false);
+        if ran {
+            // A supervisor starts it again at once, or an operator does so later.
+            let delay_max_ms = if self.rng.chance(2, 3) { 50 } else { 3_000 };
+            self.threads().start_again(delay_max_ms);
+        }
+    }
+}
+
+impl Threads<'_> {
+    /// The node is started within `millis`.
+    pub fn start_again(&mut self, millis: u64) {
+        if self.machine.is_out {
+            return;
+        }
+        let at = self.scheduler.now() + short_delay(self.rng, millis);
+        self.scheduler.at(at, SimEvent::Start(self.position));
+    }
+
+    /// Gives a new writer the promises on the disk of a node whose log ends at `last`.
+    pub fn resume_promises(&mut self, writer: &Writer, last: Index) {
+        match read_promises(&*self.machine.disk.files) {
+            Ok(promises) => writer.store().resume_promises(promises, last),
+            Err(error) => self.journal.fail("every node recovers from its disk", error.to_string()),
+        }
     }
 }

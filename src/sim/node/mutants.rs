@@ -6,13 +6,13 @@ use nodesync_raft::replica::greeting::Objection;
 use nodesync_raft::replica::{Recovered, Standing};
 use nodesync_store::Snapshot;
 
+use super::threads::Threads;
 use crate::mutant::Mutant;
-use crate::world::World;
 
-impl World {
+impl Threads<'_> {
     /// Makes a node's disk as bad as the mutant wants it.
-    pub fn spoil_disk(&mut self, node: usize) {
-        let files = &self.nodes[node].disk.files;
+    pub(super) fn spoil_disk(&mut self) {
+        let files = &self.machine.disk.files;
         match self.mutant {
             Some(Mutant::LyingDisk) => files.forget_to_sync(),
             Some(Mutant::UnsyncedDirectory) => files.forget_to_sync_names(),
@@ -21,8 +21,8 @@ impl World {
     }
 
     /// Removes the facts that the mutant forgets from those that a start recovers.
-    pub fn spoil_recovered(&self, node: usize, recovered: &mut Recovered) {
-        let lost = !self.nodes[node].ghosts.is_empty();
+    pub(super) fn spoil_recovered(&self, recovered: &mut Recovered) {
+        let lost = !self.machine.ghosts.is_empty();
         match self.mutant {
             Some(Mutant::ForgottenVote) => recovered.hard.vote = None,
             Some(Mutant::ForgottenWrites) => recovered.held.clear(),
@@ -44,7 +44,7 @@ impl World {
     }
 
     /// Removes the requests that the mutant forgets from a snapshot.
-    pub fn spoil_snapshot(&self, snapshot: Snapshot) -> Snapshot {
+    pub(super) fn spoil_snapshot(&self, snapshot: Snapshot) -> Snapshot {
         if self.mutant != Some(Mutant::ForgottenRequests) {
             return snapshot;
         }
@@ -56,9 +56,9 @@ impl World {
     }
 
     /// The wrong entry that the mutant applies instead of this one, if it does so.
-    pub fn spoil_entry(&mut self, node: usize, entry: &Entry) -> Option<Entry> {
+    pub(super) fn spoil_entry(&mut self, entry: &Entry) -> Option<Entry> {
         let mutant = self.mutant?;
-        let process = self.nodes[node].process.as_mut()?;
+        let process = self.machine.process.as_mut()?;
         let mut spoilt = entry.clone();
         match (&mut spoilt.payload, mutant) {
             // Every copy of a request gets a name of its own, so the table knows none of them.
@@ -74,7 +74,7 @@ impl World {
                 *writes = writes.iter().map(later).collect();
             }
             (Payload::Batch { stamp, .. }, Mutant::ExpiryByOwnClock) => {
-                stamp.time.0 += 200 * node as u64;
+                stamp.time.0 += 200 * self.position as u64;
             }
             (Payload::Batch { proposal, .. }, Mutant::WatchIgnored) => {
                 proposal.commands = without_watched_keys(&proposal.commands).into();

@@ -13,11 +13,12 @@ use nodesync_storage::repair::{FetchedState, Host, Repair, RepairEvent};
 use nodesync_storage::{Scrubber, Snapshots};
 use nodesync_store::{GoodCopy, Snapshot, SnapshotError};
 
+use super::handle::Node;
+use super::threads::Threads;
 use crate::features::Feature;
 use crate::oracle::cold_values::check_failed_reads;
 use crate::state::SimEvent;
 use crate::state::ids::position_of;
-use crate::world::World;
 
 /// The time for one pass of the scrubber: the default of `--scrub-every`.
 const SCRUB_INTERVAL: Duration = Duration::from_secs(86_400);
@@ -25,14 +26,41 @@ const SCRUB_INTERVAL: Duration = Duration::from_secs(86_400);
 /// That time in a run whose blocks are damaged.
 pub const SHORT_SCRUB_INTERVAL: Duration = Duration::from_secs(4);
 
-impl World {
+impl Node<'_> {
+    /// The thread takes a peer's message, or wakes up by itself.
+    pub fn run_repair(&mut self, life: u64, message: Option<(NodeId, Bytes)>) {
+        self.journal.check(check_failed_reads(self.machine, self.plan));
+        let Some(mut repair) = self.machine.storage().and_then(|it| it.repair.take()) else {
+            return;
+        };
+        let is_pressed = !self.nemesis.is_calm() && self.rng.chance(1, 20);
+        let log = self.machine.disk.log_scrubber();
+        let mut host = SimHost { node: self, log, is_pressed, failure: None };
+        let mut pause = None;
+        match message {
+            Some((from, message)) => repair.receive(&mut host, from, &message),
+            None if repair.step(&mut host) => pause = Some(Duration::from_millis(1)),
+            None => pause = Some(Repair::<MemoryDisk>::INTERVAL),
+        }
+        let failure = host.failure;
+        let Some(storage) = self.machine.storage() else { return };
+        storage.repair = Some(repair);
+        if let Some(why) = failure {
+            self.exit(&why);
+        } else if let Some(pause) = pause {
+            self.scheduler
+                .after(pause, SimEvent::Repair { node: self.position, life, message: None });
+        }
+    }
+}
+
+impl Threads<'_> {
     /// Starts the thread of a new process.
-    pub fn start_repair(&mut self, node: usize) {
-        let salvaged =
-            self.nodes[node].disk.salvaged.take().map(|it| it.records).unwrap_or_default();
-        let now = self.local(node);
+    pub(super) fn start_repair(&mut self) {
+        let salvaged = self.machine.disk.salvaged.take().map(|it| it.records).unwrap_or_default();
+        let now = self.local();
         let has_damage = self.plan.has(Feature::Repair);
-        let Some(process) = &mut self.nodes[node].process else { return };
+        let Some(process) = &mut self.machine.process else { return };
         let store = process.writer.store();
         let life = process.life;
         if process.writer.is_torn() {
@@ -44,50 +72,26 @@ impl World {
         let piece_bytes = 128 << (2 * self.rng.below(4));
         let repair = Repair::new(store, Arc::default(), scrubber, salvaged, life, piece_bytes);
         process.storage.repair = Some(Box::new(repair));
-        self.scheduler.at_once(SimEvent::Repair { node, life, message: None });
-    }
-
-    /// The thread takes a peer's message, or wakes up by itself.
-    pub fn run_repair(&mut self, node: usize, life: u64, message: Option<(NodeId, Bytes)>) {
-        self.journal.check(check_failed_reads(&self.nodes[node], &self.plan));
-        let Some(mut repair) = self.storage(node).and_then(|it| it.repair.take()) else { return };
-        let is_pressed = !self.nemesis.is_calm() && self.rng.chance(1, 20);
-        let log = self.nodes[node].disk.log_scrubber();
-        let mut host = SimHost { world: self, log, node, is_pressed, failure: None };
-        let mut pause = None;
-        match message {
-            Some((from, message)) => repair.receive(&mut host, from, &message),
-            None if repair.step(&mut host) => pause = Some(Duration::from_millis(1)),
-            None => pause = Some(Repair::<MemoryDisk>::INTERVAL),
-        }
-        let failure = host.failure;
-        let Some(storage) = self.storage(node) else { return };
-        storage.repair = Some(repair);
-        if let Some(why) = failure {
-            self.exit(node, &why);
-        } else if let Some(pause) = pause {
-            self.scheduler.after(pause, SimEvent::Repair { node, life, message: None });
-        }
+        self.scheduler.at_once(SimEvent::Repair { node: self.position, life, message: None });
     }
 }
 
-struct SimHost<'a> {
-    world: &'a mut World,
+struct SimHost<'a, 'b> {
+    node: &'a mut Node<'b>,
     log: LogScrubber<MemoryDisk>,
-    node: usize,
     /// True if memory is short in this turn.
     is_pressed: bool,
     /// An error of the disk, which ends the process.
     failure: Option<String>,
 }
 
-impl Host<MemoryDisk> for SimHost<'_> {
+impl Host<MemoryDisk> for SimHost<'_, '_> {
     fn now(&self) -> Now {
-        self.world.local(self.node)
+        self.node.local()
     }
 
     fn snapshots(&self) -> &Snapshots<MemoryDisk> {
-        self.world.nodes[self.node].disk.snapshots()
+        self.node.machine.disk.snapshots()
     }
 
     fn log(&self) -> &LogScrubber<MemoryDisk> {
@@ -95,37 +99,37 @@ impl Host<MemoryDisk> for SimHost<'_> {
     }
 
     fn status(&self) -> RepairStatus {
-        let process = self.world.nodes[self.node].process.as_ref();
+        let process = self.node.machine.process.as_ref();
         process.map(|it| it.shell.replica().repair_status()).unwrap_or_default()
     }
 
     fn step(&mut self, input: RepairInput) {
-        self.world.step(self.node, vec![Input::Repair(input)]);
+        self.node.step(vec![Input::Repair(input)]);
     }
 
     /// Unless the world is calm, messages are lost, doubled and reordered.
     fn send(&mut self, to: NodeId, message: Bytes) {
-        let world = &mut *self.world;
-        let from = world.nodes[self.node].id;
+        let sender = &mut *self.node;
+        let from = sender.machine.id;
         let node = position_of(to);
-        let life = world.network.reachable_life(self.node, node);
+        let life = sender.network.reachable_life(sender.position, node);
         let mut copies = 1;
-        let travel = world.plan.travel.clone();
-        if !world.nemesis.is_calm() && world.rng.chance(travel.lost, 1000) {
+        let travel = sender.plan.travel.clone();
+        if !sender.nemesis.is_calm() && sender.rng.chance(travel.lost, 1000) {
             copies = 0;
-        } else if !world.nemesis.is_calm() && world.rng.chance(1, 10) {
+        } else if !sender.nemesis.is_calm() && sender.rng.chance(1, 10) {
             copies *= 2;
         }
         let Some(life) = life else { return };
         for _ in 0..copies {
-            let micros = travel.delay_min_micros + world.rng.below(travel.delay_spread_micros);
+            let micros = travel.delay_min_micros + sender.rng.below(travel.delay_spread_micros);
             let event = SimEvent::Repair { node, life, message: Some((from, message.clone())) };
-            world.scheduler.after(Duration::from_micros(micros), event);
+            sender.scheduler.after(Duration::from_micros(micros), event);
         }
     }
 
     fn take_snapshot(&mut self) -> Option<(Snapshot, Box<dyn Send>)> {
-        let writer = &self.world.nodes[self.node].process.as_ref()?.writer;
+        let writer = &self.node.machine.process.as_ref()?.writer;
         if writer.is_torn() { None } else { Some((writer.snapshot(), Box::new(()))) }
     }
 
@@ -142,38 +146,38 @@ impl Host<MemoryDisk> for SimHost<'_> {
     }
 
     fn heal(&mut self, copies: Vec<GoodCopy>) {
-        self.world.heal(self.node, copies);
+        self.node.heal(copies);
     }
 
     fn install(&mut self, state: FetchedState<MemoryDisk>) -> bool {
-        let node = self.node;
+        let node = self.node.position;
         let from = state.from;
         // One thread writes all snapshots, in order.
-        while self.world.storage(node).is_some_and(|it| !it.snapshots.is_empty()) {
-            self.world.snapshot_written(node);
+        while self.node.machine.storage().is_some_and(|it| !it.snapshots.is_empty()) {
+            self.node.snapshot_written();
         }
-        if self.world.life(node).is_none() {
+        if self.node.machine.life().is_none() {
             return false;
         }
         match state.import(self.snapshots(), &|| Ok(())) {
             Ok(snapshot) => {
-                if self.world.plan.has(Feature::Repair) {
-                    self.world.coverage.exercise(Feature::Repair);
+                if self.node.plan.has(Feature::Repair) {
+                    self.node.coverage.exercise(Feature::Repair);
                 }
-                self.world.accept_snapshot(node, from, snapshot);
+                self.node.accept_snapshot(from, snapshot);
                 return true;
             }
             Err(SnapshotError::Io(error)) if is_full(&error) => {}
             Err(SnapshotError::Io(error)) => self.failure = Some(error.to_string()),
             Err(error) => {
                 let how = format!("#{node} from {from}: {error}");
-                self.world.fail("kept and fetched records make up the state", how);
+                self.node.journal.fail("kept and fetched records make up the state", how);
             }
         }
         false
     }
 
     fn report(&mut self, event: RepairEvent<'_>) {
-        self.world.note(self.node, [40, 0, 0], || format!("-- {event}"));
+        self.node.note([40, 0, 0], || format!("-- {event}"));
     }
 }

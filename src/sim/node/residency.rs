@@ -13,11 +13,13 @@ use nodesync_raft::wal::Disk;
 use nodesync_storage::testing::cold::spill_changed;
 use nodesync_store::{Advice, PolicyInput, ResidencyPolicy, Writer};
 
+use super::handle::Node;
+use super::threads::Threads;
 use crate::features::Feature;
 use crate::oracle::cold_values::check_failed_reads;
 use crate::state::ReadOwner;
+use crate::state::node::SimNode;
 use crate::state::residency::TierSettings;
-use crate::world::World;
 
 /// Before the calm, the pause between two advised snapshots of a node whose writes wait for them.
 const ADVISED_PAUSE: Duration = Duration::from_millis(200);
@@ -28,24 +30,21 @@ const COLLECT_INTERVAL: Duration = Duration::from_secs(1);
 /// An operator changes the settings of a running node at one of this many heartbeats.
 const CHANGE_EVERY: u64 = 200;
 
-impl World {
+impl Node<'_> {
     /// Gives a node new settings, at a start or while it runs.
-    pub fn draw_tier_settings(&mut self, node: usize) {
+    pub(super) fn draw_tier_settings(&mut self) {
         if self.plan.has(Feature::Tiering) {
-            let drawn = TierSettings::draw(&mut self.rng, self.plan.settings.memory_max);
-            self.set_tier_settings(
-                node,
-                if self.nemesis.is_calm() { drawn.unbounded() } else { drawn },
-            );
+            let drawn = TierSettings::draw(self.rng, self.plan.settings.memory_max);
+            self.set_tier_settings(if self.nemesis.is_calm() { drawn.unbounded() } else { drawn });
         }
     }
 
     /// Passes settings to the files of a node, and to its store if it runs.
-    pub fn set_tier_settings(&mut self, node: usize, settings: TierSettings) {
+    pub fn set_tier_settings(&mut self, settings: TierSettings) {
         if !self.plan.has(Feature::Tiering) {
             return;
         }
-        let machine = &mut self.nodes[node];
+        let machine = &mut *self.machine;
         machine.tier = settings;
         machine.disk.snapshots().set_tiering(settings.of_files());
         let Some(process) = &machine.process else { return };
@@ -54,39 +53,16 @@ impl World {
         store.bound_memory(settings.memory_max);
         store.set_tiering(settings.mode, settings.disk_max);
         let measured = process.measure_store();
-        self.note(node, [50, settings.memory_max, settings.disk_max], || {
-            format!("-- {settings:?}")
-        });
-        self.step(node, vec![measured]);
-    }
-
-    /// Calls `act` with the policy of a running node, its writer and its present input.
-    fn with_policy<T>(
-        &mut self,
-        node: usize,
-        act: impl FnOnce(&mut ResidencyPolicy, &mut Writer, &PolicyInput<'_>) -> T,
-    ) -> Option<T> {
-        let clock = UnixTime(self.wall(node) / 1_000);
-        let machine = &mut self.nodes[node];
-        let process = machine.process.as_mut().filter(|_| self.plan.has(Feature::Tiering))?;
-        while let Some(stubs) = process.cold.ended.pop_front() {
-            process.cold.policy.end_snapshot(&mut process.writer, stubs.as_deref());
-        }
-        // Deleted values would keep their files.
-        drop(process.writer.take_garbage());
-        let snapshots = machine.disk.snapshots();
-        let loaded = || snapshots.counters().loaded_page_bytes.load(Relaxed).max(0).cast_unsigned();
-        let pages = snapshots.stored_pages();
-        let input = PolicyInput { pages: &*pages, loaded_page_bytes: &loaded, clock };
-        Some(act(&mut process.cold.policy, &mut process.writer, &input))
+        self.note([50, settings.memory_max, settings.disk_max], || format!("-- {settings:?}"));
+        self.step(vec![measured]);
     }
 
     /// Takes the policy's steps until it rests or advises a snapshot.
-    fn tend(&mut self, node: usize) {
-        let advice = self.with_policy(node, |policy, writer, input| {
+    pub(super) fn tend(&mut self) {
+        let advice = self.threads().with_policy(|policy, writer, input| {
             std::iter::repeat_with(|| policy.step(writer, input)).find(|it| *it != Advice::Continue)
         });
-        let machine = &mut self.nodes[node];
+        let machine = &mut *self.machine;
         let (Some(advice), Some(process)) = (advice.flatten(), &mut machine.process) else {
             return;
         };
@@ -104,41 +80,41 @@ impl World {
             }
             let measured = process.measure_store();
             if takes_snapshot {
-                self.take_own_snapshot(node);
+                self.take_own_snapshot();
             }
-            self.step(node, vec![measured]);
+            self.step(vec![measured]);
         }
         if let Some(job) = warming {
-            self.submit_read(node, job, ReadOwner::Apply);
+            self.threads().submit_read(job, ReadOwner::Apply);
         }
     }
 
     /// Takes a snapshot that the replica has not ordered.
-    fn take_own_snapshot(&mut self, node: usize) {
-        self.step(node, vec![Input::SnapshotBegun]);
-        if let Some(process) = &self.nodes[node].process {
-            self.take_snapshot(node, process.writer.applied());
+    fn take_own_snapshot(&mut self) {
+        self.step(vec![Input::SnapshotBegun]);
+        if let Some(process) = &self.machine.process {
+            self.take_snapshot(process.writer.applied());
         }
     }
 
     /// The work that a heartbeat brings: hints, the policy's steps, and the collection of garbage.
-    pub fn tend_at_heartbeat(&mut self, node: usize) {
+    pub fn tend_at_heartbeat(&mut self) {
         if !self.plan.has(Feature::Tiering) {
             return;
         }
         if !self.nemesis.is_calm() && self.rng.chance(1, CHANGE_EVERY) {
-            self.draw_tier_settings(node);
+            self.draw_tier_settings();
         }
-        self.damage_now_and_then(node);
-        let clock = UnixTime(self.wall(node) / 1_000);
-        if let Some(process) = &self.nodes[node].process {
+        self.damage_now_and_then();
+        let clock = UnixTime(self.wall() / 1_000);
+        if let Some(process) = &self.machine.process {
             let has_tiered_peer = process.shell.replica().has_tiered_peer();
             process.writer.store().sample_for_peers(has_tiered_peer, clock);
         }
-        self.send_hints(node);
-        self.tend(node);
-        self.journal.check(check_failed_reads(&self.nodes[node], &self.plan));
-        let machine = &mut self.nodes[node];
+        self.send_hints();
+        self.tend();
+        self.journal.check(check_failed_reads(self.machine, self.plan));
+        let machine = &mut *self.machine;
         let is_due = |at| self.scheduler.now() >= at;
         let Some(process) = machine.process.as_mut().filter(|it| is_due(it.cold.collect_at)) else {
             return;
@@ -157,18 +133,13 @@ impl World {
         // No run has enough data for a fast drain, so garbage must go even from the largest disk.
         snapshots.note_drain(0, u64::MAX);
         if is_idle && !process.writer.is_torn() && snapshots.wants_snapshot(data_bytes) {
-            self.take_own_snapshot(node);
+            self.take_own_snapshot();
         }
     }
 
-    /// Tells the policy that a snapshot of the node's own state begins.
-    pub fn prepare_snapshot(&mut self, node: usize) {
-        self.with_policy(node, ResidencyPolicy::begin_snapshot);
-    }
-
     /// The snapshot thread passes on the stubs of a snapshot, or its failure.
-    pub fn pass_stubs(&mut self, node: usize, is_written: bool) {
-        let machine = &mut self.nodes[node];
+    pub(super) fn pass_stubs(&mut self, is_written: bool) {
+        let machine = &mut *self.machine;
         let is_on = self.plan.has(Feature::Tiering);
         let Some(process) = machine.process.as_mut().filter(|_| is_on) else { return };
         process.cold.ended.push_back(is_written.then(|| machine.disk.snapshots().take_stubs()));
@@ -178,50 +149,78 @@ impl World {
         }
         if std::mem::take(&mut process.cold.is_waiting) {
             process.apply_is_busy = true;
-            self.schedule_apply(node);
+            self.threads().schedule_apply();
         } else if self.rng.chance(1, 2) {
             // Otherwise further entries come first.
-            self.tend(node);
+            self.tend();
         }
     }
 
     /// Frees memory for the next entry. False if the apply thread must wait for a snapshot.
-    pub fn free_memory(&mut self, node: usize) -> bool {
-        let is_full = |world: &World| {
-            let process = world.nodes[node].process.as_ref();
+    pub(super) fn free_memory(&mut self) -> bool {
+        let is_full = |machine: &SimNode| {
+            let process = machine.process.as_ref();
             process.is_some_and(|it| it.cold.policy.must_wait(&it.writer.store()))
         };
-        if self.nodes[node].tier.disk_max == 0 {
+        if self.machine.tier.disk_max == 0 {
             return true;
         }
-        if self.nemesis.is_calm() || is_full(self) {
-            self.tend(node);
+        if self.nemesis.is_calm() || is_full(self.machine) {
+            self.tend();
         }
         // If snapshots fail, only the deletions in later entries can help.
-        !is_full(self) || self.storage(node).is_none_or(|storage| storage.snapshots.is_empty())
+        !is_full(self.machine)
+            || self.machine.storage().is_none_or(|storage| storage.snapshots.is_empty())
+    }
+}
+
+impl Threads<'_> {
+    /// Calls `act` with the policy of a running node, its writer and its present input.
+    fn with_policy<T>(
+        &mut self,
+        act: impl FnOnce(&mut ResidencyPolicy, &mut Writer, &PolicyInput<'_>) -> T,
+    ) -> Option<T> {
+        let clock = UnixTime(self.wall() / 1_000);
+        let machine = &mut *self.machine;
+        let process = machine.process.as_mut().filter(|_| self.plan.has(Feature::Tiering))?;
+        while let Some(stubs) = process.cold.ended.pop_front() {
+            process.cold.policy.end_snapshot(&mut process.writer, stubs.as_deref());
+        }
+        // Deleted values would keep their files.
+        drop(process.writer.take_garbage());
+        let snapshots = machine.disk.snapshots();
+        let loaded = || snapshots.counters().loaded_page_bytes.load(Relaxed).max(0).cast_unsigned();
+        let pages = snapshots.stored_pages();
+        let input = PolicyInput { pages: &*pages, loaded_page_bytes: &loaded, clock };
+        Some(act(&mut process.cold.policy, &mut process.writer, &input))
+    }
+
+    /// Tells the policy that a snapshot of the node's own state begins.
+    pub(super) fn prepare_snapshot(&mut self) {
+        self.with_policy(ResidencyPolicy::begin_snapshot);
     }
 
     /// Lets readers load the values of the entries that the log is about to write.
-    pub fn load_appended(&mut self, node: usize, records: &[WalRecord]) {
+    pub(super) fn load_appended(&mut self, records: &[WalRecord]) {
         for record in records {
             if let WalRecord::Entry(entry) = record {
-                self.load_ahead(node, std::slice::from_ref(entry));
+                self.load_ahead(std::slice::from_ref(entry));
             }
         }
     }
 
     /// Lets readers load the values of these entries, and the next pages of queues.
-    pub fn load_ahead(&mut self, node: usize, entries: &[Entry]) {
+    pub(super) fn load_ahead(&mut self, entries: &[Entry]) {
         let is_on = self.plan.has(Feature::Tiering);
-        let Some(process) = self.nodes[node].process.as_mut().filter(|_| is_on) else { return };
+        let Some(process) = self.machine.process.as_mut().filter(|_| is_on) else { return };
         let mut jobs = process.writer.take_read_ahead();
         jobs.append(&mut process.cold.look_ahead.plan(&process.writer.store(), entries));
-        jobs.into_iter().for_each(|job| self.submit_read(node, job, ReadOwner::Apply));
+        jobs.into_iter().for_each(|job| self.submit_read(job, ReadOwner::Apply));
     }
 
     /// Spills the values that the latest entry has written, by chance.
-    pub fn spill_now_and_then(&mut self, node: usize) {
-        let machine = &mut self.nodes[node];
+    pub(super) fn spill_now_and_then(&mut self) {
+        let machine = &mut *self.machine;
         let is_on = machine.tier.mode != TieringMode::Off;
         let Some(process) = machine.process.as_mut().filter(|_| is_on) else { return };
         let has_level = process.writer.members().is_some_and(|it| it.level().rules().has_tiering);

@@ -26,10 +26,11 @@ use nodesync_service::{
 };
 use nodesync_store::Store;
 
+use super::handle::Node;
 use super::sessions::server_info;
+use super::threads::Threads;
 use crate::features::Feature;
-use crate::state::{Death, FORWARDED, Process, SimEvent, SlowRound};
-use crate::world::World;
+use crate::state::{FORWARDED, Process, SimEvent, SlowRound};
 
 /// A slow script takes this long, or up to twice as long. A plain claim is too short for it.
 const SLOW_MICROS: u64 = 60_000;
@@ -223,20 +224,20 @@ fn take_turn(
     moment.now() == now && !slow.has_crashed
 }
 
-impl World {
+impl Node<'_> {
     /// The thread of a node that runs scripts wakes up.
-    pub fn run_scripts(&mut self, node: usize) {
-        let clock = UnixTime(self.wall(node) / 1_000);
+    pub fn run_scripts(&mut self) {
+        let clock = UnixTime(self.wall() / 1_000);
         let every = self.plan.slow_script_every;
         let is_slow = every > 0 && self.rng.chance(1, every);
         let micros = if is_slow { SLOW_MICROS + self.rng.below(SLOW_MICROS) } else { 0 };
-        self.accept_delegated(node, clock);
-        let Some(process) = &mut self.nodes[node].process else { return };
+        self.accept_delegated(clock);
+        let Some(process) = &mut self.machine.process else { return };
         let mut slow = std::mem::take(&mut process.slow_round);
         let busy_until = slow.until;
         let suspends_early = self.plan.has(Feature::SuspendedScripts);
         let mut has_suspended = false;
-        let ended = self.turn(node, |process, now| {
+        let ended = self.turn(|process, now| {
             process.scripts_at = None;
             if !take_turn(
                 process,
@@ -265,8 +266,7 @@ impl World {
             connections
         });
         if slow.has_crashed {
-            self.die(node, Death::Killed);
-            return self.note_loss(node, false);
+            return self.kill();
         }
         if slow.until > busy_until && !self.nemesis.is_calm() {
             self.coverage.exercise(Feature::SlowScripts);
@@ -274,47 +274,51 @@ impl World {
         if suspends_early && has_suspended && !self.nemesis.is_calm() {
             self.coverage.exercise(Feature::SuspendedScripts);
         }
-        if let Some(process) = &mut self.nodes[node].process {
+        if let Some(process) = &mut self.machine.process {
             process.slow_round = slow;
         }
         for connection in ended.unwrap_or_default() {
             self.coverage.scripts += 1;
-            self.has_turn_soon(connection);
+            self.threads().has_turn_soon(connection);
         }
-        self.wake_scripts(node);
+        self.threads().wake_scripts();
     }
 
     /// Gives that thread the rounds that followers have delegated.
-    fn accept_delegated(&mut self, node: usize, clock: UnixTime) {
-        let Some(process) = &self.nodes[node].process else { return };
+    fn accept_delegated(&mut self, clock: UnixTime) {
+        let Some(process) = &self.machine.process else { return };
         for (arrived, proposal) in std::mem::take(&mut *process.delegated_rounds.0.lock()) {
-            let server_info = server_info(self.nodes[node].id, &self.plan.limits);
+            let server_info = server_info(self.machine.id, &self.plan.limits);
             process.scripts.borrow_mut().accept(arrived, &proposal, &server_info, clock);
-            self.journal.check(self.oracle.requests.check_delegated(node, proposal.id));
+            self.journal.check(self.oracle.requests.check_delegated(self.position, proposal.id));
         }
     }
+}
 
+impl Threads<'_> {
     /// Lets that thread wake up when there is work for it.
-    pub fn wake_scripts(&mut self, node: usize) {
-        let Some(process) = &self.nodes[node].process else { return };
+    pub(super) fn wake_scripts(&mut self) {
+        let Some(process) = &self.machine.process else { return };
         let scripts = process.scripts.borrow();
         let has_work = scripts.has_round()
             || !process.script_inbox.0.lock().is_empty()
             || !process.delegated_rounds.0.lock().is_empty();
         let overdue =
-            scripts.deadline().map(|at| self.globally(node, at).max(self.scheduler.now()));
+            scripts.deadline().map(|at| self.machine.clock.true_time(at).max(self.scheduler.now()));
         let mut at = has_work.then_some(self.scheduler.now()).or(overdue);
         let life = process.life;
         if process.slow_round.until > Now(0) {
-            at = Some(self.globally(node, process.slow_round.until).max(self.scheduler.now()));
+            at = Some(
+                self.machine.clock.true_time(process.slow_round.until).max(self.scheduler.now()),
+            );
         }
         drop(scripts);
-        if let (Some(at), Some(process)) = (at, &mut self.nodes[node].process)
+        if let (Some(at), Some(process)) = (at, &mut self.machine.process)
             && process.scripts_at.is_none_or(|scripts_at| at < scripts_at)
         {
             process.scripts_at = Some(at);
             let late = Duration::from_micros(1 + self.rng.below(self.plan.wake_micros));
-            self.scheduler.at(at + late, SimEvent::Script { node, life });
+            self.scheduler.at(at + late, SimEvent::Script { node: self.position, life });
         }
     }
 }

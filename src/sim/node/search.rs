@@ -12,11 +12,12 @@ use nodesync_service::{SearchProgress, Ticket};
 use nodesync_storage::IndexFiles;
 use nodesync_store::{SaveContext, Store};
 
+use super::threads::Threads;
 use crate::features::Feature;
 use crate::oracle::search::check_indexes;
+use crate::plan::Plan;
 use crate::search::run_once;
 use crate::state::{FORWARDED, SimEvent};
-use crate::world::World;
 
 /// The longest time between two turns of the thread `index`, in microseconds.
 const TURN_MICROS: u64 = 3_000;
@@ -27,10 +28,15 @@ const BATCH_LEN: usize = 4;
 /// The pause between two turns while an index waits for a damaged document, or for a replay.
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
 
-impl World {
+/// The most rows or keys of a batch.
+pub(super) fn batch_len_max(plan: &Plan) -> usize {
+    if plan.has(Feature::SearchBatches) { BATCH_LEN } else { usize::MAX }
+}
+
+impl Threads<'_> {
     /// Lets the threads wake up when there is work for them.
-    pub fn wake_search(&mut self, node: usize) {
-        let Some(process) = &self.nodes[node].process else { return };
+    pub fn wake_search(&mut self) {
+        let Some(process) = &self.machine.process else { return };
         let life = process.life;
         let has_news = process.writer.store().indexes().take_news();
         let mut threads = process.search.borrow_mut();
@@ -38,31 +44,26 @@ impl World {
         let due = threads
             .jobs
             .iter()
-            .map(|(at, ..)| self.globally(node, *at).max(self.scheduler.now()))
+            .map(|(at, ..)| self.machine.clock.true_time(*at).max(self.scheduler.now()))
             .min();
         let due = due.filter(|due| threads.job_at.is_none_or(|job_at| *due < job_at));
         threads.job_at = due.or(threads.job_at);
         drop(threads);
         if let Some(at) = due {
             let late = Duration::from_micros(1 + self.rng.below(self.plan.wake_micros));
-            self.scheduler.at(at + late, SimEvent::Search { node, life });
+            self.scheduler.at(at + late, SimEvent::Search { node: self.position, life });
         }
         if begins_indexing {
-            self.schedule_indexer(node, life);
+            self.schedule_indexer(life);
         }
-    }
-
-    /// The most rows or keys of a batch.
-    pub fn batch_len_max(&self) -> usize {
-        if self.plan.has(Feature::SearchBatches) { BATCH_LEN } else { usize::MAX }
     }
 
     /// The jobs of a node that are due run once.
-    pub fn run_searches(&mut self, node: usize) {
-        let now = self.local(node);
+    pub fn run_searches(&mut self) {
+        let now = self.local();
         let timeout = self.plan.request_timeout;
-        let batch_len_max = self.batch_len_max();
-        let Some(process) = &mut self.nodes[node].process else { return };
+        let batch_len_max = batch_len_max(self.plan);
+        let Some(process) = &mut self.machine.process else { return };
         let store = process.writer.store();
         let threads = process.search.get_mut();
         threads.job_at = None;
@@ -87,15 +88,15 @@ impl World {
                 }
             }
         }
-        calls.into_iter().for_each(|input| self.tell_groups(node, input));
+        calls.into_iter().for_each(|input| self.machine.tell_groups(input));
         connections.into_iter().for_each(|connection| self.has_turn_soon(connection));
-        self.wake_search(node);
+        self.wake_search();
     }
 
     /// The thread `index` has a turn.
-    pub fn run_indexer(&mut self, node: usize) {
-        self.tend_index_cache(node);
-        let Some(process) = &mut self.nodes[node].process else { return };
+    pub fn run_indexer(&mut self) {
+        self.tend_index_cache();
+        let Some(process) = &mut self.machine.process else { return };
         let life = process.life;
         let has_worked = process.writer.store().work_on_indexes();
         let awaits_repair = (process.writer.store().indexes().all().iter())
@@ -103,32 +104,32 @@ impl World {
         let waits = awaits_repair || process.writer.store().indexes().awaits_replay();
         process.search.get_mut().is_indexing = has_worked || waits;
         if has_worked {
-            self.schedule_indexer(node, life);
+            self.schedule_indexer(life);
         } else if waits {
-            self.scheduler.after(RETRY_PAUSE, SimEvent::Index { node, life });
-        } else if self.nodes[node].traced_start.is_none() {
+            self.scheduler.after(RETRY_PAUSE, SimEvent::Index { node: self.position, life });
+        } else if self.machine.traced_start.is_none() {
             // A node in a crash loop may lack its indexes.
-            self.journal.check(check_indexes(&self.nodes[node], &mut self.coverage));
+            self.journal.check(check_indexes(self.machine, self.coverage));
         }
     }
 
     /// A starting node finds its files, and now and then a damaged one.
-    pub fn open_index_cache(&mut self, node: usize, store: &Store) {
-        let disk = Arc::clone(&self.nodes[node].index_files);
+    pub(super) fn open_index_cache(&mut self, store: &Store) {
+        let disk = Arc::clone(&self.machine.index_files);
         for (name, len) in disk.list().unwrap_or_default() {
             if self.plan.has(Feature::IndexCache) && self.rng.chance(1, 8) {
                 disk.flip_bit(&name, self.rng.below(len * 8) as usize);
             }
         }
-        let crashes = self.nodes[node].traced_start.as_ref().and_then(|it| it.trace.crashes());
+        let crashes = self.machine.traced_start.as_ref().and_then(|it| it.trace.crashes());
         let is_suspect = crashes.is_some_and(Crashes::disables_indexes);
         store.indexes().open_cache(Box::new(IndexFiles(disk)), is_suspect);
     }
 
     /// The thread `index-cache` may have a turn, also in the middle of an entry's changes.
-    fn tend_index_cache(&mut self, node: usize) {
-        let now = self.local(node);
-        let Some(process) = &mut self.nodes[node].process else { return };
+    fn tend_index_cache(&mut self) {
+        let now = self.local();
+        let Some(process) = &mut self.machine.process else { return };
         let store = process.writer.store();
         let threads = process.search.get_mut();
         if store.applied() >= process.shell.replica().awaited() {
@@ -151,8 +152,8 @@ impl World {
         }
     }
 
-    fn schedule_indexer(&mut self, node: usize, life: u64) {
+    fn schedule_indexer(&mut self, life: u64) {
         let at = self.scheduler.now() + Duration::from_micros(1 + self.rng.below(TURN_MICROS));
-        self.scheduler.at(at, SimEvent::Index { node, life });
+        self.scheduler.at(at, SimEvent::Index { node: self.position, life });
     }
 }

@@ -3,7 +3,6 @@
 
 use std::cell::{Cell, RefCell};
 use std::sync::Arc;
-use std::time::Duration;
 
 use nodesync_base::clock::Now;
 use nodesync_base::types::{
@@ -22,11 +21,15 @@ use nodesync_service::{
 };
 use nodesync_store::{ReaderJob, Store};
 
+use super::handle::Node;
+use super::threads::Threads;
 use crate::mutant::Mutant;
+use crate::plan::Plan;
+use crate::scheduler::short_delay;
 use crate::state::audience::Talk;
 use crate::state::message_paths::Published;
+use crate::state::node::SimNode;
 use crate::state::{Process, ReadOwner, SimConnection, SimEvent, WaitsFor};
-use crate::world::World;
 
 /// The time-out of an upload. That of other requests may end before a ticket is announced.
 const UPLOAD_TIMEOUT_HEARTBEATS: u32 = 50;
@@ -255,62 +258,199 @@ pub fn with_notifications(info: Arc<ServerInfo>, notifies: bool) -> Arc<ServerIn
     info
 }
 
-impl World {
-    /// A client connects to a node. `None` if no process runs there.
-    pub fn open_connection(&mut self, client: usize, node: usize) -> Option<usize> {
-        let life = self.life(node)?;
-        let number = self.connections.len();
-        let (limits, timeout) = if self.load.clients[client].is_uploader {
-            let timeout = self.plan.settings.heartbeat_interval * UPLOAD_TIMEOUT_HEARTBEATS;
-            (&self.nodes[node].process.as_ref()?.uploads.limits, timeout)
-        } else {
-            (&self.plan.limits, self.plan.request_timeout)
-        };
-        let mut info = server_info(self.nodes[node].id, limits);
-        let store = self.nodes[node].process.as_ref()?.writer.store();
-        Arc::make_mut(&mut info).access =
-            Access::new(store.users().clone(), store.shared_catalog());
-        let info = with_notifications(info, self.plan.notifying_node == Some(node));
-        let session = Session::new(number as u64, info);
-        let driver = SessionDriver::new(session, timeout);
-        let client_loop = self.loop_for(node, number);
-        self.connections.push(SimConnection {
-            client,
-            node,
-            life,
-            client_loop,
-            driver: Some(Box::new(driver)),
-            waits_for: WaitsFor::Bytes,
-            inbox: Vec::new(),
-            latest: [self.scheduler.now(); 2],
-            incremented: None,
-            left: Vec::new(),
-        });
-        Some(number)
-    }
+/// The server's end of the new connection `number`. `None` if no process runs on the machine.
+pub fn accept(
+    machine: &mut SimNode,
+    number: usize,
+    client: usize,
+    is_uploader: bool,
+    plan: &Plan,
+    now: Now,
+) -> Option<SimConnection> {
+    let node = machine.position();
+    let process = machine.process.as_ref()?;
+    let life = process.life;
+    let limits = if is_uploader { &process.uploads.limits } else { &plan.limits };
+    let upload_timeout = plan.settings.heartbeat_interval * UPLOAD_TIMEOUT_HEARTBEATS;
+    let timeout = if is_uploader { upload_timeout } else { plan.request_timeout };
+    let mut info = server_info(machine.id, limits);
+    let store = process.writer.store();
+    Arc::make_mut(&mut info).access = Access::new(store.users().clone(), store.shared_catalog());
+    let info = with_notifications(info, plan.notifying_node == Some(node));
+    let session = Session::new(number as u64, info);
+    let driver = SessionDriver::new(session, timeout);
+    Some(SimConnection {
+        client,
+        node,
+        life,
+        client_loop: machine.loop_for(number, plan),
+        driver: Some(Box::new(driver)),
+        waits_for: WaitsFor::Bytes,
+        inbox: Vec::new(),
+        latest: [now; 2],
+        incremented: None,
+        left: Vec::new(),
+    })
+}
 
-    /// A client sends bytes, in one or two pieces.
-    pub fn send_bytes(&mut self, connection: usize, bytes: &[u8], pieces: bool) {
-        let cut = if pieces { self.rng.below(bytes.len() as u64) as usize } else { 0 };
-        for part in [&bytes[..cut], &bytes[cut..]] {
-            if part.is_empty() {
-                continue;
+impl Node<'_> {
+    /// A connection goes on until it has to wait, or has a request for its loop.
+    pub(super) fn serve(&mut self, number: usize) -> Option<(Request, Requester)> {
+        loop {
+            let clocks = self.machine.clocks(self.scheduler.now());
+            let SimConnection { waits_for, driver, client_loop, .. } =
+                &mut self.connections[number];
+            let driver = driver.as_mut().filter(|_| *waits_for == WaitsFor::Bytes)?;
+            let process = self.machine.process.as_ref()?;
+            let store = process.writer.store();
+            let view = RecordingView::new(clocks, process, &store).of_connection(number);
+            let coalescer = &process.loops.get(*client_loop)?.coalescer;
+            let next = on_loop(|| driver.next_overlapping(&view, coalescer, number));
+            let requester = driver.requester(number);
+            let in_flight = driver.in_flight();
+            let RecordingView { incremented, local_reads, reads, .. } = view;
+            self.threads().submit_reads(number, reads);
+            self.threads().wake_scripts();
+            self.threads().wake_search();
+            self.check_local_reads(number, &local_reads.into_inner());
+            match next {
+                Next::Ask(request) => {
+                    self.connections[number].incremented =
+                        incremented.take().map(|it| (requester.tag, it));
+                    return Some((request, requester));
+                }
+                Next::Read if in_flight == InFlight::Exclusive => {
+                    self.connections[number].waits_for = WaitsFor::Answer;
+                    return None;
+                }
+                Next::Wait(until) | Next::WaitWhileOpen(Some(until)) => {
+                    self.threads().has_turn_after(number, until.since(clocks.0));
+                    self.threads().wake_pops();
+                    return None;
+                }
+                Next::WaitWhileOpen(None) => {
+                    self.threads().wake_pops();
+                    return None;
+                }
+                Next::Delay(delay) => {
+                    self.threads().has_turn_after(number, delay);
+                    return None;
+                }
+                Next::Yield | Next::ReadFor(_) => {
+                    self.threads().has_turn_soon(number);
+                    return None;
+                }
+                Next::Flush => {
+                    if self.threads().flush(number) {
+                        return None;
+                    }
+                }
+                Next::Read => {
+                    if self.threads().flush(number) || !self.threads().feed(number) {
+                        return None;
+                    }
+                }
+                Next::Close => {
+                    self.threads().flush(number);
+                    self.close_connection(number);
+                    return None;
+                }
             }
-            let at = self.travel_time(connection, 0);
-            let SimConnection { node, life, .. } = self.connections[connection];
-            let bytes = part.to_vec();
-            self.scheduler.at(at, SimEvent::ClientBytes { node, life, connection, bytes });
         }
     }
 
-    /// The time at which bytes sent now arrive, on the way to (0) or from (1) the node.
-    fn travel_time(&mut self, connection: usize, way: usize) -> Now {
-        let micros = 1 + self.rng.below(self.plan.client_micros);
-        let latest = &mut self.connections[connection].latest[way];
-        *latest = (self.scheduler.now() + Duration::from_micros(micros)).max(*latest);
-        *latest
+    fn check_local_reads(&mut self, number: usize, reads: &[(Key, Outcome)]) {
+        if !reads.is_empty()
+            && let Some(process) = &mut self.machine.process
+            && !std::mem::replace(&mut process.serves, true)
+        {
+            self.journal.check(self.oracle.replicas[self.position].check_first_read(self.machine));
+        }
+        for (key, outcome) in reads {
+            self.check_read(number, key, outcome);
+        }
     }
 
+    /// A connection gets its part of an answer. `writes` are its own stamped writes, if the answer
+    /// acknowledges any.
+    pub(super) fn answered(
+        &mut self,
+        requester: Requester,
+        answer: ClientAnswer<'_>,
+        writes: &[Write],
+    ) {
+        let Requester { client: number, tag, .. } = requester;
+        if !self.connections[number].is_open() {
+            return;
+        }
+        if let ClientAnswer::Stamped { .. } = &answer {
+            let node = &*self.machine;
+            let layout = self.membership.as_ref().and_then(|it| it.layout.as_deref());
+            let eventual = &mut self.oracle.eventual;
+            self.journal.check(eventual.check_acknowledged(node, number, writes, layout));
+        }
+        // The increment of an eventual session has read the value that it has changed. So the sum
+        // tells which value that was.
+        if let (ClientAnswer::Outcomes(outcomes, _), Some((_, key))) =
+            (&answer, self.connections[number].incremented.take_if(|(asked, _)| *asked == tag))
+            && let [Outcome::Integer(sum)] = outcomes[..]
+        {
+            let before = match sum - 1 {
+                0 => Outcome::Nil,
+                before => Outcome::Value(before.to_string().as_bytes().into()),
+            };
+            self.check_read(number, &key, &before);
+        }
+        let clocks = self.machine.clocks(self.scheduler.now());
+        let SimConnection { waits_for, driver, .. } = &mut self.connections[number];
+        let (Some(process), Some(driver)) = (&self.machine.process, driver) else { return };
+        let store = process.writer.store();
+        let is_stamped = matches!(answer, ClientAnswer::Stamped { .. });
+        let view = RecordingView::new(clocks, process, &store).of_connection(number);
+        on_loop(|| driver.complete_tagged(&view, tag, answer));
+        let reads = view.reads;
+        // Acknowledged writes without a reply: other parts of them are still to be stamped.
+        if is_stamped && driver.output().is_empty() {
+            self.coverage.stamped_in_parts += 1;
+        }
+        if *waits_for == WaitsFor::Answer {
+            *waits_for = WaitsFor::Bytes;
+        }
+        self.threads().submit_reads(number, reads);
+    }
+
+    /// Either end has closed a connection.
+    pub fn close_connection(&mut self, number: usize) {
+        let SimConnection { node: owner, life, ref mut driver, .. } = self.connections[number];
+        assert_eq!(owner, self.position, "a node closes only its own connections");
+        let driver = driver.take();
+        let clocks = self.machine.clocks(self.scheduler.now());
+        if let (Some(mut driver), Some(process)) = (driver, &self.machine.process)
+            && process.life == life
+        {
+            if self.mutant != Some(Mutant::PlaceKept) {
+                driver.leave(&RecordingView::new(clocks, process, &process.writer.store()));
+            }
+            self.threads().wake_pops();
+        }
+        for request in self.load.lose_connection(number, &mut self.connections[number]) {
+            let age = self.scheduler.age_micros();
+            self.journal.note_end(age, request, &self.load.requests[request]);
+        }
+    }
+
+    /// A process has ended, and its connections with it.
+    pub(super) fn connections_of_the_dead(&mut self) {
+        for number in 0..self.connections.len() {
+            if self.connections[number].node == self.position && self.connections[number].is_open()
+            {
+                self.close_connection(number);
+            }
+        }
+    }
+}
+
+impl Threads<'_> {
     /// Bytes have come from a client.
     pub fn client_bytes(&mut self, connection: usize, bytes: Vec<u8>) {
         self.connections[connection].inbox.extend(bytes);
@@ -324,85 +464,6 @@ impl World {
     pub fn replies_taken(&mut self, connection: usize) {
         self.connections[connection].waits_for = WaitsFor::Bytes;
         self.has_turn_soon(connection);
-    }
-
-    /// A connection goes on until it has to wait, or has a request for its loop.
-    pub fn serve(&mut self, number: usize) -> Option<(Request, Requester)> {
-        loop {
-            let node = self.connections[number].node;
-            let clocks = (self.local(node), self.wall(node));
-            let SimConnection { waits_for, driver, client_loop, .. } =
-                &mut self.connections[number];
-            let driver = driver.as_mut().filter(|_| *waits_for == WaitsFor::Bytes)?;
-            let process = self.nodes[node].process.as_ref()?;
-            let store = process.writer.store();
-            let view = RecordingView::new(clocks, process, &store).of_connection(number);
-            let coalescer = &process.loops.get(*client_loop)?.coalescer;
-            let next = on_loop(|| driver.next_overlapping(&view, coalescer, number));
-            let requester = driver.requester(number);
-            let in_flight = driver.in_flight();
-            let RecordingView { incremented, local_reads, reads, .. } = view;
-            self.submit_reads(number, reads);
-            self.wake_scripts(node);
-            self.wake_search(node);
-            self.check_local_reads(number, &local_reads.into_inner());
-            match next {
-                Next::Ask(request) => {
-                    self.connections[number].incremented =
-                        incremented.take().map(|it| (requester.tag, it));
-                    return Some((request, requester));
-                }
-                Next::Read if in_flight == InFlight::Exclusive => {
-                    self.connections[number].waits_for = WaitsFor::Answer;
-                    return None;
-                }
-                Next::Wait(until) | Next::WaitWhileOpen(Some(until)) => {
-                    self.has_turn_after(number, until.since(clocks.0));
-                    self.wake_pops(node);
-                    return None;
-                }
-                Next::WaitWhileOpen(None) => {
-                    self.wake_pops(node);
-                    return None;
-                }
-                Next::Delay(delay) => {
-                    self.has_turn_after(number, delay);
-                    return None;
-                }
-                Next::Yield | Next::ReadFor(_) => {
-                    self.has_turn_soon(number);
-                    return None;
-                }
-                Next::Flush => {
-                    if self.flush(number) {
-                        return None;
-                    }
-                }
-                Next::Read => {
-                    if self.flush(number) || !self.feed(number) {
-                        return None;
-                    }
-                }
-                Next::Close => {
-                    self.flush(number);
-                    self.close_connection(number);
-                    return None;
-                }
-            }
-        }
-    }
-
-    fn check_local_reads(&mut self, number: usize, reads: &[(Key, Outcome)]) {
-        let node = self.connections[number].node;
-        if !reads.is_empty()
-            && let Some(process) = &mut self.nodes[node].process
-            && !std::mem::replace(&mut process.serves, true)
-        {
-            self.journal.check(self.oracle.replicas[node].check_first_read(&self.nodes[node]));
-        }
-        for (key, outcome) in reads {
-            self.check_read(number, key, outcome);
-        }
     }
 
     /// Gives the session the bytes that have come. False if it takes none.
@@ -427,92 +488,25 @@ impl World {
         if bytes.is_empty() {
             return false;
         }
-        let at = self.travel_time(number, 1);
+        let delay = self.plan.draw_client_delay(self.rng);
+        let at = self.connections[number].arrival_at_client(self.scheduler.now() + delay);
         self.scheduler.at(at, SimEvent::Replies { connection: number, bytes });
         // A slow client: the node's send buffer is full, and the connection waits for space.
         let slow = !self.nemesis.is_calm() && self.rng.chance(self.plan.slow_clients, 100);
         if slow {
-            let SimConnection { node, life, waits_for, .. } = &mut self.connections[number];
+            let SimConnection { life, waits_for, .. } = &mut self.connections[number];
             *waits_for = WaitsFor::SendBuffer;
-            let event = SimEvent::RepliesTaken { node: *node, life: *life, connection: number };
-            let at = self.soon(500);
+            let event =
+                SimEvent::RepliesTaken { node: self.position, life: *life, connection: number };
+            let at = self.scheduler.now() + short_delay(self.rng, 500);
             self.scheduler.at(at, event);
         }
         slow
     }
 
-    /// A connection gets its part of an answer. `writes` are its own stamped writes, if the answer
-    /// acknowledges any.
-    pub fn answered(&mut self, requester: Requester, answer: ClientAnswer<'_>, writes: &[Write]) {
-        let Requester { client: number, tag, .. } = requester;
-        if !self.connections[number].is_open() {
-            return;
-        }
-        if let ClientAnswer::Stamped { .. } = &answer {
-            let node = &self.nodes[self.connections[number].node];
-            let layout = self.membership.as_ref().and_then(|it| it.layout.as_deref());
-            let eventual = &mut self.oracle.eventual;
-            self.journal.check(eventual.check_acknowledged(node, number, writes, layout));
-        }
-        // The increment of an eventual session has read the value that it has changed. So the sum
-        // tells which value that was.
-        if let (ClientAnswer::Outcomes(outcomes, _), Some((_, key))) =
-            (&answer, self.connections[number].incremented.take_if(|(asked, _)| *asked == tag))
-            && let [Outcome::Integer(sum)] = outcomes[..]
-        {
-            let before = match sum - 1 {
-                0 => Outcome::Nil,
-                before => Outcome::Value(before.to_string().as_bytes().into()),
-            };
-            self.check_read(number, &key, &before);
-        }
-        let node = self.connections[number].node;
-        let clocks = (self.local(node), self.wall(node));
-        let SimConnection { waits_for, driver, .. } = &mut self.connections[number];
-        let (Some(process), Some(driver)) = (&self.nodes[node].process, driver) else { return };
-        let store = process.writer.store();
-        let is_stamped = matches!(answer, ClientAnswer::Stamped { .. });
-        let view = RecordingView::new(clocks, process, &store).of_connection(number);
-        on_loop(|| driver.complete_tagged(&view, tag, answer));
-        let reads = view.reads;
-        // Acknowledged writes without a reply: other parts of them are still to be stamped.
-        if is_stamped && driver.output().is_empty() {
-            self.coverage.stamped_in_parts += 1;
-        }
-        if *waits_for == WaitsFor::Answer {
-            *waits_for = WaitsFor::Bytes;
-        }
-        self.submit_reads(number, reads);
-    }
-
     fn submit_reads(&mut self, number: usize, reads: Option<RefCell<Vec<ReaderJob>>>) {
         for job in reads.unwrap_or_default().into_inner() {
-            self.submit_read(self.connections[number].node, job, ReadOwner::Connection(number));
-        }
-    }
-
-    /// Either end has closed a connection.
-    pub fn close_connection(&mut self, number: usize) {
-        let SimConnection { node, life, ref mut driver, .. } = self.connections[number];
-        let driver = driver.take();
-        let clocks = (self.local(node), self.wall(node));
-        if let (Some(mut driver), Some(process)) = (driver, &self.nodes[node].process)
-            && process.life == life
-        {
-            if self.mutant != Some(Mutant::PlaceKept) {
-                driver.leave(&RecordingView::new(clocks, process, &process.writer.store()));
-            }
-            self.wake_pops(node);
-        }
-        self.connection_lost(number);
-    }
-
-    /// A process has ended, and its connections with it.
-    pub fn connections_of_the_dead(&mut self, node: usize) {
-        for number in 0..self.connections.len() {
-            if self.connections[number].node == node && self.connections[number].is_open() {
-                self.close_connection(number);
-            }
+            self.submit_read(job, ReadOwner::Connection(number));
         }
     }
 }

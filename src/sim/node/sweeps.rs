@@ -9,8 +9,9 @@ use nodesync_service::{
     Answer, Inbox, IndexExpiry, ReplyTo, Request, SWEEP_TIMEOUT, Sweep, Ticket,
 };
 
+use super::handle::Node;
+use super::threads::Threads;
 use crate::state::SimEvent;
-use crate::world::World;
 
 /// The time between two looks at a proposal that is under way.
 const LOOK: Duration = Duration::from_millis(2);
@@ -26,10 +27,10 @@ impl Inbox for Nobody {
     fn wake(&self) {}
 }
 
-impl World {
+impl Node<'_> {
     /// The sweep thread of a node wakes up.
-    pub fn sweep(&mut self, node: usize) {
-        let sleep = self.turn(node, |process, now| {
+    pub fn sweep(&mut self) {
+        let sleep = self.turn(|process, now| {
             if process.is_sweep_stalled {
                 return LOOK;
             }
@@ -70,16 +71,18 @@ impl World {
             }
         });
         let mut sleep = sleep.unwrap_or(LOOK);
-        if self.expire_indexes(node) {
+        if self.expire_indexes() {
             sleep = sleep.min(IndexExpiry::PAUSE);
         }
-        self.schedule_sweep(node, sleep);
+        self.threads().schedule_sweep(sleep);
     }
+}
 
+impl Threads<'_> {
     /// Lets the sweep thread sleep for this long.
-    pub fn schedule_sweep(&mut self, node: usize, sleep: Duration) {
-        if let Some(life) = self.life(node) {
-            self.scheduler.after(sleep, SimEvent::Sweep { node, life });
+    pub(super) fn schedule_sweep(&mut self, sleep: Duration) {
+        if let Some(life) = self.machine.life() {
+            self.scheduler.after(sleep, SimEvent::Sweep { node: self.position, life });
         }
     }
 }

@@ -9,19 +9,20 @@ use nodesync_raft::replica::detector::Liveness;
 use nodesync_raft::replica::{Alarm, Envelope, Event, Input, Unusable};
 use nodesync_service::{AfterStep, Answer, Failure};
 
+use super::handle::Node;
+use super::threads::Threads;
 use crate::features::Feature;
 use crate::oracle::Oracle;
 use crate::oracle::elections::vote_in;
 use crate::oracle::roles::check_successor;
 use crate::state::ids::position_of;
 use crate::state::{Process, SimEvent, Timer};
-use crate::world::World;
 use crate::{Decision, Decisions, words};
 
-impl World {
+impl Node<'_> {
     /// Steps a replica with these inputs, in one turn of its shell.
-    pub fn step(&mut self, node: usize, inputs: Vec<Input>) {
-        self.turn(node, |process, now| {
+    pub fn step(&mut self, inputs: Vec<Input>) {
+        self.turn(|process, now| {
             inputs.into_iter().for_each(|input| process.shell.step(now, input));
         });
     }
@@ -30,9 +31,9 @@ impl World {
     /// out. The rest of the turn, which a real thread does without the lock, follows a little
     /// later.
     /// `None` if the node has no process.
-    pub fn turn<T>(&mut self, node: usize, act: impl FnOnce(&mut Process, Now) -> T) -> Option<T> {
-        let now = self.local(node);
-        let process = self.nodes[node].process.as_mut()?;
+    pub fn turn<T>(&mut self, act: impl FnOnce(&mut Process, Now) -> T) -> Option<T> {
+        let now = self.local();
+        let process = self.machine.process.as_mut()?;
         let mut decisions = Decisions::default();
         let mut after = AfterStep::default();
         let before = process.awaited_state();
@@ -41,63 +42,68 @@ impl World {
         process.shell.route(&mut decisions, &mut after);
         let has_delegated = !process.delegated_rounds.0.lock().is_empty();
         if process.awaited_state() != before {
-            self.wake_for_progress(node);
+            self.wake_for_progress();
         }
         if has_delegated {
-            self.wake_scripts(node);
+            self.threads().wake_scripts();
         }
-        self.note_members(node);
-        self.record_status(node);
-        self.carry_out(node, decisions, after);
-        self.check_step(node);
-        self.schedule_timers(node);
+        self.note_members();
+        self.threads().record_status();
+        self.carry_out(decisions, after);
+        self.check_step();
+        self.threads().schedule_timers();
         Some(result)
     }
 
-    fn carry_out(&mut self, node: usize, Decisions(decisions): Decisions, mut after: AfterStep) {
-        match after.failure.take() {
+    /// The replica cannot go on.
+    fn stop_for(&mut self, failure: Failure) {
+        match failure {
             // A real node would stop. Here the run ends: the replica has found its own bug.
-            Some(Failure::Broken(broken)) => {
-                return self.fail("the replica finds no broken invariant", broken);
+            Failure::Broken(broken) => {
+                self.journal.fail("the replica finds no broken invariant", broken);
             }
             // The operator's mistake is noticed.
-            Some(Failure::Unusable(Unusable::Foreign { .. })) if self.nodes[node].is_foreign() => {
-                return self.remove_foreign(node);
+            Failure::Unusable(Unusable::Foreign { .. }) if self.machine.is_foreign() => {
+                self.remove_foreign();
             }
-            Some(Failure::Unusable(Unusable::Removed(id)))
-                if self.oracle.members().get(id).is_none() =>
-            {
-                return self.take_out(node);
+            Failure::Unusable(Unusable::Removed(id)) if self.oracle.members().get(id).is_none() => {
+                self.take_out();
             }
-            Some(Failure::Unusable(unusable)) => {
-                let how = format!("#{node}: {unusable}");
-                return self.fail("no directory is unusable", how);
+            Failure::Unusable(unusable) => {
+                let how = format!("#{}: {unusable}", self.position);
+                self.journal.fail("no directory is unusable", how);
             }
-            None => {}
+        }
+    }
+
+    fn carry_out(&mut self, Decisions(decisions): Decisions, mut after: AfterStep) {
+        let node = self.position;
+        if let Some(failure) = after.failure.take() {
+            return self.stop_for(failure);
         }
         let now = self.scheduler.now();
         for event in std::mem::take(&mut after.events) {
-            self.note(node, [3, 0, 0], || format!("-- {}", words::event(&event)));
+            self.note([3, 0, 0], || format!("-- {}", words::event(&event)));
             if let Event::TombstonesPurged { absent } = &event {
                 self.oracle.eventual.note_absentees(absent);
                 if self.plan.has(Feature::Tombstones) {
                     self.coverage.exercise(Feature::Tombstones);
                 }
             }
-            self.journal.check(check_successor(&self.nodes[node], &event, now));
+            self.journal.check(check_successor(self.machine, &event, now));
         }
         // Before any message of this turn leaves: the versions that have left earlier are a lower
         // bound for the new ones, and this turn's messages carry the new ones.
         for taken in &after.taken {
-            let Oracle { eventual, log, .. } = &mut self.oracle;
-            self.journal.check(eventual.check_taken(&self.nodes[node], taken, log, now));
-            self.note_stamped(node, taken);
+            let Oracle { eventual, log, .. } = &mut *self.oracle;
+            self.journal.check(eventual.check_taken(self.machine, taken, log, now));
+            self.machine.note_stamped(taken);
         }
         // Reads that go ahead at once do so at the index that the store has applied.
-        let applied = self.nodes[node].process.as_ref().map(|process| process.writer.applied());
+        let applied = self.machine.process.as_ref().map(|process| process.writer.applied());
         for (reply_to, answer) in after.answers.iter() {
             if let (Answer::MayRead, Some(applied)) = (answer, applied) {
-                self.check_granted(node, applied.index, reply_to);
+                self.check_granted(applied.index, reply_to);
             }
         }
         let mut dropped = Vec::new();
@@ -106,26 +112,26 @@ impl World {
                 Decision::Persist(job) => {
                     let number = job.number;
                     let records = &job.records;
-                    dropped = self.check_records(node, records);
-                    self.note(node, [10, number, 0], || {
+                    dropped = self.check_records(records);
+                    self.note([10, number, 0], || {
                         format!("writes job {number}: {}", words::records(records))
                     });
-                    self.persist(node, job);
+                    self.persist(job);
                 }
-                Decision::Post(envelope) => self.post(node, envelope),
-                Decision::Apply(work) => self.hand_to_apply(node, work),
+                Decision::Post(envelope) => self.post(envelope),
+                Decision::Apply(work) => self.hand_to_apply(work),
                 Decision::Pull(peer) => {
                     let to = position_of(peer);
-                    let process = self.nodes[node].process.as_mut();
+                    let process = self.machine.process.as_mut();
                     if process.is_some_and(|process| process.pulls.insert(to)) {
                         let delay = Duration::from_micros(self.rng.below(self.plan.wake_micros));
-                        self.schedule_pull(node, to, delay);
+                        self.threads().schedule_pull(to, delay);
                     }
                 }
             }
         }
-        self.journal.check(self.oracle.eventual.check_dropped(&self.nodes[node], &dropped));
-        if let Some(life) = self.life(node).filter(|_| !after.is_empty()) {
+        self.journal.check(self.oracle.eventual.check_dropped(self.machine, &dropped));
+        if let Some(life) = self.machine.life().filter(|_| !after.is_empty()) {
             // The thread may be held up between its turn and the rest of it. Turns of other threads
             // come in between, as they do without the lock.
             let late = Duration::from_micros(self.rng.below(self.plan.wake_micros));
@@ -134,37 +140,31 @@ impl World {
         }
     }
 
-    /// The rest of a turn: stamped writes become readable, and answers go to their inboxes.
-    pub fn complete(&mut self, node: usize, after: AfterStep) {
-        let Some(process) = &self.nodes[node].process else { return };
-        after.complete(&process.writer.store(), |_| {});
-        self.wake_loops(node);
-    }
-
     /// A message leaves its process.
-    pub fn post(&mut self, node: usize, envelope: Envelope) {
+    pub(super) fn post(&mut self, envelope: Envelope) {
         if let Some(vote) = vote_in(&envelope) {
             self.journal.check(self.oracle.elections.check_vote(
                 envelope.from,
                 envelope.term,
                 vote,
             ));
-            self.after_vote(node);
+            self.threads().after_vote();
         }
-        self.oracle.eventual.note_sent(node, &envelope, &self.oracle.log);
+        self.oracle.eventual.note_sent(self.position, &envelope, &self.oracle.log);
         let to = envelope.to;
         let term = envelope.term;
-        self.note(node, [4, u64::from(to.0), term], || {
+        self.note([4, u64::from(to.0), term], || {
             format!("says to {}", words::envelope(to, &envelope))
         });
-        self.send(envelope);
+        self.links().send(envelope);
     }
 
-    /// A thread wakes up for a deadline, which may have moved in the meantime.
-    pub fn timer(&mut self, node: usize, timer: Timer) {
-        let now = self.local(node);
-        let wall = self.wall(node);
-        let Some(process) = &mut self.nodes[node].process else { return };
+    /// A thread wakes up for a deadline, which may have moved in the meantime. True if it was the
+    /// deadline of a heartbeat, and is due.
+    pub fn timer(&mut self, timer: Timer) -> bool {
+        let now = self.local();
+        let wall = self.wall();
+        let Some(process) = &mut self.machine.process else { return false };
         process.timers[timer.place()] = None;
         let inputs = match timer {
             Timer::Alarm(alarm) if now >= process.shell.replica().deadline(alarm) => {
@@ -192,32 +192,29 @@ impl World {
         };
         // The deadline has moved: wait for the new one.
         if inputs.is_empty() {
-            return self.schedule_timers(node);
+            self.threads().schedule_timers();
+            return false;
         }
-        self.note(node, [9, timer.place() as u64, 0], || words::inputs(&inputs));
-        self.step(node, inputs);
-        if !matches!(timer, Timer::Alarm(Alarm::Heartbeat)) {
-            return;
-        }
-        let has_bound = self.plan.settings.memory_max > 0 || self.plan.has(Feature::FullDisks);
-        let is_pressed = has_bound
-            || self.plan.has(Feature::HeavyTransactions)
-            || self.plan.has(Feature::ValueFiles)
-            || self.plan.has(Feature::Suggestions);
-        if is_pressed {
-            self.press_memory(node);
-        }
-        self.trim_flushes(node);
-        self.tend_at_heartbeat(node);
-        self.measure_space(node);
+        self.note([9, timer.place() as u64, 0], || words::inputs(&inputs));
+        self.step(inputs);
+        matches!(timer, Timer::Alarm(Alarm::Heartbeat))
+    }
+}
+
+impl Threads<'_> {
+    /// The rest of a turn: stamped writes become readable, and answers go to their inboxes.
+    pub fn complete(&mut self, after: AfterStep) {
+        let Some(process) = &self.machine.process else { return };
+        after.complete(&process.writer.store(), |_| {});
+        self.wake_loops();
     }
 
     /// Schedules an event for each deadline of a node that has none yet, or none so early. Threads
     /// wake up late, so the event comes a little later than the deadline.
-    pub fn schedule_timers(&mut self, node: usize) {
+    pub(super) fn schedule_timers(&mut self) {
         let alarms = [Alarm::Heartbeat, Alarm::Election, Alarm::Drain].map(Timer::Alarm);
         for timer in alarms.into_iter().chain([Timer::Detector]) {
-            let Some(process) = &mut self.nodes[node].process else { return };
+            let Some(process) = &mut self.machine.process else { return };
             let deadline = match timer {
                 Timer::Alarm(alarm) => Some(process.shell.replica().deadline(alarm)),
                 Timer::Detector => process.detector.deadline(),
@@ -227,9 +224,9 @@ impl World {
             let Some(at) = deadline.filter(|at| slot.is_none_or(|due| *at < due)) else { continue };
             *slot = Some(at);
             let life = process.life;
-            let at = self.globally(node, at).max(self.scheduler.now());
+            let at = self.machine.clock.true_time(at).max(self.scheduler.now());
             let late = Duration::from_micros(1 + self.rng.below(self.plan.wake_micros));
-            self.scheduler.at(at + late, SimEvent::Timer { node, life, timer });
+            self.scheduler.at(at + late, SimEvent::Timer { node: self.position, life, timer });
         }
     }
 }

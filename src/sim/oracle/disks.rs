@@ -15,7 +15,7 @@ use crate::words;
 /// A committed entry is on the disks of a majority, by the node that is the first to learn of
 /// it.
 pub fn check_majority(
-    nodes: &[SimNode],
+    nodes: &[&SimNode],
     node: &SimNode,
     committed: &Members,
     index: Index,
@@ -33,7 +33,7 @@ pub fn check_majority(
 
 /// An acknowledged write is on the disks of a majority by some list that a node goes by. Any
 /// two such majorities have a node in common, so the write survives.
-pub fn check_survives(nodes: &[SimNode], lists: &[&Members], index: Index, term: Term) -> Checked {
+pub fn check_survives(nodes: &[&SimNode], lists: &[&Members], index: Index, term: Term) -> Checked {
     if !is_on_majority(nodes, lists, index, term) {
         let holders: Vec<NodeId> = holders(nodes, index, term).collect();
         let how = format!("entry {index} of term {term} is on {holders:?} only");
@@ -42,7 +42,7 @@ pub fn check_survives(nodes: &[SimNode], lists: &[&Members], index: Index, term:
     Ok(())
 }
 
-fn is_on_majority(nodes: &[SimNode], lists: &[&Members], index: Index, term: Term) -> bool {
+fn is_on_majority(nodes: &[&SimNode], lists: &[&Members], index: Index, term: Term) -> bool {
     let holders: Vec<NodeId> = holders(nodes, index, term).collect();
     lists
         .iter()
@@ -51,12 +51,12 @@ fn is_on_majority(nodes: &[SimNode], lists: &[&Members], index: Index, term: Ter
 
 /// The nodes that hold an entry durably. A lost directory still counts until its node has
 /// caught up.
-fn holders(nodes: &[SimNode], index: Index, term: Term) -> impl Iterator<Item = NodeId> {
+fn holders(nodes: &[&SimNode], index: Index, term: Term) -> impl Iterator<Item = NodeId> {
     let holds = move |node: &&SimNode| {
         node.disk.synced.holds(index, term)
             || node.ghosts.iter().any(|ghost| ghost.holds(index, term))
     };
-    nodes.iter().filter(holds).map(|node| node.id)
+    nodes.iter().copied().filter(holds).map(|node| node.id)
 }
 
 /// However long a transfer takes, the follower can go on with the log after it.

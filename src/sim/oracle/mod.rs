@@ -20,6 +20,7 @@ pub mod roles;
 pub mod search;
 pub mod source;
 pub mod states;
+pub mod tolerance;
 
 use nodesync_base::types::{Members, NodeId, Term};
 use nodesync_raft::replica::Recovered;

@@ -2,45 +2,60 @@
 //! judgement follow it.
 
 mod elections;
+mod means;
 mod members;
 mod requests;
 mod slowness;
-mod stage;
 mod storage;
 
+use self::elections::{
+    campaign_with_foreign_log, campaign_with_stale_log, split_the_vote, vote_from_older_copy,
+};
+use self::means::await_level;
+use self::members::{
+    add_two_members_at_once, demote_with_undrained_write, remove_and_add_at_once,
+    upgrade_one_node_late,
+};
+use self::requests::{
+    delegate_to_dying_leader, increment_undrained_write, leave_during_pop, let_script_time_out,
+    read_at_lagging_follower, stamp_first_part_only,
+};
+use self::slowness::{fail_over_slowly, lose_the_lead_repeatedly, pause_again_and_again};
+use self::storage::{
+    cut_power_twice, damage_the_log, race_with_cold_values, snapshot_during_transfer,
+};
+use crate::checks::ending::live;
 use crate::options::Options;
 use crate::report::Report;
 use crate::scenario::Scenario;
-use crate::world::World;
+use crate::stage::Stage;
 
-impl World {
-    /// The whole run of a scenario. A broken promise is in `failure` afterwards.
-    pub fn play(&mut self, scenario: Scenario, options: &Options) -> Report {
-        self.await_level(self.plan.initial_level());
-        match scenario {
-            Scenario::LaggingReads => self.read_at_lagging_follower(),
-            Scenario::StaleCandidate => self.campaign_with_stale_log(),
-            Scenario::OlderCopy => self.vote_from_older_copy(),
-            Scenario::ForeignDirectory => self.campaign_with_foreign_log(),
-            Scenario::LateUpgrade => self.upgrade_one_node_late(),
-            Scenario::PartlyStamped => self.stamp_first_part_only(),
-            Scenario::DelegationFailover => self.delegate_to_dying_leader(),
-            Scenario::AbandonedPop => self.leave_during_pop(),
-            Scenario::PowerCuts => self.cut_power_twice(),
-            Scenario::ScriptTimeOut => self.let_script_time_out(),
-            Scenario::UndrainedWrite => self.increment_undrained_write(),
-            Scenario::RivalChanges => self.add_two_members_at_once(),
-            Scenario::RivalRemoval => self.remove_and_add_at_once(),
-            Scenario::UndrainedDemotion => self.demote_with_undrained_write(),
-            Scenario::SlowTransfer => self.snapshot_during_transfer(),
-            Scenario::LogDamage => self.damage_the_log(),
-            Scenario::ColdRaces => self.race_with_cold_values(),
-            Scenario::SplitVote => self.split_the_vote(),
-            Scenario::SlowFailovers => self.fail_over_slowly(),
-            Scenario::Pauses => self.pause_again_and_again(),
-            Scenario::SickLeader => self.lose_the_lead_repeatedly(),
-            _ => unreachable!("{scenario:?} has several groups"),
-        }
-        self.live(options)
+/// The whole run of a scenario. A broken promise is in the journal afterwards.
+pub fn play(stage: &mut impl Stage, scenario: Scenario, options: &Options) -> Report {
+    await_level(stage, stage.plan().initial_level());
+    match scenario {
+        Scenario::LaggingReads => read_at_lagging_follower(stage),
+        Scenario::StaleCandidate => campaign_with_stale_log(stage),
+        Scenario::OlderCopy => vote_from_older_copy(stage),
+        Scenario::ForeignDirectory => campaign_with_foreign_log(stage),
+        Scenario::LateUpgrade => upgrade_one_node_late(stage),
+        Scenario::PartlyStamped => stamp_first_part_only(stage),
+        Scenario::DelegationFailover => delegate_to_dying_leader(stage),
+        Scenario::AbandonedPop => leave_during_pop(stage),
+        Scenario::PowerCuts => cut_power_twice(stage),
+        Scenario::ScriptTimeOut => let_script_time_out(stage),
+        Scenario::UndrainedWrite => increment_undrained_write(stage),
+        Scenario::RivalChanges => add_two_members_at_once(stage),
+        Scenario::RivalRemoval => remove_and_add_at_once(stage),
+        Scenario::UndrainedDemotion => demote_with_undrained_write(stage),
+        Scenario::SlowTransfer => snapshot_during_transfer(stage),
+        Scenario::LogDamage => damage_the_log(stage),
+        Scenario::ColdRaces => race_with_cold_values(stage),
+        Scenario::SplitVote => split_the_vote(stage),
+        Scenario::SlowFailovers => fail_over_slowly(stage),
+        Scenario::Pauses => pause_again_and_again(stage),
+        Scenario::SickLeader => lose_the_lead_repeatedly(stage),
+        _ => unreachable!("{scenario:?} has several groups"),
     }
+    live(stage, options)
 }

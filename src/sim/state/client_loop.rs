@@ -18,7 +18,7 @@ use crate::plan::Plan;
 pub struct LoopInbox(pub Mutex<Vec<(Ticket, Answer)>>);
 
 impl Inbox for LoopInbox {
-    /// Never asks for a wake-up: `World::wake_loops` looks into every inbox after each delivery.
+    /// Never asks for a wake-up: `Threads::wake_loops` looks into every inbox after each delivery.
     fn put(&self, ticket: Ticket, answer: Answer) -> bool {
         self.0.lock().push((ticket, answer));
         false

@@ -49,4 +49,16 @@ impl SimConnection {
     pub fn is_open(&self) -> bool {
         self.driver.is_some()
     }
+
+    /// The time at which bytes reach the node: at `earliest`, or after those sent before them.
+    pub fn arrival_at_node(&mut self, earliest: Now) -> Now {
+        self.latest[0] = self.latest[0].max(earliest);
+        self.latest[0]
+    }
+
+    /// The time at which replies reach the client, in their order too.
+    pub fn arrival_at_client(&mut self, earliest: Now) -> Now {
+        self.latest[1] = self.latest[1].max(earliest);
+        self.latest[1]
+    }
 }

@@ -9,9 +9,8 @@
 
 use std::cell::Cell;
 use std::collections::{BTreeSet, VecDeque};
-use std::fmt;
-use std::io;
 use std::sync::Arc;
+use std::{fmt, io};
 
 use nodesync_base::rng::Rng;
 use nodesync_base::types::{Entry, Members, NodeId, SnapshotMeta};
@@ -277,7 +276,7 @@ impl SimDisk {
         Ok(std::mem::take(&mut self.writing))
     }
 
-    /// Adds the jobs that are being written. No record fails here: `World::check_records` has
+    /// Adds the jobs that are being written. No record fails here: `Node::check_records` has
     /// applied each one when the replica decided it.
     fn with_written(&self, mut view: LogModel) -> LogModel {
         for record in self.writing.iter().flat_map(|job| &job.records) {

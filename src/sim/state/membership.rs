@@ -109,7 +109,7 @@ impl GroupThread {
 pub struct GroupInbox(pub Mutex<Vec<GroupInput>>);
 
 impl GroupInbox {
-    /// Adds an input. `World::wake_groups` looks into every inbox after each event.
+    /// Adds an input. `Threads::wake_groups` looks into every inbox after each event.
     pub fn push(&self, input: GroupInput) {
         self.0.lock().push(input);
     }

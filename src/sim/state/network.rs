@@ -1,5 +1,5 @@
 //! The links between the nodes of a group: one for each ordered pair, as a real node has one
-//! outbound connection to each peer. `node/network.rs` has the threads that use them.
+//! outbound connection to each peer. `node/links.rs` lets messages travel on them.
 
 use std::rc::Rc;
 
@@ -77,6 +77,11 @@ impl Network {
     /// The links between this many nodes. None is connected.
     pub fn new(nodes: usize) -> Network {
         Network { nodes, links: (0..nodes * nodes).map(|_| Link::default()).collect() }
+    }
+
+    /// The number of nodes.
+    pub fn nodes(&self) -> usize {
+        self.nodes
     }
 
     fn link(&self, from: usize, to: usize) -> &Link {

@@ -4,9 +4,12 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use nodesync_base::clock::Now;
-use nodesync_base::types::{Level, Members, NodeId};
+use nodesync_base::types::{Index, Level, Members, NodeId, RequestId};
 use nodesync_raft::testing::MemoryDisk;
+use nodesync_service::groups::GroupInput;
+use nodesync_service::{ReplyTo, RequestHandle, Taken};
 
+use super::client_loop::ClientLoop;
 use super::clock::SimClock;
 use super::disk::{DirectoryCopy, OwnDirectory, SimDisk};
 use super::events::SimEvent;
@@ -14,7 +17,9 @@ use super::ids::position_of;
 use super::log_model::LogModel;
 use super::process::Process;
 use super::residency::TierSettings;
+use super::storage::Storage;
 use super::traced_start::TracedStart;
+use crate::plan::Plan;
 
 /// A node: its machine and its disk, which stay when its process ends, and its process.
 #[derive(Debug, Default)]
@@ -129,5 +134,71 @@ impl SimNode {
     /// True if the node has another cluster's directory.
     pub fn is_foreign(&self) -> bool {
         self.own.is_some()
+    }
+
+    /// The readings of its monotonic clock and of its wall clock at the true time `now`.
+    pub fn clocks(&self, now: Now) -> (Now, u64) {
+        (self.clock.monotonic(now), self.clock.wall(now))
+    }
+
+    /// The files that its process has under way.
+    pub fn storage(&mut self) -> Option<&mut Storage> {
+        self.process.as_mut().map(|process| &mut process.storage)
+    }
+
+    /// Gives the thread of a node an input, if a process runs there.
+    pub fn tell_groups(&self, input: GroupInput) {
+        let thread = self.process.as_ref().and_then(|it| it.groups.as_ref());
+        if let Some(thread) = thread {
+            thread.inbox.push(input);
+        }
+    }
+
+    /// True if its process leads.
+    pub fn leads(&self) -> bool {
+        self.process.as_ref().is_some_and(|it| it.shell.replica().is_leader())
+    }
+
+    /// True if a client of the node waits for this request.
+    pub fn is_waited_for(&self, id: RequestId) -> bool {
+        let process = self.process.as_ref();
+        process.is_some_and(|process| process.shell.waits_for(RequestHandle::Write(id)))
+    }
+
+    /// Chooses the loop that serves a new connection, by its place in the process.
+    pub fn loop_for(&mut self, connection: usize, plan: &Plan) -> usize {
+        if plan.loops > 0 {
+            return connection % plan.loops;
+        }
+        // A thread for each client.
+        let client_loop = ClientLoop::new(plan);
+        let Some(process) = &mut self.process else { return 0 };
+        process.loops.push(client_loop);
+        process.loops.len() - 1
+    }
+
+    /// A client loop of its process.
+    pub fn loop_mut(&mut self, place: usize) -> Option<&mut ClientLoop> {
+        self.process.as_mut()?.loops.get_mut(place)
+    }
+
+    /// The loop that an answer goes to.
+    fn loop_of(&mut self, reply_to: &ReplyTo) -> Option<&mut ClientLoop> {
+        let process = self.process.as_mut()?;
+        process.loops.iter_mut().find(|client_loop| client_loop.coalescer.is_addressed(reply_to))
+    }
+
+    /// Remembers the stamped writes of a client of this node until it has its answer.
+    pub fn note_stamped(&mut self, taken: &Taken) {
+        if let Some(reply_to) = &taken.reply_to
+            && let Some(client_loop) = self.loop_of(reply_to)
+        {
+            client_loop.stamped.insert(reply_to.ticket, taken.writes.clone());
+        }
+    }
+
+    /// The commits known to any node when this read was requested.
+    pub fn read_floor(&mut self, reply_to: &ReplyTo) -> Option<Index> {
+        self.loop_of(reply_to)?.read_floors.get(&reply_to.ticket).copied()
     }
 }

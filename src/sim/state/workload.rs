@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use nodesync_base::rng::Rng;
 use nodesync_base::types::Database;
 
+use super::connection::{SimConnection, WaitsFor};
 use super::documents::{self, DOCUMENT_PAIR, is_document};
 use crate::linearizability::queue::{self, QueueKind, QueueStep};
 use crate::linearizability::{Action, Condition, Operation, Seen, fields};
@@ -201,6 +202,30 @@ impl Workload {
     /// True if no request is open.
     pub fn all_ended(&self) -> bool {
         self.requests.iter().all(|request| request.state != RequestState::Open)
+    }
+
+    /// The connection `number` is gone. Its open requests may or may not be done. Returns them.
+    pub fn lose_connection(&mut self, number: usize, connection: &mut SimConnection) -> Vec<usize> {
+        let client = &mut self.clients[connection.client];
+        // The client has another connection by now.
+        if client.connection != Some(number) {
+            return Vec::new();
+        }
+        client.connection = None;
+        client.has_left_watch = false;
+        // The rest of a reply is lost with its client, and so are the elements in it.
+        let is_in_reply = !std::mem::take(&mut client.replies).is_empty();
+        // An element that is there at once is popped by an ordinary write: that one's outcome is
+        // lost with its client, as that of any other write.
+        let has_asked = connection.waits_for == WaitsFor::Answer;
+        let open = Vec::from(std::mem::take(&mut client.open));
+        for &request in &open {
+            let request = &mut self.requests[request];
+            let waits = request.awaits_element() && !has_asked && !is_in_reply;
+            request.state = if waits { RequestState::Left } else { RequestState::Unknown };
+        }
+        connection.left.extend(&open);
+        open
     }
 
     /// The next moment. No two calls and returns share one.

@@ -147,10 +147,10 @@ impl Pipeliners {
     }
 
     /// True if no open connection of them waits for a reply.
-    pub fn are_answered(&self, cluster: &impl Cluster) -> bool {
+    pub fn are_answered(&self, is_connected: impl Fn(usize) -> bool) -> bool {
         self.connections
             .iter()
-            .all(|(client, pipeline)| !cluster.is_connected(*client) || pipeline.oldest().is_none())
+            .all(|(client, pipeline)| !is_connected(*client) || pipeline.oldest().is_none())
     }
 
     /// Closes all their connections.

@@ -10,9 +10,9 @@ use nodesync_commands::{Command, LoadUsers};
 use nodesync_service::{ReplyTo, Request};
 
 use super::stage::{A, B, C, follower};
-use crate::checks::ending::{RECOVERY_MAX, SERVICE_MAX};
 use crate::groups::federation::{Federation, TURN};
 use crate::node::sweeps::Nobody;
+use crate::stage::{RECOVERY_MAX, SERVICE_MAX, Stage};
 use crate::state::Address;
 
 const INVARIANT: &str = "a start loads its ACL file if and only if that is news";
@@ -59,7 +59,7 @@ impl Federation {
         }
         self.kill(LEADER);
 
-        let (node, digest) = (self.worlds[group].nodes[at.node].incarnation, Some(file.digest()));
+        let (node, digest) = (self.worlds[group].nodes()[at.node].incarnation, Some(file.digest()));
         let is_taken = |it: &Self| it.users_at(at).is_some_and(|it| it.file_of(node) == digest);
         let limit = self.now + RECOVERY_MAX;
         while !self.run_until(RETRY_AFTER, is_taken) && self.now < limit && !self.has_failed() {
@@ -80,14 +80,16 @@ impl Federation {
 
     /// Proposes a node's file, as its server does.
     fn present(&mut self, Address { group, node }: Address, usage: AclFileUse, file: AclFile) {
-        let load = LoadUsers { node: self.worlds[group].nodes[node].incarnation, usage, file };
+        let load = LoadUsers { node: self.worlds[group].nodes()[node].incarnation, usage, file };
         self.note(group, || format!("ACL FILE at #{node}: {load:?}"));
         let request = Request::Write(Command::from(load).to_vec().into());
         let reply_to = ReplyTo { inbox: Arc::new(Nobody), ticket: 0, deadline: Now(u64::MAX) };
-        self.act(group, |world| world.turn(node, |it, now| it.shell.ask(now, request, reply_to)));
+        self.act(group, |world| {
+            world.node(node).turn(|it, now| it.shell.ask(now, request, reply_to))
+        });
     }
 
     fn users_at(&self, Address { group, node }: Address) -> Option<Arc<Users>> {
-        Some(self.worlds[group].nodes[node].process.as_ref()?.writer.store().users().get())
+        Some(self.worlds[group].nodes()[node].process.as_ref()?.writer.store().users().get())
     }
 }

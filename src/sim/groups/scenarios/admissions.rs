@@ -6,8 +6,8 @@ use nodesync_base::codec::ByteForm;
 use nodesync_service::groups::{Addressed, Body, Call, GroupInput, Response};
 
 use super::stage::{A, B, HOLDS};
-use crate::checks::ending::SERVICE_MAX;
 use crate::groups::federation::Federation;
+use crate::stage::{SERVICE_MAX, Stage};
 use crate::state::Address;
 
 impl Federation {
@@ -16,11 +16,11 @@ impl Federation {
         self.run_to("B asks for admission", |it| it.request_for_admission().is_some());
         let Some((asker, number)) = self.request_for_admission() else { return };
         self.links.under_way.clear();
-        self.worlds[B].nodes[asker.node].paused = true;
+        self.worlds[B].machines()[asker.node].paused = true;
         self.run_to("B enters", |it| it.ownership.layout(B).is_some());
-        self.act(B, |world| world.resume(asker.node));
+        self.act(B, |world| world.threads(asker.node).resume());
         self.run_to("the former leader learns of that", |cluster| {
-            let process = cluster.worlds[B].nodes[asker.node].process.as_ref();
+            let process = cluster.worlds[B].nodes()[asker.node].process.as_ref();
             process.is_some_and(|it| it.writer.store().layout().is_some())
         });
         self.run_turn();
@@ -46,14 +46,14 @@ impl Federation {
         // The reader waits while another reference to the inbox of its call exists.
         let _pause = Arc::clone(self.listeners.call.get_or_insert_default());
         self.run_to("A admits B", |cluster| {
-            let process = cluster.worlds[A].nodes[LAGGING].process.as_ref();
+            let process = cluster.worlds[A].nodes()[LAGGING].process.as_ref();
             process.is_some_and(|it| it.writer.store().layout().is_some())
         });
-        self.act(A, |world| world.stall_apply(LAGGING, true));
+        self.act(A, |world| world.threads(LAGGING).stall_apply(true));
         self.run_to("all groups enter", Federation::all_have_entered);
         self.ask_for_changes_at(A, LAGGING);
         self.run_turn();
-        self.act(A, |world| world.stall_apply(LAGGING, false));
+        self.act(A, |world| world.threads(LAGGING).stall_apply(false));
         self.wait("a reader gets a position", SERVICE_MAX, |it| {
             !it.listeners.position.0.is_empty()
         });

@@ -6,6 +6,7 @@ use nodesync_base::types::TieringMode;
 
 use super::stage::{A, B, HOLDS, follower};
 use crate::groups::federation::Federation;
+use crate::stage::Stage;
 use crate::state::residency::TierSettings;
 
 const KEYS: usize = 6;
@@ -22,8 +23,8 @@ impl Federation {
             TierSettings { mode: TieringMode::Always, spill_share: 4, ..TierSettings::default() };
         self.act(B, |world| {
             // In calm no operator changes these settings again.
-            world.nemesis.calm_down();
-            (0..world.nodes.len()).for_each(|node| world.set_tier_settings(node, all_cold));
+            world.nemesis().calm_down();
+            (0..world.nodes().len()).for_each(|node| world.node(node).set_tier_settings(all_cold));
         });
         let value = "x".repeat(VALUE_LEN);
         for key in 0..KEYS {
@@ -42,7 +43,7 @@ impl Federation {
         self.demand(HOLDS, "each reply is whole, or a refusal", whole + refused == replies.len());
         self.demand(HOLDS, "a reader gets the value", whole > 0);
 
-        let processes = self.worlds[B].nodes.iter().filter_map(|node| node.process.as_ref());
+        let processes = self.worlds[B].nodes().iter().filter_map(|node| node.process.as_ref());
         let taken: Vec<_> = processes
             .map(|process| process.writer.store())
             .map(|store| store.working_memory().count(store.working_memory().max()))

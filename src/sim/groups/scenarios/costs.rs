@@ -5,7 +5,6 @@ use std::time::Duration;
 use nodesync_base::rng::Rng;
 
 use super::stage::{A, B};
-use crate::checks::ending::SERVICE_MAX;
 use crate::costs::{
     MULTI_WITH_SCRIPT, Meter, REPEATS, SCRIPT, WATCHED_SCRIPT, bytes_of, idealize, repeated,
 };
@@ -14,7 +13,9 @@ use crate::linearizability::Seen;
 use crate::options::Options;
 use crate::resp::take_all;
 use crate::scenario::Scenario;
+use crate::stage::{SERVICE_MAX, Stage};
 use crate::trace::Trace;
+use crate::workloads::cluster::Cluster;
 
 /// The two keys of a pair: both in the client's group, both in another group, and one in each.
 const PLACES: [[&str; 2]; 3] = [["j{a}", "k{a}"], ["j{b}", "k{b}"], ["j{a}", "k{b}"]];
@@ -61,7 +62,7 @@ const PAUSE: Duration = Duration::from_millis(80);
 fn idle_cluster() -> Federation {
     let options = Options { scenario: Some(Scenario::Move), ..Options::default() };
     let mut cluster = Federation::new(0, &options, &Trace::new(0, false));
-    cluster.worlds.iter_mut().for_each(|world| idealize(&mut world.plan));
+    cluster.worlds.iter_mut().for_each(|world| idealize(world.plan_mut()));
     cluster.set_stage();
     cluster
 }
@@ -77,21 +78,20 @@ fn measure(cluster: &mut Federation, commands: &str) -> Meter {
 /// Sends a pipeline to a follower of the first group. Returns its costs and its replies.
 fn exchange(cluster: &mut Federation, commands: &str) -> (Meter, Vec<Seen>) {
     cluster.pass(PAUSE);
-    let (client, limit) = (cluster.worlds[A].add_reader(0), cluster.now + SERVICE_MAX);
+    let (client, limit) = (cluster.worlds[A].new_client(0), cluster.now + SERVICE_MAX);
     cluster.act(A, |world| {
-        let connection = world.connect_client(client).unwrap();
-        world.send_bytes(connection, &bytes_of(commands), false);
+        let connection = world.clients().connect_client(client).unwrap();
+        world.clients().send_bytes(connection, &bytes_of(commands), false);
     });
     let (mut meter, count) = (Meter::default(), commands.split("; ").count());
     loop {
         meter.observe(&cluster.worlds);
-        if let Some(replies) = take_all(&mut cluster.worlds[A].load.clients[client].replies, count)
-        {
+        if let Some(replies) = take_all(cluster.worlds[A].received(client), count) {
             assert!(replies.iter().all(Result::is_ok), "{commands}: {replies:?}");
             return (meter, replies.into_iter().flatten().collect());
         }
         assert!(cluster.take_step(limit), "no replies to {commands}");
-        assert_eq!(cluster.worlds.iter().find_map(|world| world.journal.failure()), None);
+        assert_eq!(cluster.worlds.iter().find_map(|world| world.journal().failure()), None);
     }
 }
 
@@ -169,7 +169,7 @@ fn messages_before_scripts_that_publish_share_their_commits() {
 #[test]
 fn messages_among_notifications_take_one_transaction() {
     let mut cluster = idle_cluster();
-    cluster.worlds[A].plan.notifying_node = Some(0);
+    cluster.worlds[A].plan_mut().notifying_node = Some(0);
     assert_eq!(commits_of(&mut cluster, "INCR k{b}; PUBLISH c m; PUBLISH c m"), 1);
     let with_script = format!("MULTI; {SCRIPT}; PUBLISH c m; EXEC");
     let pairs = [
@@ -258,10 +258,10 @@ fn a_transaction_whose_result_is_lost_is_unknown_and_done_once() {
     let mut cluster = idle_cluster();
     let transaction = MULTI_WITH_SCRIPT.replace('$', "k{b}");
     measure(&mut cluster, &transaction);
-    let silence = cluster.worlds[A].plan.request_timeout + Duration::from_secs(1);
+    let silence = cluster.worlds[A].plan().request_timeout + Duration::from_secs(1);
     cluster.cut_one_way(B, A, silence);
     let pending = cluster.send_together(A, &transaction);
     cluster.expect_reply(&pending, "UNKNOWN");
-    assert_eq!(cluster.worlds.iter().find_map(|world| world.journal.failure()), None);
+    assert_eq!(cluster.worlds.iter().find_map(|world| world.journal().failure()), None);
     assert_eq!(cluster.ownership.served_value("k{b}"), Some(b"2".to_vec()));
 }

@@ -2,8 +2,8 @@
 
 use super::keys::HOUR_MS;
 use super::stage::{A, C};
-use crate::checks::ending::SERVICE_MAX;
 use crate::groups::federation::Federation;
+use crate::stage::SERVICE_MAX;
 
 impl Federation {
     /// The clocks of B first lag behind those of the metadata group A, and then run ahead.

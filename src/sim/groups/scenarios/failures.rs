@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use super::stage::{A, B, C, HOLDS, MSET, OCCURS, follower};
-use crate::checks::ending::{RECOVERY_MAX, SERVICE_MAX};
 use crate::groups::federation::Federation;
-use crate::state::{Address, Death};
-use crate::world::World;
+use crate::nemesis::strikes::calm_down;
+use crate::stage::{RECOVERY_MAX, SERVICE_MAX, Stage};
+use crate::state::Address;
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -23,15 +23,14 @@ impl Federation {
     /// Kills a node, which stays down until [`Federation::revive`].
     pub(super) fn kill(&mut self, Address { group, node }: Address) {
         self.act(group, |world| {
-            world.die(node, Death::Killed);
-            world.note_loss(node, false);
+            world.node(node).kill();
         });
     }
 
     /// Starts the nodes of a group, and waits until they serve.
     pub(super) fn revive(&mut self, place: usize) {
-        self.act(place, World::calm_down);
-        let serves = |it: &Federation| it.worlds[place].all_serve_under_the_highest();
+        self.act(place, calm_down);
+        let serves = |it: &Federation| it.worlds[place].view().all_serve_under_the_highest();
         self.wait("the highest node leads, all serve, all requests end", RECOVERY_MAX, serves);
     }
 
@@ -176,21 +175,21 @@ impl Federation {
     pub(super) fn take_snapshots_in_doubt(&mut self) {
         self.leave_in_doubt(MSET, "OK", 6 * SECOND);
         let (taken, installed) =
-            (self.worlds[B].oracle.states.snapshots(), self.worlds[B].oracle.states.restored());
+            (self.worlds[B].oracle().states.snapshots(), self.worlds[B].oracle().states.restored());
         self.kill(Address { group: B, node: 1 });
-        while self.worlds[B].oracle.states.snapshots() < taken + 3 && !self.has_failed() {
+        while self.worlds[B].oracle().states.snapshots() < taken + 3 && !self.has_failed() {
             self.expect(B, &format!("SET filling{{b}} {}", "x".repeat(2_000)), "OK");
         }
         self.revive(B);
         self.demand(
             OCCURS,
             "a snapshot is installed",
-            self.worlds[B].oracle.states.restored() > installed,
+            self.worlds[B].oracle().states.restored() > installed,
         );
         self.demand_path("snapshots with a transaction in doubt");
         (0..=LEADER).for_each(|node| self.kill(Address { group: B, node }));
         self.revive(B);
-        let processes = self.worlds[B].nodes.iter().filter_map(|node| node.process.as_ref());
+        let processes = self.worlds[B].nodes().iter().filter_map(|node| node.process.as_ref());
         let locked = processes.filter(|process| process.writer.store().is_locked(b"k{b}")).count();
         self.demand(HOLDS, "all members have the lock", locked == LEADER + 1);
         self.end_doubt();

@@ -6,12 +6,13 @@ use nodesync_base::types::{Index, Level};
 use nodesync_store::{Snapshot, Writer};
 
 use super::stage::{A, B, C, HOLDS, MSET, OCCURS, follower};
-use crate::checks::ending::{RECOVERY_MAX, SERVICE_MAX};
 use crate::features::Feature;
 use crate::groups::federation::Federation;
+use crate::nemesis::strikes::calm_down;
 use crate::oracle::evictions::CACHES;
+use crate::stage::{RECOVERY_MAX, SERVICE_MAX, Stage};
 use crate::state::Death;
-use crate::world::World;
+use crate::workloads::cluster::Cluster;
 
 /// The time for which B stays in doubt.
 const DOUBT: Duration = Duration::from_secs(2);
@@ -83,7 +84,7 @@ impl Federation {
 
     /// Sets all clocks of B ahead, or back.
     pub(super) fn shift_clocks(&mut self, millis: i64) {
-        self.worlds[B].nodes.iter_mut().for_each(|node| node.clock.jump(millis * 1_000));
+        self.worlds[B].machines().iter_mut().for_each(|node| node.clock.jump(millis * 1_000));
         self.pass(WHILE / 2);
     }
 
@@ -120,9 +121,9 @@ impl Federation {
     fn bound_memory(&mut self, bytes: u64) {
         let world = &mut self.worlds[B];
         // In calm, each heartbeat tells the replica of this bound, and no greedy client works.
-        world.nemesis.calm_down();
-        world.plan.settings.memory_max = 1;
-        world.plan.calm_memory_max = bytes;
+        world.nemesis().calm_down();
+        world.plan_mut().settings.memory_max = 1;
+        world.plan_mut().calm_memory_max = bytes;
         self.pass(WHILE / 2);
     }
 
@@ -165,7 +166,7 @@ impl Federation {
         self.expect(B, &format!("{select}; MSET k{{b}} old other{{b}} old"), "OK");
         let lines = format!("{select}; MULTI; SET k{{a}} 1; APPEND k{{b}} +; EXEC");
         self.leave_in_doubt(&lines, "[OK, 4]", DOUBT);
-        self.worlds[B].plan.features = self.worlds[B].plan.features.with(Feature::Eviction);
+        self.worlds[B].plan_mut().features = self.worlds[B].plan().features.with(Feature::Eviction);
         self.bound_memory(1);
         self.pass(WHILE);
         self.expect(
@@ -232,7 +233,7 @@ impl Federation {
             self.expect(group, &format!("SET {key} 1"), "OK");
             self.pass(Duration::from_millis(200));
         }
-        let mut processes = self.worlds[group].nodes.iter().flat_map(|node| &node.process);
+        let mut processes = self.worlds[group].nodes().iter().flat_map(|node| &node.process);
         let are_gone = processes.all(|process| process.writer.store().stats().tombstones == left);
         self.demand(HOLDS, "tombstones go", are_gone);
     }
@@ -252,7 +253,7 @@ impl Federation {
         self.shift_clocks(-HOUR_MS);
         self.send_lines(follower(C), "FLUSHDB");
         self.pass(WHILE);
-        self.act(C, |world| world.crash(0, Death::Killed));
+        self.act(C, |world| world.node(0).crash(Death::Killed));
         self.end_doubt();
         self.settle();
         self.expect(A, MSET, "OK");
@@ -261,13 +262,13 @@ impl Federation {
     /// The number of changes of a key that the nodes of B have noted. CHANGES, keyspace
     /// notifications and the invalidations of caches are all made of these.
     fn changes_of(&self, key: &str) -> usize {
-        let changes = self.worlds[B].oracle.changes.between(0, Index::MAX);
+        let changes = self.worlds[B].oracle().changes.between(0, Index::MAX);
         changes.filter(|change| change.key[..] == *key.as_bytes()).count()
     }
 
     pub(super) fn follow_changes_in_doubt(&mut self) {
         self.prepare(follower(A), MSET);
-        self.act(A, |world| world.crash(0, Death::Killed));
+        self.act(A, |world| world.node(0).crash(Death::Killed));
         self.end_doubt();
         self.settle();
         self.demand_path("transactions aborted after prepare");
@@ -297,7 +298,7 @@ impl Federation {
             }
         }
         self.expect(A, "COPY k{b} copy{a}", "1");
-        self.act(A, World::calm_down);
+        self.act(A, calm_down);
         self.wait("all groups reach the newest level", RECOVERY_MAX, |it| {
             it.level(A) == Level::NEWEST
         });
@@ -332,7 +333,7 @@ impl Federation {
         self.expect(A, "GET k{b}", r#""2""#);
         self.expect_reply(&script, "1");
         self.cut(A, C, RECOVERY_MAX + SERVICE_MAX);
-        self.act(A, World::calm_down);
+        self.act(A, calm_down);
         self.wait("all groups reach the newest level", RECOVERY_MAX, |it| {
             it.level(A) == Level::NEWEST
         });

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use super::stage::{A, B, C, follower};
-use crate::checks::ending::SERVICE_MAX;
 use crate::groups::federation::Federation;
+use crate::stage::SERVICE_MAX;
 
 impl Federation {
     /// All groups begin at level 8. A keeps the metadata, and is upgraded first.

@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::stage::{A, B, C, HOLDS, OCCURS, follower};
-use crate::checks::ending::{RECOVERY_MAX, SERVICE_MAX};
 use crate::groups::federation::Federation;
+use crate::stage::{RECOVERY_MAX, SERVICE_MAX, Stage};
 
 /// The follower of B whose disk is slow. It has drained only after a sync.
 const SLOW_NODE: usize = 1;
@@ -92,7 +92,7 @@ impl Federation {
     ) -> bool {
         let end = self.now + limit;
         while !done(self) && self.now < end && !self.has_failed() {
-            self.worlds[B].nodes[SLOW_NODE].disk_stalled_until = self.now + sync;
+            self.worlds[B].machines()[SLOW_NODE].disk_stalled_until = self.now + sync;
             self.run_turn();
         }
         done(self)

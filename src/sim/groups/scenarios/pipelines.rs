@@ -4,9 +4,10 @@ use std::cell::RefCell;
 use std::time::Duration;
 
 use super::stage::{A, B, HOLDS, MSET, Pending};
-use crate::checks::ending::SERVICE_MAX;
 use crate::groups::federation::Federation;
+use crate::stage::{SERVICE_MAX, Stage};
 use crate::state::TAGS;
+use crate::workloads::cluster::Cluster;
 
 const SECOND: Duration = Duration::from_secs(1);
 const WRITING_SCRIPT: &str = "EVAL return(redis.call('INCR',KEYS[1])) 1";
@@ -24,7 +25,7 @@ const PUBLISHERS: [&str; 5] = [
 impl Federation {
     /// Another group's notification may leave as soon as that group has written the key.
     pub(super) fn publish_between_writes(&mut self) {
-        self.worlds[A].plan.notifying_node = Some(0);
+        self.worlds[A].plan_mut().notifying_node = Some(0);
         for write in ["INCR", WRITING_SCRIPT] {
             // Two writes go as calls, and more as a transaction.
             for count in [2, 5] {
@@ -66,7 +67,7 @@ impl Federation {
     fn hear_until_reply(&mut self, pending: &Pending) -> Vec<u8> {
         let heard = RefCell::new(Vec::new());
         self.run_to("all replies come", |cluster| {
-            let process = cluster.worlds[A].nodes[0].process.iter();
+            let process = cluster.worlds[A].nodes()[0].process.iter();
             let messages = process.flat_map(|it| it.own_messages.take());
             heard.borrow_mut().extend(messages.map(|it| it.message[0]));
             cluster.replies_so_far(pending).is_some()
@@ -76,14 +77,14 @@ impl Federation {
 
     /// The first byte of each message that the follower of A has sent.
     fn sent_messages(&self) -> Vec<u8> {
-        let Some(process) = &self.worlds[A].nodes[0].process else { return Vec::new() };
+        let Some(process) = &self.worlds[A].nodes()[0].process else { return Vec::new() };
         process.own_messages.borrow().iter().map(|it| it.message[0]).collect()
     }
 
     pub(super) fn lose_reply_of_bundle(&mut self) {
         let script = format!("{WRITING_SCRIPT} n{{b}}");
         self.expect(A, &script, "1");
-        self.cut_one_way(B, A, self.worlds[A].plan.request_timeout + SECOND);
+        self.cut_one_way(B, A, self.worlds[A].plan().request_timeout + SECOND);
         let pending = self.send_together(A, &[&script[..]; 3].join("; "));
         self.expect_reply(&pending, "UNKNOWN");
         self.expect(B, "GET n{b}", r#""4""#);

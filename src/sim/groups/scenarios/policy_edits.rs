@@ -9,9 +9,9 @@ use nodesync_commands::{Command, DeclarePolicy};
 use nodesync_service::{ReplyTo, Request};
 
 use super::stage::{A, B, C, follower};
-use crate::checks::ending::{RECOVERY_MAX, SERVICE_MAX};
 use crate::groups::federation::{Federation, TURN};
 use crate::node::sweeps::Nobody;
+use crate::stage::{RECOVERY_MAX, SERVICE_MAX, Stage};
 use crate::state::Address;
 
 /// The time after which a node repeats its proposal.
@@ -36,7 +36,8 @@ impl Federation {
         let at = follower(group);
         self.kill(at);
         self.revive(group);
-        let (node, setting) = (self.worlds[group].nodes[at.node].incarnation, setting.parse().ok());
+        let (node, setting) =
+            (self.worlds[group].nodes()[at.node].incarnation, setting.parse().ok());
         let declared = DeclarePolicy { node, setting };
         self.declare_policy(at, &declared);
         // The seed decides how far the proposal gets.
@@ -61,12 +62,14 @@ impl Federation {
         self.note(group, || format!("at #{node}: {declared:?}"));
         let request = Request::Write(Command::from(declared.clone()).to_vec().into());
         let reply_to = ReplyTo { inbox: Arc::new(Nobody), ticket: 0, deadline: Now(u64::MAX) };
-        self.act(group, |world| world.turn(node, |it, now| it.shell.ask(now, request, reply_to)));
+        self.act(group, |world| {
+            world.node(node).turn(|it, now| it.shell.ask(now, request, reply_to))
+        });
     }
 
     /// The policies at a node, once it knows of the declaration.
     fn policies_after(&self, at: Address, declared: &DeclarePolicy) -> Option<String> {
-        let store = self.worlds[at.group].nodes[at.node].process.as_ref()?.writer.store();
+        let store = self.worlds[at.group].nodes()[at.node].process.as_ref()?.writer.store();
         let (all, policies) = (store.declared_policies(), store.policies().get());
         let is_due = all.is_due(declared.node, declared.setting.as_ref(), &policies);
         (!is_due && !all.is_default()).then(|| policies.to_string())

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use super::stage::{A, B, C, HOLDS, MSET, OCCURS};
-use crate::checks::ending::SERVICE_MAX;
 use crate::groups::federation::Federation;
+use crate::stage::SERVICE_MAX;
 
 const SECOND: Duration = Duration::from_secs(1);
 

@@ -8,8 +8,8 @@ use nodesync_store::testing::requests;
 
 use super::stage::{A, B, C, HOLDS, OCCURS, follower};
 use crate::bank::Job;
-use crate::checks::ending::SERVICE_MAX;
 use crate::groups::federation::Federation;
+use crate::stage::{SERVICE_MAX, Stage};
 use crate::state::Address;
 use crate::state::clock::SKEW_MICROS;
 
@@ -18,7 +18,7 @@ impl Federation {
     pub(super) fn restore_with_skewed_clocks(&mut self) {
         for (place, world) in self.worlds.iter_mut().enumerate() {
             let skew = if place == B { SKEW_MICROS } else { -SKEW_MICROS };
-            world.nodes.iter_mut().for_each(|node| node.clock.set_skew(skew));
+            world.machines().iter_mut().for_each(|node| node.clock.set_skew(skew));
         }
         self.pass(Duration::from_secs(1));
         self.hold_contest();
@@ -77,7 +77,7 @@ impl Federation {
         self.back_up(C);
         self.restore(C);
         // The level rises only while the leader hears all members.
-        self.run_to("C is founded", |it| it.worlds[C].nodes.iter().all(|node| node.founded));
+        self.run_to("C is founded", |it| it.worlds[C].nodes().iter().all(|node| node.founded));
         self.kill(Address { group: C, node: 1 });
         self.wait("a restored group serves", SERVICE_MAX, |it| it.serves_tag(C, C));
         self.demand(OCCURS, "C is at the first level", !self.level(C).rules().has_groups);

@@ -5,11 +5,11 @@ use std::time::Duration;
 use nodesync_base::types::Level;
 
 use super::stage::{A, B, C, HOLDS, Pending, follower};
-use crate::checks::ending::{RECOVERY_MAX, SERVICE_MAX};
 use crate::groups::federation::Federation;
+use crate::nemesis::strikes::calm_down;
+use crate::stage::{RECOVERY_MAX, SERVICE_MAX, Stage};
 use crate::state::search::{KEYS, key};
 use crate::state::{Address, TAGS};
-use crate::world::World;
 
 const QUERY: &str = "FT.SEARCH all * LIMIT 0 0";
 
@@ -62,9 +62,10 @@ impl Federation {
         self.expect(C, "FT._LIST", "[]");
         self.expect(C, QUERY, "all: no such index");
         self.cut(A, C, RECOVERY_MAX + SERVICE_MAX);
-        self.act(A, World::calm_down);
+        self.act(A, calm_down);
         self.wait("all groups reach the newest level", RECOVERY_MAX, |cluster| {
-            cluster.level(A) == Level::NEWEST && cluster.worlds[A].all_serve_under_the_highest()
+            cluster.level(A) == Level::NEWEST
+                && cluster.worlds[A].view().all_serve_under_the_highest()
         });
         self.expect(A, "FT.CREATE all PREFIX 1 d: SCHEMA n NUMERIC", "OK");
         let [query, list] = [QUERY, "FT._LIST"].map(|line| self.send_lines(follower(C), line));

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use super::stage::{A, B, HOLDS, OCCURS, follower};
 use crate::groups::federation::Federation;
+use crate::stage::Stage;
 
 /// By its estimate it may fill a million empty buckets, so a reader thread runs it.
 const SLOW_READ: &str = "TS.RANGE series{b} - + AGGREGATION sum 1 EMPTY";
@@ -36,6 +37,6 @@ impl Federation {
     }
 
     fn long_reads(&self) -> u64 {
-        self.worlds[B].coverage.long_reads
+        self.worlds[B].view().coverage.long_reads
     }
 }

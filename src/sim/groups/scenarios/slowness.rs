@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use super::stage::{A, B, C, HOLDS, MSET, follower};
-use crate::checks::ending::RECOVERY_MAX;
 use crate::faults::Slowness;
 use crate::groups::federation::Federation;
+use crate::stage::{RECOVERY_MAX, Stage};
 
 /// A transaction has several steps, and all must fit into the timeout of its request.
 const SLOWNESS: Slowness =
@@ -27,7 +27,7 @@ impl Federation {
     }
 
     fn slow_down(&mut self, places: &[usize], slowness: Slowness) {
-        places.iter().for_each(|place| self.worlds[*place].nemesis.set_slowness(slowness));
+        places.iter().for_each(|place| self.worlds[*place].nemesis().set_slowness(slowness));
         self.expect(A, "SET measured{a} 1", "OK");
         self.expect(B, "SET measured{b} 1", "OK");
         self.pass(Duration::from_secs(2));

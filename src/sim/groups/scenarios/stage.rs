@@ -6,11 +6,12 @@ use nodesync_base::types::groups::{GroupStep, Order, SlotRange};
 use nodesync_store::slot::slot_number;
 
 use crate::bank::Reply;
-use crate::checks::ending::SERVICE_MAX;
 use crate::groups::federation::{Federation, TURN};
 use crate::groups::state::links::Cut;
 use crate::resp::{encoded, take_all};
+use crate::stage::{SERVICE_MAX, Stage};
 use crate::state::{Address, TAGS};
+use crate::workloads::cluster::Cluster;
 
 pub use crate::scenario::{HOLDS, OCCURS};
 
@@ -39,7 +40,7 @@ impl Federation {
     pub(super) fn set_stage(&mut self) {
         self.settle();
         self.wait("all groups raise their levels", SERVICE_MAX, |cluster| {
-            let known = |place: usize| cluster.worlds[place].plan.initial_level();
+            let known = |place: usize| cluster.worlds[place].plan().initial_level();
             [A, B, C].into_iter().all(|place| cluster.level(place) == known(place))
         });
         for place in [B, C] {
@@ -95,7 +96,7 @@ impl Federation {
 
     /// Fails the scenario unless the run has taken this path.
     pub(super) fn demand_path(&mut self, path: &str) {
-        let mut coverages = self.worlds.iter().map(|world| &world.coverage.groups);
+        let mut coverages = self.worlds.iter().map(|world| &world.view().coverage.groups);
         let is_taken =
             self.coverage.0.contains_key(path) || coverages.any(|it| it.0.contains_key(path));
         self.demand(OCCURS, path, is_taken);
@@ -104,17 +105,17 @@ impl Federation {
     /// A new client sends commands, which are separated by semicolons.
     pub fn send_lines(&mut self, Address { group, node }: Address, lines: &str) -> Pending {
         self.note(group, || format!("CLIENT at #{node}: {lines}"));
-        let client = self.worlds[group].add_reader(node);
+        let client = self.worlds[group].new_client(node);
         self.send_more(&Pending { group, client, commands: 0 }, lines)
     }
 
     /// A new client sends such commands to a follower, where they arrive together.
     pub(super) fn send_together(&mut self, group: usize, lines: &str) -> Pending {
-        let client = self.worlds[group].add_reader(follower(group).node);
+        let client = self.worlds[group].new_client(follower(group).node);
         let bytes: Vec<u8> = lines.split("; ").flat_map(encoded).collect();
         self.act(group, |world| {
-            if let Some(connection) = world.connect_client(client) {
-                world.send_bytes(connection, &bytes, false);
+            if let Some(connection) = world.clients().connect_client(client) {
+                world.clients().send_bytes(connection, &bytes, false);
             }
         });
         Pending { group, client, commands: lines.split("; ").count() }
@@ -129,14 +130,15 @@ impl Federation {
 
     /// A client closes its connection.
     pub fn hang_up(&mut self, pending: &Pending) {
-        if let Some(number) = self.worlds[pending.group].load.clients[pending.client].connection {
-            self.act(pending.group, |world| world.close_connection(number));
+        if self.worlds[pending.group].is_connected(pending.client) {
+            self.act(pending.group, |world| world.hang_up(pending.client));
         }
     }
 
     /// All replies of a client, if they have come.
     pub fn replies_so_far(&self, pending: &Pending) -> Option<Vec<Reply>> {
-        let mut bytes = self.worlds[pending.group].load.clients[pending.client].replies.clone();
+        let mut bytes =
+            self.worlds[pending.group].view().load.clients[pending.client].replies.clone();
         take_all(&mut bytes, pending.commands)
     }
 

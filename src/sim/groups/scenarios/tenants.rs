@@ -5,9 +5,9 @@ use std::time::Duration;
 use nodesync_base::types::Level;
 
 use super::stage::{A, B, C, follower};
-use crate::checks::ending::{RECOVERY_MAX, SERVICE_MAX};
 use crate::groups::federation::Federation;
-use crate::world::World;
+use crate::nemesis::strikes::calm_down;
+use crate::stage::{RECOVERY_MAX, SERVICE_MAX, Stage};
 
 /// Some rounds of gossip.
 const GOSSIP: Duration = Duration::from_secs(2);
@@ -52,10 +52,10 @@ impl Federation {
     }
 
     pub(super) fn raise_to_newest(&mut self, place: usize) {
-        self.act(place, World::calm_down);
+        self.act(place, calm_down);
         self.wait("all groups reach the newest level", RECOVERY_MAX, |cluster| {
             cluster.level(place) == Level::NEWEST
-                && cluster.worlds[place].all_serve_under_the_highest()
+                && cluster.worlds[place].view().all_serve_under_the_highest()
         });
         self.pass(GOSSIP);
     }
