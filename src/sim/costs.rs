@@ -139,8 +139,12 @@ pub fn idealize(plan: &mut Plan) {
         doubled: 0,
         reorder: false,
     };
-    (plan.client_micros, plan.wake_micros, plan.sync_micros, plan.apply_micros) = (1, 1, 1, 1);
-    (plan.append_bytes_max, plan.segment_bytes) = (1 << 20, 1 << 20);
+    plan.client_micros = 1;
+    plan.wake_micros = 1;
+    plan.sync_micros = 1;
+    plan.apply_micros = 1;
+    plan.append_bytes_max = 1 << 20;
+    plan.segment_bytes = 1 << 20;
     plan.settings.checkpoint_interval = Duration::from_secs(3_600);
 }
 
@@ -171,7 +175,8 @@ struct Bench {
 
 impl Bench {
     fn new(node: usize) -> Bench {
-        let (mut rng, options) = (Rng::new(0), Options { gentle: true, ..Options::default() });
+        let mut rng = Rng::new(0);
+        let options = Options { gentle: true, ..Options::default() };
         let mut plan = Plan {
             nodes: 3,
             founders: 3,
@@ -220,8 +225,9 @@ impl Bench {
 
     /// Sends each piece when the node has dealt with the one before, and long before a commit.
     fn cost(&mut self, pieces: &[String]) -> Cost {
-        let (begun, commits, rounds) =
-            (self.world.now(), self.meter.commits, self.meter.read_rounds());
+        let begun = self.world.now();
+        let commits = self.meter.commits;
+        let rounds = self.meter.read_rounds();
         let connection = self.world.clients().connect_client(self.client).unwrap();
         for piece in pieces {
             self.world.clients().send_bytes(connection, &bytes_of(piece), false);
@@ -289,7 +295,8 @@ impl Case {
 /// request, so a node must propose the later ones while the earlier ones are in flight.
 fn check_all_pairs(node: usize, is_staggered: bool) {
     let mut bench = Bench::new(node);
-    let (write, read) = (bench.cost(&["SET k 1".into()]), bench.cost(&["GET k".into()]));
+    let write = bench.cost(&["SET k 1".into()]);
+    let read = bench.cost(&["GET k".into()]);
     assert_eq!([write.commits, write.read_rounds, read.commits, read.read_rounds], [1, 0, 0, 1]);
     let pairs = KINDS.iter().flat_map(|first| KINDS.iter().map(move |second| (*first, *second)));
     let mut excesses = Vec::new();

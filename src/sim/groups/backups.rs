@@ -125,7 +125,8 @@ impl Federation {
 
 /// The manifest, the keys, and the number of transactions in doubt.
 fn read(mut file: &[u8]) -> Result<(Manifest, Keys, usize), SnapshotError> {
-    let (file, mut keys) = (BackupFile::open(&mut file)?, Keys::new());
+    let file = BackupFile::open(&mut file)?;
+    let mut keys = Keys::new();
     let manifest = file.manifest().cloned().expect("a coordinator writes a manifest");
     let summaries = file.visit(&mut |record| {
         keys.extend(entry(record));

@@ -46,7 +46,8 @@ impl Federation {
     /// No limit can refuse a prepared write. So only its reservation keeps the data within the
     /// limit, which is checked after each entry.
     fn prepare_together(&mut self) {
-        let (at, mut clients) = (self.any_node(), Vec::new());
+        let at = self.any_node();
+        let mut clients = Vec::new();
         // The asked group decides. With long values of its own it would refuse first.
         let own = self.ownership.states[at.group].store();
         let len = |tag: &str| if own.serves_key(tag.as_bytes()) { 0 } else { VALUE_LEN };

@@ -27,7 +27,8 @@ impl Federation {
                 .find(|key| (owner(key.as_str()) == owner(ledger.as_str())) == is_beside_ledger);
             found.unwrap_or_else(|| format!("{PREFIX}{number}{name}{}", TAGS[0]))
         };
-        let (from, to) = (key("from", true), key("to", false));
+        let from = key("from", true);
+        let to = key("to", false);
         let words = |words: &[&str]| command(words, &[]);
         let elements: Vec<String> = (0..2).map(|it| format!("{number:070}{it}")).collect();
         let mut added = match self.rng.below(4) {
@@ -76,7 +77,8 @@ impl Federation {
         }
         // A transfer is short, so members rarely load a snapshot that was taken during one.
         if self.rng.chance(1, 8) {
-            let (mut bytes, mut restored) = (Vec::new(), Writer::new());
+            let mut bytes = Vec::new();
+            let mut restored = Writer::new();
             let written = self.ownership.states[place].snapshot().write(&mut bytes);
             written.expect("a list takes all bytes");
             drop(restored.restore(Snapshot::read(&mut &bytes[..]).expect("it was just written")));

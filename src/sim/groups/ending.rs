@@ -34,7 +34,8 @@ pub(super) const ATTEMPTS: usize = 5;
 impl Federation {
     /// The whole run. A broken promise is in the `failure` of a world afterwards.
     pub fn live(&mut self) -> Report {
-        let (end, steps) = (self.now + ENTRY + self.options.trouble, self.options.steps);
+        let end = self.now + ENTRY + self.options.trouble;
+        let steps = self.options.steps;
         while self.now < end && steps.is_none_or(|steps| self.steps < steps) && !self.has_failed() {
             self.operate();
             self.strike();

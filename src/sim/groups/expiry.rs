@@ -22,7 +22,8 @@ impl Federation {
             self.wait("all clocks pass an expiry", SERVICE_MAX, |cluster| {
                 cluster.worlds.iter().all(|world| world.view().has_passed(expiry))
             });
-            let (at, begun) = (self.any_node(), self.now);
+            let at = self.any_node();
+            let begun = self.now;
             let client = self.send_lines(at, &format!("{SELECT}; {read}"));
             self.wait("fresh requests end", RECOVERY_MAX, |it| {
                 it.replies_so_far(&client).is_some()

@@ -67,7 +67,8 @@ pub struct Federation {
 impl Federation {
     /// A cluster in which nothing has happened.
     pub fn new(seed: u64, options: &Options, trace: &Trace) -> Federation {
-        let (groups, features) = (options.group_count(), options.features_of(seed));
+        let groups = options.group_count();
+        let features = options.features_of(seed);
         let mut rng = Rng::new(seed);
         let mut plan = ClusterPlan::draw(&mut rng);
         if let Some(scenario) = options.scenario {

@@ -193,7 +193,8 @@ impl Federation {
         let Some(client) = self.inspectors.all[place].client else { return };
         let client = &self.worlds[place].view().load.clients[client];
         let is_removed = self.worlds[place].view().is_removed(client.node);
-        let (mut rest, mut last) = (&client.replies[..], Seen::Nil);
+        let mut rest = &client.replies[..];
+        let mut last = Seen::Nil;
         for (command, expected) in &task.commands {
             let Some((reply, len)) = parse(rest) else {
                 let goes_on = client.connection.is_some() && self.now < task.deadline;

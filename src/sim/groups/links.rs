@@ -31,7 +31,8 @@ impl Federation {
             Sent::Call(address, number, bytes) => {
                 let (Some(caller), to) = (self.end(from), Address::parse(&address)) else { return };
                 let Some(way) = self.connect(caller, to) else {
-                    let (at, input) = (self.arrival(from, to), GroupInput::Unsent(number));
+                    let at = self.arrival(from, to);
+                    let input = GroupInput::Unsent(number);
                     return self.links.push(at, Message { to: caller, link: None, input });
                 };
                 self.count_call(&bytes);
@@ -57,7 +58,8 @@ impl Federation {
         if let Some(way) = open.filter(|way| self.links.all[*way].ends[0] == caller) {
             return Some(way);
         }
-        let (ends, way) = ([caller, self.end(to)?], self.links.all.len());
+        let ends = [caller, self.end(to)?];
+        let way = self.links.all.len();
         self.links.all.push(Link { ends, latest: [self.now; 2], closed_at: [Now(u64::MAX); 2] });
         self.links.open.insert((caller.0, to), way);
         Some(way)

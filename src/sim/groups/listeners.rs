@@ -98,7 +98,8 @@ impl Federation {
 
     /// The reader sends its next call to this node.
     pub fn ask_for_changes_at(&mut self, place: usize, node: usize) {
-        let (rng, inbox) = (&mut self.listeners.rng, Arc::<GroupInbox>::default());
+        let rng = &mut self.listeners.rng;
+        let inbox = Arc::<GroupInbox>::default();
         let count = [2, 20, 1_000][rng.below(3) as usize];
         let block = Duration::from_millis(100 * rng.below(2));
         let query =

@@ -25,7 +25,8 @@ impl Federation {
     /// The operators have their turn.
     pub fn operate(&mut self) {
         if self.one_in(self.plan.order_every) {
-            let (order, at) = (self.draw_order(), self.any_node());
+            let order = self.draw_order();
+            let at = self.any_node();
             let source = self.holder(order.slots.first);
             // A group that has an order refuses another one.
             let is_busy = source.is_none_or(|layout| layout.order.is_some());
@@ -74,7 +75,8 @@ impl Federation {
     pub fn draw_order(&mut self) -> Order {
         let slot = slot_number(TAGS[self.rng.below(TAGS.len() as u64) as usize].as_bytes());
         let reach = [0, 0, 0, 1, 200, 700][self.rng.below(6) as usize];
-        let (groups, from) = (self.worlds.len() as u64, self.holder(slot).map_or(1, |it| it.own.0));
+        let groups = self.worlds.len() as u64;
+        let from = self.holder(slot).map_or(1, |it| it.own.0);
         Order {
             slots: SlotRange { first: slot - reach, last: slot + reach },
             to: GroupId(1 + ((u64::from(from) + self.rng.below(groups - 1)) % groups) as u32),
@@ -136,7 +138,8 @@ impl Federation {
         let trace = former.journal().trace().clone();
         let at_ms =
             (former.view().wall(0) / 1_000).max(layout.groups[&layout.own].founding.at_ms + 1);
-        let (founding, index) = (Founding { id: self.rng.bits() | 1, at_ms }, backup.meta().index);
+        let founding = Founding { id: self.rng.bits() | 1, at_ms };
+        let index = backup.meta().index;
         let backup = backup.refounded(founding, index);
         self.check_alone(&backup);
         self.ownership.restore(place, backup.clone());
@@ -152,7 +155,8 @@ impl Federation {
         let [mut in_place, mut alone] = [(); 2].map(|()| Writer::new());
         in_place.restore(backup.clone());
         alone.restore(backup.clone().alone());
-        let (store, keys) = (alone.store(), values(&alone));
+        let store = alone.store();
+        let keys = values(&alone);
         let serves_all = TAGS.iter().all(|tag| store.serves_key(tag.as_bytes()));
         let are_own = keys.keys().all(|key| held.get(slot_number(key)));
         if !serves_all || !are_own || keys != values(&in_place) {

@@ -105,8 +105,8 @@ impl Federation {
 
     /// A portion that is about to be given, and the versions of its keys with eventual writes.
     fn portion(&self, place: usize, Leaving { slots, to, .. }: Leaving) -> (Given, Versions) {
-        let (store, promises) =
-            (self.ownership.states[place].store(), &self.worlds[place].oracle().eventual);
+        let store = self.ownership.states[place].store();
+        let promises = &self.worlds[place].oracle().eventual;
         let time = store.time();
         let written = promises.committed().keys().chain(promises.acked().keys());
         let mut versions = Versions::new();
@@ -127,7 +127,8 @@ impl Federation {
     /// A group reports each slot that it gains without a copy, until the slot leaves, and no other.
     fn check_restored_empty(&mut self, place: usize, before: &Layout, were_empty: &SlotSet) {
         let store = self.ownership.states[place].store();
-        let (held, reported) = (store.layout().map(|it| it.held()), store.restored_empty());
+        let held = store.layout().map(|it| it.held());
+        let reported = store.restored_empty();
         let held = held.unwrap_or_default();
         let gained = held.without(&before.held());
         let ready = before.arriving.filter(|arriving| arriving.ready.is_some());
@@ -166,7 +167,8 @@ impl Federation {
     /// The group's log has taken each acknowledged eventual write to these slots, or a newer one,
     /// while it held the slot.
     pub fn check_drained(&mut self, place: usize, slots: SlotRange) {
-        let (world, store) = (&self.worlds[place], self.ownership.states[place].store());
+        let world = &self.worlds[place];
+        let store = self.ownership.states[place].store();
         // A member that an operator removes takes its writes along, in one group as well.
         let is_removed = |node: &usize| world.view().is_removed(*node);
         let removed: Vec<&Versions> = (0..world.nodes().len())

@@ -37,7 +37,8 @@ impl Federation {
         let Some(past) = self.past.as_mut().filter(|_| self.restores.former.is_empty()) else {
             return;
         };
-        let (state, world) = (&self.ownership.states[place], &self.worlds[place]);
+        let state = &self.ownership.states[place];
+        let world = &self.worlds[place];
         past.identities[place] =
             state.founding().zip(state.store().layout()).map(|(log, layout)| {
                 let founding = Founding { at_ms: 0, ..log };
@@ -82,7 +83,8 @@ impl Federation {
         let mut keys = BTreeMap::new();
         for share in Cut::find(logs, *point, *skew_ms).map_err(failed)?.0 {
             let snapshot = share.restore(logs).map_err(failed)?;
-            let (identity, last) = (logs[share.place].outline().identity, snapshot.meta().index);
+            let identity = logs[share.place].outline().identity;
+            let last = snapshot.meta().index;
             let is_own = |it: &&Commit| past.identities[it.place] == Some(identity);
             let how = format!("group {} ends at {last}", identity.group);
             if past.commits[..*floor].iter().filter(is_own).any(|it| it.entry.index > last) {
@@ -113,8 +115,10 @@ impl Federation {
 /// All nodes are lost, and each group's archive had come to another moment.
 fn ragged(past: &mut Past) -> Rehearsal {
     let last = past.commits.len() - 1;
-    let (first, spread) = (past.rng.below(last as u64) as usize, 8 << past.rng.below(6));
-    let (mut logs, mut floor) = (Vec::<Box<dyn History>>::new(), last);
+    let first = past.rng.below(last as u64) as usize;
+    let spread = 8 << past.rng.below(6);
+    let mut logs = Vec::<Box<dyn History>>::new();
+    let mut floor = last;
     for place in 0..past.identities.len() {
         let end = last.min(first + past.rng.below(spread) as usize);
         logs.extend(past.history(place, end, past.commits[end].time));
@@ -157,7 +161,8 @@ fn until(past: &mut Past, end: usize, time: UnixTime) -> Rehearsal {
 /// A restore that names one part of the first flush. The histories end before any group's second
 /// flush, so that all parts belong together.
 fn before_a_flush(past: &mut Past, named: usize) -> Option<Rehearsal> {
-    let (mut parts, mut end) = (Vec::<usize>::new(), past.commits.len());
+    let mut parts = Vec::<usize>::new();
+    let mut end = past.commits.len();
     for (moment, commit) in past.commits.iter().enumerate().filter(|(_, it)| it.flush.is_some()) {
         let mut earlier = parts.iter().map(|part| &past.commits[*part]);
         if earlier.any(|it| it.place == commit.place || it.flush != commit.flush) {
@@ -166,11 +171,12 @@ fn before_a_flush(past: &mut Past, named: usize) -> Option<Rehearsal> {
         }
         parts.push(moment);
     }
-    let (first, last) = (*parts.first()?, *parts.last()?);
+    let first = *parts.first()?;
+    let last = *parts.last()?;
     let named = &past.commits[*parts.get(named)?];
     let point = RestorePoint::Before(past.identities[named.place]?.group, named.entry.index);
-    let (time, duration_ms) =
-        (entry_time(&named.entry)?, past.commits[last].time.0 - past.commits[first].time.0);
+    let time = entry_time(&named.entry)?;
+    let duration_ms = past.commits[last].time.0 - past.commits[first].time.0;
     let Rehearsal { logs, skew_ms, floor, .. } = until(past, end, time);
     Some(Rehearsal {
         logs,

@@ -27,7 +27,8 @@ impl Federation {
 
     /// A restore takes keys back in time, so the clients begin anew with other keys.
     pub fn restart_pipeliners(&mut self) {
-        let (groups, features) = (self.worlds.len(), self.worlds[0].plan().features);
+        let groups = self.worlds.len();
+        let features = self.worlds[0].plan().features;
         if features.has_pipeliners() {
             (0..groups).for_each(|place| self.act(place, World::disconnect_pipeliners));
             if self.pipelines.keys().concat().iter().all(|key| self.settled_list(key).is_some()) {

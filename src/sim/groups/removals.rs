@@ -36,13 +36,15 @@ impl Federation {
         if self.removals.leaver.is_none() && others.len() > 1 && !self.calm {
             // Mostly the group with the metadata.
             let nth = self.rng.below(2) * self.rng.below(others.len() as u64);
-            (self.removals.leaver, self.removals.is_drained) = (Some(others[nth as usize]), false);
+            self.removals.leaver = Some(others[nth as usize]);
+            self.removals.is_drained = false;
         }
         let Some(place) = self.removals.leaver else { return };
         let Some(layout) = self.ownership.layout(place) else { return };
         others.retain(|other| *other != place);
         let other = others[self.rng.below(others.len() as u64) as usize];
-        let (at, destination) = (self.any_node(), self.ownership.layout(other));
+        let at = self.any_node();
+        let destination = self.ownership.layout(other);
         match layout.held().ranges().next().zip(destination) {
             // A request that comes too early must be refused.
             Some(_) if self.rng.chance(1, 10) => self.give_order(at, GroupStep::Leave(layout.own)),

@@ -41,7 +41,8 @@ impl Federation {
             let find = |is_seen: bool| {
                 progress.documents.iter().find(|it| self.is_seen(answer, it) == Some(is_seen))
             };
-            let (missed, seen) = (find(false)?, find(true)?);
+            let missed = find(false)?;
+            let seen = find(true)?;
             Some(format!("{answer:?} has {seen:?} of {id:?}, and lacks {missed:?}"))
         })
     }
@@ -49,7 +50,8 @@ impl Federation {
     /// Whether an answer has a write. `None` unless all states that explain the answer agree.
     fn is_seen(&self, answer: &Answer, write: &DocumentWrite) -> Option<bool> {
         let place = (0..self.worlds.len()).find(|place| self.log_of(*place) == write.log)?;
-        let (own, number) = (&self.worlds[place].oracle().documents, write.number);
+        let own = &self.worlds[place].oracle().documents;
+        let number = write.number;
         let first_with = match write.entry {
             None => usize::MAX,
             Some(entry) => {

@@ -42,7 +42,8 @@ impl Federation {
     fn assign(&mut self, places: &[usize], lowest: Duty, highest: Duty) {
         for &place in places {
             if let [first, .., last] = &mut self.worlds[place].machines()[..] {
-                (first.duty, last.duty) = (lowest, highest);
+                first.duty = lowest;
+                last.duty = highest;
             }
         }
         self.wait("the highest voter on duty leads", RECOVERY_MAX, |cluster| {

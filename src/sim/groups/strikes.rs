@@ -18,7 +18,8 @@ impl Federation {
             return;
         }
         // Both may be the same group: its leader calls the members to drain them.
-        let (from, to) = (self.any_node().group, self.any_node().group);
+        let from = self.any_node().group;
+        let to = self.any_node().group;
         let nodes = if self.rng.chance(1, 2) { u64::MAX } else { self.rng.bits() };
         let until = self.act(from, |world| world.soon(4_000));
         self.note(from, || format!("IS CUT from group {to}, nodes {:b}", nodes & 31));

@@ -62,7 +62,8 @@ impl Federation {
             pipeline.push(self.tellers.bank.begin_final(book, job, invoked));
         } else if self.tellers.is_contest {
             let to = 1 + teller % (ACCOUNTS - 1);
-            let (has_won, invoked) = (self.tellers.all[teller].has_won, self.moment());
+            let has_won = self.tellers.all[teller].has_won;
+            let invoked = self.moment();
             let job =
                 if has_won { Job::Append(HOT) } else { Job::ScriptedTransfer { from: HOT, to } };
             pipeline.push(self.tellers.bank.begin(job, invoked, None));
@@ -124,8 +125,8 @@ impl Federation {
             encode(words.iter().map(|word| word.clone().into_bytes()), &mut bytes);
         }
         let teller = &mut self.tellers.all[number];
-        let (group, follows_watch) =
-            (teller.group, matches!(first.job, Job::WatchedTransfer { .. }));
+        let group = teller.group;
+        let follows_watch = matches!(first.job, Job::WatchedTransfer { .. });
         let node = self.rng.below(self.worlds[group].nodes().len() as u64) as usize;
         let client = *teller.client.get_or_insert_with(|| self.worlds[group].new_client(node));
         let moves_on = !follows_watch
@@ -146,7 +147,8 @@ impl Federation {
             return pipeline.iter().for_each(|request| self.tellers.bank.refuse(request));
         }
         let teller = &mut self.tellers.all[number];
-        (teller.open, teller.deadline) = (pipeline.into(), self.now + WAIT_MAX);
+        teller.open = pipeline.into();
+        teller.deadline = self.now + WAIT_MAX;
     }
 
     fn take_replies(&mut self, number: usize) {
@@ -171,7 +173,8 @@ impl Federation {
     }
 
     fn end_request(&mut self, number: usize, request: &Request, replies: &[Reply]) {
-        let (group, returned) = (self.tellers.all[number].group, self.moment());
+        let group = self.tellers.all[number].group;
+        let returned = self.moment();
         self.note(group, || format!("teller {number} has {request}: {:?}", replies.last()));
         let is_crossed = |reply: &Reply| reply.as_ref().is_err_and(|it| it.contains("CROSSSLOT"));
         if replies.iter().any(is_crossed) && self.may_lack_transactions() {
@@ -201,7 +204,8 @@ impl Federation {
             _ => "transfers",
         });
         self.check_copy(request, replies);
-        let (tellers, invoked) = (&mut self.tellers, self.counters.0 + 1);
+        let tellers = &mut self.tellers;
+        let invoked = self.counters.0 + 1;
         if let Some(transfer) = tellers.bank.after_watch(request, replies, invoked) {
             self.counters.0 = invoked;
             return self.send_pipeline(number, vec![transfer]);

@@ -77,7 +77,9 @@ impl Federation {
         steps: &[GroupStep],
         mut before: Vec<OpenTransaction>,
     ) -> bool {
-        let (after, log, mut has_progress) = (self.in_doubt(place), self.log_of(place), false);
+        let after = self.in_doubt(place);
+        let log = self.log_of(place);
+        let mut has_progress = false;
         let entry = self.ownership.states[place].store().applied();
         for TransactionStep { id, action, .. } in transaction_steps(steps) {
             let is_in_doubt = after.iter().any(|open| open.id == *id);
@@ -93,7 +95,8 @@ impl Federation {
                 (Action::Commit { prepared, branch, .. }, _)
                     if has_committed && !progress.is_committed =>
                 {
-                    (progress.is_committed, has_progress) = (true, true);
+                    progress.is_committed = true;
+                    has_progress = true;
                     progress.note_branch(log, branch);
                     progress.note_end(log, entry);
                     self.check_commit(*id, prepared);
@@ -131,7 +134,8 @@ impl Federation {
 
     /// A group has finished a transaction that it had prepared.
     fn check_finish(&mut self, place: usize, open: &OpenTransaction, is_committed: bool) {
-        let (log, has_decider) = (self.log_of(place), self.place_of(open.decider).is_some());
+        let log = self.log_of(place);
+        let has_decider = self.place_of(open.decider).is_some();
         let logs: Vec<u64> = (0..self.worlds.len()).map(|place| self.log_of(place)).collect();
         let progress = self.transactions.entry(open.id).or_default();
         // A restore may have undone a group's part, and its knowledge of the decision.

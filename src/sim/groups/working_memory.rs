@@ -30,7 +30,8 @@ impl Federation {
         // Clients of one node compete for its memory, and for that of the member that it calls.
         let nodes = [self.any_node(), self.any_node()];
         for number in 0..READERS {
-            let (at, read) = (nodes[number % nodes.len()], READS[number % READS.len()]);
+            let at = nodes[number % nodes.len()];
+            let read = READS[number % READS.len()];
             readers.push(self.send_lines(at, &format!("{SELECT}; {read}; ECHO end")));
         }
         self.pass(Duration::from_millis(5));

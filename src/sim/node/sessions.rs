@@ -62,16 +62,15 @@ impl<'a> RecordingView<'a> {
         store: &'a Store,
     ) -> RecordingView<'a> {
         let clock = UnixTime(wall / 1000);
-        let (connection, local_reads, incremented, talk) = Default::default();
         RecordingView {
             now,
             clock,
             process,
             store,
-            connection,
-            local_reads,
-            incremented,
-            talk,
+            connection: Default::default(),
+            local_reads: Default::default(),
+            incremented: Default::default(),
+            talk: Default::default(),
             reads: None,
         }
     }

@@ -87,17 +87,16 @@ impl GroupThread {
     pub fn new(settings: GroupSettings) -> GroupThread {
         let extends = settings.extends.is_some();
         let groups = Groups::new(settings);
-        let (inbox, turn_at, seen, seen_since, spoilt_since, hold) = Default::default();
         GroupThread {
             groups,
-            inbox,
+            inbox: Default::default(),
             extends,
             due: Some(Now(0)),
-            turn_at,
-            seen,
-            seen_since,
-            spoilt_since,
-            hold,
+            turn_at: Default::default(),
+            seen: Default::default(),
+            seen_since: Default::default(),
+            spoilt_since: Default::default(),
+            hold: Default::default(),
             wanted_events: EventClasses::default(),
             notifications: Vec::new(),
         }

@@ -195,8 +195,14 @@ impl Workload {
         let mut client =
             || SimClient { node: rng.below(plan.nodes as u64) as usize, ..SimClient::default() };
         let clients = (0..plan.clients).map(|_| client()).collect();
-        let (requests, refused_for_disk, lossy) = Default::default();
-        Workload { clients, requests, refused_for_disk, lossy, moment: 0, next_value: 1_000 }
+        Workload {
+            clients,
+            requests: Default::default(),
+            refused_for_disk: Default::default(),
+            lossy: Default::default(),
+            moment: 0,
+            next_value: 1_000,
+        }
     }
 
     /// True if no request is open.

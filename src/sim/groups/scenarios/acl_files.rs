@@ -49,7 +49,8 @@ impl Federation {
     /// Restarts a follower of a group with the `declared` users in its file, amid a failover of the
     /// metadata group. Afterwards all nodes must have the `expected` users.
     fn restart_with(&mut self, group: usize, declared: &str, expected: &str, case: &str) {
-        let (at, file) = (follower(group), file_with(declared));
+        let at = follower(group);
+        let file = file_with(declared);
         self.kill(at);
         self.revive(group);
         self.present(at, AclFileUse::Start, file.clone());
@@ -59,7 +60,8 @@ impl Federation {
         }
         self.kill(LEADER);
 
-        let (node, digest) = (self.worlds[group].nodes()[at.node].incarnation, Some(file.digest()));
+        let node = self.worlds[group].nodes()[at.node].incarnation;
+        let digest = Some(file.digest());
         let is_taken = |it: &Self| it.users_at(at).is_some_and(|it| it.file_of(node) == digest);
         let limit = self.now + RECOVERY_MAX;
         while !self.run_until(RETRY_AFTER, is_taken) && self.now < limit && !self.has_failed() {

@@ -78,7 +78,8 @@ fn measure(cluster: &mut Federation, commands: &str) -> Meter {
 /// Sends a pipeline to a follower of the first group. Returns its costs and its replies.
 fn exchange(cluster: &mut Federation, commands: &str) -> (Meter, Vec<Seen>) {
     cluster.pass(PAUSE);
-    let (client, limit) = (cluster.worlds[A].new_client(0), cluster.now + SERVICE_MAX);
+    let client = cluster.worlds[A].new_client(0);
+    let limit = cluster.now + SERVICE_MAX;
     cluster.act(A, |world| {
         let connection = world.clients().connect_client(client).unwrap();
         world.clients().send_bytes(connection, &bytes_of(commands), false);
@@ -236,7 +237,8 @@ fn the_same_transactions_are_discarded_wherever_their_keys_are() {
     let watches = ["WATCH $", "WATCH $", "WATCH $ #", "WATCH $; UNWATCH"];
     let transactions = ["MULTI; INCR $; GET #; EXEC", MULTI_WITH_SCRIPT];
     let kinds: [&[&str]; 4] = [&others, &watches, &others, &transactions];
-    let (mut cluster, mut rng) = (idle_cluster(), Rng::new(0));
+    let mut cluster = idle_cluster();
+    let mut rng = Rng::new(0);
     for round in 0..12 {
         let mut requests = Vec::new();
         for kind in kinds.iter().cycle().take(32) {

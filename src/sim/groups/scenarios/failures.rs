@@ -174,8 +174,8 @@ impl Federation {
 
     pub(super) fn take_snapshots_in_doubt(&mut self) {
         self.leave_in_doubt(MSET, "OK", 6 * SECOND);
-        let (taken, installed) =
-            (self.worlds[B].oracle().states.snapshots(), self.worlds[B].oracle().states.restored());
+        let taken = self.worlds[B].oracle().states.snapshots();
+        let installed = self.worlds[B].oracle().states.restored();
         self.kill(Address { group: B, node: 1 });
         while self.worlds[B].oracle().states.snapshots() < taken + 3 && !self.has_failed() {
             self.expect(B, &format!("SET filling{{b}} {}", "x".repeat(2_000)), "OK");

@@ -44,7 +44,8 @@ impl Federation {
             ("expired", "nil"),
         ];
         for (from, to) in [(B, C), (C, B)] {
-            let (key, mut watchers) = (|name: &str| format!("{name}{to}{{b}}"), Vec::new());
+            let key = |name: &str| format!("{name}{to}{{b}}");
+            let mut watchers = Vec::new();
             for (name, reply) in cases {
                 for (body, place) in bodies.into_iter().flat_map(|it| [(it, from), (it, to)]) {
                     let watcher = self.send_lines(follower(place), &format!("WATCH {}", key(name)));
@@ -150,7 +151,8 @@ impl Federation {
         let lines = "MULTI; SET k{a} 1; SETRANGE k{b} 699999 x; EXEC";
         self.leave_in_doubt(lines, "[OK, 700000]", DOUBT);
         self.expect(B, "SETRANGE other{b} 699999 x", "OOM");
-        let (mut bytes, mut restored) = (Vec::new(), Writer::new());
+        let mut bytes = Vec::new();
+        let mut restored = Writer::new();
         self.ownership.states[B].snapshot().write(&mut bytes).expect("a list takes all bytes");
         drop(restored.restore(Snapshot::read(&mut &bytes[..]).expect("it was just written")));
         let is_kept = restored.store().reserved_bytes() >= 700_000;

@@ -36,8 +36,8 @@ impl Federation {
         let at = follower(group);
         self.kill(at);
         self.revive(group);
-        let (node, setting) =
-            (self.worlds[group].nodes()[at.node].incarnation, setting.parse().ok());
+        let node = self.worlds[group].nodes()[at.node].incarnation;
+        let setting = setting.parse().ok();
         let declared = DeclarePolicy { node, setting };
         self.declare_policy(at, &declared);
         // The seed decides how far the proposal gets.
@@ -70,7 +70,8 @@ impl Federation {
     /// The policies at a node, once it knows of the declaration.
     fn policies_after(&self, at: Address, declared: &DeclarePolicy) -> Option<String> {
         let store = self.worlds[at.group].nodes()[at.node].process.as_ref()?.writer.store();
-        let (all, policies) = (store.declared_policies(), store.policies().get());
+        let all = store.declared_policies();
+        let policies = store.policies().get();
         let is_due = all.is_due(declared.node, declared.setting.as_ref(), &policies);
         (!is_due && !all.is_default()).then(|| policies.to_string())
     }

@@ -30,7 +30,8 @@ impl Federation {
     }
 
     pub(super) fn back_up_in_doubt(&mut self) {
-        let (job, invoked) = (Job::Transfer { from: A, to: B, fee: None }, self.moment());
+        let job = Job::Transfer { from: A, to: B, fee: None };
+        let invoked = self.moment();
         let commands = self.tellers.bank.begin(job, invoked, None).commands;
         let lines: Vec<String> = commands.iter().map(|words| words.join(" ")).collect();
         self.decide(follower(A), &lines.join("; "));

@@ -33,7 +33,8 @@ impl Federation {
         self.expect(C, &format!("MULTI; {QUERY}; DEL {}; EXEC", renamed(0, 0)), "EXECABORT");
         let mut turns = [0; DOCUMENTS + READERS];
         let mut pending: Vec<_> = (0..turns.len()).map(|it| self.rename_or_query(it, 0)).collect();
-        let (count, limit) = (format!("[{DOCUMENTS}]"), self.now + RECOVERY_MAX + SERVICE_MAX);
+        let count = format!("[{DOCUMENTS}]");
+        let limit = self.now + RECOVERY_MAX + SERVICE_MAX;
         while turns.iter().any(|turn| *turn < TURNS) || !self.serves_tag(B, C) {
             let answered =
                 |it: &Federation| pending.iter().position(|one| it.replies_so_far(one).is_some());

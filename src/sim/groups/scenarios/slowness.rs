@@ -34,7 +34,8 @@ impl Federation {
     }
 
     fn back_up_amid_writes(&mut self) {
-        let (before, limit) = (self.backups.completed, self.now + RECOVERY_MAX);
+        let before = self.backups.completed;
+        let limit = self.now + RECOVERY_MAX;
         self.begin_backup_at(follower(C));
         while self.backups.completed == before && self.now < limit && !self.has_failed() {
             self.send_lines(follower(C), "INCR busy{c}");

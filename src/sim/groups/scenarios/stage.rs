@@ -192,7 +192,8 @@ impl Federation {
 
     /// Sends a transaction to a node, and goes on until A has committed it.
     pub(super) fn decide(&mut self, at: Address, lines: &str) -> Pending {
-        let (before, pending) = (self.commits(), self.prepare(at, lines));
+        let before = self.commits();
+        let pending = self.prepare(at, lines);
         self.run_to("A commits", |cluster| cluster.commits() > before);
         pending
     }

@@ -41,7 +41,8 @@ impl Past {
 
     /// More than the times of two entries can be out of their true order.
     pub fn skew_ms(&self) -> u64 {
-        let (mut ahead, mut behind) = (0, 0);
+        let mut ahead = 0;
+        let mut behind = 0;
         for Commit { entry, time, .. } in &self.commits {
             let stamped = entry_time(entry).unwrap_or(*time);
             ahead = stamped.0.saturating_sub(time.0).max(ahead);
@@ -60,7 +61,8 @@ impl Past {
         complete_until: UnixTime,
     ) -> Option<Box<dyn History>> {
         let own: Vec<&Commit> = self.commits[..end].iter().filter(|it| it.place == place).collect();
-        let (last, index) = (own.len() as Index, self.rng.below(own.len() as Index + 1));
+        let last = own.len() as Index;
+        let index = self.rng.below(own.len() as Index + 1);
         let time_of = |it: &&Commit| it.time.max(entry_time(&it.entry).unwrap_or_default());
         let time = own[..index as usize].iter().map(time_of).max();
         let snapshot = time.map(|time| Origin { index, time, follows_gap: false });
