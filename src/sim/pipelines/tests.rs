@@ -14,7 +14,8 @@ fn len(marks: usize) -> Seen {
 
 /// One connection has sent these requests at once, all on key 0, and has got these replies.
 fn answered(requests: &[(Kind, Reply)]) -> Result<Pipelines, &'static str> {
-    let mut pipelines = Pipelines::new(Setting { tags: &[""], clients: 1, ..Setting::default() });
+    let setting = Setting { tags: &[""], clients: 1, aborts_unguarded: true, ..Setting::default() };
+    let mut pipelines = Pipelines::new(setting);
     let pipeline = &mut Pipeline::default();
     for (kind, _) in requests {
         pipelines.begin_request(pipeline, *kind, [0, 1], 0);
@@ -96,4 +97,28 @@ fn messages_come_once_and_in_order_after_their_write() {
     assert_eq!(hearing(&[2], &[0]), Err(MESSAGE_SENT));
     assert_eq!(hearing(&[1], &[]), Err(MESSAGE_AFTER_WRITE));
     assert_eq!([hearing(&[2, 1], &[0]), hearing(&[1, 1], &[0])], [Err(MESSAGES_IN_ORDER); 2]);
+}
+
+#[test]
+fn no_transaction_runs_after_a_refused_watch() {
+    let watch = |error: &str| (Kind::Watch, Err(error.to_owned()));
+    let done = || (MultiPublish, Ok(Seen::List(vec![len(1), Seen::Integer(0)])));
+    assert_eq!(verdict(&[watch("CLUSTERDOWN"), done()], &[1]), Err(GUARDED));
+    assert_eq!(verdict(&[watch("CLUSTERDOWN"), (MultiPublish, Ok(Seen::Nil))], &[]), Ok(()));
+    assert_eq!(verdict(&[watch("UNKNOWN"), done()], &[1]), Ok(()));
+}
+
+#[test]
+fn each_listener_may_miss_messages_but_hears_them_in_order() {
+    let hearing = |heard: &[(u64, Id)]| -> Result<(), &'static str> {
+        let publish = || (Publish, Ok(Seen::Integer(1)));
+        let mut pipelines = answered(&[publish(), publish()])?;
+        for (listener, id) in heard {
+            pipelines.hear_at(*listener, mark_of(*id).as_bytes());
+        }
+        pipelines.judge(&[list(&[])]).map_err(|it| it.0)
+    };
+    assert_eq!(hearing(&[(7, 1), (8, 0), (8, 1)]), Ok(()));
+    assert_eq!(hearing(&[(7, 1), (7, 0)]), Err(MESSAGES_IN_ORDER));
+    assert_eq!(hearing(&[(7, 0), (7, 0)]), Err(MESSAGES_IN_ORDER));
 }

@@ -125,3 +125,45 @@ impl MessagePaths {
         if *has_given_up { Vec::new() } else { heard }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const PUBLISHER: NodeId = NodeId(1);
+    const PEER: NodeId = NodeId(2);
+
+    fn publication(message: &[u8]) -> Publication {
+        Publication { is_sharded: false, channel: b"c"[..].into(), message: message.into() }
+    }
+
+    fn logged(entry: Index, proposer: Option<NodeId>, message: &[u8]) -> Published {
+        let messages = vec![publication(message)];
+        Published::Logged { entry, proposer, follows_direct: true, messages }
+    }
+
+    /// The messages that the listener at the peer hears once all links have delivered.
+    fn heard(paths: &mut MessagePaths) -> Vec<Vec<u8>> {
+        let heard = paths.hear(Now(1 << DELAY_BITS_MAX), PEER);
+        heard.into_iter().map(|(_, message)| message.to_vec()).collect()
+    }
+
+    #[test]
+    fn a_listener_hears_both_paths_in_order_and_no_replay() {
+        let mut paths = MessagePaths::default();
+        paths.connect(PUBLISHER, 1);
+        paths.connect(PEER, 1);
+        paths.publish(Now(0), PUBLISHER, Published::Direct(publication(b"direct")));
+        paths.publish(Now(0), PUBLISHER, logged(5, None, b"logged"));
+        paths.publish(Now(0), PEER, logged(5, Some(PUBLISHER), b"logged"));
+        assert!(paths.hear(Now(0), PEER).is_empty());
+        assert_eq!(heard(&mut paths), [b"direct", b"logged"]);
+
+        // The peer restarts, and applies its log again.
+        paths.connect(PEER, 2);
+        paths.publish(Now(0), PEER, logged(5, Some(PUBLISHER), b"logged"));
+        paths.publish(Now(0), PUBLISHER, logged(6, None, b"later"));
+        paths.publish(Now(0), PEER, logged(6, Some(PUBLISHER), b"later"));
+        assert_eq!(heard(&mut paths), [b"later"]);
+    }
+}
