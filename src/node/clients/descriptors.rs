@@ -50,7 +50,7 @@ impl ConnectionLimits {
     /// higher numbers, and the limit applies to the number.
     ///
     /// # Errors
-    /// A sentence for the operator, if there is no room for even one client.
+    /// A sentence for the operator, if no descriptor is left for even one client.
     pub fn make(config: &Config, loops: usize, taken: u64) -> Result<ConnectionLimits, String> {
         let own = own_descriptors(&config.peers, loops) + tiering::open_files(config).unwrap_or(0);
         let own = own + config.bind_also.len();
@@ -62,12 +62,11 @@ impl ConnectionLimits {
             let _ = setrlimit(Resource::Nofile, Rlimit { current: Some(wanted), maximum });
         }
         let files = getrlimit(Resource::Nofile).current;
-        let connection_limits = ConnectionLimits::within(files, taken, own, config.maxclients)?;
-        Ok(address_space::limit()
-            .map_or(connection_limits, |bytes| connection_limits.with_addresses(bytes)))
+        let limits = ConnectionLimits::within(files, taken, own, config.maxclients)?;
+        Ok(address_space::limit().map_or(limits, |bytes| limits.with_addresses(bytes)))
     }
 
-    /// This room under a limit of `bytes` on the addresses of the process.
+    /// These limits under a bound of `bytes` on the addresses of the process.
     fn with_addresses(mut self, bytes: u64) -> ConnectionLimits {
         self.threads = address_space::threads_max(bytes);
         // With either front end, a stranger that claims to be a peer gets a thread.
@@ -119,8 +118,7 @@ mod tests {
 
     #[test]
     fn clients_get_what_the_limit_leaves_and_no_more_than_asked_for() {
-        let connection_limits =
-            |limit, maxclients| ConnectionLimits::within(limit, 5, 130, maxclients);
+        let limits = |limit, maxclients| ConnectionLimits::within(limit, 5, 130, maxclients);
         let (threads, client_threads) = (usize::MAX, usize::MAX);
         let all = ConnectionLimits {
             clients: 10_000,
@@ -129,22 +127,16 @@ mod tests {
             client_threads,
             limit: None,
         };
-        assert_eq!(connection_limits(None, 10_000), Ok(all));
-        assert_eq!(connection_limits(Some(10_135), 10_000), Ok(all));
+        assert_eq!(limits(None, 10_000), Ok(all));
+        assert_eq!(limits(Some(10_135), 10_000), Ok(all));
         let limit = Some(1024);
         assert_eq!(
-            connection_limits(limit, 10_000),
+            limits(limit, 10_000),
             Ok(ConnectionLimits { clients: 889, strangers: 222, limit, ..all })
         );
-        assert_eq!(
-            connection_limits(limit, 20),
-            Ok(ConnectionLimits { clients: 20, strangers: 16, ..all })
-        );
-        assert_eq!(
-            connection_limits(Some(136), 20).map(|connection_limits| connection_limits.clients),
-            Ok(1)
-        );
-        let refusal = connection_limits(Some(135), 20).unwrap_err();
+        assert_eq!(limits(limit, 20), Ok(ConnectionLimits { clients: 20, strangers: 16, ..all }));
+        assert_eq!(limits(Some(136), 20).map(|limits| limits.clients), Ok(1));
+        let refusal = limits(Some(135), 20).unwrap_err();
         assert!(refusal.contains("is 135") && refusal.contains("needs 136"), "{refusal}");
     }
 }

@@ -3,7 +3,7 @@
 //! connections beyond `--maxclients` before their first byte.
 //!
 //! Each stranger takes a descriptor. So strangers have a limited share of the connections
-//! ([`ConnectionLimits::strangers`](super::descriptors::ConnectionLimits)) and a time limit ([`WAIT_MAX`]). When the share
+//! (`ConnectionLimits::strangers`) and a time limit ([`LOGIN_TIMEOUT`]). When the share
 //! is used up, the oldest stranger is closed for the next one. So a client that authenticates at
 //! once always finds a place, however many others connect and stay silent.
 
@@ -19,7 +19,7 @@ use parking_lot::Mutex;
 use super::mailbox::{Eviction, LoopMailbox};
 
 /// The longest time that a connection may stay a stranger.
-pub const WAIT_MAX: Duration = Duration::from_secs(10);
+pub const LOGIN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The line for a client that has not authenticated in time. The first word is Redis's.
 const TOO_LATE: &[u8] = b"-NOAUTH no AUTH within 10 seconds\r\n";
@@ -121,7 +121,7 @@ impl Strangers {
         }
         let number = table.next;
         table.next += 1;
-        let present = Present { address, until: now + WAIT_MAX, place, is_client: false };
+        let present = Present { address, until: now + LOGIN_TIMEOUT, place, is_client: false };
         table.present.insert(number, present);
         drop(table);
         too_many
@@ -236,15 +236,15 @@ mod tests {
         let (strangers, now) = (Strangers::new(9), Instant::now());
         let (mut early, late) = (pair(&listener), pair(&listener));
         let _early = strangers.take_in(now, HOME, place(&early.1));
-        let _late = strangers.take_in(now + WAIT_MAX / 2, HOME, place(&late.1));
-        assert!(strangers.close_overdue(now + WAIT_MAX - Duration::from_millis(1)).is_empty());
-        assert_eq!(strangers.close_overdue(now + WAIT_MAX), [HOME]);
+        let _late = strangers.take_in(now + LOGIN_TIMEOUT / 2, HOME, place(&late.1));
+        assert!(strangers.close_overdue(now + LOGIN_TIMEOUT - Duration::from_millis(1)).is_empty());
+        assert_eq!(strangers.close_overdue(now + LOGIN_TIMEOUT), [HOME]);
         assert!(last_words(&mut early.0).starts_with("-NOAUTH "));
         assert_eq!(strangers.count(), 1);
     }
 
     #[test]
-    fn only_a_stranger_in_a_clients_place_makes_room_for_a_client() {
+    fn only_a_stranger_in_a_clients_place_is_closed_for_a_client() {
         let listener = TcpListener::bind(("127.0.0.1", 0)).unwrap();
         let (strangers, now) = (Strangers::new(9), Instant::now());
         let (silent, mut client) = (pair(&listener), pair(&listener));

@@ -112,12 +112,12 @@ pub enum Awaits {
     Element(Option<Instant>),
     /// The end of a delay, because it has sent a wrong password.
     Delay(Instant),
-    /// Room in the socket for its replies, since `since`. Then the connection closes, or the client
-    /// continues.
-    ConnectionLimits { since: Instant, is_closing: bool },
-    /// Bytes from the client, or room for its replies, since `since`: the client sends more and
+    /// Space in the socket for its replies, since `since`. Then the connection closes, or the
+    /// client continues.
+    Writable { since: Instant, is_closing: bool },
+    /// Bytes from the client, or space for its replies, since `since`: the client sends more and
     /// does not read.
-    BytesOrRoom { since: Instant },
+    BytesOrWritable { since: Instant },
 }
 
 /// The result of writing to a client.
@@ -165,7 +165,7 @@ impl Conn {
             Stage::New(until) => *until,
             Stage::Lingering(lingering) => Some(lingering.close_at()),
             Stage::Client(client) => match client.awaits {
-                Awaits::ConnectionLimits { since, .. } | Awaits::BytesOrRoom { since } => {
+                Awaits::Writable { since, .. } | Awaits::BytesOrWritable { since } => {
                     Some(since + WRITE_TIMEOUT)
                 }
                 Awaits::Bytes | Awaits::Turn | Awaits::Phase | Awaits::Answer => None,
@@ -180,14 +180,14 @@ impl Conn {
     /// that the node keeps.
     pub fn is_stuck(&mut self, now: Instant, bytes_max: usize) -> bool {
         let Stage::Client(client) = &mut self.stage else { return false };
-        let Awaits::ConnectionLimits { since, is_closing: false } = client.awaits else {
+        let Awaits::Writable { since, is_closing: false } = client.awaits else {
             return false;
         };
-        let (wait_max, unread) = match client.driver.output().len() < bytes_max {
+        let (timeout, unread) = match client.driver.output().len() < bytes_max {
             true => (STUCK_AFTER, Unread::Keep),
             false => (UNREAD_TIMEOUT, Unread::End),
         };
-        let may_be_stuck = since + wait_max <= now && self.is_readable && !self.has_hung_up;
+        let may_be_stuck = since + timeout <= now && self.is_readable && !self.has_hung_up;
         let mut bytes = [0; WAITING_BYTES];
         let is_stuck =
             may_be_stuck && self.stream.peek(&mut bytes).is_ok_and(|len| len == bytes.len());
@@ -264,18 +264,18 @@ impl ConnClient {
     /// True if the loop may read from the client now. Otherwise its socket gives back pressure.
     pub fn may_read(&self, memory: &ClientMemory) -> bool {
         match self.awaits {
-            Awaits::Bytes | Awaits::BytesUntil(_) | Awaits::BytesOrRoom { .. } => true,
+            Awaits::Bytes | Awaits::BytesUntil(_) | Awaits::BytesOrWritable { .. } => true,
             Awaits::Runs => {
                 !self.has_input_ended
                     && self.driver.wants_input()
                     && memory.may_overlap_more(self.driver.own_bytes())
             }
             Awaits::Turn | Awaits::Phase | Awaits::Answer | Awaits::Event(_) => false,
-            Awaits::Delay(_) | Awaits::Element(_) | Awaits::ConnectionLimits { .. } => false,
+            Awaits::Delay(_) | Awaits::Element(_) | Awaits::Writable { .. } => false,
         }
     }
 
-    /// Adds messages to the output, after the replies, as far as there is room.
+    /// Adds messages to the output, after the replies, as far as they fit.
     pub fn take_pushes(&mut self) {
         let driver = &mut self.driver;
         self.client.pushes.take(|push| driver.output().len() < PUSHED_BYTES && driver.push(push));

@@ -231,7 +231,7 @@ impl ServingLoop<'_> {
                 self.resume_in_phase(key);
             }
             // The replies of its jobs count as its memory while it does not read.
-            Awaits::ConnectionLimits { .. } => {
+            Awaits::Writable { .. } => {
                 let (shared, turn) = (self.shared, self.turn);
                 client.driver.take_job_ends(&ClientView { shared, client: &client.client, turn });
                 let is_over = client.charge.update(&mut client.driver, true);
@@ -250,15 +250,15 @@ impl ServingLoop<'_> {
         let has_ended = conn.note(event);
         match &conn.stage {
             Stage::Client(client) => match client.awaits {
-                Awaits::ConnectionLimits { is_closing, .. } if has_ended || event.is_writable() => {
+                Awaits::Writable { is_closing, .. } if has_ended || event.is_writable() => {
                     self.write_on(key, is_closing);
                 }
-                Awaits::BytesOrRoom { .. } if has_ended || event.is_writable() => {
+                Awaits::BytesOrWritable { .. } if has_ended || event.is_writable() => {
                     self.write_on(key, false);
                 }
                 // Nobody would read the element.
                 Awaits::Element(_) if has_ended => self.remove(key),
-                Awaits::BytesOrRoom { .. } | Awaits::ConnectionLimits { is_closing: true, .. }
+                Awaits::BytesOrWritable { .. } | Awaits::Writable { is_closing: true, .. }
                     if conn.is_readable =>
                 {
                     self.ready.push(key);
@@ -287,7 +287,7 @@ impl ServingLoop<'_> {
                 Stage::New(_) => self.identify(registry, key),
                 Stage::Client(client) => match client.awaits {
                     Awaits::Turn => self.resume_in_phase(key),
-                    Awaits::ConnectionLimits { is_closing: true, .. } => self.drop_input(key),
+                    Awaits::Writable { is_closing: true, .. } => self.drop_input(key),
                     _ => self.read(registry, key),
                 },
                 Stage::Lingering(_) => match conn.linger_on() {
@@ -363,7 +363,7 @@ impl ServingLoop<'_> {
                 if client.busy.is_none() {
                     client.busy = Some(self.shared.clients.busy());
                 }
-                let is_blocked = matches!(client.awaits, Awaits::BytesOrRoom { .. });
+                let is_blocked = matches!(client.awaits, Awaits::BytesOrWritable { .. });
                 client.awaits = Awaits::Phase;
                 self.filled.push(key);
                 if client.driver.input_len() >= READ_BYTES {
@@ -566,7 +566,7 @@ impl ServingLoop<'_> {
                 client.awaits = Awaits::Phase;
                 self.filled.push(key);
             }
-            Awaits::ConnectionLimits { .. } => {
+            Awaits::Writable { .. } => {
                 let is_over = client.charge.update(&mut client.driver, true);
                 self.evict_excess(is_over);
             }

@@ -35,7 +35,7 @@ use crate::threading::stop::Fatal;
 const NEWS_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The longest time that a cluster needs to add a node.
-const WAIT_MAX: Duration = Duration::from_secs(30);
+const JOIN_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The pause between two attempts.
 const PAUSE: Duration = Duration::from_millis(300);
@@ -100,7 +100,7 @@ fn ask(
     let tls = if config.tls.peers == Demand::No { None } else { certificates.client() };
     let options = Options { password: config.password.clone(), tls, ..Options::default() };
     let begun = Instant::now();
-    let deadline = begun + WAIT_MAX;
+    let deadline = begun + JOIN_TIMEOUT;
     loop {
         let reply = Connection::connect(&at.address(), &options).and_then(|mut at| at.call(words));
         let why = match reply {

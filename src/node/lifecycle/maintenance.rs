@@ -22,7 +22,7 @@ use crate::clients::registry::ConnectedClient;
 use crate::state::shared::Shared;
 
 /// The time that a client has to leave.
-const WAIT_MAX: Duration = Duration::from_secs(2);
+const LEAVE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// For this time, a client uses the other address, also for new connections. Until then, the node
 /// is back, or another one has its name.
@@ -49,7 +49,7 @@ pub fn say(shared: &Shared) {
                 // close.
                 None => continue,
             },
-            MoveNotice::None | MoveNotice::WithoutAddress => (None, WAIT_MAX),
+            MoveNotice::None | MoveNotice::WithoutAddress => (None, LEAVE_TIMEOUT),
         };
         let goal = address.as_deref().unwrap_or("the address that they have");
         log::info!(target: "NodeSync", "{} clients are told to go to {goal}", clients.len());
@@ -59,7 +59,7 @@ pub fn say(shared: &Shared) {
         }
         told.extend(clients);
     }
-    let deadline = Instant::now() + WAIT_MAX;
+    let deadline = Instant::now() + LEAVE_TIMEOUT;
     let are_there = || told.iter().any(|client| !client.has_left.load(Ordering::Relaxed));
     while are_there() && Instant::now() < deadline && !shared.stop.has_failed() {
         std::thread::sleep(Duration::from_millis(5));

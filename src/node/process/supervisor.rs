@@ -72,7 +72,7 @@ impl Supervisor {
     /// The watchdog for a thread. If that thread hangs, the manager ends the process.
     pub fn watchdog(&self) -> Watchdog<'_> {
         // Half of the time, as sd_watchdog_enabled(3) recommends.
-        let interval = self.watchdog.map(|wait_max| wait_max / 2);
+        let interval = self.watchdog.map(|timeout| timeout / 2);
         Watchdog { supervisor: self, interval, due: Instant::now() + interval.unwrap_or_default() }
     }
 }
@@ -139,13 +139,13 @@ mod tests {
 
     use super::*;
 
-    const WAIT_MAX: Duration = Duration::from_millis(20);
+    const WATCHDOG_TIMEOUT: Duration = Duration::from_millis(20);
 
     /// A manager's socket with an abstract name, which needs no file, and the node's side of it.
     fn connected(test: &str) -> (UnixDatagram, Supervisor) {
         let name = format!("@nodesync-{}-{test}", std::process::id());
         let manager = UnixDatagram::bind_addr(&abstract_address(&name.as_bytes()[1..]).unwrap());
-        (manager.unwrap(), Supervisor::at(name.as_ref(), Some(WAIT_MAX)).unwrap())
+        (manager.unwrap(), Supervisor::at(name.as_ref(), Some(WATCHDOG_TIMEOUT)).unwrap())
     }
 
     fn heard(manager: &UnixDatagram) -> io::Result<String> {
@@ -173,7 +173,7 @@ mod tests {
         let (sender, work) = unbounded();
         sender.send(7).unwrap();
         let mut watchdog = supervisor.watchdog();
-        std::thread::sleep(WAIT_MAX);
+        std::thread::sleep(WATCHDOG_TIMEOUT);
         manager.set_nonblocking(true).unwrap();
         assert_eq!(heard(&manager).unwrap_err().kind(), io::ErrorKind::WouldBlock);
         assert_eq!(watchdog.next(&work, || {}), Some(7));

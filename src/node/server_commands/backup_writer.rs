@@ -29,7 +29,7 @@ use crate::threading::stop::Stop;
 const LOOK_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The longest wait for a snapshot that the node writes for itself. A full disk may stall one.
-const WAIT_MAX: Duration = Duration::from_secs(10);
+const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// That wait grows by a second for this much data.
 const SLOW_DISK_BYTES_PER_SECOND: u64 = 10 << 20;
@@ -146,7 +146,7 @@ fn take_snapshot(
     format.note_snapshot(shared);
     let snapshot = detach(shared, snapshot);
     // Operators also use a backup to shorten the log that a start replays. The backup does not
-    // depend on that snapshot, which may find no room.
+    // depend on that snapshot, which may find no disk space.
     shared.core.step([Input::TakeSnapshot]);
     wait_while(shared, || shared.core.is_taking_snapshot() && !hold.is_awaited())?;
     Ok((snapshot, BackupHold { snapshot: hold, maps }))
@@ -174,7 +174,7 @@ fn working_bytes(shared: &Shared, stats: Stats) -> usize {
 /// Waits while a condition holds, but no longer than a snapshot should take.
 fn wait_while(shared: &Shared, mut must_wait: impl FnMut() -> bool) -> io::Result<()> {
     let writing = Duration::from_secs(shared.store.stats().bytes / SLOW_DISK_BYTES_PER_SECOND);
-    let deadline = shared.clock.now() + (WAIT_MAX + writing);
+    let deadline = shared.clock.now() + (SNAPSHOT_TIMEOUT + writing);
     while must_wait() && shared.clock.now() < deadline {
         if shared.stop.wait_for(LOOK_INTERVAL) {
             return Err(stopping());
@@ -227,7 +227,7 @@ fn growth_max(shared: &Shared) -> u64 {
     (data / GROWTH_PART).max(GROWTH_BYTES_MIN)
 }
 
-/// Waits until the reader has room for a part. False if `must_give_up` has ended the wait.
+/// Waits until the reader can take a part. False if `must_give_up` has ended the wait.
 fn send(
     parts: &Sender<BackupPart>,
     mut part: BackupPart,

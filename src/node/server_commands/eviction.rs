@@ -8,7 +8,7 @@ use nodesync_base::types::EvictionPolicies;
 use crate::state::shared::Shared;
 
 /// A flag may differ for this long without a warning: a new cluster or group is about to take it.
-const WAIT_MAX: Duration = Duration::from_secs(2);
+const WARNING_DELAY: Duration = Duration::from_secs(2);
 
 /// The policies of this node's `--maxmemory-policy`, if the cluster has others.
 pub fn ignored_flag(shared: &Shared) -> Option<EvictionPolicies> {
@@ -38,7 +38,7 @@ impl PolicyWatch {
             log::info!(target: "NodeSync", "The cluster's maxmemory-policy is {policies}");
         }
         let Some(flag) = ignored_flag(shared).filter(|_| !self.has_warned) else { return };
-        if self.differs_since.get_or_insert_with(Instant::now).elapsed() >= WAIT_MAX {
+        if self.differs_since.get_or_insert_with(Instant::now).elapsed() >= WARNING_DELAY {
             self.has_warned = true;
             let remedy = if !shared.core.level().rules().has_eviction {
                 "eviction needs feature level 8"

@@ -55,7 +55,7 @@ use crate::process::supervisor::Supervisor;
 use crate::threading::pool::Pool;
 use crate::threading::stop::{Fatal, Stop};
 
-/// The room in a frame besides the longest request and the longest batch: heads, ids, lengths.
+/// The bytes in a frame besides the longest request and the longest batch: heads, ids, lengths.
 const FRAME_SLACK_BYTES: usize = 4 << 20;
 
 /// With a longer lag, a node is not ready for clients.
@@ -137,7 +137,7 @@ pub(crate) struct Shared {
     pub samples: Samples,
     /// The number of connections that the system's limits allow.
     pub connection_limits: ConnectionLimits,
-    /// `maxclients`, at most the number of clients in `room`.
+    /// `maxclients`, at most the number of clients in `connection_limits`.
     pub maxclients: AtomicUsize,
     /// Connections that have not authenticated yet.
     pub strangers: Strangers,

@@ -13,7 +13,7 @@ use rustix::io::Errno;
 
 use super::frames::{self, BINARY, End, Frames, PONG};
 use super::relayed::Relayed;
-use crate::clients::strangers::{Stranger, WAIT_MAX};
+use crate::clients::strangers::{LOGIN_TIMEOUT, Stranger};
 
 /// Bytes of one read.
 const READ_BYTES: usize = 64 << 10;
@@ -39,7 +39,7 @@ pub fn run(
     let (frames, buffer) = (Frames::default(), vec![0; READ_BYTES]);
     let (requests, replies) = (first, Vec::new());
     let mut relay = Relay { wire, session, frames, buffer, requests, replies, has_ended: false };
-    let login_by = Instant::now() + WAIT_MAX;
+    let login_by = Instant::now() + LOGIN_TIMEOUT;
     loop {
         stranger.take_if(|_| session.is_authenticated());
         if stranger.is_some() && Instant::now() > login_by {

@@ -437,7 +437,7 @@ impl Applier<'_> {
             if notes_each_entry {
                 start_trace.note_entry(Some(entry.index));
             }
-            self.residency.evict_for(entry, &mut self.writer, &mut self.snapshots);
+            self.residency.await_write_buffer(entry, &mut self.writer, &mut self.snapshots);
             self.load_ahead(entries);
             let (own, subscribers) = (own_request(entry, *id, *boot), self.subscribe());
             let users = UserChange::begin(self.shared, entry);

@@ -167,12 +167,12 @@ impl Thread<'_> {
         while let Need::Bytes { applied, may_wait } = self.next() {
             if acknowledged.is_none_or(|(at, time)| at != applied || time.elapsed() >= ACK_INTERVAL)
             {
-                link.socket_mut().set_wait_max(ReadTimeout::OneLook)?;
+                link.socket_mut().set_timeout(ReadTimeout::OneLook)?;
                 link.acknowledge(applied)?;
                 acknowledged = Some((applied, Instant::now()));
             }
-            let wait_max = if may_wait { ReadTimeout::OneLook } else { ReadTimeout::None };
-            link.socket_mut().set_wait_max(wait_max)?;
+            let timeout = if may_wait { ReadTimeout::OneLook } else { ReadTimeout::None };
+            link.socket_mut().set_timeout(timeout)?;
             self.follower.take_bytes(link.receive()?);
         }
         Ok(())
@@ -227,7 +227,7 @@ struct Socket<'a> {
     link: Index,
     stream: TcpStream,
     tls: Option<Tls>,
-    wait_max: ReadTimeout,
+    timeout: ReadTimeout,
     heard_at: Instant,
 }
 
@@ -240,14 +240,14 @@ impl<'a> Socket<'a> {
         let failed = |error| io::Error::other(format!("TLS handshake failed: {error}"));
         Wire::new(&stream, &mut tls).shake().map_err(failed)?;
         stream.set_read_timeout(Some(LOOK_INTERVAL))?;
-        let (link, wait_max, heard_at) = (source.link, ReadTimeout::Full, Instant::now());
-        Ok(Socket { shared, link, stream, tls, wait_max, heard_at })
+        let heard_at = Instant::now();
+        Ok(Socket { shared, link: source.link, stream, tls, timeout: ReadTimeout::Full, heard_at })
     }
 
-    fn set_wait_max(&mut self, wait_max: ReadTimeout) -> io::Result<()> {
-        match std::mem::replace(&mut self.wait_max, wait_max) == wait_max {
+    fn set_timeout(&mut self, timeout: ReadTimeout) -> io::Result<()> {
+        match std::mem::replace(&mut self.timeout, timeout) == timeout {
             true => Ok(()),
-            false => self.stream.set_nonblocking(wait_max == ReadTimeout::None),
+            false => self.stream.set_nonblocking(timeout == ReadTimeout::None),
         }
     }
 }
@@ -267,7 +267,7 @@ impl Read for Socket<'_> {
                 let seconds = SILENCE_MAX.as_secs();
                 return Err(io::Error::other(format!("the source is silent for {seconds} s")));
             }
-            if self.wait_max != ReadTimeout::Full {
+            if self.timeout != ReadTimeout::Full {
                 return Err(error);
             }
         }

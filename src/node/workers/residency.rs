@@ -47,7 +47,7 @@ pub struct ResidencyDriver<'a> {
     /// The bytes of the entries since the replica's latest measurement from here.
     unmeasured: u64,
     /// True if values may have left since then.
-    has_evicted_one: bool,
+    has_freed_memory: bool,
     /// Only a node that is forced cold rests between its snapshots.
     rests_until: Option<Instant>,
 }
@@ -61,8 +61,14 @@ fn with_input<T>(shared: &Shared, act: impl FnOnce(&PolicyInput<'_>) -> T) -> T 
 
 impl<'a> ResidencyDriver<'a> {
     pub fn new(shared: &'a Shared) -> ResidencyDriver<'a> {
-        let (policy, awaited, unmeasured, has_evicted_one) = Default::default();
-        ResidencyDriver { shared, policy, awaited, unmeasured, has_evicted_one, rests_until: None }
+        ResidencyDriver {
+            shared,
+            policy: ResidencyPolicy::default(),
+            awaited: VecDeque::new(),
+            unmeasured: 0,
+            has_freed_memory: false,
+            rests_until: None,
+        }
     }
 
     /// Takes one step. True if the policy has further work.
@@ -90,16 +96,17 @@ impl<'a> ResidencyDriver<'a> {
         }
         let is_busy = advice == Advice::Continue;
         let unmeasured_max = TierMemory::write_buffer(store.memory_max()) / MEASURE_PART;
-        if self.has_evicted_one && !is_busy || (1..self.unmeasured).contains(&unmeasured_max) {
-            (self.unmeasured, self.has_evicted_one) = (0, is_busy);
+        if self.has_freed_memory && !is_busy || (1..self.unmeasured).contains(&unmeasured_max) {
+            self.unmeasured = 0;
+            self.has_freed_memory = is_busy;
             core.step([self.shared.measure_store()]);
         }
         is_busy
     }
 
-    /// Waits until the write buffer has room for the next entry.
+    /// Waits until the write buffer can take the next entry.
     #[inline]
-    pub fn evict_for(
+    pub fn await_write_buffer(
         &mut self,
         entry: &Entry,
         writer: &mut Writer,
@@ -164,6 +171,6 @@ impl<'a> ResidencyDriver<'a> {
             self.rests_until = Some(Instant::now() + rest.min(REST_MAX));
         }
         self.policy.end_snapshot(writer, stubs);
-        self.has_evicted_one = true;
+        self.has_freed_memory = true;
     }
 }

@@ -142,7 +142,7 @@ pub fn run(shared: &Shared, work: &Receiver<SnapshotWork>) {
             Ok(SnapshotWork::Spare(job)) => spare_failed = !make_spare(shared, job, spare_failed),
             Ok(SnapshotWork::SpareReady) => {
                 if mem::take(&mut spare_failed) {
-                    report_connection_limits(shared);
+                    report_free_disk_space(shared);
                 }
             }
             Ok(SnapshotWork::TrimFlushes) => flushes::trim(shared),
@@ -307,7 +307,7 @@ fn make_spare(shared: &Shared, job: SpareJob<FileDisk>, failed_before: bool) -> 
     match job.run() {
         Ok(()) => {
             if failed_before {
-                report_connection_limits(shared);
+                report_free_disk_space(shared);
             }
             true
         }
@@ -330,7 +330,7 @@ fn make_spare(shared: &Shared, job: SpareJob<FileDisk>, failed_before: bool) -> 
     }
 }
 
-fn report_connection_limits(shared: &Shared) {
+fn report_free_disk_space(shared: &Shared) {
     log::info!(target: "RECOVERED", "The disk has space again");
     shared.core.step([Input::DiskFull(false)]);
 }

@@ -11,7 +11,7 @@ use nodesync_protocol::setting;
 use nodesync_raft::replica::{Alarm, Input, Status};
 use nodesync_service::{RoleReminders, exchange_request_tickets};
 
-use crate::clients::strangers::WAIT_MAX;
+use crate::clients::strangers::LOGIN_TIMEOUT;
 use crate::peers::roster::{self, Roster};
 use crate::process::supervisor::StatusLine;
 use crate::process::{address_space, heap};
@@ -67,9 +67,8 @@ pub fn run_heartbeat(shared: &Arc<Shared>, mut roster: Roster, stopped: &Receive
         }
         for address in shared.strangers.close_overdue(Instant::now()) {
             let lacks = if shared.needs_login() { "AUTH" } else { "end of its handshake" };
-            let wait_max = WAIT_MAX.as_secs();
-            let text =
-                format!("Closed a connection from {address}: no {lacks} within {wait_max} s");
+            let seconds = LOGIN_TIMEOUT.as_secs();
+            let text = format!("Closed a connection from {address}: no {lacks} within {seconds} s");
             shared.log_limiter.warn(&text);
         }
         if looked_at.elapsed() >= IDLE_STEP {

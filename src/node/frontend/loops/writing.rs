@@ -66,7 +66,7 @@ impl ServingLoop<'_> {
                 return self.keep_unread(key, then, flushes);
             }
             Ok(Flushed::Blocked) => {
-                client.awaits = Awaits::ConnectionLimits { since: Instant::now(), is_closing };
+                client.awaits = Awaits::Writable { since: Instant::now(), is_closing };
                 client.lingering = Lingering::begin();
                 if conn.is_readable && is_closing {
                     self.ready.push(key);
@@ -113,7 +113,7 @@ impl ServingLoop<'_> {
         if then == AfterWrite::AwaitRuns {
             client.awaits = Awaits::Runs;
         } else if then == AfterWrite::Read && !ends {
-            client.awaits = Awaits::BytesOrRoom { since: Instant::now() };
+            client.awaits = Awaits::BytesOrWritable { since: Instant::now() };
             self.watched.watch(key);
         } else if is_over || *flushes > FLUSHES_MAX {
             client.awaits = Awaits::Turn;
@@ -140,7 +140,7 @@ impl ServingLoop<'_> {
             }
             Ok(Flushed::Blocked) => {
                 // The client has taken some bytes, so its time-out begins again.
-                client.awaits = Awaits::ConnectionLimits { since: Instant::now(), is_closing };
+                client.awaits = Awaits::Writable { since: Instant::now(), is_closing };
             }
             Ok(Flushed::All) if is_closing => self.linger(key),
             Ok(Flushed::All) => self.resume(key),

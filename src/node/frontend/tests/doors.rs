@@ -12,7 +12,7 @@ use tempfile::TempDir;
 
 use super::{connect, request};
 use crate::Node;
-use crate::clients::strangers::WAIT_MAX;
+use crate::clients::strangers::LOGIN_TIMEOUT;
 use crate::state::shared::Shared;
 use crate::tests::harness::{start, wait_until_it_serves};
 use crate::tests::time::eventually;
@@ -63,7 +63,7 @@ fn a_client_of_tls_that_shows_no_password_gets_no_clear_text() {
         speaking.write_all(&request(&["PING"])).unwrap();
         assert!(speaking.read(&mut [0; 100]).unwrap() > 0, "a refusal");
         eventually("all are strangers", || shared.strangers.count() == 4);
-        shared.strangers.close_overdue(Instant::now() + WAIT_MAX);
+        shared.strangers.close_overdue(Instant::now() + LOGIN_TIMEOUT);
         assert_eq!(rest(&mut silent), b"");
         assert!(rest(&mut begun).first().is_none_or(|first| *first == ALERT));
         for stream in [&mut shaken, &mut speaking] {
@@ -116,7 +116,7 @@ fn a_handshake_must_end_in_time_also_without_a_password() {
         eventually("the handshake is watched", || shared.strangers.count() == 1);
         let mut idle = shaken(shared, &config);
         eventually("who has finished it may rest", || shared.strangers.count() == 1);
-        shared.strangers.close_overdue(Instant::now() + WAIT_MAX);
+        shared.strangers.close_overdue(Instant::now() + LOGIN_TIMEOUT);
         rest(&mut begun);
         idle.write_all(&request(&["PING"])).unwrap();
         assert_eq!(idle.read(&mut [0; 100]).unwrap(), 7, "+PONG");
