@@ -42,7 +42,7 @@ const LOOK_INTERVAL: Duration = Duration::from_millis(50);
 const PIECE_PAUSE: Duration = Duration::from_micros(250);
 
 /// A node that has no snapshot after this time does not work.
-const PATIENCE: Duration = Duration::from_secs(600);
+const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// The number of bytes after which the progress on the terminal is updated.
 const PROGRESS_BYTES: u64 = 4 << 20;
@@ -246,7 +246,7 @@ fn own_slots(client: &mut Connection) -> Result<Option<SlotSet>, Failure> {
 /// groups.
 fn prepare(client: &mut Connection, scope: BackupScope) -> Result<(u64, bool), Failure> {
     let mut command = &["BACKUP", "CLUSTER"][..if scope == BackupScope::Cluster { 2 } else { 1 }];
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + SNAPSHOT_TIMEOUT;
     while Instant::now() < deadline {
         match client.call(command)? {
             // An older node backs up its own group.

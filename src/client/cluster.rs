@@ -250,8 +250,8 @@ impl Client {
                 Ok(lease) => lease,
                 Err(error) => return vec![Err(settled(error, batch, may_be_done)); batch.len],
             };
-            let patience = self.pool.patience(is_safe, deadline);
-            let results = lease.session().exchange(batch, patience);
+            let timeout = self.pool.reply_timeout(is_safe, deadline);
+            let results = lease.session().exchange(batch, timeout);
 
             let errors = || results.iter().filter_map(|result| result.as_ref().err());
             let failure = errors().find(|error| error.is_passing());

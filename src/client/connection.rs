@@ -80,7 +80,7 @@ impl Default for Options {
             resp3: false,
             connect_timeout: Duration::from_secs(5),
             timeout: Duration::from_secs(15),
-            // The longest value that a node stores, and room for its framing.
+            // The longest value that a node stores, and its framing.
             reply_bytes_max: (512 << 20) + (1 << 20),
         }
     }

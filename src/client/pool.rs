@@ -87,7 +87,7 @@ impl Pool {
 
     /// The longest wait for the reply of one node. A command that may be repeated leaves time for
     /// other nodes. Any other command has one attempt, which gets all the time.
-    pub(super) fn patience(&self, is_repeatable: bool, deadline: Instant) -> Duration {
+    pub(super) fn reply_timeout(&self, is_repeatable: bool, deadline: Instant) -> Duration {
         let left = deadline.saturating_duration_since(Instant::now());
         if is_repeatable { left.min(self.timeout / READ_ATTEMPTS) } else { left }
     }
@@ -119,12 +119,12 @@ impl Pool {
             let node = self.choose(deadline)?;
             // A frozen node still accepts connections. The greeting may be repeated at another
             // node, so leave time for that.
-            let patience = self.patience(true, deadline);
+            let timeout = self.reply_timeout(true, deadline);
             let session = match self.reuse(node, mode) {
                 Some(session) => Ok(session),
-                None => self.dial(node, patience),
+                None => self.dial(node, timeout),
             };
-            match session.and_then(|session| session.switch_to(mode, patience)) {
+            match session.and_then(|session| session.switch_to(mode, timeout)) {
                 Ok(session) => return Ok(session),
                 Err(error) if error.is_passing() => self.note(node, Some(&error)),
                 Err(error) => return Err(error),

@@ -169,8 +169,8 @@ impl Transaction<'_> {
     }
 
     fn read(&mut self, command: Command) -> Result<Reply> {
-        let patience = self.pool.patience(true, self.deadline);
-        let result = self.session.exchange(&command.into(), patience).pop();
+        let timeout = self.pool.reply_timeout(true, self.deadline);
+        let result = self.session.exchange(&command.into(), timeout).pop();
         result.expect("one command has one result").map_err(|error| {
             let error = error.of_read();
             self.interruption = Some(error.clone()).filter(ClientError::is_passing);
@@ -183,8 +183,8 @@ impl Transaction<'_> {
         let mut batch = Batch::from(Command::new("MULTI"));
         batch.append(&self.writes);
         batch.push(&Command::new("EXEC"));
-        let patience = self.pool.patience(false, self.deadline);
-        let mut results = self.session.exchange(&batch, patience);
+        let timeout = self.pool.reply_timeout(false, self.deadline);
+        let mut results = self.session.exchange(&batch, timeout);
         let last = results.pop().expect("EXEC has a result");
         match last {
             // MULTI has failed, so the node has run the writes one by one.

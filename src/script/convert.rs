@@ -11,7 +11,7 @@ use super::{Resp, number};
 /// How deep a result may be. Whatever prints or drops it recurses, too.
 const DEPTH_MAX: usize = 128;
 
-/// An array of a result gets room for up to this many items at once.
+/// An array of a result gets capacity for up to this many items at once.
 const FIRST_ITEMS_MAX: usize = 64;
 
 /// The fields that make a table something else than an array. The first one with a value of the
@@ -76,7 +76,7 @@ impl Reader<'_> {
                 break;
             }
         }
-        // The meter has not counted the room after a nil.
+        // The meter has not counted the capacity after a nil.
         if items.capacity() <= FIRST_ITEMS_MAX {
             items.shrink_to_fit();
         }

@@ -2,7 +2,7 @@
 
 use super::number;
 
-/// How deep tables may nest, whatever a script sets: each level takes room on the thread's stack.
+/// How deep tables may nest, whatever a script sets: each level takes space on the thread's stack.
 pub const DEPTH_MAX: usize = 1000;
 
 /// What a script may set. Each run starts with the defaults.

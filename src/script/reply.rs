@@ -82,7 +82,7 @@ impl<'a> Builder<'_, 'a> {
             ReplyItem::Null => self.stack.push(Value::Boolean(false))?,
             ReplyItem::Bulk(bytes) => self.string(bytes)?,
             ReplyItem::Pieces(len, append) => {
-                let (_meter, mut bytes) = (self.make_room(len)?, Vec::new());
+                let (_meter, mut bytes) = (self.prepare_heap(len)?, Vec::new());
                 let reserved = bytes.try_reserve_exact(len);
                 reserved.map_err(|_| self.stack.run().abort(Aborted::AllocationFailed))?;
                 append(&mut bytes);
@@ -97,7 +97,7 @@ impl<'a> Builder<'_, 'a> {
             ReplyItem::Status(text) => self.line(c"ok", text)?,
             ReplyItem::BigNumber(digits) => self.line(c"big_number", digits)?,
             ReplyItem::Double(number) => {
-                self.make_room(0)?;
+                self.prepare_heap(0)?;
                 self.stack.push_tagged(c"double", Value::Number(number))?;
             }
             ReplyItem::Verbatim(text) => {
@@ -118,7 +118,7 @@ impl<'a> Builder<'_, 'a> {
 
     /// Prepares the heap for an item of this size. Keep the meter until the item is made.
     #[inline]
-    fn make_room(&mut self, bytes: usize) -> Result<Meter<'a>> {
+    fn prepare_heap(&mut self, bytes: usize) -> Result<Meter<'a>> {
         let (lua, run) = (self.stack.lua(), self.stack.run());
         run.step(bytes)?;
         // Lua keeps equal strings once, but would hash a long value each time that MGET names it.
@@ -131,13 +131,13 @@ impl<'a> Builder<'_, 'a> {
     }
 
     fn string(&mut self, bytes: &[u8]) -> Result<()> {
-        let _meter = self.make_room(bytes.len())?;
+        let _meter = self.prepare_heap(bytes.len())?;
         self.stack.push_string(bytes)
     }
 
     /// Pushes a table such as `{ok = "OK"}`.
     fn line(&mut self, tag: &CStr, text: &str) -> Result<()> {
-        let _meter = self.make_room(text.len())?;
+        let _meter = self.prepare_heap(text.len())?;
         if text.contains(['\r', '\n']) {
             return self.stack.push_tagged(tag, Value::String(&one_line(text.into())));
         }
@@ -146,7 +146,7 @@ impl<'a> Builder<'_, 'a> {
 
     fn open(&mut self, kind: TableKind, len: usize) -> Result<()> {
         let (elements, pairs) = if kind == TableKind::Array { (len, 0) } else { (0, len) };
-        let _meter = self.make_room(elements * ELEMENT_BYTES + pairs * PAIR_BYTES)?;
+        let _meter = self.prepare_heap(elements * ELEMENT_BYTES + pairs * PAIR_BYTES)?;
         if kind != TableKind::Array {
             // This table gets the tag.
             self.stack.push_table(0, 1);

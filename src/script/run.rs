@@ -80,9 +80,9 @@ pub struct Run {
 /// Memory outside of Lua's heap.
 #[derive(Clone, Copy, Default)]
 pub struct Outside {
-    /// They need room for a copy: in a larger buffer, in the heap, in a command or in a reply.
+    /// They need memory for a copy: in a larger buffer, in the heap, in a command or in a reply.
     bytes: usize,
-    /// The part of them that needs no such room.
+    /// The part of them that needs no such copy.
     uncopied: usize,
 }
 
@@ -114,7 +114,7 @@ impl Run {
     /// Lets a heap that has `used` bytes grow to `granted` above its start, within the run's bound.
     fn limit_heap(&self, lua: &Lua, used: usize, granted: usize) -> Result<()> {
         let limit = self.start_bytes.get().saturating_add(granted.min(self.bytes_max.get()));
-        // Half of the room that is left, but close to the bound not at every safepoint.
+        // Half of the memory that is left, but close to the bound not at every safepoint.
         let pause = (limit.saturating_sub(used) / 2).max(limit / 64);
         let collect_at = self.collect_at_bytes.get().min(used + pause);
         self.limit_bytes.set(limit);
@@ -265,7 +265,7 @@ impl Run {
 
     #[cold]
     fn probe_long_string(&self, lua: &Lua, len: usize) -> Result<()> {
-        if len > self.room(lua) {
+        if len > self.free_bytes(lua) {
             return Ok(());
         }
         if !has_block(len + STRING_HEAD_BYTES) {
@@ -274,7 +274,7 @@ impl Run {
         self.enforce_limit(lua, lua.used_memory() + len)
     }
 
-    fn room(&self, lua: &Lua) -> usize {
+    fn free_bytes(&self, lua: &Lua) -> usize {
         self.limit_bytes.get().saturating_sub(lua.used_memory())
     }
 }
@@ -300,7 +300,7 @@ pub struct Meter<'a> {
 }
 
 impl<'a> Meter<'a> {
-    /// Starts with the room that the heap leaves.
+    /// Starts with the memory that the heap leaves.
     pub fn new(lua: &'a Lua, run: &'a Run) -> Self {
         Meter { lua, run, shares_bound: true, outside: Outside::default(), reserved_bytes: 0 }
     }
@@ -371,7 +371,7 @@ impl Drop for Meter<'_> {
     #[inline]
     fn drop(&mut self) {
         if self.reserved_bytes > 0 {
-            // The heap gets its room back. This fails only if the run is aborted already.
+            // The heap gets its memory back. This fails only if the run is aborted already.
             let _ = self.run.reserve(self.lua, Outside::default());
         }
     }

@@ -7,7 +7,7 @@
 //! The interface here is safe by four rules:
 //!
 //! 1. A [`Stack`] exists only within a C function that Luau has called under protection, and only
-//!    the innermost one can be reached. Luau makes room for each value that is pushed.
+//!    the innermost one can be reached. Luau grows the stack for each value that is pushed.
 //! 2. A function removes only values that it has pushed. Its arguments therefore stay alive, and
 //!    Luau's collector never moves a string.
 //! 3. A [`Value`] borrows its stack, and every change needs the stack mutably.
@@ -284,16 +284,16 @@ impl<'a> Stack<'a> {
         (is_number != 0).then_some(number)
     }
 
-    /// Makes room for one of arbitrarily many results. Luau's own error has one text for too many
-    /// values and for too little memory.
+    /// Grows the stack for one of arbitrarily many results. Luau's own error has one text for too
+    /// many values and for too little memory.
     pub fn reserve_result(&mut self) -> Result<()> {
         if self.arguments + self.pushed >= VALUES_MAX {
             return Err(Error::StackError);
         }
         self.run().follow_heap(self.lua())?;
         // SAFETY: rule 1.
-        let has_room = unsafe { ffi::lua_checkstack(self.state, 1) } != 0;
-        if has_room { Ok(()) } else { Err(self.run().abort(Aborted::OutOfMemory)) }
+        let fits = unsafe { ffi::lua_checkstack(self.state, 1) } != 0;
+        if fits { Ok(()) } else { Err(self.run().abort(Aborted::OutOfMemory)) }
     }
 
     /// Pushes a value that is no table, function or thread.
@@ -326,7 +326,7 @@ impl<'a> Stack<'a> {
         Ok(())
     }
 
-    /// Pushes an empty table with room for the elements of a list and for other pairs.
+    /// Pushes an empty table with capacity for the elements of a list and for other pairs.
     pub fn push_table(&mut self, elements: usize, pairs: usize) {
         // SAFETY: rule 1.
         unsafe { ffi::lua_createtable(self.state, saturated(elements), saturated(pairs)) };

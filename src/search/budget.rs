@@ -254,7 +254,7 @@ impl<'a> Budget<'a> {
         self.hold(bytes).map(|()| self.release(bytes))
     }
 
-    /// Makes room in a list whose memory is reserved already.
+    /// Grows a list whose memory is reserved already.
     ///
     /// # Errors
     /// The allocator has no such block now. Under `ulimit` the free memory of a full node lies in
@@ -323,10 +323,12 @@ impl<'a> Budget<'a> {
         Ok(all)
     }
 
-    /// Frees the room that a list does not need. Without a free block `shrink_to_fit` would abort.
+    /// Frees the capacity that a list does not need. Without a free block `shrink_to_fit` would
+    /// abort.
     pub fn shrink<T>(list: &mut Vec<T>) {
-        let (mut fitting, is_roomy) = (Vec::new(), list.capacity() > list.len() + list.len() / 8);
-        if is_roomy && fitting.try_reserve_exact(list.len()).is_ok() {
+        let is_oversized = list.capacity() > list.len() + list.len() / 8;
+        let mut fitting = Vec::new();
+        if is_oversized && fitting.try_reserve_exact(list.len()).is_ok() {
             fitting.append(list);
             *list = fitting;
         }

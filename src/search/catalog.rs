@@ -117,10 +117,10 @@ impl Catalog {
             return Err(Error::new(INDEX_EXISTS));
         }
         check_name(&definition.name)?;
-        check_room(self.definitions.len(), Catalog::INDEXES_MAX, "indexes")?;
+        check_limit(self.definitions.len(), Catalog::INDEXES_MAX, "indexes")?;
         let prefixes: usize = self.definitions().map(|it| it.prefixes.len()).sum();
         let last = prefixes + definition.prefixes.len() - 1;
-        check_room(last, Catalog::PREFIXES_MAX, "prefixes of indexes")?;
+        check_limit(last, Catalog::PREFIXES_MAX, "prefixes of indexes")?;
         let (name, lease) =
             (definition.name.clone(), definition.idle_time.map(|_| Lease::UNSTAMPED));
         self.put_definition(definition)?;
@@ -215,7 +215,7 @@ impl Catalog {
         let alias = Bytes::copy_from_slice(alias);
         let former = self.aliases.get(&alias).map(|former| Contribution::of_alias(&alias, former));
         if former.is_none() {
-            check_room(self.aliases.len(), Catalog::ALIASES_MAX, "aliases")?;
+            check_limit(self.aliases.len(), Catalog::ALIASES_MAX, "aliases")?;
         }
         self.exchange(former.unwrap_or_default(), Contribution::of_alias(&alias, &index))?;
         self.aliases.insert(alias, index);
@@ -262,7 +262,7 @@ fn check_name(name: &[u8]) -> Result<(), Error> {
 }
 
 /// Fails if there is no place for one more.
-fn check_room(count: usize, count_max: usize, plural: &str) -> Result<(), Error> {
+fn check_limit(count: usize, count_max: usize, plural: &str) -> Result<(), Error> {
     if count >= count_max {
         return Err(Error::new(format!("ERR a cluster may have at most {count_max} {plural}")));
     }

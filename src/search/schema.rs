@@ -121,7 +121,7 @@ pub struct Definition {
     pub no_fields: bool,
     /// NOFREQS: a word counts once in a document's score, however often it occurs.
     pub no_frequencies: bool,
-    /// MAXTEXTFIELDS. Only FT.INFO shows it: every index has room for [`TEXT_FIELDS_MAX`].
+    /// MAXTEXTFIELDS. Only FT.INFO shows it: every index can have [`TEXT_FIELDS_MAX`].
     pub max_text_fields: bool,
     /// TEMPORARY: the index and its documents go after this time without a use.
     pub idle_time: Option<Duration>,

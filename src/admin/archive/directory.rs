@@ -79,13 +79,13 @@ impl DirectoryLog {
         // A large snapshot has more files than the usual soft limit allows.
         let limit = getrlimit(Resource::Nofile);
         let _ = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit });
-        let mut capture = Capture::patiently(dir, options, founding)?;
+        let mut capture = Capture::with_retries(dir, options, founding)?;
         // The flush of a moment ago may be among these entries.
         if capture.uncertain > 0 {
             let seen = capture.log().last + capture.uncertain;
             drop(capture);
             std::thread::sleep(COMMIT_WAIT);
-            capture = Capture::patiently(dir, options, founding)?;
+            capture = Capture::with_retries(dir, options, founding)?;
             if capture.log().last < seen {
                 let entries = counted(capture.uncertain, "entry", "entries");
                 Progress::erase();
@@ -126,7 +126,11 @@ impl History for DirectoryLog {
 
 impl Capture {
     /// A file that changes while it is read looks damaged. Real damage gives the same error twice.
-    fn patiently(dir: &Path, options: WalOptions, founding: Founding) -> Result<Capture, Failure> {
+    fn with_retries(
+        dir: &Path,
+        options: WalOptions,
+        founding: Founding,
+    ) -> Result<Capture, Failure> {
         let mut previous = String::new();
         for _ in 0..ATTEMPTS_MAX {
             let log = OfflineLog::open(Arc::new(FileDisk::new(dir)), options);

@@ -8,7 +8,7 @@ use nodesync_node::config::ConnectionInfo;
 use crate::admin::Failure;
 
 /// A request fails if the cluster has not accepted it after this time.
-pub const PATIENCE: Duration = Duration::from_secs(60);
+pub const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The time between two attempts.
 pub const PAUSE: Duration = Duration::from_millis(200);
@@ -70,11 +70,11 @@ impl Destination {
     }
 
     /// Repeats an attempt while it is refused for now.
-    pub fn patiently<T>(
+    pub fn with_retries<T>(
         &self,
         mut attempt: impl FnMut() -> Result<T, Refusal>,
     ) -> Result<T, Failure> {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + RETRY_TIMEOUT;
         loop {
             match attempt() {
                 Ok(done) => return Ok(done),
@@ -93,7 +93,7 @@ impl Destination {
         database: u32,
         requests: &[Vec<Vec<u8>>],
     ) -> Result<Vec<Reply>, Failure> {
-        self.patiently(|| {
+        self.with_retries(|| {
             let mut open = connection.take().map_or_else(|| self.connect(database), Ok)?;
             let replies = open.pipeline(requests)?;
             *connection = Some(open);

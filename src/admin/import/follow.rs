@@ -111,7 +111,7 @@ fn end(
 /// True if no database of the cluster has a key.
 fn is_empty(destination: &Destination) -> Result<bool, Failure> {
     let (address, mut node) =
-        (&destination.address, destination.patiently(|| destination.connect(0))?);
+        (&destination.address, destination.with_retries(|| destination.connect(0))?);
     let is_zero_empty = contents::ask(address, &mut node, &["DBSIZE"])? == Reply::Integer(0);
     Ok(is_zero_empty && contents::databases(address, &mut node)?.len() == 1)
 }

@@ -15,7 +15,7 @@ use crate::admin::transfer::catalog_commands;
 pub fn create(destination: &Destination, found: &mut Found) -> Result<(), Failure> {
     let (catalog, mut connection, mut created) = (found.catalog.clone(), None, 0);
     for (number, command) in catalog_commands(&catalog).enumerate() {
-        let reply = destination.patiently(|| {
+        let reply = destination.with_retries(|| {
             let mut open = connection.take().map_or_else(|| destination.connect(0), Ok)?;
             let reply = open.call(&command)?;
             connection = Some(open);

@@ -77,7 +77,7 @@ impl Lane {
     /// Returns the result of the batch under way, and sends the next one.
     pub fn advance(&mut self, to: &Destination, database: u32) -> Result<Taken, Failure> {
         if !self.sent.starts.is_empty() {
-            to.patiently(|| {
+            to.with_retries(|| {
                 let connection = self.connection.take();
                 self.receive(connection.map_or_else(|| self.send(None, to, database), Ok)?)
             })?;

@@ -12,7 +12,7 @@ use nodesync_base::types::UnixTime;
 use nodesync_client::{Client, ClientError, Command, Transaction};
 use nodesync_store::slot::slot_number;
 
-use super::destination::{PATIENCE, PAUSE, is_not_done_yet, is_out_of_memory};
+use super::destination::{PAUSE, RETRY_TIMEOUT, is_not_done_yet, is_out_of_memory};
 use crate::admin::transfer::Content;
 
 /// What an interrupted import leaves behind is gone after this time.
@@ -136,17 +136,17 @@ impl LongValue {
     /// Removes what has been written.
     pub fn abandon(&self) -> Result<(), ClientError> {
         let delete = Command::new("DEL").arg(&self.built).arg(&self.count);
-        patiently(|| self.client.idempotent().run(delete.clone()))
+        with_retries(|| self.client.idempotent().run(delete.clone()))
     }
 
     fn exists(&self, key: &[u8]) -> Result<bool, ClientError> {
-        patiently(|| self.client.run(Command::read("EXISTS").arg(key)))
+        with_retries(|| self.client.run(Command::read("EXISTS").arg(key)))
     }
 
     /// Makes these writes, which change the count, exactly once.
     fn once(&self, write: &dyn Fn(&mut Transaction<'_>)) -> Result<(), ClientError> {
         let mut may_be_done = false;
-        let result = patiently(|| {
+        let result = with_retries(|| {
             let result = self.client.transaction([&self.count, &self.built], |tx| {
                 let count = tx.get::<u64>(&self.count)?.unwrap_or_default();
                 // An earlier attempt has done it.
@@ -185,8 +185,8 @@ fn may_pass(error: &str) -> bool {
 }
 
 /// Repeats an attempt that may succeed later.
-fn patiently<T>(mut attempt: impl FnMut() -> Result<T, ClientError>) -> Result<T, ClientError> {
-    let deadline = Instant::now() + PATIENCE;
+fn with_retries<T>(mut attempt: impl FnMut() -> Result<T, ClientError>) -> Result<T, ClientError> {
+    let deadline = Instant::now() + RETRY_TIMEOUT;
     loop {
         match attempt() {
             Err(

@@ -61,9 +61,9 @@ pub fn write_elements(
     while let Some(window) = elements.windows(next..count, false).next() {
         let mut bytes = 0;
         let is_within = |entry: &Entry<'_>| {
-            let has_room = bytes < PART_BYTES;
+            let fits = bytes < PART_BYTES;
             bytes += entry.first.len() + entry.second.len() + 1;
-            has_room
+            fits
         };
         let part: Vec<Entry<'_>> = window.entries().take_while(is_within).collect();
         next += part.len();

@@ -23,11 +23,11 @@ pub fn decode<T>(decoder: impl FnOnce() -> T) -> T {
     decoded
 }
 
-/// Makes room in a list that a decoder fills.
+/// Reserves capacity in a list that a decoder fills.
 ///
 /// # Errors
 /// The allocator has no such block, within [`decode`].
 #[inline]
-pub fn make_room<T>(list: &mut Vec<T>, additional: usize) -> Result<(), Malformed> {
+pub fn reserve<T>(list: &mut Vec<T>, additional: usize) -> Result<(), Malformed> {
     if list.try_reserve(additional).is_err() && MAY_FAIL.get() { Err(NO_MEMORY) } else { Ok(()) }
 }

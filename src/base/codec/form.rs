@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use bytes::{BufMut, Bytes};
 
-use super::fallible::make_room;
+use super::fallible::reserve;
 use super::{Malformed, Reader, put_bytes};
 
 /// A value with one byte form, of at least one byte.
@@ -140,7 +140,7 @@ impl ByteForm for Bytes {
         if bytes.len() < 64 {
             return Ok(Bytes::copy_from_slice(bytes));
         }
-        make_room(&mut copy, bytes.len())?;
+        reserve(&mut copy, bytes.len())?;
         copy.extend_from_slice(bytes);
         Ok(copy.into())
     }
@@ -197,7 +197,7 @@ impl<T: ByteForm> ByteForm for Vec<T> {
     fn take(reader: &mut Reader<'_>) -> Result<Self, Malformed> {
         let mut items = Vec::new();
         for _ in 0..reader.count(1, "items")? {
-            make_room(&mut items, 1)?;
+            reserve(&mut items, 1)?;
             items.push(T::take(reader)?);
         }
         Ok(items)

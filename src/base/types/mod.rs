@@ -239,7 +239,7 @@ pub enum Unknown {
     /// The log of its group has had it, and no node that was asked still knows the result.
     #[error("the group of the key has lost the result")]
     Forgotten,
-    /// Its outcome had no room: see [`ReplyBudget`].
+    /// Its outcome did not fit: see [`ReplyBudget`].
     #[error("the replies of one batch exceed --max-client-memory")]
     Dropped,
 }

@@ -22,7 +22,7 @@ pub struct TierMemory {
     /// The part of it that cannot leave: keys, stubs, short values and indexed documents.
     pub fixed: u64,
     /// The memory that writes may still take before they must wait for a snapshot.
-    pub write_room: u64,
+    pub write_headroom: u64,
     /// The cold values of slots that are still arriving. Each snapshot copies all of them.
     pub arriving: u64,
 }

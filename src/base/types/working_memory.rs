@@ -1,6 +1,6 @@
 //! One budget for the memory that a node needs beside its data while it serves requests.
 //!
-//! | who | reserves | without room |
+//! | who | reserves | without free memory |
 //! |---|---|---|
 //! | a read that computes, such as SUNION | before it runs | waits |
 //! | a long reply that is a copy, such as HGET's | until its client has it | waits |
@@ -194,7 +194,7 @@ impl WorkingMemory {
         self.peak.load(Relaxed)
     }
 
-    /// The number of times that a request has found no room.
+    /// The number of times that a request has found no free memory.
     pub fn shortages(&self) -> u64 {
         self.shortages.load(Relaxed)
     }

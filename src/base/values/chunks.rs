@@ -127,7 +127,7 @@ impl<const CHUNK: usize, const GROUP: usize> Chunks<CHUNK, GROUP> {
             if used > 0 {
                 let chunk = self.chunk_mut(self.len / CHUNK);
                 // One copy, also if the chunk is shared: `make_mut` would copy it a second time to
-                // make room.
+                // grow it.
                 let mut longer = Vec::with_capacity(used + more);
                 longer.extend_from_slice(chunk);
                 longer.resize(used + more, 0);

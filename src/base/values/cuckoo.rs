@@ -4,7 +4,7 @@
 //! with their slots, so a full sub-filter has an error rate of about `2 * bucket_size / 255`. If an
 //! item finds no slot, the filter gets another sub-filter.
 //!
-//! The paper makes room by random evictions. Here a breadth-first search finds the shortest chain
+//! The paper frees a slot by random evictions. Here a breadth-first search finds the shortest chain
 //! of moves (Li, Andersen, Kaminsky and Freedman, 2014). It needs no chance, copies fewer shared
 //! pages, and changes nothing if it fails.
 //!
@@ -124,18 +124,18 @@ impl Cuckoo {
         true
     }
 
-    /// Puts a fingerprint into one of the first `filter_count` sub-filters, if it finds room.
+    /// Puts a fingerprint into one of the first `filter_count` sub-filters, if it finds a slot.
     fn place(&mut self, probe: Probe, filter_count: usize) -> bool {
         let filters = &self.layout.filters[..filter_count];
         let (free, last) = (self.find(FREE, probe, filters), filters[filter_count - 1]);
         // The earlier sub-filters were full once, so only the last one is worth a search.
-        let slot = free.or_else(|| self.make_room(probe, last));
+        let slot = free.or_else(|| self.free_slot(probe, last));
         slot.inspect(|slot| self.table.set(*slot, &[probe.fingerprint])).is_some()
     }
 
     /// Moves fingerprints to their other buckets, until a slot in the full buckets of `probe` may
     /// be overwritten. Returns that slot.
-    fn make_room(&mut self, probe: Probe, filter: SubFilter) -> Option<usize> {
+    fn free_slot(&mut self, probe: Probe, filter: SubFilter) -> Option<usize> {
         // In a small filter one pass costs less than a search, which meets each bucket many times.
         if filter.buckets <= SEARCHED_MAX {
             self.table.find(FREE, filter.slots())?;

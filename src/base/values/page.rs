@@ -15,7 +15,7 @@ use crate::codec::Malformed;
 const SHORT_LEN_END: usize = 1 << 7;
 
 /// The memory of a page grows by steps: one for each new entry would move its bytes each time.
-const ROOM_STEP: usize = 64;
+const CAPACITY_STEP: usize = 64;
 
 /// The entries between two that a search in order tests first: about the root of a page's count.
 const SKIPPED_ENTRIES: usize = 5;
@@ -260,9 +260,9 @@ impl Page {
         Page { bytes: page.bytes.to_vec(), count: page.count }
     }
 
-    /// A copy with room for a short entry, which would otherwise move it again.
+    /// A copy with capacity for a short entry, which would otherwise move it again.
     pub fn copy_for_edit(page: PageRef<'_>) -> Page {
-        let mut bytes = Vec::with_capacity(page.bytes.len() + ROOM_STEP);
+        let mut bytes = Vec::with_capacity(page.bytes.len() + CAPACITY_STEP);
         bytes.extend_from_slice(page.bytes);
         Page { bytes, count: page.count }
     }
@@ -302,8 +302,8 @@ impl Page {
         steps::count_bytes(added + tail);
         if len > self.bytes.capacity() {
             // An eighth more, so that a long page is not moved for each entry.
-            let room = (len + len / 8).next_multiple_of(ROOM_STEP);
-            self.bytes.reserve_exact(room - old_len);
+            let capacity = (len + len / 8).next_multiple_of(CAPACITY_STEP);
+            self.bytes.reserve_exact(capacity - old_len);
         }
         let tail_at = place.start + added;
         if len > old_len {
@@ -333,7 +333,7 @@ impl Page {
         *at += field.len();
     }
 
-    /// Makes room for `added` more bytes, if there is none, and for as many as it then has, up to
+    /// Grows, unless `added` more bytes fit: by these, and by as many as it then has, up to
     /// `len_max` in all.
     pub fn double_for(&mut self, added: usize, len_max: usize) {
         let len = self.len() + added;
@@ -351,7 +351,7 @@ impl Page {
     pub fn split_off(&mut self, number: usize, place: usize) -> Page {
         let rest = Page { bytes: self.bytes[place..].to_vec(), count: self.count - number };
         self.bytes.truncate(place);
-        self.bytes.shrink_to(place.next_multiple_of(ROOM_STEP));
+        self.bytes.shrink_to(place.next_multiple_of(CAPACITY_STEP));
         self.count = number;
         rest
     }

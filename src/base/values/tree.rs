@@ -276,7 +276,8 @@ impl Node {
     }
 }
 
-/// Removes a child without entries, and joins one with few of them to a neighbour that has room.
+/// Removes a child without entries, and joins one with few of them to a neighbour that can take
+/// them.
 #[inline]
 fn join_if_small(children: &mut Vec<Child>, at: usize) {
     if children[at].count == 0 {

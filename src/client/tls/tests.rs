@@ -89,7 +89,7 @@ fn a_read_says_that_nothing_more_has_arrived_only_if_that_is_so() {
             assert_eq!(wire.read(&mut [0]).unwrap_err().kind(), ErrorKind::WouldBlock);
         }
     }
-    let mut read = |room: usize| server.read_arrived(&mut vec![0; room]).unwrap();
+    let mut read = |capacity: usize| server.read_arrived(&mut vec![0; capacity]).unwrap();
     client.write_all(b"PING").unwrap();
     assert_eq!(read(64), (4, false));
     client.write_all(b"abcdef").unwrap();

@@ -54,7 +54,7 @@ fn insertnx(args: Args<'_>) -> Parsed<'_> {
 }
 
 /// Adds items → `All`, for each item an `Integer` that is 1 if it was added, or an `Error` if it
-/// has found no room.
+/// has found no free slot.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CfAdd<'a> {
     pub key: &'a [u8],

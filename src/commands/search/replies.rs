@@ -28,7 +28,7 @@ fn datum(value: &Datum) -> Result<Reply, Error> {
     Ok(Reply::Array(replies))
 }
 
-/// Room for this many parts of a reply, unless the allocator has no such block.
+/// A list with capacity for this many parts of a reply, unless the allocator has no such block.
 pub fn list<T>(len: usize) -> Result<Vec<T>, Error> {
     let mut list = Vec::new();
     list.try_reserve_exact(len).map(|()| list).map_err(|_| Budget::OUT_OF_MEMORY)

@@ -4,10 +4,10 @@ use nodesync_base::codec::{ByteForm, Malformed, Reader};
 
 use super::reply::Reply;
 
-/// The deepest nesting of a reply: that of a script's result, and some room.
+/// The deepest nesting of a reply: that of a script's result, and a margin.
 const DEPTH_MAX: usize = 110;
 
-/// An array gets room for this many items before they are read. Its count may be wrong.
+/// An array gets capacity for this many items before they are read. Its count may be wrong.
 const ITEMS_AHEAD_MAX: usize = 16;
 
 impl ByteForm for Reply {

@@ -5,7 +5,7 @@
 //! not, except large ones that the store holds too. Clients with CLIENT NO-EVICT stay, unless the
 //! process would run out of memory for the replaced values that they keep.
 //!
-//! A client is charged when it waits for its next bytes or for room in its socket, and in a loop
+//! A client is charged when it waits for its next bytes or for space in its socket, and in a loop
 //! also after a long read. So a short request that is answered at once costs only a comparison.
 
 use std::collections::BTreeSet;

@@ -16,7 +16,7 @@
 //! | `memory` | the memory of all clients, and its limit |
 //! | `large_values` | the large stored values that unread replies share |
 //! | `eviction` | the memory of each client, and which clients are closed above the limit |
-//! | `descriptors` | how many connections there is room for |
+//! | `descriptors` | how many connections the system allows |
 //! | `counted` | a guard that counts connections |
 //! | `strangers` | connections that have not authenticated yet |
 //! | `lingering` | the gentle end of a connection, so that its last reply arrives |

@@ -93,12 +93,12 @@ fn is_about_one_connection(kind: ErrorKind) -> bool {
 
 /// Gives a new connection to its front end, or refuses it.
 fn admit(shared: &Arc<Shared>, stream: TcpStream, address: SocketAddr, hand: Hand) {
-    let room = (shared.places() + RESERVED).saturating_sub(shared.clients.connections());
+    let free_places = (shared.places() + RESERVED).saturating_sub(shared.clients.connections());
     // This may be a peer, and peers must always get in: close a stranger for it.
-    if room <= RESERVED / 2 {
+    if free_places <= RESERVED / 2 {
         _ = shared.visitors.evict_one() || shared.strangers.evict_one();
     }
-    if room == 0 {
+    if free_places == 0 {
         shared.clients.refused.fetch_add(1, Ordering::Relaxed);
         if speaks_first(shared) {
             refuse(&stream);

@@ -45,7 +45,7 @@ pub struct Links {
     /// The addresses that are being dialled, and the calls that wait for them.
     dialling: BTreeMap<String, Vec<(u64, Bytes)>>,
     readable: BTreeSet<Way>,
-    /// The links with new output, or with new room for it.
+    /// The links with new output, or with new space for it.
     writable: BTreeSet<Way>,
     buffer: Box<[u8]>,
     long_calls: LongCalls,
@@ -305,7 +305,7 @@ impl Link {
         }
     }
 
-    /// Copies queued bytes into the output, as far as it has room.
+    /// Copies queued bytes into the output, as far as they fit.
     fn refill(&mut self) {
         while self.output.len() < COPIED_BYTES {
             if self.uncopied.is_empty() {

@@ -397,7 +397,7 @@ mod tests {
             let (log, _) = Wal::open(disk, WalOptions::new(data_dir.incarnation())).unwrap();
             (data_dir, log)
         };
-        // The first start creates the directory, and then has no room for the log.
+        // The first start creates the directory, and then has no disk space for the log.
         let (data_dir, _) = open();
         let first = data_dir.incarnation();
         drop(data_dir);

@@ -44,7 +44,7 @@ fn len(relayed: &Relayed) -> usize {
 }
 
 impl RelayQueue {
-    /// Adds a publication. False if it is dropped, because there is no stream or no room.
+    /// Adds a publication. False if it is dropped, because there is no stream or the queue is full.
     pub fn add(&self, relayed: &Arc<Relayed>) -> bool {
         let mut waiting = self.0.lock();
         let bytes = waiting.bytes + len(relayed);

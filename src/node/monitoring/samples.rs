@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 /// The number of recent moments that a node keeps, one a second: five minutes.
 const RECENT_MAX: usize = 300;
 
-/// The time between two older moments. A chart of an hour has no room for more.
+/// The time between two older moments. A chart of an hour cannot show more.
 const OLDER_STEP: Duration = Duration::from_secs(10);
 
 /// The number of older moments: with the recent ones, an hour.

@@ -59,7 +59,7 @@ impl SlowLog {
             self.causes.pop_back();
             return;
         };
-        // Old causes must leave room for the waits of a later trouble, such as a slow disk.
+        // Old causes must leave space for the waits of a later trouble, such as a slow disk.
         let is_crowding = self.causes.len() > len_max / 2;
         if self.causes.pop_back_if(|cause| is_crowding && !oldest.may_await(cause)).is_some() {
             return;

@@ -457,7 +457,7 @@ mod tests {
     }
 
     #[test]
-    fn the_last_line_finds_room_in_a_full_queue() {
+    fn the_last_line_gets_into_a_full_queue() {
         let (queue, permit, lines) = queue_with_reader();
         (0..3).for_each(|_| queue.try_put(&[b'x'; QUEUE_BYTES_MAX / 2]));
         queue.put(b"fatal\n".to_vec());

@@ -77,8 +77,8 @@ impl MemoryLimits {
     /// True if `ulimit` could not hold the stacks beside data up to the usual hard limit. The
     /// allocator takes up to two fifths more addresses than the data has bytes.
     pub fn is_short_of_addresses(&self) -> bool {
-        let room = self.process.saturating_sub(EMPTY_BYTES).saturating_mul(5) / 7;
-        address_space::is_limited() && self.data.saturating_add(self.data / 4) > room
+        let usable = self.process.saturating_sub(EMPTY_BYTES).saturating_mul(5) / 7;
+        address_space::is_limited() && self.data.saturating_add(self.data / 4) > usable
     }
 
     /// The bound on writes that wait for a quorum, or for the log.

@@ -78,8 +78,8 @@ pub fn run(
                 WalWork::Stop => is_stopping = true,
             }
             // Jobs after `Stop` are not written. They are never reported, so they promise nothing.
-            let room = !is_stopping && log.pending_bytes() < BATCH_BYTES_MAX;
-            next = if room { work.try_recv().ok() } else { None };
+            let takes_more = !is_stopping && log.pending_bytes() < BATCH_BYTES_MAX;
+            next = if takes_more { work.try_recv().ok() } else { None };
         }
         // This thread ends, and its queue with it. Senders drop later jobs, so these never count as
         // durable.
@@ -206,7 +206,7 @@ fn check_space(shared: &Shared, log: &mut FileWal, was_low: bool) -> bool {
     is_low
 }
 
-/// Makes the gathered records durable. On a full disk, waits until there is room.
+/// Makes the gathered records durable. On a full disk, waits until there is space.
 fn commit(shared: &Shared, log: &mut FileWal) -> Result<(), Fatal> {
     let (mut was_full, mut waits) = (false, 0);
     loop {
@@ -215,7 +215,7 @@ fn commit(shared: &Shared, log: &mut FileWal) -> Result<(), Fatal> {
         match log.commit() {
             Ok(()) => break,
             Err(WalError::Full) if trim(log, || true)? => {}
-            // The records stay in the log's memory and are written once there is room. But a stop
+            // The records stay in the log's memory and are written once there is space. But a stop
             // must not wait for that.
             Err(WalError::Full) if shared.stop.is_set() => return Err(full_at_stop()),
             // Writes wait for that space, and none is refused.

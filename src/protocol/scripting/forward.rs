@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use nodesync_base::codec::fallible::make_room;
+use nodesync_base::codec::fallible::reserve;
 use nodesync_base::codec::{ByteForm, Malformed, Reader, byte_form, put_bytes, put_count};
 use nodesync_base::types::groups::ForeignId;
 use nodesync_base::types::{
@@ -443,7 +443,7 @@ impl ByteForm for EncodedWords {
             reader.bytes("word")?;
         }
         let bytes = &all[..all.len() - reader.rest().len()];
-        make_room(&mut copy, bytes.len())?;
+        reserve(&mut copy, bytes.len())?;
         copy.extend_from_slice(bytes);
         Ok(EncodedWords(copy))
     }

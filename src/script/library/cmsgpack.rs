@@ -10,7 +10,7 @@ use crate::vm::{Stack, Table, Value};
 /// A table below this depth is packed as nil. That is how Redis ends a table that contains itself.
 const PACK_DEPTH_MAX: usize = 16;
 
-/// Each level of the input takes room on the thread's stack.
+/// Each level of the input takes space on the thread's stack.
 const UNPACK_DEPTH_MAX: usize = 1000;
 
 const NIL: u8 = 0xc0;
@@ -216,7 +216,7 @@ impl<'s> Unpacker<'s, '_> {
     }
 
     fn array(&mut self, length: u64, depth: usize) -> Result<()> {
-        // No room is reserved: the input may claim any length.
+        // No capacity is reserved: the input may claim any length.
         self.stack.push_table(0, 0);
         for index in 1..=length {
             self.value(depth)?;

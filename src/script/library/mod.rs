@@ -18,7 +18,7 @@ use super::number;
 use super::run::{Meter, Run};
 use super::vm::{Stack, Table, Value};
 
-/// Room for a usual string, so that its buffer need not grow in steps.
+/// The capacity for a usual string, so that its buffer need not grow in steps.
 const OUTPUT_BYTES: usize = 128;
 
 /// Puts the libraries into the table `globals`, and the helpers of the prelude into `natives`.

@@ -201,10 +201,10 @@ impl Plan {
         let candidates = partition.candidates(self, source.index, from.clone());
         let until = candidates.range.until.clone();
         let share = self.collect(source, candidates, budget)?;
-        let has_room = 2 * share.collector.memory() <= self.first_shape(budget).bytes_max;
+        let has_memory = 2 * share.collector.memory() <= self.first_shape(budget).bytes_max;
         if share.collector.range.until != until {
             partition.narrow();
-        } else if has_room && until.is_some() {
+        } else if has_memory && until.is_some() {
             partition.widen();
         }
         Ok(share)

@@ -33,7 +33,7 @@ struct Collected {
 byte_form!(struct Collector { range, items, bytes });
 byte_form!(struct Collected { row, states, bytes });
 
-/// A barrier, and the size of its batches. A batch has room for one row of any size.
+/// A barrier, and the size of its batches. A batch can take one row of any size.
 #[derive(Clone, Copy)]
 pub struct BatchShape<'a> {
     pub barrier: &'a Processor,
@@ -121,7 +121,7 @@ impl Collector {
         Ok(())
     }
 
-    /// Completes the first rows, and drops those for which the batch then has no room.
+    /// Completes the first rows, and drops those that then do not fit into the batch.
     pub fn load(
         &mut self,
         shape: BatchShape<'_>,

@@ -197,17 +197,18 @@ impl Cursors {
         self.partitions.remove(at).map(|it| it.partition)
     }
 
-    /// Keeps the partition of a cursor while the open cursors leave room for it.
+    /// Keeps the partition of a cursor while the open cursors leave memory for it.
     pub fn keep_partition(&mut self, cursor: u64, partition: Partition) {
         self.partitions.push_back(CachedPartition { cursor, partition, deadline_ms: None });
         self.evict_partitions(self.bytes_max.saturating_sub(self.bytes()));
     }
 
-    /// Adds the batch that starts at `from` to a cursor. Returns false if there is no room for it,
+    /// Adds the batch that starts at `from` to a cursor. Returns false if it does not fit,
     /// and the cursor should return the rows that it has.
     ///
     /// # Errors
-    /// There is no room, and it has no rows. It stays as it was, so the client may read again.
+    /// The batch does not fit, and the cursor has no rows. It stays as it was, so the client may
+    /// read again.
     pub fn append(
         &mut self,
         id: u64,
@@ -219,12 +220,12 @@ impl Cursors {
         let RowBatch { aggregate: Aggregate { rows, .. }, next } = batch;
         let bytes: usize = rows.iter().map(named_row_size).sum();
         let needed = bytes + next.as_ref().map_or(0, BatchProgress::memory);
-        let mut room = self.make_room(needed.saturating_sub(former.memory()), now_ms);
+        let mut admitted = self.admit(needed.saturating_sub(former.memory()), now_ms);
         let Some(cursor) = self.open.get_mut(&id) else { return Ok(true) };
-        if room.is_ok() && cursor.rows.try_reserve(rows.len()).is_err() {
-            room = Err(Budget::OUT_OF_MEMORY);
+        if admitted.is_ok() && cursor.rows.try_reserve(rows.len()).is_err() {
+            admitted = Err(Budget::OUT_OF_MEMORY);
         }
-        if let Err(error) = room {
+        if let Err(error) = admitted {
             return if cursor.rows.is_empty() { Err(error) } else { Ok(false) };
         }
         cursor.rows.extend(rows);
@@ -283,7 +284,7 @@ impl Cursors {
     }
 
     fn insert(&mut self, cursor: Cursor, now_ms: u64) -> Result<u64, Error> {
-        self.make_room(cursor.memory(), now_ms)?;
+        self.admit(cursor.memory(), now_ms)?;
         if self.open.len() >= CURSORS_MAX {
             return Err(Error::new(format!(
                 "Too many cursors: a node keeps {CURSORS_MAX} at most"
@@ -294,7 +295,7 @@ impl Cursors {
         Ok(id)
     }
 
-    fn make_room(&mut self, bytes: usize, now_ms: u64) -> Result<(), Error> {
+    fn admit(&mut self, bytes: usize, now_ms: u64) -> Result<(), Error> {
         self.expire(now_ms);
         let bytes_max = self.bytes_max;
         let Some(left) = bytes_max.checked_sub(self.bytes() + bytes) else {

@@ -1,7 +1,7 @@
 //! Sums of floats without rounding, so that they do not depend on the order of their terms.
 //!
-//! A sum is a fixed-point number that is as wide as its terms need: a long accumulator, with room
-//! for carries in each limb. Only the result is rounded.
+//! A sum is a fixed-point number that is as wide as its terms need: a long accumulator, with spare
+//! bits for carries in each limb. Only the result is rounded.
 
 use nodesync_base::codec::{ByteForm, Malformed, Reader};
 

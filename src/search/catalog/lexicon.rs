@@ -6,7 +6,7 @@ use bytes::Bytes;
 use nodesync_base::codec::{ByteForm, Malformed, Reader};
 use nodesync_base::types::Level;
 
-use super::{Catalog, Contribution, NOT_TO_ALTER, check_name, check_room};
+use super::{Catalog, Contribution, NOT_TO_ALTER, check_limit, check_name};
 use crate::text::fold;
 use crate::{Cutoffs, Definition, Error, WordPairs};
 
@@ -101,7 +101,7 @@ impl Catalog {
             }
             Err(_) if new.1.is_empty() => {}
             Err(at) => {
-                check_room(self.dictionaries.len(), Catalog::DICTIONARIES_MAX, "dictionaries")?;
+                check_limit(self.dictionaries.len(), Catalog::DICTIONARIES_MAX, "dictionaries")?;
                 self.exchange(Contribution::default(), of(&new))?;
                 self.dictionaries.insert(at, new);
             }

@@ -96,7 +96,7 @@ impl Datum {
             3 if depth_left > 0 => {
                 let mut items = Vec::new();
                 for _ in 0..reader.count(1, "list")? {
-                    fallible::make_room(&mut items, 1)?;
+                    fallible::reserve(&mut items, 1)?;
                     items.push(Datum::take_within(reader, depth_left - 1)?);
                 }
                 Ok(Datum::List(items.into()))

@@ -231,7 +231,7 @@ fn format(arguments: &Arguments<'_>, meter: &mut Meter<'_, '_>) -> Result<Datum,
                     None => return Err(Error::new("Not enough arguments for format")),
                 };
                 meter.make(text.len())?;
-                // With room for the rest of the pattern, so that no `push` allocates.
+                // With capacity for the rest of the pattern, so that no `push` allocates.
                 meter.budget.allocate(&mut out, text.len() + bytes.len())?;
                 out.extend_from_slice(&text);
             }

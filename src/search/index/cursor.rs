@@ -331,7 +331,8 @@ impl Positions {
             let (mut lowest, mut low, mut high) = (0, u32::MAX, 0);
             for (part, list) in lists.iter().enumerate() {
                 if in_order && part > 0 {
-                    // The earliest position after the previous part leaves the most room.
+                    // The earliest position after the previous part leaves the most positions for
+                    // the later parts.
                     passed[part] +=
                         list[passed[part]..].iter().take_while(|it| **it <= high).count();
                 }

@@ -299,8 +299,8 @@ fn select<R: Ranked>(
     // `better` has those that rank before `bound`, and `tied` those that have that rank. Ties may
     // be most of the set, so they stay bare numbers, and their keys are not read here.
     let (mut better, mut bound, mut tied) = (Vec::new(), None, Union::default());
-    let room = (2 * k).max(CANDIDATES_MIN);
-    budget.hold(room * size_of::<(R, DocumentId)>())?;
+    let capacity = (2 * k).max(CANDIDATES_MIN);
+    budget.hold(capacity * size_of::<(R, DocumentId)>())?;
     for (position, id) in set.iter().enumerate() {
         budget.spend(1)?;
         let rank = rank_of(position, id, budget)?;
@@ -312,7 +312,7 @@ fn select<R: Ranked>(
             Some(Ordering::Equal) => tied.add(id),
             Some(Ordering::Greater) => {}
         }
-        if better.len() == room {
+        if better.len() == capacity {
             (bound, tied) = narrow(&mut better, k, budget);
         }
     }

@@ -10,7 +10,7 @@ use crate::{Budget, Error};
 /// A longer block is split, unless it has only one entry. Each change writes one block anew.
 const BLOCK_LEN_MAX: usize = 240;
 
-/// The memory of the map of full blocks while it has few: its root, and the root's spare room.
+/// The memory of the map of full blocks while it has few: its root, and the root's spare capacity.
 const MAP_BYTES: usize = 160;
 
 /// Entries in ascending order of their documents. An entry is the distance from the previous
@@ -60,7 +60,8 @@ impl Postings {
         }
         let ends_tail = bound.is_none() && rest.bytes.is_empty();
         rest.put_after(previous, &mut block);
-        // A list that grows at its end keeps full blocks. Elsewhere both halves need room.
+        // A list that grows at its end keeps full blocks. Elsewhere both halves need spare
+        // capacity.
         let cut = if is_append { old.len() } else { block.len() / 2 };
         if ends_tail {
             self.last = previous;

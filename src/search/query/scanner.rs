@@ -6,7 +6,7 @@ use crate::Error;
 use crate::text::is_separator;
 use crate::words::quoted;
 
-/// A position in a query, and the room that is left within the limits.
+/// A position in a query, and how much of each limit is left.
 pub struct Scanner<'a> {
     text: &'a [u8],
     at: usize,

@@ -7,7 +7,7 @@ use triomphe::Arc;
 /// About the bytes of a full node. A change of a shared version copies one node on each level.
 const NODE_BYTES: usize = 1024;
 
-/// A node's room grows by this many entries. Doubling would leave a third of the memory unused.
+/// A node's capacity grows by this many entries. Doubling would leave a third of the memory unused.
 const GROWTH: usize = 4;
 
 /// An ordered map whose versions share nodes.
@@ -44,8 +44,8 @@ impl<K: Ord + Clone, V: Clone> SharedMap<K, V> {
         self.len == 0
     }
 
-    /// About the bytes of its nodes, without what keys and values point to. Spare room, the heads
-    /// of nodes and the branches add a third to the entries.
+    /// About the bytes of its nodes, without what keys and values point to. Spare capacity, the
+    /// heads of nodes and the branches add a third to the entries.
     pub fn memory(&self) -> usize {
         self.len * size_of::<(K, V)>() * 4 / 3
     }
@@ -106,12 +106,12 @@ impl<K: Ord + Clone, V: Clone> SharedMap<K, V> {
         if entries.last().is_some_and(|last| last.0 >= key) {
             return false;
         }
-        let room = len_max(entries).saturating_sub(entries.len());
-        // A small map gets no room in advance.
-        if room == 0 || len == entries.len() {
+        let free_entries = len_max(entries).saturating_sub(entries.len());
+        // A small map gets no capacity in advance.
+        if free_entries == 0 || len == entries.len() {
             self.insert(key, value);
         } else {
-            entries.reserve_exact(room);
+            entries.reserve_exact(free_entries);
             entries.push((key, value));
             self.len += 1;
         }

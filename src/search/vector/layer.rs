@@ -66,8 +66,11 @@ impl Layer<'_> {
             let replaces_lost_links = lacks_link[a] && lacks_link[b];
             // Without these it would fall apart, as the node may have been the only bridge.
             let restores_path = labels[a] != labels[b];
-            let has_room = |orphan| !self.links.is_full(orphan, self.layer);
-            if (replaces_lost_links || restores_path) && has_room(first) && has_room(second) {
+            let has_free_link = |orphan| !self.links.is_full(orphan, self.layer);
+            if (replaces_lost_links || restores_path)
+                && has_free_link(first)
+                && has_free_link(second)
+            {
                 self.links.connect(first, second, self.layer);
                 (lacks_link[a], lacks_link[b]) = (false, false);
                 join(&mut labels, a, b);
@@ -84,7 +87,7 @@ impl Layer<'_> {
         self.links.degree(node, self.layer) > (self.links.m() / 4).max(1)
     }
 
-    /// Links a node that has room to another one. If that is full, it gives up its least useful
+    /// Links a node that is not full to another one. If that is full, it gives up its least useful
     /// link, or refuses.
     fn try_connect(&mut self, node: RowId, other: Near) {
         if self.links.is_full(other.node, self.layer) {

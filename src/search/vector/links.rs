@@ -9,7 +9,7 @@ use crate::shared::SharedVec;
 /// A new node changes the lists of many others, so these pages are small.
 const PAGE_BYTES: usize = 4096;
 
-/// The neighbours of each node. A list is its length, followed by room for the most neighbours.
+/// The neighbours of each node. A list is its length, followed by space for the most neighbours.
 #[derive(Clone)]
 pub struct Adjacency {
     m: usize,

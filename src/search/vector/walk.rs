@@ -129,7 +129,7 @@ impl GraphWalk<'_> {
                 return Ok(None);
             }
             budget.spend(1)?;
-            frontier.make_room(fresh.len(), budget)?;
+            frontier.reserve(fresh.len(), budget)?;
             self.measure(&mut fresh, frontier.limit(), budget, |near| {
                 frontier.consider(near, Some(current.distance));
                 if frontier.open.peek() == Some(&Reverse(near)) {
@@ -211,7 +211,7 @@ impl<'a> Frontier<'a> {
 
     /// Allocates for this many more nodes: a wide beam makes the lists long.
     #[inline]
-    fn make_room(&mut self, nodes: usize, budget: &mut Budget<'_>) -> Result<(), Error> {
+    fn reserve(&mut self, nodes: usize, budget: &mut Budget<'_>) -> Result<(), Error> {
         if self.open.try_reserve(nodes).is_err() || self.best.try_reserve(nodes).is_err() {
             budget.refuse_block()?;
         }

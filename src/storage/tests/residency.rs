@@ -17,7 +17,7 @@ use crate::{Limits, Snapshots, Tiering};
 
 const MEMORY: u64 = 4 << 20;
 
-/// A limit with far more room than one write may load.
+/// A limit with far more free memory than one write may load.
 const LIMIT: MemoryLimit =
     MemoryLimit { soft: 1 << 40, hard: 1 << 41, load: 1 << 20, is_disk: true };
 
@@ -191,7 +191,7 @@ fn values_that_cannot_leave_count_as_fixed_until_they_are_deleted() {
     let (store, value) = (node.writer.store(), "v".repeat(4_000));
     node.apply((0..1_000).map(|it| format!("SET k{it} {value}")));
     let tier = store.measure_tier(0).unwrap();
-    assert!(tier.fixed == tier.resident && tier.write_room > 0, "{tier:?}");
+    assert!(tier.fixed == tier.resident && tier.write_headroom > 0, "{tier:?}");
     node.snapshots.set_tiering(Some(Tiering { value_len_min: COLD_LEN_MIN, resident_bytes: 0 }));
     node.run("FLUSHALL");
     node.fill("SET k", 0..1_000);
@@ -203,25 +203,31 @@ fn values_that_cannot_leave_count_as_fixed_until_they_are_deleted() {
 fn the_cache_yields_quickly_while_the_process_is_too_large_and_grows_back_slowly() {
     let store = Node::new(TieringMode::On).writer.store();
     store.bound_memory(1 << 30);
-    let room_after = |heartbeats: usize, excess: u64| {
+    let headroom_after = |heartbeats: usize, excess: u64| {
         (0..heartbeats).for_each(|_| store.note_process_excess(excess << 20));
-        store.measure_tier(0).unwrap().write_room >> 20
+        store.measure_tier(0).unwrap().write_headroom >> 20
     };
-    assert_eq!([room_after(1, 0), room_after(1, 25), room_after(9, 25)], [896, 880, 796]);
-    assert_eq!([room_after(99, 9_000), room_after(20, 0), room_after(2_000, 0)], [320, 330, 896]);
+    assert_eq!(
+        [headroom_after(1, 0), headroom_after(1, 25), headroom_after(9, 25)],
+        [896, 880, 796]
+    );
+    assert_eq!(
+        [headroom_after(99, 9_000), headroom_after(20, 0), headroom_after(2_000, 0)],
+        [320, 330, 896]
+    );
 }
 
 #[test]
-fn a_small_maxmemory_leaves_room_for_the_program() {
-    let rooms_mb = [16, 64, 128, 256].map(|max_mb: u64| {
+fn a_small_maxmemory_leaves_memory_for_the_program() {
+    let headrooms_mb = [16, 64, 128, 256].map(|max_mb: u64| {
         let store = Node::new(TieringMode::On).writer.store();
         store.bound_memory(max_mb << 20);
         [0, u64::MAX].map(|excess| {
             (0..64).for_each(|_| store.note_process_excess(excess));
-            store.measure_tier(0).unwrap().write_room >> 20
+            store.measure_tier(0).unwrap().write_headroom >> 20
         })
     });
-    assert_eq!(rooms_mb, [[14, 14], [32, 20], [96, 36], [224, 80]]);
+    assert_eq!(headrooms_mb, [[14, 14], [32, 20], [96, 36], [224, 80]]);
 }
 
 #[test]

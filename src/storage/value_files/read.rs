@@ -89,8 +89,8 @@ impl StoredPart {
 impl ValueStream {
     /// The next part. It goes into a branch, and out of it at its end.
     fn step(&mut self, cache: &mut BlockCache) -> Result<StoredPart, LoadError> {
-        let has_room = self.open.len() < DEPTH_MAX;
-        let Some((parts, offset)) = self.open.last_mut().filter(|_| has_room) else {
+        let may_descend = self.open.len() < DEPTH_MAX;
+        let Some((parts, offset)) = self.open.last_mut().filter(|_| may_descend) else {
             return Err(cache.corrupt("branches of a large value"));
         };
         let mut reader = Reader::new(&parts[*offset..]);

@@ -157,7 +157,7 @@ impl Store {
             arriving,
             resident: self.data_memory() + reserved,
             fixed: self.fixed_memory() + reserved,
-            write_room: (cache_max + write_buffer).saturating_sub(cached),
+            write_headroom: (cache_max + write_buffer).saturating_sub(cached),
         })
     }
 }

@@ -44,8 +44,8 @@ pub struct LoadConnection {
     /// Bytes to send, of which `sent` have left.
     pub out: Vec<u8>,
     sent: usize,
-    /// True while the poll watches for room to write.
-    watches_room: bool,
+    /// True while the poll watches for a writable socket.
+    watches_writable: bool,
     /// The place in the stream of replies.
     pub scanner: Scanner,
     /// Number of missing replies to the greeting.
@@ -73,7 +73,7 @@ impl LoadConnection {
             node: 0,
             out: Vec::new(),
             sent: 0,
-            watches_room: false,
+            watches_writable: false,
             scanner: Scanner::new(protocol),
             greeting: 0,
             operations: Vec::with_capacity(pipeline),
@@ -111,7 +111,7 @@ impl LoadConnection {
         self.scanner = Scanner::new(protocol);
         self.out.extend_from_slice(&greeting.bytes);
         self.greeting = greeting.replies;
-        self.watches_room = true;
+        self.watches_writable = true;
         Ok(())
     }
 
@@ -142,7 +142,7 @@ impl LoadConnection {
         &self.operations[self.answered..]
     }
 
-    /// Sends as many bytes as the socket takes, and watches for room if some are left.
+    /// Sends as many bytes as the socket takes, and watches for a writable socket if some are left.
     pub fn flush(&mut self, registry: &Registry, token: Token) -> io::Result<()> {
         let Some(stream) = &mut self.stream else { return Ok(()) };
         let mut wire = Wire::new(&*stream, &mut self.tls);
@@ -155,16 +155,16 @@ impl LoadConnection {
                 Err(error) => return Err(error),
             }
         }
-        // TLS may have taken all bytes, and hold records for which the socket has no room.
+        // TLS may have taken all bytes, and hold records for which the socket has no space.
         let full = match wire.flush() {
             Ok(()) => self.sent < self.out.len(),
             Err(error) if error.kind() == ErrorKind::WouldBlock => true,
             Err(error) => return Err(error),
         };
-        if full != self.watches_room {
+        if full != self.watches_writable {
             let both = Interest::READABLE | Interest::WRITABLE;
             registry.reregister(stream, token, if full { both } else { Interest::READABLE })?;
-            self.watches_room = full;
+            self.watches_writable = full;
         }
         if !full {
             self.out.clear();
@@ -173,9 +173,9 @@ impl LoadConnection {
         Ok(())
     }
 
-    /// True while bytes wait for room, or for the connection.
+    /// True while bytes wait for space in the socket, or for the connection.
     pub fn is_blocked(&self) -> bool {
-        self.watches_room
+        self.watches_writable
     }
 
     /// Reads received bytes into `buffer`. Returns their number, 0 if there are none.

@@ -153,7 +153,7 @@ pub fn screen(plan: &BenchPlan, rows: &[ResultRow]) -> String {
         "mode", "", "requests", "a second", "p50", "p90", "p99", "p99.9", "max", "gap", "errors"
     );
     for row in rows {
-        // There is no room for a longer name, which stands above the table.
+        // A longer name does not fit, so it stands above the table.
         let operation = if row.operation.len() > 3 { "" } else { &row.operation };
         let _ = write!(page, "{:<8} {operation:<3} {:>9}", row.mode.name(), row.requests);
         let _ = write!(page, " {:>8.0}", row.per_second);

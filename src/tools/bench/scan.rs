@@ -197,8 +197,8 @@ impl Scanner {
     }
 
     fn keep(&mut self, bytes: &[u8]) {
-        let room = TEXT_MAX - self.text.len();
-        self.text.extend_from_slice(&bytes[..bytes.len().min(room)]);
+        let free_bytes = TEXT_MAX - self.text.len();
+        self.text.extend_from_slice(&bytes[..bytes.len().min(free_bytes)]);
     }
 
     fn next_line(&mut self, input: &mut &[u8]) -> Option<ReplyKind> {

@@ -140,7 +140,7 @@ impl Plot<'_> {
     fn events(&self, out: &mut String) {
         for (row, (at, text)) in self.chart.events.iter().enumerate() {
             let (x, bottom, text) = (self.x(*at), self.bottom, escaped(text));
-            // Each text has a row of its own above the plot, on the side with more room.
+            // Each text has a row of its own above the plot, on the side with more space.
             let (top, base) = (TOP + EVENT * row as f64, TOP + EVENT * row as f64 + 11.0);
             let is_left = x < f64::midpoint(LEFT, self.right);
             let (beside, anchor) = if is_left { (x + 6.0, "start") } else { (x - 6.0, "end") };

@@ -22,7 +22,7 @@ const REQUEST: usize = 40;
 /// Time between two looks at the signals, and between two attempts.
 const TICK: Duration = Duration::from_millis(20);
 /// Longest time until a cluster has done what a lesson waits for.
-const PATIENCE: Duration = Duration::from_secs(60);
+const STEP_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The terminal of a reader.
 pub struct Stage {
@@ -93,7 +93,7 @@ impl Stage {
         self.print(&format!("  {line}\n"));
     }
 
-    /// Shows a request and its answer, on one line if there is room.
+    /// Shows a request and its answer, on one line if they fit.
     pub fn show_answer(&self, request: &str, answer: &str) {
         let line = format!("{request:REQUEST$} {answer}");
         if line.chars().count() <= WIDTH - LABEL {
@@ -126,8 +126,8 @@ impl Stage {
         loop {
             match attempt() {
                 Ok(result) => return Ok(result),
-                Err(error) if begun.elapsed() > PATIENCE => {
-                    let seconds = PATIENCE.as_secs();
+                Err(error) if begun.elapsed() > STEP_TIMEOUT => {
+                    let seconds = STEP_TIMEOUT.as_secs();
                     return Err((VIOLATION, format!("still after {seconds} s: {error}")));
                 }
                 Err(_) => self.pause(TICK)?,

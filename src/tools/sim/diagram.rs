@@ -2,8 +2,8 @@
 //! and the Ordering of Events in a Distributed System*, 1978).
 //!
 //! Each node is a line from top to bottom, each message an arrow from its sender to its receiver.
-//! The order of events is exact. Their distances are not: a row takes the room that its words need,
-//! and a long pause takes little more than a short one.
+//! The order of events is exact. Their distances are not: a row takes the space that its words
+//! need, and a long pause takes little more than a short one.
 //!
 //! This file chooses what a diagram shows and gives each moment its row; `draw` writes the file.
 

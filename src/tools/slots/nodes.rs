@@ -12,7 +12,7 @@ use super::PAUSE;
 use crate::tools::exit::{IO, ToolError, VIOLATION};
 
 /// The time for which a request is repeated. An election or a restart takes less.
-const PATIENCE: Duration = Duration::from_secs(15);
+const RETRY_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The longest wait for a connection or a list. A node answers SLOTS LIST from its memory.
 const LIST_MAX: Duration = Duration::from_secs(3);
@@ -90,7 +90,7 @@ impl Nodes {
                 Err(error) => (IO, format!("{address}: {}", CallError::from(error))),
             };
             // A mistyped address must not keep the user waiting.
-            if !self.has_listed || begun.elapsed() > PATIENCE {
+            if !self.has_listed || begun.elapsed() > RETRY_TIMEOUT {
                 return Err(failure);
             }
             self.addresses.rotate_left(1);

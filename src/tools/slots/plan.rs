@@ -94,8 +94,8 @@ impl Distribution {
         // The group that is being filled, and the load up to which it is.
         let mut filling: Option<(u32, u64)> = None;
         for slot in slots {
-            let has_room = |(to, level): &(u32, u64)| loads[to] + weights[slot] / 2 <= *level;
-            let (to, level) = filling.filter(has_room).unwrap_or_else(|| lightest(&loads, rest));
+            let fits = |(to, level): &(u32, u64)| loads[to] + weights[slot] / 2 <= *level;
+            let (to, level) = filling.filter(fits).unwrap_or_else(|| lightest(&loads, rest));
             (next.owners[slot], filling) = (to, Some((to, level)));
             *loads.entry(to).or_default() += weights[slot];
             rest -= weights[slot];

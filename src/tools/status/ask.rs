@@ -57,7 +57,8 @@ fn ask_named(
     named: fn(&Report) -> Vec<Named<'_>>,
 ) -> Vec<Answer> {
     let question = [&["INFO"][..], &SECTIONS, more].concat();
-    let (began, mut patience) = (Instant::now(), ANSWER_MAX);
+    let began = Instant::now();
+    let mut timeout = ANSWER_MAX;
     let deadline = began + DISTANT_ANSWER_MAX;
     let (sender, receiver) = mpsc::channel();
     let mut answers: Vec<Answer> = Vec::new();
@@ -67,11 +68,11 @@ fn ask_named(
     }
     let mut missing = answers.len();
     while missing > 0 {
-        let left = patience.saturating_sub(began.elapsed());
+        let left = timeout.saturating_sub(began.elapsed());
         let Ok((at, answer)) = receiver.recv_timeout(left) else { break };
         missing -= 1;
         if let Ok(report) = &answer {
-            patience = patience.max(answer_time(report));
+            timeout = timeout.max(answer_time(report));
             ids.extend(report.id().map(|id| (report.group(), id)));
             for (id, address) in named(report) {
                 let is_asked = answers.iter().any(|(asked, _)| asked == address);
@@ -92,8 +93,8 @@ fn answer_time(report: &Report) -> Duration {
     (ANSWER_MAX + ROUND_TRIPS * Duration::from_micros(micros.unwrap_or(0))).min(DISTANT_ANSWER_MAX)
 }
 
-/// Has a thread ask the node at `address`, and makes room for its answer. The thread is left alone:
-/// it may wait for a name server longer than anybody waits for its answer.
+/// Has a thread ask the node at `address`, and adds an entry for its answer. The thread is left
+/// alone: it may wait for a name server longer than anybody waits for its answer.
 fn send(
     address: &str,
     options: &Options,

@@ -31,7 +31,7 @@ const SEARCH: Duration = Duration::from_millis(500);
 /// Longest time until a node answers, before it is asked again.
 const ANSWER_MAX: Duration = Duration::from_secs(2);
 /// Time after which a cluster that is not ready gets a hint.
-const PATIENCE: Duration = Duration::from_secs(15);
+const HINT_DELAY: Duration = Duration::from_secs(15);
 
 /// The directory of the cluster without `--dir`. `nodesync cluster` looks there first.
 pub(super) const DEFAULT_DIR: &str = "nodesync-data";
@@ -198,7 +198,7 @@ fn wait_until_ready(
 ) -> Result<bool, ToolError> {
     let serves =
         |ports: RangeInclusive<u16>| ports.clone().all(|port| is_ready(port, *ports.end()));
-    let mut hint_at = Some(Instant::now() + PATIENCE);
+    let mut hint_at = Some(Instant::now() + HINT_DELAY);
     while !(0..groups).all(|group| serves(args.ports_of(group))) {
         // No error: the nodes may be loading much data, or members may have been changed by hand.
         if hint_at.take_if(|at| *at <= Instant::now()).is_some() {

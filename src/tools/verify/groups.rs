@@ -37,7 +37,7 @@ pub fn have_transactions(board: &Board) -> Result<bool, String> {
     Ok(ask(board, 0, &words)?.error().is_none_or(|text| !text.starts_with("CROSSSLOT")))
 }
 
-/// The slots of one among equal shares; `first` may be any slot that leaves room for them.
+/// The slots of one among equal shares; `first` may be any slot that has enough slots after it.
 pub fn share(board: &Board, first: usize) -> SlotRange {
     SlotRange { first: first as u16, last: (first + SLOTS / board.groups - 1) as u16 }
 }

@@ -255,7 +255,7 @@ fn final_violation(
     })
 }
 
-/// Adds findings about eventual keys, not more than the report has room for.
+/// Adds findings about eventual keys, up to the limit of the report.
 fn report(mut wrong: Vec<String>, judgement: &mut Judgement) {
     let more = wrong.len().saturating_sub(REPORTED_MAX);
     wrong.truncate(REPORTED_MAX);

@@ -274,7 +274,8 @@ fn spawned(
     cluster.start_all().map_err(io("cannot start a node"))?;
     let addresses = cluster.nodes.iter().map(|node| format!("127.0.0.1:{}", node.port)).collect();
     let mut board = plan.board(addresses, SPAWNED_TIMEOUT);
-    (board.impatient, board.groups) = (true, groups);
+    board.draws_timeouts = true;
+    board.groups = groups;
     let rng = Rng::new(mix(plan.seed));
     let mut features = Features::new(args.features, &board, &cluster, plan.time, rng);
     ending::within(&watch, ending::RECOVERY, || ending::all_well(&board))

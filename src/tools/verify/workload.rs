@@ -82,7 +82,7 @@ pub struct Board {
     /// The options of each connection.
     pub options: Options,
     /// True if each connection draws its time-out, from a sixth of `options.timeout` upwards.
-    pub impatient: bool,
+    pub draws_timeouts: bool,
     /// The order of all calls and returns.
     pub tickets: Tickets,
     /// True once the clients must finish.
@@ -152,7 +152,7 @@ impl Board {
             bank: Mutex::new(Bank::new(&prefix, [""; ACCOUNTS])),
             prefix,
             options,
-            impatient: false,
+            draws_timeouts: false,
             tickets: Tickets::default(),
             stop: AtomicBool::new(false),
             requests: AtomicU64::new(0),
@@ -295,7 +295,7 @@ impl VerifyClient<'_> {
             return true;
         }
         let mut options = self.board.options.clone();
-        if self.board.impatient {
+        if self.board.draws_timeouts {
             let most = options.timeout.as_millis() as u64;
             options.timeout = Duration::from_millis(most / 6 + self.rng.below(most));
         }

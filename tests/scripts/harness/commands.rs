@@ -327,9 +327,9 @@ impl Cluster {
         tombstones.bytes = args.key("tombstones", tombstones.bytes)?;
         let (data, indexes, copy_reserve) = (bytes, 0, args.key("reserve", 0)?);
         let (disk_max, fixed) = (args.key("maxdisk", 0)?, args.key("fixed", 0)?);
-        let write_room = args.key("room", u64::MAX)?;
+        let write_headroom = args.key("room", u64::MAX)?;
         let arriving = args.key("arriving", 0)?;
-        let tier = TierMemory { disk_max, resident: fixed, fixed, write_room, arriving };
+        let tier = TierMemory { disk_max, resident: fixed, fixed, write_headroom, arriving };
         let tier = (disk_max > 0).then_some(tier);
         let evictable = self.process(id).writer.store().evictable();
         self.step(

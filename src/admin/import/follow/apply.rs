@@ -9,7 +9,7 @@ use nodesync_protocol::psync::{Command, without_arguments};
 use nodesync_search::Catalog;
 
 use crate::admin::Failure;
-use crate::admin::import::destination::{Destination, PATIENCE, Refusal, is_not_done_yet};
+use crate::admin::import::destination::{Destination, RETRY_TIMEOUT, Refusal, is_not_done_yet};
 use crate::admin::import::found::excerpt;
 use crate::admin::reply::items;
 
@@ -34,7 +34,7 @@ impl<'a> Applier<'a> {
             return Ok(());
         }
         let destination = self.destination;
-        destination.patiently(|| self.attempt(&mut units))
+        destination.with_retries(|| self.attempt(&mut units))
     }
 
     /// Sends the units once, and removes those that are done from the front.
@@ -45,7 +45,7 @@ impl<'a> Applier<'a> {
             Some(open) => open,
             None => (self.destination.connect(units[0][0].database)?, units[0][0].database),
         };
-        connection.set_timeout(PATIENCE);
+        connection.set_timeout(RETRY_TIMEOUT);
         let mut bytes = Vec::new();
         let counts: Vec<usize> =
             units.iter().map(|it| write(it, &mut selected, &mut bytes)).collect();

@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use super::apply::Applier;
 use super::socket::Socket;
 use crate::admin::Failure;
-use crate::admin::import::destination::{Destination, PATIENCE, PAUSE};
+use crate::admin::import::destination::{Destination, PAUSE, RETRY_TIMEOUT};
 use crate::admin::import::expiries::{Held, hold_command, hold_item};
 use crate::admin::import::found::{Found, excerpt};
 use crate::admin::import::rdb_keys;
@@ -216,7 +216,7 @@ impl Shard {
         lost: &io::Error,
         context: &Context<'a>,
     ) -> Result<Option<(Link<Socket<'a>>, Position)>, Failure> {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + RETRY_TIMEOUT;
         if !context.is_stopping() {
             eprintln!("{}: the link is lost: {lost}", self.address());
         }

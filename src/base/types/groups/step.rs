@@ -52,7 +52,7 @@ pub enum GroupStep {
     Give(Index),
     /// The source serves the portion again.
     Keep(Index),
-    /// The destination makes room for a portion. `id` is that of the source's log.
+    /// The destination reserves memory for a portion. `id` is that of the source's log.
     Offer { from: GroupId, id: u64, attempt: Index, slots: SlotRange, epoch: u64 },
     /// The bytes from `offset` on of the copy: records, each behind its length u64.
     Arrive { from: GroupId, attempt: Index, offset: u64, bytes: Bytes },

@@ -26,15 +26,17 @@ impl Outcome {
         }
     }
 
-    /// Replaces each deferred read by its outcome, or by OOM once they have taken all the `room`.
-    pub fn evaluate(&mut self, room: &mut usize) {
+    /// Replaces each deferred read by its outcome, or by OOM once they have used up the `budget`.
+    pub fn evaluate(&mut self, budget: &mut usize) {
         match self {
-            Outcome::Deferred(read) if read.known_len() >= *room => *self = Outcome::OUT_OF_MEMORY,
+            Outcome::Deferred(read) if read.known_len() >= *budget => {
+                *self = Outcome::OUT_OF_MEMORY
+            }
             Outcome::Deferred(read) => {
                 *self = read.outcome();
-                *room = room.saturating_sub(self.quick_weight().max(self.own_bytes()));
+                *budget = budget.saturating_sub(self.quick_weight().max(self.own_bytes()));
             }
-            Outcome::All(all) => all.iter_mut().for_each(|it| it.evaluate(room)),
+            Outcome::All(all) => all.iter_mut().for_each(|it| it.evaluate(budget)),
             _ => {}
         }
     }

@@ -261,7 +261,7 @@ pub enum Failure {
     /// A group has another order.
     #[error("a group that owns these slots is moving others: wait, or see SLOTS CANCEL")]
     MoveUnderWay,
-    /// The outcome has no room in a message between groups.
+    /// The outcome does not fit into a message between groups.
     #[error("the reply is too long to be forwarded: ask a node of the key's group")]
     TooLongToForward,
     /// The group that owns the keys is below the command's feature level. It was not sent there.

@@ -35,7 +35,7 @@ impl ReplyBudget {
     /// No bound, and no reservation.
     pub const UNLIMITED: ReplyBudget = ReplyBudget::of(usize::MAX);
 
-    /// The outcome in the place of one that has no room.
+    /// The outcome in the place of one that does not fit.
     pub const DROPPED: Outcome =
         Outcome::Failed(Failure::Unserved(Unserved::Unknown(Unknown::Dropped)));
 

@@ -1,6 +1,6 @@
 //! The entries of a stream. Most streams have the same fields in all entries, and the names often
-//! take more room than the values. So the first lists of names become *shapes*, which entries name
-//! by a number. The value of an entry is that number and its values, or 0, names and values.
+//! take more memory than the values. So the first lists of names become *shapes*, which entries
+//! name by a number. The value of an entry is that number and its values, or 0, names and values.
 
 use std::ops::Range;
 
@@ -143,8 +143,8 @@ impl StreamMut<'_> {
         self.put(pack_into(&mut [0; 2 * NUMBER_LEN_MAX], &[id], &[]), &value);
     }
 
-    /// The number of the shape with the names among these words, which may be new. 0 if there is no
-    /// room for it.
+    /// The number of the shape with the names among these words, which may be new. 0 if no further
+    /// shape fits.
     fn shape(&mut self, words: &[&[u8]]) -> usize {
         let names = || words.chunks(2).map(|pair| pair[0]);
         if names().map(|name| name.len() + 2).sum::<usize>() > SHAPE_LEN_MAX {

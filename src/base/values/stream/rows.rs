@@ -37,7 +37,7 @@ impl Row {
         Row(Vec::with_capacity(64))
     }
 
-    /// A value with room for one byte and these names. A huge one must not double as it grows.
+    /// A value with capacity for one byte and these names. A huge one must not double as it grows.
     pub fn for_names(names: &[&[u8]]) -> Row {
         const LENGTH_LEN_MAX: usize = 5;
         Row(Vec::with_capacity(names.iter().fold(1, |len, name| len + LENGTH_LEN_MAX + name.len())))

@@ -36,7 +36,7 @@ impl Distribution {
             }
             count += weight;
         }
-        // It may be cached, and the list had room for the whole buffer.
+        // It may be cached, and the list had capacity for the whole buffer.
         centroids.shrink_to_fit();
         points.shrink_to_fit();
         (count > 0).then_some(Distribution { centroids, points, count })

@@ -20,7 +20,7 @@ const SPARSE_BITS: u32 = 48;
 /// The base of wide integers is rounded down, so that only this many bits of their width remain.
 const BASE_BITS: u32 = 7;
 
-/// The most bytes of packed integers, with room for a wide load of the last one.
+/// The most bytes of packed integers, with padding for a wide load of the last one.
 const PADDED_LEN: usize = 8 * COUNT_MAX + size_of::<u128>();
 
 type UnpackFull = fn(&[u8; PADDED_LEN], i64, &mut [i64; COUNT_MAX]);

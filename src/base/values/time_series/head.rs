@@ -99,7 +99,7 @@ impl HeadRow<'_> {
         Some(&buffer[..len + Sample::LEN])
     }
 
-    /// True if the tail has room for `count` samples in this range, and no chunk expires by them.
+    /// True if the tail can take `count` samples in this range, and no chunk expires by them.
     #[inline]
     pub fn absorbs(&self, count: usize, timestamps: RangeInclusive<u64>) -> bool {
         self.tail.len() + count <= BLOCK_SAMPLES

@@ -6,7 +6,7 @@ use crate::values::hash;
 use crate::values::page::{Entries, Entry, Page, PageRef, Width};
 use crate::values::paging::Tracked;
 
-/// A new tree leaves room in its pages for some more entries.
+/// A new tree leaves space in its pages for some more entries.
 const PAGE_LEN_FILLED: usize = PAGE_LEN_MAX / 8 * 7;
 
 /// About the most entries that are sorted at a time. Each takes 48 bytes meanwhile, which is

@@ -77,7 +77,7 @@ impl Bits {
         Some(lowest((word >> (start % 8)) as u64, width))
     }
 
-    /// The bytes must have room for two more words.
+    /// The bytes must have space for two more words.
     fn put(&mut self, bits: u64, width: u32) {
         let start = self.position;
         self.position += width as usize;
@@ -182,7 +182,7 @@ impl Chunk {
     }
 }
 
-/// The fields of a chunk with these samples, and without room for many more.
+/// The fields of a chunk with these samples, and without space for many more.
 pub fn chunk_fields(samples: &[Sample], is_compressed: bool) -> Vec<Field> {
     let first = samples
         .first()

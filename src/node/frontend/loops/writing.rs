@@ -76,7 +76,7 @@ impl ServingLoop<'_> {
                 self.evict_excess(is_over);
             }
             Ok(Flushed::All) if is_closing => self.linger(key),
-            // There was no room for all messages.
+            // Not all messages have fit into the output.
             Ok(Flushed::All) if may_push && client.client.pushes.are_waiting() => return true,
             Ok(Flushed::All) if awaits_runs => self.await_answers(key),
             Ok(Flushed::All) if then == AfterWrite::Read => {
@@ -127,12 +127,12 @@ impl ServingLoop<'_> {
         false
     }
 
-    /// Writes the rest of a client's replies, because the socket has room again.
+    /// Writes the rest of a client's replies, because the socket is writable again.
     pub(super) fn write_on(&mut self, key: usize, is_closing: bool) {
         let Some(conn) = self.conns.get_mut(key) else { return };
         let Stage::Client(client) = &mut conn.stage else { return };
         match client.flush(&mut Wire::new(&conn.stream, &mut conn.tls)) {
-            // There was no room after all. The same event may have reported bytes to read.
+            // The socket was full after all. The same event may have reported bytes to read.
             Ok(Flushed::Blocked) if client.unread != Unread::Block => {
                 if conn.is_readable {
                     self.ready.push(key);

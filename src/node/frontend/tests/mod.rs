@@ -212,7 +212,7 @@ fn every_client_gets_its_own_replies_in_order_beside_those_that_vanish_trickle_a
 /// A connection with small buffers at both ends: the loop itself must hold back the replies that
 /// the client does not read.
 fn narrow(shared: &Arc<Shared>, listener: &TcpListener) -> TcpStream {
-    const ROOM: usize = 16 << 10;
+    const BUFFER_BYTES: usize = 16 << 10;
     let address: SocketAddr = listener.local_addr().unwrap();
     let near = socket2::Socket::new(
         socket2::Domain::IPV4,
@@ -220,10 +220,10 @@ fn narrow(shared: &Arc<Shared>, listener: &TcpListener) -> TcpStream {
         Some(socket2::Protocol::TCP),
     )
     .unwrap();
-    near.set_recv_buffer_size(ROOM).unwrap();
+    near.set_recv_buffer_size(BUFFER_BYTES).unwrap();
     near.connect(&address.into()).unwrap();
     let (far, from) = listener.accept().unwrap();
-    SockRef::from(&far).set_send_buffer_size(ROOM).unwrap();
+    SockRef::from(&far).set_send_buffer_size(BUFFER_BYTES).unwrap();
     super::listener::hand_over(shared, far, from).unwrap();
     let near = TcpStream::from(near);
     near.set_read_timeout(Some(WAIT_MAX)).unwrap();

@@ -91,7 +91,7 @@ impl<'a> Target<'a> {
         let (tls, unsent, received) = (shared.call_by_tls(host)?, Vec::new(), Vec::new());
         let mut target =
             Target { shared, client, stream, tls, timeout: *timeout, unsent, received };
-        target.patiently(|wire| wire.shake())?;
+        target.until_timeout(|wire| wire.shake())?;
         Ok(target)
     }
 
@@ -116,7 +116,7 @@ impl<'a> Target<'a> {
                 return Err(ErrorKind::InvalidData.into());
             }
             let mut piece = [0; 1 << 10];
-            match self.patiently(|wire| wire.read(&mut piece))? {
+            match self.until_timeout(|wire| wire.read(&mut piece))? {
                 0 => return Err(ErrorKind::UnexpectedEof.into()),
                 len => self.received.extend_from_slice(&piece[..len]),
             }
@@ -124,7 +124,7 @@ impl<'a> Target<'a> {
     }
 
     /// Repeats a call that has timed out, until the client's time-out.
-    fn patiently<T>(
+    fn until_timeout<T>(
         &mut self,
         mut call: impl FnMut(&mut Wire<'_, TcpStream>) -> io::Result<T>,
     ) -> io::Result<T> {
@@ -156,11 +156,11 @@ impl Write for Target<'_> {
         let unsent = std::mem::take(&mut self.unsent);
         let mut rest = &unsent[..];
         while !rest.is_empty() {
-            match self.patiently(|wire| wire.write(rest))? {
+            match self.until_timeout(|wire| wire.write(rest))? {
                 0 => return Err(ErrorKind::WriteZero.into()),
                 len => rest = &rest[len..],
             }
         }
-        self.patiently(|wire| wire.flush())
+        self.until_timeout(|wire| wire.flush())
     }
 }

@@ -92,7 +92,7 @@ function showBytes(parent, raw, { most = Infinity, hasLines = false } = {}) {
 
 /** Shows bytes as `hexdump -C` does. The first one has this offset. */
 function showHex(parent, raw, offset) {
-  // A phone has room for half a line.
+  // A phone has space for half a line.
   const width = innerWidth <= 640 ? 8 : 16;
   for (let at = 0; at < raw.length; at += width) {
     const line = raw.slice(at, at + width);

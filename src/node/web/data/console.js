@@ -36,28 +36,28 @@ function wordsOf(line) {
 const EMPTY = { "*": "(empty array)", "%": "(empty hash)", "~": "(empty set)", ">": "(empty push)" };
 const PREFIXES = { "-": "(error) ", "!": "(error) ", ":": "(integer) ", ",": "(double) ", "(": "(big number) " };
 
-/** The lines of a reply, as redis-cli prints them. `room` counts the lines and bytes that may still follow. */
-function linesOf({ kind, value }, room) {
-  if (Array.isArray(value)) return value.length ? linesOfAll(kind, value, room) : [EMPTY[kind]];
-  room.lines--;
+/** The lines of a reply, as redis-cli prints them. `budget` counts the lines and bytes that may still follow. */
+function linesOf({ kind, value }, budget) {
+  if (Array.isArray(value)) return value.length ? linesOfAll(kind, value, budget) : [EMPTY[kind]];
+  budget.lines--;
   if (kind === "_") return ["(nil)"];
   if (kind === "#") return [value === "t" ? "(true)" : "(false)"];
-  const raw = beginning(value, Math.max(100, room.bytes));
+  const raw = beginning(value, Math.max(100, budget.bytes));
   const rest = raw.length < value.length ? `… ${bytes(value.length)} in all` : "";
-  room.bytes -= raw.length;
+  budget.bytes -= raw.length;
   if (kind === "$") return [quoted(raw) + rest];
   const text = runsOf(raw.replaceAll("\r\n", "\n"), true).map(run => run.text).join("");
   return `${PREFIXES[kind] ?? ""}${text.trimEnd()}${rest}`.split("\n");
 }
 
-function linesOfAll(kind, value, room) {
+function linesOfAll(kind, value, budget) {
   const items = kind === "%" ? pairsOf(value) : value, width = String(items.length).length, lines = [];
   const isNested = reply => Array.isArray(reply.value) && reply.value.some((part, at) => at > 0 || part.length > 1);
   for (const [at, item] of items.entries()) {
-    if (room.lines <= 0 || room.bytes <= 0) return [...lines, `… ${number(items.length - at)} more`];
-    let own = linesOf(kind === "%" ? item[0] : item, room);
+    if (budget.lines <= 0 || budget.bytes <= 0) return [...lines, `… ${number(items.length - at)} more`];
+    let own = linesOf(kind === "%" ? item[0] : item, budget);
     if (kind === "%") {
-      const inner = linesOf(item[1], room);
+      const inner = linesOf(item[1], budget);
       own.push(`${own.pop()} => ${isNested(item[1]) ? "" : inner.shift()}`);
       own = own.concat(inner);
     }

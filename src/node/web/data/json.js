@@ -234,7 +234,7 @@ class JsonTree {
     for (const row of this.rows) {
       const attributes = { type: "button", role: "treeitem", "aria-level": row.depth + 1, tabindex: -1 };
       const element = row.element = add(content, "button", attributes);
-      // Deeper rows would leave no room for their text.
+      // Deeper rows would leave no space for their text.
       element.style.setProperty("--depth", String(Math.min(row.depth, 16)));
       element.onclick = () => attempt(() => this.toggle(row));
       element.ondblclick = () => canOpen(row) || this.edit.click();

@@ -37,7 +37,7 @@ function addRow(body, cells) {
     if (titles[at].className) add(row, "td", { class: "figure" }, cell);
     else if (cell instanceof Node) add(row, "td").append(cell);
     else showBytes(add(row, "td", { class: "bytes" }), cell, { most: 240 });
-    // A narrow screen has no room for columns, so each cell shows its own title there.
+    // A narrow screen has no space for columns, so each cell shows its own title there.
     row.lastChild.dataset.title = titles[at].textContent;
   }
   return row;

@@ -59,7 +59,7 @@ impl MemoryMeter {
         // Without snapshots no new value can leave the memory, and writes would wait in vain.
         if snapshots_fail {
             tier.fixed = tier.resident;
-            tier.write_room = u64::MAX;
+            tier.write_headroom = u64::MAX;
         }
         // No command may pass the hard limit, so such data is older than this node's bound.
         let is_new_bound = former.is_none_or(|former| former.disk_max != tier.disk_max)
@@ -95,12 +95,12 @@ impl MemoryMeter {
     #[inline]
     pub fn is_write_buffer_full(&self, log: &Log) -> bool {
         // An entry that the store has yet to measure may be in the log and in the store.
-        self.tier.memory.is_some_and(|tier| 2 * self.unmeasured(log) >= tier.write_room)
+        self.tier.memory.is_some_and(|tier| 2 * self.unmeasured(log) >= tier.write_headroom)
     }
 
     /// True if a follower with this many bytes of unapplied entries has no memory for further ones.
     pub fn lacks_write_buffer(&self, backlog: u64) -> bool {
-        self.tier().is_some_and(|tier| backlog > tier.write_room)
+        self.tier().is_some_and(|tier| backlog > tier.write_headroom)
     }
 }
 

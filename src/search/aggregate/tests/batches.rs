@@ -190,7 +190,7 @@ fn documents_that_do_not_change_come_once_beside_those_that_do() {
 }
 
 #[test]
-fn a_cursor_without_room_for_a_batch_returns_its_rows_and_stays() {
+fn a_cursor_without_memory_for_a_batch_returns_its_rows_and_stays() {
     let (groups, mut cursors) = (groups(1), Cursors::new(1, 2_000));
     let owner = CursorOwner { user: "ann".into(), index: "i".into() };
     let first = Reader::new(&groups, "* LOAD 1 n").batch(&BatchProgress::default()).unwrap();

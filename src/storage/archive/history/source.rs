@@ -22,7 +22,7 @@ pub trait History {
     /// Loads the snapshot of an [`Origin`] whose index is not 0.
     fn load(&mut self, index: Index) -> io::Result<Snapshot>;
 
-    /// The place for the values of a replay that have no room in memory.
+    /// The place for the values of a replay that do not fit into memory.
     fn spill(&self) -> Option<Arc<dyn Spill>> {
         None
     }

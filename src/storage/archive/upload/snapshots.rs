@@ -219,7 +219,7 @@ impl SnapshotUploader {
 
     fn find_due(&self, view: &MemberView, head: &Head) -> io::Result<Option<Due>> {
         let (newest, schedule) = (self.progress.newest, &self.schedule);
-        let (index_min, patience) = match newest.filter(|_| self.audit.loss.is_none()) {
+        let (index_min, delay_per_rank) = match newest.filter(|_| self.audit.loss.is_none()) {
             None => (self.audit.entries_after.max(1), URGENT_ROUNDS * schedule.round),
             Some(newest) => {
                 // A wrong clock may have dated it far ahead, so the monotonic clock counts too.
@@ -241,7 +241,7 @@ impl SnapshotUploader {
                 (due.pieces, due.since) = (pieces, view.now);
             }
             let rank = u32::from(newest.is_some() || pieces > 0) + u32::from(!view.is_leader());
-            due.is_own = view.now.since(due.since) >= rank * patience;
+            due.is_own = view.now.since(due.since) >= rank * delay_per_rank;
         }
         Ok(Some(Due { index_min, ..due }))
     }

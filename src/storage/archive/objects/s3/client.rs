@@ -20,7 +20,7 @@ const SIGNATURE_SECONDS: u64 = 900;
 const ATTEMPTS: u32 = 5;
 
 /// … and at one that is worth a minute or two.
-const PATIENT_ATTEMPTS: u32 = 16;
+const LONG_ATTEMPTS: u32 = 16;
 
 /// The longest pause after a first failure. It doubles with each further one, up to 12.8 s.
 const FIRST_PAUSE_MS: u64 = 200;
@@ -95,21 +95,17 @@ impl Client {
         &self,
         attempt: &mut dyn FnMut() -> Result<T, RequestError>,
     ) -> Result<T, RequestError> {
-        self.retry_patiently(&|_| false, attempt)
+        self.retry_longer_if(&|_| false, attempt)
     }
 
     /// Repeats `attempt`, and for much longer after an error that `is_worth_waiting`.
-    pub fn retry_patiently<T>(
+    pub fn retry_longer_if<T>(
         &self,
         is_worth_waiting: &dyn Fn(&RequestError) -> bool,
         attempt: &mut dyn FnMut() -> Result<T, RequestError>,
     ) -> Result<T, RequestError> {
         let attempts = |error: &_| {
-            self.attempts.unwrap_or(if is_worth_waiting(error) {
-                PATIENT_ATTEMPTS
-            } else {
-                ATTEMPTS
-            })
+            self.attempts.unwrap_or(if is_worth_waiting(error) { LONG_ATTEMPTS } else { ATTEMPTS })
         };
         let (mut failures, mut has_renewed) = (0, false);
         while !(self.interrupt)() {
