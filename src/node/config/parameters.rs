@@ -7,31 +7,20 @@ use std::sync::LazyLock;
 
 use clap::{Arg, ArgMatches, Args, Command, FromArgMatches};
 use log::LevelFilter;
-use nodesync_protocol::{Changes, Parameters};
+use nodesync_protocol::{Changes, Parameters, setting};
 
 use super::values::redis_log_level;
 
-/// Each of these has a field in `Config`: the start needs most of them before there is a node.
-const WITH_OWN_FLAG: [&str; 8] = [
-    "availability-zone",
-    "keep-flushed",
-    "masterauth",
-    "masteruser",
-    "maxclients",
-    "maxdisk",
-    "maxmemory",
-    "tls-replication",
-];
-
 /// Settings that another flag sets too, each with the id of that flag.
-const CONFLICTS: [(&str, &str); 2] =
-    [("loglevel", "log_level"), ("maxmemory-clients", "max_client_memory")];
+const CONFLICTS: [(&str, &str); 2] = [
+    (setting::LOGLEVEL.name(), "log_level"),
+    (setting::MAXMEMORY_CLIENTS.name(), "max_client_memory"),
+];
 
 /// The name of each flag, with that of its variable.
 static FLAGS: LazyLock<Vec<(&str, String)>> = LazyLock::new(|| {
-    let names = Parameters::applied().filter(|name| !WITH_OWN_FLAG.contains(name));
     let variable = |name: &str| format!("NODESYNC_{}", name.to_ascii_uppercase().replace('-', "_"));
-    names.map(|name| (name, variable(name))).collect()
+    Parameters::without_own_flag().map(|name| (name, variable(name))).collect()
 });
 
 /// The settings of CONFIG SET that are given, with their values in canonical form.
@@ -41,8 +30,7 @@ pub struct ParameterArgs(pub(super) Changes);
 impl ParameterArgs {
     /// The level of `--loglevel`. The log begins before the node does.
     pub fn log_level(&self) -> Option<LevelFilter> {
-        let (_, level) = self.0.iter().find(|(name, _)| *name == "loglevel")?;
-        Some(redis_log_level(level))
+        setting::LOGLEVEL.changed(&self.0).map(|name| redis_log_level(&name))
     }
 }
 

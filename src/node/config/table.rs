@@ -2,7 +2,7 @@
 //!
 //! **A new setting is one row in [`FurtherArgs`].** A further field of [`NodeArgs`] or [`Config`]
 //! could break a program that uses the crate. A setting of CONFIG SET is one row in the table of
-//! [`Parameters`](nodesync_protocol::Parameters) instead.
+//! [`setting`] instead.
 
 use std::ffi::OsString;
 use std::net::IpAddr;
@@ -15,6 +15,7 @@ use nodesync_base::types::{
     Consistency, Database, Endpoints, Level, NodeId, PolicyChange, RedisVersion,
 };
 use nodesync_client::tls::Protocols;
+use nodesync_protocol::setting;
 use nodesync_storage::archive::Recipients;
 
 use super::access::{PeerSecretArgs, read_password};
@@ -188,7 +189,7 @@ pub struct NodeArgs {
     protected_mode: Switch;
 
     /// Maximum clients, within the limit on open files
-    #[arg(long, env = "NODESYNC_MAXCLIENTS", default_value_t = 10_000)]
+    #[arg(long, env = "NODESYNC_MAXCLIENTS", default_value = setting::MAXCLIENTS.default_text())]
     #[arg(value_name = "N", help_heading = heading::LIMITS)]
     maxclients: usize => maxclients: usize as Plain
         where |it| *it > 0 => "must not be 0";
@@ -246,8 +247,8 @@ pub struct NodeArgs {
     max_retained_log: Option<ByteSize> => retained_log_max: Option<usize> as Bytes;
 
     /// Time to undo a flush; 0: none
-    #[arg(long, env = "NODESYNC_KEEP_FLUSHED", value_name = "S", default_value_t = 3600)]
-    #[arg(value_parser = seconds, help_heading = heading::STORAGE)]
+    #[arg(long, env = "NODESYNC_KEEP_FLUSHED", value_name = "S", value_parser = seconds)]
+    #[arg(default_value = setting::KEEP_FLUSHED.default_text(), help_heading = heading::STORAGE)]
     keep_flushed: u64 => keep_flushed: Duration as Seconds;
 
     /// Time to check all files once; 0: never
@@ -292,8 +293,8 @@ pub struct NodeArgs {
     maxmemory: Option<ByteSize> => memory_max: Option<usize> as Bytes;
 
     /// Limit for all data, cold on disk; 0: no tiering
-    #[arg(long, env = "NODESYNC_MAXDISK", value_name = "BYTES", default_value = "0")]
-    #[arg(help_heading = heading::LIMITS)]
+    #[arg(long, env = "NODESYNC_MAXDISK", value_name = "BYTES")]
+    #[arg(default_value = setting::MAXDISK.default_text(), help_heading = heading::LIMITS)]
     maxdisk: ByteSize => disk_max: u64 as Bytes;
 
     /// Eviction policy of the cluster, such as allkeys-lru; 5:allkeys-lru for database 5

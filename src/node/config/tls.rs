@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use nodesync_client::Options;
 use nodesync_client::tls::{Certificates, Demand, Files, Unfit, UserField};
+use nodesync_protocol::setting;
 
 use crate::config::heading;
 use crate::config::values::Switch;
@@ -99,7 +100,8 @@ pub struct TlsArgs {
     tls_peers: Option<Demand>,
 
     /// Use TLS for the link to the source of REPLICAOF
-    #[arg(long, env = "NODESYNC_TLS_REPLICATION", default_value = "no")]
+    #[arg(long, env = "NODESYNC_TLS_REPLICATION")]
+    #[arg(default_value = setting::TLS_REPLICATION.default_text())]
     #[arg(value_name = "yes|no", help_heading = heading::TLS)]
     tls_replication: Switch,
 }

@@ -25,16 +25,6 @@ pub fn level_name(level: log::LevelFilter) -> Option<&'static str> {
     }
 }
 
-/// The limit on the memory of clients: bytes, or a percentage of `maxmemory`. 0 means no limit.
-fn client_bytes(value: &str, maxmemory: &str) -> usize {
-    let number = |text: &str| text.parse::<usize>().unwrap_or(0);
-    let bytes = match value.strip_suffix('%') {
-        Some(percent) => number(maxmemory) / 100 * number(percent),
-        None => number(value),
-    };
-    if bytes == 0 { usize::MAX } else { bytes }
-}
-
 /// Applies the settings of the configuration. Then repeats the changes from before a restart that
 /// the node has made by itself.
 pub fn restore_settings(shared: &Shared) {
@@ -51,7 +41,13 @@ pub fn restore_settings(shared: &Shared) {
 
 /// The `maxdisk` among those changes. The start needs it before it loads the data.
 pub fn kept_maxdisk(stop: &Stop) -> Option<u64> {
-    stop.settings.list().into_iter().find(|(name, _)| name == "maxdisk")?.1.parse().ok()
+    stop.settings
+        .list()
+        .into_iter()
+        .find(|(name, _)| name == setting::MAXDISK.name())?
+        .1
+        .parse()
+        .ok()
 }
 
 /// Applies `maxmemory` and `maxdisk` together, if `changes` has one. Returns the refusal, if any.
@@ -119,8 +115,8 @@ fn apply(shared: &Shared, changes: &Changes) {
     if let Some(count) = setting::TRACKING_TABLE_MAX_KEYS.changed(changes) {
         shared.core.caches.set_keys_max(count as usize);
     }
-    if setting::NOTIFY_KEYSPACE_EVENTS.is_in(changes) {
-        shared.pubsub.set_events(&parameters.get(setting::NOTIFY_KEYSPACE_EVENTS.name()));
+    if let Some(classes) = setting::NOTIFY_KEYSPACE_EVENTS.changed(changes) {
+        shared.pubsub.set_events(classes);
     }
     if let Some(level) = setting::LOGLEVEL.changed(changes) {
         log::set_max_level(redis_log_level(&level));
@@ -128,8 +124,7 @@ fn apply(shared: &Shared, changes: &Changes) {
     shared.statistics.configure(parameters);
     // A percentage follows `maxmemory`, also if one command changes both.
     if setting::MAXMEMORY.is_in(changes) || setting::MAXMEMORY_CLIENTS.is_in(changes) {
-        let [clients, data] = ["maxmemory-clients", "maxmemory"].map(|name| parameters.get(name));
-        shared.clients.memory.set_max(client_bytes(&clients, &data));
+        shared.clients.memory.set_max(parameters.client_bytes_max());
     }
     if setting::AVAILABILITY_ZONE.is_in(changes) {
         announce_zone(shared);

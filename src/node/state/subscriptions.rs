@@ -118,8 +118,7 @@ impl PubSub {
     }
 
     /// CONFIG SET notify-keyspace-events.
-    pub fn set_events(&self, letters: &str) {
-        let classes = EventClasses::parse(letters).unwrap_or_default();
+    pub fn set_events(&self, classes: EventClasses) {
         self.events.store(classes.bits(), Ordering::Relaxed);
     }
 

@@ -20,6 +20,7 @@ use crate::command::question::Question;
 use crate::command::rights::{check, check_indexes};
 use crate::command::spec::{CommandSpec, Handled, Handler, WITH_WORDS};
 use crate::connection::state::ConnState;
+use crate::server::setting;
 
 type Table = &'static [CommandSpec];
 
@@ -284,7 +285,7 @@ pub fn log(args: Args<'_>, conn: &mut ConnState, _: Table) -> Handled {
 
 /// `ACL LOAD`, `ACL SAVE`
 pub fn use_file(args: Args<'_>, conn: &mut ConnState, _: Table) -> Handled {
-    if conn.server_info.config.get("aclfile").is_empty() {
+    if !conn.server_info.config.read(setting::ACLFILE) {
         return Err(Reply::error("ERR there is no ACL file: the users are in the replicated log"));
     }
     // The feature level needs no check: such a node serves only after the log has taken its file.

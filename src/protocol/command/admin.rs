@@ -17,6 +17,7 @@ use crate::connection::slow_call::LargePart;
 use crate::connection::state::{ConnState, Replies};
 use crate::connection::topics::Listening;
 use crate::server::parameters::{Changes, POLICY};
+use crate::server::setting;
 
 fn lower(word: &[u8]) -> String {
     String::from_utf8_lossy(word).to_ascii_lowercase()
@@ -37,7 +38,7 @@ pub fn monitor(_: Args<'_>, conn: &mut ConnState) -> Handled {
 
 /// True if SAVE writes an RDB file. Other nodes have nothing to do: the log has every write.
 fn has_dump_file(conn: &ConnState) -> bool {
-    !conn.server_info.config.get("dump-file").is_empty()
+    conn.server_info.config.read(setting::DUMP_FILE)
 }
 
 /// `SAVE`

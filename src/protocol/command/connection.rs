@@ -18,6 +18,7 @@ use crate::connection::topics::Listening;
 use crate::framing::Protocol;
 use crate::server::access::Reason;
 use crate::server::info::Password;
+use crate::server::setting;
 
 /// Longest client name, library name or library version, in bytes. Redis has no such limit.
 const NAME_BYTES_MAX: usize = 1024;
@@ -58,7 +59,7 @@ pub fn consistency(args: Args<'_>, conn: &mut ConnState) -> Handled {
 /// `READONLY`
 pub fn readonly(_: Args<'_>, conn: &mut ConnState) -> Handled {
     // Redis ignores it at a master, so some clients send it everywhere and expect the latest data.
-    conn.set_readonly(conn.server_info.config.get("ignore-readonly") != "yes");
+    conn.set_readonly(!conn.server_info.config.read(setting::IGNORE_READONLY));
     now(Reply::OK)
 }
 
@@ -276,7 +277,7 @@ fn hello_reply(conn: &ConnState) -> Reply {
         fields.push(("role", Reply::text("master")));
         fields.push(("modules", modules::described(conn)));
         // As in Valkey, a node without a zone has no such field.
-        let zone = conn.server_info.config.get("availability-zone");
+        let zone = conn.server_info.config.read(setting::AVAILABILITY_ZONE);
         if !zone.is_empty() && conn.profile.is_authenticated {
             fields.push(("availability_zone", Reply::text(zone)));
         }

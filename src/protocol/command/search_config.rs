@@ -10,6 +10,7 @@ use crate::command::spec::Handled;
 use crate::connection::state::ConnState;
 use crate::framing::Protocol;
 use crate::server::parameters::Parameters;
+use crate::server::setting;
 
 /// The options of FT.CONFIG, each with its name in CONFIG.
 const OPTIONS: [(&str, &str); 18] = [
@@ -92,20 +93,17 @@ pub(super) fn add_defaults(name: &str, words: &mut Vec<Bytes>, config: &Paramete
         "ft.profile" => 5 + usize::from(is(3, "limited")),
         _ => return,
     };
-    let (dialect, timeout) = (config.get("search-default-dialect"), config.get("search-timeout"));
-    let has_dialect = !is_hybrid && !matches!(&*dialect, "" | "1");
-    let has_timeout = name != "ft.spellcheck" && has_own_timeout(&timeout, config);
-    let settings = [(has_dialect, dialect), (has_timeout, timeout)];
+    let dialect = config.read(setting::SEARCH_DEFAULT_DIALECT);
+    let has_dialect = !is_hybrid && dialect != 1;
+    // A query without the option gets the request time-out anyway.
+    let timeout = config.read(setting::SEARCH_TIMEOUT);
+    let has_timeout = name != "ft.spellcheck"
+        && config.read(setting::REQUEST_TIMEOUT).is_some_and(|usual| usual != timeout);
+    let settings = [(has_dialect, u128::from(dialect)), (has_timeout, timeout.as_millis())];
     for (option, (is_set, value)) in DEFAULT_OPTIONS.into_iter().zip(settings) {
         if is_set && at <= words.len() {
-            words.insert(at, Bytes::from(value));
+            words.insert(at, Bytes::from(value.to_string()));
             words.insert(at, Bytes::from(option));
         }
     }
-}
-
-/// True if `search-timeout` is no longer the request time-out that the node has started with.
-fn has_own_timeout(timeout: &str, config: &Parameters) -> bool {
-    let usual = config.get("request-timeout");
-    !usual.is_empty() && timeout != usual
 }

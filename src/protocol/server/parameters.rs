@@ -13,16 +13,19 @@ use nodesync_base::types::{Database, EvictionPolicy, SharedPolicies};
 use nodesync_commands::StreamTrim;
 use parking_lot::Mutex;
 
-use super::setting::{self, APPLIED, Setting, SettingValue};
+use super::event_classes::EventClasses;
+use super::setting::{
+    self, ClientLimit, Declaration, Origin, Setting, SettingValue, TABLE, declared,
+};
 use super::setting_kind::COUNT;
-use super::setting_kind::Kind::{self, Bytes, Number, OneOf, Text, YesNo};
+use super::setting_kind::Kind::{Bytes, Number, OneOf, Text, YesNo};
 
 /// The name of the eviction policy. CONFIG SET changes it through the log.
 pub(crate) const POLICY: &str = "maxmemory-policy";
 
 /// The settings that CONFIG SET accepts, and that have no effect.
 #[rustfmt::skip]
-static WITHOUT_EFFECT: &[(&str, Kind, &str)] = &[
+static WITHOUT_EFFECT: &[Declaration] = &[
     ("active-expire-effort", Number(1, 10), "1"),
     ("activedefrag", OneOf(&["no"]), "no"),
     ("activerehashing", YesNo, "yes"),
@@ -77,8 +80,11 @@ static WITHOUT_EFFECT: &[(&str, Kind, &str)] = &[
     ("zset-max-ziplist-value", COUNT, "64"),
 ];
 
-fn changeable() -> impl Iterator<Item = &'static (&'static str, Kind, &'static str)> {
-    APPLIED.iter().chain(WITHOUT_EFFECT)
+/// The settings that CONFIG SET changes with an effect.
+const APPLIED: &[Origin] = &[Origin::RowFlag, Origin::OwnFlag];
+
+fn changeable() -> impl Iterator<Item = &'static Declaration> {
+    declared(APPLIED).chain(WITHOUT_EFFECT)
 }
 
 /// Settings of Redis that are fixed here. CONFIG SET accepts only the value that they have.
@@ -122,8 +128,8 @@ impl std::fmt::Debug for Parameters {
 
 struct Shared {
     values: Mutex<BTreeMap<&'static str, String>>,
-    /// The [number](Kind::number) of each applied setting, so that commands read it without a lock.
-    numbers: [AtomicI64; APPLIED.len()],
+    /// The number of each row of the table, so that commands read it without a lock.
+    numbers: [AtomicI64; TABLE.len()],
     /// `maxmemory-policy`, which belongs to the cluster.
     policies: OnceLock<SharedPolicies>,
 }
@@ -131,7 +137,7 @@ struct Shared {
 impl Default for Shared {
     fn default() -> Shared {
         let mut numbers = std::array::from_fn(|row| {
-            let (_, kind, default) = &APPLIED[row];
+            let (_, kind, default) = &TABLE[row];
             kind.number(default)
         });
         // Only a node keeps a slow log.
@@ -171,12 +177,17 @@ impl Parameters {
 
     /// The names of the settings that CONFIG SET changes with an effect on this node.
     pub fn applied() -> impl Iterator<Item = &'static str> {
-        APPLIED.iter().map(|(name, ..)| *name)
+        declared(APPLIED).map(|(name, ..)| *name)
+    }
+
+    /// Those of them for which the node's `Config` has no field, and so no flag of its own.
+    pub fn without_own_flag() -> impl Iterator<Item = &'static str> {
+        declared(&[Origin::RowFlag]).map(|(name, ..)| *name)
     }
 
     /// The canonical form of a value for one of the [applied](Parameters::applied) settings.
     pub fn canonical(name: &str, value: &str) -> Result<String, String> {
-        let (_, kind, _) = APPLIED.iter().find(|row| row.0 == name).ok_or("unknown setting")?;
+        let (_, kind, _) = declared(APPLIED).find(|row| row.0 == name).ok_or("unknown setting")?;
         kind.parse(value)
     }
 
@@ -215,7 +226,7 @@ impl Parameters {
                 values.insert(alias, value);
             }
         }
-        for ((name, kind, _), number) in APPLIED.iter().zip(&self.0.numbers) {
+        for ((name, kind, _), number) in TABLE.iter().zip(&self.0.numbers) {
             if let Some(value) = values.get(name) {
                 number.store(kind.number(value), Ordering::Relaxed);
             }
@@ -237,7 +248,16 @@ impl Parameters {
 
     /// True if writes may cause keyspace notifications on this node.
     pub fn notifies_keyspace(&self) -> bool {
-        self.read(setting::NOTIFY_KEYSPACE_EVENTS)
+        self.read(setting::NOTIFY_KEYSPACE_EVENTS) != EventClasses::default()
+    }
+
+    /// The limit on the memory of all clients, in bytes; `usize::MAX` for none.
+    pub fn client_bytes_max(&self) -> usize {
+        let bytes = match self.read(setting::MAXMEMORY_CLIENTS) {
+            ClientLimit::Bytes(bytes) => bytes,
+            ClientLimit::Percent(percent) => self.read(setting::MAXMEMORY) / 100 * percent,
+        };
+        if bytes == 0 { usize::MAX } else { bytes as usize }
     }
 
     /// With `~`, XTRIM and XADD remove entries only in multiples of this number.
@@ -270,13 +290,14 @@ impl Parameters {
     /// Orders the `changes` beside a new policy, so that no key is evicted between the two steps
     /// that the old settings and the new ones would both keep.
     pub(crate) fn beside_policy(&self, changes: Changes) -> BesidePolicy {
-        let bound = |value: &str| value.parse().ok().filter(|bytes| *bytes > 0).unwrap_or(u64::MAX);
-        let former = self.get("maxmemory");
+        let bound = |bytes| if bytes == 0 { u64::MAX } else { bytes };
+        let former = self.read(setting::MAXMEMORY);
         // The new policy must not meet a lower old bound, nor the old policy a lower new bound.
         let raises =
-            |(name, value): &(&str, String)| *name == "maxmemory" && bound(value) > bound(&former);
-        let (before, after): (Changes, Changes) = changes.into_iter().partition(raises);
-        let undo = before.iter().map(|(name, _)| (*name, former.clone())).collect();
+            setting::MAXMEMORY.changed(&changes).is_some_and(|new| bound(new) > bound(former));
+        let (before, after): (Changes, Changes) =
+            changes.into_iter().partition(|(name, _)| raises && *name == setting::MAXMEMORY.name());
+        let undo = before.iter().map(|(name, _)| (*name, former.to_string())).collect();
         BesidePolicy { before, undo, after }
     }
 
@@ -299,13 +320,11 @@ impl Parameters {
         };
         let own = Parameters::alias(&name).unwrap_or(&name);
         if let Some((name, kind, _)) = changeable().find(|(known, ..)| *known == own) {
-            let value = kind.parse(&value).map_err(failed)?;
-            if *name == "maxmemory" {
-                let [data, feed] =
-                    [&value, &self.get("feed-memory")].map(|it| it.parse().unwrap_or(0));
-                check_maxmemory(data, feed).map_err(failed)?;
+            let change = (*name, kind.parse(&value).map_err(failed)?);
+            if let Some(data) = setting::MAXMEMORY.changed(std::slice::from_ref(&change)) {
+                check_maxmemory(data, self.read(setting::FEED_MEMORY)).map_err(failed)?;
             }
-            return Ok((*name, value));
+            return Ok(change);
         }
         let values = self.0.values.lock();
         match values.get_key_value(&*name) {
@@ -363,6 +382,35 @@ mod tests {
         assert_eq!(parameters.read(setting::TIMEOUT), Duration::from_secs(120));
         assert_eq!(parameters.read(setting::MAXMEMORY), 2_048);
         assert_eq!(parameters.read(setting::MASTERUSER), "ann");
+    }
+
+    #[test]
+    fn each_default_is_valid_and_canonical() {
+        for (name, kind, default) in TABLE.iter().chain(WITHOUT_EFFECT) {
+            assert_eq!(kind.parse(default).as_deref(), Ok(*default), "{name}");
+        }
+    }
+
+    #[test]
+    fn the_limit_of_clients_is_bytes_or_a_part_of_maxmemory() {
+        for (clients, data, expected) in [
+            ("0", "1000", usize::MAX),
+            ("2kb", "1000", 2_048),
+            ("5%", "1000", 50),
+            ("5%", "0", usize::MAX),
+        ] {
+            let given = [("maxmemory-clients", clients), ("maxmemory", data)];
+            let given = given.map(|(name, value)| (name, parse(name, value).unwrap()));
+            assert_eq!(Parameters::new(given.into()).client_bytes_max(), expected, "{clients}");
+        }
+    }
+
+    #[test]
+    fn a_setting_of_the_start_is_read_but_not_changed() {
+        let parameters = Parameters::new(vec![("feed-memory", "1000".into())]);
+        assert_eq!(parameters.read(setting::FEED_MEMORY), 1_000);
+        assert!(parameters.parse(b"feed-memory", b"0").unwrap_err().ends_with("immutable config"));
+        assert!(parameters.parse(b"maxmemory", b"1000").unwrap_err().contains("--feed-memory"));
     }
 
     fn parse(name: &str, value: &str) -> Result<String, String> {

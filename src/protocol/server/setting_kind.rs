@@ -40,9 +40,13 @@ impl Kind {
             YesNo => i64::from(value == "yes"),
             Number(..) | Time(..) => value.parse().unwrap_or(i64::MAX),
             Bytes => value.parse().map_or(0, u64::cast_signed),
-            BytesOrPercent | OneOf(_) | Percentiles | Events | Zone | Text => {
-                i64::from(!value.is_empty())
-            }
+            // As in Redis, a percentage is negative.
+            BytesOrPercent => match value.strip_suffix('%') {
+                Some(percent) => -percent.parse().unwrap_or(0_i64),
+                None => value.parse().unwrap_or(i64::MAX),
+            },
+            Events => EventClasses::parse(value).unwrap_or_default().bits().into(),
+            OneOf(_) | Percentiles | Zone | Text => i64::from(!value.is_empty()),
         }
     }
 
