@@ -91,8 +91,9 @@ impl WorkingMemory {
         self.batch_replies_max.store(bytes.max(BATCH_REPLIES_BYTES_MIN), Relaxed);
     }
 
+    /// The bytes that the outcomes of one batch of commands may take.
     #[inline]
-    pub(super) fn batch_replies_max(&self) -> usize {
+    pub fn batch_replies_max(&self) -> usize {
         self.batch_replies_max.load(Relaxed)
     }
 

@@ -4,7 +4,6 @@ use std::io;
 use std::net::{SocketAddr, TcpListener};
 use std::os::fd::AsRawFd;
 use std::sync::Arc;
-use std::sync::atomic::AtomicUsize;
 use std::thread::{JoinHandle, available_parallelism};
 use std::time::Instant;
 
@@ -16,7 +15,7 @@ use nodesync_base::types::{AclFile, Index, Members};
 use nodesync_client::tls::Certificates;
 use nodesync_protocol::{
     Access, AuditLog, Awaited, Limits, Parameters, Password, SentinelSettings, ServerInfo,
-    parse_renames, setting,
+    parse_renames,
 };
 use nodesync_raft::replica::detector::FailureDetector;
 use nodesync_raft::replica::{Alarm, Input, RepairInput, Replica, RoleName, Settings, Standing};
@@ -139,7 +138,8 @@ pub fn start_on(
         declared_users::hold_back_clients(&mut server_info.access);
     }
     let clients = Clients::new(memory.clients_max(), writer.store());
-    let (caches, cursor_seed) = (caches(&clients, &server_info), random()?.bits());
+    let caches = Caches::new(Arc::clone(&clients.memory), server_info.limits.push_bytes_max);
+    let cursor_seed = random()?.bits();
     let shared = Arc::new_cyclic(|itself| Shared {
         id: config.id,
         certificates,
@@ -177,15 +177,14 @@ pub fn start_on(
         search: SearchThreads::new(cursor_seed, memory.query_bytes()),
         groups,
         pubsub: PubSub::default(),
-        statistics: statistics(&server_info),
+        statistics: Statistics::default(),
         executions: Arc::new(Executions::new(config.id, clock, server_info.config.clone())),
-        maxclients: AtomicUsize::new(connection_limits.clients),
         connection_limits,
         strangers: Strangers::new(connection_limits.strangers)
             .with_open_discovery(config.has_open_discovery),
         visitors: Strangers::new(WAITING_MAX.min(connection_limits.strangers)),
         memory,
-        limit_change: Mutex::default(),
+        settings_change: Mutex::default(),
         saves: Mutex::new(Saves::new()),
         settings_fields: Mutex::default(),
         samples: Samples::new(started),
@@ -287,18 +286,6 @@ fn shell(
 fn random() -> Result<Rng, Fatal> {
     let seed = getrandom::u64().map_err(|e| Fatal::Io(format!("no random numbers: {e}")))?;
     Ok(Rng::new(seed))
-}
-
-fn caches(clients: &Clients, server_info: &ServerInfo) -> Caches {
-    let caches = Caches::new(Arc::clone(&clients.memory), server_info.limits.push_bytes_max);
-    caches.set_keys_max(server_info.config.read(setting::TRACKING_TABLE_MAX_KEYS) as usize);
-    caches
-}
-
-fn statistics(server_info: &ServerInfo) -> Statistics {
-    let statistics = Statistics::default();
-    statistics.configure(&server_info.config);
-    statistics
 }
 
 /// The receiving ends of [`Queues`].
@@ -582,13 +569,11 @@ fn server_info(config: &Config, port: u16, memory: &MemoryLimits, writer: &Write
     let working_memory = Arc::clone(writer.store().working_memory());
     working_memory.set_max(memory.working_bytes());
     working_memory.set_gauge(gauge::with_limit(memory.process));
-    working_memory.set_batch_replies_max(memory.clients_max());
     let limits = Limits {
         databases: config.databases,
         key_bytes_max: config.key_bytes_max,
         value_bytes_max: config.value_bytes_max,
         working_memory,
-        output_bytes_max: memory.output_bytes(),
         ..Limits::default()
     };
     // With port 0, the system has chosen the port. The limits may be shares of this process's

@@ -111,13 +111,7 @@ impl MemoryLimits {
         self.working_bytes() / QUERY_PARTS
     }
 
-    /// The bytes of a reply that are made ahead of a client's reading. Their buffer may take twice
-    /// as much, and some dozens of readers must fit into the clients' memory.
-    pub fn output_bytes(&self) -> usize {
-        (self.clients_max() / 256).clamp(128 << 10, 1 << 20)
-    }
-
-    /// The bound on the clients' memory, `usize::MAX` for none.
+    /// The bound on the clients' memory at the start, `usize::MAX` for none.
     pub fn clients_max(&self) -> usize {
         bound(self.clients)
     }

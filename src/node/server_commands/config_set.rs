@@ -1,7 +1,5 @@
 //! CONFIG SET: the parameters that a running node can change.
 
-use std::sync::atomic::Ordering;
-
 use nodesync_protocol::{Changes, Reply, setting};
 use nodesync_raft::replica::Input;
 
@@ -56,8 +54,6 @@ fn change_limits(shared: &Shared, changes: &Changes) -> Option<Reply> {
     let memory_max = setting::MAXMEMORY.changed(changes);
     let disk_max = setting::MAXDISK.changed(changes);
     memory_max.or(disk_max)?;
-    // Otherwise two clients could leave the store and the replica with different limits.
-    let _one_at_a_time = shared.limit_change.lock();
     let memory_max = memory_max.unwrap_or(store.memory_max());
     let disk_max = disk_max.unwrap_or(store.tiering.disk_max());
     let (data, process) = (store.stats().memory(), shared.memory.process);
@@ -80,6 +76,9 @@ fn change_limits(shared: &Shared, changes: &Changes) -> Option<Reply> {
 
 /// Applies all `changes`, or none of them.
 pub fn configure(shared: &Shared, changes: &Changes) -> Reply {
+    // Otherwise two clients could leave the store, the replica and CONFIG GET with different
+    // values.
+    let _one_at_a_time = shared.settings_change.lock();
     // Each client needs a descriptor, and the node has reserved those that it needs itself.
     if setting::MAXCLIENTS
         .changed(changes)
@@ -105,28 +104,55 @@ pub fn configure(shared: &Shared, changes: &Changes) -> Reply {
 fn apply(shared: &Shared, changes: &Changes) {
     let parameters = &shared.server_info.config;
     parameters.change(changes.iter().cloned());
-    if let Some(count) = setting::MAXCLIENTS.changed(changes) {
-        shared.maxclients.store(count as usize, Ordering::Relaxed);
-    }
+
+    // These follow from the present values alone, so a start and any series of CONFIG SET that
+    // reach the same values give the same limits.
+    let client_bytes_max = parameters.client_bytes_max();
+    shared.clients.memory.set_max(client_bytes_max);
+    shared.store.working_memory().set_batch_replies_max(client_bytes_max);
+    shared.core.caches.set_keys_max(parameters.read(setting::TRACKING_TABLE_MAX_KEYS) as usize);
+    shared.pubsub.set_events(parameters.read(setting::NOTIFY_KEYSPACE_EVENTS));
+    shared.statistics.configure(parameters);
+
+    // These exist before the node does, and act only on a change.
     if let Some(time) = setting::KEEP_FLUSHED.changed(changes) {
         shared.kept_flushes.set_keep_seconds(time.as_secs());
         let _ = shared.snapshot_work.send(SnapshotWork::TrimFlushes);
     }
-    if let Some(count) = setting::TRACKING_TABLE_MAX_KEYS.changed(changes) {
-        shared.core.caches.set_keys_max(count as usize);
-    }
-    if let Some(classes) = setting::NOTIFY_KEYSPACE_EVENTS.changed(changes) {
-        shared.pubsub.set_events(classes);
-    }
     if let Some(level) = setting::LOGLEVEL.changed(changes) {
         log::set_max_level(redis_log_level(&level));
     }
-    shared.statistics.configure(parameters);
-    // A percentage follows `maxmemory`, also if one command changes both.
-    if setting::MAXMEMORY.is_in(changes) || setting::MAXMEMORY_CLIENTS.is_in(changes) {
-        shared.clients.memory.set_max(parameters.client_bytes_max());
-    }
     if setting::AVAILABILITY_ZONE.is_in(changes) {
         announce_zone(shared);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::tests::harness::start;
+
+    #[test]
+    fn each_way_to_limit_the_clients_derives_the_same_limits() {
+        const LIMIT: usize = 100 << 20;
+        let other = ["--max-client-memory", "1gb"];
+        let part = ["--maxmemory", "1gb", "--maxmemory-clients", "10%"];
+        for (flags, change) in [
+            (&["--max-client-memory", "100mb"][..], None),
+            (&["--maxmemory-clients", "100mb"], None),
+            (&other, Some(("maxmemory-clients", LIMIT))),
+            (&part, Some(("maxmemory", 10 * LIMIT))),
+        ] {
+            let scratch = tempfile::tempdir().unwrap();
+            let node = start(scratch.path(), flags);
+            let shared = &node.shared;
+            if let Some((name, bytes)) = change {
+                assert_eq!(configure(shared, &vec![(name, bytes.to_string())]), Reply::OK);
+            }
+            assert_eq!(shared.clients.memory.max(), LIMIT, "{flags:?}");
+            assert_eq!(shared.store.working_memory().batch_replies_max(), LIMIT, "{flags:?}");
+            assert_eq!(shared.server_info.output_bytes_max(), LIMIT / 256, "{flags:?}");
+            node.stop().unwrap();
+        }
     }
 }

@@ -3,7 +3,7 @@
 use std::io;
 use std::net::IpAddr;
 use std::str::FromStr;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::thread::{Builder, JoinHandle};
 use std::time::{Duration, Instant};
@@ -124,8 +124,8 @@ pub(crate) struct Shared {
     /// The execution times of commands, and SLOWLOG.
     pub executions: Arc<Executions>,
     pub memory: MemoryLimits,
-    /// Held while CONFIG SET changes `maxmemory` or `maxdisk`. It comes before all other locks.
-    pub limit_change: Mutex<()>,
+    /// Held while CONFIG SET changes settings. It comes before all other locks.
+    pub settings_change: Mutex<()>,
     /// No other lock is taken under this one.
     pub saves: Mutex<Saves>,
     /// The fields of INFO that the thread `settings` keeps current, because they need files. No
@@ -137,8 +137,6 @@ pub(crate) struct Shared {
     pub samples: Samples,
     /// The number of connections that the system's limits allow.
     pub connection_limits: ConnectionLimits,
-    /// `maxclients`, at most the number of clients in `connection_limits`.
-    pub maxclients: AtomicUsize,
     /// Connections that have not authenticated yet.
     pub strangers: Strangers,
     /// HTTP connections that wait for a request.
@@ -202,7 +200,7 @@ impl Shared {
 
     /// The number of clients that may be connected at a time.
     pub fn maxclients(&self) -> usize {
-        self.maxclients.load(Ordering::Relaxed)
+        self.server_info.config.read(setting::MAXCLIENTS) as usize
     }
 
     /// The places that clients may take now. Links to other groups need descriptors too, and their

@@ -178,6 +178,15 @@ impl ServerInfo {
         }
     }
 
+    /// The bytes of replies that a new session makes ahead of its client's reading. Their buffer
+    /// may take twice as much, and some dozens of readers must fit into the clients' memory.
+    pub fn output_bytes_max(&self) -> usize {
+        match self.config.client_bytes_max() {
+            usize::MAX => self.limits.output_bytes_max,
+            clients => self.limits.output_bytes_max.min((clients / 256).max(128 << 10)),
+        }
+    }
+
     /// The digest of the node's own password.
     pub fn password_digest(&self) -> Option<[u8; 32]> {
         self.password.as_ref().map(Password::digest)

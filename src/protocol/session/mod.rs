@@ -179,7 +179,7 @@ impl Session {
     /// A new connection. `id` is its number on this node, which CLIENT ID returns.
     pub fn new(id: u64, server_info: Arc<ServerInfo>) -> Session {
         Session {
-            writer: ReplyWriter::new(server_info.limits.output_bytes_max),
+            writer: ReplyWriter::new(server_info.output_bytes_max()),
             conn: ConnState::new(id, server_info),
             reader: RequestReader::default(),
             long: LongRequest::default(),
