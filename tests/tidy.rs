@@ -163,6 +163,10 @@ const PLATFORM: &str = "src/base/platform/";
 const SYSTEM_SIGNS: &[&str] =
     &["target_os", "target_vendor", "feature = \"portable\"", "\"/proc", "`/proc", "\"/sys/"];
 
+/// The places that may compare with a numbered feature level. The simulator checks the levels
+/// themselves, and the other two compare the level that a command needs.
+const LEVEL_COMPARERS: &[&str] = &["src/sim/", "src/protocol/", "src/service/"];
+
 /// Modules whose results depend on their inputs alone.
 const PURE: &[&str] = &["src/raft/replica/", "src/service/"];
 
@@ -545,6 +549,30 @@ fn unportable(source: &Source) -> Vec<String> {
     wrong
 }
 
+/// Comparisons with a numbered feature level, where the code should ask for a field of `Rules`.
+fn compared_levels(source: &Source) -> Vec<String> {
+    let is_comparison = |word: &str| ["<", "<=", "==", "!=", ">=", ">"].contains(&word);
+    // The levels of the crate `log` are not in capitals.
+    let is_numbered = |word: &str| {
+        let word = word.trim_start_matches("Some(").trim_end_matches([')', ',', ';']);
+        let is_name = |name: &str| name != "NEWEST" && !name.contains(char::is_lowercase);
+        word.strip_prefix("Level::").is_some_and(is_name) || word.starts_with("Level(")
+    };
+    let compares = |pair: &[&str]| {
+        pair.iter().any(|it| is_comparison(it)) && pair.iter().any(|it| is_numbered(it))
+    };
+    let program = source.text.split("#[cfg(test)]\nmod tests {").next().unwrap();
+    let mut wrong = Vec::new();
+    for (line, text) in (1..).zip(program.lines()) {
+        let words: Vec<&str> =
+            text.split_whitespace().take_while(|it| !it.starts_with("//")).collect();
+        if words.windows(2).any(compares) {
+            wrong.push(format!("{}:{line}: {}", source.name, text.trim()));
+        }
+    }
+    wrong
+}
+
 #[track_caller]
 fn assert_none(what: &str, wrong: &[String]) {
     assert!(wrong.is_empty(), "{what}, {} times:\n{}", wrong.len(), wrong.join("\n"));
@@ -566,6 +594,22 @@ fn modules_use_only_what_they_may() {
         }
     }
     assert_none("a module uses something that it may not", &wrong);
+}
+
+#[test]
+fn code_asks_for_a_rule_instead_of_a_level() {
+    let may_compare = |it: &Source| LEVEL_COMPARERS.iter().any(|place| it.is_in(place));
+    let checked = sources().into_iter().filter(|it| it.is_program() && !may_compare(it));
+    let wrong: Vec<_> = checked.flat_map(|it| compared_levels(&it)).collect();
+    assert_none("code compares with a numbered feature level", &wrong);
+
+    let is_found = |text: &str| !compared_levels(&Source::new("src/x.rs", text)).is_empty();
+    for text in ["a >= Level::BOUNDS;", "a < Some(Level(9))", "Level::FIRST == a"] {
+        assert!(is_found(text), "{text}");
+    }
+    for text in ["a < Level::NEWEST", "_ => Level::BOUNDS,", "a == Level::Warn", "// < Level(9)"] {
+        assert!(!is_found(text), "{text}");
+    }
 }
 
 #[test]

@@ -363,6 +363,9 @@ rules! {
     /// The catalog holds synonyms and dictionaries.
     has_lexicon: Level::LEXICON,
 
+    /// An index may have PHONETIC and GEOSHAPE fields, which FT.ALTER adds by a second operation.
+    has_newer_fields: Level::LEXICON,
+
     /// A group answers FT.HYBRID and FT.PROFILE for another one.
     serves_hybrid_search: Level(9),
 

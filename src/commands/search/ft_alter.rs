@@ -15,7 +15,7 @@ pub const ROWS: &[Row] = &[
 fn alter(args: Args<'_>) -> Parsed<'_> {
     let (index, mut words) = (args.at(1), bounded(args)?.rest(2).collect::<Vec<_>>());
     clamp_graph_options(&mut words);
-    if level_of(&words) > Level::SEARCH {
+    if level_of(&words).rules().has_newer_fields {
         return plain(ChangeCatalog::new(FtAlterNewer { index, words }));
     }
     plain(ChangeCatalog::new(FtAlter { index, words }))
@@ -50,7 +50,7 @@ impl CatalogEdit for FtAlter<'_> {
 
     fn apply(&self, catalog: &mut Catalog) -> Result<(), Error> {
         // A node of level 8 proposes any words, also to the log of an upgraded group.
-        if level_of(&self.words) > Level::SEARCH {
+        if level_of(&self.words).rules().has_newer_fields {
             return Err(Error::new("ERR Command not allowed until all nodes are upgraded"));
         }
         catalog.alter(self.index, &self.words)

@@ -142,11 +142,13 @@ impl Catalog {
 
     /// The catalog without the parts that a group at this feature level cannot read, if it has any.
     pub fn downgraded(&self, level: Level) -> Option<Catalog> {
-        // A group below the level of search gets no catalog.
+        // A group without search gets no catalog, and one with the lexicon reads all of it.
+        let rules = level.rules();
+        if !rules.has_search || rules.has_lexicon {
+            return None;
+        }
         let is_newer = |it: &&Arc<Definition>| it.level() > level;
-        if level != Level::SEARCH
-            || self.dictionaries.is_empty() && !self.definitions().any(|it| is_newer(&it))
-        {
+        if self.dictionaries.is_empty() && !self.definitions().any(|it| is_newer(&it)) {
             return None;
         }
         let mut older = self.clone();
