@@ -14,7 +14,7 @@
 
 use nodesync_base::platform::machine;
 use nodesync_base::platform::own_process::{data_bytes, resident_bytes};
-use nodesync_protocol::check_maxmemory;
+use nodesync_protocol::{Limits, check_maxmemory};
 use nodesync_raft::replica::BufferBounds;
 
 use super::address_space;
@@ -109,6 +109,11 @@ impl MemoryLimits {
     /// The bound on the memory of one query of search, and on that of all cursors.
     pub fn query_bytes(&self) -> usize {
         self.working_bytes() / QUERY_PARTS
+    }
+
+    /// The bytes of a reply that are made ahead of a client's reading, at the start.
+    pub fn output_bytes(&self) -> usize {
+        Limits::default().output_bytes_within(self.clients_max())
     }
 
     /// The bound on the clients' memory at the start, `usize::MAX` for none.

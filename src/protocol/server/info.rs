@@ -132,6 +132,15 @@ impl Limits {
     pub fn reply(&self, shape: ReplyShape, outcome: Outcome) -> Reply {
         shape.reply(outcome, self.reply_bytes_max)
     }
+
+    /// `output_bytes_max`, lowered for this limit on the memory of all clients. An output buffer
+    /// may take twice as much, and some dozens of readers must fit into that memory.
+    pub fn output_bytes_within(&self, client_bytes_max: usize) -> usize {
+        match client_bytes_max {
+            usize::MAX => self.output_bytes_max,
+            clients => self.output_bytes_max.min((clients / 256).max(128 << 10)),
+        }
+    }
 }
 
 impl Default for Limits {
@@ -178,13 +187,9 @@ impl ServerInfo {
         }
     }
 
-    /// The bytes of replies that a new session makes ahead of its client's reading. Their buffer
-    /// may take twice as much, and some dozens of readers must fit into the clients' memory.
+    /// The bytes of replies that a new session makes ahead of its client's reading.
     pub fn output_bytes_max(&self) -> usize {
-        match self.config.client_bytes_max() {
-            usize::MAX => self.limits.output_bytes_max,
-            clients => self.limits.output_bytes_max.min((clients / 256).max(128 << 10)),
-        }
+        self.limits.output_bytes_within(self.config.client_bytes_max())
     }
 
     /// The digest of the node's own password.
