@@ -28,11 +28,9 @@ enum Proof {
     Log(&'static str),
     /// The start fails with this text.
     Refusal(&'static str),
-    /// A node that has its data does not show it. The text names the tests that do.
-    Elsewhere(#[expect(dead_code, reason = "for the reader")] &'static str),
 }
 
-use Proof::{Elsewhere, Log, Refusal, Reply, Value};
+use Proof::{Log, Refusal, Reply, Value};
 
 const TLS: &str = "tls-cert-file tls-key-file tls-ca-cert-file";
 
@@ -41,10 +39,11 @@ const TLS: &str = "tls-cert-file tls-key-file tls-ca-cert-file";
 const EDITS: &[(&str, &str, &str, Proof)] = &[
     ("port", "FREE", "", Value),
     ("peers", "127.0.0.1:FREE", "", Value),
-    ("join", "127.0.0.1:FREE", "", Elsewhere("cluster::members")),
-    ("extend", "127.0.0.1:FREE", "", Elsewhere("groups")),
-    ("masterauth", "secret", "", Elsewhere("edits")),
-    ("protected-mode", "no", "", Elsewhere("image")),
+    // A running node that has its data shows none of these four, so each must fail a check.
+    ("join", "127.0.0.1:FREE", "peers", Refusal("cannot be used with")),
+    ("extend", "127.0.0.1:FREE", "tcp", Refusal("only a single node")),
+    ("masterauth", "secret", "masterauth-file", Refusal("cannot be used with")),
+    ("protected-mode", "maybe", "", Refusal("protected-mode")),
     ("standby", "yes", "join", Value),
     ("availability-zone", "east", "", Value),
     ("id", "2", "", Refusal("node 1")),
@@ -168,7 +167,6 @@ fn walk(node_with: fn(&Path, &Lines<'_>) -> Command) {
         let mut lines = base.clone();
         lines.extend(needed.split_whitespace().chain([*name]).map(|it| (it, edits[it].clone())));
         let mut node = match proof {
-            Elsewhere(_) => continue,
             Refusal(text) => {
                 let (code, said) = outcome(node_with(dir, &lines));
                 assert!(code != Some(0) && said.contains(text), "{name}: {said}");
