@@ -14,7 +14,7 @@
 
 use nodesync_base::platform::machine;
 use nodesync_base::platform::own_process::{data_bytes, resident_bytes};
-use nodesync_protocol::check_maxmemory;
+use nodesync_protocol::{Limits, check_maxmemory};
 use nodesync_raft::replica::BufferBounds;
 
 use super::address_space;
@@ -77,8 +77,8 @@ impl MemoryLimits {
     /// True if `ulimit` could not hold the stacks beside data up to the usual hard limit. The
     /// allocator takes up to two fifths more addresses than the data has bytes.
     pub fn is_short_of_addresses(&self) -> bool {
-        let room = self.process.saturating_sub(EMPTY_BYTES).saturating_mul(5) / 7;
-        address_space::is_limited() && self.data.saturating_add(self.data / 4) > room
+        let usable = self.process.saturating_sub(EMPTY_BYTES).saturating_mul(5) / 7;
+        address_space::is_limited() && self.data.saturating_add(self.data / 4) > usable
     }
 
     /// The bound on writes that wait for a quorum, or for the log.
@@ -111,13 +111,12 @@ impl MemoryLimits {
         self.working_bytes() / QUERY_PARTS
     }
 
-    /// The bytes of a reply that are made ahead of a client's reading. Their buffer may take twice
-    /// as much, and some dozens of readers must fit into the clients' memory.
+    /// The bytes of a reply that are made ahead of a client's reading, at the start.
     pub fn output_bytes(&self) -> usize {
-        (self.clients_max() / 256).clamp(128 << 10, 1 << 20)
+        Limits::default().output_bytes_within(self.clients_max())
     }
 
-    /// The bound on the clients' memory, `usize::MAX` for none.
+    /// The bound on the clients' memory at the start, `usize::MAX` for none.
     pub fn clients_max(&self) -> usize {
         bound(self.clients)
     }

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use nodesync_base::codec::{ByteForm, Malformed, Reader};
 use nodesync_base::types::Level;
 
-use super::{Catalog, Contribution, NOT_TO_ALTER, check_name, check_room};
+use super::{Catalog, Contribution, NOT_TO_ALTER, check_limit, check_name};
 use crate::text::fold;
 use crate::{Cutoffs, Definition, Error, WordPairs};
 
@@ -101,7 +101,7 @@ impl Catalog {
             }
             Err(_) if new.1.is_empty() => {}
             Err(at) => {
-                check_room(self.dictionaries.len(), Catalog::DICTIONARIES_MAX, "dictionaries")?;
+                check_limit(self.dictionaries.len(), Catalog::DICTIONARIES_MAX, "dictionaries")?;
                 self.exchange(Contribution::default(), of(&new))?;
                 self.dictionaries.insert(at, new);
             }
@@ -142,11 +142,13 @@ impl Catalog {
 
     /// The catalog without the parts that a group at this feature level cannot read, if it has any.
     pub fn downgraded(&self, level: Level) -> Option<Catalog> {
-        // A group below the level of search gets no catalog.
+        // A group without search gets no catalog, and one with the lexicon reads all of it.
+        let rules = level.rules();
+        if !rules.has_search || rules.has_lexicon {
+            return None;
+        }
         let is_newer = |it: &&Arc<Definition>| it.level() > level;
-        if level != Level::SEARCH
-            || self.dictionaries.is_empty() && !self.definitions().any(|it| is_newer(&it))
-        {
+        if self.dictionaries.is_empty() && !self.definitions().any(|it| is_newer(&it)) {
             return None;
         }
         let mut older = self.clone();

@@ -66,7 +66,7 @@ impl ServingLoop<'_> {
                 return self.keep_unread(key, then, flushes);
             }
             Ok(Flushed::Blocked) => {
-                client.awaits = Awaits::ConnectionLimits { since: Instant::now(), is_closing };
+                client.awaits = Awaits::Writable { since: Instant::now(), is_closing };
                 client.lingering = Lingering::begin();
                 if conn.is_readable && is_closing {
                     self.ready.push(key);
@@ -76,7 +76,7 @@ impl ServingLoop<'_> {
                 self.evict_excess(is_over);
             }
             Ok(Flushed::All) if is_closing => self.linger(key),
-            // There was no room for all messages.
+            // Not all messages have fit into the output.
             Ok(Flushed::All) if may_push && client.client.pushes.are_waiting() => return true,
             Ok(Flushed::All) if awaits_runs => self.await_answers(key),
             Ok(Flushed::All) if then == AfterWrite::Read => {
@@ -113,7 +113,7 @@ impl ServingLoop<'_> {
         if then == AfterWrite::AwaitRuns {
             client.awaits = Awaits::Runs;
         } else if then == AfterWrite::Read && !ends {
-            client.awaits = Awaits::BytesOrRoom { since: Instant::now() };
+            client.awaits = Awaits::BytesOrWritable { since: Instant::now() };
             self.watched.watch(key);
         } else if is_over || *flushes > FLUSHES_MAX {
             client.awaits = Awaits::Turn;
@@ -127,12 +127,12 @@ impl ServingLoop<'_> {
         false
     }
 
-    /// Writes the rest of a client's replies, because the socket has room again.
+    /// Writes the rest of a client's replies, because the socket is writable again.
     pub(super) fn write_on(&mut self, key: usize, is_closing: bool) {
         let Some(conn) = self.conns.get_mut(key) else { return };
         let Stage::Client(client) = &mut conn.stage else { return };
         match client.flush(&mut Wire::new(&conn.stream, &mut conn.tls)) {
-            // There was no room after all. The same event may have reported bytes to read.
+            // The socket was full after all. The same event may have reported bytes to read.
             Ok(Flushed::Blocked) if client.unread != Unread::Block => {
                 if conn.is_readable {
                     self.ready.push(key);
@@ -140,7 +140,7 @@ impl ServingLoop<'_> {
             }
             Ok(Flushed::Blocked) => {
                 // The client has taken some bytes, so its time-out begins again.
-                client.awaits = Awaits::ConnectionLimits { since: Instant::now(), is_closing };
+                client.awaits = Awaits::Writable { since: Instant::now(), is_closing };
             }
             Ok(Flushed::All) if is_closing => self.linger(key),
             Ok(Flushed::All) => self.resume(key),
