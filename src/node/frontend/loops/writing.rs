@@ -15,8 +15,28 @@ use super::{AfterWrite, ServingLoop};
 use crate::clients::lingering::Lingering;
 use crate::frontend::conn::{Awaits, Flushed, Stage, Unread};
 
-/// The number of full outputs, 64 KB each, that a client may get in one turn.
-const FLUSHES_MAX: u32 = 8;
+/// Once a client has got more than this in one turn, the other clients go first.
+const TURN_BYTES_MAX: usize = 512 << 10;
+
+/// A shorter output counts as this long, because each write also costs a system call.
+const FLUSH_BYTES_MIN: usize = 64 << 10;
+
+/// The output of one client in one turn. It counts bytes and not writes: one part of a long reply
+/// has up to a megabyte, and the loop needs milliseconds to encode it.
+#[derive(Default)]
+struct TurnOutput {
+    bytes: usize,
+}
+
+impl TurnOutput {
+    fn count_flush(&mut self, len: usize) {
+        self.bytes += len.max(FLUSH_BYTES_MIN);
+    }
+
+    fn ends_turn(&self) -> bool {
+        self.bytes > TURN_BYTES_MAX
+    }
+}
 
 impl ServingLoop<'_> {
     /// Writes the replies that have waited for this phase.
@@ -27,17 +47,16 @@ impl ServingLoop<'_> {
     }
 
     pub(super) fn write_and_resume(&mut self, key: usize, mut then: AfterWrite) {
-        let mut flushes = 0;
-        while self.write(key, then, &mut flushes)
+        let mut output = TurnOutput::default();
+        while self.write(key, then, &mut output)
             && let Some(next) = self.run_driver(key)
         {
             then = next;
         }
     }
 
-    /// Writes a client's output. True if its driver can continue at once. `flushes` counts how
-    /// often that was so in this turn.
-    fn write(&mut self, key: usize, then: AfterWrite, flushes: &mut u32) -> bool {
+    /// Writes a client's output. True if its driver can continue at once.
+    fn write(&mut self, key: usize, then: AfterWrite, output: &mut TurnOutput) -> bool {
         let Some(conn) = self.conns.get_mut(key) else { return false };
         let Stage::Client(client) = &mut conn.stage else { return false };
         let is_closing = then == AfterWrite::Close;
@@ -49,6 +68,7 @@ impl ServingLoop<'_> {
         // Messages that the session refuses even with an empty output wait for a reply.
         let may_push = !awaits_runs || !client.driver.output().is_empty();
         client.has_early_replies |= awaits_runs && may_push;
+        output.count_flush(client.driver.output().len());
         let mut flushed = client.flush(&mut Wire::new(&conn.stream, &mut conn.tls));
         // A client may send its requests and leave. An early reply then resets the connection,
         // which must not drop the later requests.
@@ -63,7 +83,7 @@ impl ServingLoop<'_> {
                 self.remove(key);
             }
             Ok(Flushed::Blocked) if !is_closing && client.buffers_unread(unread_max) => {
-                return self.keep_unread(key, then, flushes);
+                return self.keep_unread(key, then, output);
             }
             Ok(Flushed::Blocked) => {
                 client.awaits = Awaits::Writable { since: Instant::now(), is_closing };
@@ -89,33 +109,29 @@ impl ServingLoop<'_> {
                 }
                 self.evict_excess(is_over);
             }
-            // After this many outputs, other clients get their turn, even if this one reads fast.
-            Ok(Flushed::All) if *flushes == FLUSHES_MAX => {
+            // Other clients get their turn, even if this one reads fast.
+            Ok(Flushed::All) if output.ends_turn() => {
                 client.awaits = Awaits::Turn;
                 self.ready.push(key);
             }
-            Ok(Flushed::All) => {
-                *flushes += 1;
-                return true;
-            }
+            Ok(Flushed::All) => return true,
         }
         false
     }
 
     /// Keeps the output of a client that sends and does not read. True if its driver can continue
     /// at once.
-    fn keep_unread(&mut self, key: usize, then: AfterWrite, flushes: &mut u32) -> bool {
+    fn keep_unread(&mut self, key: usize, then: AfterWrite, output: &TurnOutput) -> bool {
         let Some(conn) = self.conns.get_mut(key) else { return false };
         let Stage::Client(client) = &mut conn.stage else { return false };
         let is_over = client.charge.update(&mut client.driver, true);
         let ends = client.driver.buffer_unread(self.shared.clients.memory.unread_max());
-        *flushes += 1;
         if then == AfterWrite::AwaitRuns {
             client.awaits = Awaits::Runs;
         } else if then == AfterWrite::Read && !ends {
             client.awaits = Awaits::BytesOrWritable { since: Instant::now() };
             self.watched.watch(key);
-        } else if is_over || *flushes > FLUSHES_MAX {
+        } else if is_over || output.ends_turn() {
             client.awaits = Awaits::Turn;
         } else {
             return true;
@@ -146,5 +162,27 @@ impl ServingLoop<'_> {
             Ok(Flushed::All) => self.resume(key),
             Err(_) => self.remove(key),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn flushes_in_a_turn(len: usize) -> usize {
+        let mut output = TurnOutput::default();
+        let mut flushes = 0;
+        while !output.ends_turn() {
+            output.count_flush(len);
+            flushes += 1;
+        }
+        flushes
+    }
+
+    #[test]
+    fn one_part_of_a_long_reply_ends_the_turn_and_short_outputs_share_one() {
+        assert_eq!(flushes_in_a_turn(1 << 20), 1);
+        assert_eq!(flushes_in_a_turn(64 << 10), 9);
+        assert_eq!(flushes_in_a_turn(0), 9);
     }
 }
