@@ -1,5 +1,5 @@
 //! A seed: the data directory of a node that founds a new cluster from a state. How the other
-//! members join it, and why no other state can win, is in `replica/joining.rs`.
+//! members join it, and why no other state can win, is in `replica/members/joining.rs`.
 //!
 //! The new log does not continue where the state ends. It begins after every index that the old
 //! cluster can have reached since. Clients that follow the changes of keys still have an index of

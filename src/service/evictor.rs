@@ -3,7 +3,7 @@
 //! late, lost or repeated proposal does no harm. Like the sweeper it makes one proposal at a time.
 //!
 //! It keeps the data some way below the limit of the fullest live member, so that writers need not
-//! wait (`replica/eviction.rs`).
+//! wait (`replica/admission/eviction.rs`).
 //!
 //! **Victims.** Like Redis it takes the worst keys of a sample. The sample is the next slots in
 //! turn, of all databases that evict. Databases with the same order are ranked together, and each

@@ -165,7 +165,7 @@ impl<D: Disk + 'static> Snapshots<D> {
 
     fn wants_key_files(&self, snapshot: &Snapshot, is_tiered: bool) -> bool {
         // Key files hold dead bytes too, which must never take the reserve for a whole snapshot
-        // (`replica/disk_space.rs`). An image frees them all.
+        // (`replica/admission/disk_space.rs`). An image frees them all.
         let needed = 2 * snapshot.stats().memory_with_tombstones() + self.limits.file_bytes;
         let pays =
             data_bytes(snapshot) >= self.limits.lap_bytes_min && self.volume.free() >= needed;

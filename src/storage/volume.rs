@@ -5,8 +5,8 @@
 //! | scheduled backups but the newest | the reserve and a copy of the data no longer fit |
 //! | the states before flushes | the reserve no longer fits |
 //! | dead bytes in the files of snapshots | a catch-up or an image would not fit |
-//! | the retained log | it exceeds its part of the headroom (`replica/retention.rs`) |
-//! | writes that add data | the headroom is gone (`replica/disk_space.rs`) |
+//! | the retained log | it exceeds its part of the headroom (`replica/compaction/retention.rs`) |
+//! | writes that add data | the headroom is gone (`replica/admission/disk_space.rs`) |
 //!
 //! The replica calculates the *reserve*, because it refuses writes by it. The first two rows count
 //! as free space for all later ones. Each owner deletes its own files.

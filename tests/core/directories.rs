@@ -1,5 +1,5 @@
 //! Directories that are not what a node takes them for: foreign ones and older copies
-//! (`replica/greeting.rs`), and a leader whose log contradicts what is committed here.
+//! (`replica/members/greeting.rs`), and a leader whose log contradicts what is committed here.
 
 use nodesync::replica::greeting::{Objection, Proof};
 use nodesync::replica::{

@@ -20,7 +20,7 @@ pub enum MemberRole {
     Voter = 1,
     /// It becomes a standby once its eventual writes are in the log, and takes no new ones.
     Draining = 2,
-    /// It does not vote, and holds no eventual writes (`replica/standby.rs`).
+    /// It does not vote, and holds no eventual writes (`replica/members/standby.rs`).
     Standby = 3,
 }
 

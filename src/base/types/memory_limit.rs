@@ -2,7 +2,7 @@
 //!
 //! Members have different amounts of memory, and must still all refuse the same commands. So the
 //! limit stands in the log, and it bounds a size that follows from the replicated state alone.
-//! `replica/memory.rs` chooses the numbers, and `store/apply/admission.rs` applies them.
+//! `replica/admission/memory.rs` chooses the numbers, and `store/apply/admission.rs` applies them.
 
 use bytes::BufMut;
 

@@ -9,32 +9,19 @@
 //! A part gets the facts that it needs as arguments, often `&Raft` and `&Peers`. The module
 //! `dispatch` hands each input to the parts, and passes their results on. **Begin with `raft`.**
 //!
-//! | job | module | holds or decides |
-//! |---|---|---|
-//! | consensus | `raft` | term, vote, role, log, commit index, members, ReadIndex |
-//! | | [`log`], [`progress`], [`quorum`] | its building blocks |
-//! | peers | `peers` | the liveness and the latest heartbeat of each |
-//! | | [`detector`] | the failure detector; its own thread owns it |
-//! | | [`latency`], [`timeouts`] | round trips, syncs and pauses, and the waits that follow |
-//! | leadership | `election_timer`, `election_history` | when this node campaigns |
-//! | | `succession` | which node should lead |
-//! | requests | [`pending`] | the proposals of this node's clients, until they are committed |
-//! | | `accepted` | a leader's uncommitted proposals |
-//! | | [`claims`], [`delegation`] | the writes that wait for a script; the scripts of followers |
-//! | | `tick` | the reads that need the present time in the log |
-//! | | `outage` | whether requests wait or fail while no majority is heard |
-//! | admission | `memory`, `eviction` | the bound on memory; the writes that wait for it |
-//! | | `disk_space` | the reserve for deletions and a snapshot |
-//! | | `disk_watch` | disks that are full or do not answer |
-//! | size of the log | `snapshot_schedule` | when this node takes a snapshot |
-//! | | `entry_cache`, `evicted`, `stored` | the entries in memory, and those only on the disk |
-//! | | `retention` | the entries that the disk keeps although a snapshot covers them |
-//! | members | [`greeting`], [`joining`] | foreign, rolled-back and empty directories |
-//! | | `member_changes`, `standby` | which changes are allowed; members that never vote |
-//! | | `restart` | the entries that a started node applies before it serves clients |
-//! | | `state_fetch` | a node that fetches a peer's state by digests |
-//! | eventual mode | [`eventual`] | writes that are answered first and enter the log later |
-//! | interface | `contract`, `message`, `status` | inputs, effects, messages and reports |
+//! | module | holds or decides |
+//! |---|---|
+//! | `raft` | term, vote, role, log, commit index, members, ReadIndex |
+//! | [`log`], `evicted`, `stored`, [`progress`], [`quorum`] | the building blocks of `raft` |
+//! | `peers` | the liveness, heartbeat and [`latency`] of each peer, and the [`timeouts`] |
+//! | [`detector`] | the failure detector; its own thread owns it |
+//! | `leadership` | which node should lead, and when this node campaigns |
+//! | `requests` | the proposals and reads that wait, at their own node and at the leader |
+//! | `admission` | whether memory and disk space suffice for a write |
+//! | `compaction` | snapshots, and the entries that stay in memory and on the disk |
+//! | `members` | empty, foreign and rolled-back directories; changes of members; standbys |
+//! | [`eventual`] | writes that are answered first and enter the log later |
+//! | `contract`, `message`, `status` | inputs, effects, messages and reports |
 //!
 //! The commands of a proposal are opaque here. The replica reads only its own
 //! [control records](nodesync_base::types::control), and asks a [`Classifier`] about the rest.
@@ -43,59 +30,42 @@
 //! [`Effects::after_persist`]. A broken invariant is reported as [`Effects::fatal`], and the node
 //! stops.
 
-mod accepted;
-pub mod claims;
+mod admission;
 mod classifier;
+mod compaction;
 mod contract;
-pub mod delegation;
 pub mod detector;
-mod disk_space;
-mod disk_watch;
 mod dispatch;
-mod election_history;
-mod election_timer;
-mod entry_cache;
 pub mod eventual;
 mod evicted;
-mod eviction;
-pub mod greeting;
-pub mod joining;
-pub mod latency;
+mod leadership;
 pub mod log;
-mod member_changes;
-mod memory;
+mod members;
 mod message;
-mod outage;
 mod peers;
-pub mod pending;
 pub mod progress;
 pub mod quorum;
 mod raft;
-mod restart;
-mod retention;
+mod requests;
 mod settings;
-mod snapshot_backoff;
-mod snapshot_schedule;
-mod standby;
-mod state_fetch;
 mod status;
 mod stored;
-mod succession;
 #[cfg(test)]
 mod tests;
-mod tick;
-pub mod timeouts;
 
+pub use admission::eviction::MemoryPressure;
 pub use classifier::{Classifier, IsClaimed};
 pub use contract::*;
 pub use dispatch::Replica;
-pub use election_history::ELECTIONS_WINDOW;
 pub use evicted::{EvictedEntries, StoredEntries, StoredLog};
-pub use eviction::MemoryPressure;
+pub use leadership::election_history::ELECTIONS_WINDOW;
 pub use log::LogRead;
+pub use members::state_fetch::RepairStatus;
+pub use members::{greeting, joining};
 pub use message::*;
+pub use peers::{latency, timeouts};
 pub use raft::members_by;
+pub use requests::{claims, delegation, pending};
 pub use settings::{BufferBounds, Settings};
-pub use state_fetch::RepairStatus;
 pub use status::{PeerStatus, QueueSizes, RoleName, Status};
 pub use stored::StoredAppend;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use nodesync_base::types::{Index, Level, NodeId, Term, Version};
 
 use super::Cause;
-use super::timeouts::Timeouts;
+use super::peers::timeouts::Timeouts;
 
 /// A node's role, as INFO shows it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -9,27 +9,27 @@ use nodesync_base::types::{
     Write,
 };
 
-use super::accepted::AcceptedProposals;
-use super::delegation::{DELEGATION_TIMEOUT, Delegations};
+use super::admission::disk_space::{DiskLoad, DiskMeter};
+use super::admission::disk_watch::DiskWatch;
+use super::admission::eviction::EvictionQueue;
+use super::admission::memory::{MemoryBudget, MemoryMeter, NodeCondition, StoreSize};
+use super::compaction::entry_cache::CachePolicy;
+use super::compaction::retention::{HoldBounds, LogRetention};
+use super::compaction::snapshot_schedule::SnapshotSchedule;
 use super::detector::Liveness;
-use super::disk_space::{DiskLoad, DiskMeter};
-use super::disk_watch::DiskWatch;
-use super::election_timer::{Candidacy, ElectionTimer};
-use super::entry_cache::CachePolicy;
 use super::eventual::Eventual;
-use super::eviction::EvictionQueue;
-use super::joining::{JoinAs, Joining};
-use super::member_changes::ChangePlanner;
-use super::memory::{MemoryBudget, MemoryMeter, NodeCondition, StoreSize};
-use super::outage::OutageWatch;
+use super::leadership::election_timer::{Candidacy, ElectionTimer};
+use super::leadership::succession::{Succession, rank};
+use super::members::joining::{JoinAs, Joining};
+use super::members::member_changes::ChangePlanner;
 use super::peers::Peers;
+use super::peers::timeouts::Timeouts;
 use super::raft::Raft;
 use super::raft::tests::{NOW, OWN, THREE, TWO, follower, leader, settings, start, voter};
-use super::retention::{HoldBounds, LogRetention};
-use super::snapshot_schedule::SnapshotSchedule;
-use super::succession::{Succession, rank};
-use super::tick::Tick;
-use super::timeouts::Timeouts;
+use super::requests::accepted::AcceptedProposals;
+use super::requests::delegation::{DELEGATION_TIMEOUT, Delegations};
+use super::requests::outage::OutageWatch;
+use super::requests::tick::Tick;
 use super::{DiskSpace, Effects, HardState, Heartbeat, ReadId, Settings};
 
 const SECOND: Duration = Duration::from_secs(1);

@@ -1,4 +1,4 @@
-//! Measures the space of the data directory, for `replica/disk_space.rs`, and fits the log to it.
+//! Measures the data directory for `replica/admission/disk_space.rs`, and fits the log to it.
 
 use std::io;
 

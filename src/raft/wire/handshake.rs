@@ -19,8 +19,8 @@
 //! the one that fits. So a secret is replaced node by node: all must know the new one before any
 //! puts it first.
 //!
-//! A greeting (`replica/greeting.rs`) says which directory the node has. It is judged once its
-//! sender has proved itself, so nobody without the password can make a node believe that its
+//! A greeting (`replica/members/greeting.rs`) says which directory the node has. It is judged once
+//! its sender has proved itself, so nobody without the password can make a node believe that its
 //! directory is foreign or an old copy.
 //!
 //! The hello begins with the version of all that follows, handshake and frames. A node speaks a few

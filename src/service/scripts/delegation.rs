@@ -8,9 +8,10 @@
 //! follower ── calls ──▶ leader ── Replies │ After … │ Effects │ … ──▶ log ──▶ follower
 //! ```
 //!
-//! The entry has the id of the follower's proposal (`replica/delegation.rs`), and is validated like
-//! any other. The leader runs all units of a round or none. The follower runs a unit itself if the
-//! leader declines it, so slow scripts and the errors of their bounds stay at the client's node.
+//! The entry has the id of the follower's proposal (`replica/requests/delegation.rs`), and is
+//! validated like any other. The leader runs all units of a round or none. The follower runs a unit
+//! itself if the leader declines it, so slow scripts and the errors of their bounds stay at the
+//! client's node.
 //!
 //! **Fatal scripts.** A follower delegates only scripts that it has run to their end itself, with
 //! arguments of about the same size. One may still kill the leader, and no follower can tell that

@@ -67,7 +67,7 @@
 //!    `src/service/scripts/settle.rs:confirm` instead.
 //! 4. `src/service/scripts/settle.rs:answered` releases the replies, or lets the jobs run again.
 //!    After two conflicts the node delegates them, or claims their keys first
-//!    (`src/raft/replica/claims.rs:offer`).
+//!    (`src/raft/replica/requests/claims.rs:offer`).
 
 mod claim;
 mod contention;

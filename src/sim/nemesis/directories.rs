@@ -1,5 +1,5 @@
 //! Directories that an operator mixes up: an older copy of the right one, and one of another
-//! cluster. And the greetings by which the peers notice (`replica/greeting.rs`).
+//! cluster. And the greetings by which the peers notice (`replica/members/greeting.rs`).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

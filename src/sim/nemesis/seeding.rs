@@ -1,4 +1,5 @@
-//! Clusters that are founded from a state, as a restored backup does it (`replica/joining.rs`).
+//! Clusters that are founded from a state, as a restored backup does it
+//! (`replica/members/joining.rs`).
 
 use nodesync_base::types::{
     Entry, Founding, Payload, Proposal, RequestId, SnapshotMeta, Stamp, UnixTime, Version,

@@ -6,8 +6,8 @@
 //! | an eighth | the *write buffer*: the values that are written while a snapshot runs |
 //! | an eighth | the log, loads in flight, and the allocator's rounding |
 //!
-//! The fixed data may grow to seven eighths. Then the node is full (`replica/memory.rs`). Below
-//! 256 MB the first share is smaller, because the program itself takes much of the process.
+//! The fixed data may grow to seven eighths. Then the node is full (`replica/admission/memory.rs`).
+//! Below 256 MB the first share is smaller, because the program itself takes much of the process.
 //!
 //! The allocator adds up to a quarter to a value, and keeps a page as long as one block in it is
 //! used. No count foresees that, so the cache also *yields* when the process itself grows too far.

@@ -159,7 +159,7 @@ pub fn kill_the_leader(stage: &Stage) -> Result<(), ToolError> {
     ));
     stage.read_on(&[
         "src/raft/replica/raft/election.rs",
-        "src/raft/replica/pending.rs",
+        "src/raft/replica/requests/pending.rs",
         "docs/reference/consistency.md",
     ]);
     Ok(())
@@ -249,7 +249,7 @@ pub fn wipe_a_disk(stage: &Stage) -> Result<(), ToolError> {
          disks is lost, no node can know what was committed, and the cluster waits instead of \
          guessing.",
     )?;
-    stage.read_on(&["src/raft/replica/joining.rs", "docs/guides/recovery.md"]);
+    stage.read_on(&["src/raft/replica/members/joining.rs", "docs/guides/recovery.md"]);
     Ok(())
 }
 

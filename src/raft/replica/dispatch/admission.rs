@@ -5,8 +5,8 @@ use nodesync_base::clock::Now;
 use nodesync_base::types::{Rejected, Unknown};
 
 use super::Replica;
-use crate::replica::disk_space::DiskLoad;
-use crate::replica::memory::{MemoryBudget, NodeCondition, StoreSize};
+use crate::replica::admission::disk_space::DiskLoad;
+use crate::replica::admission::memory::{MemoryBudget, NodeCondition, StoreSize};
 use crate::replica::{Apply, DiskSpace, Effects, Event, MemoryPressure};
 
 /// The longest proposal with a flush that full disks still take.

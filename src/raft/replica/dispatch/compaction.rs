@@ -5,8 +5,10 @@ use nodesync_base::clock::Now;
 use nodesync_base::types::{Index, SnapshotMeta};
 
 use super::Replica;
-use crate::replica::entry_cache::{CachePolicy, needed_by_followers_after, readable_len_max};
-use crate::replica::retention::{HoldBounds, space_for_holds};
+use crate::replica::compaction::entry_cache::{
+    CachePolicy, needed_by_followers_after, readable_len_max,
+};
+use crate::replica::compaction::retention::{HoldBounds, space_for_holds};
 use crate::replica::{Apply, Effects, WalRecord};
 
 impl Replica {

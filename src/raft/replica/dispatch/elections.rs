@@ -7,12 +7,12 @@ use nodesync_base::clock::Now;
 use nodesync_base::types::{Founding, NodeId, Payload};
 
 use super::Replica;
-use crate::replica::accepted::AcceptedProposals;
-use crate::replica::claims::Claims;
-use crate::replica::election_timer::Candidacy;
+use crate::replica::leadership::election_timer::Candidacy;
+use crate::replica::leadership::succession::rank;
+use crate::replica::peers::timeouts::acknowledgement_time_of;
 use crate::replica::raft::{Ballot, Won};
-use crate::replica::succession::rank;
-use crate::replica::timeouts::acknowledgement_time_of;
+use crate::replica::requests::accepted::AcceptedProposals;
+use crate::replica::requests::claims::Claims;
 use crate::replica::{Cause, Effects, VoteRequest};
 
 impl Replica {

@@ -8,7 +8,7 @@ use nodesync_base::types::{NodeId, Payload, Rejected, RequestId, Version, Write}
 
 use super::Replica;
 use crate::replica::eventual::{Checkpoints, Floor, REQUEST_BYTES_MAX};
-use crate::replica::pending::Cancelled;
+use crate::replica::requests::pending::Cancelled;
 use crate::replica::{Effects, Message, eventual};
 
 impl Replica {

@@ -5,9 +5,9 @@ use nodesync_base::clock::Now;
 use nodesync_base::types::{Index, NodeId, Rejected, Term, Unknown};
 
 use super::Replica;
+use crate::replica::admission::disk_space::log_limit_of;
 use crate::replica::detector::Liveness;
-use crate::replica::disk_space::log_limit_of;
-use crate::replica::timeouts::{Measurements, Timeouts, acknowledgement_time_of};
+use crate::replica::peers::timeouts::{Measurements, Timeouts, acknowledgement_time_of};
 use crate::replica::{Cause, Effects, Envelope, Event, Heartbeat, Message, Standing, Timing};
 
 /// The time without an answer after which a follower sends its requests again, in reply

@@ -8,9 +8,9 @@ use nodesync_base::types::{
 };
 
 use super::Replica;
-use crate::replica::greeting::Objection;
-use crate::replica::joining::{JoinAs, Joining};
-use crate::replica::member_changes::{ChangePlanner, ListVerdict};
+use crate::replica::members::greeting::Objection;
+use crate::replica::members::joining::{JoinAs, Joining};
+use crate::replica::members::member_changes::{ChangePlanner, ListVerdict};
 use crate::replica::{Cause, Effects, Event, Greeting, Heartbeat, Settings, Standing, Unusable};
 
 impl Replica {

@@ -10,8 +10,8 @@ use nodesync_base::clock::Now;
 use nodesync_base::types::{NodeId, Payload, Proposal, Rejected, RequestId, control};
 
 use super::Replica;
-use crate::replica::claims::{Claims, Ready};
-use crate::replica::pending::Cancelled;
+use crate::replica::requests::claims::{Claims, Ready};
+use crate::replica::requests::pending::Cancelled;
 use crate::replica::{DelegatedResult, Effects, Message};
 
 impl Replica {

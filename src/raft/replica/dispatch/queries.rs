@@ -9,7 +9,7 @@ use nodesync_base::types::{
 
 use super::Replica;
 use crate::replica::eventual::stamper;
-use crate::replica::timeouts::Timeouts;
+use crate::replica::peers::timeouts::Timeouts;
 use crate::replica::{LogRead, PeerStatus, QueueSizes, RepairStatus, RoleName, Status};
 
 impl Replica {

@@ -9,7 +9,7 @@ use nodesync_base::clock::Now;
 use nodesync_base::types::{Index, NodeId, Proposal, Rejected};
 
 use super::Replica;
-use crate::replica::tick::Tick;
+use crate::replica::requests::tick::Tick;
 use crate::replica::{Effects, ReadId};
 
 impl Replica {

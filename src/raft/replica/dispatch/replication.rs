@@ -7,9 +7,9 @@ use nodesync_base::types::{
 };
 
 use super::Replica;
-use crate::replica::entry_cache::RETENTION_LOGS_MAX;
+use crate::replica::compaction::entry_cache::RETENTION_LOGS_MAX;
+use crate::replica::members::state_fetch::has_repair_level;
 use crate::replica::raft::{Appended, Committed};
-use crate::replica::state_fetch::has_repair_level;
 use crate::replica::{
     Append, AppendAck, Apply, Effects, Event, Heartbeat, Pull, RepairInput, WalRecord,
 };

@@ -12,8 +12,8 @@ use super::forwarded_writes::Decision;
 use super::stamp_requests::StampRequest;
 use super::{Eventual, newest, outbox};
 use crate::replica::peers::{Peer, Peers};
-use crate::replica::pending::Cancelled;
 use crate::replica::raft::Raft;
+use crate::replica::requests::pending::Cancelled;
 use crate::replica::{Effects, Envelope, Event, Message};
 
 /// The bytes of requests in one message to the stamper.

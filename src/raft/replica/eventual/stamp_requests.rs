@@ -11,7 +11,7 @@ use std::time::Duration;
 use nodesync_base::clock::Now;
 use nodesync_base::types::{NodeId, Write};
 
-use crate::replica::pending::Cancelled;
+use crate::replica::requests::pending::Cancelled;
 
 /// One unstamped request.
 #[derive(Debug)]

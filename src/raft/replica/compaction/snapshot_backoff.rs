@@ -10,7 +10,7 @@ const DOUBLINGS_MAX: u32 = 6;
 
 /// Exponential back-off. The default is the state after a snapshot has succeeded.
 #[derive(Debug, Default)]
-pub(super) struct SnapshotBackoff {
+pub(in crate::replica) struct SnapshotBackoff {
     failures: u32,
     retry_at: Option<Now>,
     /// True if the disk had too little space for a snapshot at the latest look.

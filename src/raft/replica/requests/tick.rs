@@ -10,13 +10,13 @@
 use nodesync_base::clock::Now;
 use nodesync_base::types::RequestId;
 
-use super::ReadId;
+use crate::replica::ReadId;
 
 /// The tick under way, and the reads that wait.
 ///
 /// Invariant: a tick serves only the reads that arrived before it was proposed.
 #[derive(Debug)]
-pub(super) struct Tick {
+pub(in crate::replica) struct Tick {
     id: RequestId,
     /// No read waits beyond this moment.
     until: Now,

@@ -22,13 +22,13 @@
 
 use nodesync_base::types::{Index, MemberRole};
 
-use super::raft::Raft;
+use crate::replica::raft::Raft;
 
 /// This node's own way into the role of a standby, and out of it.
 ///
 /// Invariant: the node takes no eventual writes while any list that may count demotes it.
 #[derive(Debug, Default)]
-pub(super) struct Demotion {
+pub(in crate::replica) struct Demotion {
     stamps_from: Index,
 }
 

@@ -51,9 +51,11 @@ use std::time::Duration;
 use nodesync_base::clock::Now;
 use nodesync_base::types::{Founding, Index, Level, Members, NodeId, conflict};
 
-use super::peers::Peers;
-use super::raft::{DurableStanding, Raft};
-use super::{Claim, Effects, Greeting, HardState, Met, Settings, Standing, Unusable, quorum};
+use crate::replica::peers::Peers;
+use crate::replica::raft::{DurableStanding, Raft};
+use crate::replica::{
+    Claim, Effects, Greeting, HardState, Met, Settings, Standing, Unusable, quorum,
+};
 
 /// The interval at which the node writes down how far its peers hold the log, if that has grown.
 const HELD_WRITE_INTERVAL: Duration = Duration::from_secs(10);
@@ -168,7 +170,7 @@ impl Greeting {
     }
 
     /// The greeting of this running node.
-    pub(super) fn own(raft: &Raft, settings: &Settings) -> Greeting {
+    pub(in crate::replica) fn own(raft: &Raft, settings: &Settings) -> Greeting {
         let hard = raft.hard();
         // Say only what is on the disk: a crash may undo the rest, and the next greeting must not
         // contradict this one. But a node that knows of forgotten promises says so at once.
@@ -187,7 +189,7 @@ impl Greeting {
 
 impl Objection {
     /// The reason for turning `peer` away, if there is one.
-    pub(super) fn against(
+    pub(in crate::replica) fn against(
         peer: NodeId,
         greeting: &Greeting,
         raft: &Raft,
@@ -216,7 +218,7 @@ impl Objection {
 /// Invariant: a directory of a founded cluster is remembered only once this node knows that the
 /// cluster is its own.
 #[derive(Debug)]
-pub(super) struct Greetings {
+pub(in crate::replica) struct Greetings {
     /// Peers that belong to another cluster, with its id.
     foreign: BTreeMap<NodeId, u64>,
     /// Greetings from founded clusters, while this node does not know which one is its own.

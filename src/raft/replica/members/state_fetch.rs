@@ -9,16 +9,16 @@
 
 use nodesync_base::types::{Index, NodeId};
 
-use super::peers::Peers;
-use super::raft::Raft;
 use super::restart::Restart;
-use super::{Effects, Message};
+use crate::replica::peers::Peers;
+use crate::replica::raft::Raft;
+use crate::replica::{Effects, Message};
 
 /// This node's reasons to fetch a state.
 ///
 /// Invariant: `withheld` never falls.
 #[derive(Debug, Default)]
-pub(super) struct StateFetch {
+pub(in crate::replica) struct StateFetch {
     /// True while only a peer's state can mend this node's.
     needs_state: bool,
     /// The sender and the index of the latest [`Message::FetchState`].
@@ -163,6 +163,6 @@ impl StateFetch {
 }
 
 /// True if all members understand the messages of repair.
-pub(super) fn has_repair_level(raft: &Raft) -> bool {
+pub(in crate::replica) fn has_repair_level(raft: &Raft) -> bool {
     raft.level().rules().has_repair
 }

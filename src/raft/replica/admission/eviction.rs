@@ -36,7 +36,7 @@ pub struct MemoryPressure {
 ///
 /// Invariant: they leave in the order of their arrival.
 #[derive(Debug, Default)]
-pub(super) struct EvictionQueue {
+pub(in crate::replica) struct EvictionQueue {
     /// Each with the end of its wait.
     waiting: VecDeque<(Proposal, Now)>,
     wanted: u64,

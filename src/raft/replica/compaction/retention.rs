@@ -13,10 +13,10 @@
 
 use nodesync_base::types::{Index, NodeId};
 
-use super::log::Log;
-use super::peers::{Peer, Peers};
-use super::raft::Raft;
-use super::{Effects, Settings, WalRecord};
+use crate::replica::log::Log;
+use crate::replica::peers::{Peer, Peers};
+use crate::replica::raft::Raft;
+use crate::replica::{Effects, Settings, WalRecord};
 
 /// The default bound is this many times the data, because a transfer takes longer with more data, …
 const DATA_FACTOR: u64 = 4;
@@ -32,7 +32,7 @@ const HEADROOM_PART: u64 = 4;
 ///
 /// Invariant: the disk is never told to drop an entry after the latest snapshot.
 #[derive(Debug, Default)]
-pub(super) struct LogRetention {
+pub(in crate::replica) struct LogRetention {
     /// The disk may have dropped the entries up to here.
     dropped: Index,
     /// The latest [`WalRecord::Retain`].
@@ -53,7 +53,7 @@ pub(super) struct LogRetention {
 
 /// The lengths of the retained entries at which holds end.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct HoldBounds {
+pub(in crate::replica) struct HoldBounds {
     present: u64,
     /// For the hold of an absent peer.
     absent: u64,
@@ -70,7 +70,7 @@ impl HoldBounds {
 }
 
 /// The part of a disk's headroom that retained entries may take.
-pub(super) fn space_for_holds(headroom: Option<u64>) -> u64 {
+pub(in crate::replica) fn space_for_holds(headroom: Option<u64>) -> u64 {
     headroom.map_or(u64::MAX, |headroom| headroom / HEADROOM_PART)
 }
 

@@ -10,10 +10,10 @@ use std::time::Duration;
 
 use nodesync_base::clock::Now;
 
-use super::Timing;
+use crate::replica::Timing;
 
 /// A longer silence is an outage, and no timeout grows to cover it.
-pub(super) const PAUSE_MAX: Duration = Duration::from_secs(3);
+pub(in crate::replica) const PAUSE_MAX: Duration = Duration::from_secs(3);
 
 /// No timeout grows to cover a longer sync.
 const SYNC_MAX: Duration = Duration::from_secs(4);
@@ -79,7 +79,7 @@ impl RoundTrip {
 
 /// The measurements of a peer.
 #[derive(Clone, Debug, Default)]
-pub(super) struct PeerLatency {
+pub(in crate::replica) struct PeerLatency {
     round_trip: RoundTrip,
     pauses: Pauses,
     /// Its latest timing, and the arrival. An older program sends none.
@@ -149,7 +149,7 @@ impl PeerLatency {
 ///
 /// Invariant: no sync counts as longer than `SYNC_MAX`, and no pause as longer than `PAUSE_MAX`.
 #[derive(Debug, Default)]
-pub(super) struct OwnLatency {
+pub(in crate::replica) struct OwnLatency {
     pauses: Pauses,
     leader_pauses: Pauses,
     latest_sync: Duration,

@@ -27,7 +27,7 @@ const WORK_PART: u64 = 32;
 ///
 /// Invariant: it lets no snapshot begin while one is under way, or in the pause after a failure.
 #[derive(Debug, Default)]
-pub(super) struct SnapshotSchedule {
+pub(in crate::replica) struct SnapshotSchedule {
     /// The bytes of entries that were committed since the latest snapshot began.
     log_bytes: usize,
     /// The length of the latest snapshot that this process took.

@@ -13,10 +13,10 @@
 
 use nodesync_base::types::{Founding, Index};
 
-use super::log::Log;
-use super::peers::Peers;
-use super::raft::Raft;
-use super::{DiskSpace, Heartbeat};
+use crate::replica::log::Log;
+use crate::replica::peers::Peers;
+use crate::replica::raft::Raft;
+use crate::replica::{DiskSpace, Heartbeat};
 
 /// A write takes this many times its length: once in the log, once in the next snapshot.
 const COPIES: u64 = 2;
@@ -37,10 +37,10 @@ const SEGMENTS_AHEAD: u64 = 8;
 ///
 /// Invariant: the headroom never includes the reserve for deletions and a snapshot.
 #[derive(Debug)]
-pub(super) struct DiskMeter {
+pub(in crate::replica) struct DiskMeter {
     /// `None` if the file system reports no size.
     space: Option<DiskSpace>,
-    /// The part of [`Log::bytes_taken`](super::log::Log::bytes_taken) that was on the disk then.
+    /// The part of [`Log::bytes_taken`] that was on the disk then.
     written_bytes: u64,
     /// The largest size of the data since the latest snapshot.
     data_peak: u64,
@@ -54,7 +54,7 @@ pub(super) struct DiskMeter {
 
 /// The demands on this node's disk at one moment, in bytes.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct DiskLoad {
+pub(in crate::replica) struct DiskLoad {
     /// The value of `Log::bytes_taken`.
     pub logged: u64,
     /// The state with its tombstones and its cold values.
@@ -226,7 +226,7 @@ impl DiskMeter {
 }
 
 /// The value of `Log::bytes_taken` at which the sender of this new heartbeat has no headroom.
-pub(super) fn log_limit_of(heartbeat: &Heartbeat, raft: &Raft) -> u64 {
+pub(in crate::replica) fn log_limit_of(heartbeat: &Heartbeat, raft: &Raft) -> u64 {
     // The sender may not have had the uncommitted entries.
     let known = raft.log().bytes_taken().saturating_sub(raft.bytes_in_flight() as u64);
     log_limit(known, heartbeat.disk_headroom)

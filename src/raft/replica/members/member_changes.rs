@@ -10,12 +10,12 @@ use nodesync_base::types::{
     Level, MemberChange, MemberRole, Members, NodeId, Unchangeable, control,
 };
 
-use super::peers::Peers;
-use super::quorum;
-use super::raft::Raft;
+use crate::replica::peers::Peers;
+use crate::replica::quorum;
+use crate::replica::raft::Raft;
 
 /// Judges changes by the lists in the log and the news of the peers. It changes neither.
-pub(super) struct ChangePlanner<'a> {
+pub(in crate::replica) struct ChangePlanner<'a> {
     raft: &'a Raft,
     peers: &'a Peers,
     /// The highest feature level that this node agrees to.
@@ -24,7 +24,7 @@ pub(super) struct ChangePlanner<'a> {
 
 /// A leader's verdict on a proposed list of members.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum ListVerdict {
+pub(in crate::replica) enum ListVerdict {
     Append,
     /// A later attempt may succeed.
     Refuse,

@@ -8,9 +8,9 @@ use std::time::Duration;
 use nodesync_base::clock::Now;
 use nodesync_base::types::NodeId;
 
-use super::peers::Peers;
-use super::raft::Raft;
-use super::{Effects, Event};
+use crate::replica::peers::Peers;
+use crate::replica::raft::Raft;
+use crate::replica::{Effects, Event};
 
 /// If a log may hold a request, it waits this long for a lost majority, in election timeouts: 3 s
 /// by default, enough for a supervisor to start the processes again.
@@ -20,7 +20,7 @@ const GRACE_TIMEOUTS: u32 = 10;
 ///
 /// Invariant: an outage that has counted as lasting does so until it ends.
 #[derive(Debug, Default)]
-pub(super) struct OutageWatch {
+pub(in crate::replica) struct OutageWatch {
     /// The beginning of the present outage.
     since: Option<Now>,
     is_lasting: bool,

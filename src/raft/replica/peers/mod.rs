@@ -1,6 +1,9 @@
 //! The nodes that this node talks to, and the latest news of each: liveness, heartbeat, latency and
 //! feature level. The news may be stale or wrong, so no vote and no commit counts by it.
 
+pub mod latency;
+pub mod timeouts;
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -9,8 +12,8 @@ use nodesync_base::types::{Level, MemberRole, Members, NodeId};
 
 use super::Heartbeat;
 use super::detector::Liveness;
-use super::latency::PeerLatency;
 use super::raft::Raft;
+use latency::PeerLatency;
 
 /// The latest news of a peer, from its heartbeats and from the detector.
 #[derive(Debug)]

@@ -24,9 +24,9 @@ mod tiering;
 
 use nodesync_base::types::{Evictable, Index, MemoryLimit, TierMemory};
 
-use super::Settings;
-use super::log::Log;
-pub(super) use budget::{MemoryBudget, NodeCondition};
+use crate::replica::Settings;
+use crate::replica::log::Log;
+pub(in crate::replica) use budget::{MemoryBudget, NodeCondition};
 use tiering::TierMeter;
 
 /// Memory counts as full when less than the bound divided by this is left. So a session refuses
@@ -47,7 +47,7 @@ const LOG_BYTES_MIN: u64 = 16 << 10;
 ///
 /// Invariants: the measured index never falls. The hard limit is never below the bound.
 #[derive(Debug, Default)]
-pub(super) struct MemoryMeter {
+pub(in crate::replica) struct MemoryMeter {
     /// `maxmemory`; 0 for no bound.
     max: u64,
     /// The least distance between that bound and the hard limit.
@@ -80,7 +80,7 @@ pub(super) struct MemoryMeter {
 
 /// The bytes of a store at one index.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct StoreSize {
+pub(in crate::replica) struct StoreSize {
     pub bytes: u64,
     /// The part that is data.
     pub data: u64,

@@ -13,9 +13,9 @@ use std::time::Duration;
 use nodesync_base::clock::Now;
 use nodesync_base::rng::Rng;
 
-use super::raft::Ballot;
-use super::timeouts::Timeouts;
-use super::{Cause, Settings};
+use crate::replica::peers::timeouts::Timeouts;
+use crate::replica::raft::Ballot;
+use crate::replica::{Cause, Settings};
 
 /// The delay of each rank's campaign, and between campaigns, when the leader is known to be gone.
 const URGENT_STEP: Duration = Duration::from_millis(20);
@@ -28,7 +28,7 @@ const BACK_OFF_MAX: Duration = Duration::from_secs(4);
 
 /// The present facts on which this node's turn to campaign depends.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Candidacy {
+pub(in crate::replica) struct Candidacy {
     /// The number of nodes that should campaign before this one.
     pub rank: u32,
     /// True if this node is the only voter.
@@ -47,7 +47,7 @@ impl Candidacy {
 ///
 /// Invariant: `jitter` is less than the step between two ranks, so it never changes their order.
 #[derive(Debug)]
-pub(super) struct ElectionTimer {
+pub(in crate::replica) struct ElectionTimer {
     deadline: Now,
     /// The election timeout of the settings.
     least_timeout: Duration,

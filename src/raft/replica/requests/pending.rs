@@ -12,7 +12,7 @@ use bytes::Bytes;
 use nodesync_base::clock::Now;
 use nodesync_base::types::{NodeId, Proposal, Rejected, RequestId, Unknown, Unserved, control};
 
-use super::progress::time_for;
+use crate::replica::progress::time_for;
 
 #[derive(Clone, Debug)]
 struct PendingProposal {

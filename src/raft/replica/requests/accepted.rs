@@ -9,7 +9,7 @@ use nodesync_base::types::{Entry, Index, Payload, Proposal, RequestId};
 /// Invariant: it contains each request that is in the uncommitted log, or waits for eviction, for a
 /// claim or for the leader's scripts. Such a request may still be done, so no copy may be refused.
 #[derive(Debug, Default)]
-pub(super) struct AcceptedProposals {
+pub(in crate::replica) struct AcceptedProposals {
     ids: BTreeSet<RequestId>,
     /// Proposals that wait for the end of a transfer. They are accepted only if it fails.
     deferred: Vec<Proposal>,

@@ -20,7 +20,7 @@ use std::time::Duration;
 use nodesync_base::clock::Now;
 use nodesync_base::types::{Index, Term};
 
-use super::raft::Raft;
+use crate::replica::raft::Raft;
 
 /// A node that hears no leader for this many reply timeouts serves what it has, even if a
 /// majority seems to be alive.
@@ -30,7 +30,7 @@ const LEADERLESS_TIMEOUTS: u32 = 10;
 ///
 /// Invariant: a goal that is committed never changes.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Restart {
+pub(in crate::replica) struct Restart {
     started: Now,
     goal: Goal,
 }

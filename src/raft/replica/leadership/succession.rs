@@ -18,9 +18,9 @@ use std::time::Duration;
 use nodesync_base::clock::Now;
 use nodesync_base::types::{Members, NodeId};
 
-use super::Settings;
-use super::peers::Peers;
-use super::raft::Raft;
+use crate::replica::Settings;
+use crate::replica::peers::Peers;
+use crate::replica::raft::Raft;
 
 /// The penalty doubles at most this often: to 128 s by default.
 const DOUBLINGS_MAX: u32 = 5;
@@ -48,7 +48,7 @@ struct LostLeads {
 ///
 /// Invariant: each delay is bounded, so a sound node of the highest rank leads in the end.
 #[derive(Debug)]
-pub(super) struct Succession {
+pub(in crate::replica) struct Succession {
     election_timeout: Duration,
     takeover_delay: Duration,
     first_penalty: Duration,
@@ -177,7 +177,7 @@ impl Succession {
 }
 
 /// The number of nodes that should campaign before this one.
-pub(super) fn rank(raft: &Raft, peers: &Peers, is_fit: bool) -> u32 {
+pub(in crate::replica) fn rank(raft: &Raft, peers: &Peers, is_fit: bool) -> u32 {
     let members = raft.members();
     // An unfit node comes last, but it does campaign: a poor leader is better than none.
     // So does a node in maintenance, which may have the only complete log.

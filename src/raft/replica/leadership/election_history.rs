@@ -6,7 +6,7 @@ use std::time::Duration;
 use nodesync_base::clock::Now;
 use nodesync_base::types::Term;
 
-use super::{Cause, Effects, Event};
+use crate::replica::{Cause, Effects, Event};
 
 /// The time for which an election counts as recent.
 pub const ELECTIONS_WINDOW: Duration = Duration::from_secs(600);
@@ -16,7 +16,7 @@ const ELECTIONS_MAX: usize = 1_000;
 
 /// Invariant: it holds at most `ELECTIONS_MAX` elections, oldest first.
 #[derive(Debug, Default)]
-pub(super) struct ElectionHistory {
+pub(in crate::replica) struct ElectionHistory {
     /// The moments at which this node has entered a term.
     elections: VecDeque<Now>,
     last_cause: Option<Cause>,

@@ -4,10 +4,10 @@
 //! - A leader hands over to a node whose disk has space. It refuses new writes at once; so does a
 //!   leader that knows a majority of disks to be full. Only a flush may pass.
 //! - A follower takes entries into its memory and says so
-//!   ([`AppendAck::Received`](super::AppendAck::Received)). They count for nothing at the leader,
-//!   because only durable entries do (Raft figure 2). But the follower may apply the committed
-//!   ones: they are durable on a majority of other disks. So it serves reads, and its clients'
-//!   writes, which it forwards. It grants no votes, because those wait for its disk.
+//!   ([`AppendAck::Received`](crate::replica::AppendAck::Received)). They count for nothing at the
+//!   leader, because only durable entries do (Raft figure 2). But the follower may apply the
+//!   committed ones: they are durable on a majority of other disks. So it serves reads, and its
+//!   clients' writes, which it forwards. It grants no votes, because those wait for its disk.
 //! - The memory for such entries is bounded (`Settings::unwritten_bytes_max`). A follower that
 //!   cannot take the leader's entries any more is *cut off*: after a reply timeout without
 //!   progress it refuses reads and writes at once, until it follows again.
@@ -22,9 +22,9 @@ use std::time::Duration;
 use nodesync_base::clock::Now;
 use nodesync_base::types::{Index, Rejected};
 
-use super::peers::Peers;
-use super::raft::Raft;
-use super::snapshot_backoff::SnapshotBackoff;
+use crate::replica::compaction::snapshot_backoff::SnapshotBackoff;
+use crate::replica::peers::Peers;
+use crate::replica::raft::Raft;
 
 /// A failed transfer costs the leader and the network too, so its pauses are this many times those
 /// of a local snapshot.
@@ -34,7 +34,7 @@ const TRANSFER_PAUSE_FACTOR: u32 = 4;
 ///
 /// Invariant: a node is cut off only after it has been behind its leader without any progress.
 #[derive(Debug, Default)]
-pub(super) struct DiskWatch {
+pub(in crate::replica) struct DiskWatch {
     /// The bytes of entries that arrived while the disk took nothing.
     unwritten_bytes: usize,
     /// At a leader: the disks that have space are fewer than a majority.

@@ -16,7 +16,7 @@ use nodesync_base::clock::Now;
 use nodesync_base::types::{Index, NodeId, Proposal, RequestId, control};
 
 use super::accepted::AcceptedProposals;
-use super::{DelegatedResult, Effects, ReadId};
+use crate::replica::{DelegatedResult, Effects, ReadId};
 
 /// The leader returns calls that it has not run by then: a slow script of its own clients must not
 /// hold up other nodes.
@@ -26,7 +26,7 @@ pub const DELEGATION_TIMEOUT: Duration = Duration::from_millis(400);
 ///
 /// Invariant: the scripts get each id at most once.
 #[derive(Debug, Default)]
-pub(super) struct Delegations {
+pub(in crate::replica) struct Delegations {
     /// The latest one of each node.
     latest: BTreeMap<NodeId, RequestId>,
     /// The proposals that the scripts have, each with its deadline.

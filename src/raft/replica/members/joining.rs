@@ -62,15 +62,15 @@ use std::time::Duration;
 use nodesync_base::clock::Now;
 use nodesync_base::types::{Founding, Index, NodeId, Term};
 
-use super::peers::{Peer, Peers};
-use super::raft::Raft;
-use super::{Effects, Event, Heartbeat, Standing};
+use crate::replica::peers::{Peer, Peers};
+use crate::replica::raft::Raft;
+use crate::replica::{Effects, Event, Heartbeat, Standing};
 
 /// The answers of the other members, and the goal of catching up.
 ///
 /// Invariant: the answers and the goal come from heartbeats that name the present incarnation.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Joining {
+pub(in crate::replica) struct Joining {
     incarnation: u64,
     answers: BTreeMap<NodeId, MemberAnswer>,
     /// While catching up: the leader's term, and its last index when it was first heard.
@@ -98,7 +98,7 @@ struct MemberAnswer {
 
 /// The conclusion from the answers of all members.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum JoinAs {
+pub(in crate::replica) enum JoinAs {
     /// The directory has never promised anything. The other members have these incarnations.
     Founder(BTreeMap<NodeId, u64>),
     /// A forgotten vote or acknowledgement is of this term at most.

@@ -8,10 +8,10 @@
 use nodesync_base::codec::sharing::LONG_LEN;
 use nodesync_base::types::{Entry, Index, NodeId};
 
-use super::Settings;
-use super::log::Log;
-use super::peers::Peers;
-use super::raft::Raft;
+use crate::replica::Settings;
+use crate::replica::log::Log;
+use crate::replica::peers::Peers;
+use crate::replica::raft::Raft;
 
 /// While a live follower needs them, the entries in memory may fill the cache this many times. So
 /// a follower that is one window of appends behind causes no reads.
@@ -22,11 +22,11 @@ const READABLE_LEN_MIN: usize = 4 << 20;
 
 /// The bound on entries before the snapshot that stay in memory for live followers, as a multiple
 /// of the log between two snapshots.
-pub(super) const RETENTION_LOGS_MAX: usize = 4;
+pub(in crate::replica) const RETENTION_LOGS_MAX: usize = 4;
 
 /// The rules for the entries in memory at one moment.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct CachePolicy {
+pub(in crate::replica) struct CachePolicy {
     /// The usual size of the cache.
     cache_bytes: usize,
     /// Its size while a live follower needs the entries.
@@ -110,13 +110,13 @@ impl CachePolicy {
 
 /// The longest entry that all `links` can read back at once, if one write may have
 /// `write_bytes_max`.
-pub(super) fn readable_len_max(write_bytes_max: u64, links: usize) -> usize {
+pub(in crate::replica) fn readable_len_max(write_bytes_max: u64, links: usize) -> usize {
     let share = write_bytes_max / links.max(1) as u64;
     usize::try_from(share).unwrap_or(usize::MAX).max(READABLE_LEN_MIN)
 }
 
 /// The index after which the slowest live follower of this leader needs the entries.
-pub(super) fn needed_by_followers_after(
+pub(in crate::replica) fn needed_by_followers_after(
     memory_is_full: bool,
     raft: &Raft,
     peers: &Peers,

@@ -29,8 +29,8 @@ use std::time::Duration;
 use nodesync_base::clock::Now;
 use nodesync_base::types::{Index, Key, NodeId, Payload, Proposal, RequestId, control};
 
-use super::Classifier;
-use super::log::Log;
+use crate::replica::Classifier;
+use crate::replica::log::Log;
 
 /// The time of a claim that names none. A proposal that has waited this long passes such claims.
 const HOLD: Duration = Duration::from_millis(50);
@@ -77,7 +77,7 @@ struct Claim {
 
 /// A proposal that waits for no claim.
 #[derive(Debug)]
-pub(super) struct Ready {
+pub(in crate::replica) struct Ready {
     pub proposal: Proposal,
     /// True if its entry gets the time of the entry before it.
     pub keeps_time: bool,
@@ -122,12 +122,17 @@ impl Claims {
     }
 
     /// True while a script has claimed everything.
-    pub(super) fn holds_everything(&self) -> bool {
+    pub(in crate::replica) fn holds_everything(&self) -> bool {
         self.granted.iter().any(|claim| claim.keys.is_empty())
     }
 
     /// Takes a new proposal. Adds the proposals to append now to `ready`, in order.
-    pub(super) fn offer(&mut self, now: Now, proposal: Proposal, ready: &mut Vec<Ready>) {
+    pub(in crate::replica) fn offer(
+        &mut self,
+        now: Now,
+        proposal: Proposal,
+        ready: &mut Vec<Ready>,
+    ) {
         let id = proposal.id;
         if let Some((holder, _, time)) = claim_in(&proposal) {
             let latest = self.latest.entry(holder).or_insert(id);
@@ -151,18 +156,18 @@ impl Claims {
     }
 
     /// Ends the claims whose time is over.
-    pub(super) fn release(&mut self, now: Now, ready: &mut Vec<Ready>) {
+    pub(in crate::replica) fn release(&mut self, now: Now, ready: &mut Vec<Ready>) {
         self.end_where(now, &|claim| claim.until <= now, ready);
     }
 
     /// Voids the claims of a node that may be dead: it would never end them.
-    pub(super) fn forget(&mut self, now: Now, node: NodeId, ready: &mut Vec<Ready>) {
+    pub(in crate::replica) fn forget(&mut self, now: Now, node: NodeId, ready: &mut Vec<Ready>) {
         self.latest.retain(|holder, _| holder.node != node);
         self.end_where(now, &|claim| claim.holder.node == node, ready);
     }
 
     /// Ends all claims.
-    pub(super) fn end_all(&mut self, now: Now, ready: &mut Vec<Ready>) {
+    pub(in crate::replica) fn end_all(&mut self, now: Now, ready: &mut Vec<Ready>) {
         self.end_where(now, &|_| true, ready);
     }
 
@@ -229,20 +234,20 @@ impl Claims {
 // The leader's own claims, which need no entry.
 impl Claims {
     /// Lets a claim wait until the writes to its keys after `commit` are committed too.
-    pub(super) fn await_writes(&mut self, claim: Proposal, log: &Log, commit: Index) {
+    pub(in crate::replica) fn await_writes(&mut self, claim: Proposal, log: &Log, commit: Index) {
         let index = self.last_write(&claim, log, commit, log.last_index());
         self.unanswered.push((claim, index));
     }
 
     /// Takes a claim whose keys have no uncommitted writes any more.
-    pub(super) fn take_settled(&mut self, commit: Index) -> Option<Proposal> {
+    pub(in crate::replica) fn take_settled(&mut self, commit: Index) -> Option<Proposal> {
         let at = self.unanswered.iter().position(|(_, index)| *index <= commit)?;
         Some(self.unanswered.remove(at).0)
     }
 
     /// The last entry after `known` and up to `last` that may write a claimed key, or else `known`.
     /// The entries of this node's scripts do not count: the scripts know their own writes.
-    pub(super) fn last_write(
+    pub(in crate::replica) fn last_write(
         &self,
         claim: &Proposal,
         log: &Log,

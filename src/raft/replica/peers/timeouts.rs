@@ -13,9 +13,9 @@ use nodesync_base::clock::Now;
 use nodesync_base::types::NodeId;
 
 use super::latency::{OwnLatency, PAUSE_MAX, PeerLatency};
-use super::peers::{Peer, Peers};
-use super::raft::Raft;
-use super::{Settings, quorum};
+use super::{Peer, Peers};
+use crate::replica::raft::Raft;
+use crate::replica::{Settings, quorum};
 
 /// The election timeout covers a pause of this many times the longest recent one.
 const PAUSE_FACTOR: u32 = 4;
@@ -51,7 +51,7 @@ impl Timeouts {
     }
 
     /// The timeouts that follow from these measurements.
-    pub(super) fn derive(settings: &Settings, measured: Measurements) -> Timeouts {
+    pub(in crate::replica) fn derive(settings: &Settings, measured: Measurements) -> Timeouts {
         let Measurements { quorum_round_trip, sync, .. } = measured;
         let round_trip = quorum_round_trip.max(measured.leader_round_trip);
         let commit = acknowledgement_time(round_trip, sync);
@@ -79,7 +79,7 @@ fn acknowledgement_time(round_trip: Duration, sync: Duration) -> Duration {
 }
 
 /// The expected time from an append to this peer's acknowledgement.
-pub(super) fn acknowledgement_time_of(
+pub(in crate::replica) fn acknowledgement_time_of(
     now: Now,
     id: NodeId,
     peers: &Peers,
@@ -101,7 +101,7 @@ fn election_timeout(settings: &Settings, pause: Duration, round_trip: Duration) 
 
 /// The measurements of a whole group at one moment.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Measurements {
+pub(in crate::replica) struct Measurements {
     quorum_round_trip: Duration,
     leader_round_trip: Duration,
     /// The duration of a sync in the fastest majority.
