@@ -13,9 +13,10 @@ use super::admission::disk_space::{DiskLoad, DiskMeter};
 use super::admission::disk_watch::DiskWatch;
 use super::admission::eviction::EvictionQueue;
 use super::admission::memory::{MemoryBudget, MemoryMeter, NodeCondition, StoreSize};
+use super::compaction::Compaction;
 use super::compaction::entry_cache::CachePolicy;
-use super::compaction::retention::{HoldBounds, LogRetention};
-use super::compaction::snapshot_schedule::SnapshotSchedule;
+use super::compaction::retention::LogRetention;
+use super::compaction::snapshot_schedule::{SnapshotPace, SnapshotSchedule, SpaceOutlook};
 use super::detector::Liveness;
 use super::eventual::Eventual;
 use super::leadership::election_timer::{Candidacy, ElectionTimer};
@@ -30,7 +31,7 @@ use super::requests::accepted::AcceptedProposals;
 use super::requests::delegation::{DELEGATION_TIMEOUT, Delegations};
 use super::requests::outage::OutageWatch;
 use super::requests::tick::Tick;
-use super::{DiskSpace, Effects, HardState, Heartbeat, ReadId, Settings};
+use super::{Append, DiskSpace, Effects, HardState, Heartbeat, ReadId, Settings};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -165,7 +166,7 @@ fn the_headroom_leaves_out_the_next_snapshot_and_the_segments_filled_since() {
     let mut meter = DiskMeter::new();
     let load = DiskLoad { state: 1600, ..DiskLoad::default() };
     assert_eq!(meter.headroom(load), None);
-    meter.measure(Some(space), 0);
+    meter.measure(Some(space), &voter(&[]));
     assert_eq!(meter.headroom(load), Some(3200));
     assert_eq!(meter.headroom(DiskLoad { logged: 250, ..load }), Some(3000));
     assert_eq!(meter.headroom(DiskLoad { is_full: true, ..load }), Some(0));
@@ -187,18 +188,37 @@ fn a_follower_is_cut_off_once_it_has_been_stuck_for_the_timeout() {
 
 #[test]
 fn a_long_snapshot_needs_more_log_and_a_failed_one_a_pause() {
-    let mut schedule = SnapshotSchedule::default();
+    let mut schedule = SnapshotSchedule::new(SECOND);
+    let pace = SnapshotPace { log_bytes_min: 100, arriving: 0 };
     schedule.note_begun();
     assert!(!schedule.may_begin());
     schedule.note_taken(800);
     schedule.add_log(199);
-    assert!(!schedule.is_due(100, 0));
+    assert!(!schedule.is_due(pace));
     schedule.add_log(1);
-    assert!(schedule.is_due(100, 0));
+    assert!(schedule.is_due(pace));
     schedule.note_begun();
-    schedule.note_failed(NOW, SECOND);
+    schedule.note_failed(NOW);
     assert!(!schedule.take_retry(NOW) && !schedule.may_begin());
     assert!(schedule.take_retry(NOW + SECOND) && schedule.may_begin());
+}
+
+#[test]
+fn deletions_bring_one_early_snapshot_on_a_disk_without_headroom() {
+    let mut raft = follower(&[1]);
+    let effects = &mut Effects::default();
+    let append = Append { prev_index: 1, prev_term: 1, commit: 1, entries: Vec::new() };
+    raft.receive_append(TWO, append, true, effects);
+    assert!(raft.learn_commit(1).is_some());
+    let peers = peers_of(&raft, &Heartbeat::default());
+    let mut compaction = Compaction::new(&settings(), raft.log());
+    let requests = [1000, 950, 900, 0].map(|state| {
+        let outlook =
+            SpaceOutlook { snapshot_fits: true, headroom: 0, sealed: 0, state, gain_min: 100 };
+        compaction.reclaim_space(Some(outlook), &raft, &peers, effects);
+        effects.apply.len()
+    });
+    assert_eq!(requests, [0, 0, 1, 1]);
 }
 
 #[test]
@@ -210,9 +230,8 @@ fn entries_before_a_snapshot_stay_for_a_slow_peer() {
     assert_eq!([None, Some(3)].map(in_memory), [7, 3]);
 
     let peers = peers_of(&raft, &Heartbeat { commit: 3, last: 3, ..Heartbeat::default() });
-    let mut retention = LogRetention::new(raft.log());
-    let on_disk =
-        |space| retention.lowest_hold(8, HoldBounds::new(&settings, 0, space), &raft, &peers);
+    let mut retention = LogRetention::new(&settings, raft.log());
+    let on_disk = |space| retention.lowest_hold(8, retention.bounds(0, space), &raft, &peers);
     assert_eq!([1000, 1].map(on_disk), [Some(3), None]);
 }
 

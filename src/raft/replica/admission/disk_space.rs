@@ -13,6 +13,7 @@
 
 use nodesync_base::types::{Founding, Index};
 
+use crate::replica::compaction::snapshot_schedule::SpaceOutlook;
 use crate::replica::log::Log;
 use crate::replica::peers::Peers;
 use crate::replica::raft::Raft;
@@ -42,10 +43,6 @@ pub(in crate::replica) struct DiskMeter {
     space: Option<DiskSpace>,
     /// The part of [`Log::bytes_taken`] that was on the disk then.
     written_bytes: u64,
-    /// The largest size of the data since the latest snapshot.
-    data_peak: u64,
-    /// True if a snapshot has ended since the measurement.
-    is_outdated: bool,
     /// The value of `Log::bytes_taken` at which no majority of the disks has headroom any more.
     log_limit: u64,
     /// A peer with a lower commit index may lack the first feature level of its cluster.
@@ -82,39 +79,13 @@ impl DiskLoad {
 
 impl DiskMeter {
     pub fn new() -> DiskMeter {
-        DiskMeter {
-            space: None,
-            written_bytes: 0,
-            data_peak: 0,
-            is_outdated: false,
-            log_limit: u64::MAX,
-            level_index: 0,
-        }
+        DiskMeter { space: None, written_bytes: 0, log_limit: u64::MAX, level_index: 0 }
     }
 
-    /// Takes in a measurement that includes `written_bytes` of `Log::bytes_taken`. Returns true if
-    /// the free space has more than doubled.
-    pub fn measure(&mut self, space: Option<DiskSpace>, written_bytes: u64) -> bool {
-        // Keys of the snapshot may have been deleted before this process started.
-        if self.space.is_none() {
-            self.data_peak = space.map_or(0, |space| space.snapshot);
-        }
-        let free = space.map_or(u64::MAX, |space| space.free);
-        let has_doubled = self.free().is_some_and(|former| free / 2 > former);
+    /// Takes in a measurement that includes all durable entries.
+    pub fn measure(&mut self, space: Option<DiskSpace>, raft: &Raft) {
         self.space = space;
-        self.written_bytes = written_bytes;
-        self.is_outdated = false;
-        has_doubled
-    }
-
-    /// Notes a new snapshot, which releases the log before it and the former snapshot.
-    pub fn note_snapshot(&mut self) {
-        self.is_outdated = true;
-    }
-
-    /// Notes that a snapshot begins: data that was deleted before will not be in it.
-    pub fn forget_peak(&mut self) {
-        self.data_peak = 0;
+        self.written_bytes = raft.log().bytes_taken_upto(raft.durable());
     }
 
     /// The free bytes of the file system.
@@ -182,27 +153,16 @@ impl DiskMeter {
         };
     }
 
-    /// False if the next snapshot is not expected to fit.
-    pub fn has_space_for_snapshot(&self, load: DiskLoad) -> bool {
-        self.space.is_none_or(|space| space.for_snapshot > load.snapshot_estimate())
-    }
-
-    /// True if a snapshot should come before it is due, because it would free more than the
-    /// headroom that is left. Writes can go on in that headroom meanwhile.
-    pub fn wants_snapshot(&mut self, load: DiskLoad, raft: &Raft, peers: &Peers) -> bool {
-        let Some((space, headroom)) = self.space.zip(self.headroom(load)) else { return false };
-        self.data_peak = self.data_peak.max(load.state);
-        let deleted = self.data_peak - load.state;
-        let gain = space.sealed + self.sealed_since_measurement(space, load) + deleted;
-        let gain_min = load.snapshot_estimate().max(space.segment) / GAIN_PART;
-        // A follower that has no space for the latest snapshot may have it for a smaller one.
-        let needs_smaller =
-            |peer: &Heartbeat| peer.disk_full && peer.commit < raft.log().base_index();
-        let live = peers.iter().filter(|(id, _)| peers.is_alive(**id));
-        let mut heartbeats = live.filter_map(|(_, peer)| peer.heartbeat());
-        let is_worthwhile = gain > headroom && gain >= gain_min
-            || deleted >= gain_min && raft.is_leader() && heartbeats.any(needs_smaller);
-        is_worthwhile && !self.is_outdated
+    /// The effect that a snapshot would have now. `None` if the file system reports no size.
+    pub fn outlook(&self, load: DiskLoad) -> Option<SpaceOutlook> {
+        let space = self.space?;
+        Some(SpaceOutlook {
+            snapshot_fits: space.for_snapshot > load.snapshot_estimate(),
+            headroom: self.headroom(load)?,
+            sealed: space.sealed + self.sealed_since_measurement(space, load),
+            state: load.state,
+            gain_min: load.snapshot_estimate().max(space.segment) / GAIN_PART,
+        })
     }
 
     /// The bytes of new data for which a majority of the disks has headroom.

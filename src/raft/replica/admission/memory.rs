@@ -24,8 +24,8 @@ mod tiering;
 
 use nodesync_base::types::{Evictable, Index, MemoryLimit, TierMemory};
 
-use crate::replica::Settings;
 use crate::replica::log::Log;
+use crate::replica::{Settings, TombstoneMemory};
 pub(in crate::replica) use budget::{MemoryBudget, NodeCondition};
 use tiering::TierMeter;
 
@@ -64,6 +64,8 @@ pub(in crate::replica) struct MemoryMeter {
     indexes: u64,
     /// Further bytes that stay free for a copy of a huge value.
     copy_reserve: u64,
+    /// The bytes that the tombstones take in a snapshot.
+    tombstones_on_disk: u64,
     /// Whether eviction can free a part of the data.
     evictable: Evictable,
     tier: TierMeter,
@@ -111,10 +113,16 @@ impl MemoryMeter {
         self.is_short_of_addresses = is_short;
     }
 
-    /// Takes in whether the store can evict, and the bytes that it needs for a copy.
-    pub fn note_contents(&mut self, evictable: Evictable, copy_reserve: u64) {
+    /// Takes in whether the store can evict, its reserve for a copy, and its tombstones.
+    pub fn note_contents(
+        &mut self,
+        evictable: Evictable,
+        copy_reserve: u64,
+        tombstones: TombstoneMemory,
+    ) {
         self.evictable = evictable;
         self.copy_reserve = copy_reserve;
+        self.tombstones_on_disk = tombstones.snapshot_bytes;
     }
 
     /// Takes in the size of the store.
@@ -148,6 +156,11 @@ impl MemoryMeter {
     /// The size of all that a snapshot holds: also scripts, metadata, and slots that are arriving.
     pub fn state_bytes(&self) -> u64 {
         self.store.saturating_sub(self.indexes)
+    }
+
+    /// That size with the tombstones.
+    pub fn snapshot_bytes(&self) -> u64 {
+        self.state_bytes() + self.tombstones_on_disk
     }
 
     /// The last index that the store had applied at the latest measurement.

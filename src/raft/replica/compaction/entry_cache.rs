@@ -31,10 +31,10 @@ pub(in crate::replica) struct CachePolicy {
     cache_bytes: usize,
     /// Its size while a live follower needs the entries.
     lagging_bytes: usize,
-    /// The bytes of entries before a snapshot that stay, …
+    /// The bytes of entries before a snapshot that stay, unless a live follower needs more.
     retained_bytes: usize,
-    /// … or that stay while a live follower needs them.
-    needed_bytes: usize,
+    /// The least log between two snapshots.
+    snapshot_log_bytes: usize,
     /// The slowest live follower needs the entries after this index.
     needed_after: Index,
 }
@@ -46,7 +46,6 @@ impl CachePolicy {
         log_bytes_max: usize,
         needed_after: Option<Index>,
     ) -> CachePolicy {
-        let between_snapshots = settings.snapshot_log_bytes.min(log_bytes_max);
         CachePolicy {
             cache_bytes: settings.log_cache_bytes,
             lagging_bytes: settings
@@ -54,7 +53,7 @@ impl CachePolicy {
                 .saturating_mul(LAGGING_CACHES)
                 .min(log_bytes_max),
             retained_bytes: settings.log_retain_bytes.min(log_bytes_max / 4),
-            needed_bytes: between_snapshots.saturating_mul(RETENTION_LOGS_MAX),
+            snapshot_log_bytes: settings.snapshot_log_bytes.min(log_bytes_max),
             needed_after: needed_after.unwrap_or(Index::MAX),
         }
     }
@@ -62,6 +61,16 @@ impl CachePolicy {
     /// The index after which live followers need the entries; `Index::MAX` without any.
     pub fn needed_after(&self) -> Index {
         self.needed_after
+    }
+
+    /// The least log between two snapshots.
+    pub fn snapshot_log_bytes(&self) -> usize {
+        self.snapshot_log_bytes
+    }
+
+    /// Evicts all durable entries up to `last`, which a snapshot covers.
+    pub fn evict_all(&self, raft: &mut Raft, last: Index) {
+        raft.evict(last.min(raft.durable()), self.cache_bytes, &|_, _| true);
     }
 
     /// Evicts entries that the store has `applied`, until the rest fits into the cache. An entry
@@ -93,12 +102,13 @@ impl CachePolicy {
     /// before the snapshot stays, unless it is long and no follower needs it. Within a bound, all
     /// stay that a live follower needs.
     pub fn retain_after(&self, snapshot: Index, log: &Log) -> Index {
+        let needed_bytes = self.snapshot_log_bytes.saturating_mul(RETENTION_LOGS_MAX);
         let mut after = snapshot;
         let mut bytes = 0;
         while let Some(entry) = log.get(after) {
             bytes += entry.encoded_len();
             let is_needed = after > self.needed_after;
-            let bound = if is_needed { self.needed_bytes } else { self.retained_bytes };
+            let bound = if is_needed { needed_bytes } else { self.retained_bytes };
             if bytes > bound && (after < snapshot || bytes >= LONG_LEN && !is_needed) {
                 break;
             }

@@ -33,6 +33,10 @@ const HEADROOM_PART: u64 = 4;
 /// Invariant: the disk is never told to drop an entry after the latest snapshot.
 #[derive(Debug, Default)]
 pub(in crate::replica) struct LogRetention {
+    /// The operator's bound on the retained entries.
+    bytes_max: Option<u64>,
+    /// The least bound for the hold of an absent peer.
+    absent_bytes_min: u64,
     /// The disk may have dropped the entries up to here.
     dropped: Index,
     /// The latest [`WalRecord::Retain`].
@@ -59,16 +63,6 @@ pub(in crate::replica) struct HoldBounds {
     absent: u64,
 }
 
-impl HoldBounds {
-    /// The bounds of a node with this much `data`, and this disk `space` for retained entries.
-    pub fn new(settings: &Settings, data: u64, space: u64) -> HoldBounds {
-        let default = data.saturating_mul(DATA_FACTOR).max(DEFAULT_BYTES_MIN);
-        let present = settings.retained_log_max.unwrap_or(default).min(space);
-        let absent = (data / 2).max(settings.log_retain_bytes as u64).min(present);
-        HoldBounds { present, absent }
-    }
-}
-
 /// The part of a disk's headroom that retained entries may take.
 pub(in crate::replica) fn space_for_holds(headroom: Option<u64>) -> u64 {
     headroom.map_or(u64::MAX, |headroom| headroom / HEADROOM_PART)
@@ -76,10 +70,12 @@ pub(in crate::replica) fn space_for_holds(headroom: Option<u64>) -> u64 {
 
 impl LogRetention {
     /// The retention of a node that starts with this log.
-    pub fn new(log: &Log) -> LogRetention {
+    pub fn new(settings: &Settings, log: &Log) -> LogRetention {
         let base = log.base_index();
         let snapshot = log.snapshot().index;
         LogRetention {
+            bytes_max: settings.retained_log_max,
+            absent_bytes_min: settings.log_retain_bytes as u64,
             dropped: base,
             // The write-ahead log opens with this request.
             requested: Some(base).filter(|base| *base < snapshot),
@@ -87,6 +83,14 @@ impl LogRetention {
             replayed_upto: if log.cache_base() > snapshot { log.cache_base() } else { 0 },
             ..LogRetention::default()
         }
+    }
+
+    /// The bounds of a node with this much `data`, and this disk `space` for retained entries.
+    pub fn bounds(&self, data: u64, space: u64) -> HoldBounds {
+        let default = data.saturating_mul(DATA_FACTOR).max(DEFAULT_BYTES_MIN);
+        let present = self.bytes_max.unwrap_or(default).min(space);
+        let absent = (data / 2).max(self.absent_bytes_min).min(present);
+        HoldBounds { present, absent }
     }
 
     /// The index after which this node's disk keeps all entries.

@@ -1,16 +1,13 @@
-//! Memory and disk space: measurements go to the meters, and their verdicts refuse or delay writes
-//! at any node, and entries at a follower.
+//! Memory and disk space: measurements go to the meters, and a shortage makes the log shrink, the
+//! leader hand over, or a follower refuse its clients.
 
 use nodesync_base::clock::Now;
-use nodesync_base::types::{Rejected, Unknown};
+use nodesync_base::types::{Index, Rejected, SnapshotMeta, Unknown};
 
 use super::Replica;
-use crate::replica::admission::disk_space::DiskLoad;
+use crate::replica::admission::Admission;
 use crate::replica::admission::memory::{MemoryBudget, NodeCondition, StoreSize};
 use crate::replica::{Apply, DiskSpace, Effects, Event, MemoryPressure};
-
-/// The longest proposal with a flush that full disks still take.
-const FLUSH_BYTES_MAX: usize = 256;
 
 impl Replica {
     /// The memory of the group at this moment.
@@ -19,31 +16,18 @@ impl Replica {
         let node = NodeCondition {
             outbox_bytes: self.eventual.backlog().1 as u64,
             is_bypassed: self.disk_watch.is_bypassed(),
-            is_log_stopped: self.quorum_is_lost() || self.disk_watch.is_full(),
+            disk_is_full: self.disk_watch.is_full(),
+            quorum_is_lost: self.quorum_is_lost(),
             is_standby: self.demotion.is_committed_standby(&self.raft),
         };
         MemoryBudget::new(&self.memory, &self.raft, &self.peers, node)
     }
 
-    /// The demands on this node's disk at this moment.
+    /// The memory and the disks of the group at this moment.
     #[inline]
-    pub(super) fn disk_load(&self) -> DiskLoad {
-        DiskLoad {
-            logged: self.raft.log().bytes_taken(),
-            state: self.memory.state_bytes() + self.floor.tombstones().snapshot_bytes,
-            cold: self.memory.cold_bytes(),
-            unmeasured: self.memory.unmeasured(self.raft.log()),
-            is_full: self.disk_watch.is_full(),
-        }
-    }
-
-    pub(super) fn disk_headroom(&self) -> Option<u64> {
-        self.disk_meter.headroom(self.disk_load())
-    }
-
-    /// The headroom for a heartbeat, if the cluster's feature level knows it.
-    pub(super) fn announced_headroom(&self) -> Option<u64> {
-        self.disk_headroom().filter(|_| self.raft.level().rules().has_health_in_heartbeats)
+    pub(super) fn admission(&self) -> Admission<'_> {
+        let budget = self.budget();
+        Admission::new(&self.settings, self.classifier, budget, &self.disk_meter, &self.disk_watch)
     }
 
     pub(super) fn disk_is_stalled(&self, now: Now) -> bool {
@@ -55,62 +39,17 @@ impl Replica {
         self.disk_watch.is_full() || self.disk_is_stalled(now)
     }
 
-    /// The reason for which a leader appends nothing now, if there is one. During a transfer
-    /// proposals are not refused; they wait.
-    pub(super) fn append_refusal(&self) -> Option<Rejected> {
-        if !self.raft.is_active_leader() {
-            return None;
-        }
-        let bytes_max = self.settings.pending_bytes_max * self.raft.members().voters();
-        // On a majority of full disks nothing commits: waiting would end in an unknown result.
-        if self.disk_watch.is_full() || self.disk_watch.majority_is_full() {
-            Some(Rejected::DiskFull)
-        } else if self.raft.bytes_in_flight() > bytes_max {
-            Some(Rejected::Busy)
-        } else {
-            None
-        }
-    }
-
-    /// True if this node leads and may append entries of its own to the log.
-    pub(super) fn may_append(&self) -> bool {
-        self.raft.is_active_leader() && self.append_refusal().is_none()
-    }
-
-    /// True if this leader appends these commands although disks are full. A disk counts as full
-    /// before its last segment ends, and a flush is the one short entry that frees all space.
-    #[cold]
-    pub(super) fn admits_flush(&self, commands: &[u8]) -> bool {
-        // After an entry that has found no space, its result would be unknown.
-        let is_log_idle =
-            self.raft.bytes_in_flight() == 0 && self.raft.durable() == self.raft.log().last_index();
-        is_log_idle
-            && commands.len() <= FLUSH_BYTES_MAX
-            && self.classifier.flushes(commands)
-            && !self.classifier.grows(commands)
-    }
-
     /// The refusal of a proposal that adds data, for which memory or disk space is missing.
     pub(super) fn growth_refusal(
         &mut self,
         commands: &[u8],
         effects: &mut Effects,
     ) -> Option<Rejected> {
-        // Ask the classifier last, because it decodes the commands.
-        if self.disk_meter.lacks_space_for(commands.len(), self.raft.log())
-            && self.classifier.grows(commands)
-        {
-            return Some(Rejected::DiskFull);
+        let reason = self.admission().growth_refusal(commands)?;
+        if reason != Rejected::DiskFull {
+            self.shrink_log_for(commands.len(), effects);
         }
-        self.memory_refusal(commands).inspect(|_| self.shrink_log_for(commands.len(), effects))
-    }
-
-    /// The refusal of a proposal that there is no memory for.
-    pub(super) fn memory_refusal(&self, commands: &[u8]) -> Option<Rejected> {
-        // Ask the classifier last, because it decodes the commands.
-        let is_refused =
-            self.budget().lacks_memory_for(commands.len()) && self.classifier.grows(commands);
-        is_refused.then(|| self.budget().oom_reason())
+        Some(reason)
     }
 
     /// Frees the log if a write of this length was refused only because of it. An idle node would
@@ -122,6 +61,33 @@ impl Replica {
         }
     }
 
+    fn shrink_log(&mut self, effects: &mut Effects) {
+        let limits = self.admission().log_limits();
+        self.compaction.shrink_log(limits, &mut self.raft, &self.peers, effects);
+    }
+
+    pub(super) fn snapshot_taken(&mut self, meta: SnapshotMeta, bytes: u64, effects: &mut Effects) {
+        let limits = self.admission().log_limits();
+        let raft = &mut self.raft;
+        if self.compaction.snapshot_taken(meta, bytes, limits, raft, &self.peers, effects) {
+            self.eventual.schedule_rewrite();
+        }
+    }
+
+    /// At each heartbeat: begins the snapshot that repair has asked for.
+    pub(super) fn snapshot_for_repair(&mut self, effects: &mut Effects) {
+        // One that is under way does not count: it may have begun before the repair.
+        if self.state_fetch.wants_snapshot() && !self.is_taking_snapshot() {
+            self.compaction.renew_snapshot(&self.raft, effects);
+            self.state_fetch.set_wants_snapshot(!self.is_taking_snapshot());
+        }
+    }
+
+    pub(super) fn entries_unreadable(&mut self, last: Index, effects: &mut Effects) {
+        let facts = self.admission().retention_facts();
+        self.compaction.entries_unreadable(last, facts, &mut self.raft, &self.peers, effects);
+    }
+
     /// True if a write of this length must wait. Then the evictor frees memory for it.
     pub(super) fn awaits_eviction(&mut self, len: usize) -> bool {
         let Some(needed) = self.budget().eviction_needed_for(len) else { return false };
@@ -129,17 +95,10 @@ impl Replica {
         true
     }
 
-    /// True if writes that add data must wait until values have left the memory.
-    #[inline]
-    pub(super) fn awaits_tiering(&self) -> bool {
-        // Without a majority no snapshot would end the wait.
-        self.memory.is_write_buffer_full(self.raft.log()) && !self.quorum_is_lost()
-    }
-
     /// The input of the evictor. `None` unless this node leads and may evict now.
     pub fn memory_pressure(&mut self) -> Option<MemoryPressure> {
         let limit = self.budget().limit();
-        if !limit.is_set() || !self.may_append() || self.stopping {
+        if !limit.is_set() || !self.admission().may_append() || self.stopping {
             return None;
         }
         let limit = limit.soft.saturating_sub(self.eviction.wanted());
@@ -149,55 +108,28 @@ impl Replica {
         })
     }
 
-    /// True if the entries that wait for the disk, or for a snapshot, leave no memory for more. A
-    /// single entry always fits, however large it is.
-    pub(super) fn takes_no_entries(&self, disk_lags: bool) -> bool {
-        let watch = &self.disk_watch;
-        disk_lags && watch.unwritten_bytes() > self.settings.unwritten_bytes_max
-            || watch.is_bypassed() && self.budget().is_full_of_log()
-            || self.is_full_of_held_entries()
-            || self.budget().is_outgrown()
-    }
-
-    /// True if the entries after a held commit index fill their share of the memory. A leader that
-    /// has not passed that index gets its acknowledgements, or no state could ever reach it.
-    fn is_full_of_held_entries(&self) -> bool {
-        self.state_fetch.needs_state()
-            && self.raft.log().bytes() > self.snapshot_log_bytes()
-            && self
-                .peers
-                .leader_heartbeat(&self.raft)
-                .is_some_and(|it| it.commit > self.raft.commit())
-    }
-
-    /// True while this follower gets committed entries faster than its store applies them. It then
-    /// acknowledges only applied ones, so the leader's window keeps the others out of its memory.
-    pub(super) fn is_flooded(&self) -> bool {
-        let backlog = self.memory.unmeasured(self.raft.log()).min(self.raft.log().bytes() as u64);
-        backlog > self.settings.apply_backlog_bytes as u64
-            && self.memory.applied() < self.raft.commit()
-            && (self.peers.is_leader_ahead(&self.raft)
-                || !self.raft.is_leader() && self.memory.lacks_write_buffer(backlog))
-    }
-
     /// The reason for which this node does not follow the log, if it does not.
     pub(super) fn cut_off(&self) -> Option<Rejected> {
         self.disk_watch.cut_off().or(self.state_fetch.needs_state().then_some(Rejected::Loading))
     }
 
     pub(super) fn store_measured(&mut self, size: StoreSize, effects: &mut Effects) {
-        self.evict_entries(size.applied);
+        let admission = self.admission();
+        let readable_max = admission.readable_len_max();
+        let archive_hold = self.compaction.retention().archive_hold();
+        admission.cache_policy().evict(&mut self.raft, size.applied, readable_max, archive_hold);
         self.memory.note_size(size, self.raft.log(), self.eventual.backlog().1 as u64);
         // A full node takes no writes, so its log would never grow enough for the next snapshot.
         if self.budget().is_full_only_with_log() {
             self.shrink_log(effects);
         }
-        self.update_retention(effects);
+        let facts = self.admission().retention_facts();
+        self.compaction.update_retention(facts, &mut self.raft, &self.peers, effects);
         let is_full = self.memory_is_full();
         if self.memory.note_full(is_full) {
             effects.events.push(match self.oom_reason() {
                 Rejected::OutOfDisk if is_full => Event::MaxdiskReached { data: size.data },
-                _ => Event::Memory { is_full, used: self.memory_used() },
+                _ => Event::Memory { is_full, used: self.budget().used() },
             });
         }
     }
@@ -223,23 +155,17 @@ impl Replica {
 
     /// Takes in a measurement that includes all durable entries.
     pub(super) fn disk_measured(&mut self, space: Option<DiskSpace>, effects: &mut Effects) {
-        let written_bytes = self.raft.log().bytes_taken_upto(self.raft.durable());
-        // The estimate may have been too hopeful when a snapshot failed. After a large gain the
-        // space counts as new, which ends the pause.
-        if self.disk_meter.measure(space, written_bytes) {
-            self.snapshots.note_space(false);
-        }
+        self.compaction.disk_measured(self.disk_meter.free(), space);
+        self.disk_meter.measure(space, &self.raft);
         self.watch_space(effects);
     }
 
     /// At each heartbeat and measurement: renews the limit, and frees space if it runs short.
     pub(super) fn watch_space(&mut self, effects: &mut Effects) {
-        let load = self.disk_load();
+        let load = self.admission().disk_load();
         self.disk_meter.renew_limit(load, self.awaits_level(), &self.raft, &self.peers);
-        self.snapshots.note_space(self.disk_meter.has_space_for_snapshot(load));
-        if self.disk_meter.wants_snapshot(load, &self.raft, &self.peers) {
-            self.take_snapshot(effects);
-        }
+        let outlook = self.disk_meter.outlook(load);
+        self.compaction.reclaim_space(outlook, &self.raft, &self.peers, effects);
     }
 
     /// Takes in that the disk has become full, or has space again.
@@ -255,15 +181,7 @@ impl Replica {
         self.disk_watch.resume_transfers(now, self.raft.commit(), self.disk_meter.free());
         self.disk_watch.count_full_disks(&self.raft, &self.peers);
         self.watch_bypass(now, effects);
-        let obstacle = if self.budget().is_outgrown() {
-            Some(Rejected::OutOfMemory)
-        } else if self.disk_watch.is_full() {
-            Some(Rejected::DiskFull)
-        } else if self.disk_is_stalled(now) {
-            Some(Rejected::DiskStalled)
-        } else {
-            self.disk_watch.is_bypassed().then_some(Rejected::DiskFull)
-        };
+        let obstacle = self.admission().obstacle(self.disk_is_stalled(now));
         let timeout = self.timeouts.reply;
         if let Some(reason) =
             self.disk_watch.watch_progress(now, obstacle, timeout, &self.raft, &self.peers)
@@ -278,8 +196,8 @@ impl Replica {
 
     /// Decides whether the group bypasses this node.
     fn watch_bypass(&mut self, now: Now, effects: &mut Effects) {
-        let cannot_compact = self.announced_headroom().is_some_and(|headroom| {
-            self.disk_lags(now) || headroom == 0 && self.snapshots.has_failed()
+        let cannot_compact = self.admission().announced_headroom().is_some_and(|headroom| {
+            self.disk_lags(now) || headroom == 0 && self.compaction.schedule().has_failed()
         });
         // A disk that has space again needs time for its snapshot.
         let awaits_snapshot = self.disk_watch.is_bypassed()

@@ -85,7 +85,8 @@ impl Replica {
     /// the node is stopping.
     fn can_answer(&mut self, bytes: usize) -> bool {
         let has_space = self.eventual.has_space(bytes, self.settings.backlog_bytes_max);
-        self.stopping || has_space && !self.awaits_eviction(bytes) && !self.awaits_tiering()
+        self.stopping
+            || has_space && !self.awaits_eviction(bytes) && !self.admission().awaits_tiering()
     }
 
     /// Stamps the requests of this node's clients, as far as there is space.
@@ -139,10 +140,7 @@ impl Replica {
         if len >= REQUEST_BYTES_MAX {
             self.shrink_log_for(len, effects);
         }
-        let for_disks =
-            self.disk_meter.lacks_space_for(len, self.raft.log()).then_some(Rejected::DiskFull);
-        let for_memory = || self.budget().lacks_memory_for(len).then(|| self.budget().oom_reason());
-        for_disks.or_else(for_memory).filter(|_| writes.iter().any(|write| write.value().is_some()))
+        self.admission().eventual_refusal(len, writes)
     }
 
     /// Takes in a message of the eventual mode, whose term is ignored.
@@ -206,7 +204,7 @@ impl Replica {
     /// At each heartbeat of a leader: appends a checkpoint if one is due, or if tombstones must go.
     pub(super) fn append_checkpoint(&mut self, now: Now, effects: &mut Effects) {
         let purge = Checkpoints::purge(self.settings.purged_tombstones_max, &self.raft);
-        let Some(purge) = purge.filter(|_| self.may_append()) else { return };
+        let Some(purge) = purge.filter(|_| self.admission().may_append()) else { return };
         let budget = self.tombstone_budget();
         // Any entry spoils the hold of a backup, and on slow disks a hold outlasts the interval.
         if self.claims.holds_everything() && !self.needs_early_checkpoint(budget) {

@@ -27,8 +27,9 @@ impl Replica {
             Standing::Voter { founders } => (founders.get(&to).copied(), true),
         };
         let theirs = self.peers.heartbeat(to);
-        let taken = if self.is_flooded() { self.memory.applied() } else { Index::MAX };
-        let budget = self.budget();
+        let admission = self.admission();
+        let taken = if admission.is_flooded() { self.memory.applied() } else { Index::MAX };
+        let budget = admission.memory();
         let heartbeat = Heartbeat {
             leader: self.raft.leader(),
             commit: self.raft.commit(),
@@ -49,7 +50,7 @@ impl Replica {
                 budget.is_outgrown()
             },
             disk_full: self.disk_watch.is_full(),
-            disk_headroom: self.announced_headroom(),
+            disk_headroom: admission.announced_headroom(),
             request_ticket: self
                 .beacon
                 .request_ticket
@@ -118,7 +119,8 @@ impl Replica {
 
         self.watch_disks(now, effects);
         self.watch_space(effects);
-        self.start_awaited_snapshot(now, effects);
+        self.compaction.retry_snapshot(now, &self.raft, effects);
+        self.snapshot_for_repair(effects);
         self.joining.watch_directories(now, reply_timeout, &self.raft, &self.peers, effects);
         self.restart.watch(now, self.may_be_led(), reply_timeout, &self.raft);
 
@@ -159,7 +161,7 @@ impl Replica {
         let snapshot_is_suspect =
             self.raft.probe_overdue(now, self.settings.election_timeout, expected, effects);
         if snapshot_is_suspect {
-            self.renew_snapshot(effects);
+            self.compaction.renew_snapshot(&self.raft, effects);
         }
         // Reads may be waiting for a commit that will not come.
         if self.disk_watch.stops_commits(&self.raft, &self.peers) {

@@ -107,7 +107,7 @@ impl Replica {
         // A new standby learns the feature level from its peers. A single heartbeat without its
         // limits would bring it a snapshot.
         if self.demotion.is_committed_standby(&self.raft) {
-            self.memory.follow_level(self.raft.level(), self.snapshots.has_failed());
+            self.memory.follow_level(self.raft.level(), self.compaction.schedule().has_failed());
         }
         let own = self.raft.members().get(self.settings.id);
         self.eventual.set_origin(own.map(|member| member.origin));

@@ -4,7 +4,6 @@
 //! through the parts, and `queries.rs` answers the questions of the node.
 
 mod admission;
-mod compaction;
 mod elections;
 mod eventual_writes;
 mod heartbeats;
@@ -22,8 +21,7 @@ use super::admission::disk_space::DiskMeter;
 use super::admission::disk_watch::DiskWatch;
 use super::admission::eviction::EvictionQueue;
 use super::admission::memory::{MemoryMeter, StoreSize};
-use super::compaction::retention::LogRetention;
-use super::compaction::snapshot_schedule::SnapshotSchedule;
+use super::compaction::Compaction;
 use super::eventual::{Checkpoints, Eventual, Floor};
 use super::leadership::election_history::ElectionHistory;
 use super::leadership::election_timer::ElectionTimer;
@@ -90,8 +88,7 @@ pub struct Replica {
     memory: MemoryMeter,
     disk_meter: DiskMeter,
     disk_watch: DiskWatch,
-    snapshots: SnapshotSchedule,
-    retention: LogRetention,
+    compaction: Compaction,
 
     // This node as a member.
     greetings: Greetings,
@@ -151,8 +148,7 @@ impl Replica {
             memory: MemoryMeter::new(&settings, raft.log().last_index()),
             disk_meter: DiskMeter::new(),
             disk_watch: DiskWatch::default(),
-            snapshots: SnapshotSchedule::default(),
-            retention: LogRetention::new(raft.log()),
+            compaction: Compaction::new(&settings, raft.log()),
             greetings: Greetings::new(now),
             joining: Joining::new(settings.incarnation),
             restart: Restart::new(now),
@@ -214,16 +210,14 @@ impl Replica {
             Input::Persisted(job) => self.persisted(now, job, effects),
             Input::SnapshotTaken { meta, bytes } => self.snapshot_taken(meta, bytes, effects),
             Input::EntriesUnreadable(last) => self.entries_unreadable(last, effects),
-            Input::HoldLog(after) => self.retention.hold_for_archive(after),
-            Input::SnapshotFailed => {
-                self.snapshots.note_failed(now, self.settings.snapshot_retry_delay);
-            }
+            Input::HoldLog(after) => self.compaction.hold_for_archive(after),
+            Input::SnapshotFailed => self.compaction.snapshot_failed(now),
             Input::PersistCommit(index) if index > self.raft.durability().commit_written() => {
                 self.raft.persist_commit(now, effects);
             }
             Input::PersistCommit(_) => {}
-            Input::SnapshotBegun => self.snapshot_begun(),
-            Input::TakeSnapshot => self.take_snapshot(effects),
+            Input::SnapshotBegun => self.compaction.snapshot_begun(),
+            Input::TakeSnapshot => self.compaction.take_snapshot(&self.raft, effects),
             Input::SnapshotArrived { from, meta, founding, members } => {
                 self.snapshot_arrived(now, from, meta, founding, members, effects);
             }
@@ -248,13 +242,17 @@ impl Replica {
                 evictable,
                 applied,
             } => {
-                self.memory.note_contents(evictable, copy_reserve);
-                self.memory.note_tier(tier, data, self.raft.level(), self.snapshots.has_failed());
+                self.memory.note_contents(evictable, copy_reserve, tombstones);
+                let snapshots_fail = self.compaction.schedule().has_failed();
+                self.memory.note_tier(tier, data, self.raft.level(), snapshots_fail);
                 self.floor.measured(tombstones);
                 self.eventual.observe_tombstones(&self.floor);
                 self.store_measured(StoreSize { bytes, data, indexes, applied }, effects);
             }
-            Input::StoreWorked(bytes) => self.store_worked(bytes, effects),
+            Input::StoreWorked(bytes) => {
+                let pace = self.admission().snapshot_pace();
+                self.compaction.add_work(bytes, pace, &self.raft, effects);
+            }
             Input::DiskBound(bytes) => self.memory.set_disk_max(bytes),
             Input::BufferBounds(bounds) => {
                 self.settings.bound_buffers(bounds);
@@ -428,7 +426,7 @@ impl Replica {
 
     fn drain_alarm(&mut self, now: Now, effects: &mut Effects) {
         self.change_claims(now, effects, |claims, ready| claims.release(now, ready));
-        let may_append = self.may_append() && !self.claims.holds_everything();
+        let may_append = self.admission().may_append() && !self.claims.holds_everything();
         self.eventual.drain(now, may_append, &mut self.raft, &self.peers, effects);
         self.raft.broadcast_commit(now, effects);
         self.hedge_read_round(now, effects);

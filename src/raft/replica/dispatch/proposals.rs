@@ -41,8 +41,8 @@ impl Replica {
             Some(Rejected::Joining)
         } else if self.quorum_is_lost() {
             Some(Rejected::NoQuorum)
-        } else if let Some(reason) = self.append_refusal()
-            && !self.admits_flush(&commands)
+        } else if let Some(reason) = self.admission().append_refusal()
+            && !self.admission().admits_flush(&commands)
         {
             Some(reason)
         } else if let Some(reason) = self.cut_off() {
@@ -96,8 +96,9 @@ impl Replica {
         if !self.raft.is_leader() {
             return;
         }
-        let is_flush = || matches!(&proposals[..], [only] if self.admits_flush(&only.commands));
-        let refusal = self.append_refusal().filter(|_| !is_flush());
+        let is_flush =
+            || matches!(&proposals[..], [only] if self.admission().admits_flush(&only.commands));
+        let refusal = self.admission().append_refusal().filter(|_| !is_flush());
         if self.raft.transfer().is_some() {
             // Thesis §3.10: new entries would keep the target from catching up.
             self.accepted.defer(proposals);
@@ -138,7 +139,7 @@ impl Replica {
             return;
         }
         if self.must_wait_for_memory(&proposal.commands) {
-            return self.eviction.push(now, proposal, self.awaits_tiering());
+            return self.eviction.push(now, proposal, self.admission().awaits_tiering());
         }
         self.append_admitted(now, proposal, effects);
     }
@@ -147,7 +148,7 @@ impl Replica {
         // Small writes must not overtake a large one for ever.
         let is_short = !self.eviction.is_empty()
             || self.awaits_eviction(commands.len())
-            || self.awaits_tiering();
+            || self.admission().awaits_tiering();
         // An eviction waits for a claim of everything, so the end of that claim must not wait.
         is_short && self.classifier.grows(commands) && control::long_claim_in(commands).is_none()
     }
@@ -156,13 +157,14 @@ impl Replica {
     #[cold]
     pub(super) fn release_for_eviction(&mut self, now: Now, effects: &mut Effects) {
         while let Some(len) = self.eviction.first_len() {
-            let lacks_memory = self.may_append() && self.awaits_eviction(len);
-            let must_wait = lacks_memory || !self.may_append() || self.awaits_tiering();
+            let lacks_memory = self.admission().may_append() && self.awaits_eviction(len);
+            let must_wait =
+                lacks_memory || !self.admission().may_append() || self.admission().awaits_tiering();
             let Some(proposal) = self.eviction.pop(now, must_wait) else { return };
             if must_wait && !lacks_memory && self.memory.tier().is_some() {
                 // The disk is only slow, so a later attempt may succeed.
                 self.refuse_accepted(proposal.id, Rejected::Busy, effects);
-            } else if must_wait || self.memory_refusal(&proposal.commands).is_some() {
+            } else if must_wait || self.admission().lacks_memory_for(&proposal.commands) {
                 self.refuse_accepted(proposal.id, self.oom_reason(), effects);
             } else {
                 self.append_admitted(now, proposal, effects);
@@ -231,8 +233,8 @@ impl Replica {
         result: DelegatedResult,
         effects: &mut Effects,
     ) {
-        let is_admitted =
-            self.may_append() && self.growth_refusal(&result.commands, effects).is_none();
+        let is_admitted = self.admission().may_append()
+            && self.growth_refusal(&result.commands, effects).is_none();
         if let Some(proposal) = self.delegations.finish(result, is_admitted, effects) {
             self.replace_delegated(now, proposal, effects);
         }

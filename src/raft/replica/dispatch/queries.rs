@@ -54,22 +54,27 @@ impl Replica {
         self.raft
             .log()
             .stored_from(index, 0)
-            .is_none_or(|(_, bytes)| bytes <= self.readable_len_max())
+            .is_none_or(|(_, bytes)| bytes <= self.admission().readable_len_max())
     }
 
     /// The index after which this node's disk keeps all entries.
     pub fn log_reach(&self) -> Index {
-        self.retention.reach(self.raft.log())
+        self.compaction.retention().reach(self.raft.log())
     }
 
     /// The length of the entries that the disk keeps although a snapshot covers them.
     pub fn retained_bytes(&self) -> u64 {
-        self.retention.bytes()
+        self.compaction.retention().bytes()
+    }
+
+    /// The disk space for retained entries. Pinned files of older snapshots may take as much again.
+    pub fn retention_space(&self) -> u64 {
+        self.compaction.retention_space(self.admission().disk_headroom())
     }
 
     /// True from `Apply::Snapshot` until that snapshot is written, or has failed.
     pub fn is_taking_snapshot(&self) -> bool {
-        self.snapshots.is_under_way()
+        self.compaction.schedule().is_under_way()
     }
 
     /// True if this node leads, and its log has paused since the latest commit.
@@ -142,11 +147,6 @@ impl Replica {
     /// The measured round trip to a peer; zero if there is none.
     pub fn round_trip(&self, peer: NodeId) -> Duration {
         self.peers.round_trip(peer)
-    }
-
-    /// The bytes that count against the bound.
-    pub fn memory_used(&self) -> u64 {
-        self.budget().used()
     }
 
     /// The bytes that data may still take; 0 while any live member is full.
@@ -240,7 +240,12 @@ impl Replica {
 
     /// The facts on which repair depends.
     pub fn repair_status(&self) -> RepairStatus {
-        self.state_fetch.status(&self.restart, self.disk_headroom(), &self.raft, &self.peers)
+        self.state_fetch.status(
+            &self.restart,
+            self.admission().disk_headroom(),
+            &self.raft,
+            &self.peers,
+        )
     }
 
     /// The sizes of its queues at this moment.
@@ -291,14 +296,14 @@ impl Replica {
             disk_full: self.disk_watch.is_full(),
             disk_free: self.disk_meter.free(),
             disk_data_max: self.disk_meter.data_max(self.memory.tier().is_some()),
-            disk_headroom: self.disk_headroom(),
-            disk_reserve: self.disk_meter.reserve(self.disk_load()),
+            disk_headroom: self.admission().disk_headroom(),
+            disk_reserve: self.disk_meter.reserve(self.admission().disk_load()),
             disks_refuse_data: self.disk_meter.refuses_data(self.raft.log())
                 || self.disk_watch.majority_is_full() && self.peers.quorum_is_alive(&self.raft),
             disks_stop_reads: self.disk_watch.stops_reads(&self.raft, &self.peers)
                 && self.peers.quorum_is_alive(&self.raft),
-            is_taking_snapshot: self.snapshots.is_under_way(),
-            snapshot_failed: self.snapshots.has_failed(),
+            is_taking_snapshot: self.compaction.schedule().is_under_way(),
+            snapshot_failed: self.compaction.schedule().has_failed(),
             own_memory_full: self.budget().is_own_full(),
             maxdisk_reached: self.budget().refuses_data()
                 && self.budget().oom_reason() == Rejected::OutOfDisk,

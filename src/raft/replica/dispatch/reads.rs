@@ -58,7 +58,7 @@ impl Replica {
             // With full disks, old time is better than no reads.
             Some(index) => self.raft.commit() >= index || disks_stop_commits(),
             // Without a time in the log no key has an expiry.
-            None if !self.eventual.log_has_time() || !self.may_append() => true,
+            None if !self.eventual.log_has_time() || !self.admission().may_append() => true,
             None => {
                 let id = self.pending.next_id();
                 let floor = self.pending.floor().unwrap_or(id.seq);

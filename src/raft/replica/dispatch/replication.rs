@@ -10,9 +10,7 @@ use super::Replica;
 use crate::replica::compaction::entry_cache::RETENTION_LOGS_MAX;
 use crate::replica::members::state_fetch::has_repair_level;
 use crate::replica::raft::{Appended, Committed};
-use crate::replica::{
-    Append, AppendAck, Apply, Effects, Event, Heartbeat, Pull, RepairInput, WalRecord,
-};
+use crate::replica::{Append, AppendAck, Apply, Effects, Event, Heartbeat, Pull, RepairInput};
 
 impl Replica {
     /// The next append or snapshot for `peer`.
@@ -33,7 +31,7 @@ impl Replica {
         }
         let (entries, bytes) = self.raft.log().stored_from(prev_index + 1, bytes_max)?;
         // An entry is read whole, but a snapshot is streamed.
-        if entries.first == entries.last && bytes > self.readable_len_max() {
+        if entries.first == entries.last && bytes > self.admission().readable_len_max() {
             return self.pull_snapshot_of(now, peer, entries.last);
         }
         self.raft.send_stored(now, peer, entries, bytes)
@@ -41,7 +39,7 @@ impl Replica {
 
     /// True if a follower that returns with a log up to `index` is better served by the snapshot.
     fn is_snapshot_shorter(&self, index: Index) -> bool {
-        let least = self.snapshot_log_bytes().saturating_mul(RETENTION_LOGS_MAX) as u64;
+        let least = self.admission().snapshot_log_bytes().saturating_mul(RETENTION_LOGS_MAX) as u64;
         self.raft.log().bytes_between(index, self.raft.log().snapshot().index)
             > self.memory.state_bytes().max(least)
     }
@@ -69,7 +67,7 @@ impl Replica {
         if index <= self.raft.log().snapshot().index {
             return self.pull_snapshot(now, peer);
         }
-        self.retention.want_snapshot_of(index);
+        self.compaction.want_snapshot_of(index);
         None
     }
 
@@ -100,7 +98,8 @@ impl Replica {
         }
         let commit = append.commit;
         let disk_lags = self.disk_lags(now);
-        let takes_entries = !self.takes_no_entries(disk_lags);
+        let holds_commit = self.state_fetch.needs_state();
+        let takes_entries = !self.admission().takes_no_entries(disk_lags, holds_commit);
         let (matched, new) = match self.raft.receive_append(from, append, takes_entries, effects) {
             Some(Appended::Stored { matched, new }) => (matched, new),
             Some(Appended::Dropped) => return self.learn_commit(commit, effects),
@@ -123,7 +122,7 @@ impl Replica {
             }
         }
         // The heartbeats of a flooded node acknowledge the entries as its store applies them.
-        if !self.is_flooded() {
+        if !self.admission().is_flooded() {
             self.raft.acknowledge(from, matched, effects);
         }
     }
@@ -167,7 +166,7 @@ impl Replica {
         if committed.changes_members {
             effects.events.push(Event::Members(self.raft.membership().committed().clone()));
             self.state_fetch.note_member_change(self.raft.log().last_index());
-            self.memory.follow_level(self.raft.level(), self.snapshots.has_failed());
+            self.memory.follow_level(self.raft.level(), self.compaction.schedule().has_failed());
         }
         for entry in &committed.entries {
             match &entry.payload {
@@ -183,10 +182,8 @@ impl Replica {
             }
         }
         effects.apply.push(Apply::Entries(committed.entries));
-        self.snapshots.add_log(committed.bytes);
-        if self.is_snapshot_due() {
-            self.renew_snapshot(effects);
-        }
+        let pace = self.admission().snapshot_pace();
+        self.compaction.add_log(committed.bytes, pace, &self.raft, effects);
     }
 
     /// Takes in a peer's snapshot that is durable here.
@@ -221,11 +218,10 @@ impl Replica {
         if (meta.index > self.raft.commit() || mends_state) && !self.raft.is_leader() {
             self.raft.install_snapshot(meta, members);
             self.state_fetch.set_needs_state(false);
-            self.snapshots.note_installed();
             self.eventual.schedule_rewrite();
             self.learn_founding(founding, effects);
-            self.update_retention(effects);
-            effects.persist.push(WalRecord::Snapshot(meta));
+            let facts = self.admission().retention_facts();
+            self.compaction.snapshot_installed(facts, &mut self.raft, &self.peers, effects);
             effects.apply.push(Apply::Restore(meta));
         }
         self.raft.acknowledge_snapshot(now, from, meta, effects);

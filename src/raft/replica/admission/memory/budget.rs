@@ -19,18 +19,20 @@ pub struct NodeCondition {
     pub outbox_bytes: u64,
     /// True while the group goes on without regard to its log (`disk_watch.rs`).
     pub is_bypassed: bool,
-    /// True if no eviction could commit now: the majority is lost, or the disk is full.
-    pub is_log_stopped: bool,
+    /// True while its disk has no space.
+    pub disk_is_full: bool,
+    /// True if requests should not wait for a majority (`outage.rs`).
+    pub quorum_is_lost: bool,
     /// True if it is a standby by a committed list.
     pub is_standby: bool,
 }
 
 /// The memory of the group at one moment. It only computes, and changes nothing.
 pub struct MemoryBudget<'a> {
-    pub(super) meter: &'a MemoryMeter,
-    pub(super) raft: &'a Raft,
-    pub(super) peers: &'a Peers,
-    pub(super) node: NodeCondition,
+    pub(in crate::replica::admission) meter: &'a MemoryMeter,
+    pub(in crate::replica::admission) raft: &'a Raft,
+    pub(in crate::replica::admission) peers: &'a Peers,
+    pub(in crate::replica::admission) node: NodeCondition,
 }
 
 impl<'a> MemoryBudget<'a> {
@@ -189,7 +191,9 @@ impl<'a> MemoryBudget<'a> {
         // A write that can never fit must not empty the cache.
         let fits_disk = self.meter.tier().is_none_or(|tier| needed <= tier.disk_max);
         let may_fit = (max == 0 || needed <= max) && fits_disk;
-        helps && may_fit && !self.node.is_log_stopped && self.raft.level().rules().has_eviction
+        // An eviction is an entry, which must be able to commit.
+        let may_log = !self.node.quorum_is_lost && !self.node.disk_is_full;
+        helps && may_fit && may_log && self.raft.level().rules().has_eviction
     }
 
     /// The memory that a write of this length needs, if it must wait until eviction has freed that.
