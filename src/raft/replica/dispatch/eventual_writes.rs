@@ -4,12 +4,12 @@
 use std::collections::BTreeMap;
 
 use nodesync_base::clock::Now;
-use nodesync_base::types::{NodeId, Payload, Rejected, RequestId, Version, Write};
+use nodesync_base::types::{NodeId, Rejected, RequestId, Version, Write};
 
 use super::Replica;
-use crate::replica::eventual::{Checkpoints, Floor, REQUEST_BYTES_MAX};
+use crate::replica::eventual::{CheckpointFacts, Floor, REQUEST_BYTES_MAX};
 use crate::replica::requests::pending::Cancelled;
-use crate::replica::{Effects, Message, eventual};
+use crate::replica::{Effects, eventual};
 
 impl Replica {
     /// Names a request for eventual writes, to be made under the same lock. They will be newer
@@ -143,56 +143,6 @@ impl Replica {
         self.admission().eventual_refusal(len, writes)
     }
 
-    /// Takes in a message of the eventual mode, whose term is ignored.
-    pub(super) fn receive_eventual(
-        &mut self,
-        now: Now,
-        from: NodeId,
-        message: Message,
-        effects: &mut Effects,
-    ) {
-        // A removed node may not know yet that it was removed. Its new writes are ignored, because
-        // tombstones that would refuse them may be gone.
-        if self.raft.committed_members().get(from).is_none() {
-            return;
-        }
-        match message {
-            Message::Stamp { sent, seen, floor, requests } => {
-                let refusal = if self.demotion.is_demoted() {
-                    Some(Rejected::Busy)
-                } else if self.stopping {
-                    Some(Rejected::Stopping)
-                } else if !self.raft.is_voter() {
-                    Some(Rejected::Joining)
-                } else {
-                    self.eventual.check_sender(now, from, sent, seen, effects)
-                };
-                let mut decisions = Vec::new();
-                for (id, writes) in requests.into_iter().filter(|(id, _)| id.node == from) {
-                    let decided = self.eventual.queue_forwarded(id, writes, sent, floor, refusal);
-                    decisions.extend(decided.map(|decision| (id, decision)));
-                }
-                if !decisions.is_empty() {
-                    self.eventual.send_stamped(from, decisions, &self.raft, effects);
-                }
-            }
-            Message::Stamped(decisions) => {
-                for (id, decision) in decisions {
-                    self.eventual.receive_stamped(now, from, id, decision, effects);
-                }
-            }
-            // The sender keeps these writes until they are in the log.
-            Message::Spread(_) if self.demotion.is_demoted() => {}
-            Message::Spread(writes) => {
-                let bytes_max = self.settings.backlog_bytes_max;
-                if self.eventual.receive_spread(now, from, &writes, bytes_max, effects) {
-                    self.eventual.schedule_outbox(now, &self.raft, &self.peers, effects);
-                }
-            }
-            _ => {}
-        }
-    }
-
     /// The memory that tombstones may take at every live member, in bytes.
     pub(super) fn tombstone_budget(&self) -> u64 {
         // Below feature level 8 a node knows only its own bound.
@@ -203,47 +153,18 @@ impl Replica {
 
     /// At each heartbeat of a leader: appends a checkpoint if one is due, or if tombstones must go.
     pub(super) fn append_checkpoint(&mut self, now: Now, effects: &mut Effects) {
-        let purge = Checkpoints::purge(self.settings.purged_tombstones_max, &self.raft);
-        let Some(purge) = purge.filter(|_| self.admission().may_append()) else { return };
-        let budget = self.tombstone_budget();
-        // Any entry spoils the hold of a backup, and on slow disks a hold outlasts the interval.
-        if self.claims.holds_everything() && !self.needs_early_checkpoint(budget) {
+        if !self.admission().may_append() {
             return;
         }
-        // An idle cluster writes nothing, once its tombstones are gone.
-        let is_regular = self.checkpoints.take_turn(now, self.settings.checkpoint_interval)
-            && (Checkpoints::has_worked(self.raft.log())
-                || self.floor.can_free_tombstones(&self.raft, &self.peers));
-        if !is_regular && !self.needs_early_checkpoint(budget) {
-            return;
+        let facts = CheckpointFacts {
+            budget: self.tombstone_budget(),
+            applied: self.memory.applied(),
+            is_claimed: self.claims.holds_everything(),
+        };
+        let Replica { checkpoints, floor, eventual, raft, peers, .. } = self;
+        if let Some(purge) = checkpoints.due(now, facts, floor, eventual, raft, peers) {
+            let floor = floor.choose(now, facts.budget, eventual, raft, peers, effects);
+            checkpoints.append(floor, purge, eventual, raft, effects);
         }
-        let horizon = self.settings.tombstone_horizon;
-        let mut floor = self.floor.usual_floor(
-            now,
-            budget,
-            horizon,
-            &mut self.eventual,
-            &self.raft,
-            &self.peers,
-        );
-        if self.floor.exceeds(budget) {
-            // The tombstones cannot wait for the absent members.
-            self.floor.report_early_floor(&self.raft, &self.peers, effects);
-            floor = floor.max(self.floor.drained_by_live(&mut self.eventual, &self.peers));
-        }
-        let payload = Payload::Checkpoint { floor, purge };
-        // The floor follows the wall clock, which may be set back afterwards.
-        self.eventual.observe(&payload);
-        self.raft.append(payload, effects);
-        self.checkpoints.note_appended(floor, &self.raft);
-    }
-
-    /// True if tombstones can go that must not wait for the next regular checkpoint.
-    fn needs_early_checkpoint(&mut self, budget: u64) -> bool {
-        let latest = self.checkpoints.settled_floor(self.raft.term(), self.memory.applied());
-        let Some(latest) = latest else { return false };
-        self.floor.tombstones().is_purge_unfinished
-            || self.floor.exceeds(budget)
-                && self.floor.drained_by_live(&mut self.eventual, &self.peers) > latest
     }
 }

@@ -22,7 +22,7 @@ use super::admission::disk_watch::DiskWatch;
 use super::admission::eviction::EvictionQueue;
 use super::admission::memory::{MemoryMeter, StoreSize};
 use super::compaction::Compaction;
-use super::eventual::{Checkpoints, Eventual, Floor};
+use super::eventual::{Checkpoints, Eventual, Floor, Recipient};
 use super::leadership::election_history::ElectionHistory;
 use super::leadership::election_timer::ElectionTimer;
 use super::leadership::succession::Succession;
@@ -155,8 +155,8 @@ impl Replica {
             demotion: Demotion::default(),
             state_fetch: StateFetch::default(),
             eventual,
-            floor: Floor::default(),
-            checkpoints: Checkpoints::new(now),
+            floor: Floor::new(settings.tombstone_horizon),
+            checkpoints: Checkpoints::new(now, &settings),
             settings,
             classifier,
             rng,
@@ -343,7 +343,13 @@ impl Replica {
         }
         // Versions order eventual writes, so the term of their messages is ignored.
         if let Message::Stamp { .. } | Message::Stamped(_) | Message::Spread(_) = envelope.message {
-            return self.receive_eventual(now, from, envelope.message, effects);
+            let recipient = Recipient {
+                is_demoted: self.demotion.is_demoted(),
+                is_stopping: self.stopping,
+                backlog_bytes_max: self.settings.backlog_bytes_max,
+            };
+            let Replica { eventual, raft, peers, .. } = self;
+            return eventual.receive(now, envelope, recipient, raft, peers, effects);
         }
         match self.raft.receive_term(now, &envelope, self.timeouts.election, effects) {
             MessageTerm::Current => {}

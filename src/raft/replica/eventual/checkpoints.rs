@@ -14,10 +14,12 @@ use std::time::Duration;
 use nodesync_base::clock::Now;
 use nodesync_base::types::{Index, NodeId, Payload, Purge, Term, Version};
 
+use super::Eventual;
+use super::floor::Floor;
 use crate::replica::log::Log;
 use crate::replica::peers::Peers;
 use crate::replica::raft::Raft;
-use crate::replica::{Effects, Unusable};
+use crate::replica::{Effects, Settings, Unusable};
 
 /// The time for which a difference must last before it is judged: all members get time to show
 /// their digests.
@@ -28,6 +30,9 @@ const JUDGE_AFTER: Duration = Duration::from_secs(1);
 /// Invariant: the index of the latest applied checkpoint never falls.
 #[derive(Debug)]
 pub(in crate::replica) struct Checkpoints {
+    interval: Duration,
+    /// The most tombstones that one checkpoint purges.
+    purged_max: u32,
     /// The moment at which this node, as a leader, last considered a checkpoint.
     considered_at: Now,
     /// The latest checkpoint applied here, and the digest there.
@@ -35,6 +40,17 @@ pub(in crate::replica) struct Checkpoints {
     /// The moment since which a peer has shown another digest for it.
     differs_since: Option<Now>,
     appended: AppendedCheckpoint,
+}
+
+/// The facts about the rest of a leader on which its next checkpoint depends.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::replica) struct CheckpointFacts {
+    /// The memory that tombstones may take.
+    pub budget: u64,
+    /// The last index that the store has applied.
+    pub applied: Index,
+    /// True while a script or a backup has claimed everything.
+    pub is_claimed: bool,
 }
 
 /// The latest checkpoint that this node has appended as a leader.
@@ -46,8 +62,10 @@ struct AppendedCheckpoint {
 }
 
 impl Checkpoints {
-    pub fn new(now: Now) -> Checkpoints {
+    pub fn new(now: Now, settings: &Settings) -> Checkpoints {
         Checkpoints {
+            interval: settings.checkpoint_interval,
+            purged_max: settings.purged_tombstones_max,
             considered_at: now,
             own: None,
             differs_since: None,
@@ -70,24 +88,60 @@ impl Checkpoints {
         self.own
     }
 
-    /// True once in each `interval`: the leader considers a regular checkpoint.
-    pub fn take_turn(&mut self, now: Now, interval: Duration) -> bool {
-        let is_due = now.since(self.considered_at) >= interval;
+    /// At each heartbeat of a leader that may append: the purge for a checkpoint, if a regular one
+    /// is due or tombstones must go.
+    pub fn due(
+        &mut self,
+        now: Now,
+        facts: CheckpointFacts,
+        floor: &Floor,
+        eventual: &mut Eventual,
+        raft: &Raft,
+        peers: &Peers,
+    ) -> Option<Purge> {
+        let purge = self.purge(raft)?;
+        let latest = self.settled_floor(raft.term(), facts.applied);
+        let mut is_urgent =
+            || latest.is_some_and(|latest| floor.must_pass(latest, facts.budget, eventual, peers));
+        // Any entry spoils the hold of a backup, and on slow disks a hold outlasts the interval.
+        if facts.is_claimed && !is_urgent() {
+            return None;
+        }
+        // An idle cluster writes nothing, once its tombstones are gone.
+        let is_regular = self.take_turn(now)
+            && (has_worked(raft.log()) || floor.can_free_tombstones(raft, peers));
+        (is_regular || is_urgent()).then_some(purge)
+    }
+
+    /// Appends a checkpoint to this leader's log.
+    pub fn append(
+        &mut self,
+        floor: Version,
+        purge: Purge,
+        eventual: &mut Eventual,
+        raft: &mut Raft,
+        effects: &mut Effects,
+    ) {
+        let payload = Payload::Checkpoint { floor, purge };
+        // The floor follows the wall clock, which may be set back afterwards.
+        eventual.observe(&payload);
+        raft.append(payload, effects);
+        self.appended =
+            AppendedCheckpoint { index: raft.log().last_index(), term: raft.term(), floor };
+    }
+
+    /// True once in each interval: the leader considers a regular checkpoint.
+    fn take_turn(&mut self, now: Now) -> bool {
+        let is_due = now.since(self.considered_at) >= self.interval;
         if is_due {
             self.considered_at = now;
         }
         is_due
     }
 
-    /// Notes that the last entry of this leader's log is a checkpoint with this floor.
-    pub fn note_appended(&mut self, floor: Version, raft: &Raft) {
-        self.appended =
-            AppendedCheckpoint { index: raft.log().last_index(), term: raft.term(), floor };
-    }
-
     /// The latest floor of this term, if an early checkpoint may follow it now. The store has
     /// `applied` the log up to that index.
-    pub fn settled_floor(&self, term: Term, applied: Index) -> Option<Version> {
+    fn settled_floor(&self, term: Term, applied: Index) -> Option<Version> {
         // A checkpoint of an earlier term may have been cut off the log.
         let latest = Some(&self.appended).filter(|it| it.term == term);
         let is_under_way = latest.is_some_and(|it| applied < it.index);
@@ -99,23 +153,13 @@ impl Checkpoints {
     }
 
     /// The kind of purge that the feature level allows; `None` while that is undecided.
-    pub fn purge(tombstones_max: u32, raft: &Raft) -> Option<Purge> {
+    fn purge(&self, raft: &Raft) -> Option<Purge> {
         if !raft.members().level().rules().has_deletion_history {
             return Some(Purge::Unbounded);
         }
         // A new leader may not know yet that the level is committed. It waits, because an unbounded
         // purge after a bounded one would drop tombstones that must stay or enter the history.
-        raft.level().rules().has_deletion_history.then_some(Purge::Bounded(tombstones_max))
-    }
-
-    /// True if the log has had work since the last checkpoint or election.
-    pub fn has_worked(log: &Log) -> bool {
-        log.get(log.last_index()).is_some_and(|last| {
-            !matches!(
-                last.payload,
-                Payload::Checkpoint { .. } | Payload::Noop | Payload::Founding(_)
-            )
-        })
+        raft.level().rules().has_deletion_history.then_some(Purge::Bounded(self.purged_max))
     }
 
     /// At each heartbeat: compares this node's digest with those of its peers.
@@ -151,4 +195,11 @@ impl Checkpoints {
             effects.unusable = Some(Unusable::Diverged(index));
         }
     }
+}
+
+/// True if the log has had work since the last checkpoint or election.
+fn has_worked(log: &Log) -> bool {
+    log.get(log.last_index()).is_some_and(|last| {
+        !matches!(last.payload, Payload::Checkpoint { .. } | Payload::Noop | Payload::Founding(_))
+    })
 }

@@ -148,7 +148,7 @@ impl Eventual {
 
     /// Holds the sound writes of a peer that fit. Returns true if any was new. The peer holds all
     /// of them until they are in the log, and spreads them again, so none is lost.
-    pub fn receive_spread(
+    pub(super) fn receive_spread(
         &mut self,
         now: Now,
         from: NodeId,

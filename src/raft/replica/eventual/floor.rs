@@ -45,6 +45,8 @@ const STUCK_TIMEOUTS: u32 = 10;
 /// Invariant: within the horizon, no floor passes the drained claim of a member that is present.
 #[derive(Debug, Default)]
 pub(in crate::replica) struct Floor {
+    /// The age at which an undrained write is declared too late.
+    horizon: Duration,
     /// The store's tombstones at the latest measurement.
     tombstones: TombstoneMemory,
     /// True if they have been more than negligible since the store last had none.
@@ -125,17 +127,16 @@ impl Eventual {
 }
 
 impl Floor {
+    pub fn new(horizon: Duration) -> Floor {
+        Floor { horizon, ..Floor::default() }
+    }
+
     /// The memory that tombstones may take at every live member, if `data` may grow to `limit` and
     /// the disks have `disk_space` left.
     pub fn budget(limit: u64, data: u64, disk_space: u64) -> u64 {
         let in_memory = (limit.saturating_sub(data) / FREE_PART).max(limit / LIMIT_PART);
         // Snapshots hold them too, and no deletion could free the disk space that they take.
         in_memory.min(disk_space).max(NEGLIGIBLE_BYTES)
-    }
-
-    /// The store's tombstones at the latest measurement.
-    pub fn tombstones(&self) -> TombstoneMemory {
-        self.tombstones
     }
 
     pub fn set_reply_timeout(&mut self, timeout: Duration) {
@@ -170,21 +171,51 @@ impl Floor {
     }
 
     /// True if the tombstones have outgrown their budget.
-    pub fn exceeds(&self, budget: u64) -> bool {
+    fn exceeds(&self, budget: u64) -> bool {
         self.tombstones.bytes > budget
     }
 
     /// True if a checkpoint would free memory that is worth waking an idle log for.
-    pub fn can_free_tombstones(&self, raft: &Raft, peers: &Peers) -> bool {
+    pub(super) fn can_free_tombstones(&self, raft: &Raft, peers: &Peers) -> bool {
         self.is_worth_purging && self.absent_members(raft, peers).is_empty()
     }
 
+    /// True if tombstones that the `latest` floor has left must not wait for a regular checkpoint.
+    pub(super) fn must_pass(
+        &self,
+        latest: Version,
+        budget: u64,
+        eventual: &mut Eventual,
+        peers: &Peers,
+    ) -> bool {
+        self.tombstones.is_purge_unfinished
+            || self.exceeds(budget) && self.drained_by_live(eventual, peers) > latest
+    }
+
+    /// The floor for the next checkpoint.
+    pub fn choose(
+        &mut self,
+        now: Now,
+        budget: u64,
+        eventual: &mut Eventual,
+        raft: &Raft,
+        peers: &Peers,
+        effects: &mut Effects,
+    ) -> Version {
+        let usual = self.usual_floor(now, budget, eventual, raft, peers);
+        if !self.exceeds(budget) {
+            return usual;
+        }
+        // The tombstones cannot wait for the absent members.
+        self.report_early_floor(raft, peers, effects);
+        usual.max(self.drained_by_live(eventual, peers))
+    }
+
     /// The floor while the tombstones have memory.
-    pub fn usual_floor(
+    fn usual_floor(
         &self,
         now: Now,
         budget: u64,
-        horizon: Duration,
         eventual: &mut Eventual,
         raft: &Raft,
         peers: &Peers,
@@ -199,7 +230,7 @@ impl Floor {
         let all_claimed = possible_holders(raft, peers).all(|id| claims.contains_key(&id));
         let drained = claims.into_values().min().filter(|_| all_claimed).unwrap_or_default();
         // The horizon bounds the number of tombstones while a member stays away.
-        let late = wall.saturating_sub(horizon.as_micros() as u64);
+        let late = wall.saturating_sub(self.horizon.as_micros() as u64);
         drained.max(Version::new(late.saturating_mul(HybridClock::TICKS), 0))
     }
 
@@ -242,7 +273,7 @@ impl Floor {
     }
 
     /// Reports that the floor passes over the absent members, once for each absence.
-    pub fn report_early_floor(&mut self, raft: &Raft, peers: &Peers, effects: &mut Effects) {
+    fn report_early_floor(&mut self, raft: &Raft, peers: &Peers, effects: &mut Effects) {
         let absent = self.absent_members(raft, peers);
         if absent.iter().any(|id| !self.reported.contains(id)) {
             self.reported.clone_from(&absent);

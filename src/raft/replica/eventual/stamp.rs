@@ -207,50 +207,8 @@ impl Eventual {
         Ok(first)
     }
 
-    /// The refusal of requests from a peer whose clock or versions are too far ahead. Otherwise
-    /// raises the clock above all versions that the clients of `from` may have seen.
-    pub fn check_sender(
-        &mut self,
-        now: Now,
-        from: NodeId,
-        sent: u64,
-        seen: Version,
-        effects: &mut Effects,
-    ) -> Option<Rejected> {
-        let clock = &mut self.clock;
-        // The age of a request is the difference of two nodes' clocks, so these must agree. And the
-        // new version must be higher than all that its client has seen, yet may enter the log.
-        let ahead = clock.wall_ahead(now, sent).or_else(|| clock.ahead(now, seen.tick()));
-        if let Some(ahead) = ahead {
-            self.report_future_writes(now, from, ahead, effects);
-            return Some(Rejected::ClockSkew);
-        }
-        clock.observe(seen.tick());
-        None
-    }
-
-    /// Queues a peer's request for stamping, unless there is a `refusal`. Returns the decision, if
-    /// there is one already. `sent` and `floor` are those of its [`Message::Stamp`].
-    pub fn queue_forwarded(
-        &mut self,
-        id: RequestId,
-        writes: Writes,
-        sent: u64,
-        floor: u64,
-        refusal: Option<Rejected>,
-    ) -> Option<Decision> {
-        // A repeated request gets the decision that it had. A refusal now would claim that it was
-        // not done, although its writes may be in the log.
-        if let Some(decision) = self.forwarded.insert(id, writes, sent, floor) {
-            return Some(decision);
-        }
-        let decision = Err(refusal?);
-        self.forwarded.decide(id, decision);
-        Some(decision)
-    }
-
     /// Takes in the stamper's decision on a request of this node's clients.
-    pub fn receive_stamped(
+    pub(super) fn receive_stamped(
         &mut self,
         now: Now,
         from: NodeId,
