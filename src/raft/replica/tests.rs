@@ -13,6 +13,7 @@ use super::admission::disk_space::{DiskLoad, DiskMeter};
 use super::admission::disk_watch::DiskWatch;
 use super::admission::eviction::EvictionQueue;
 use super::admission::memory::{MemoryBudget, MemoryMeter, NodeCondition, StoreSize};
+use super::classifier::tests::WordClassifier;
 use super::compaction::Compaction;
 use super::compaction::entry_cache::CachePolicy;
 use super::compaction::retention::LogRetention;
@@ -21,7 +22,8 @@ use super::detector::Liveness;
 use super::eventual::Eventual;
 use super::leadership::election_timer::{Candidacy, ElectionTimer};
 use super::leadership::succession::{Succession, rank};
-use super::members::joining::{JoinAs, Joining};
+use super::members::greeting::Greetings;
+use super::members::joining::Joining;
 use super::members::member_changes::ChangePlanner;
 use super::peers::Peers;
 use super::peers::timeouts::Timeouts;
@@ -111,7 +113,8 @@ fn a_new_leader_accepts_no_copy_of_an_uncommitted_request() {
     let mut raft = leader(&[1]);
     let payload = Payload::Batch { stamp: Stamp::default(), proposal: proposal(TWO, 1) };
     raft.append(payload, &mut Effects::default());
-    let mut accepted = AcceptedProposals::inherit(raft.uncommitted());
+    let mut accepted = AcceptedProposals::new(OWN, &WordClassifier);
+    accepted.inherit(&raft);
     assert!(!accepted.insert(proposal(TWO, 1).id));
     assert!(accepted.insert(proposal(TWO, 2).id));
 }
@@ -237,15 +240,21 @@ fn entries_before_a_snapshot_stay_for_a_slow_peer() {
 
 #[test]
 fn a_blank_node_founds_only_if_no_member_relies_on_it() {
-    let raft = start(HardState::default(), &[]);
-    let effects = &mut Effects::default();
-    let mut joining = Joining::new(7);
-    let blank = Heartbeat { answers: Some(7), ..Heartbeat::default() };
-    assert!(!joining.note_answer(TWO, 0, &blank, &raft));
-    assert!(joining.note_answer(THREE, 0, &blank, &raft));
-    assert!(matches!(joining.decide(&[], &raft, effects), Some(JoinAs::Founder(_))));
-    assert!(joining.note_answer(THREE, 4, &Heartbeat { admitted: true, ..blank }, &raft));
-    assert_eq!(joining.decide(&[], &raft, effects), Some(JoinAs::Returner(4)));
+    for is_relied_on in [false, true] {
+        let mut raft = start(HardState::default(), &[]);
+        let effects = &mut Effects::default();
+        let mut joining = Joining::new(&settings(), 7);
+        let blank = Heartbeat { answers: Some(7), ..Heartbeat::default() };
+        let mut peers = peers_of(&raft, &blank);
+        assert!(!joining.hear(TWO, 0, &blank, &mut raft, effects));
+        let last = Heartbeat { admitted: is_relied_on, ..blank };
+        assert!(joining.hear(THREE, 4, &last, &mut raft, effects));
+        let greetings = &mut Greetings::new(NOW, &settings());
+        assert!(joining.join(NOW, greetings, &mut raft, &mut peers, effects));
+        assert_eq!(raft.is_voter(), !is_relied_on);
+        // It may have voted in term 4, and forgotten that.
+        assert_eq!(raft.term(), if is_relied_on { 4 } else { 0 });
+    }
 }
 
 #[test]

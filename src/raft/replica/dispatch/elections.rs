@@ -12,7 +12,6 @@ use crate::replica::leadership::succession::rank;
 use crate::replica::peers::timeouts::acknowledgement_time_of;
 use crate::replica::raft::{Ballot, Won};
 use crate::replica::requests::accepted::AcceptedProposals;
-use crate::replica::requests::claims::Claims;
 use crate::replica::{Cause, Effects, VoteRequest};
 
 impl Replica {
@@ -128,7 +127,7 @@ impl Replica {
     fn start_leading(&mut self, now: Now, effects: &mut Effects) {
         let first = self.first_payload(now);
         self.raft.become_leader(now, first, effects);
-        self.accepted = AcceptedProposals::inherit(self.raft.uncommitted());
+        self.accepted.inherit(&self.raft);
         self.election_timer.note_leader();
         self.election_timer.postpone(now);
         self.succession.note_leader(now, self.settings.id, &self.peers);
@@ -183,10 +182,9 @@ impl Replica {
     fn became_follower(&mut self, now: Now, effects: &mut Effects) {
         debug_assert!(self.raft.is_follower());
         // A former leader drops the proposals that wait: their nodes send them to the next leader.
-        self.accepted = AcceptedProposals::default();
+        let empty = AcceptedProposals::new(self.settings.id, self.classifier);
+        std::mem::replace(&mut self.accepted, empty).abandon(effects);
         self.eviction.clear();
-        self.claims = Claims::new(self.settings.id, self.classifier);
-        std::mem::take(&mut self.delegations).abandon(effects);
         self.election_timer.draw_jitter(&mut self.rng);
         self.reset_election_alarm(now);
     }

@@ -159,7 +159,7 @@ impl Replica {
         let facts = CheckpointFacts {
             budget: self.tombstone_budget(),
             applied: self.memory.applied(),
-            is_claimed: self.claims.holds_everything(),
+            is_claimed: self.accepted.claims().holds_everything(),
         };
         let Replica { checkpoints, floor, eventual, raft, peers, .. } = self;
         if let Some(purge) = checkpoints.due(now, facts, floor, eventual, raft, peers) {

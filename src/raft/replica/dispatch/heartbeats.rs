@@ -168,8 +168,8 @@ impl Replica {
             self.start_read_round(now, effects);
         }
         self.eventual.pass_time(now);
-        while let Some(proposal) = self.delegations.take_overdue(now) {
-            self.replace_delegated(now, proposal, effects);
+        while let Some(proposal) = self.accepted.take_overdue_delegated(now, &self.raft, effects) {
+            self.accept(now, proposal, effects);
         }
         self.drive_transfer(now, effects);
         self.append_checkpoint(now, effects);
@@ -210,7 +210,9 @@ impl Replica {
             self.raft.snapshot_dropped(from);
         }
         self.eventual.compare_clocks(now, &self.peers, effects);
-        self.hear_while_joining(now, from, term, heartbeat, effects);
+        if self.joining.hear(from, term, heartbeat, &mut self.raft, effects) {
+            self.join(now, effects);
+        }
     }
 
     /// Takes in a heartbeat of this term.

@@ -4,14 +4,14 @@
 use bytes::Bytes;
 use nodesync_base::clock::Now;
 use nodesync_base::types::{
-    Founding, MemberChange, MemberRole, NodeId, Proposal, Rejected, Term, Unchangeable, control,
+    MemberChange, MemberRole, NodeId, Proposal, Rejected, Unchangeable, control,
 };
 
 use super::Replica;
 use crate::replica::members::greeting::Objection;
-use crate::replica::members::joining::{JoinAs, Joining};
+use crate::replica::members::joining::Joining;
 use crate::replica::members::member_changes::{ChangePlanner, ListVerdict};
-use crate::replica::{Cause, Effects, Event, Greeting, Heartbeat, Settings, Standing, Unusable};
+use crate::replica::{Cause, Effects, Event, Greeting, Standing, Unusable};
 
 impl Replica {
     pub(super) fn planner(&self) -> ChangePlanner<'_> {
@@ -125,52 +125,6 @@ impl Replica {
         Objection::against(peer, greeting, &self.raft, &self.peers)
     }
 
-    /// Takes in a greeting that was accepted.
-    pub(super) fn greeted(&mut self, peer: NodeId, greeting: &Greeting, effects: &mut Effects) {
-        if self.objection(peer, greeting).is_some() {
-            return;
-        }
-        self.raft.hear_members(&greeting.members);
-        self.peers.note_level(peer, greeting.level_max.min(greeting.level_known));
-        if let Some(met) = self.greetings.accept(peer, greeting, self.raft.hard()) {
-            self.raft.remember(peer, met, effects);
-        }
-    }
-
-    /// Learns the cluster id from a committed founding. The first founding in the log counts.
-    pub(super) fn learn_founding(&mut self, founding: Option<Founding>, effects: &mut Effects) {
-        if let Some(founding) = founding
-            && self.raft.learn_founding(founding, effects)
-        {
-            // Now this node can tell which of the peers belong to its cluster.
-            for (peer, greeting) in self.greetings.take_early() {
-                self.greeted(peer, &greeting, effects);
-            }
-        }
-    }
-
-    /// Takes in that `peer` belongs to another cluster, which may count on this node.
-    pub(super) fn met_foreigner(
-        &mut self,
-        peer: NodeId,
-        theirs: Founding,
-        counts_on_us: bool,
-        effects: &mut Effects,
-    ) {
-        let Some(ours) = self.raft.hard().founding else { return };
-        // This node was started without its directory and without peers, and has founded a cluster
-        // alone. It gives that cluster up only in its first start, and only for an older cluster.
-        let is_new = self.settings.boots.len() == 1 && ours.at_ms > theirs.at_ms;
-        if counts_on_us && is_new && self.raft.members().ids().eq([self.settings.id]) {
-            let id = self.settings.id;
-            effects.unusable.get_or_insert(Unusable::Stray { id, theirs });
-        }
-        if let Some(foreign) = self.greetings.note_foreigner(peer, theirs, &self.raft, &self.peers)
-        {
-            effects.unusable.get_or_insert(foreign);
-        }
-    }
-
     /// Takes in that `peer` has proof of an older copy: this node has forgotten promises.
     pub(super) fn rolled_back(&mut self, now: Now, peer: NodeId, effects: &mut Effects) {
         if self.peers.contains(peer) {
@@ -195,31 +149,9 @@ impl Replica {
         }
         effects.events.push(why);
         // A new name, so that only answers from after this moment count.
-        self.joining = Joining::new(self.rng.bits() | 1);
+        self.joining = Joining::new(&self.settings, self.rng.bits() | 1);
         self.raft.roll_back(now, effects);
         self.reset_election_alarm(now);
-    }
-
-    /// Takes in a heartbeat at a node that is not a full member yet.
-    pub(super) fn hear_while_joining(
-        &mut self,
-        now: Now,
-        from: NodeId,
-        term: Term,
-        heartbeat: &Heartbeat,
-        effects: &mut Effects,
-    ) {
-        if !self.joining.is_answer(heartbeat, &self.raft) {
-            return;
-        }
-        if self.raft.hard().standing == Standing::CatchingUp {
-            if self.joining.note_goal(from, term, heartbeat, &self.raft) {
-                // On an idle cluster no later event would trigger this check.
-                self.try_to_finish_catching_up(effects);
-            }
-        } else if self.joining.note_answer(from, term, heartbeat, &self.raft) {
-            self.decide_standing(now, effects);
-        }
     }
 
     /// At each heartbeat: lets a blank node in, if the committed list shows that it needs no
@@ -228,43 +160,18 @@ impl Replica {
         if self.raft.hard().standing != Standing::Blank {
             return;
         }
-        if self.joining.is_listed(&self.raft) {
-            self.raft.begin_catching_up(now, self.settings.directory, self.settings.boot, effects);
-            effects.events.push(Event::LetIn);
+        if self.joining.join_as_newcomer(now, &mut self.raft, effects) {
             self.reset_election_alarm(now);
         } else if self.committed_members().ids().eq([self.settings.id]) {
             // A cluster of one has no member to hear.
-            self.decide_standing(now, effects);
+            self.join(now, effects);
         }
     }
 
     /// Founds the cluster or begins to catch up, once all members have answered.
-    fn decide_standing(&mut self, now: Now, effects: &mut Effects) {
-        let foundings = self.greetings.early_foundings();
-        match self.joining.decide(&foundings, &self.raft, effects) {
-            None => return,
-            Some(JoinAs::Founder(founders)) => {
-                self.raft.become_founder(founders);
-                effects.events.push(Event::Founded);
-                // The cluster id comes from a seed, or from a member that has already founded the
-                // cluster with this node.
-                self.learn_founding(foundings.first().map(|(_, founding)| *founding), effects);
-                self.raft.persist_standing(now, effects);
-            }
-            Some(JoinAs::Returner(term)) => {
-                let Settings { directory, boot, .. } = self.settings;
-                self.raft.spend_votes(term);
-                self.raft.begin_catching_up(now, directory, boot, effects);
-                effects.events.push(Event::CatchingUp);
-            }
-        }
-        self.reset_election_alarm(now);
-    }
-
-    /// Makes a node that catches up a full member, once its durable log reaches the goal.
-    pub(super) fn try_to_finish_catching_up(&mut self, effects: &mut Effects) {
-        if self.joining.has_caught_up(&self.raft) {
-            self.raft.finish_catching_up(effects);
+    pub(super) fn join(&mut self, now: Now, effects: &mut Effects) {
+        if self.joining.join(now, &mut self.greetings, &mut self.raft, &mut self.peers, effects) {
+            self.reset_election_alarm(now);
         }
     }
 }

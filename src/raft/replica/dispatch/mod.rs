@@ -37,8 +37,6 @@ use super::peers::latency::OwnLatency;
 use super::peers::timeouts::Timeouts;
 use super::raft::{Membership, MessageTerm, Raft, TERM_MAX};
 use super::requests::accepted::AcceptedProposals;
-use super::requests::claims::Claims;
-use super::requests::delegation::Delegations;
 use super::requests::outage::OutageWatch;
 use super::requests::pending::PendingProposals;
 use super::requests::tick::Tick;
@@ -81,8 +79,6 @@ pub struct Replica {
     // The proposals at a leader. At any other node these are empty.
     accepted: AcceptedProposals,
     eviction: EvictionQueue,
-    claims: Claims,
-    delegations: Delegations,
 
     // Memory and disk space.
     memory: MemoryMeter,
@@ -141,16 +137,14 @@ impl Replica {
             next_read: 0,
             tick: None,
             outage: OutageWatch::default(),
-            accepted: AcceptedProposals::default(),
+            accepted: AcceptedProposals::new(settings.id, classifier),
             eviction: EvictionQueue::default(),
-            claims: Claims::new(settings.id, classifier),
-            delegations: Delegations::default(),
             memory: MemoryMeter::new(&settings, raft.log().last_index()),
             disk_meter: DiskMeter::new(),
             disk_watch: DiskWatch::default(),
             compaction: Compaction::new(&settings, raft.log()),
-            greetings: Greetings::new(now),
-            joining: Joining::new(settings.incarnation),
+            greetings: Greetings::new(now, &settings),
+            joining: Joining::new(&settings, settings.incarnation),
             restart: Restart::new(now),
             demotion: Demotion::default(),
             state_fetch: StateFetch::default(),
@@ -175,7 +169,7 @@ impl Replica {
             Alarm::Election => self.election_timer.deadline(),
             Alarm::Drain => {
                 let of_raft = self.raft.broadcast_at().min(self.raft.read_hedge_at());
-                of_raft.min(self.claims.deadline()).min(self.eventual.drain_at())
+                of_raft.min(self.accepted.claims().deadline()).min(self.eventual.drain_at())
             }
         }
     }
@@ -200,9 +194,12 @@ impl Replica {
             Input::Peer { peer, liveness } => self.peer_changed(now, peer, liveness, effects),
             Input::Heard(peer) => self.raft.heard(now, peer),
             Input::PeerGone(peer) => self.peer_gone(now, peer, effects),
-            Input::Greeted { peer, greeting } => self.greeted(peer, &greeting, effects),
+            Input::Greeted { peer, greeting } => {
+                self.greetings.receive(peer, &greeting, &mut self.raft, &mut self.peers, effects);
+            }
             Input::Foreign { peer, founding, counts_on_us } => {
-                self.met_foreigner(peer, founding, counts_on_us, effects);
+                let Replica { greetings, raft, peers, .. } = self;
+                greetings.meet_foreigner(peer, founding, counts_on_us, raft, peers, effects);
             }
             Input::RolledBack(peer) => self.rolled_back(now, peer, effects),
             Input::Removed(peer) => self.removed(peer, effects),
@@ -421,7 +418,7 @@ impl Replica {
             self.disk_watch.clear_unwritten();
         }
         self.eventual.persisted(now, upto, &self.raft, &self.peers, effects);
-        self.try_to_finish_catching_up(effects);
+        self.joining.try_to_finish(&mut self.raft, effects);
         // The only voter waits for nothing but the sync of its own vote.
         if self.raft.is_candidate() && self.raft.is_alone() {
             self.count_votes(now, effects);
@@ -432,7 +429,8 @@ impl Replica {
 
     fn drain_alarm(&mut self, now: Now, effects: &mut Effects) {
         self.change_claims(now, effects, |claims, ready| claims.release(now, ready));
-        let may_append = self.admission().may_append() && !self.claims.holds_everything();
+        let may_append =
+            self.admission().may_append() && !self.accepted.claims().holds_everything();
         self.eventual.drain(now, may_append, &mut self.raft, &self.peers, effects);
         self.raft.broadcast_commit(now, effects);
         self.hedge_read_round(now, effects);

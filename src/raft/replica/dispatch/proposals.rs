@@ -10,6 +10,7 @@ use nodesync_base::clock::Now;
 use nodesync_base::types::{NodeId, Payload, Proposal, Rejected, RequestId, control};
 
 use super::Replica;
+use crate::replica::requests::accepted::report_refusal;
 use crate::replica::requests::claims::{Claims, Ready};
 use crate::replica::requests::pending::Cancelled;
 use crate::replica::{DelegatedResult, Effects, Message};
@@ -131,7 +132,7 @@ impl Replica {
     pub(super) fn accept(&mut self, now: Now, proposal: Proposal, effects: &mut Effects) {
         debug_assert!(self.raft.is_leader());
         if let Some(reason) = self.members_refusal(now, &proposal, effects) {
-            return self.refuse_proposal(proposal.id, reason, effects);
+            return report_refusal(proposal.id, reason, &mut self.pending, &self.raft, effects);
         }
         // A forwarded request may arrive twice. A copy of a committed one is appended and later
         // dropped by the state machine; a copy of an uncommitted one would only waste a log entry.
@@ -174,7 +175,7 @@ impl Replica {
 
     /// Appends a proposal that there is memory for, unless it has to wait for a claim.
     fn append_admitted(&mut self, now: Now, proposal: Proposal, effects: &mut Effects) {
-        if !self.claims.concern(&proposal) {
+        if !self.accepted.claims().concern(&proposal) {
             self.eventual.advance_log_time(now);
             return self.append_proposal(now, proposal, effects);
         }
@@ -186,44 +187,27 @@ impl Replica {
         }
     }
 
-    /// Lets `change` work on a leader's claims, and passes on the proposals that it finds ready.
+    /// Lets `change` work on a leader's claims, and appends the proposals that it finds ready.
     pub(super) fn change_claims(
         &mut self,
         now: Now,
         effects: &mut Effects,
         change: impl FnOnce(&mut Claims, &mut Vec<Ready>),
     ) {
-        let mut ready = Vec::new();
-        change(&mut self.claims, &mut ready);
-        ready.into_iter().for_each(|it| self.pass_on(now, it, effects));
+        for ready in self.accepted.change_claims(change) {
+            self.append_ready(now, ready, effects);
+        }
     }
 
-    /// Takes a proposal that waits for no claim any more.
-    fn pass_on(&mut self, now: Now, ready: Ready, effects: &mut Effects) {
-        let Ready { mut proposal, keeps_time } = ready;
-        if proposal.id.node == self.settings.id && control::is_lone_claim(&proposal.commands) {
-            // The leader's own claim needs no entry.
-            self.claims.await_writes(proposal, self.raft.log(), self.raft.commit());
-            return self.answer_own_claims(effects);
-        }
-        if control::delegated_in(&proposal.commands).is_some() {
-            let returned = self.delegations.accept(now, self.settings.id, proposal, effects);
-            let Some(returned) = returned else { return };
-            proposal = returned;
-        }
+    /// Appends a proposal that waits for no claim any more, unless it needs no entry now.
+    fn append_ready(&mut self, now: Now, ready: Ready, effects: &mut Effects) {
+        let Ready { proposal, keeps_time } = ready;
+        let passed = self.accepted.pass_on(now, proposal, &mut self.pending, &self.raft, effects);
+        let Some(proposal) = passed else { return };
         if !keeps_time {
             self.eventual.advance_log_time(now);
         }
         self.append_proposal(now, proposal, effects);
-    }
-
-    /// Reports the leader's own claims whose keys have no uncommitted writes.
-    pub(super) fn answer_own_claims(&mut self, effects: &mut Effects) {
-        while let Some(proposal) = self.claims.take_settled(self.raft.commit()) {
-            self.accepted.remove(proposal.id);
-            self.pending.committed(proposal.id);
-            effects.claimed.push(proposal);
-        }
     }
 
     /// Appends the result of a delegated proposal.
@@ -235,24 +219,10 @@ impl Replica {
     ) {
         let is_admitted = self.admission().may_append()
             && self.growth_refusal(&result.commands, effects).is_none();
-        if let Some(proposal) = self.delegations.finish(result, is_admitted, effects) {
-            self.replace_delegated(now, proposal, effects);
+        let finished = self.accepted.finish_delegated(result, is_admitted, &self.raft, effects);
+        if let Some(proposal) = finished {
+            self.accept(now, proposal, effects);
         }
-    }
-
-    /// Accepts a proposal in the place of the delegated one with the same id.
-    pub(super) fn replace_delegated(
-        &mut self,
-        now: Now,
-        proposal: Proposal,
-        effects: &mut Effects,
-    ) {
-        self.accepted.remove(proposal.id);
-        if self.raft.transfer().is_some() {
-            self.accepted.defer([proposal]);
-            return self.delegations.report(&self.accepted, self.raft.commit(), effects);
-        }
-        self.accept(now, proposal, effects);
     }
 
     /// Makes a proposal the next entry of the leader's log.
@@ -276,18 +246,6 @@ impl Replica {
 
     /// Refuses a proposal that this leader has held back.
     fn refuse_accepted(&mut self, id: RequestId, reason: Rejected, effects: &mut Effects) {
-        self.accepted.remove(id);
-        self.delegations.report(&self.accepted, self.raft.commit(), effects);
-        self.refuse_proposal(id, reason, effects);
-    }
-
-    /// Tells the node whose client made the request that it is not done.
-    fn refuse_proposal(&mut self, id: RequestId, reason: Rejected, effects: &mut Effects) {
-        if id.node != self.settings.id {
-            let message = Message::Refuse { ids: vec![id], reason };
-            effects.send.push(self.raft.envelope(id.node, message));
-        } else if self.pending.refused(id) {
-            effects.refuse.push((id, reason.into()));
-        }
+        self.accepted.refuse(id, reason, &mut self.pending, &self.raft, effects);
     }
 }

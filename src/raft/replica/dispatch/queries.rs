@@ -223,13 +223,18 @@ impl Replica {
 
     /// The nodes for whose claims this leader holds back writes.
     pub fn claim_holders(&self) -> Vec<NodeId> {
-        self.claims.holders()
+        self.accepted.claims().holders()
     }
 
     /// The index that a store at `applied` must reach for a claim of `Effects::claimed`.
     pub fn index_for_claim(&self, claim: &Proposal, applied: Index) -> Index {
         let log = self.raft.log();
-        self.claims.last_write(claim, log, applied.max(log.cache_base()), self.raft.commit())
+        self.accepted.claims().last_write(
+            claim,
+            log,
+            applied.max(log.cache_base()),
+            self.raft.commit(),
+        )
     }
 
     /// The most bytes by which the pending requests may exceed their bound, and the number of the

@@ -145,8 +145,7 @@ impl Replica {
         let delay = self.settings.commit_broadcast_delay;
         let Some(committed) = self.raft.advance_commit(now, delay, effects) else { return };
         self.apply(committed, effects);
-        self.answer_own_claims(effects);
-        self.delegations.report(&self.accepted, self.raft.commit(), effects);
+        self.accepted.report_commit(self.raft.commit(), &mut self.pending, effects);
         // Reads may have waited for the first commit of this term.
         self.start_read_round(now, effects);
     }
@@ -172,12 +171,15 @@ impl Replica {
             match &entry.payload {
                 Payload::Batch { proposal, .. } => {
                     if self.raft.is_leader() {
-                        self.accepted.remove(proposal.id);
+                        self.accepted.note_committed(proposal.id);
                     }
                     self.pending.committed(proposal.id);
                 }
                 Payload::Merge(writes) => self.eventual.settle(writes),
-                Payload::Founding(founding) => self.learn_founding(Some(*founding), effects),
+                Payload::Founding(founding) => {
+                    let Replica { greetings, raft, peers, .. } = self;
+                    greetings.learn_founding(*founding, raft, peers, effects);
+                }
                 Payload::Noop | Payload::Checkpoint { .. } => {}
             }
         }
@@ -219,7 +221,9 @@ impl Replica {
             self.raft.install_snapshot(meta, members);
             self.state_fetch.set_needs_state(false);
             self.eventual.schedule_rewrite();
-            self.learn_founding(founding, effects);
+            if let Some(founding) = founding {
+                self.greetings.learn_founding(founding, &mut self.raft, &mut self.peers, effects);
+            }
             let facts = self.admission().retention_facts();
             self.compaction.snapshot_installed(facts, &mut self.raft, &self.peers, effects);
             effects.apply.push(Apply::Restore(meta));

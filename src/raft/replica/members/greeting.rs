@@ -219,6 +219,8 @@ impl Objection {
 /// cluster is its own.
 #[derive(Debug)]
 pub(in crate::replica) struct Greetings {
+    /// True in the first start from this directory.
+    is_first_start: bool,
     /// Peers that belong to another cluster, with its id.
     foreign: BTreeMap<NodeId, u64>,
     /// Greetings from founded clusters, while this node does not know which one is its own.
@@ -229,8 +231,9 @@ pub(in crate::replica) struct Greetings {
 }
 
 impl Greetings {
-    pub fn new(now: Now) -> Greetings {
+    pub fn new(now: Now, settings: &Settings) -> Greetings {
         Greetings {
+            is_first_start: settings.boots.len() == 1,
             foreign: BTreeMap::new(),
             early: BTreeMap::new(),
             held_written: 0,
@@ -238,8 +241,27 @@ impl Greetings {
         }
     }
 
-    /// Takes in a greeting that was accepted. Returns the new memory of the peer, if it differs.
-    pub fn accept(&mut self, peer: NodeId, greeting: &Greeting, hard: &HardState) -> Option<Met> {
+    /// Takes in a peer's greeting, unless this node objects to it.
+    pub fn receive(
+        &mut self,
+        peer: NodeId,
+        greeting: &Greeting,
+        raft: &mut Raft,
+        peers: &mut Peers,
+        effects: &mut Effects,
+    ) {
+        if Objection::against(peer, greeting, raft, peers).is_some() {
+            return;
+        }
+        raft.hear_members(&greeting.members);
+        peers.note_level(peer, greeting.level_max.min(greeting.level_known));
+        if let Some(met) = self.accept(peer, greeting, raft.hard()) {
+            raft.remember(peer, met, effects);
+        }
+    }
+
+    /// Returns the new memory of a peer whose greeting was accepted, if it differs.
+    fn accept(&mut self, peer: NodeId, greeting: &Greeting, hard: &HardState) -> Option<Met> {
         self.foreign.remove(&peer);
         self.early.remove(&peer);
         // The peer may have a foreign directory. If this node remembered that one, it would later
@@ -272,31 +294,51 @@ impl Greetings {
         self.early.iter().filter_map(|(peer, it)| Some((*peer, it.founding?))).collect()
     }
 
-    /// Takes the greetings of those peers, to judge them again.
-    pub fn take_early(&mut self) -> BTreeMap<NodeId, Greeting> {
-        std::mem::take(&mut self.early)
+    /// Learns the cluster id from a committed founding. The first founding in the log counts.
+    pub fn learn_founding(
+        &mut self,
+        founding: Founding,
+        raft: &mut Raft,
+        peers: &mut Peers,
+        effects: &mut Effects,
+    ) {
+        if raft.learn_founding(founding, effects) {
+            // Now this node can tell which of the peers belong to its cluster.
+            for (peer, greeting) in std::mem::take(&mut self.early) {
+                self.receive(peer, &greeting, raft, peers, effects);
+            }
+        }
     }
 
-    /// Takes in that `peer` belongs to another cluster. Returns the reason to stop, if that shows
-    /// that this node has the wrong directory.
-    pub fn note_foreigner(
+    /// Takes in that `peer` belongs to another cluster, which may count on this node. Stops this
+    /// node if that shows that it has the wrong directory.
+    pub fn meet_foreigner(
         &mut self,
         peer: NodeId,
         theirs: Founding,
+        counts_on_us: bool,
         raft: &Raft,
         peers: &Peers,
-    ) -> Option<Unusable> {
-        let ours = raft.hard().founding?;
+        effects: &mut Effects,
+    ) {
+        let Some(ours) = raft.hard().founding else { return };
+        // This node was started without its directory and without peers, and has founded a cluster
+        // alone. It gives that cluster up only in its first start, and only for an older cluster.
+        let is_new = self.is_first_start && ours.at_ms > theirs.at_ms;
+        if counts_on_us && is_new && raft.members().ids().eq([raft.id()]) {
+            effects.unusable.get_or_insert(Unusable::Stray { id: raft.id(), theirs });
+        }
         // Standbys that were recovered as a new cluster must not outvote the voters.
-        if peers.get(peer)?.is_standby() || ours.id == theirs.id {
-            return None;
+        if peers.get(peer).is_none_or(|peer| peer.is_standby()) || ours.id == theirs.id {
+            return;
         }
         self.foreign.insert(peer, theirs.id);
         let agreed = self.foreign.values().filter(|id| **id == theirs.id).count();
         // A single foreign peer may itself have the wrong directory. A majority of the members has
         // the right one.
-        let is_majority = agreed >= quorum::majority(raft.members().voters());
-        is_majority.then_some(Unusable::Foreign { ours, theirs })
+        if agreed >= quorum::majority(raft.members().voters()) {
+            effects.unusable.get_or_insert(Unusable::Foreign { ours, theirs });
+        }
     }
 
     /// At each heartbeat: from time to time, writes down how far the peers hold the log.

@@ -62,15 +62,19 @@ use std::time::Duration;
 use nodesync_base::clock::Now;
 use nodesync_base::types::{Founding, Index, NodeId, Term};
 
+use super::greeting::Greetings;
 use crate::replica::peers::{Peer, Peers};
 use crate::replica::raft::Raft;
-use crate::replica::{Effects, Event, Heartbeat, Standing};
+use crate::replica::{Effects, Event, Heartbeat, Settings, Standing};
 
 /// The answers of the other members, and the goal of catching up.
 ///
 /// Invariant: the answers and the goal come from heartbeats that name the present incarnation.
 #[derive(Clone, Debug, Default)]
 pub(in crate::replica) struct Joining {
+    /// The number of this directory, and that of this start.
+    directory: u64,
+    boot: u64,
     incarnation: u64,
     answers: BTreeMap<NodeId, MemberAnswer>,
     /// While catching up: the leader's term, and its last index when it was first heard.
@@ -98,7 +102,7 @@ struct MemberAnswer {
 
 /// The conclusion from the answers of all members.
 #[derive(Debug, PartialEq, Eq)]
-pub(in crate::replica) enum JoinAs {
+enum JoinAs {
     /// The directory has never promised anything. The other members have these incarnations.
     Founder(BTreeMap<NodeId, u64>),
     /// A forgotten vote or acknowledgement is of this term at most.
@@ -107,8 +111,9 @@ pub(in crate::replica) enum JoinAs {
 
 impl Joining {
     /// The state of a node that has asked nobody yet under this name.
-    pub fn new(incarnation: u64) -> Joining {
-        Joining { incarnation, ..Joining::default() }
+    pub fn new(settings: &Settings, incarnation: u64) -> Joining {
+        let Settings { directory, boot, .. } = *settings;
+        Joining { directory, boot, incarnation, ..Joining::default() }
     }
 
     pub fn incarnation(&self) -> u64 {
@@ -125,14 +130,38 @@ impl Joining {
         peers.ids().filter(|peer| !answers.contains_key(peer)).collect()
     }
 
+    /// Takes in a heartbeat of any term. Returns true if all members have answered a blank or
+    /// rolled-back node. Then [`Joining::join`] must follow.
+    #[must_use]
+    pub fn hear(
+        &mut self,
+        from: NodeId,
+        term: Term,
+        heartbeat: &Heartbeat,
+        raft: &mut Raft,
+        effects: &mut Effects,
+    ) -> bool {
+        if !self.is_answer(heartbeat, raft) {
+            return false;
+        }
+        if raft.hard().standing != Standing::CatchingUp {
+            return self.note_answer(from, term, heartbeat, raft);
+        }
+        if self.note_goal(from, term, heartbeat, raft) {
+            // On an idle cluster no later event would trigger this check.
+            self.try_to_finish(raft, effects);
+        }
+        false
+    }
+
     /// True if this node is no full member yet, and the heartbeat answers its incarnation. Any
     /// other heartbeat may have been sent before this directory existed.
-    pub fn is_answer(&self, heartbeat: &Heartbeat, raft: &Raft) -> bool {
+    fn is_answer(&self, heartbeat: &Heartbeat, raft: &Raft) -> bool {
         !raft.is_voter() && heartbeat.answers == Some(self.incarnation)
     }
 
     /// Takes in an answer to a blank or rolled-back node. Returns true if all have answered.
-    pub fn note_answer(
+    fn note_answer(
         &mut self,
         from: NodeId,
         term: Term,
@@ -155,9 +184,41 @@ impl Joining {
         members.get(raft.id()).is_some() && members.ids().all(has_answered)
     }
 
+    /// Founds the cluster or begins to catch up, once all members have answered. Returns false if
+    /// this node must wait for an operator.
+    pub fn join(
+        &mut self,
+        now: Now,
+        greetings: &mut Greetings,
+        raft: &mut Raft,
+        peers: &mut Peers,
+        effects: &mut Effects,
+    ) -> bool {
+        let foundings = greetings.early_foundings();
+        match self.decide(&foundings, raft, effects) {
+            None => return false,
+            Some(JoinAs::Founder(founders)) => {
+                raft.become_founder(founders);
+                effects.events.push(Event::Founded);
+                // The cluster id comes from a seed, or from a member that has already founded the
+                // cluster with this node.
+                if let Some((_, founding)) = foundings.first() {
+                    greetings.learn_founding(*founding, raft, peers, effects);
+                }
+                raft.persist_standing(now, effects);
+            }
+            Some(JoinAs::Returner(term)) => {
+                raft.spend_votes(term);
+                raft.begin_catching_up(now, self.directory, self.boot, effects);
+                effects.events.push(Event::CatchingUp);
+            }
+        }
+        true
+    }
+
     /// Decides between founding and catching up, once all members have answered. `foundings` are
     /// the clusters of the peers. `None` if this node must wait for an operator.
-    pub fn decide(
+    fn decide(
         &mut self,
         foundings: &[(NodeId, Founding)],
         raft: &Raft,
@@ -193,20 +254,21 @@ impl Joining {
         are_mixed
     }
 
-    /// True if a committed list of members names this node's directory as that of a newcomer.
-    pub fn is_listed(&self, raft: &Raft) -> bool {
+    /// Lets a blank node catch up without any answer, if a committed list of members names its
+    /// directory as that of a newcomer. Returns true then.
+    pub fn join_as_newcomer(&self, now: Now, raft: &mut Raft, effects: &mut Effects) -> bool {
+        debug_assert_eq!(raft.hard().standing, Standing::Blank);
         let own = raft.committed_members().get(raft.id());
-        own.is_some_and(|member| member.directory != 0 && member.directory == self.incarnation)
+        let is_listed = own.is_some_and(|it| it.directory != 0 && it.directory == self.incarnation);
+        if is_listed {
+            raft.begin_catching_up(now, self.directory, self.boot, effects);
+            effects.events.push(Event::LetIn);
+        }
+        is_listed
     }
 
     /// Takes in an answer to a node that catches up. Returns true if it sets a new goal.
-    pub fn note_goal(
-        &mut self,
-        from: NodeId,
-        term: Term,
-        heartbeat: &Heartbeat,
-        raft: &Raft,
-    ) -> bool {
+    fn note_goal(&mut self, from: NodeId, term: Term, heartbeat: &Heartbeat, raft: &Raft) -> bool {
         debug_assert!(self.is_answer(heartbeat, raft));
         // The goal is the log of a leader of the entered term or a later one; a still later leader
         // sets a new goal.
@@ -218,11 +280,15 @@ impl Joining {
         is_new
     }
 
-    /// True if this node catches up, and its durable log has reached the goal.
-    pub fn has_caught_up(&self, raft: &Raft) -> bool {
+    /// Makes a node that catches up a full member, once its durable log has reached the goal.
+    #[inline]
+    pub fn try_to_finish(&self, raft: &mut Raft, effects: &mut Effects) {
         // `matched` is about the log of this term's leader, so the goal must be too.
-        self.goal.is_some_and(|(term, last)| term == raft.term() && raft.matched() >= last)
-            && raft.hard().standing == Standing::CatchingUp
+        let has_reached_goal =
+            self.goal.is_some_and(|(term, last)| term == raft.term() && raft.matched() >= last);
+        if has_reached_goal && raft.hard().standing == Standing::CatchingUp {
+            raft.finish_catching_up(effects);
+        }
     }
 
     /// Notices that no leader can be elected: so many members have lost their directories that the

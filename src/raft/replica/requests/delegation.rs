@@ -8,14 +8,13 @@
 //! knows that nothing was done. A follower also sends that record in place of each further copy, so
 //! at most one leader ever sees the calls.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
 use nodesync_base::clock::Now;
 use nodesync_base::types::{Index, NodeId, Proposal, RequestId, control};
 
-use super::accepted::AcceptedProposals;
 use crate::replica::{DelegatedResult, Effects, ReadId};
 
 /// The leader returns calls that it has not run by then: a slow script of its own clients must not
@@ -86,9 +85,14 @@ impl Delegations {
     }
 
     /// Grants the reads that wait for results which are committed or refused by now.
-    pub fn report(&mut self, accepted: &AcceptedProposals, commit: Index, effects: &mut Effects) {
+    pub fn report(
+        &mut self,
+        uncommitted: &BTreeSet<RequestId>,
+        commit: Index,
+        effects: &mut Effects,
+    ) {
         self.appended.retain(|(id, read)| {
-            let is_uncommitted = accepted.contains(*id);
+            let is_uncommitted = uncommitted.contains(id);
             if !is_uncommitted {
                 effects.reads.push((*read, commit));
             }
