@@ -169,6 +169,24 @@ impl Progress {
             self.matched = index;
             self.moved_at = now;
         }
+        self.advance(index);
+        is_news
+    }
+
+    /// Notes that the follower has our log up to `index` in memory only. So more can be sent, but
+    /// nothing counts.
+    pub fn received(&mut self, now: Now, index: Index) {
+        if index <= self.matched.max(self.received) {
+            return;
+        }
+        self.received = index;
+        self.moved_at = now;
+        self.advance(index);
+    }
+
+    /// Moves the window, because the follower has our log up to `index`.
+    #[inline]
+    fn advance(&mut self, index: Index) {
         match &mut self.state {
             // A lower index than the probed one comes from a heartbeat: it answers no probe.
             ProgressState::Probe { .. } if index + 1 >= self.next => self.replicate(),
@@ -184,30 +202,6 @@ impl Progress {
                 self.replicate()
             }
             ProgressState::Snapshot { .. } => {}
-        }
-        is_news
-    }
-
-    /// Notes that the follower has our log up to `index` in memory only. So more can be sent, but
-    /// nothing counts.
-    pub fn received(&mut self, now: Now, index: Index) {
-        if index <= self.matched.max(self.received) {
-            return;
-        }
-        self.received = index;
-        self.moved_at = now;
-        match &mut self.state {
-            ProgressState::Probe { .. } if index + 1 >= self.next => self.replicate(),
-            ProgressState::Replicate { inflight, inflight_bytes } => {
-                self.next = self.next.max(index + 1);
-                while let Some((_, bytes)) = inflight.pop_front_if(|(last, _)| *last <= index) {
-                    *inflight_bytes -= bytes;
-                }
-            }
-            ProgressState::Snapshot { index: snapshot, .. } if index >= *snapshot => {
-                self.replicate()
-            }
-            ProgressState::Probe { .. } | ProgressState::Snapshot { .. } => {}
         }
     }
 

@@ -189,7 +189,7 @@ impl Replica {
             effects.events.push(Event::CutOff(reason));
             // All pending requests wait for entries that will not come.
             effects.refuse.extend(self.pending.cut_off(reason, Unknown::CutOff));
-            self.refuse_reads(reason, effects);
+            self.raft.reads_mut().refuse_forwarded(reason, effects);
             effects.apply.push(Apply::RefuseReads(reason));
         }
     }

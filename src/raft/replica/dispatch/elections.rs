@@ -138,7 +138,7 @@ impl Replica {
         // The requests of this node's clients went to the former leader. Now they are served here.
         self.pending.send_again();
         self.submit_pending(now, effects);
-        for id in self.raft.take_follower_reads() {
+        for id in self.raft.reads_mut().take_forwarded() {
             self.read(now, id, effects);
         }
         if self.stopping {

@@ -35,8 +35,8 @@ impl Replica {
             commit: self.raft.commit(),
             last: self.raft.log().last_index(),
             matched: self.raft.matched().min(taken),
-            read_round: self.raft.read_round(),
-            read_round_seen: self.raft.read_round_seen(),
+            read_round: self.raft.reads().round(),
+            read_round_seen: self.raft.reads().round_seen(),
             incarnation: self.joining.incarnation(),
             admitted,
             voter: self.raft.is_voter(),
@@ -228,7 +228,7 @@ impl Replica {
             self.restart.meet_leader(heartbeat.last, &self.raft);
             self.learn_commit(heartbeat.commit, effects);
             // A new read round (thesis §6.4): the echo confirms that this node still follows.
-            if self.raft.see_read_round(heartbeat.read_round) {
+            if self.raft.reads_mut().see_round(heartbeat.read_round) {
                 effects.send.push(self.heartbeat(now, from));
             }
             return;
@@ -251,7 +251,7 @@ impl Replica {
         if let Some(lost) = self.raft.check_progress(now, from, heartbeat, timeout, effects) {
             self.receive_append_ack(now, from, lost, effects);
         }
-        self.raft.receive_echo(from, heartbeat.read_round_seen);
+        self.raft.reads_mut().receive_echo(from, heartbeat.read_round_seen);
         if self.raft.finish_read_round(effects) {
             self.start_read_round(now, effects);
         }
@@ -343,6 +343,6 @@ impl Replica {
         } else {
             effects.refuse.extend(self.pending.cut_off(reason, Unknown::QuorumLost));
         }
-        self.refuse_reads(reason, effects);
+        self.raft.reads_mut().refuse_forwarded(reason, effects);
     }
 }

@@ -168,7 +168,7 @@ impl Replica {
             Alarm::Heartbeat => self.beacon.next_at,
             Alarm::Election => self.election_timer.deadline(),
             Alarm::Drain => {
-                let of_raft = self.raft.broadcast_at().min(self.raft.read_hedge_at());
+                let of_raft = self.raft.broadcast_at().min(self.raft.reads().hedge_at());
                 of_raft.min(self.accepted.claims().deadline()).min(self.eventual.drain_at())
             }
         }

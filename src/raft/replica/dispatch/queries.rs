@@ -84,7 +84,7 @@ impl Replica {
 
     /// True if this node leads, and its latest thrifty round has had its time.
     pub fn is_read_hedge_due(&self, now: Now) -> bool {
-        now >= self.raft.read_hedge_at()
+        now >= self.raft.reads().hedge_at()
     }
 
     /// True if a stopping node has nothing left to finish: its clients' requests are answered, its
@@ -113,7 +113,7 @@ impl Replica {
 
     /// The address of a member, if a list of members has it.
     pub fn address_of(&self, id: NodeId) -> Option<&str> {
-        self.raft.address_of(id)
+        self.raft.membership().address_of(id)
     }
 
     /// True while a cluster that has just been founded has no feature level of its own yet, though

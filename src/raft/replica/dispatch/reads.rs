@@ -35,16 +35,10 @@ impl Replica {
     }
 
     pub(super) fn cancel_read(&mut self, id: ReadId) {
-        self.raft.cancel_read(id);
+        self.raft.reads_mut().cancel(id);
         if let Some(tick) = &mut self.tick {
             tick.cancel(id);
         }
-    }
-
-    /// Refuses the reads that wait for a leader. A read has no effect, so that is always safe.
-    pub(super) fn refuse_reads(&mut self, reason: Rejected, effects: &mut Effects) {
-        let reads = self.raft.take_follower_reads();
-        effects.refuse_reads.extend(reads.into_iter().map(|id| (id, reason)));
     }
 
     /// True if this leader knows the commit index and the time that a read needs.
@@ -71,7 +65,7 @@ impl Replica {
 
     /// At a leader: begins a round for all open reads, unless one is under way.
     pub(super) fn start_read_round(&mut self, now: Now, effects: &mut Effects) {
-        if !self.raft.needs_read_round() || !self.may_serve_reads(now, effects) {
+        if !self.raft.reads().needs_round() || !self.may_serve_reads(now, effects) {
             return;
         }
         let targets = self.raft.start_read_round(now, self.settings.read_hedge_delay);
@@ -85,8 +79,8 @@ impl Replica {
 
     /// Asks all silent peers, if a round that has asked only a majority has not ended in time.
     pub(super) fn hedge_read_round(&mut self, now: Now, effects: &mut Effects) {
-        if self.raft.take_read_hedge(now) {
-            for peer in self.peers.ids().filter(|peer| !self.raft.has_echoed(*peer)) {
+        if self.raft.reads_mut().take_hedge(now) {
+            for peer in self.peers.ids().filter(|peer| !self.raft.reads().has_echoed(*peer)) {
                 effects.send.push(self.heartbeat(now, peer));
             }
         }
@@ -102,7 +96,7 @@ impl Replica {
         if self.raft.is_confirmed_by(peer) && self.may_serve_reads(now, effects) {
             return self.raft.answer_read_index(peer, position, effects);
         }
-        self.raft.queue_read_index(peer, position);
+        self.raft.reads_mut().queue_request(peer, position);
         self.start_read_round(now, effects);
     }
 

@@ -15,7 +15,6 @@ use std::time::Duration;
 use nodesync_base::clock::Now;
 use nodesync_base::types::{Entry, NodeId, Payload};
 
-use super::read::LeaderReads;
 use super::{Follower, Leader, Raft, Role, Votes};
 use crate::replica::progress::Progress;
 use crate::replica::{Cause, Effects, Event, Message, VoteReply, VoteRequest, quorum};
@@ -173,9 +172,9 @@ impl Raft {
             term_start: last + 1,
             uncommitted_bytes: self.uncommitted().map(Entry::encoded_len).sum(),
             broadcast_at: Now(u64::MAX),
-            reads: LeaderReads::default(),
             transfer: None,
         });
+        self.reads.begin_leading();
         effects.events.push(Event::Leader { leader: self.id, term: self.hard.term });
         // Raft §5.4.2, §8: this entry commits the entries of former terms before it, and with it
         // the leader learns the commit index.
@@ -189,13 +188,8 @@ impl Raft {
             Role::Follower(follower) if leader.is_none() => follower.heard_at,
             _ => now,
         };
-        let follower = Follower { leader, heard_at, refused_pre_vote: None };
-        if let Role::Leader(led) = std::mem::replace(&mut self.role, Role::Follower(follower)) {
-            // The reads of this node's clients go to the next leader.
-            for id in led.reads.into_local() {
-                self.follower_reads.add(id);
-            }
-        }
+        self.role = Role::Follower(Follower { leader, heard_at, refused_pre_vote: None });
+        self.reads.stop_leading();
     }
 
     /// Steps down without knowing another leader. The vote of this term stays cast.
@@ -218,7 +212,7 @@ impl Raft {
             // Raft §5.2: a candidate that hears the leader of its term follows it too.
             _ => {
                 self.become_follower(now, Some(from));
-                self.follower_reads.send_again();
+                self.reads.send_again();
                 effects.pull.insert(from);
                 effects.events.push(Event::Leader { leader: from, term: self.hard.term });
                 true

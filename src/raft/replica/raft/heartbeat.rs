@@ -53,7 +53,7 @@ impl Raft {
         if let Some(progress) = self.progress_mut(peer) {
             progress.link_is_new(now, last);
         } else if self.leader() == Some(peer) {
-            self.follower_reads.send_again();
+            self.reads.send_again();
         }
     }
 

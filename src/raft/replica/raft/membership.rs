@@ -82,6 +82,13 @@ impl Membership {
         self.later.iter().rev().map(|(_, members)| members).chain([&self.committed]).chain(heard)
     }
 
+    /// The address of a member, if a list has it.
+    pub fn address_of<'a>(&'a self, id: NodeId) -> Option<&'a str> {
+        let listed = |list: &'a Members| Some(list.get(id)?.address.as_str());
+        let known = |list| listed(list).filter(|address| !address.is_empty());
+        known(self.newest_committed()).or_else(|| known(self.latest()))
+    }
+
     /// True if the latest list demotes this voter, and is not known to be committed.
     pub fn is_demoting(&self, id: NodeId) -> bool {
         let Some(((_, latest), earlier)) = self.later.split_last() else { return false };
@@ -154,13 +161,6 @@ impl Raft {
     /// The newest feature level that this node knows to be committed.
     pub fn level(&self) -> Level {
         self.committed_members().level()
-    }
-
-    /// The address of a member, if a list of members has it.
-    pub fn address_of<'a>(&'a self, id: NodeId) -> Option<&'a str> {
-        let listed = |list: &'a Members| Some(list.get(id)?.address.as_str());
-        let known = |list| listed(list).filter(|address| !address.is_empty());
-        known(self.membership.newest_committed()).or_else(|| known(self.membership.latest()))
     }
 
     /// True if this node is the only voter.

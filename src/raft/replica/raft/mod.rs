@@ -7,6 +7,15 @@
 //! The names and rules are those of Ongaro and Ousterhout, *In Search of an Understandable
 //! Consensus Algorithm* (2014, "Raft"), and of Ongaro's thesis (2014, "thesis").
 //!
+//! | state in figure 2 | here | changed by |
+//! |---|---|---|
+//! | `currentTerm` | `hard.term` | `enter_term` |
+//! | `votedFor` | `hard.vote` | `enter_term`, `receive_vote` |
+//! | `log[]` | `log` | `append`, `receive_append`, `install_snapshot`, `compact` |
+//! | `commitIndex` | `commit` | `advance_commit`, `learn_commit`, `replay`, `install_snapshot` |
+//! | `lastApplied` | in the store | the apply thread, which gets each [`Committed`] in order |
+//! | `nextIndex[]`, `matchIndex[]` | `next` and `matched` of each [`Progress`] | its methods |
+//!
 //! | rule | source | here |
 //! |---|---|---|
 //! | the higher term wins | Raft §5.1 | [`Raft::receive_term`] |
@@ -67,7 +76,7 @@ pub use commit::Committed;
 use durability::Durability;
 pub use election::{Ballot, Won};
 pub use membership::{Membership, members_by};
-use read::{FollowerReads, LeaderReads};
+use read::Reads;
 pub use standing::DurableStanding;
 use transfer::Transfer;
 
@@ -95,10 +104,8 @@ pub struct Raft {
     durability: Durability,
     /// In this term, the log is known to equal the leader's up to here.
     verified: Index,
-    /// The leader's latest read round that this node has seen in this term.
-    read_round_seen: u64,
-    /// The reads that wait while this node does not lead.
-    follower_reads: FollowerReads,
+    /// The reads that wait for ReadIndex.
+    reads: Reads,
 }
 
 /// A node's role in its term, with the state that the role needs.
@@ -138,7 +145,6 @@ struct Leader {
     uncommitted_bytes: usize,
     /// The moment at which all followers get the commit index, unless it advances before.
     broadcast_at: Now,
-    reads: LeaderReads,
     transfer: Option<Transfer>,
 }
 
@@ -185,8 +191,7 @@ impl Raft {
             role: Role::follower(now),
             membership,
             verified: 0,
-            read_round_seen: 0,
-            follower_reads: FollowerReads::new(settings.boot << 20),
+            reads: Reads::new(settings.boot),
         }
     }
 
@@ -297,7 +302,7 @@ impl Raft {
         self.hard.term = term;
         self.hard.vote = vote;
         self.verified = 0;
-        self.read_round_seen = 0;
+        self.reads.enter_term();
     }
 
     fn as_leader(&self) -> Option<&Leader> {

@@ -16,10 +16,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use nodesync_base::clock::Now;
-use nodesync_base::types::{Index, NodeId};
+use nodesync_base::types::{Index, NodeId, Rejected};
 
+use super::Raft;
 use super::read_targets::ReadTargets;
-use super::{Leader, Raft, Role};
 use crate::replica::{Effects, Envelope, Message, ReadId};
 
 /// A read, or a follower's request, that waits for a round.
@@ -31,7 +31,7 @@ enum ReadWaiter {
 
 /// The reads that wait at a leader.
 #[derive(Debug, Default)]
-pub struct LeaderReads {
+struct LeaderReads {
     /// Reads for the next round.
     open: Vec<ReadWaiter>,
     /// The number of the latest round; 0 before the first.
@@ -49,26 +49,11 @@ impl LeaderReads {
     fn has_echoed(&self, peer: NodeId) -> bool {
         self.echoes.get(&peer).is_some_and(|round| *round >= self.round)
     }
-
-    /// The reads of this node's own clients, which outlive its leadership.
-    pub fn into_local(self) -> impl Iterator<Item = ReadId> {
-        self.open.into_iter().chain(self.waiting).filter_map(|waiter| match waiter {
-            ReadWaiter::Local(id) => Some(id),
-            ReadWaiter::Remote { .. } => None,
-        })
-    }
-
-    fn cancel(&mut self, id: ReadId) {
-        let others =
-            |waiter: &ReadWaiter| !matches!(waiter, ReadWaiter::Local(local) if *local == id);
-        self.open.retain(others);
-        self.waiting.retain(others);
-    }
 }
 
 /// The reads that wait at a follower.
 #[derive(Debug)]
-pub struct FollowerReads {
+struct FollowerReads {
     /// Reads for the next request.
     open: Vec<ReadId>,
     /// Reads of the request under way; empty if there is none.
@@ -79,19 +64,8 @@ pub struct FollowerReads {
 }
 
 impl FollowerReads {
-    /// No reads. Each process of a node counts from a `position` of its own, so that a late answer
-    /// to an earlier process never matches a request of this one.
-    pub fn new(position: u64) -> FollowerReads {
-        FollowerReads { open: Vec::new(), waiting: Vec::new(), position, sent_at: Now(0) }
-    }
-
-    /// Adds a read.
-    pub fn add(&mut self, id: ReadId) {
-        self.open.push(id);
-    }
-
     /// The number of a new request for all reads that have gathered, unless one is under way.
-    pub fn request(&mut self, now: Now) -> Option<u64> {
+    fn request(&mut self, now: Now) -> Option<u64> {
         if !self.waiting.is_empty() || self.open.is_empty() {
             return None;
         }
@@ -101,44 +75,158 @@ impl FollowerReads {
         Some(self.position)
     }
 
-    /// Sends all reads again, because the leader or the link to it is new.
-    pub fn send_again(&mut self) {
-        // A late answer must not match: the new leader may have committed more.
-        self.position += 1;
-        self.open.append(&mut self.waiting);
-    }
-
     /// True if the request under way has had no answer for longer than `timeout`.
-    pub fn is_overdue(&self, now: Now, timeout: Duration) -> bool {
+    fn is_overdue(&self, now: Now, timeout: Duration) -> bool {
         !self.waiting.is_empty() && now.since(self.sent_at) > timeout
     }
 
     fn answered(&mut self, position: u64) -> Vec<ReadId> {
         if position == self.position { std::mem::take(&mut self.waiting) } else { Vec::new() }
     }
+}
 
-    fn cancel(&mut self, id: ReadId) {
-        self.open.retain(|other| *other != id);
-        self.waiting.retain(|other| *other != id);
+/// The reads that wait for their index. Only [`Raft`] gives them one.
+///
+/// Invariants: `leader` exists exactly while this node leads. A read joins only a round or a
+/// request that begins after its arrival.
+#[derive(Debug)]
+pub struct Reads {
+    leader: Option<LeaderReads>,
+    follower: FollowerReads,
+    /// The leader's latest round that this node has seen in this term.
+    round_seen: u64,
+}
+
+impl Reads {
+    /// No reads, in the start with this boot number.
+    pub(super) fn new(boot: u64) -> Reads {
+        // Each process of a node counts from a position of its own, so that a late answer to an
+        // earlier process never matches a request of this one.
+        let position = boot << 20;
+        let follower =
+            FollowerReads { open: Vec::new(), waiting: Vec::new(), position, sent_at: Now(0) };
+        Reads { leader: None, follower, round_seen: 0 }
+    }
+
+    /// Forgets the rounds of the former term's leader: the next one counts from 1 again.
+    pub(super) fn enter_term(&mut self) {
+        self.round_seen = 0;
+    }
+
+    pub(super) fn begin_leading(&mut self) {
+        self.leader = Some(LeaderReads::default());
+    }
+
+    /// Keeps the reads of this node's clients for the next leader. Followers send theirs again.
+    pub(super) fn stop_leading(&mut self) {
+        let Some(led) = self.leader.take() else { return };
+        for waiter in led.open.into_iter().chain(led.waiting) {
+            if let ReadWaiter::Local(id) = waiter {
+                self.follower.open.push(id);
+            }
+        }
+    }
+
+    /// Sends a follower's reads again, because the leader or the link to it is new.
+    pub(super) fn send_again(&mut self) {
+        // A late answer must not match: the new leader may have committed more.
+        self.follower.position += 1;
+        self.follower.open.append(&mut self.follower.waiting);
+    }
+
+    pub fn cancel(&mut self, id: ReadId) {
+        self.follower.open.retain(|other| *other != id);
+        self.follower.waiting.retain(|other| *other != id);
+        if let Some(leader) = &mut self.leader {
+            let is_other = |it: &ReadWaiter| !matches!(it, ReadWaiter::Local(own) if *own == id);
+            leader.open.retain(is_other);
+            leader.waiting.retain(is_other);
+        }
+    }
+
+    /// Takes out all reads that wait for another node's answer.
+    pub fn take_forwarded(&mut self) -> Vec<ReadId> {
+        self.send_again();
+        std::mem::take(&mut self.follower.open)
+    }
+
+    /// Refuses those reads. A read has no effect, so that is always safe.
+    pub fn refuse_forwarded(&mut self, reason: Rejected, effects: &mut Effects) {
+        effects.refuse_reads.extend(self.take_forwarded().into_iter().map(|id| (id, reason)));
+    }
+
+    /// At a leader: lets a follower's request wait for the next round.
+    pub fn queue_request(&mut self, peer: NodeId, position: u64) {
+        if let Some(leader) = &mut self.leader {
+            leader.open.push(ReadWaiter::Remote { peer, position });
+        }
+    }
+
+    /// True if reads wait at this leader, and no round is under way.
+    pub fn needs_round(&self) -> bool {
+        self.leader.as_ref().is_some_and(|it| !it.open.is_empty() && it.waiting.is_empty())
+    }
+
+    /// The number of this leader's latest round; 0 at any other node.
+    pub fn round(&self) -> u64 {
+        self.leader.as_ref().map_or(0, |leader| leader.round)
+    }
+
+    /// Takes in the round in the leader's heartbeat. Returns true if it is new, and needs an echo.
+    pub fn see_round(&mut self, round: u64) -> bool {
+        let is_new = round > self.round_seen;
+        self.round_seen = self.round_seen.max(round);
+        is_new
+    }
+
+    /// The echo for this node's heartbeats.
+    pub fn round_seen(&self) -> u64 {
+        self.round_seen
+    }
+
+    /// Notes that a peer has echoed the rounds up to `round`, in a heartbeat of this term.
+    pub fn receive_echo(&mut self, peer: NodeId, round: u64) {
+        let Some(leader) = &mut self.leader else { return };
+        let echo = leader.echoes.entry(peer).or_default();
+        // No peer can confirm a round that has not begun.
+        *echo = round.min(leader.round).max(*echo);
+    }
+
+    /// True if this peer has echoed the latest round of this leader.
+    pub fn has_echoed(&self, peer: NodeId) -> bool {
+        self.leader.as_ref().is_some_and(|leader| leader.has_echoed(peer))
+    }
+
+    /// The moment at which an unfinished round asks all silent peers.
+    pub fn hedge_at(&self) -> Now {
+        self.leader.as_ref().map_or(Now(u64::MAX), |leader| leader.targets.deadline())
+    }
+
+    /// True once, if that moment has come and the round is still under way.
+    pub fn take_hedge(&mut self, now: Now) -> bool {
+        let Some(leader) = &mut self.leader else { return false };
+        leader.targets.take_due(now) && !leader.waiting.is_empty()
     }
 }
 
 impl Raft {
-    /// Takes in a read of this node's clients. It ends in [`Effects::reads`].
-    pub fn read(&mut self, id: ReadId, effects: &mut Effects) {
-        if let Role::Leader(leader) = &mut self.role {
-            return leader.reads.open.push(ReadWaiter::Local(id));
-        }
-        self.follower_reads.add(id);
-        if let Some(leader) = self.leader() {
-            effects.pull.insert(leader);
-        }
+    pub fn reads(&self) -> &Reads {
+        &self.reads
     }
 
-    pub fn cancel_read(&mut self, id: ReadId) {
-        self.follower_reads.cancel(id);
-        if let Role::Leader(leader) = &mut self.role {
-            leader.reads.cancel(id);
+    pub fn reads_mut(&mut self) -> &mut Reads {
+        &mut self.reads
+    }
+
+    /// Takes in a read of this node's clients. It ends in [`Effects::reads`].
+    pub fn read(&mut self, id: ReadId, effects: &mut Effects) {
+        debug_assert_eq!(self.reads.leader.is_some(), self.is_leader());
+        if let Some(leader) = &mut self.reads.leader {
+            return leader.open.push(ReadWaiter::Local(id));
+        }
+        self.reads.follower.open.push(id);
+        if let Some(leader) = self.leader() {
+            effects.pull.insert(leader);
         }
     }
 
@@ -150,15 +238,10 @@ impl Raft {
         self.as_leader().is_some_and(|leader| self.commit + 1 >= leader.term_start)
     }
 
-    /// True if reads wait at this leader, and no round is under way.
-    pub fn needs_read_round(&self) -> bool {
-        self.as_leader().is_some_and(|it| !it.reads.open.is_empty() && it.reads.waiting.is_empty())
-    }
-
     /// Begins a round for all open reads. Returns the peers that need a heartbeat; `None` for all.
     pub fn start_read_round(&mut self, now: Now, hedge_delay: Duration) -> Option<Vec<NodeId>> {
-        debug_assert!(self.needs_read_round() && self.knows_commit_index());
-        let Role::Leader(Leader { reads, .. }) = &mut self.role else { return None };
+        debug_assert!(self.reads.needs_round() && self.knows_commit_index());
+        let reads = self.reads.leader.as_mut()?;
         // Steps 2 and 3: note the commit index first, then confirm the leadership.
         reads.round += 1;
         reads.index = self.commit;
@@ -166,55 +249,15 @@ impl Raft {
         reads.targets.begin(now, reads.round, hedge_delay)
     }
 
-    /// The number of this leader's latest round; 0 at any other node.
-    pub fn read_round(&self) -> u64 {
-        self.as_leader().map_or(0, |leader| leader.reads.round)
-    }
-
-    /// Takes in the round in the leader's heartbeat. Returns true if it is new, and needs an echo.
-    pub fn see_read_round(&mut self, round: u64) -> bool {
-        let is_new = round > self.read_round_seen;
-        self.read_round_seen = self.read_round_seen.max(round);
-        is_new
-    }
-
-    /// The echo for this node's heartbeats.
-    pub fn read_round_seen(&self) -> u64 {
-        self.read_round_seen
-    }
-
-    /// Notes that a peer has echoed the rounds up to `round`.
-    pub fn receive_echo(&mut self, peer: NodeId, round: u64) {
-        let Role::Leader(Leader { reads, .. }) = &mut self.role else { return };
-        let echo = reads.echoes.entry(peer).or_default();
-        // No peer can confirm a round that has not begun.
-        *echo = round.min(reads.round).max(*echo);
-    }
-
-    /// True if this peer has echoed the latest round of this leader.
-    pub fn has_echoed(&self, peer: NodeId) -> bool {
-        self.as_leader().is_some_and(|leader| leader.reads.has_echoed(peer))
-    }
-
-    /// The moment at which an unfinished round asks all silent peers.
-    pub fn read_hedge_at(&self) -> Now {
-        self.as_leader().map_or(Now(u64::MAX), |leader| leader.reads.targets.deadline())
-    }
-
-    /// True once, if that moment has come and the round is still under way.
-    pub fn take_read_hedge(&mut self, now: Now) -> bool {
-        let Role::Leader(Leader { reads, .. }) = &mut self.role else { return false };
-        reads.targets.take_due(now) && !reads.waiting.is_empty()
-    }
-
     /// Answers the reads of the round under way, once a majority has echoed it. Returns true then.
     pub fn finish_read_round(&mut self, effects: &mut Effects) -> bool {
-        let Some(Leader { reads, .. }) = self.as_leader() else { return false };
+        let Some(reads) = &self.reads.leader else { return false };
+        debug_assert!(self.is_leader(), "a deposed leader answers no read");
         let has_echoed = |id| id == self.id || reads.has_echoed(id);
         if reads.waiting.is_empty() || !self.is_majority(has_echoed) {
             return false;
         }
-        let Role::Leader(Leader { reads, .. }) = &mut self.role else { return false };
+        let Some(reads) = &mut self.reads.leader else { return false };
         let echoed = reads.echoes.iter().filter(|(_, round)| **round >= reads.round);
         reads.targets.finish(echoed.map(|(peer, _)| *peer));
         let index = reads.index;
@@ -232,7 +275,7 @@ impl Raft {
 
     /// At a follower: the request for all reads that have gathered, unless one is under way.
     pub fn request_read_index(&mut self, now: Now, leader: NodeId) -> Option<Envelope> {
-        let position = self.follower_reads.request(now)?;
+        let position = self.reads.follower.request(now)?;
         Some(self.envelope(leader, Message::ReadIndex { position }))
     }
 
@@ -249,13 +292,6 @@ impl Raft {
         effects.send.push(self.envelope(peer, answer));
     }
 
-    /// At a leader: lets a follower's request wait for the next round.
-    pub fn queue_read_index(&mut self, peer: NodeId, position: u64) {
-        if let Role::Leader(leader) = &mut self.role {
-            leader.reads.open.push(ReadWaiter::Remote { peer, position });
-        }
-    }
-
     /// Releases the reads of the request that this node's leader has answered.
     pub fn receive_read_index_reply(
         &mut self,
@@ -265,7 +301,7 @@ impl Raft {
         effects: &mut Effects,
     ) {
         debug_assert_eq!(self.leader(), Some(leader));
-        let answered = self.follower_reads.answered(position);
+        let answered = self.reads.follower.answered(position);
         effects.reads.extend(answered.into_iter().map(|id| (id, index)));
         // Reads that gathered meanwhile go out with the next request.
         effects.pull.insert(leader);
@@ -274,16 +310,10 @@ impl Raft {
     /// At a follower: repeats a request that has had no answer within `timeout`.
     pub fn resend_overdue_reads(&mut self, now: Now, timeout: Duration, effects: &mut Effects) {
         if let Some(leader) = self.leader()
-            && self.follower_reads.is_overdue(now, timeout)
+            && self.reads.follower.is_overdue(now, timeout)
         {
-            self.follower_reads.send_again();
+            self.reads.send_again();
             effects.pull.insert(leader);
         }
-    }
-
-    /// Takes out all reads that wait for another node's answer.
-    pub fn take_follower_reads(&mut self) -> Vec<ReadId> {
-        self.follower_reads.send_again();
-        std::mem::take(&mut self.follower_reads.open)
     }
 }

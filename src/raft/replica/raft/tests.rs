@@ -158,16 +158,16 @@ fn the_leaders_own_copy_counts_only_after_its_sync() {
 fn a_read_waits_for_an_echo_of_a_round_that_began_after_it() {
     let mut raft = leader(&[]);
     let effects = &mut Effects::default();
-    raft.receive_echo(TWO, 1);
+    raft.reads_mut().receive_echo(TWO, 1);
     raft.read(ReadId(1), effects);
     raft.start_read_round(NOW, TIMEOUT);
     raft.read(ReadId(2), effects);
     assert!(!raft.finish_read_round(effects));
-    raft.receive_echo(TWO, 1);
+    raft.reads_mut().receive_echo(TWO, 1);
     assert!(raft.finish_read_round(effects));
     assert_eq!(effects.reads, [(ReadId(1), 0)]);
     raft.step_down(NOW, Cause::QuorumLost, effects);
-    assert_eq!(raft.take_follower_reads(), [ReadId(2)]);
+    assert_eq!(raft.reads_mut().take_forwarded(), [ReadId(2)]);
 }
 
 #[test]
