@@ -5,7 +5,9 @@ use std::time::Duration;
 use nodesync_base::types::{Index, Level, NodeId, Term, Version};
 
 use super::Cause;
+use super::peers::Peer;
 use super::peers::timeouts::Timeouts;
+use super::raft::Raft;
 
 /// A node's role, as INFO shows it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -178,13 +180,69 @@ pub struct PeerStatus {
 }
 
 impl PeerStatus {
+    pub(super) fn of(
+        id: NodeId,
+        peer: &Peer,
+        is_outgrown: bool,
+        takeover_penalty: Duration,
+        raft: &Raft,
+    ) -> PeerStatus {
+        let heartbeat = peer.heartbeat();
+        PeerStatus {
+            id,
+            alive: peer.is_alive(),
+            voter: heartbeat.is_some_and(|it| it.voter),
+            is_standby: peer.is_standby() || raft.members().is_demoted(id),
+            is_outgrown,
+            is_in_maintenance: raft.members().is_in_maintenance(id),
+            disk_full: heartbeat.is_some_and(|it| it.disk_full),
+            memory_full: heartbeat.is_some_and(|it| it.memory_full),
+            serves_queries: heartbeat.is_some_and(|it| it.serves_queries),
+            request_ticket: heartbeat.and_then(|it| it.request_ticket),
+            quorum_round_trip: peer.latency().quorum_round_trip(),
+            takeover_penalty,
+            last: heartbeat.map(|it| it.last),
+            matched: known_match(id, peer, raft),
+            progress: raft.progress(id).map(|it| (it.matched, it.state_name())),
+        }
+    }
+
     /// True if it has caught up, and is neither a standby nor in maintenance.
     pub fn should_lead(&self) -> bool {
         self.voter && !self.is_standby && !self.is_in_maintenance
     }
 }
 
+/// The index up to which the durable log of a peer is known to equal the leader's.
+fn known_match(id: NodeId, peer: &Peer, raft: &Raft) -> Option<Index> {
+    if raft.is_leader() {
+        return raft.progress(id).map(|progress| progress.matched);
+    }
+    let heartbeat = peer.heartbeat()?;
+    // The leader's log is the one that the others are compared with.
+    if raft.leader() == Some(id) {
+        return Some(heartbeat.last);
+    }
+    // It spoke of another leader's log, which equals this one's only where it is committed.
+    let has_same_leader = heartbeat.leader == raft.leader();
+    Some(if has_same_leader { heartbeat.matched } else { heartbeat.matched.min(raft.commit()) })
+}
+
 impl RoleName {
+    pub(super) fn of(raft: &Raft) -> RoleName {
+        if !raft.is_voter() {
+            RoleName::Joining
+        } else if raft.is_leader() {
+            RoleName::Leader
+        } else if raft.members().is_demoted(raft.id()) {
+            RoleName::Standby
+        } else if raft.is_follower() {
+            RoleName::Follower
+        } else {
+            RoleName::Candidate
+        }
+    }
+
     /// The name in lower case.
     pub fn as_str(self) -> &'static str {
         match self {

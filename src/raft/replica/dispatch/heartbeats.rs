@@ -2,7 +2,7 @@
 //! part that watches a time-out.
 
 use nodesync_base::clock::Now;
-use nodesync_base::types::{Index, NodeId, Rejected, Term, Unknown};
+use nodesync_base::types::{Index, NodeId, Term};
 
 use super::Replica;
 use crate::replica::admission::disk_space::log_limit_of;
@@ -328,21 +328,10 @@ impl Replica {
             self.outage.report_return(effects);
         }
         if self.outage.is_lasting() {
-            self.refuse_pending(now, effects);
+            let timeout = self.settings.election_timeout;
+            self.outage.refuse_requests(now, timeout, &mut self.pending, &mut self.raft, effects);
         } else if had_outage && !self.outage.has_begun() && self.pending.has_unsent() {
             self.submit_pending(now, effects);
         }
-    }
-
-    /// Refuses the pending requests. Those that a log may hold wait a little longer.
-    fn refuse_pending(&mut self, now: Now, effects: &mut Effects) {
-        let reason = Rejected::NoQuorum;
-        if self.outage.is_in_grace_period(now, self.settings.election_timeout) {
-            let writes = self.pending.refuse_unsent();
-            effects.refuse.extend(writes.into_iter().map(|id| (id, reason.into())));
-        } else {
-            effects.refuse.extend(self.pending.cut_off(reason, Unknown::QuorumLost));
-        }
-        self.raft.reads_mut().refuse_forwarded(reason, effects);
     }
 }

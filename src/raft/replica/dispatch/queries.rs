@@ -9,6 +9,7 @@ use nodesync_base::types::{
 
 use super::Replica;
 use crate::replica::eventual::stamper;
+use crate::replica::peers::Peer;
 use crate::replica::peers::timeouts::Timeouts;
 use crate::replica::{LogRead, PeerStatus, QueueSizes, RepairStatus, RoleName, Status};
 
@@ -266,11 +267,15 @@ impl Replica {
 
     /// This replica at this moment.
     pub fn status(&self) -> Status {
-        let role = self.role_name();
+        let peer_status = |(id, peer): (&NodeId, &Peer)| {
+            let is_outgrown = self.budget().reports_outgrown(*id);
+            let penalty = self.succession.takeover_penalty(*id);
+            PeerStatus::of(*id, peer, is_outgrown, penalty, &self.raft)
+        };
         let QueueSizes { pending, backlog, unwritten } = self.queue_sizes();
         Status {
             id: self.settings.id,
-            role,
+            role: RoleName::of(&self.raft),
             is_in_maintenance: self.raft.members().is_in_maintenance(self.settings.id),
             is_outgrown: self.budget().is_outgrown(),
             leader: self.raft.leader(),
@@ -320,21 +325,7 @@ impl Replica {
             recent_elections: self.election_history.count(),
             timeouts: self.timeouts,
             holders_min: self.raft.members().voters() / 2,
-            peers: self.peer_statuses().collect(),
-        }
-    }
-
-    fn role_name(&self) -> RoleName {
-        if !self.raft.is_voter() {
-            RoleName::Joining
-        } else if self.raft.is_leader() {
-            RoleName::Leader
-        } else if self.members().is_demoted(self.settings.id) {
-            RoleName::Standby
-        } else if self.raft.is_follower() {
-            RoleName::Follower
-        } else {
-            RoleName::Candidate
+            peers: self.peers.iter().map(peer_status).collect(),
         }
     }
 
@@ -345,40 +336,5 @@ impl Replica {
             return leader.map_or(self.raft.commit(), |heartbeat| heartbeat.commit);
         }
         leader.map_or(self.raft.log().last_index(), |heartbeat| heartbeat.last)
-    }
-
-    fn peer_statuses(&self) -> impl Iterator<Item = PeerStatus> + '_ {
-        self.peers.iter().map(|(id, peer)| PeerStatus {
-            id: *id,
-            alive: peer.is_alive(),
-            voter: peer.heartbeat().is_some_and(|heartbeat| heartbeat.voter),
-            is_standby: peer.is_standby() || self.raft.members().is_demoted(*id),
-            is_outgrown: self.budget().reports_outgrown(*id),
-            is_in_maintenance: self.raft.members().is_in_maintenance(*id),
-            disk_full: peer.heartbeat().is_some_and(|it| it.disk_full),
-            memory_full: peer.heartbeat().is_some_and(|it| it.memory_full),
-            serves_queries: peer.heartbeat().is_some_and(|it| it.serves_queries),
-            request_ticket: peer.heartbeat().and_then(|it| it.request_ticket),
-            quorum_round_trip: peer.latency().quorum_round_trip(),
-            takeover_penalty: self.succession.takeover_penalty(*id),
-            last: peer.heartbeat().map(|heartbeat| heartbeat.last),
-            matched: self.known_match(*id),
-            progress: self.raft.progress(*id).map(|it| (it.matched, it.state_name())),
-        })
-    }
-
-    /// The index up to which the durable log of `peer` is known to equal the leader's.
-    fn known_match(&self, peer: NodeId) -> Option<Index> {
-        if self.raft.is_leader() {
-            return self.raft.progress(peer).map(|progress| progress.matched);
-        }
-        let heartbeat = self.peers.heartbeat(peer)?;
-        // The leader's log is the one that the others are compared with.
-        if self.raft.leader() == Some(peer) {
-            return Some(heartbeat.last);
-        }
-        // It spoke of another leader's log, which equals this one's only where it is committed.
-        let same = heartbeat.leader == self.raft.leader();
-        Some(if same { heartbeat.matched } else { heartbeat.matched.min(self.raft.commit()) })
     }
 }

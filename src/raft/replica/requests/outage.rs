@@ -6,8 +6,9 @@
 use std::time::Duration;
 
 use nodesync_base::clock::Now;
-use nodesync_base::types::NodeId;
+use nodesync_base::types::{NodeId, Rejected, Unknown};
 
+use super::pending::PendingProposals;
 use crate::replica::peers::Peers;
 use crate::replica::raft::Raft;
 use crate::replica::{Effects, Event};
@@ -52,10 +53,27 @@ impl OutageWatch {
         self.is_lasting = false;
     }
 
-    /// True while the requests that a log may hold should still wait: a majority that returns soon
-    /// brings their results.
-    pub fn is_in_grace_period(&self, now: Now, election_timeout: Duration) -> bool {
-        self.since.is_some_and(|since| now.since(since) < election_timeout * GRACE_TIMEOUTS)
+    /// Refuses the waiting requests of this node's clients during a lasting outage.
+    pub fn refuse_requests(
+        &self,
+        now: Now,
+        election_timeout: Duration,
+        pending: &mut PendingProposals,
+        raft: &mut Raft,
+        effects: &mut Effects,
+    ) {
+        debug_assert!(self.is_lasting);
+        let reason = Rejected::NoQuorum;
+        let grace = election_timeout * GRACE_TIMEOUTS;
+        if self.since.is_some_and(|since| now.since(since) < grace) {
+            // The requests that a log may hold still wait: a majority that returns soon brings
+            // their results.
+            let unsent = pending.refuse_unsent();
+            effects.refuse.extend(unsent.into_iter().map(|id| (id, reason.into())));
+        } else {
+            effects.refuse.extend(pending.cut_off(reason, Unknown::QuorumLost));
+        }
+        raft.reads_mut().refuse_forwarded(reason, effects);
     }
 
     /// Reports the loss of the majority, once for each stamper.
