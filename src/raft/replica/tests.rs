@@ -1,12 +1,12 @@
-//! Tests of single parts, without a `Replica`.
+//! Tests of single parts. `tests/core` and the simulator test the whole `Replica`.
 
 use std::time::Duration;
 
 use bytes::Bytes;
 use nodesync_base::rng::Rng;
 use nodesync_base::types::{
-    MemberChange, NodeId, Payload, Proposal, Rejected, RequestId, Stamp, Unchangeable, Version,
-    Write,
+    Level, MemberChange, NodeId, Payload, Proposal, Rejected, RequestId, Stamp, Unchangeable,
+    Version, Write,
 };
 
 use super::admission::disk_space::{DiskLoad, DiskMeter};
@@ -33,7 +33,10 @@ use super::requests::accepted::AcceptedProposals;
 use super::requests::delegation::{DELEGATION_TIMEOUT, Delegations};
 use super::requests::outage::OutageWatch;
 use super::requests::tick::Tick;
-use super::{Append, DiskSpace, Effects, HardState, Heartbeat, ReadId, Settings};
+use super::{
+    Append, DiskSpace, Effects, Greeting, HardState, Heartbeat, Input, ReadId, Recovered, Replica,
+    Settings,
+};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -143,6 +146,23 @@ fn a_write_must_fit_twice_and_into_each_live_member() {
     let budget = MemoryBudget::new(&meter, &raft, &peers, node);
     assert!(!budget.lacks_memory_for(100));
     assert!(budget.lacks_memory_for(101));
+}
+
+#[test]
+fn a_member_that_has_joined_since_the_start_hears_of_a_new_bound_at_once() {
+    let settings = Settings::new(OWN, vec![OWN, TWO]);
+    let mut replica =
+        Replica::new(NOW, settings, Recovered::default(), Rng::new(1), &WordClassifier);
+    let address = "127.0.0.1:5003".into();
+    let added = MemberChange::Add { id: THREE, directory: 3, address, is_standby: false };
+    let raised = replica.members().after(&MemberChange::Raise(Level::NEWEST)).unwrap();
+    let members = raised.after(&added).unwrap();
+    let greeting = Greeting { members, ..replica.greeting() };
+    let effects = &mut Effects::default();
+    replica.step(NOW, Input::Greeted { peer: TWO, greeting }, effects);
+    replica.step(NOW, Input::MemoryBound(1 << 30), effects);
+    let told: Vec<NodeId> = effects.send.iter().map(|envelope| envelope.to).collect();
+    assert_eq!(told, [TWO, THREE]);
 }
 
 #[test]

@@ -147,7 +147,7 @@ impl Replica {
             || budget.own_limit() != old_limit
             || old_limit.is_tiered()
         {
-            for peer in self.settings.peers() {
+            for peer in self.peers.ids() {
                 effects.send.push(self.heartbeat(now, peer));
             }
         }
