@@ -1,36 +1,42 @@
-//! Tests of single parts, without a `Replica`.
+//! Tests of single parts. `tests/core` and the simulator test the whole `Replica`.
 
 use std::time::Duration;
 
 use bytes::Bytes;
 use nodesync_base::rng::Rng;
 use nodesync_base::types::{
-    MemberChange, NodeId, Payload, Proposal, Rejected, RequestId, Stamp, Unchangeable, Version,
-    Write,
+    Level, MemberChange, NodeId, Payload, Proposal, Rejected, RequestId, Stamp, Unchangeable,
+    Version, Write,
 };
 
-use super::accepted::AcceptedProposals;
-use super::delegation::{DELEGATION_TIMEOUT, Delegations};
+use super::admission::disk_space::{DiskLoad, DiskMeter};
+use super::admission::disk_watch::DiskWatch;
+use super::admission::eviction::EvictionQueue;
+use super::admission::memory::{MemoryBudget, MemoryMeter, NodeCondition, StoreSize};
+use super::classifier::tests::WordClassifier;
+use super::compaction::Compaction;
+use super::compaction::entry_cache::CachePolicy;
+use super::compaction::retention::LogRetention;
+use super::compaction::snapshot_schedule::{SnapshotPace, SnapshotSchedule, SpaceOutlook};
 use super::detector::Liveness;
-use super::disk_space::{DiskLoad, DiskMeter};
-use super::disk_watch::DiskWatch;
-use super::election_timer::{Candidacy, ElectionTimer};
-use super::entry_cache::CachePolicy;
 use super::eventual::Eventual;
-use super::eviction::EvictionQueue;
-use super::joining::{JoinAs, Joining};
-use super::member_changes::ChangePlanner;
-use super::memory::{MemoryBudget, MemoryMeter, NodeCondition, StoreSize};
-use super::outage::OutageWatch;
+use super::leadership::election_timer::{Candidacy, ElectionTimer};
+use super::leadership::succession::{Succession, rank};
+use super::members::greeting::Greetings;
+use super::members::joining::Joining;
+use super::members::member_changes::ChangePlanner;
 use super::peers::Peers;
+use super::peers::timeouts::Timeouts;
 use super::raft::Raft;
 use super::raft::tests::{NOW, OWN, THREE, TWO, follower, leader, settings, start, voter};
-use super::retention::{HoldBounds, LogRetention};
-use super::snapshot_schedule::SnapshotSchedule;
-use super::succession::{Succession, rank};
-use super::tick::Tick;
-use super::timeouts::Timeouts;
-use super::{DiskSpace, Effects, HardState, Heartbeat, ReadId, Settings};
+use super::requests::accepted::AcceptedProposals;
+use super::requests::delegation::{DELEGATION_TIMEOUT, Delegations};
+use super::requests::outage::OutageWatch;
+use super::requests::tick::Tick;
+use super::{
+    Append, DiskSpace, Effects, Greeting, HardState, Heartbeat, Input, ReadId, Recovered, Replica,
+    Settings,
+};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -110,7 +116,8 @@ fn a_new_leader_accepts_no_copy_of_an_uncommitted_request() {
     let mut raft = leader(&[1]);
     let payload = Payload::Batch { stamp: Stamp::default(), proposal: proposal(TWO, 1) };
     raft.append(payload, &mut Effects::default());
-    let mut accepted = AcceptedProposals::inherit(raft.uncommitted());
+    let mut accepted = AcceptedProposals::new(OWN, &WordClassifier);
+    accepted.inherit(&raft);
     assert!(!accepted.insert(proposal(TWO, 1).id));
     assert!(accepted.insert(proposal(TWO, 2).id));
 }
@@ -142,6 +149,23 @@ fn a_write_must_fit_twice_and_into_each_live_member() {
 }
 
 #[test]
+fn a_member_that_has_joined_since_the_start_hears_of_a_new_bound_at_once() {
+    let settings = Settings::new(OWN, vec![OWN, TWO]);
+    let mut replica =
+        Replica::new(NOW, settings, Recovered::default(), Rng::new(1), &WordClassifier);
+    let address = "127.0.0.1:5003".into();
+    let added = MemberChange::Add { id: THREE, directory: 3, address, is_standby: false };
+    let raised = replica.members().after(&MemberChange::Raise(Level::NEWEST)).unwrap();
+    let members = raised.after(&added).unwrap();
+    let greeting = Greeting { members, ..replica.greeting() };
+    let effects = &mut Effects::default();
+    replica.step(NOW, Input::Greeted { peer: TWO, greeting }, effects);
+    replica.step(NOW, Input::MemoryBound(1 << 30), effects);
+    let told: Vec<NodeId> = effects.send.iter().map(|envelope| envelope.to).collect();
+    assert_eq!(told, [TWO, THREE]);
+}
+
+#[test]
 fn proposals_wait_for_memory_in_order_and_not_for_ever() {
     let mut queue = EvictionQueue::default();
     queue.push(NOW, proposal(OWN, 1), false);
@@ -165,7 +189,7 @@ fn the_headroom_leaves_out_the_next_snapshot_and_the_segments_filled_since() {
     let mut meter = DiskMeter::new();
     let load = DiskLoad { state: 1600, ..DiskLoad::default() };
     assert_eq!(meter.headroom(load), None);
-    meter.measure(Some(space), 0);
+    meter.measure(Some(space), &voter(&[]));
     assert_eq!(meter.headroom(load), Some(3200));
     assert_eq!(meter.headroom(DiskLoad { logged: 250, ..load }), Some(3000));
     assert_eq!(meter.headroom(DiskLoad { is_full: true, ..load }), Some(0));
@@ -187,18 +211,37 @@ fn a_follower_is_cut_off_once_it_has_been_stuck_for_the_timeout() {
 
 #[test]
 fn a_long_snapshot_needs_more_log_and_a_failed_one_a_pause() {
-    let mut schedule = SnapshotSchedule::default();
+    let mut schedule = SnapshotSchedule::new(SECOND);
+    let pace = SnapshotPace { log_bytes_min: 100, arriving: 0 };
     schedule.note_begun();
     assert!(!schedule.may_begin());
     schedule.note_taken(800);
     schedule.add_log(199);
-    assert!(!schedule.is_due(100, 0));
+    assert!(!schedule.is_due(pace));
     schedule.add_log(1);
-    assert!(schedule.is_due(100, 0));
+    assert!(schedule.is_due(pace));
     schedule.note_begun();
-    schedule.note_failed(NOW, SECOND);
+    schedule.note_failed(NOW);
     assert!(!schedule.take_retry(NOW) && !schedule.may_begin());
     assert!(schedule.take_retry(NOW + SECOND) && schedule.may_begin());
+}
+
+#[test]
+fn deletions_bring_one_early_snapshot_on_a_disk_without_headroom() {
+    let mut raft = follower(&[1]);
+    let effects = &mut Effects::default();
+    let append = Append { prev_index: 1, prev_term: 1, commit: 1, entries: Vec::new() };
+    raft.receive_append(TWO, append, true, effects);
+    assert!(raft.learn_commit(1).is_some());
+    let peers = peers_of(&raft, &Heartbeat::default());
+    let mut compaction = Compaction::new(&settings(), raft.log());
+    let requests = [1000, 950, 900, 0].map(|state| {
+        let outlook =
+            SpaceOutlook { snapshot_fits: true, headroom: 0, sealed: 0, state, gain_min: 100 };
+        compaction.reclaim_space(Some(outlook), &raft, &peers, effects);
+        effects.apply.len()
+    });
+    assert_eq!(requests, [0, 0, 1, 1]);
 }
 
 #[test]
@@ -210,23 +253,28 @@ fn entries_before_a_snapshot_stay_for_a_slow_peer() {
     assert_eq!([None, Some(3)].map(in_memory), [7, 3]);
 
     let peers = peers_of(&raft, &Heartbeat { commit: 3, last: 3, ..Heartbeat::default() });
-    let mut retention = LogRetention::new(raft.log());
-    let on_disk =
-        |space| retention.lowest_hold(8, HoldBounds::new(&settings, 0, space), &raft, &peers);
+    let mut retention = LogRetention::new(&settings, raft.log());
+    let on_disk = |space| retention.lowest_hold(8, retention.bounds(0, space), &raft, &peers);
     assert_eq!([1000, 1].map(on_disk), [Some(3), None]);
 }
 
 #[test]
 fn a_blank_node_founds_only_if_no_member_relies_on_it() {
-    let raft = start(HardState::default(), &[]);
-    let effects = &mut Effects::default();
-    let mut joining = Joining::new(7);
-    let blank = Heartbeat { answers: Some(7), ..Heartbeat::default() };
-    assert!(!joining.note_answer(TWO, 0, &blank, &raft));
-    assert!(joining.note_answer(THREE, 0, &blank, &raft));
-    assert!(matches!(joining.decide(&[], &raft, effects), Some(JoinAs::Founder(_))));
-    assert!(joining.note_answer(THREE, 4, &Heartbeat { admitted: true, ..blank }, &raft));
-    assert_eq!(joining.decide(&[], &raft, effects), Some(JoinAs::Returner(4)));
+    for is_relied_on in [false, true] {
+        let mut raft = start(HardState::default(), &[]);
+        let effects = &mut Effects::default();
+        let mut joining = Joining::new(&settings(), 7);
+        let blank = Heartbeat { answers: Some(7), ..Heartbeat::default() };
+        let mut peers = peers_of(&raft, &blank);
+        assert!(!joining.hear(TWO, 0, &blank, &mut raft, effects));
+        let last = Heartbeat { admitted: is_relied_on, ..blank };
+        assert!(joining.hear(THREE, 4, &last, &mut raft, effects));
+        let greetings = &mut Greetings::new(NOW, &settings());
+        assert!(joining.join(NOW, greetings, &mut raft, &mut peers, effects));
+        assert_eq!(raft.is_voter(), !is_relied_on);
+        // It may have voted in term 4, and forgotten that.
+        assert_eq!(raft.term(), if is_relied_on { 4 } else { 0 });
+    }
 }
 
 #[test]

@@ -1,5 +1,5 @@
 //! Directories that an operator mixes up: an older copy of the right one, and one of another
-//! cluster. The peers notice both by their greetings (`replica/greeting.rs`).
+//! cluster. The peers notice both by their greetings (`replica/members/greeting.rs`).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -2,12 +2,12 @@
 //! part that watches a time-out.
 
 use nodesync_base::clock::Now;
-use nodesync_base::types::{Index, NodeId, Rejected, Term, Unknown};
+use nodesync_base::types::{Index, NodeId, Term};
 
 use super::Replica;
+use crate::replica::admission::disk_space::log_limit_of;
 use crate::replica::detector::Liveness;
-use crate::replica::disk_space::log_limit_of;
-use crate::replica::timeouts::{Measurements, Timeouts, acknowledgement_time_of};
+use crate::replica::peers::timeouts::{Measurements, Timeouts, acknowledgement_time_of};
 use crate::replica::{Cause, Effects, Envelope, Event, Heartbeat, Message, Standing, Timing};
 
 /// The time without an answer after which a follower sends its requests again, in reply
@@ -27,15 +27,16 @@ impl Replica {
             Standing::Voter { founders } => (founders.get(&to).copied(), true),
         };
         let theirs = self.peers.heartbeat(to);
-        let taken = if self.is_flooded() { self.memory.applied() } else { Index::MAX };
-        let budget = self.budget();
+        let admission = self.admission();
+        let taken = if admission.is_flooded() { self.memory.applied() } else { Index::MAX };
+        let budget = admission.memory();
         let heartbeat = Heartbeat {
             leader: self.raft.leader(),
             commit: self.raft.commit(),
             last: self.raft.log().last_index(),
             matched: self.raft.matched().min(taken),
-            read_round: self.raft.read_round(),
-            read_round_seen: self.raft.read_round_seen(),
+            read_round: self.raft.reads().round(),
+            read_round_seen: self.raft.reads().round_seen(),
             incarnation: self.joining.incarnation(),
             admitted,
             voter: self.raft.is_voter(),
@@ -49,7 +50,7 @@ impl Replica {
                 budget.is_outgrown()
             },
             disk_full: self.disk_watch.is_full(),
-            disk_headroom: self.announced_headroom(),
+            disk_headroom: admission.announced_headroom(),
             request_ticket: self
                 .beacon
                 .request_ticket
@@ -118,7 +119,8 @@ impl Replica {
 
         self.watch_disks(now, effects);
         self.watch_space(effects);
-        self.start_awaited_snapshot(now, effects);
+        self.compaction.retry_snapshot(now, &self.raft, effects);
+        self.snapshot_for_repair(effects);
         self.joining.watch_directories(now, reply_timeout, &self.raft, &self.peers, effects);
         self.restart.watch(now, self.may_be_led(), reply_timeout, &self.raft);
 
@@ -159,15 +161,15 @@ impl Replica {
         let snapshot_is_suspect =
             self.raft.probe_overdue(now, self.settings.election_timeout, expected, effects);
         if snapshot_is_suspect {
-            self.renew_snapshot(effects);
+            self.compaction.renew_snapshot(&self.raft, effects);
         }
         // Reads may be waiting for a commit that will not come.
         if self.disk_watch.stops_commits(&self.raft, &self.peers) {
             self.start_read_round(now, effects);
         }
         self.eventual.pass_time(now);
-        while let Some(proposal) = self.delegations.take_overdue(now) {
-            self.replace_delegated(now, proposal, effects);
+        while let Some(proposal) = self.accepted.take_overdue_delegated(now, &self.raft, effects) {
+            self.accept(now, proposal, effects);
         }
         self.drive_transfer(now, effects);
         self.append_checkpoint(now, effects);
@@ -208,7 +210,9 @@ impl Replica {
             self.raft.snapshot_dropped(from);
         }
         self.eventual.compare_clocks(now, &self.peers, effects);
-        self.hear_while_joining(now, from, term, heartbeat, effects);
+        if self.joining.hear(from, term, heartbeat, &mut self.raft, effects) {
+            self.join(now, effects);
+        }
     }
 
     /// Takes in a heartbeat of this term.
@@ -224,7 +228,7 @@ impl Replica {
             self.restart.meet_leader(heartbeat.last, &self.raft);
             self.learn_commit(heartbeat.commit, effects);
             // A new read round (thesis §6.4): the echo confirms that this node still follows.
-            if self.raft.see_read_round(heartbeat.read_round) {
+            if self.raft.reads_mut().see_round(heartbeat.read_round) {
                 effects.send.push(self.heartbeat(now, from));
             }
             return;
@@ -247,7 +251,7 @@ impl Replica {
         if let Some(lost) = self.raft.check_progress(now, from, heartbeat, timeout, effects) {
             self.receive_append_ack(now, from, lost, effects);
         }
-        self.raft.receive_echo(from, heartbeat.read_round_seen);
+        self.raft.reads_mut().receive_echo(from, heartbeat.read_round_seen);
         if self.raft.finish_read_round(effects) {
             self.start_read_round(now, effects);
         }
@@ -324,21 +328,10 @@ impl Replica {
             self.outage.report_return(effects);
         }
         if self.outage.is_lasting() {
-            self.refuse_pending(now, effects);
+            let timeout = self.settings.election_timeout;
+            self.outage.refuse_requests(now, timeout, &mut self.pending, &mut self.raft, effects);
         } else if had_outage && !self.outage.has_begun() && self.pending.has_unsent() {
             self.submit_pending(now, effects);
         }
-    }
-
-    /// Refuses the pending requests. Those that a log may hold wait a little longer.
-    fn refuse_pending(&mut self, now: Now, effects: &mut Effects) {
-        let reason = Rejected::NoQuorum;
-        if self.outage.is_in_grace_period(now, self.settings.election_timeout) {
-            let writes = self.pending.refuse_unsent();
-            effects.refuse.extend(writes.into_iter().map(|id| (id, reason.into())));
-        } else {
-            effects.refuse.extend(self.pending.cut_off(reason, Unknown::QuorumLost));
-        }
-        self.refuse_reads(reason, effects);
     }
 }

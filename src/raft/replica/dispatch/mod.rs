@@ -4,7 +4,6 @@
 //! through the parts, and `queries.rs` answers the questions of the node.
 
 mod admission;
-mod compaction;
 mod elections;
 mod eventual_writes;
 mod heartbeats;
@@ -18,32 +17,29 @@ use nodesync_base::clock::Now;
 use nodesync_base::rng::Rng;
 use nodesync_base::types::{Entry, NodeId, Payload, SnapshotMeta};
 
-use super::accepted::AcceptedProposals;
-use super::claims::Claims;
-use super::delegation::Delegations;
-use super::disk_space::DiskMeter;
-use super::disk_watch::DiskWatch;
-use super::election_history::ElectionHistory;
-use super::election_timer::ElectionTimer;
-use super::eventual::{Checkpoints, Eventual, Floor};
-use super::eviction::EvictionQueue;
-use super::greeting::Greetings;
-use super::joining::Joining;
-use super::latency::OwnLatency;
+use super::admission::disk_space::DiskMeter;
+use super::admission::disk_watch::DiskWatch;
+use super::admission::eviction::EvictionQueue;
+use super::admission::memory::{MemoryMeter, StoreSize};
+use super::compaction::Compaction;
+use super::eventual::{Checkpoints, Eventual, Floor, Recipient};
+use super::leadership::election_history::ElectionHistory;
+use super::leadership::election_timer::ElectionTimer;
+use super::leadership::succession::Succession;
 use super::log::Log;
-use super::memory::{MemoryMeter, StoreSize};
-use super::outage::OutageWatch;
+use super::members::greeting::Greetings;
+use super::members::joining::Joining;
+use super::members::restart::Restart;
+use super::members::standby::Demotion;
+use super::members::state_fetch::StateFetch;
 use super::peers::Peers;
-use super::pending::PendingProposals;
+use super::peers::latency::OwnLatency;
+use super::peers::timeouts::Timeouts;
 use super::raft::{Membership, MessageTerm, Raft, TERM_MAX};
-use super::restart::Restart;
-use super::retention::LogRetention;
-use super::snapshot_schedule::SnapshotSchedule;
-use super::standby::Demotion;
-use super::state_fetch::StateFetch;
-use super::succession::Succession;
-use super::tick::Tick;
-use super::timeouts::Timeouts;
+use super::requests::accepted::AcceptedProposals;
+use super::requests::outage::OutageWatch;
+use super::requests::pending::PendingProposals;
+use super::requests::tick::Tick;
 use super::{
     Alarm, Classifier, Effects, Envelope, EvictedEntries, Input, JobNo, Message, Pull, Recovered,
     Settings, StoredLog,
@@ -83,15 +79,12 @@ pub struct Replica {
     // The proposals at a leader. At any other node these are empty.
     accepted: AcceptedProposals,
     eviction: EvictionQueue,
-    claims: Claims,
-    delegations: Delegations,
 
     // Memory and disk space.
     memory: MemoryMeter,
     disk_meter: DiskMeter,
     disk_watch: DiskWatch,
-    snapshots: SnapshotSchedule,
-    retention: LogRetention,
+    compaction: Compaction,
 
     // This node as a member.
     greetings: Greetings,
@@ -144,23 +137,20 @@ impl Replica {
             next_read: 0,
             tick: None,
             outage: OutageWatch::default(),
-            accepted: AcceptedProposals::default(),
+            accepted: AcceptedProposals::new(settings.id, classifier),
             eviction: EvictionQueue::default(),
-            claims: Claims::new(settings.id, classifier),
-            delegations: Delegations::default(),
             memory: MemoryMeter::new(&settings, raft.log().last_index()),
             disk_meter: DiskMeter::new(),
             disk_watch: DiskWatch::default(),
-            snapshots: SnapshotSchedule::default(),
-            retention: LogRetention::new(raft.log()),
-            greetings: Greetings::new(now),
-            joining: Joining::new(settings.incarnation),
+            compaction: Compaction::new(&settings, raft.log()),
+            greetings: Greetings::new(now, &settings),
+            joining: Joining::new(&settings, settings.incarnation),
             restart: Restart::new(now),
             demotion: Demotion::default(),
             state_fetch: StateFetch::default(),
             eventual,
-            floor: Floor::default(),
-            checkpoints: Checkpoints::new(now),
+            floor: Floor::new(settings.tombstone_horizon),
+            checkpoints: Checkpoints::new(now, &settings),
             settings,
             classifier,
             rng,
@@ -178,8 +168,8 @@ impl Replica {
             Alarm::Heartbeat => self.beacon.next_at,
             Alarm::Election => self.election_timer.deadline(),
             Alarm::Drain => {
-                let of_raft = self.raft.broadcast_at().min(self.raft.read_hedge_at());
-                of_raft.min(self.claims.deadline()).min(self.eventual.drain_at())
+                let of_raft = self.raft.broadcast_at().min(self.raft.reads().hedge_at());
+                of_raft.min(self.accepted.claims().deadline()).min(self.eventual.drain_at())
             }
         }
     }
@@ -204,9 +194,12 @@ impl Replica {
             Input::Peer { peer, liveness } => self.peer_changed(now, peer, liveness, effects),
             Input::Heard(peer) => self.raft.heard(now, peer),
             Input::PeerGone(peer) => self.peer_gone(now, peer, effects),
-            Input::Greeted { peer, greeting } => self.greeted(peer, &greeting, effects),
+            Input::Greeted { peer, greeting } => {
+                self.greetings.receive(peer, &greeting, &mut self.raft, &mut self.peers, effects);
+            }
             Input::Foreign { peer, founding, counts_on_us } => {
-                self.met_foreigner(peer, founding, counts_on_us, effects);
+                let Replica { greetings, raft, peers, .. } = self;
+                greetings.meet_foreigner(peer, founding, counts_on_us, raft, peers, effects);
             }
             Input::RolledBack(peer) => self.rolled_back(now, peer, effects),
             Input::Removed(peer) => self.removed(peer, effects),
@@ -214,16 +207,14 @@ impl Replica {
             Input::Persisted(job) => self.persisted(now, job, effects),
             Input::SnapshotTaken { meta, bytes } => self.snapshot_taken(meta, bytes, effects),
             Input::EntriesUnreadable(last) => self.entries_unreadable(last, effects),
-            Input::HoldLog(after) => self.retention.hold_for_archive(after),
-            Input::SnapshotFailed => {
-                self.snapshots.note_failed(now, self.settings.snapshot_retry_delay);
-            }
+            Input::HoldLog(after) => self.compaction.hold_for_archive(after),
+            Input::SnapshotFailed => self.compaction.snapshot_failed(now),
             Input::PersistCommit(index) if index > self.raft.durability().commit_written() => {
                 self.raft.persist_commit(now, effects);
             }
             Input::PersistCommit(_) => {}
-            Input::SnapshotBegun => self.snapshot_begun(),
-            Input::TakeSnapshot => self.take_snapshot(effects),
+            Input::SnapshotBegun => self.compaction.snapshot_begun(),
+            Input::TakeSnapshot => self.compaction.take_snapshot(&self.raft, effects),
             Input::SnapshotArrived { from, meta, founding, members } => {
                 self.snapshot_arrived(now, from, meta, founding, members, effects);
             }
@@ -248,13 +239,17 @@ impl Replica {
                 evictable,
                 applied,
             } => {
-                self.memory.note_contents(evictable, copy_reserve);
-                self.memory.note_tier(tier, data, self.raft.level(), self.snapshots.has_failed());
+                self.memory.note_contents(evictable, copy_reserve, tombstones);
+                let snapshots_fail = self.compaction.schedule().has_failed();
+                self.memory.note_tier(tier, data, self.raft.level(), snapshots_fail);
                 self.floor.measured(tombstones);
                 self.eventual.observe_tombstones(&self.floor);
                 self.store_measured(StoreSize { bytes, data, indexes, applied }, effects);
             }
-            Input::StoreWorked(bytes) => self.store_worked(bytes, effects),
+            Input::StoreWorked(bytes) => {
+                let pace = self.admission().snapshot_pace();
+                self.compaction.add_work(bytes, pace, &self.raft, effects);
+            }
             Input::DiskBound(bytes) => self.memory.set_disk_max(bytes),
             Input::BufferBounds(bounds) => {
                 self.settings.bound_buffers(bounds);
@@ -345,7 +340,13 @@ impl Replica {
         }
         // Versions order eventual writes, so the term of their messages is ignored.
         if let Message::Stamp { .. } | Message::Stamped(_) | Message::Spread(_) = envelope.message {
-            return self.receive_eventual(now, from, envelope.message, effects);
+            let recipient = Recipient {
+                is_demoted: self.demotion.is_demoted(),
+                is_stopping: self.stopping,
+                backlog_bytes_max: self.settings.backlog_bytes_max,
+            };
+            let Replica { eventual, raft, peers, .. } = self;
+            return eventual.receive(now, envelope, recipient, raft, peers, effects);
         }
         match self.raft.receive_term(now, &envelope, self.timeouts.election, effects) {
             MessageTerm::Current => {}
@@ -417,7 +418,7 @@ impl Replica {
             self.disk_watch.clear_unwritten();
         }
         self.eventual.persisted(now, upto, &self.raft, &self.peers, effects);
-        self.try_to_finish_catching_up(effects);
+        self.joining.try_to_finish(&mut self.raft, effects);
         // The only voter waits for nothing but the sync of its own vote.
         if self.raft.is_candidate() && self.raft.is_alone() {
             self.count_votes(now, effects);
@@ -428,7 +429,8 @@ impl Replica {
 
     fn drain_alarm(&mut self, now: Now, effects: &mut Effects) {
         self.change_claims(now, effects, |claims, ready| claims.release(now, ready));
-        let may_append = self.may_append() && !self.claims.holds_everything();
+        let may_append =
+            self.admission().may_append() && !self.accepted.claims().holds_everything();
         self.eventual.drain(now, may_append, &mut self.raft, &self.peers, effects);
         self.raft.broadcast_commit(now, effects);
         self.hedge_read_round(now, effects);

@@ -10,8 +10,9 @@ use nodesync_base::clock::Now;
 use nodesync_base::types::{NodeId, Payload, Proposal, Rejected, RequestId, control};
 
 use super::Replica;
-use crate::replica::claims::{Claims, Ready};
-use crate::replica::pending::Cancelled;
+use crate::replica::requests::accepted::report_refusal;
+use crate::replica::requests::claims::{Claims, Ready};
+use crate::replica::requests::pending::Cancelled;
 use crate::replica::{DelegatedResult, Effects, Message};
 
 impl Replica {
@@ -41,8 +42,8 @@ impl Replica {
             Some(Rejected::Joining)
         } else if self.quorum_is_lost() {
             Some(Rejected::NoQuorum)
-        } else if let Some(reason) = self.append_refusal()
-            && !self.admits_flush(&commands)
+        } else if let Some(reason) = self.admission().append_refusal()
+            && !self.admission().admits_flush(&commands)
         {
             Some(reason)
         } else if let Some(reason) = self.cut_off() {
@@ -96,8 +97,9 @@ impl Replica {
         if !self.raft.is_leader() {
             return;
         }
-        let is_flush = || matches!(&proposals[..], [only] if self.admits_flush(&only.commands));
-        let refusal = self.append_refusal().filter(|_| !is_flush());
+        let is_flush =
+            || matches!(&proposals[..], [only] if self.admission().admits_flush(&only.commands));
+        let refusal = self.admission().append_refusal().filter(|_| !is_flush());
         if self.raft.transfer().is_some() {
             // Thesis §3.10: new entries would keep the target from catching up.
             self.accepted.defer(proposals);
@@ -130,7 +132,7 @@ impl Replica {
     pub(super) fn accept(&mut self, now: Now, proposal: Proposal, effects: &mut Effects) {
         debug_assert!(self.raft.is_leader());
         if let Some(reason) = self.members_refusal(now, &proposal, effects) {
-            return self.refuse_proposal(proposal.id, reason, effects);
+            return report_refusal(proposal.id, reason, &mut self.pending, &self.raft, effects);
         }
         // A forwarded request may arrive twice. A copy of a committed one is appended and later
         // dropped by the state machine; a copy of an uncommitted one would only waste a log entry.
@@ -138,7 +140,7 @@ impl Replica {
             return;
         }
         if self.must_wait_for_memory(&proposal.commands) {
-            return self.eviction.push(now, proposal, self.awaits_tiering());
+            return self.eviction.push(now, proposal, self.admission().awaits_tiering());
         }
         self.append_admitted(now, proposal, effects);
     }
@@ -147,7 +149,7 @@ impl Replica {
         // Small writes must not overtake a large one for ever.
         let is_short = !self.eviction.is_empty()
             || self.awaits_eviction(commands.len())
-            || self.awaits_tiering();
+            || self.admission().awaits_tiering();
         // An eviction waits for a claim of everything, so the end of that claim must not wait.
         is_short && self.classifier.grows(commands) && control::long_claim_in(commands).is_none()
     }
@@ -156,13 +158,14 @@ impl Replica {
     #[cold]
     pub(super) fn release_for_eviction(&mut self, now: Now, effects: &mut Effects) {
         while let Some(len) = self.eviction.first_len() {
-            let lacks_memory = self.may_append() && self.awaits_eviction(len);
-            let must_wait = lacks_memory || !self.may_append() || self.awaits_tiering();
+            let lacks_memory = self.admission().may_append() && self.awaits_eviction(len);
+            let must_wait =
+                lacks_memory || !self.admission().may_append() || self.admission().awaits_tiering();
             let Some(proposal) = self.eviction.pop(now, must_wait) else { return };
             if must_wait && !lacks_memory && self.memory.tier().is_some() {
                 // The disk is only slow, so a later attempt may succeed.
                 self.refuse_accepted(proposal.id, Rejected::Busy, effects);
-            } else if must_wait || self.memory_refusal(&proposal.commands).is_some() {
+            } else if must_wait || self.admission().lacks_memory_for(&proposal.commands) {
                 self.refuse_accepted(proposal.id, self.oom_reason(), effects);
             } else {
                 self.append_admitted(now, proposal, effects);
@@ -172,7 +175,7 @@ impl Replica {
 
     /// Appends a proposal that there is memory for, unless it has to wait for a claim.
     fn append_admitted(&mut self, now: Now, proposal: Proposal, effects: &mut Effects) {
-        if !self.claims.concern(&proposal) {
+        if !self.accepted.claims().concern(&proposal) {
             self.eventual.advance_log_time(now);
             return self.append_proposal(now, proposal, effects);
         }
@@ -184,44 +187,27 @@ impl Replica {
         }
     }
 
-    /// Lets `change` work on a leader's claims, and passes on the proposals that it finds ready.
+    /// Lets `change` work on a leader's claims, and appends the proposals that it finds ready.
     pub(super) fn change_claims(
         &mut self,
         now: Now,
         effects: &mut Effects,
         change: impl FnOnce(&mut Claims, &mut Vec<Ready>),
     ) {
-        let mut ready = Vec::new();
-        change(&mut self.claims, &mut ready);
-        ready.into_iter().for_each(|it| self.pass_on(now, it, effects));
+        for ready in self.accepted.change_claims(change) {
+            self.append_ready(now, ready, effects);
+        }
     }
 
-    /// Takes a proposal that waits for no claim any more.
-    fn pass_on(&mut self, now: Now, ready: Ready, effects: &mut Effects) {
-        let Ready { mut proposal, keeps_time } = ready;
-        if proposal.id.node == self.settings.id && control::is_lone_claim(&proposal.commands) {
-            // The leader's own claim needs no entry.
-            self.claims.await_writes(proposal, self.raft.log(), self.raft.commit());
-            return self.answer_own_claims(effects);
-        }
-        if control::delegated_in(&proposal.commands).is_some() {
-            let returned = self.delegations.accept(now, self.settings.id, proposal, effects);
-            let Some(returned) = returned else { return };
-            proposal = returned;
-        }
+    /// Appends a proposal that waits for no claim any more, unless it needs no entry now.
+    fn append_ready(&mut self, now: Now, ready: Ready, effects: &mut Effects) {
+        let Ready { proposal, keeps_time } = ready;
+        let passed = self.accepted.pass_on(now, proposal, &mut self.pending, &self.raft, effects);
+        let Some(proposal) = passed else { return };
         if !keeps_time {
             self.eventual.advance_log_time(now);
         }
         self.append_proposal(now, proposal, effects);
-    }
-
-    /// Reports the leader's own claims whose keys have no uncommitted writes.
-    pub(super) fn answer_own_claims(&mut self, effects: &mut Effects) {
-        while let Some(proposal) = self.claims.take_settled(self.raft.commit()) {
-            self.accepted.remove(proposal.id);
-            self.pending.committed(proposal.id);
-            effects.claimed.push(proposal);
-        }
     }
 
     /// Appends the result of a delegated proposal.
@@ -231,26 +217,12 @@ impl Replica {
         result: DelegatedResult,
         effects: &mut Effects,
     ) {
-        let is_admitted =
-            self.may_append() && self.growth_refusal(&result.commands, effects).is_none();
-        if let Some(proposal) = self.delegations.finish(result, is_admitted, effects) {
-            self.replace_delegated(now, proposal, effects);
+        let is_admitted = self.admission().may_append()
+            && self.growth_refusal(&result.commands, effects).is_none();
+        let finished = self.accepted.finish_delegated(result, is_admitted, &self.raft, effects);
+        if let Some(proposal) = finished {
+            self.accept(now, proposal, effects);
         }
-    }
-
-    /// Accepts a proposal in the place of the delegated one with the same id.
-    pub(super) fn replace_delegated(
-        &mut self,
-        now: Now,
-        proposal: Proposal,
-        effects: &mut Effects,
-    ) {
-        self.accepted.remove(proposal.id);
-        if self.raft.transfer().is_some() {
-            self.accepted.defer([proposal]);
-            return self.delegations.report(&self.accepted, self.raft.commit(), effects);
-        }
-        self.accept(now, proposal, effects);
     }
 
     /// Makes a proposal the next entry of the leader's log.
@@ -274,18 +246,6 @@ impl Replica {
 
     /// Refuses a proposal that this leader has held back.
     fn refuse_accepted(&mut self, id: RequestId, reason: Rejected, effects: &mut Effects) {
-        self.accepted.remove(id);
-        self.delegations.report(&self.accepted, self.raft.commit(), effects);
-        self.refuse_proposal(id, reason, effects);
-    }
-
-    /// Tells the node whose client made the request that it is not done.
-    fn refuse_proposal(&mut self, id: RequestId, reason: Rejected, effects: &mut Effects) {
-        if id.node != self.settings.id {
-            let message = Message::Refuse { ids: vec![id], reason };
-            effects.send.push(self.raft.envelope(id.node, message));
-        } else if self.pending.refused(id) {
-            effects.refuse.push((id, reason.into()));
-        }
+        self.accepted.refuse(id, reason, &mut self.pending, &self.raft, effects);
     }
 }

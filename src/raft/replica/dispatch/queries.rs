@@ -9,7 +9,8 @@ use nodesync_base::types::{
 
 use super::Replica;
 use crate::replica::eventual::stamper;
-use crate::replica::timeouts::Timeouts;
+use crate::replica::peers::Peer;
+use crate::replica::peers::timeouts::Timeouts;
 use crate::replica::{LogRead, PeerStatus, QueueSizes, RepairStatus, RoleName, Status};
 
 impl Replica {
@@ -54,22 +55,27 @@ impl Replica {
         self.raft
             .log()
             .stored_from(index, 0)
-            .is_none_or(|(_, bytes)| bytes <= self.readable_len_max())
+            .is_none_or(|(_, bytes)| bytes <= self.admission().readable_len_max())
     }
 
     /// The index after which this node's disk keeps all entries.
     pub fn log_reach(&self) -> Index {
-        self.retention.reach(self.raft.log())
+        self.compaction.retention().reach(self.raft.log())
     }
 
     /// The length of the entries that the disk keeps although a snapshot covers them.
     pub fn retained_bytes(&self) -> u64 {
-        self.retention.bytes()
+        self.compaction.retention().bytes()
+    }
+
+    /// The disk space for retained entries. Pinned files of older snapshots may take as much again.
+    pub fn retention_space(&self) -> u64 {
+        self.compaction.retention_space(self.admission().disk_headroom())
     }
 
     /// True from `Apply::Snapshot` until that snapshot is written, or has failed.
     pub fn is_taking_snapshot(&self) -> bool {
-        self.snapshots.is_under_way()
+        self.compaction.schedule().is_under_way()
     }
 
     /// True if this node leads, and its log has paused since the latest commit.
@@ -79,7 +85,7 @@ impl Replica {
 
     /// True if this node leads, and its latest thrifty round has had its time.
     pub fn is_read_hedge_due(&self, now: Now) -> bool {
-        now >= self.raft.read_hedge_at()
+        now >= self.raft.reads().hedge_at()
     }
 
     /// True if a stopping node has nothing left to finish: its clients' requests are answered, its
@@ -108,7 +114,7 @@ impl Replica {
 
     /// The address of a member, if a list of members has it.
     pub fn address_of(&self, id: NodeId) -> Option<&str> {
-        self.raft.address_of(id)
+        self.raft.membership().address_of(id)
     }
 
     /// True while a cluster that has just been founded has no feature level of its own yet, though
@@ -142,11 +148,6 @@ impl Replica {
     /// The measured round trip to a peer; zero if there is none.
     pub fn round_trip(&self, peer: NodeId) -> Duration {
         self.peers.round_trip(peer)
-    }
-
-    /// The bytes that count against the bound.
-    pub fn memory_used(&self) -> u64 {
-        self.budget().used()
     }
 
     /// The bytes that data may still take; 0 while any live member is full.
@@ -223,13 +224,18 @@ impl Replica {
 
     /// The nodes for whose claims this leader holds back writes.
     pub fn claim_holders(&self) -> Vec<NodeId> {
-        self.claims.holders()
+        self.accepted.claims().holders()
     }
 
     /// The index that a store at `applied` must reach for a claim of `Effects::claimed`.
     pub fn index_for_claim(&self, claim: &Proposal, applied: Index) -> Index {
         let log = self.raft.log();
-        self.claims.last_write(claim, log, applied.max(log.cache_base()), self.raft.commit())
+        self.accepted.claims().last_write(
+            claim,
+            log,
+            applied.max(log.cache_base()),
+            self.raft.commit(),
+        )
     }
 
     /// The most bytes by which the pending requests may exceed their bound, and the number of the
@@ -240,7 +246,12 @@ impl Replica {
 
     /// The facts on which repair depends.
     pub fn repair_status(&self) -> RepairStatus {
-        self.state_fetch.status(&self.restart, self.disk_headroom(), &self.raft, &self.peers)
+        self.state_fetch.status(
+            &self.restart,
+            self.admission().disk_headroom(),
+            &self.raft,
+            &self.peers,
+        )
     }
 
     /// The sizes of its queues at this moment.
@@ -256,11 +267,15 @@ impl Replica {
 
     /// This replica at this moment.
     pub fn status(&self) -> Status {
-        let role = self.role_name();
+        let peer_status = |(id, peer): (&NodeId, &Peer)| {
+            let is_outgrown = self.budget().reports_outgrown(*id);
+            let penalty = self.succession.takeover_penalty(*id);
+            PeerStatus::of(*id, peer, is_outgrown, penalty, &self.raft)
+        };
         let QueueSizes { pending, backlog, unwritten } = self.queue_sizes();
         Status {
             id: self.settings.id,
-            role,
+            role: RoleName::of(&self.raft),
             is_in_maintenance: self.raft.members().is_in_maintenance(self.settings.id),
             is_outgrown: self.budget().is_outgrown(),
             leader: self.raft.leader(),
@@ -291,14 +306,14 @@ impl Replica {
             disk_full: self.disk_watch.is_full(),
             disk_free: self.disk_meter.free(),
             disk_data_max: self.disk_meter.data_max(self.memory.tier().is_some()),
-            disk_headroom: self.disk_headroom(),
-            disk_reserve: self.disk_meter.reserve(self.disk_load()),
+            disk_headroom: self.admission().disk_headroom(),
+            disk_reserve: self.disk_meter.reserve(self.admission().disk_load()),
             disks_refuse_data: self.disk_meter.refuses_data(self.raft.log())
                 || self.disk_watch.majority_is_full() && self.peers.quorum_is_alive(&self.raft),
             disks_stop_reads: self.disk_watch.stops_reads(&self.raft, &self.peers)
                 && self.peers.quorum_is_alive(&self.raft),
-            is_taking_snapshot: self.snapshots.is_under_way(),
-            snapshot_failed: self.snapshots.has_failed(),
+            is_taking_snapshot: self.compaction.schedule().is_under_way(),
+            snapshot_failed: self.compaction.schedule().has_failed(),
             own_memory_full: self.budget().is_own_full(),
             maxdisk_reached: self.budget().refuses_data()
                 && self.budget().oom_reason() == Rejected::OutOfDisk,
@@ -310,21 +325,7 @@ impl Replica {
             recent_elections: self.election_history.count(),
             timeouts: self.timeouts,
             holders_min: self.raft.members().voters() / 2,
-            peers: self.peer_statuses().collect(),
-        }
-    }
-
-    fn role_name(&self) -> RoleName {
-        if !self.raft.is_voter() {
-            RoleName::Joining
-        } else if self.raft.is_leader() {
-            RoleName::Leader
-        } else if self.members().is_demoted(self.settings.id) {
-            RoleName::Standby
-        } else if self.raft.is_follower() {
-            RoleName::Follower
-        } else {
-            RoleName::Candidate
+            peers: self.peers.iter().map(peer_status).collect(),
         }
     }
 
@@ -335,40 +336,5 @@ impl Replica {
             return leader.map_or(self.raft.commit(), |heartbeat| heartbeat.commit);
         }
         leader.map_or(self.raft.log().last_index(), |heartbeat| heartbeat.last)
-    }
-
-    fn peer_statuses(&self) -> impl Iterator<Item = PeerStatus> + '_ {
-        self.peers.iter().map(|(id, peer)| PeerStatus {
-            id: *id,
-            alive: peer.is_alive(),
-            voter: peer.heartbeat().is_some_and(|heartbeat| heartbeat.voter),
-            is_standby: peer.is_standby() || self.raft.members().is_demoted(*id),
-            is_outgrown: self.budget().reports_outgrown(*id),
-            is_in_maintenance: self.raft.members().is_in_maintenance(*id),
-            disk_full: peer.heartbeat().is_some_and(|it| it.disk_full),
-            memory_full: peer.heartbeat().is_some_and(|it| it.memory_full),
-            serves_queries: peer.heartbeat().is_some_and(|it| it.serves_queries),
-            request_ticket: peer.heartbeat().and_then(|it| it.request_ticket),
-            quorum_round_trip: peer.latency().quorum_round_trip(),
-            takeover_penalty: self.succession.takeover_penalty(*id),
-            last: peer.heartbeat().map(|heartbeat| heartbeat.last),
-            matched: self.known_match(*id),
-            progress: self.raft.progress(*id).map(|it| (it.matched, it.state_name())),
-        })
-    }
-
-    /// The index up to which the durable log of `peer` is known to equal the leader's.
-    fn known_match(&self, peer: NodeId) -> Option<Index> {
-        if self.raft.is_leader() {
-            return self.raft.progress(peer).map(|progress| progress.matched);
-        }
-        let heartbeat = self.peers.heartbeat(peer)?;
-        // The leader's log is the one that the others are compared with.
-        if self.raft.leader() == Some(peer) {
-            return Some(heartbeat.last);
-        }
-        // It spoke of another leader's log, which equals this one's only where it is committed.
-        let same = heartbeat.leader == self.raft.leader();
-        Some(if same { heartbeat.matched } else { heartbeat.matched.min(self.raft.commit()) })
     }
 }
