@@ -23,7 +23,8 @@ use super::sessions::RecordingView;
 /// Clients that wait for an element or a script are woken by `pops` and `scripts`.
 impl WakeUps for RecordingView<'_> {
     fn wake_at(&self, signal: &Signal) {
-        if matches!(signal, Signal::Progress) {
+        // Talkers and readers of changes have no connection to wake: they ask again by themselves.
+        if matches!(signal, Signal::Progress) && self.has_connection() {
             self.process.awaiting_progress.borrow_mut().insert(self.connection);
         }
     }

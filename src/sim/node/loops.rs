@@ -24,8 +24,6 @@ impl Node<'_> {
         let Some(process) = &self.machine.process else { return };
         for connection in process.awaiting_progress.take() {
             self.coverage.wake_ups += 1;
-            // Talkers and readers of changes have no connection. They wait under the number 0,
-            // whose connection may be at another node.
             let owner = self.connections[connection].node;
             self.threads_at(owner).has_turn_soon(connection);
         }

@@ -79,6 +79,11 @@ impl<'a> RecordingView<'a> {
     fn of_connection(self, connection: usize) -> RecordingView<'a> {
         RecordingView { connection, reads: Some(RefCell::default()), ..self }
     }
+
+    /// True for a view that [`of_connection`](Self::of_connection) has made.
+    pub fn has_connection(&self) -> bool {
+        self.reads.is_some()
+    }
 }
 
 impl NodeState for RecordingView<'_> {
