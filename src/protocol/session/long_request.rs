@@ -162,9 +162,7 @@ impl Session {
         let is_short = self.transaction.is_open() && self.reader.announced_len() < STEP_BYTES;
         self.transaction.drop_queued(reason);
         if !is_short && let Some((parsed_len, rest)) = self.reader.rest() {
-            self.note_call(None);
-            self.consume(parsed_len);
-            self.reader.refuse(rest, Reply::error(reason));
+            self.skip_request(parsed_len, rest, Reply::error(reason));
         }
     }
 }
@@ -173,14 +171,17 @@ impl Session {
 mod tests {
     use std::sync::Arc;
 
-    use nodesync_base::types::NodeId;
+    use nodesync_base::types::{NodeId, Outcome};
+    use nodesync_commands::Command;
 
     use super::*;
     use crate::server::info::ServerInfo;
+    use crate::session::watched::CHANGED;
 
     /// The replies to these bytes, in reads of at most `read_len`, if no wait for memory succeeds.
     fn replies(input: &str, read_len: usize) -> String {
-        let server_info = ServerInfo::new(NodeId(1), "1");
+        let mut server_info = ServerInfo::new(NodeId(1), "1");
+        server_info.limits.value_bytes_max = 1 << 20;
         server_info.limits.working_memory.set_max(8 << 20);
         let mut session = Session::new(1, Arc::new(server_info));
         let mut input = input.as_bytes();
@@ -197,6 +198,14 @@ mod tests {
                     space[..len].copy_from_slice(&input[..len]);
                     input = &input[len..];
                     session.filled(len);
+                }
+                Work::Write { commands, .. } => {
+                    let Some(Ok(Command::Exec(exec))) = Command::decode_all(&commands).next()
+                    else {
+                        panic!("a refused request was launched");
+                    };
+                    assert_eq!(exec.watched, [(&b""[..], CHANGED)]);
+                    session.finish_write(Ok(vec![Outcome::Nil]), None);
                 }
                 _ => panic!("a refused request was launched"),
             }
@@ -215,6 +224,17 @@ mod tests {
         for read_len in [61, pair.len(), 5_000, usize::MAX] {
             assert_eq!(replies(&mset, read_len), format!("-{IN_USE}\r\n+PONG\r\n"));
             assert_eq!(replies(&transaction, read_len), aborted);
+        }
+    }
+
+    #[test]
+    fn exec_finds_a_conflict_after_a_watch_that_was_too_long() {
+        let key = |len: usize| format!("${len}\r\n{}\r\n", "k".repeat(len));
+        let many_keys = format!("*1501\r\n$5\r\nWATCH\r\n{}", key(1_000).repeat(1_500));
+        let long_key = format!("*2\r\n$5\r\nWATCH\r\n{}", key(2 << 20));
+        for watch in [many_keys, long_key] {
+            let replies = replies(&format!("{watch}MULTI\r\nSET k v\r\nEXEC\r\n"), 5_000);
+            assert!(replies.starts_with('-') && replies.ends_with("*-1\r\n"), "{replies}");
         }
     }
 }

@@ -592,10 +592,16 @@ impl Session {
     fn refuse_long(&mut self, word: TooLong) -> Taken {
         let reply = too_long(self.reader.request(), word, self.limits());
         self.transaction.spoil();
-        self.note_call(None);
-        self.consume(word.at);
-        self.reader.refuse(Rest::new(word), reply);
+        self.skip_request(word.at, Rest::new(word), reply);
         Taken::Done
+    }
+
+    /// Refuses an incomplete request, of which `parsed_len` bytes are parsed.
+    fn skip_request(&mut self, parsed_len: usize, rest: Rest, reply: Reply) {
+        self.transaction.note_skipped(self.reader.request());
+        self.note_call(None);
+        self.consume(parsed_len);
+        self.reader.refuse(rest, reply);
     }
 
     /// Drops the part of a refused request that has come. At its end, sends the reply.

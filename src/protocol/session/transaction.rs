@@ -224,15 +224,21 @@ impl Transaction {
         }
     }
 
-    /// Notes a request that is refused before it joins a run. After such a WATCH, the next EXEC
-    /// finds a conflict.
+    /// Notes a complete request that gets this error before it joins a run.
     #[cold]
     pub fn note_refusal(&mut self, request: Args<'_>, error: &Reply) {
-        // As in Redis, a WATCH without keys, without the right or after MULTI watches nothing.
-        if request.count() < 2 || self.is_open() || !calls(without_mode(request), "watch") {
-            return;
+        // As in Redis, a WATCH without keys or without the right watches nothing.
+        let is_denied = error.error_code().is_some_and(|code| code == "NOPERM" || code == "NOAUTH");
+        if request.count() > 1 && !is_denied {
+            self.note_skipped(request);
         }
-        if !error.error_code().is_some_and(|code| code == "NOPERM" || code == "NOAUTH") {
+    }
+
+    /// Notes a request that is not executed, by its first words. After such a WATCH, the next EXEC
+    /// finds a conflict.
+    pub fn note_skipped(&mut self, request: Args<'_>) {
+        // After MULTI a WATCH watches nothing in any case.
+        if !self.is_open() && calls(without_mode(request), "watch") {
             self.watched.add_conflict();
         }
     }
