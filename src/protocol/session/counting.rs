@@ -139,7 +139,8 @@ impl Session {
     /// Counts the first request in the input as refused, if its command exists.
     fn reject(&mut self) {
         let words = self.reader.request();
-        if let Some(spec) = command::find(words.at(0)) {
+        // A long request may be dropped before its first word has ended.
+        if let Some(spec) = words.rest(0).next().and_then(command::find) {
             self.conn.calls.reject(spec.named(words).name);
         }
     }

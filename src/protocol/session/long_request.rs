@@ -237,4 +237,10 @@ mod tests {
             assert!(replies.starts_with('-') && replies.ends_with("*-1\r\n"), "{replies}");
         }
     }
+
+    #[test]
+    fn a_request_may_be_dropped_within_its_first_word() {
+        let request = format!("*1\r\n$1000000\r\n{}\r\nPING\r\n", "x".repeat(1_000_000));
+        assert_eq!(replies(&request, 5_000), format!("-{IN_USE}\r\n+PONG\r\n"));
+    }
 }
