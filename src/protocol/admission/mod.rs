@@ -268,9 +268,11 @@ pub fn level_need(call: &Call<'_>, database: Database, conn: &ConnState) -> Leve
                 LevelNeed::None
             }
         }
-        // A script may call any command.
-        (Handler::Script(_), _) if rules.has_pipelines => LevelNeed::Preferred,
-        (Handler::Script(_), _) => LevelNeed::Required,
+        (Handler::Script(parse), _) => match parse(call.args) {
+            Ok(step) if step.level() > conn.level => LevelNeed::Required,
+            // A script may call any command.
+            _ => LevelNeed::Preferred,
+        },
         (_, "config|set") => {
             let sets_policy = (2..call.args.count()).step_by(2).any(|at| call.args.is(at, POLICY));
             required_unless(!sets_policy || rules.has_tenants)
@@ -454,6 +456,17 @@ mod tests {
             let (request, spans) = Args::join(&Vec::from_iter(line.split(' '))).unwrap();
             let call = admit(&conn, Args::new(&request, &spans)).ok().unwrap();
             assert_eq!(level_need(&call, Database::ZERO, &conn), need, "{line}");
+        }
+    }
+
+    #[test]
+    fn a_script_that_the_known_level_allows_is_not_refused() {
+        let mut conn = ConnState::new(1, Arc::new(ServerInfo::new(NodeId(1), "0.1.0")));
+        conn.level = Level::SCRIPTS;
+        for (name, need) in [("EVAL_RO", LevelNeed::Preferred), ("FCALL", LevelNeed::Required)] {
+            let (request, spans) = Args::join(&[name, "f", "0"]).unwrap();
+            let call = admit(&conn, Args::new(&request, &spans)).ok().unwrap();
+            assert_eq!(level_need(&call, Database::ZERO, &conn), need, "{name}");
         }
     }
 
