@@ -54,13 +54,12 @@ impl Pause {
             }
             Work::Ask(Question::Migrate(_)) => (true, true),
             Work::Ask(Question::Search(call)) => (call.row.is_write(), true),
-            Work::Ask(Question::Unpause) => (false, false),
+            Work::Ask(Question::Unpause | Question::Level) => (false, false),
             Work::Read | Work::ReadLocal | Work::Ask(_) => (false, true),
             Work::Wait
             | Work::WaitFor(_)
             | Work::Flush
             | Work::Close
-            | Work::AwaitLevel
             | Work::Resume
             | Work::AwaitMemory
             | Work::Delay { .. }

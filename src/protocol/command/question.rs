@@ -191,6 +191,9 @@ pub enum Question {
     TrackAhead(Tracking),
     /// Ends the options that the oldest `TrackAhead` has replaced. The answer is `OK`.
     EndFormerTracking,
+    /// The next command may need a higher feature level than the node knows of so far. The answer
+    /// is `OK` once the node knows the level of its cluster, or an error if it cannot find out.
+    Level,
     /// CLIENT TRACKINGINFO. The answer is that of [`Tracking::describe`].
     TrackingInfo {
         /// True if CLIENT CACHING applies to the next command.

@@ -11,7 +11,7 @@ use super::deferred::Action;
 use super::index_check::due_check;
 use super::run::{Route, Run, stays_out_of_log};
 use super::transaction::Transaction;
-use super::{InProgress, Session, Taken};
+use super::{Checked, InProgress, Session, Taken};
 use crate::admission::{Call, LevelNeed, Refused, admit, check_level, level_need, read};
 use crate::command::{
     BlockingPop, CommandSpec, CommandSpecExt, Handler, Question, Response, TABLE, TransactionStep,
@@ -161,13 +161,12 @@ impl Session {
     pub(super) fn execute(&mut self, len: usize) -> Taken {
         let words = self.reader.request();
         let Call { spec, args, mode } = match admit(&self.conn, words) {
-            Ok(call) if self.is_level_pending => {
+            Ok(call) if self.is_level_pending && self.has_found_level != Some(true) => {
                 match level_need(&call, self.conn.next_database(), &self.conn) {
                     LevelNeed::None => call,
-                    _ if !self.is_level_overdue && self.runs.owes_replies() => {
-                        return Taken::NotYet;
+                    _ if self.has_found_level.is_none() => {
+                        return self.ask_for_level();
                     }
-                    _ if !self.is_level_overdue => return Taken::AwaitLevel,
                     LevelNeed::Preferred => call,
                     LevelNeed::Required => return self.refuse_request(len, level_is_unknown()),
                 }
@@ -298,6 +297,16 @@ impl Session {
         self.reply_now(len, Some(spec), response)
     }
 
+    /// Lets the first request in the input wait until the node knows the feature level.
+    fn ask_for_level(&mut self) -> Taken {
+        // Only one piece of work is in progress at a time.
+        if self.runs.owes_replies() {
+            return Taken::NotYet;
+        }
+        self.in_progress = InProgress::Check(Checked::Level);
+        Taken::Ask(Question::Level)
+    }
+
     /// Refuses the first request in the input with this reply.
     pub(super) fn refuse_request(&mut self, len: usize, reply: Reply) -> Taken {
         if calls(self.reader.request(), "exec") {
@@ -360,5 +369,31 @@ impl Session {
         }
         self.settle();
         Taken::Done
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use nodesync_base::types::{Level, NodeId, Rejected};
+    use nodesync_commands::table::not_allowed_yet;
+
+    use super::*;
+    use crate::{ServerInfo, Work};
+
+    #[test]
+    fn requests_that_came_together_ask_for_the_level_once() {
+        let overdue = Reply::Unserved(Rejected::Loading.into());
+        for (answer, error) in [(Reply::OK, not_allowed_yet()), (overdue, level_is_unknown())] {
+            let mut session = Session::new(1, Arc::new(ServerInfo::new(NodeId(1), "1")));
+            session.set_level(Level::FIRST, true);
+            let requests = b"*2\r\n$4\r\nLPOP\r\n$1\r\nk\r\n".repeat(2);
+            session.space()[..requests.len()].copy_from_slice(&requests);
+            session.filled(requests.len());
+            assert_eq!(session.next(), Work::Ask(Question::Level));
+            session.finish_ask(answer);
+            assert_eq!(session.next(), Work::Wait);
+            let Reply::Error(text) = error else { unreachable!() };
+            assert_eq!(session.output().take(), format!("-{text}\r\n").repeat(2).as_bytes());
+        }
     }
 }

@@ -8,7 +8,7 @@ use super::deferred::Action;
 use super::exec_reply::{ExecReply, Item};
 use super::messages::encode_messages;
 use super::watched::{CHANGED, LateStates, Watched};
-use super::{InProgress, Session, Taken};
+use super::{Checked, InProgress, Session, Taken};
 use crate::command::{self, CommandSpec, Handler, Response};
 
 impl Session {
@@ -34,7 +34,7 @@ impl Session {
         match self.transaction.late_reads().map_or(Ok(None), |it| it.next_check(&self.conn)) {
             Ok(None) => {}
             Ok(Some(check)) => {
-                self.in_progress = InProgress::Check;
+                self.in_progress = InProgress::Check(Checked::Query);
                 return Taken::Ask(check);
             }
             Err(reason) => return self.refuse_exec(len, reason),

@@ -8,7 +8,7 @@ use nodesync_commands::Command;
 use nodesync_commands::table::{Reply, ReplyShape};
 
 use super::run::{Phase, Run};
-use super::{InProgress, Session, WriteResults};
+use super::{Checked, InProgress, Session, WriteResults};
 use crate::admission::check_rights;
 use crate::command::BlockingPop;
 use crate::framing::{Protocol, line, resp};
@@ -108,12 +108,20 @@ impl Session {
 
     /// Finishes a [`Work::Ask`](crate::Work::Ask).
     pub fn finish_ask(&mut self, answer: Reply) {
-        if self.in_progress == InProgress::Check {
+        if let InProgress::Check(checked) = self.in_progress {
             self.in_progress = InProgress::Nothing;
-            if let Some(check) = self.index_check.as_mut().filter(|it| it.answer.is_none()) {
-                check.answer = Some(answer);
-            } else if let Some(reads) = self.transaction.late_reads() {
-                reads.take_answer(answer);
+            match checked {
+                Checked::Level => self.has_found_level = Some(answer == Reply::OK),
+                Checked::Index => {
+                    if let Some(check) = &mut self.index_check {
+                        check.answer = Some(answer);
+                    }
+                }
+                Checked::Query => {
+                    if let Some(reads) = self.transaction.late_reads() {
+                        reads.take_answer(answer);
+                    }
+                }
             }
             return;
         }
@@ -154,14 +162,6 @@ impl Session {
     /// Writes bytes that are no reply, during a [`Work::Ask`](crate::Work::Ask).
     pub fn put_raw(&mut self, bytes: &[u8]) {
         self.writer.output().extend_from_slice(bytes);
-    }
-
-    /// Finishes a [`Work::AwaitLevel`](crate::Work::AwaitLevel). If the wait
-    /// `is_overdue`, the command is judged by the level that the node knows so far.
-    pub fn finish_level_wait(&mut self, is_overdue: bool) {
-        debug_assert_eq!(self.in_progress, InProgress::AwaitLevel);
-        self.in_progress = InProgress::Nothing;
-        self.is_level_overdue = is_overdue;
     }
 
     /// Finishes a [`Question::Pop`](crate::Question::Pop) with NOPERM if the user may no

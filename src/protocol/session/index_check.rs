@@ -14,7 +14,7 @@ use nodesync_commands::{
     index_check_words,
 };
 
-use super::{InProgress, Session, Taken};
+use super::{Checked, InProgress, Session, Taken};
 use crate::command::{CommandSpec, Handler, Question, SearchCall, changeable_prefixes};
 use crate::connection::state::ConnState;
 
@@ -122,7 +122,7 @@ impl Session {
             later_bytes: self.reader.len().saturating_sub(len),
             answer: None,
         }));
-        self.in_progress = InProgress::Check;
+        self.in_progress = InProgress::Check(Checked::Index);
         let row = if words[0] == CUTOFFS_ROW.name { CUTOFFS_ROW } else { INDEX_CHECK_ROW };
         let user = self.conn.profile.user.clone();
         Taken::Ask(Question::Search(Arc::new(SearchCall {

@@ -132,9 +132,9 @@ pub struct Session {
     former_trackings: usize,
     /// True while the front end holds the memory of replies that wait for space in the output.
     owes_flush: bool,
-    /// True if a request in the input has waited for the feature level in vain. The others that
-    /// have come with it do not wait again.
-    is_level_overdue: bool,
+    /// After a request has asked for the feature level: true if the node has found it. The requests
+    /// that have come with that one share the answer, or each would wait for a time-out of its own.
+    has_found_level: Option<bool>,
     /// True while the node is loading, and may find a higher feature level.
     is_level_pending: bool,
 }
@@ -146,9 +146,19 @@ enum InProgress {
     /// The commands of the oldest run.
     Run,
     Ask(ReplyShape),
-    /// A request stays in the input while the node checks its index, or its transaction's query.
-    Check,
-    AwaitLevel,
+    /// A question whose answer is no reply. Its request stays in the input, and is taken again.
+    Check(Checked),
+}
+
+/// The subject of a question that precedes a request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Checked {
+    /// The feature level of the cluster.
+    Level,
+    /// The index that the request changes.
+    Index,
+    /// A query in the transaction of an EXEC.
+    Query,
 }
 
 /// The outcomes of writes.
@@ -171,8 +181,6 @@ enum Taken {
     NotYet,
     /// The request needs an answer of the node.
     Ask(Question),
-    /// The request stays in the input until the node knows the feature level.
-    AwaitLevel,
 }
 
 impl Session {
@@ -197,7 +205,7 @@ impl Session {
             forwarded_stamp_end: None,
             former_trackings: 0,
             owes_flush: false,
-            is_level_overdue: false,
+            has_found_level: None,
             is_level_pending: false,
         }
     }
@@ -317,14 +325,10 @@ impl Session {
                 Taken::NotYet => return self.launch(),
                 Taken::Ask(question) => {
                     // A long transaction needs its permit after the check.
-                    if self.in_progress != InProgress::Check {
+                    if !matches!(self.in_progress, InProgress::Check(_)) {
                         self.long.permit = None;
                     }
                     return Work::Ask(question);
-                }
-                Taken::AwaitLevel => {
-                    self.in_progress = InProgress::AwaitLevel;
-                    return Work::AwaitLevel;
                 }
             }
         }
@@ -528,7 +532,7 @@ impl Session {
             if let Some(pause) = self.reader.take_pause() {
                 return Work::WaitFor(pause);
             }
-            self.is_level_overdue = false;
+            self.has_found_level = None;
             return if self.reader.has_ended() { Work::Close } else { Work::Wait };
         }
         self.in_progress = InProgress::Run;

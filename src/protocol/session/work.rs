@@ -54,9 +54,6 @@ pub enum Work {
     Resume,
     /// Answer the question with `finish_ask`.
     Ask(Question),
-    /// The next command may need a higher feature level than the node knows of so far. Wait until
-    /// it knows the level of its cluster, then call `finish_level_wait`.
-    AwaitLevel,
     /// A long request needs working memory before more of it is read. Wait until `reserve_request`
     /// succeeds, or call `give_up_request`.
     AwaitMemory,

@@ -62,7 +62,6 @@ fn refuse(cx: &mut RunContext, view: &impl NodeView, work: &Work, unserved: Unse
         }
         Work::Stamp { .. } => cx.session.finish_stamp(Err(unserved), None),
         Work::Ask(_) => cx.session.finish_ask(Reply::Unserved(unserved)),
-        Work::AwaitLevel => return cx.session.finish_level_wait(true),
         _ => cx.session.finish_read(Err(unserved)),
     }
     cx.note_time(view);
@@ -109,7 +108,7 @@ pub(super) fn is_too_early(view: &impl NodeView, work: &Work) -> bool {
             view.awaited().is_some_and(|index| index < Index::MAX)
         }
         // A node that only waits for the first entries of a new cluster has nothing to load.
-        Work::AwaitLevel => view.awaited().is_some_and(|index| {
+        Work::Ask(Question::Level) => view.awaited().is_some_and(|index| {
             let missing = index.saturating_sub(view.store().map_or(0, Store::applied));
             index < Index::MAX && !(1..=Founding::ENTRIES_MAX).contains(&missing)
         }),
@@ -123,20 +122,19 @@ pub(super) fn is_too_early(view: &impl NodeView, work: &Work) -> bool {
 }
 
 /// Lets a command wait until the node knows the feature level, as long as SET would wait for a
-/// leader.
+/// leader. [`LOADING_WAIT_MAX`] would not do: a new cluster needs an election first.
 pub(super) fn await_level(cx: &mut RunContext, view: &impl NodeView) -> Polled {
     let deadline = cx.launched + cx.request_timeout;
     let is_over = waiting_time(view) >= deadline;
     if is_over || !must_await_progress(view, || is_level_awaited(view)) {
-        cx.session.finish_level_wait(is_over && is_level_awaited(view));
-        return Polled::Done;
+        return answer_level(cx, !is_over || !is_level_awaited(view));
     }
     // The node knows no leader. The replica holds a read while one may come, and refuses it
     // at once otherwise. One read is enough: further ones could be granted in a busy loop.
     if (view.awaited() == Some(Index::MAX) || view.leader().is_none()) && !cx.has_read_index {
         return Polled::Ask(Request::Read, 0);
     }
-    Polled::hold(Work::AwaitLevel, deadline)
+    Polled::hold(Work::Ask(Question::Level), deadline)
 }
 
 /// Takes the answer to the read of a command that waits for the feature level.
@@ -146,11 +144,17 @@ pub(super) fn take_level(
     answer: &ClientAnswer<'_>,
 ) -> Polled {
     // After a ReadIndex the node has the latest level. Only a new cluster has yet to raise it.
-    if matches!(answer, ClientAnswer::MayRead) && view.awaits_level() {
+    let has_read_index = matches!(answer, ClientAnswer::MayRead);
+    if has_read_index && view.awaits_level() {
         cx.has_read_index = true;
-        return Polled::Restart(Box::new(Work::AwaitLevel), None);
+        return Polled::Restart(Box::new(Work::Ask(Question::Level)), None);
     }
-    cx.session.finish_level_wait(true);
+    answer_level(cx, has_read_index)
+}
+
+fn answer_level(cx: &mut RunContext, is_known: bool) -> Polled {
+    let refusal = Reply::Unserved(Rejected::Loading.into());
+    cx.session.finish_ask(if is_known { Reply::OK } else { refusal });
     Polled::Done
 }
 
@@ -172,7 +176,8 @@ pub(super) fn await_memory(cx: &mut RunContext, view: &impl NodeView) -> Polled 
 /// True if a snapshot or the drain is about to free much memory. A write outlives its answer,
 /// so long writes that outrun these would fill `--maxmemory`, and short writes would get OOM.
 fn is_log_behind(cx: &RunContext, view: &impl NodeView) -> bool {
-    let (status, budget) = (view.status(), cx.session.limits().working_memory.max());
+    let status = view.status();
+    let budget = cx.session.limits().working_memory.max();
     status.is_freeing_log(budget)
         || status.live_leader.is_some() && status.backlog.1 > budget / BACKLOG_PARTS
 }

@@ -119,7 +119,7 @@ impl RunWait {
             Work::ReadLocal => RunWait::Read(ReadWait::Local),
             Work::Stamp { writes } => RunWait::Stamp(StampWait::new(cx, view, writes)),
             Work::Script { .. } => RunWait::Job(JobWait::default()),
-            Work::AwaitLevel => RunWait::Level,
+            Work::Ask(Question::Level) => RunWait::Level,
             Work::Write { commands, eventual, may_take_long } => {
                 let (writing, first) =
                     WriteWait::begin(cx, view, commands, eventual, may_take_long);
