@@ -178,7 +178,7 @@ impl Node {
         let mut writer = Writer::new();
         writer.derive_indexes();
         let mut session = Session::new(1, Arc::new(ServerInfo::new(NodeId(1), "")));
-        session.set_level(Level::NEWEST, false);
+        session.conn_mut().node.level = Level::NEWEST;
         let host = Rc::new(Host(writer.store()));
         let log = Log { writer, answers: Vec::new() };
         Node {
@@ -208,7 +208,7 @@ impl Node {
                             self.scripts.answered(Now(0), &store, ticket, answer);
                         }
                     }
-                    self.scripts.take_ended().for_each(|((), end)| session.finish_job(end));
+                    self.scripts.take_ended().for_each(|((), end)| session.finish_job(end, None));
                 }
                 Work::Wait => break,
                 other => panic!("{other:?}"),
@@ -218,7 +218,7 @@ impl Node {
         reply.clear();
         session.output().write_to(reply).expect("a vector takes all bytes");
         assert!(reply.first().is_some_and(|marker| *marker != b'-'), "{}", reply.escape_ascii());
-        session.forget_answered();
+        session.conn_mut().forget_answered();
     }
 }
 

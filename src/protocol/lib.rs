@@ -115,8 +115,9 @@ pub use command::{
     parse_acl_file, parse_renames,
 };
 pub use connection::calls::{Answered, CallCount, KeyUse, MonitorLine};
+pub use connection::node_state::NodeState;
 pub use connection::slow_call::{InMulti, LargePart, SlowCall};
-pub use connection::state::{Account, MoveNotice, Profile};
+pub use connection::state::{Account, ConnState, MoveNotice, Profile};
 pub use connection::topics::Listening;
 pub use connection::tracking::{Choice, RunKeys, Tracking};
 pub use framing::Protocol;
@@ -145,4 +146,4 @@ pub use server::setting_kind::{parse_bytes, zone_name};
 pub use server::shard::{Condition, Shard, ShardNode, ShardQuestion, Topology};
 pub use session::remote::Rendering;
 pub use session::work::Work;
-pub use session::{LONG_BATCH_BYTES, Session, ValueSize};
+pub use session::{LONG_BATCH_BYTES, LaunchedRun, Responder, Session, ValueSize};

@@ -39,7 +39,7 @@ impl Translator {
     /// A translator for a cluster of this feature level.
     pub fn new(server_info: Arc<ServerInfo>, level: Level) -> Translator {
         let mut conn = ConnState::new(0, server_info);
-        conn.level = level;
+        conn.node.level = level;
         Translator { conn }
     }
 
@@ -103,7 +103,7 @@ impl Translator {
             }
             _ => return Err("it is no write".into()),
         }
-        let (database, log) = (self.database(source.database)?, self.conn.level);
+        let (database, log) = (self.database(source.database)?, self.conn.node.level);
         let context = RequestContext { database, limits: self.limits(), log };
         let mut names = Vec::new();
         let parsed = read_in(spec, args, context, &mut names).map_err(text_of)?;

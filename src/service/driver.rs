@@ -236,7 +236,7 @@ impl SessionDriver {
                 self.poll(view)
             } else if local_reads == LOCAL_READS_MAX {
                 return Some(Next::Yield);
-            } else if self.cx.session.new_output() >= OUTPUT_BYTES {
+            } else if self.cx.session.responder().new_output() >= OUTPUT_BYTES {
                 return Some(Next::Flush);
             } else {
                 let work = self.cx.next_work(view);
@@ -388,7 +388,7 @@ impl SessionDriver {
     /// True if the oldest run waits for a write that only the session can send again.
     #[inline]
     fn has_pending_states(&self) -> bool {
-        self.cx.session.has_pending_states() && matches!(self.waiting, RunWait::Write(_))
+        self.cx.session.run().has_pending_states() && matches!(self.waiting, RunWait::Write(_))
     }
 
     /// Acts on the progress of the wait. Returns the client's next need, if that follows from it.
@@ -505,14 +505,14 @@ impl SessionDriver {
 
     /// Lets the client get its earlier replies before it waits.
     fn after_flush(&self, wait: Next) -> Next {
-        if self.cx.session.new_output() > 0 { Next::Flush } else { wait }
+        if self.cx.session.responder().new_output() > 0 { Next::Flush } else { wait }
     }
 
     /// Tells the node that the client has no more requests. Call it after [`Next::Read`], before
     /// the output is written: whoever has seen a reply then finds its command in the statistics.
     pub fn rest(&mut self, view: &impl NodeView) {
         view.rest(self.cx.session.profile());
-        if !self.cx.session.answered().is_empty() {
+        if !self.cx.session.conn().answered().is_empty() {
             self.cx.report(view);
         }
     }
@@ -564,7 +564,7 @@ impl SessionDriver {
             waiting => matches!(waiting, RunWait::Read(ReadWait::Strong)),
         };
         let session = &self.cx.session;
-        (reads_now && reading::are_short(session)).then(|| session.reads_under_way())
+        (reads_now && reading::are_short(session)).then(|| session.run().encoded())
     }
 
     /// True while a reader thread works on the next reply.
@@ -590,13 +590,13 @@ impl SessionDriver {
 
     /// Increases whenever the client begins to share values with the store.
     pub fn held_revision(&self) -> u64 {
-        self.cx.session.held_revision() + self.pipeline.answers_kept
+        self.cx.session.responder().held_revision() + self.pipeline.answers_kept
     }
 
     /// Calls a function for each shared value in the replies that the client has not got.
     pub fn for_each_held(&self, mut visit: impl FnMut(&Value)) {
         self.pipeline.for_each_held(&mut visit);
-        self.cx.session.for_each_held(visit);
+        self.cx.session.responder().for_each_held(visit);
     }
 
     /// See [`Session::space`].
@@ -656,7 +656,7 @@ impl SessionDriver {
 
     /// See [`Session::end_listening`].
     pub fn end_listening(&mut self) -> Listening {
-        self.cx.session.end_listening()
+        self.cx.session.conn_mut().end_listening()
     }
 
     /// Hands the working memory of the unwritten replies to the front end.
@@ -666,7 +666,7 @@ impl SessionDriver {
 
     /// True if replies wait for room in the output.
     pub fn has_waiting_replies(&self) -> bool {
-        self.cx.session.has_waiting_replies()
+        self.cx.session.responder().has_waiting_replies()
     }
 
     /// See [`Session::profile`].
@@ -676,7 +676,7 @@ impl SessionDriver {
 
     /// See [`Session::is_authenticated`].
     pub fn is_authenticated(&self) -> bool {
-        self.cx.session.is_authenticated()
+        self.cx.session.profile().is_authenticated
     }
 }
 

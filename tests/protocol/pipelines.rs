@@ -72,8 +72,7 @@ struct Model {
 fn session(limits: Limits) -> Session {
     let mut session =
         Session::new(1, Arc::new(ServerInfo { limits, ..ServerInfo::new(NodeId(1), "1") }));
-    session.set_clock(NOW);
-    session.set_leader(LEADER);
+    session.conn_mut().node.clock = NOW;
     session
 }
 
@@ -110,10 +109,11 @@ impl Model {
             limits.output_bytes_max = 1 + rng.below(60) as usize;
         }
         let mut session = session(limits);
-        session.set_level(if rng.chance(1, 8) { Level::BOUNDS } else { Level::NEWEST }, false);
-        session.set_has_groups(rng.chance(1, 8));
-        session.set_is_monitored(rng.chance(1, 4));
-        session.set_counts_keys(rng.chance(1, 2));
+        session.conn_mut().node.level =
+            if rng.chance(1, 8) { Level::BOUNDS } else { Level::NEWEST };
+        session.conn_mut().node.has_groups = rng.chance(1, 8);
+        session.conn_mut().node.is_monitored = rng.chance(1, 4);
+        session.conn_mut().set_counts_keys(rng.chance(1, 2));
         let len = if rng.chance(1, 4) { 2 << 20 } else { 1 };
         session.set_sizes(Arc::new(move |_: &[u8]| Size::of_string(len)));
         let mut store = LoggedStore::default();
@@ -143,7 +143,7 @@ impl Model {
                 Work::WaitFor(_) => {}
                 Work::Flush => self.output.extend(self.session.output().take()),
                 Work::Ask(Question::Track(tracking)) => {
-                    self.session.set_tracking(tracking);
+                    self.session.conn_mut().set_tracking(tracking);
                     self.session.finish_ask(Reply::OK);
                 }
                 Work::Ask(Question::EndFormerTracking) => self.session.finish_ask(Reply::OK),
@@ -172,7 +172,7 @@ impl Model {
     }
 
     fn count(&mut self) {
-        let answered = self.session.answered();
+        let answered = self.session.conn().answered();
         for it in &answered.calls {
             let sum = self.seen.calls.entry(it.name).or_default();
             *sum = [sum[0] + it.calls, sum[1] + it.failed, sum[2] + it.rejected];
@@ -180,7 +180,7 @@ impl Model {
         let lines = answered.shown.iter().map(|it| format!("{} {}", it.database, it.words));
         self.seen.monitored.extend(lines);
         self.seen.keys.extend(answered.uses.iter().map(|it| it.keys.clone()));
-        self.session.forget_answered();
+        self.session.conn_mut().forget_answered();
     }
 
     /// Lets more bytes arrive and later runs take effect, and then finishes the oldest run.
@@ -195,12 +195,12 @@ impl Model {
         self.flights_max = self.flights_max.max(self.flights.len());
         let is_local = matches!(oldest, Flight::Unsent(Work::Stamp { .. } | Work::ReadLocal));
         self.flights.push_front(oldest);
-        if !is_local && !self.session.is_rest() && self.refusal.is_none() {
+        if !is_local && !self.session.run().is_rest() && self.refusal.is_none() {
             self.execute_ahead();
         }
         match self.flights.pop_front().unwrap() {
             Flight::Written(outcomes) => self.finish_write(outcomes),
-            Flight::Ended(end) => self.session.finish_job(end),
+            Flight::Ended(end) => self.session.finish_job(end, LEADER),
             Flight::Unsent(work) => self.execute(work),
         }
         self.session.note_time(Duration::ZERO);
@@ -210,7 +210,7 @@ impl Model {
     fn execute_ahead(&mut self) {
         for at in 0..self.rng.below(self.flights.len() as u64 + 1) as usize {
             if matches!(self.flights[at], Flight::Unsent(_)) {
-                let write = self.session.write_of(at).filter(|_| self.rng.chance(2, 3));
+                let write = self.session.run_at(at).as_write().filter(|_| self.rng.chance(2, 3));
                 if let Some(Work::Write { commands, .. }) = write {
                     let outcomes = self.write(&commands);
                     self.flights[at] = Flight::Written(outcomes);
@@ -219,7 +219,7 @@ impl Model {
                 }
             }
             match &self.flights[at] {
-                Flight::Written(all) if all.len() == self.session.commands_of(at) => {}
+                Flight::Written(all) if all.len() == self.session.run_at(at).command_count() => {}
                 Flight::Ended(JobEnd::Discarded) => {}
                 Flight::Ended(JobEnd::Done { rest, .. }) if rest.is_empty() => {}
                 _ => return,
@@ -252,17 +252,17 @@ impl Model {
                     Some(why) => JobEnd::Unserved(why),
                     None => self.run_job(job),
                 };
-                self.session.finish_job(end);
+                self.session.finish_job(end, LEADER);
             }
             (work, _) => panic!("{work:?}"),
         }
     }
 
     fn finish_write(&mut self, outcomes: Vec<Outcome>) {
-        if self.session.has_pending_states() {
+        if self.session.run().has_pending_states() {
             return self.session.finish_prefix(outcomes, LEADER);
         }
-        assert_eq!(outcomes.len(), self.session.commands_under_way());
+        assert_eq!(outcomes.len(), self.session.run().command_count());
         self.session.finish_write(Ok(outcomes), LEADER);
     }
 
@@ -445,7 +445,7 @@ fn the_requests_in_flight_are_bounded() {
 #[test]
 fn an_invalidation_follows_the_replies_in_flight_and_no_later_ones() {
     let mut session = writing("HELLO 3;INCR a");
-    session.set_tracking(Some(Tracking::default()));
+    session.conn_mut().set_tracking(Some(Tracking::default()));
     send(&mut session, "GET k");
     assert_eq!(session.next_ahead(), Some(Work::Read));
     assert!(session.push(&Push::invalidation(None)));
@@ -461,10 +461,10 @@ fn an_invalidation_follows_the_replies_in_flight_and_no_later_ones() {
 #[test]
 fn after_an_unknown_outcome_only_the_last_eventual_reads_are_served() {
     let mut session = writing("CONSISTENCY eventual;INCR a;GET a;SET a 5;GET a");
-    assert_eq!(session.commands_under_way(), 4);
+    assert_eq!(session.run().command_count(), 4);
     session.finish_write(Err(Unknown::ResultLost.into()), None);
     assert_eq!(output(&mut session).matches("-UNKNOWN").count(), 3);
-    assert_eq!((session.next(), session.commands_under_way()), (Work::ReadLocal, 1));
+    assert_eq!((session.next(), session.run().command_count()), (Work::ReadLocal, 1));
 }
 
 #[test]
@@ -501,7 +501,7 @@ fn each_run_has_its_own_time_and_a_ping_has_none() {
         session.note_time(Duration::from_millis(millis));
         session.next();
     }
-    let times = session.answered().calls.iter().map(|it| (it.name, it.took.as_millis()));
+    let times = session.conn().answered().calls.iter().map(|it| (it.name, it.took.as_millis()));
     assert_eq!(times.collect::<Vec<_>>(), [("incr", 5), ("ping", 0), ("decr", 2)]);
 }
 
@@ -513,7 +513,7 @@ fn few_long_replies_are_in_flight_together() {
         send(&mut session, &[requests; 20].join(";"));
         session.next();
         while session.next_ahead().is_some() {}
-        (0..=session.later_runs()).map(|at| session.commands_of(at)).sum::<usize>()
+        (0..=session.later_runs()).map(|at| session.run_at(at).command_count()).sum::<usize>()
     };
     assert_eq!(in_flight("INCR a;PING;JSON.GET j"), 8);
     assert_eq!(in_flight("EVAL s 0;DUMP h"), 8);
@@ -548,7 +548,7 @@ fn a_message_and_an_eventual_read_that_no_write_joins_need_no_majority() {
 #[test]
 fn an_eventual_watch_among_groups_takes_no_commit_of_its_own() {
     let mut session = writing("CONSISTENCY eventual;INCR a");
-    session.set_has_groups(true);
+    session.conn_mut().node.has_groups = true;
     send(&mut session, "WATCH a");
     assert_eq!(session.next_ahead(), None);
     session.finish_write(Ok(vec![Outcome::Integer(1)]), LEADER);

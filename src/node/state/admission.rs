@@ -107,13 +107,13 @@ pub fn new_driver(
     let mut session = Session::new(client.id, Arc::clone(&shared.server_info));
     let store = Arc::clone(&shared.store);
     session.set_sizes(Arc::new(move |key: &[u8]| ServedSizes(Some(&store)).size(key)));
-    session.audit_as(|| client.peer_address());
+    session.conn_mut().audit_as(|| client.peer_address());
     if is_at_sentinel_port {
-        session.serve_only_sentinel();
+        session.conn_mut().serve_only_sentinel();
     }
     if let Some(names) = certified_names {
-        session.set_clock(shared.core.time());
-        session.log_in_by_certificate(names);
+        session.conn_mut().node.clock = shared.core.time();
+        session.conn_mut().certify(names);
     }
     SessionDriver::new(session, shared.config.request_timeout)
 }

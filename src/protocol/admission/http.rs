@@ -47,7 +47,7 @@ impl Visit {
         address: &str,
     ) -> Visit {
         let mut conn = ConnState::new(0, Arc::clone(server_info));
-        conn.clock = now;
+        conn.node.clock = now;
         conn.audited = server_info.access.audited(|| address.into());
         conn.profile.name = "http".into();
         if !conn.knows_users {

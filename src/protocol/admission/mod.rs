@@ -122,7 +122,7 @@ pub fn admit_as<'a>(
     }
     // Refuse only this command: later commands of the pipeline may be reads and deletions, which
     // still work.
-    if let Some(reason) = conn.growth_refusal
+    if let Some(reason) = conn.node.growth_refusal
         && call.spec.may_grow()
     {
         return Err(Reply::Unserved(reason.into()).into());
@@ -240,7 +240,7 @@ pub enum LevelNeed {
 
 /// The need of a call in `database`. No handler sees a call that requires an unknown level.
 pub fn level_need(call: &Call<'_>, database: Database, conn: &ConnState) -> LevelNeed {
-    let rules = conn.level.rules();
+    let rules = conn.node.level.rules();
     let required_unless = |is_known| if is_known { LevelNeed::None } else { LevelNeed::Required };
     match (call.spec.handler, call.spec.name) {
         (Handler::Store(_), _) => {
@@ -254,7 +254,7 @@ pub fn level_need(call: &Call<'_>, database: Database, conn: &ConnState) -> Leve
             };
             // The first writes to a new cluster must not get the rules of the first release. But an
             // eventual write needs no leader, and so does not wait for the leader's level.
-            let is_first_write = conn.level == Level::FIRST
+            let is_first_write = conn.node.level == Level::FIRST
                 && command.is_write()
                 && call.mode.unwrap_or_else(|| conn.consistency_of(&command))
                     == Consistency::Strong;
@@ -269,7 +269,7 @@ pub fn level_need(call: &Call<'_>, database: Database, conn: &ConnState) -> Leve
             }
         }
         (Handler::Script(parse), _) => match parse(call.args) {
-            Ok(step) if step.level() > conn.level => LevelNeed::Required,
+            Ok(step) if step.level() > conn.node.level => LevelNeed::Required,
             // A script may call any command.
             _ => LevelNeed::Preferred,
         },
@@ -278,7 +278,7 @@ pub fn level_need(call: &Call<'_>, database: Database, conn: &ConnState) -> Leve
             required_unless(!sets_policy || rules.has_tenants)
         }
         (_, "acl|setuser" | "acl|deluser") => required_unless(rules.has_tenants),
-        (_, "replicaof" | "slaveof") => required_unless(conn.level >= Level::REPLICAOF),
+        (_, "replicaof" | "slaveof") => required_unless(conn.node.level >= Level::REPLICAOF),
         (_, "slots|accept" | "slots|cancel" | "slots|move" | "slots|remove") => {
             required_unless(rules.has_group_removal)
         }
@@ -296,9 +296,10 @@ pub fn read<'a>(
 ) -> Result<ParsedCommand<'a>, Reply> {
     // The old form of FLUSHDB clears all databases below level 9. It must not be chosen by a node
     // that has other databases.
-    let needs_new_form =
-        !conn.level.rules().has_databases && conn.has_restored_databases && spec.name == "flushdb";
-    let log = if needs_new_form { Level::NEWEST } else { conn.level };
+    let needs_new_form = !conn.node.level.rules().has_databases
+        && conn.node.has_restored_databases
+        && spec.name == "flushdb";
+    let log = if needs_new_form { Level::NEWEST } else { conn.node.level };
     let context = RequestContext { database, limits: &conn.server_info.limits, log };
     let mut parsed = read_in(spec, args, context, names);
     if let Ok(parsed) = &mut parsed {
@@ -342,7 +343,7 @@ impl NodeSettings for ConnState {
 
     #[cold]
     fn author(&self) -> Option<String> {
-        (self.level.rules().has_undo).then(|| self.profile.user.name().to_owned())
+        (self.node.level.rules().has_undo).then(|| self.profile.user.name().to_owned())
     }
 }
 
@@ -429,7 +430,7 @@ mod tests {
     fn a_command_needs_its_feature_level() {
         let mut conn = ConnState::new(1, Arc::new(ServerInfo::new(NodeId(1), "0.1.0")));
         let mut check = |command: Command<'_>, level| {
-            conn.level = level;
+            conn.node.level = level;
             check_level(&command, &conn).err()
         };
         let new = || Command::ChangeUser(ChangeUser { by: b"a", name: b"b", rules: None });
@@ -443,7 +444,7 @@ mod tests {
     fn a_new_cluster_takes_strong_writes_only_once_it_has_its_level() {
         let mut conn = ConnState::new(1, Arc::new(ServerInfo::new(NodeId(1), "0.1.0")));
         conn.knows_users = true;
-        conn.level = Level::FIRST;
+        conn.node.level = Level::FIRST;
         for (line, need) in [
             ("PING", LevelNeed::None),
             ("GET k", LevelNeed::None),
@@ -462,7 +463,7 @@ mod tests {
     #[test]
     fn a_script_that_the_known_level_allows_is_not_refused() {
         let mut conn = ConnState::new(1, Arc::new(ServerInfo::new(NodeId(1), "0.1.0")));
-        conn.level = Level::SCRIPTS;
+        conn.node.level = Level::SCRIPTS;
         for (name, need) in [("EVAL_RO", LevelNeed::Preferred), ("FCALL", LevelNeed::Required)] {
             let (request, spans) = Args::join(&[name, "f", "0"]).unwrap();
             let call = admit(&conn, Args::new(&request, &spans)).ok().unwrap();
@@ -478,7 +479,7 @@ mod tests {
             let (request, spans) = Args::join(words).unwrap();
             let call = admit(&conn, Args::new(&request, &spans)).ok().unwrap();
             for (level, need) in [(Level(8), LevelNeed::Required), (Level(9), LevelNeed::None)] {
-                conn.level = level;
+                conn.node.level = level;
                 assert_eq!(level_need(&call, Database::ZERO, &conn), need, "{words:?}");
             }
         }

@@ -12,11 +12,18 @@ use crate::server::access::Access;
 impl ConnState {
     /// Applies changes of the users to this connection: see [`Profile::is_ended_by`].
     #[inline]
-    pub fn follow_users(&mut self) {
+    pub(crate) fn follow_users(&mut self) {
         let revision = self.server_info.access.users.revision();
         if revision != self.users_revision {
             self.apply_users(revision);
         }
+    }
+
+    /// True if the rights of the client's user have changed since its latest command.
+    pub fn has_other_rights(&mut self) -> bool {
+        let before = self.profile.user.clone();
+        self.follow_users();
+        self.profile.user != before
     }
 
     #[cold]

@@ -153,7 +153,7 @@ pub fn setuser(args: Args<'_>, conn: &mut ConnState, table: Table) -> Handled {
         || words.iter().any(|word| word.eq_ignore_ascii_case(b"nodepass"));
     // During an upgrade the plain rule does for a node with a password: it stays.
     let is_at_node =
-        has_node_password && (node.is_none() || conn.level.rules().has_node_password_rules);
+        has_node_password && (node.is_none() || conn.node.level.rules().has_node_password_rules);
     let logged = |word| match hashed_rule(word) {
         rule if is_at_node => removal_at_node(rule, node),
         rule => rule,
@@ -279,7 +279,7 @@ pub fn log(args: Args<'_>, conn: &mut ConnState, _: Table) -> Handled {
         }
         _ => return Err(syntax_error()),
     };
-    now(access.log(count, conn.clock))
+    now(access.log(count, conn.node.clock))
 }
 
 /// `ACL LOAD`, `ACL SAVE`

@@ -72,7 +72,7 @@ pub fn lastsave(_: Args<'_>, conn: &mut ConnState) -> Handled {
     if has_dump_file(conn) {
         return ask(Question::LastSave);
     }
-    now(Reply::Integer((conn.clock.0 / 1000) as i64))
+    now(Reply::Integer((conn.node.clock.0 / 1000) as i64))
 }
 
 /// `BACKUP [CLUSTER|READ]`

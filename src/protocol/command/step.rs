@@ -192,7 +192,7 @@ impl Step {
             call.database = database;
         }
         match self {
-            step if conn.level >= step.level() => Ok(step),
+            step if conn.node.level >= step.level() => Ok(step),
             Step::Exists(names) => Err(Reply::Array(vec![Reply::Integer(0); names.len()])),
             Step::Flush => Err(Reply::OK),
             Step::Library(LibraryStep::Flush) => Err(Reply::OK),

@@ -6,15 +6,13 @@ use std::ops::Range;
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
-use nodesync_base::types::groups::SlotSet;
-use nodesync_base::types::{
-    Consistency, Database, EndpointKind, Level, Rejected, TopicKind, UnixTime, User, Users,
-};
+use nodesync_base::types::{Consistency, Database, EndpointKind, Level, TopicKind, User, Users};
 use nodesync_commands::Command;
 use nodesync_commands::table::excerpt;
 use parking_lot::Mutex;
 
-use crate::connection::calls::Calls;
+use crate::connection::calls::{Answered, Calls};
+use crate::connection::node_state::NodeState;
 use crate::connection::topics::{Listening, Topics};
 use crate::connection::tracking::{Caching, Tracking};
 use crate::framing::Protocol;
@@ -165,94 +163,81 @@ pub enum Replies {
 
 /// The part of a session that its commands read and change.
 pub struct ConnState {
-    pub id: u64,
-    pub server_info: Arc<ServerInfo>,
-    pub profile: Profile,
+    /// The state of the node, which the driver keeps up to date.
+    pub node: NodeState,
+    pub(crate) id: u64,
+    pub(crate) server_info: Arc<ServerInfo>,
+    pub(crate) profile: Profile,
     /// False if the user may call every command. Then no command needs a check of the rights.
-    pub is_limited: bool,
+    pub(crate) is_limited: bool,
     /// False while the node may not have the latest users.
-    pub knows_users: bool,
+    pub(crate) knows_users: bool,
     /// The number of changes of users that the connection has seen.
-    pub users_revision: u64,
+    pub(crate) users_revision: u64,
     /// The names in the client's certificate, if that can log it in.
-    pub certified_names: Option<Vec<String>>,
+    pub(crate) certified_names: Option<Vec<String>>,
     /// Set if the node has an audit log.
-    pub audited: Option<Arc<AuditedClient>>,
+    pub(crate) audited: Option<Arc<AuditedClient>>,
     /// The event of a script's current call, if that was denied. Admission only borrows the
     /// connection, hence the lock.
-    pub script_denial: Mutex<Option<Box<AuditEvent>>>,
+    pub(crate) script_denial: Mutex<Option<Box<AuditEvent>>>,
     /// The number of wrong passwords since the last right one.
-    pub wrong_passwords: u32,
+    pub(crate) wrong_passwords: u32,
     /// True if the latest command was a wrong password and the client must still wait for it.
-    pub owes_delay: bool,
+    pub(crate) owes_delay: bool,
     /// True if the connection closes as soon as its output is written.
-    pub closing: bool,
+    pub(crate) closing: bool,
     /// True between a RESET and the moment at which the session drops its transaction.
-    pub is_reset: bool,
+    pub(crate) is_reset: bool,
     /// True if the client has selected a database that does not exist, and no other one since.
-    pub has_lost_database: bool,
+    pub(crate) has_lost_database: bool,
     /// The database of the latest SELECT in the open transaction.
-    pub queued_database: Option<Database>,
+    pub(crate) queued_database: Option<Database>,
     /// The epochs of the transactions in flight whose outcomes decide the selected database.
-    pub selecting: Range<u64>,
+    pub(crate) selecting: Range<u64>,
     /// True once the message of a PUBLISH has travelled with a run.
-    pub has_carried_message: bool,
+    pub(crate) has_carried_message: bool,
     /// True once its node may have sent a message for it beside the log.
-    pub has_direct_message: bool,
+    pub(crate) has_direct_message: bool,
     /// The options that the node keeps until CLIENT TRACKING OFF has its turn, with the number of
     /// commands before that one.
-    pub ending_tracking: Option<Box<(Tracking, u64)>>,
+    pub(crate) ending_tracking: Option<Box<(Tracking, u64)>>,
+    /// The number of replaced tracking options that the node keeps for the requests in flight.
+    pub(crate) former_trackings: usize,
     /// Whether the next replies are written.
-    pub replies: Replies,
+    pub(crate) replies: Replies,
     /// The counts of the commands.
-    pub calls: Calls,
+    pub(crate) calls: Calls,
     /// The time for which the client must wait: see DEBUG SLEEP.
-    pub pause: Option<Duration>,
+    pub(crate) pause: Option<Duration>,
     /// True after `REPLCONF rdb-only 1`: the client expects no commands after the file of SYNC.
-    pub wants_rdb_only: bool,
+    pub(crate) wants_rdb_only: bool,
     /// True after `REPLCONF rdb-filter-only functions`.
-    pub wants_functions_only: bool,
+    pub(crate) wants_functions_only: bool,
     /// The channels and patterns that the client listens to.
-    pub topics: Topics,
+    pub(crate) topics: Topics,
     /// The keys that the client caches.
-    pub caching: Caching,
-    /// True while a client of this node uses MONITOR.
-    pub is_monitored: bool,
-    /// The refusal of commands that add data, while memory or disk space is missing.
-    pub growth_refusal: Option<Rejected>,
+    pub(crate) caching: Caching,
     /// The number of commands refused for want of memory.
-    pub refused_for_memory: u64,
-    /// True if this node knows that the cluster follows a source.
-    pub is_following: bool,
-    /// True if this node is a standby.
-    pub is_at_standby: bool,
-    /// True if the cluster has several groups.
-    pub has_groups: bool,
-    /// The slots of other groups, if the client is slot-aware or eventual.
-    pub foreign_slots: Option<SlotSet>,
-    /// The cluster's feature level.
-    pub level: Level,
-    /// True if a backup has brought databases that the feature level does not allow yet.
-    pub has_restored_databases: bool,
-    /// The time on the node's clock.
-    pub clock: UnixTime,
+    pub(crate) refused_for_memory: u64,
     /// True if the commands come from a script of the client.
-    pub is_script: bool,
+    pub(crate) is_script: bool,
 }
 
 impl ConnState {
-    pub fn new(id: u64, server_info: Arc<ServerInfo>) -> ConnState {
+    pub(crate) fn new(id: u64, server_info: Arc<ServerInfo>) -> ConnState {
         let mut conn = ConnState::without_user(id, server_info);
         conn.log_out();
         conn
     }
 
     /// A connection that has no rights until [`ConnState::act_as`].
-    pub fn without_user(id: u64, server_info: Arc<ServerInfo>) -> ConnState {
+    pub(crate) fn without_user(id: u64, server_info: Arc<ServerInfo>) -> ConnState {
         // The revision first: if the users become known after it, that counts as a change.
         let users_revision = server_info.access.users.revision();
         let knows_users = server_info.access.users.are_known();
         ConnState {
+            node: NodeState::default(),
             id,
             profile: Profile { consistency: server_info.consistency, ..Profile::default() },
             is_limited: true,
@@ -271,6 +256,7 @@ impl ConnState {
             has_carried_message: false,
             has_direct_message: false,
             ending_tracking: None,
+            former_trackings: 0,
             replies: Replies::On,
             calls: Calls::default(),
             pause: None,
@@ -278,15 +264,6 @@ impl ConnState {
             wants_functions_only: false,
             topics: Topics::default(),
             caching: Caching::default(),
-            is_monitored: false,
-            growth_refusal: None,
-            is_following: false,
-            is_at_standby: false,
-            has_groups: false,
-            foreign_slots: None,
-            level: Level::NEWEST,
-            has_restored_databases: false,
-            clock: UnixTime::default(),
             refused_for_memory: 0,
             is_script: false,
             server_info,
@@ -294,29 +271,29 @@ impl ConnState {
     }
 
     /// True if the log may hold this command at the cluster's feature level.
-    pub fn may_log(&self, command: &Command<'_>) -> bool {
+    pub(crate) fn may_log(&self, command: &Command<'_>) -> bool {
         // Nearly always the cluster knows all commands of this program, and none is looked at.
-        self.level >= Level::NEWEST || command.level() <= self.level
+        self.node.level >= Level::NEWEST || command.level() <= self.node.level
     }
 
     /// True if the connection may have several runs in flight.
-    pub fn overlaps_runs(&self) -> bool {
-        self.level.rules().has_pipelines
+    pub(crate) fn overlaps_runs(&self) -> bool {
+        self.node.level.rules().has_pipelines
     }
 
     /// True if scripts may share a run with store commands.
-    pub fn mixes_scripts(&self) -> bool {
+    pub(crate) fn mixes_scripts(&self) -> bool {
         // Only the driver's own forwarding tells a client not to cache the keys of other groups.
-        self.overlaps_runs() && !(self.has_groups && self.caching.tracking.is_some())
+        self.overlaps_runs() && !(self.node.has_groups && self.caching.tracking.is_some())
     }
 
     /// True if even a WATCH without a name may share a run with logged commands.
-    pub fn logs_any_watch(&self) -> bool {
-        self.overlaps_runs() && !self.has_groups
+    pub(crate) fn logs_any_watch(&self) -> bool {
+        self.overlaps_runs() && !self.node.has_groups
     }
 
     /// Changes back to the user `default`, who may have to authenticate first.
-    pub fn log_out(&mut self) {
+    pub(crate) fn log_out(&mut self) {
         // `users_revision` stays: a newer one would hide that `knows_users` is out of date.
         let users = self.server_info.access.users.get();
         let default = users.get(Users::DEFAULT).unwrap_or_default();
@@ -326,7 +303,7 @@ impl ConnState {
     }
 
     /// Changes to the user that the client's certificate names, if the node knows its users.
-    pub fn log_in_by_certificate(&mut self) {
+    pub(crate) fn log_in_by_certificate(&mut self) {
         let (Some(names), true) = (&self.certified_names, self.knows_users) else { return };
         let found = self.server_info.access.users.get().first_enabled(names);
         if let Some((name, user)) = found {
@@ -340,7 +317,7 @@ impl ConnState {
     }
 
     /// Changes to a user and its rights. `is_authenticated`: no further authentication is needed.
-    pub fn act_as(&mut self, user: Account, is_authenticated: bool) {
+    pub(crate) fn act_as(&mut self, user: Account, is_authenticated: bool) {
         self.is_limited = !user.rights().is_unlimited() || !self.knows_users;
         self.is_limited |= self.profile.is_at_sentinel_port;
         let profile = &mut self.profile;
@@ -351,17 +328,17 @@ impl ConnState {
     }
 
     /// True if the node is a Sentinel on the port of this connection.
-    pub fn has_sentinel(&self) -> bool {
+    pub(crate) fn has_sentinel(&self) -> bool {
         self.profile.is_at_sentinel_port || self.server_info.sentinel.is_on_main_port
     }
 
     /// True if this connection may find the master without authentication.
-    pub fn has_open_discovery(&self) -> bool {
+    pub(crate) fn has_open_discovery(&self) -> bool {
         self.server_info.sentinel.has_open_discovery && self.has_sentinel()
     }
 
     /// The consistency of `command`, if it comes without WITH.
-    pub fn consistency_of(&self, command: &Command<'_>) -> Consistency {
+    pub(crate) fn consistency_of(&self, command: &Command<'_>) -> Consistency {
         // READONLY (Redis Cluster) allows stale reads, and does not change writes. WATCH is never
         // stale, because a stale state would only make the transaction fail.
         let may_be_stale = !command.is_write() && !matches!(command, Command::Watch(_));
@@ -370,17 +347,17 @@ impl ConnState {
     }
 
     /// A number that no other command of this node has, for what is left to chance.
-    pub fn lot(&self) -> u64 {
-        self.clock.0 ^ self.id.rotate_left(40) ^ self.profile.commands.rotate_left(20)
+    pub(crate) fn lot(&self) -> u64 {
+        self.node.clock.0 ^ self.id.rotate_left(40) ^ self.profile.commands.rotate_left(20)
     }
 
     /// The connection's id as the number of a reply.
-    pub fn id_number(&self) -> i64 {
+    pub(crate) fn id_number(&self) -> i64 {
         i64::try_from(self.id).unwrap_or(i64::MAX)
     }
 
     /// True if the next reply is to be written.
-    pub fn wants_reply(&mut self) -> bool {
+    pub(crate) fn wants_reply(&mut self) -> bool {
         match self.replies {
             Replies::On => true,
             Replies::Off => false,
@@ -393,30 +370,30 @@ impl ConnState {
 
     /// The database of the next command. A queued SELECT changes it for the rest of the queue, and
     /// for the connection only if the transaction is executed.
-    pub fn next_database(&self) -> Database {
+    pub(crate) fn next_database(&self) -> Database {
         self.queued_database.unwrap_or(self.profile.database)
     }
 
     /// Selects a database.
-    pub fn select(&mut self, database: Database) {
+    pub(crate) fn select(&mut self, database: Database) {
         self.profile.revision += u64::from(self.profile.database != database);
         self.profile.database = database;
     }
 
     /// Sets the session's consistency.
-    pub fn set_consistency(&mut self, consistency: Consistency) {
+    pub(crate) fn set_consistency(&mut self, consistency: Consistency) {
         self.profile.revision += u64::from(self.profile.consistency != consistency);
         self.profile.consistency = consistency;
     }
 
     /// Sets the protocol.
-    pub fn set_protocol(&mut self, protocol: Protocol) {
+    pub(crate) fn set_protocol(&mut self, protocol: Protocol) {
         self.profile.protocol = protocol;
         self.profile.revision += 1;
     }
 
     /// Updates the profile after a change of the topics.
-    pub fn note_topics(&mut self) {
+    pub(crate) fn note_topics(&mut self) {
         self.profile.topics = TopicKind::ALL.map(|kind| self.topics.of(kind).len());
         self.profile.revision += 1;
     }
@@ -432,7 +409,7 @@ impl ConnState {
         Listening { begins: false, topics, ends_tracking, ..Listening::default() }
     }
 
-    /// Sets the tracking options of the client.
+    /// Sets the tracking options of the client, after the node has accepted them.
     pub fn set_tracking(&mut self, tracking: Option<Tracking>) {
         self.profile.redirect =
             tracking.as_ref().map(|tracking| Tracking::redirect_number(Some(tracking)));
@@ -443,25 +420,25 @@ impl ConnState {
     }
 
     /// Sets whether READONLY is in effect.
-    pub fn set_readonly(&mut self, is_readonly: bool) {
+    pub(crate) fn set_readonly(&mut self, is_readonly: bool) {
         self.profile.is_readonly = is_readonly;
         self.profile.revision += 1;
     }
 
     /// True while the client listens to channels in RESP2, where a message looks like a reply.
-    pub fn only_listens(&self) -> bool {
+    pub(crate) fn only_listens(&self) -> bool {
         self.profile.protocol == Protocol::Resp2 && self.profile.topics != [0; 4]
     }
 
     /// True if the client can get messages about changed keys. In RESP2 and on a line it would take
     /// them for replies, unless it listens to their channel.
-    pub fn hears_of_changes(&self) -> bool {
+    pub(crate) fn hears_of_changes(&self) -> bool {
         self.profile.protocol == Protocol::Resp3
             || self.topics.of(TopicKind::Channel).contains(CHANNEL.as_bytes())
     }
 
     /// Records a call of the command `name`.
-    pub fn note_call(&mut self, name: &'static str) {
+    pub(crate) fn note_call(&mut self, name: &'static str) {
         self.profile.last_command = name;
         self.profile.commands += 1;
         self.calls.begin(name);
@@ -477,8 +454,8 @@ impl ConnState {
     }
 
     /// An event of this connection that has no result yet. `None` without an audit log.
-    pub fn audit_event(&self, kind: AuditKind, command: &'static str) -> Option<AuditEvent> {
-        let event = AuditEvent::new(self.audited.clone()?, self.clock, kind, self.context());
+    pub(crate) fn audit_event(&self, kind: AuditKind, command: &'static str) -> Option<AuditEvent> {
+        let event = AuditEvent::new(self.audited.clone()?, self.node.clock, kind, self.context());
         Some(AuditEvent {
             client_name: excerpt(self.profile.name.as_bytes()).into_owned(),
             user: excerpt(self.profile.user.name().as_bytes()).into_owned(),
@@ -488,7 +465,7 @@ impl ConnState {
     }
 
     /// Records a failed login in the audit log. A login by certificate has no command.
-    pub fn audit_login(&self, command: &'static str, user: &str, result: &'static str) {
+    pub(crate) fn audit_login(&self, command: &'static str, user: &str, result: &'static str) {
         if let Some(event) = self.audit_event(AuditKind::Login, command) {
             let user = excerpt(user.as_bytes()).into_owned();
             AuditEvent { user, result: result.into(), ..event }.record();
@@ -496,25 +473,25 @@ impl ConnState {
     }
 
     /// Records in ACL LOG that `user` was refused `object`.
-    pub fn note_refusal(&self, reason: Reason, object: &[u8], user: &[u8]) {
+    pub(crate) fn note_refusal(&self, reason: Reason, object: &[u8], user: &[u8]) {
         let context = self.context();
         let client = format!("id={} name={}", self.id, self.profile.name);
         // Unauthenticated clients choose these texts, so they are cut.
         let (object, user) = (excerpt(object).into_owned(), excerpt(user).into_owned());
-        let refusal = Refusal { reason, context, object, user, client, at: self.clock };
+        let refusal = Refusal { reason, context, object, user, client, at: self.node.clock };
         self.server_info.access.note(refusal);
     }
 
     /// Counts a wrong password. The client must wait for the reply, and after too many the
     /// connection closes.
-    pub fn note_wrong_password(&mut self) {
+    pub(crate) fn note_wrong_password(&mut self) {
         self.wrong_passwords += 1;
         self.owes_delay = true;
         self.closing |= self.wrong_passwords >= self.server_info.limits.wrong_passwords_max;
     }
 
     /// The limits on a RESP request.
-    pub fn bounds(&self) -> Bounds {
+    pub(crate) fn bounds(&self) -> Bounds {
         let limits = &self.server_info.limits;
         let bounds = Bounds {
             arguments_max: limits.arguments_max,
@@ -535,5 +512,56 @@ impl ConnState {
             forgives: false,
             ..bounds
         }
+    }
+}
+
+/// The calls of the node and of the driver.
+impl ConnState {
+    /// Logs a new connection in by the names in its client's verified certificate.
+    pub fn certify(&mut self, names: Vec<String>) {
+        self.certified_names = Some(names);
+        self.log_in_by_certificate();
+    }
+
+    /// Records the events of a new connection under this address, if the node has an audit log.
+    pub fn audit_as(&mut self, address: impl FnOnce() -> String) {
+        self.audited = self.server_info.access.audited(address);
+    }
+
+    /// Limits a new connection at `--sentinel-port` to the commands of a Sentinel, for its whole
+    /// life. `command/sentinel.rs` lists them.
+    pub fn serve_only_sentinel(&mut self) {
+        self.profile.is_at_sentinel_port = true;
+        self.profile.revision += 1;
+        // The check of the rights also checks the port, so that other sessions pay nothing for it.
+        self.is_limited = true;
+    }
+
+    /// Closes the connection once all replies so far are written.
+    pub fn close(&mut self) {
+        self.closing = true;
+    }
+
+    /// Sets whether the node counts hot keys, or logs large commands.
+    #[inline]
+    pub fn set_counts_keys(&mut self, counts_keys: bool) {
+        self.calls.counts_keys = counts_keys;
+    }
+
+    /// The answered commands that are not yet in the node's statistics.
+    #[inline]
+    pub fn answered(&self) -> &Answered {
+        &self.calls.answered
+    }
+
+    /// Clears the answered commands, after the node has counted them.
+    pub fn forget_answered(&mut self) {
+        self.calls.answered.clear();
+    }
+
+    /// The number of commands that were refused because there was no memory for them.
+    #[inline]
+    pub fn refused_for_memory(&self) -> u64 {
+        self.refused_for_memory
     }
 }

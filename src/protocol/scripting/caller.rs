@@ -13,6 +13,7 @@ use crate::command::{
     self, CommandSpec, CommandSpecExt, Handler, Question, Response, TABLE, shown,
 };
 use crate::connection::calls::MonitorLine;
+use crate::connection::node_state::NodeState;
 use crate::connection::state::{Account, ConnState};
 use crate::framing::Protocol;
 use crate::server::audit::{AuditEvent, AuditLog, AuditedClient};
@@ -86,7 +87,8 @@ pub struct ScriptConn {
 impl Caller {
     /// The client of this connection, as it is now, for its job with this number.
     pub(crate) fn new(conn: &ConnState, job: u64) -> Caller {
-        let ConnState { id, knows_users, level, clock, growth_refusal, .. } = *conn;
+        let ConnState { id, knows_users, .. } = *conn;
+        let NodeState { level, clock, growth_refusal, .. } = conn.node;
         let (server_info, user) = (Arc::clone(&conn.server_info), conn.profile.user.clone());
         // The count of commands would not do: jobs that are sent again share it, and the clock.
         let draws = job.wrapping_mul(JOB_STRIDE);
@@ -209,7 +211,7 @@ impl Caller {
         (conn.profile.protocol, conn.profile.commands) = (Protocol::Resp2, self.draws);
         conn.select(database);
         conn.audited.clone_from(&self.audited);
-        (conn.id, conn.level, conn.clock) = (self.id, self.level, self.clock);
+        (conn.id, conn.node.level, conn.node.clock) = (self.id, self.level, self.clock);
         script_conn
     }
 }
@@ -234,7 +236,7 @@ impl ScriptConn {
         let (args, conn) = (Args::new(&words.bytes, &self.spans), &mut self.conn);
         // A script that goes on after a failed SELECT has caught its error.
         conn.has_lost_database = false;
-        conn.growth_refusal = (!permits.may_grow).then_some(self.oom_reason);
+        conn.node.growth_refusal = (!permits.may_grow).then_some(self.oom_reason);
         conn.profile.commands = conn.profile.commands.wrapping_add(1);
         let admitted = admit_to_script(conn, args, permits);
         self.is_admitted = admitted.is_ok();

@@ -4,10 +4,13 @@
 //! replies. The driver keeps the order of the runs in the log, and holds the answer to a later run
 //! until [`Work::Resume`].
 
+use super::counting::save_requests;
+use super::responder::WriteResults;
 use super::run::{Phase, Run};
+use super::run_queue::RunQueue;
 use super::work::Work;
-use super::{InProgress, Session, Taken, WriteResults};
-use crate::connection::tracking::RunKeys;
+use super::{InProgress, Session, Taken};
+use crate::connection::state::ConnState;
 
 /// The most runs after the oldest one. Each transaction with a script is a run.
 const RUNS_MAX: usize = 255;
@@ -34,7 +37,7 @@ impl Session {
         if !self.may_run_ahead() || self.runs.expects_long_replies() {
             return None;
         }
-        self.save_requests();
+        save_requests(&mut self.conn, &self.reader);
         self.runs.enter_newest(&mut self.conn.calls);
         let mut taken = Taken::Done;
         while !self.reader.is_empty() && matches!(taken, Taken::Done) {
@@ -45,41 +48,16 @@ impl Session {
 
         let work = match taken {
             Taken::Ask(question) => Some(Work::Ask(question)),
-            _ => self.launch_ahead(),
+            _ => launch_ahead(&mut self.runs, !self.reader.is_empty(), &self.conn),
         };
-        self.save_requests();
+        save_requests(&mut self.conn, &self.reader);
         self.runs.return_to_oldest(&mut self.conn.calls);
         work
-    }
-
-    /// Launches the newest run, unless it has to wait until it is the oldest.
-    fn launch_ahead(&mut self) -> Option<Work> {
-        // Messages alone stay out of the log, unless they hold up a request that cannot join them.
-        let holds_up = self.runs.current().has_only_messages() && !self.reader.is_empty();
-        // A scan cannot go through the log before a write, and must not see that write.
-        let may_launch = (self.runs.current().needs_majority() || holds_up)
-            && (self.runs.current().only_reads() && !holds_up
-                || !self.runs.others().any(Run::is_unlogged));
-        if !may_launch {
-            return None;
-        }
-        let work = if holds_up {
-            self.runs.current().as_write()
-        } else {
-            self.runs.current_mut().launch(true, self.conn.clock)
-        };
-        self.runs.current_mut().phase = Phase::Ahead;
-        Some(work)
     }
 
     /// True if more bytes of the client may give [`Session::next_ahead`] a run.
     pub fn wants_input(&self) -> bool {
         self.reader.len() < UNREAD_BYTES_MAX && self.may_run_ahead()
-    }
-
-    /// True if the current request or transaction is too long to overlap with others.
-    fn is_long(&self) -> bool {
-        self.long.permit.is_some() || self.transaction.queued_len() >= UNREAD_BYTES_MAX
     }
 
     fn may_run_ahead(&self) -> bool {
@@ -88,11 +66,14 @@ impl Session {
         let is_first_of_chain =
             is_waiting && self.runs.current().needs_majority() && !self.runs.current().is_barrier;
         // A client that does not read its replies must come to rest, where the session can end it.
-        let is_reading = !self.writer.has_unread() && !self.writer.is_full();
+        let is_reading =
+            !self.responder.writer().has_unread() && !self.responder.writer().is_full();
+        // A long request or transaction does not overlap with others.
+        let is_long = self.long.has_permit() || self.transaction.queued_len() >= UNREAD_BYTES_MAX;
         is_first_of_chain
             && self.conn.overlaps_runs()
             && !self.conn.closing
-            && !self.is_long()
+            && !is_long
             && is_reading
             && self.runs.others().len() < RUNS_MAX
             && self.runs.current().own_bytes()
@@ -106,42 +87,10 @@ impl Session {
         self.runs.launched_ahead()
     }
 
-    /// True if the current work is for commands that an earlier answer to their run has left.
-    pub fn is_rest(&self) -> bool {
-        self.runs.current().phase == Phase::Rest
-    }
-
-    /// True if the current work has all commands of its run.
-    pub fn is_whole_run(&self) -> bool {
-        self.commands_under_way() == self.runs.current().len()
-    }
-
-    /// The run at this position as a [`Work::Write`], even if it only reads. `None` for scripts,
-    /// for a scan, and for a batch that was too long to keep.
-    pub fn write_of(&self, at: usize) -> Option<Work> {
-        let run = self.runs.at(at);
-        (!run.has_scripts() && !run.unanswered().is_empty()).then(|| run.as_write())
-    }
-
-    /// The number of outcomes that the run at this position needs.
-    pub fn commands_of(&self, at: usize) -> usize {
-        self.runs.at(at).unanswered_shapes().len()
-    }
-
-    /// The encoded store commands of the run at this position.
-    pub fn encoded_of(&self, at: usize) -> &[u8] {
-        self.runs.at(at).unanswered()
-    }
-
-    /// The keys of the run at this position, as far as the client's tracking needs them.
-    pub fn keys_of(&self, at: usize) -> &RunKeys {
-        &self.runs.at(at).keys
-    }
-
     /// Makes the next run the oldest, and answers the requests before its first command.
     #[inline(never)]
     pub(super) fn advance(&mut self) {
-        self.save_requests();
+        save_requests(&mut self.conn, &self.reader);
         self.runs.advance(&mut self.conn.calls);
         if self.runs.current().phase == Phase::Open
             && self.runs.current().messages > 0
@@ -149,6 +98,26 @@ impl Session {
         {
             self.runs.current_mut().bypass_log();
         }
-        self.write_replies(WriteResults::default());
+        let Session { responder, runs, transaction, conn, .. } = self;
+        responder.write_replies(WriteResults::default(), runs, transaction, conn);
     }
+}
+
+/// Launches the newest run, unless it has to wait until it is the oldest.
+fn launch_ahead(runs: &mut RunQueue, has_input: bool, conn: &ConnState) -> Option<Work> {
+    // Messages alone stay out of the log, unless they hold up a request that cannot join them.
+    let holds_up = runs.current().has_only_messages() && has_input;
+    // A scan cannot go through the log before a write, and must not see that write.
+    let may_launch = (runs.current().needs_majority() || holds_up)
+        && (runs.current().only_reads() && !holds_up || !runs.others().any(Run::is_unlogged));
+    if !may_launch {
+        return None;
+    }
+    let work = if holds_up {
+        runs.current().as_write()
+    } else {
+        runs.current_mut().launch(true, conn.node.clock)
+    };
+    runs.current_mut().phase = Phase::Ahead;
+    Some(work)
 }

@@ -4,7 +4,6 @@
 
 use nodesync_commands::table::{Args, Reply};
 
-use super::Session;
 use super::transaction::Transaction;
 use crate::command::{CommandSpec, call_event};
 use crate::connection::state::ConnState;
@@ -56,12 +55,5 @@ impl Drop for AuditedRequest {
     /// A client must not escape the log by leaving before its reply.
     fn drop(&mut self) {
         self.0.drain(..).for_each(|(_, event)| event.record());
-    }
-}
-
-impl Session {
-    /// Records the events of a new session under this address, if the node has an audit log.
-    pub fn audit_as(&mut self, address: impl FnOnce() -> String) {
-        self.conn.audited = self.conn.server_info.access.audited(address);
     }
 }

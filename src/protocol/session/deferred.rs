@@ -4,11 +4,11 @@
 //! reply waits. Any other one runs when its turn comes. So HELLO and CLIENT REPLY change exactly
 //! the replies after them, and PUBLISH follows the commit of the writes before it.
 
-use nodesync_base::types::Outcome;
-use nodesync_commands::table::{Args, Reply, ReplyShape, Span};
+use nodesync_commands::table::{Reply, Span};
 
+use super::counting::save_requests;
 use super::{Session, Taken};
-use crate::command::{CommandSpec, CommandSpecExt, Handler, Question, Response, TABLE};
+use crate::command::{CommandSpec, CommandSpecExt, Handler};
 use crate::framing::push::Push;
 use crate::session::exec_reply::ExecReply;
 
@@ -17,7 +17,7 @@ use crate::session::exec_reply::ExecReply;
 pub(super) struct Deferred {
     pub action: Action,
     /// True if the statistics have no call for its reply.
-    is_refused: bool,
+    pub is_refused: bool,
 }
 
 /// The session's task when that turn comes.
@@ -86,7 +86,7 @@ impl Session {
         let is_refused = spec.is_none();
         if is_refused {
             // Its bytes must not be among the requests that SLOWLOG reads again.
-            self.save_requests();
+            save_requests(&mut self.conn, &self.reader);
         }
         self.note_call(spec);
         self.consume(len);
@@ -97,51 +97,5 @@ impl Session {
         }
         self.runs.current_mut().defer(Deferred { action, is_refused });
         Taken::Done
-    }
-
-    /// Answers the deferred requests whose turn has come. False if the next reply must wait.
-    #[inline(never)]
-    pub(super) fn answer_deferred(&mut self) -> bool {
-        while self.may_reply()
-            && self.runs.current().is_deferred_due()
-            && let Some(Deferred { action, is_refused }) = self.runs.current_mut().next_deferred()
-        {
-            match action {
-                Action::Reply(reply) if is_refused => {
-                    if let Some(code) = reply.error_code() {
-                        self.conn.calls.count_error(code);
-                    }
-                    self.write_reply(ReplyShape::Plain, reply);
-                }
-                Action::Reply(reply) => self.put(ReplyShape::Plain, reply),
-                Action::Call { spec, request, words, has_return } => {
-                    match spec.run(Args::new(&request, &words), &mut self.conn, TABLE) {
-                        Ok(Response::Now(reply, ReplyShape::Status)) if !has_return => {
-                            self.respond(Response::plain(reply));
-                        }
-                        response => self.respond(response.unwrap_or_else(Response::plain)),
-                    }
-                }
-                Action::Exec(reply) => self.reply_to_exec(*reply, Outcome::All(Vec::new())),
-                Action::Push(push) => self.put_push(&push),
-                Action::EndTracking(number) => self.end_tracking(number),
-                Action::EndFormerTracking => {
-                    self.former_trackings -= 1;
-                    self.respond(Response::Ask(Question::EndFormerTracking, ReplyShape::Plain));
-                }
-            }
-        }
-        self.may_reply()
-    }
-
-    /// Writes a reply, or keeps the question whose answer it needs.
-    pub(super) fn respond(&mut self, response: Response) {
-        match response {
-            Response::Now(reply, shape) => {
-                self.audited.finish(&reply);
-                self.put(shape, reply);
-            }
-            Response::Ask(question, shape) => self.question = Some((question, shape)),
-        }
     }
 }

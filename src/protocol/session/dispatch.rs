@@ -2,14 +2,14 @@
 
 use std::sync::Arc;
 
-use nodesync_base::types::groups::key_slot;
-use nodesync_base::types::{Consistency, Database};
+use nodesync_base::types::Consistency;
+use nodesync_commands::Command;
 use nodesync_commands::table::{Args, Reply, ReplyShape, level_is_unknown};
-use nodesync_commands::{Command, InDatabase, Scope};
 
 use super::deferred::Action;
-use super::index_check::due_check;
-use super::run::{Route, Run, stays_out_of_log};
+use super::messages::carries_messages;
+use super::router::{Choice, may_log_watch};
+use super::run::Run;
 use super::transaction::Transaction;
 use super::{Checked, InProgress, Session, Taken};
 use crate::admission::{Call, LevelNeed, Refused, admit, check_level, level_need, read};
@@ -18,12 +18,6 @@ use crate::command::{
     calls,
 };
 use crate::connection::state::ConnState;
-
-/// Eventual writes with at most this many other commands between them alternate with those.
-const ALTERNATION_GAP_MAX: u64 = 256;
-
-/// The most eventual DBSIZEs of a connection in the log. Each may visit all slots during apply.
-const EVENTUAL_SIZES_MAX: usize = 64;
 
 /// Queues a command between MULTI and EXEC. An error is the reply.
 fn queue(
@@ -41,7 +35,9 @@ fn queue(
             let database = conn.next_database();
             let mut names = Vec::new();
             let parsed = read((spec, args), database, &mut names, conn);
-            if let (Ok(parsed), Some(reads)) = (&parsed, transaction.late_reads()) {
+            if let Ok(parsed) = &parsed
+                && let Some(reads) = transaction.late_reads()
+            {
                 reads.note_store(&parsed.command, spec, args, database);
             }
             parsed.iter().for_each(|parsed| conn.caching.note(&parsed.command));
@@ -72,96 +68,28 @@ fn note_keys(
     }
 }
 
+/// True if the requests before a refused one may remove the reason: a deletion frees memory,
+/// and the rights to an index depend on its definition.
+fn may_be_lifted(refused: &Refused<'_>, words: Args<'_>, conn: &ConnState) -> bool {
+    match refused {
+        Refused::Other(reply) => matches!(reply, Reply::Unserved(_)),
+        Refused::Unauthenticated(_) => false,
+        // The audit log gets the events of earlier scripts first.
+        Refused::Denied(..) if conn.audited.is_some() => true,
+        Refused::Denied(..) => {
+            words.at(0).get(..3).is_some_and(|it| it.eq_ignore_ascii_case(b"ft."))
+        }
+    }
+}
+
 impl Session {
-    /// True if the requests before a refused one may remove the reason: a deletion frees memory,
-    /// and the rights to an index depend on its definition.
-    fn may_be_lifted(&self, refused: &Refused<'_>, words: Args<'_>) -> bool {
-        match refused {
-            _ if !self.runs.owes_replies() => false,
-            Refused::Other(reply) => matches!(reply, Reply::Unserved(_)),
-            Refused::Unauthenticated(_) => false,
-            // The audit log gets the events of earlier scripts first.
-            Refused::Denied(..) if self.conn.audited.is_some() => true,
-            Refused::Denied(..) => {
-                words.at(0).get(..3).is_some_and(|it| it.eq_ignore_ascii_case(b"ft."))
-            }
-        }
-    }
-
-    /// The route of a command on data in this mode.
-    fn route(&self, command: &Command<'_>, mode: Consistency) -> Route {
-        match Route::of(command, mode) {
-            // A standby holds no eventual writes. In a replica of Redis the log must refuse the
-            // write, unless REPLICAOF NO ONE has come before it.
-            Route::Stamp if self.conn.is_at_standby || self.conn.is_following => Route::Update,
-            route => route,
-        }
-    }
-
-    /// The route of the session's writes that depend on stored values.
-    pub(super) fn log_route(&self) -> Route {
-        match self.conn.profile.consistency {
-            Consistency::Strong => Route::Strong,
-            Consistency::Eventual => Route::Update,
-        }
-    }
-
-    /// True if an eventual read or blind write goes through the log with a write before it. It has
-    /// to wait for that commit anyway, and by its own route the next write would wait too.
-    pub(super) fn may_piggyback(&self, len: usize) -> bool {
-        self.conn.overlaps_runs() && self.runs.may_follow_write(self.log_route(), len)
-    }
-
-    /// Lets an eventual command see the node's undrained writes in the log. False if it cannot.
-    fn adapt_to_log(&self, command: &mut Command<'_>) -> bool {
-        let (database, Command::DbSize(_)) = command.without_database() else {
-            // The log gets only the undrained writes to keys that a command names.
-            return matches!(command.scope(), Scope::NamedKeys);
-        };
-        let in_flight: usize = self.runs.iter().map(|run| run.eventual_sizes).sum();
-        // Among groups, no single log has the count.
-        let fits = in_flight < EVENTUAL_SIZES_MAX && !self.conn.has_groups;
-        if fits {
-            *command = InDatabase::eventual_size(database).into();
-        }
-        fits
-    }
-
-    /// True if a blind write counts as an update, on which later commands can piggyback. In another
-    /// group it takes a commit in any case. A run of nothing but blind writes stays as it is,
-    /// because that goes to all groups at once.
-    #[inline]
-    fn is_update(&self, command: &Command<'_>, len: usize) -> bool {
-        let Some(foreign_slots) = &self.conn.foreign_slots else { return false };
-        let blind = if self.runs.current().route() == Route::Stamp {
-            self.runs.current().len() as u64
-        } else {
-            0
-        };
-        let gap = |end: u64| self.conn.profile.commands.saturating_sub(end + blind);
-        let alternates = matches!(self.forwarded_stamp_end.map(gap), Some(1..=ALTERNATION_GAP_MAX));
-        let mut is_foreign = false;
-        if alternates && self.conn.overlaps_runs() || self.may_piggyback(len) {
-            command.for_each_key(&mut |key| {
-                is_foreign |= foreign_slots.get(key_slot(Database::split(key).1));
-            });
-        }
-        is_foreign
-    }
-
-    /// True if a WATCH may go through the log. Among groups, only one after a write does:
-    /// a run of reads may be forwarded as a whole.
-    fn may_log_watch(&self, len: usize, mode: Option<Consistency>) -> bool {
-        !self.conn.has_groups || mode.is_none() && self.runs.may_follow_write(self.log_route(), len)
-    }
-
     /// Executes the request in `words`, or adds it to the run. A request that cannot join the run
     /// stays in the input until the run is answered.
     #[expect(clippy::too_many_lines, reason = "the way of a request reads best in one piece")]
     pub(super) fn execute(&mut self, len: usize) -> Taken {
         let words = self.reader.request();
         let Call { spec, args, mode } = match admit(&self.conn, words) {
-            Ok(call) if self.is_level_pending && self.has_found_level != Some(true) => {
+            Ok(call) if self.conn.node.is_level_pending && self.has_found_level != Some(true) => {
                 match level_need(&call, self.conn.next_database(), &self.conn) {
                     LevelNeed::None => call,
                     _ if self.has_found_level.is_none() => {
@@ -172,22 +100,26 @@ impl Session {
                 }
             }
             Ok(call) => call,
-            Err(refused) if self.may_be_lifted(&refused, words) => return Taken::NotYet,
+            Err(refused)
+                if self.runs.owes_replies() && may_be_lifted(&refused, words, &self.conn) =>
+            {
+                return Taken::NotYet;
+            }
             Err(refused) => return self.refuse_request(len, refused.reply(&self.conn, true)),
         };
         if spec.is_keyless_or_noscript {
             let owes = self.runs.owes_replies();
-            let Session { conn, audited, transaction, index_check, .. } = self;
-            if conn.audited.is_some() && !audited.begin(conn, transaction, spec, args, owes) {
+            let Session { conn, responder, transaction, index_checks, .. } = self;
+            if conn.audited.is_some() && !responder.audit(spec, args, owes, transaction, conn) {
                 return Taken::NotYet;
             }
-            let due = spec.is_noscript.then(|| due_check(index_check, conn, spec, args, len));
+            let due = spec.is_noscript.then(|| index_checks.due(spec, args, len, conn));
             if let Some(due) = due.flatten() {
                 return self.check_index(len, spec, due);
             }
         }
         if self.transaction.is_open() && !spec.runs_at_once() {
-            self.long.is_possible = true;
+            self.long.note_queued();
             let queued = queue(&mut self.transaction, &mut self.conn, Call { spec, args, mode });
             return self.reply_now(len, Some(spec), queued.map(Response::plain));
         }
@@ -196,7 +128,7 @@ impl Session {
         let parsed = match spec.handler {
             Handler::Store(_) => read((spec, args), database, &mut names, &self.conn),
             Handler::Transaction(TransactionStep::Watch) if !self.transaction.is_open() => {
-                let may_be_logged = self.may_log_watch(len, mode);
+                let may_be_logged = may_log_watch(mode, len, &self.runs, &self.conn);
                 self.transaction.read_watch((spec, args), &mut names, may_be_logged, &self.conn)
             }
             Handler::Script(parse) => return self.join_script((len, spec), parse(args)),
@@ -204,59 +136,34 @@ impl Session {
         };
         match parsed {
             Ok(mut parsed) => {
-                if let Err(reply) = self.prepare(&mut parsed.command) {
+                self.index_checks.add_cutoffs(&mut parsed.command, &self.conn);
+                if let Err(reply) = check_level(&parsed.command, &self.conn) {
                     return self.reply_now(len, Some(spec), Err(reply));
                 }
-                let consistency = mode.unwrap_or_else(|| self.conn.consistency_of(&parsed.command));
                 if let Some(timeout) = spec.timeout(args) {
+                    let own = || self.conn.consistency_of(&parsed.command);
+                    let is_strong = mode.unwrap_or_else(own) == Consistency::Strong;
                     let pop = BlockingPop::new(&parsed.command).called_by(&self.conn, args);
                     let pop = Arc::new(pop);
-                    let is_strong = consistency == Consistency::Strong;
                     let ask = |timeout| Question::Pop { pop, timeout, is_strong };
                     let response = timeout.map(|it| Response::Ask(ask(it), parsed.shape));
                     return self.reply_now(len, Some(spec), response);
                 }
-                let mut own = self.route(&parsed.command, consistency);
-                if own == Route::Stamp && mode.is_none() && self.is_update(&parsed.command, len) {
-                    own = Route::Update;
-                }
-                let piggybacks = matches!(own, Route::ReadLocal | Route::Stamp)
-                    && (self.runs.current().writes_end() > 0 || self.runs.has_others())
-                    && mode.is_none()
-                    && !stays_out_of_log(&parsed.command, len, &self.conn)
-                    && self.may_piggyback(len)
-                    && self.adapt_to_log(&mut parsed.command);
-                let route = if piggybacks { self.log_route() } else { own };
+                let Choice { route, own_route } =
+                    self.router.choose(&mut parsed.command, mode, len, &self.runs, &self.conn);
+                let run = self.runs.current_mut();
                 // Another route or a full run: this command begins the next run.
-                if !self.runs.current_mut().push(&parsed, route, len, &self.conn) {
+                if !run.push(&parsed, route, len, &self.conn) {
                     return Taken::NotYet;
                 }
-                if piggybacks {
-                    self.runs.current_mut().note_piggybacked_command(
-                        &parsed.command,
-                        own,
-                        &self.conn,
-                    );
+                if let Some(own_route) = own_route {
+                    run.note_piggybacked_command(&parsed.command, own_route, &self.conn);
                 }
-                note_keys(
-                    self.runs.current_mut(),
-                    &mut self.conn,
-                    &self.transaction,
-                    &parsed.command,
-                );
+                note_keys(run, &mut self.conn, &self.transaction, &parsed.command);
                 self.joined(len, spec)
             }
             Err(reply) => self.reply_now(len, Some(spec), Err(reply)),
         }
-    }
-
-    /// Gives a command the result of its index check, and checks the feature level of both.
-    #[inline]
-    fn prepare(&self, command: &mut Command<'_>) -> Result<(), Reply> {
-        if let Some(check) = &self.index_check {
-            check.add_cutoffs(command, &self.conn);
-        }
-        check_level(command, &self.conn)
     }
 
     /// Executes a request that is neither a store command nor a script.
@@ -277,7 +184,7 @@ impl Session {
                 spec.run(args, &mut self.conn, TABLE)
             }
             _ if spec.name == "client|tracking" => return self.track_ahead(len, spec),
-            _ if spec.publishes() && self.carries_messages(len, false) => {
+            _ if spec.publishes() && carries_messages(len, false, &self.runs, &self.conn) => {
                 return self.carry_message(len, spec);
             }
             _ if spec.may_be_deferred(args, &self.conn) => {
@@ -312,7 +219,6 @@ impl Session {
         if calls(self.reader.request(), "exec") {
             return self.refuse_exec(len, reply);
         }
-
         self.transaction.spoil();
         if matches!(reply, Reply::Unserved(why) if why.is_oom()) {
             self.conn.refused_for_memory += 1;
@@ -355,13 +261,12 @@ impl Session {
             Ok(Response::Now(reply, ReplyShape::Status))
                 if !has_return || self.is_by_hand && self.conn.closing =>
             {
-                self.put(ReplyShape::Plain, reply);
+                self.responder.put(ReplyShape::Plain, reply, &mut self.conn);
             }
             Ok(Response::Now(reply, shape)) => {
-                self.audited.finish(&reply);
-                self.put(shape, reply);
+                self.responder.put_audited(shape, reply, &mut self.conn)
             }
-            Err(reply) => self.put(ReplyShape::Plain, reply),
+            Err(reply) => self.responder.put(ReplyShape::Plain, reply, &mut self.conn),
             Ok(Response::Ask(question, shape)) => {
                 self.in_progress = InProgress::Ask(shape);
                 return Taken::Ask(question);
@@ -385,7 +290,8 @@ mod tests {
         let overdue = Reply::Unserved(Rejected::Loading.into());
         for (answer, error) in [(Reply::OK, not_allowed_yet()), (overdue, level_is_unknown())] {
             let mut session = Session::new(1, Arc::new(ServerInfo::new(NodeId(1), "1")));
-            session.set_level(Level::FIRST, true);
+            session.conn.node.level = Level::FIRST;
+            session.conn.node.is_level_pending = true;
             let requests = b"*2\r\n$4\r\nLPOP\r\n$1\r\nk\r\n".repeat(2);
             session.space()[..requests.len()].copy_from_slice(&requests);
             session.filled(requests.len());

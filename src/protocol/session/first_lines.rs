@@ -97,7 +97,7 @@ impl FirstLines {
                 None if bytes.len() >= line_bytes_max => return Speaker::Lines,
                 None => return Speaker::Incomplete,
                 Some(end) if !begins_a_load(&bytes[..from + end]) => return Speaker::Lines,
-                Some(_) => self.since = conn.clock,
+                Some(_) => self.since = conn.node.clock,
             }
         }
         // The mark may have begun in the read before.
@@ -112,7 +112,7 @@ impl FirstLines {
         }
         // A client that waits for a reply has ended its line.
         let is_within_line = !bytes.ends_with(b"\n");
-        let waited = Duration::from_millis(conn.clock.0.saturating_sub(self.since.0));
+        let waited = Duration::from_millis(conn.node.clock.0.saturating_sub(self.since.0));
         let is_long = bytes.len() >= READ_AHEAD_BYTES_MAX;
         let is_overdue = waited >= READ_AHEAD_MAX;
         if has_paused || is_long || is_overdue {
@@ -203,7 +203,7 @@ mod tests {
 
         /// Sends more bytes, `after_ms` after the ones before.
         fn send(&mut self, after_ms: u64, text: &str) -> Speaker {
-            self.conn.clock.0 += after_ms;
+            self.conn.node.clock.0 += after_ms;
             self.bytes.extend_from_slice(text.as_bytes());
             self.first_lines.speaker(&self.bytes, &self.conn)
         }

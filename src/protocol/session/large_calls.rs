@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use nodesync_commands::table::Args;
 
-use super::Session;
 use super::requests::for_each_request;
 use super::slow_calls::may_hold_password;
 use crate::command::without_mode;
@@ -38,29 +37,27 @@ pub(super) fn note_large_replies(conn: &mut ConnState, requests: &[u8], goes_on:
     });
 }
 
-impl Session {
-    /// Notes the first request in the input, if it is large. Its bytes may be gone by its reply.
-    #[cold]
-    pub(super) fn note_large_request(&mut self) {
-        let request = self.reader.request();
-        let [len_min, _] = self.conn.server_info.config.large_bytes_min();
-        let len = request.end() + "\r\n".len();
-        if len >= len_min {
-            self.conn.calls.answered.slow.extend(large_call(request, LargePart::Request, len));
-        }
+/// Notes a request, if it is large. Its bytes may be gone by its reply.
+#[cold]
+pub(super) fn note_large_request(conn: &mut ConnState, request: Args<'_>) {
+    let [len_min, _] = conn.server_info.config.large_bytes_min();
+    let len = request.end() + "\r\n".len();
+    if len >= len_min {
+        conn.calls.answered.slow.extend(large_call(request, LargePart::Request, len));
     }
+}
 
-    /// Counts a further part of the latest reply. It has `added` this many bytes.
-    pub(super) fn note_reply_part(&mut self, added: usize) {
-        let calls = &mut self.conn.calls;
-        if let Some((_, len)) = calls.replying.as_mut().and_then(|call| call.large.as_mut()) {
-            *len += added;
-            let [_, len_min] = self.conn.server_info.config.large_bytes_min();
-            let is_large = *len >= len_min;
-            let ended = calls.replying.take_if(|_| !self.writer.is_within_reply());
-            calls.answered.slow.extend(ended.filter(|_| is_large).map(|call| *call));
-        } else if let Some(len) = calls.reply_lens.last_mut() {
-            *len += added;
-        }
+/// Counts a further part of the latest reply. It has `added` this many bytes. With `goes_on`,
+/// it is not the last part.
+pub(super) fn note_reply_part(conn: &mut ConnState, added: usize, goes_on: bool) {
+    let calls = &mut conn.calls;
+    if let Some((_, len)) = calls.replying.as_mut().and_then(|call| call.large.as_mut()) {
+        *len += added;
+        let [_, len_min] = conn.server_info.config.large_bytes_min();
+        let is_large = *len >= len_min;
+        let ended = calls.replying.take_if(|_| !goes_on);
+        calls.answered.slow.extend(ended.filter(|_| is_large).map(|call| *call));
+    } else if let Some(len) = calls.reply_lens.last_mut() {
+        *len += added;
     }
 }

@@ -159,7 +159,7 @@ impl LateReads {
             self.refusal = Some(refusal(name));
         }
         // The job may go to another group, which must know the step.
-        if conn.has_groups && !conn.level.rules().protects_documents {
+        if conn.node.has_groups && !conn.node.level.rules().protects_documents {
             self.refuse_any_query();
         }
     }

@@ -5,8 +5,12 @@ use nodesync_base::types::{Consistency, REQUEST_COPIES};
 use nodesync_commands::table::Reply;
 
 use super::Session;
+use super::request_reader::RequestReader;
+use super::transaction::Transaction;
 use super::work::Work;
 use crate::command::calls;
+use crate::connection::state::ConnState;
+use crate::server::info::Limits;
 use crate::server::long_requests::RequestPermit;
 
 /// The memory for each word beside its bytes: its place, its parsed form, and a staged record.
@@ -28,41 +32,182 @@ const FURTHER_EVENTUAL_COPIES: usize = FURTHER_COPIES + 2;
 const TOO_LONG: &str = "OOM the request does not fit into working memory: send it in parts";
 const IN_USE: &str = "TRYAGAIN other requests hold the working memory: the command was not done";
 
-/// The state of a session's long request.
+/// The working memory of a connection's long request. An open transaction and the incomplete
+/// request after it count as one.
+///
+/// Invariant: a long request is read only while it has a permit. It asks again whenever it has
+/// grown by [`STEP_BYTES`].
 #[derive(Debug, Default)]
 pub(super) struct LongRequest {
     /// True if the session must look at it even while the input buffer is small.
-    pub is_possible: bool,
-    pub permit: Option<RequestPermit>,
+    is_possible: bool,
+    permit: Option<RequestPermit>,
     /// The known length of the request when it last got memory, and the bytes that had arrived.
     admitted_len: usize,
     arrived_len: usize,
 }
 
-impl Session {
-    /// The working memory that the current request holds.
-    pub(super) fn reserved_for_request(&self) -> usize {
-        self.long.permit.as_ref().map_or(0, RequestPermit::reserved_bytes)
+/// The size of a request so far.
+#[derive(Clone, Copy)]
+struct RequestSize {
+    /// Its length, as far as it is announced.
+    known_len: usize,
+    arrived_len: usize,
+    /// The working memory that it needs.
+    memory: usize,
+}
+
+impl RequestSize {
+    fn of(reader: &RequestReader, transaction: &Transaction) -> RequestSize {
+        let known_len = transaction.queued_len() + reader.announced_len();
+        let words = reader.word_count() + transaction.queued().unwrap_or(0);
+        RequestSize {
+            known_len,
+            arrived_len: transaction.queued_len() + reader.len(),
+            memory: REQUEST_COPIES * known_len + WORD_BYTES * words,
+        }
+    }
+}
+
+/// What must happen before the session reads more of a request.
+enum Admission {
+    Granted,
+    /// The request must wait for memory.
+    Delayed,
+    /// The request is dropped with this error.
+    Refused(&'static str),
+}
+
+impl LongRequest {
+    /// True if the input or the open transaction may be long.
+    #[inline]
+    pub fn is_possible(&self, reader: &RequestReader) -> bool {
+        self.is_possible || reader.is_large()
     }
 
-    /// Reserves the memory for a [`Work::AwaitMemory`]. False if the request must wait.
-    pub fn reserve_request(&mut self) -> bool {
-        let limits = &self.conn.server_info.limits;
-        let needed = self.reader.announced_len();
+    /// Notes that a command has joined a transaction, which grows beside the input buffer.
+    #[inline]
+    pub fn note_queued(&mut self) {
+        self.is_possible = true;
+    }
+
+    /// True if the request has a place in the node's queue for working memory.
+    pub fn has_permit(&self) -> bool {
+        self.permit.is_some()
+    }
+
+    /// The working memory that the request holds.
+    pub fn reserved_bytes(&self) -> usize {
+        self.permit.as_ref().map_or(0, RequestPermit::reserved_bytes)
+    }
+
+    /// Frees that memory, because the request is answered or dropped.
+    #[inline]
+    pub fn release(&mut self) {
+        self.permit = None;
+    }
+
+    /// Notes that the request has joined a run, which is launched now.
+    fn launch(&self, reader: &mut RequestReader) {
+        if let Some(permit) = &self.permit {
+            permit.launch();
+            reader.release_consumed();
+        }
+    }
+
+    /// Reserves the memory for the request so far. False if it must wait.
+    fn reserve(&mut self, size: RequestSize, reader: &mut RequestReader, limits: &Limits) -> bool {
+        let needed = reader.announced_len();
         // An estimate may be far too high, so it is capped, and never leads to OOM.
-        let estimate = self.reader.expected_len().min(limits.working_memory.max() / 2);
-        let bytes = self.request_memory() + REQUEST_COPIES * estimate.saturating_sub(needed);
-        let permit = self.long.permit.get_or_insert_with(|| limits.long_requests.permit());
+        let estimate = reader.expected_len().min(limits.working_memory.max() / 2);
+        let bytes = size.memory + REQUEST_COPIES * estimate.saturating_sub(needed);
+        let permit = self.permit.get_or_insert_with(|| limits.long_requests.permit());
         if !permit.grow_to(bytes, &limits.working_memory) {
             return false;
         }
-        if calls(self.reader.request(), "restore") {
+        // RESTORE reserves its memory itself, and would wait for this reservation.
+        if calls(reader.request(), "restore") {
             permit.release_memory();
         }
-        self.reader.reserve(needed.max(estimate));
-        self.long.admitted_len = self.known_len();
-        self.long.arrived_len = self.arrived_len();
+        reader.reserve(needed.max(estimate));
+        self.admitted_len = size.known_len;
+        self.arrived_len = size.arrived_len;
         true
+    }
+
+    /// Decides whether the session may read on.
+    fn admit(
+        &mut self,
+        reader: &mut RequestReader,
+        transaction: &Transaction,
+        conn: &ConnState,
+    ) -> Admission {
+        let limits = &conn.server_info.limits;
+        let size = RequestSize::of(reader, transaction);
+        let is_long = size.arrived_len.min(size.known_len) >= STEP_BYTES
+            && size.memory > limits.working_memory.small_bytes();
+        if self.admitted_len > 0 && (self.permit.is_none() || !is_long) {
+            // The previous long request is over, and its client may now be silent or wait.
+            reader.trim();
+            *self = LongRequest::default();
+        }
+        self.is_possible = is_long || transaction.is_open();
+        if !is_long {
+            return Admission::Granted;
+        }
+        let too_long = self.is_too_long(size, reader, conn).then_some(TOO_LONG);
+        if let Some(reason) = too_long.or(transaction.dropped_for()) {
+            return Admission::Refused(reason);
+        }
+        let has_grown = size.known_len >= self.admitted_len + STEP_BYTES
+            || size.arrived_len.abs_diff(self.arrived_len) >= STEP_BYTES;
+        // The driver asks for the first permit: it may want the request to wait for the log too.
+        if self.permit.is_none() || has_grown && !self.reserve(size, reader, limits) {
+            return Admission::Delayed;
+        }
+        Admission::Granted
+    }
+
+    /// True if no wait would give the request its memory.
+    fn is_too_long(&self, size: RequestSize, reader: &RequestReader, conn: &ConnState) -> bool {
+        let memory = &conn.server_info.limits.working_memory;
+        // The received bytes are freed before the store makes its copy.
+        let peak = size.memory - size.known_len;
+        // Until its admission, earlier requests hold the memory that it will get.
+        let is_admitted = self.admitted_len > 0;
+        // An admitted request has the block for its bytes already.
+        let missing = if is_admitted { peak - size.known_len } else { peak };
+        if is_admitted && lacks_memory_for_copies(missing, reader, conn) {
+            return true;
+        }
+        if peak > memory.max_with_spare() {
+            return missing > memory.measure().at_least;
+        }
+        // A full process may have less than the budget. Only the longest requests measure it.
+        is_admitted && peak > memory.max() / 2 && missing > memory.free_in_process()
+    }
+}
+
+/// True if the request is huge, and the process lacks the memory for its worst case. Apply
+/// cannot refuse a copy.
+fn lacks_memory_for_copies(missing: usize, reader: &RequestReader, conn: &ConnState) -> bool {
+    let memory = &conn.server_info.limits.working_memory;
+    let len = reader.announced_len();
+    if len <= memory.max() / HUGE_PARTS {
+        return false;
+    }
+    let is_eventual = conn.profile.consistency == Consistency::Eventual
+        || reader.word_count() > 0 && reader.request().is(0, "with");
+    let copies = if is_eventual { FURTHER_EVENTUAL_COPIES } else { FURTHER_COPIES };
+    // The allocator rounds each copy up.
+    missing + copies * (len + len / 8) > memory.free_in_process()
+}
+
+impl Session {
+    /// Reserves the memory for a [`Work::AwaitMemory`]. False if the request must wait.
+    pub fn reserve_request(&mut self) -> bool {
+        let size = RequestSize::of(&self.reader, &self.transaction);
+        self.long.reserve(size, &mut self.reader, &self.conn.server_info.limits)
     }
 
     /// Refuses the request of a [`Work::AwaitMemory`], because it has waited too long.
@@ -75,89 +220,22 @@ impl Session {
     pub(super) fn admit_long_request(&mut self) -> Option<Work> {
         self.reader.release();
         if !self.runs.current().is_empty() {
-            self.long.permit.as_ref()?.launch();
-            self.reader.release_consumed();
+            self.long.launch(&mut self.reader);
             return None;
         }
-        let small_bytes = self.conn.server_info.limits.working_memory.small_bytes();
-        let is_long = self.arrived_len().min(self.known_len()) >= STEP_BYTES
-            && self.request_memory() > small_bytes;
-        if self.long.admitted_len > 0 && (self.long.permit.is_none() || !is_long) {
-            // The previous long request is over, and its client may now be silent or wait.
-            self.reader.trim();
-            self.long = LongRequest::default();
+        match self.long.admit(&mut self.reader, &self.transaction, &self.conn) {
+            Admission::Granted => None,
+            Admission::Delayed => Some(Work::AwaitMemory),
+            Admission::Refused(reason) => {
+                self.drop_request(reason);
+                Some(Work::Flush)
+            }
         }
-        self.long.is_possible = is_long || self.transaction.is_open();
-        if !is_long {
-            return None;
-        }
-        let too_long = self.is_too_long().then_some(TOO_LONG);
-        if let Some(reason) = too_long.or(self.transaction.dropped_for()) {
-            self.drop_request(reason);
-            return Some(Work::Flush);
-        }
-        if self.long.permit.is_none() {
-            return Some(Work::AwaitMemory);
-        }
-        let has_grown = self.known_len() >= self.long.admitted_len + STEP_BYTES
-            || self.arrived_len().abs_diff(self.long.arrived_len) >= STEP_BYTES;
-        if has_grown && !self.reserve_request() {
-            return Some(Work::AwaitMemory);
-        }
-        None
-    }
-
-    /// True if no wait would give the request its memory.
-    fn is_too_long(&self) -> bool {
-        let memory = &self.conn.server_info.limits.working_memory;
-        // The received bytes are freed before the store makes its copy.
-        let peak = self.request_memory() - self.known_len();
-        // Until its admission, earlier requests hold the memory that it will get.
-        let is_admitted = self.long.admitted_len > 0;
-        // An admitted request has the block for its bytes already.
-        let missing = if is_admitted { peak - self.known_len() } else { peak };
-        if is_admitted && self.lacks_memory_for_copies(missing) {
-            return true;
-        }
-        if peak > memory.max_with_spare() {
-            return missing > memory.measure().at_least;
-        }
-        // A full process may have less than the budget. Only the longest requests measure it.
-        is_admitted && peak > memory.max() / 2 && missing > memory.free_in_process()
-    }
-
-    /// True if the request is huge, and the process lacks the memory for its worst case. Apply
-    /// cannot refuse a copy.
-    fn lacks_memory_for_copies(&self, missing: usize) -> bool {
-        let memory = &self.conn.server_info.limits.working_memory;
-        let len = self.reader.announced_len();
-        if len <= memory.max() / HUGE_PARTS {
-            return false;
-        }
-        let is_eventual = self.conn.profile.consistency == Consistency::Eventual
-            || self.reader.word_count() > 0 && self.reader.request().is(0, "with");
-        let copies = if is_eventual { FURTHER_EVENTUAL_COPIES } else { FURTHER_COPIES };
-        // The allocator rounds each copy up.
-        missing + copies * (len + len / 8) > memory.free_in_process()
-    }
-
-    /// The length of the transaction and of the incomplete request, as far as it is announced.
-    fn known_len(&self) -> usize {
-        self.transaction.queued_len() + self.reader.announced_len()
-    }
-
-    fn arrived_len(&self) -> usize {
-        self.transaction.queued_len() + self.reader.len()
-    }
-
-    fn request_memory(&self) -> usize {
-        let words = self.reader.word_count() + self.transaction.queued().unwrap_or(0);
-        REQUEST_COPIES * self.known_len() + WORD_BYTES * words
     }
 
     /// Frees the transaction and the incomplete request. The rest of them is read and dropped.
     fn drop_request(&mut self, reason: &'static str) {
-        self.long.permit = None;
+        self.long.release();
         // A short request after MULTI may be EXEC itself, which must end the transaction.
         let is_short = self.transaction.is_open() && self.reader.announced_len() < STEP_BYTES;
         self.transaction.drop_queued(reason);

@@ -9,11 +9,13 @@
 //! That includes a run which another group has served.
 
 use nodesync_base::types::Publication;
-use nodesync_commands::table::{Args, ReplyShape};
+use nodesync_commands::table::Args;
 use nodesync_commands::{Command, Exec, Scripted};
 
 use super::exec_reply::{ExecReply, Item};
-use super::run::{Phase, Run};
+use super::run::{Route, Run};
+use super::run_queue::RunQueue;
+use super::transaction::Transaction;
 use super::{Session, Taken};
 use crate::command::{CommandSpec, CommandSpecExt, Question, Response, TABLE};
 use crate::connection::state::ConnState;
@@ -22,7 +24,7 @@ use crate::connection::state::ConnState;
 const CARRIED_BYTES_MAX: usize = 64 << 10;
 
 /// The encoded command for each PUBLISH among these items. One that is refused becomes its reply.
-pub(super) fn encode_messages(items: &mut [Item], conn: &mut ConnState) -> Vec<Vec<u8>> {
+fn encode_messages(items: &mut [Item], conn: &mut ConnState) -> Vec<Vec<u8>> {
     let mut encoded = Vec::new();
     for item in items.iter_mut().filter(|item| item.publishes()) {
         let Item::Session { spec, request, words, .. } = item else { continue };
@@ -39,19 +41,51 @@ pub(super) fn encode_messages(items: &mut [Item], conn: &mut ConnState) -> Vec<V
     encoded
 }
 
-impl Session {
-    /// True if a run should carry the messages of a request of `len` bytes.
-    pub(super) fn carries_messages(&self, len: usize, needs_store: bool) -> bool {
-        let has_scripts = self.jobs > 0 || self.runs.iter().any(Run::has_scripts);
-        let may_be_overtaken = has_scripts && self.conn.mixes_scripts()
-            || self.conn.server_info.config.notifies_keyspace();
-        // A message by itself needs no majority.
-        may_be_overtaken
-            && (needs_store || self.runs.iter().any(Run::needs_majority))
-            && self.conn.overlaps_runs()
-            && len <= CARRIED_BYTES_MAX
-    }
+/// True if a run should carry the messages of a request of `len` bytes.
+pub(super) fn carries_messages(
+    len: usize,
+    needs_store: bool,
+    runs: &RunQueue,
+    conn: &ConnState,
+) -> bool {
+    let has_scripts = runs.has_had_jobs() || runs.iter().any(Run::has_scripts);
+    let may_be_overtaken =
+        has_scripts && conn.mixes_scripts() || conn.server_info.config.notifies_keyspace();
+    // A message by itself needs no majority.
+    may_be_overtaken
+        && (needs_store || runs.iter().any(Run::needs_majority))
+        && conn.overlaps_runs()
+        && len <= CARRIED_BYTES_MAX
+}
 
+/// The encoded messages of the open transaction, if its run carries them.
+pub(super) fn carried_messages(
+    transaction: &mut Transaction,
+    needs_store: bool,
+    runs: &RunQueue,
+    conn: &mut ConnState,
+) -> Vec<Vec<u8>> {
+    let mut messages = Vec::new();
+    if !transaction.items().iter().any(Item::publishes) {
+        return messages;
+    }
+    let len = transaction.queued_len();
+    // The messages of a script leave with the entry, so the earlier ones must be in it too.
+    let mut later = transaction.items().iter().skip_while(|item| !item.publishes());
+    let precedes_script = later.any(|item| matches!(item, Item::Script(..)));
+    if precedes_script && conn.node.level.rules().orders_messages
+        || !transaction.is_barrier(conn) && carries_messages(len, needs_store, runs, conn)
+    {
+        messages = encode_messages(transaction.items_mut(), conn);
+    }
+    // The keyspace notification of a later write must not overtake a message.
+    if messages.is_empty() && conn.server_info.config.notifies_keyspace() {
+        transaction.set_barrier();
+    }
+    messages
+}
+
+impl Session {
     /// Lets the run carry the PUBLISH at the front of the input.
     pub(super) fn carry_message(&mut self, len: usize, spec: &'static CommandSpec) -> Taken {
         let args = self.reader.request();
@@ -62,7 +96,7 @@ impl Session {
             return self.reply_now(len, Some(spec), error);
         };
         let exec = Exec { watched: Vec::new(), commands: &commands };
-        let route = self.log_route();
+        let route = Route::through_log(&self.conn);
         if self.runs.owes_message()
             || !self.runs.current_mut().push_exec(exec, true, route, len, &self.conn)
         {
@@ -77,20 +111,5 @@ impl Session {
         self.joined(len, spec);
         self.conn.calls.leave_untimed();
         Taken::Done
-    }
-
-    /// True if the rest of a run among groups begins with a carried message. All before it has
-    /// ended and nothing after it is under way, so it needs no log.
-    pub(super) fn is_message_due(&self) -> bool {
-        self.runs.current().messages > 0
-            && self.conn.has_groups
-            && matches!(self.runs.current().phase, Phase::Launched | Phase::Rest)
-            && self.runs.current().peek_shape() == Some(ReplyShape::Exec)
-            && self
-                .runs
-                .current()
-                .transactions
-                .front()
-                .is_some_and(|it| it.is_local && it.pending.is_none())
     }
 }

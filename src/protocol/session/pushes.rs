@@ -19,6 +19,8 @@ use nodesync_commands::table::ReplyShape;
 use super::Session;
 use super::deferred::{Action, Deferred};
 use super::run::{Phase, Run};
+use super::run_queue::RunQueue;
+use crate::connection::state::ConnState;
 use crate::framing::push::Push;
 
 /// The first command of a run that may change each key. Each position is the one after its command.
@@ -60,67 +62,68 @@ impl FirstWrites {
     }
 }
 
+/// The last run in flight that may have caused an invalidation, or may return the old value.
+fn last_run_before(push: &Push, runs: &RunQueue, conn: &ConnState) -> Option<usize> {
+    if !push.is_invalidation() {
+        return None;
+    }
+    let may_be_own = push.entry.is_some() && conn.caching.tracking.is_some();
+    (0..=runs.launched_ahead()).rev().find(|at| {
+        let run = runs.at(*at);
+        let is_writing = run.phase != Phase::Open && run.writes_end() > 0;
+        may_be_own && is_writing || may_be_cached(run, conn)
+    })
+}
+
+/// True for a launched run whose replies the client may cache.
+fn may_be_cached(run: &Run, conn: &ConnState) -> bool {
+    let caches_all =
+        conn.profile.broadcasts || conn.ending_tracking.is_some() || conn.former_trackings > 0;
+    run.phase != Phase::Open && (caches_all || run.tracks_keys || !run.keys.read.is_empty())
+}
+
 impl Session {
     /// Sends a message to the client. False if it has to wait: then try again once more replies are
     /// written.
     pub fn push(&mut self, push: &Push) -> bool {
-        if self.writer.is_within_reply() || self.unreplied.is_some() && self.writer.is_full() {
+        if !self.responder.takes_pushes() {
             return false;
         }
         // Later runs see the change, so the message also leaves a connection that is never idle.
-        if let Some(at) = self.last_run_before(push) {
+        if let Some(at) = last_run_before(push, &self.runs, &self.conn) {
             if self.runs.at(at).own_bytes() < self.limits().push_bytes_max {
                 self.runs.at_mut(at).defer(Deferred::push(push));
                 return true;
             }
             // Without memory it may precede the reply to its write, but never the old value.
-            if self.runs.iter().any(|run| self.may_be_cached(run)) {
+            if self.runs.iter().any(|run| may_be_cached(run, &self.conn)) {
                 return false;
             }
         }
-        self.put_push(push);
+        self.responder.put_push(push, &self.conn);
         true
-    }
-
-    /// The last run in flight that may have caused an invalidation, or may return the old value.
-    fn last_run_before(&self, push: &Push) -> Option<usize> {
-        if !push.is_invalidation() {
-            return None;
-        }
-        let may_be_own = push.entry.is_some() && self.conn.caching.tracking.is_some();
-        (0..=self.later_runs()).rev().find(|at| {
-            let run = self.runs.at(*at);
-            let is_writing = run.phase != Phase::Open && run.writes_end() > 0;
-            may_be_own && is_writing || self.may_be_cached(run)
-        })
-    }
-
-    /// True for a launched run whose replies the client may cache.
-    fn may_be_cached(&self, run: &Run) -> bool {
-        let caches_all = self.conn.profile.broadcasts
-            || self.conn.ending_tracking.is_some()
-            || self.former_trackings > 0;
-        run.phase != Phase::Open && (caches_all || run.tracks_keys || !run.keys.read.is_empty())
     }
 
     /// True if further requests wait, and a message may precede their replies.
     #[cold]
     pub fn is_before_requests(&self) -> bool {
         // A transaction that has subscribed confirms that before the first message.
-        let is_between = self.question.is_none() && self.asking.is_none() && !self.conn.closing;
-        is_between && (self.input_len() > 0 || self.runs.owes_replies())
+        let is_asking = self.responder.has_question() || self.responder.is_within_exec();
+        !is_asking && !self.conn.closing && (self.input_len() > 0 || self.runs.owes_replies())
     }
 
     /// Like [`Session::push`]. If the message waits for a long reply, further requests wait too.
     pub fn push_before_requests(&mut self, push: &Push) -> bool {
         let is_taken = self.push(push);
-        self.owes_flush |= !is_taken && self.has_waiting_replies();
+        if !is_taken {
+            self.responder.flush_after_waiting_replies();
+        }
         is_taken
     }
 
     /// True if the oldest run has one command, and the session has taken no request after it.
     pub fn owes_one_reply(&self) -> bool {
-        self.commands_under_way() <= 1
+        self.run().command_count() <= 1
             && !self.runs.has_others()
             && self
                 .runs
@@ -134,15 +137,15 @@ impl Session {
     /// The entries in `own` may hold writes of that run. Earlier ones precede all its replies, and
     /// later ones stay deferred. `reads_anew`: the run has yet to track and read its keys.
     pub fn place_invalidations(&mut self, own: Range<Index>, reads_anew: bool) {
-        if self.writer.is_within_reply() {
+        if self.responder.writer().is_within_reply() {
             return;
         }
-        let is_oldest_cached = !reads_anew && self.may_be_cached(self.runs.current());
+        let is_oldest_cached = !reads_anew && may_be_cached(self.runs.current(), &self.conn);
         let mut is_later_cached = false;
         let mut writes = None;
         let mut placed = Vec::new();
         for at in 0..=self.later_runs() {
-            is_later_cached |= at > 0 && self.may_be_cached(self.runs.at(at));
+            is_later_cached |= at > 0 && may_be_cached(self.runs.at(at), &self.conn);
             let mut deferred = mem::take(&mut self.runs.at_mut(at).deferred);
             deferred.retain_mut(|(_, it)| {
                 let Action::Push(push) = &mut it.action else { return true };
@@ -157,7 +160,7 @@ impl Session {
                 };
                 match position {
                     Some(position) => placed.push((position, Deferred::push(push))),
-                    None => self.put_push(push),
+                    None => self.responder.put_push(push, &self.conn),
                 }
                 // The original stays as the repetition after the replies that may be cached.
                 is_later_cached || is_oldest_cached && position != Some(self.runs.current().len())
@@ -169,13 +172,6 @@ impl Session {
             placed.extend(mem::take(&mut self.runs.current_mut().deferred));
             placed.sort_by_key(|(position, _)| *position);
             self.runs.current_mut().deferred = placed.into();
-        }
-    }
-
-    /// Writes a message now.
-    pub(super) fn put_push(&mut self, push: &Push) {
-        if !push.is_invalidation() || self.conn.hears_of_changes() {
-            self.writer.put_push(push.encoded(self.conn.profile.protocol));
         }
     }
 }

@@ -53,7 +53,7 @@ impl Session {
     /// The remote reply whose next window the session needs after a
     /// [`Work::Flush`](crate::Work::Flush). It then waits for [`Session::finish_window`].
     pub fn await_window(&mut self) -> Option<ReplyId> {
-        let id = self.writer.awaited_remote()?;
+        let id = self.responder.writer().awaited_remote()?;
         self.in_progress = InProgress::Ask(ReplyShape::Plain);
         Some(id)
     }
@@ -61,24 +61,21 @@ impl Session {
     /// Takes the next window of the remote reply, or `None` after the last one.
     pub fn finish_window(&mut self, window: Option<&[u8]>) {
         self.in_progress = InProgress::Nothing;
-        self.writer.put_remote_window(window);
-        self.note_reply_part(window.map_or(0, <[u8]>::len));
+        self.responder.put_remote_window(window, &mut self.conn);
     }
 
     /// The cold reply whose next window the session needs after a
     /// [`Work::Flush`](crate::Work::Flush). It then waits for
     /// [`Session::finish_cold_window`].
     pub fn await_cold_window(&mut self) -> Option<Box<ColdReply>> {
-        let reply = self.writer.take_cold()?;
+        let reply = self.responder.take_cold()?;
         self.in_progress = InProgress::Ask(ReplyShape::Plain);
         Some(reply)
     }
 
     /// Takes that reply back with its window.
-    pub fn finish_cold_window(&mut self, mut reply: Box<ColdReply>) {
+    pub fn finish_cold_window(&mut self, reply: Box<ColdReply>) {
         self.in_progress = InProgress::Nothing;
-        reply.take_errors().into_iter().for_each(|code| self.conn.calls.count_error(code));
-        let added = self.writer.return_cold(reply);
-        self.note_reply_part(added);
+        self.responder.return_cold(reply, &mut self.conn);
     }
 }

@@ -99,7 +99,7 @@ mod tests {
     /// The bytes that HOTKEYS counts for a SET, and the length of its reply.
     fn counted(request: &[u8]) -> (usize, usize) {
         let mut session = Session::new(1, Arc::new(ServerInfo::new(NodeId(1), "0.1.0")));
-        session.set_counts_keys(true);
+        session.conn.set_counts_keys(true);
         session.space()[..request.len()].copy_from_slice(request);
         session.filled(request.len());
         while !matches!(session.next(), Work::Write { .. }) {
@@ -107,7 +107,7 @@ mod tests {
         }
         session.finish_write(Ok(vec![Outcome::Done]), Some(NodeId(1)));
         session.settle();
-        (session.answered().uses[0].bytes as usize, session.output().len())
+        (session.conn.answered().uses[0].bytes as usize, session.output().len())
     }
 
     #[test]

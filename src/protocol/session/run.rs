@@ -73,6 +73,14 @@ impl Route {
             Consistency::Eventual => Route::Update,
         }
     }
+
+    /// The route of a connection's writes that depend on stored values.
+    pub(super) fn through_log(conn: &ConnState) -> Route {
+        match conn.profile.consistency {
+            Consistency::Strong => Route::Strong,
+            Consistency::Eventual => Route::Update,
+        }
+    }
 }
 
 /// True if no log may get this command, whose request was `len` bytes long.
@@ -258,6 +266,16 @@ impl Run {
             || self.phase == Phase::Open && self.is_deferred_due() && !self.publications.is_empty()
     }
 
+    /// True if the rest of a run among groups begins with a carried message. All before it has
+    /// ended and nothing after it is under way, so it needs no log.
+    pub(super) fn is_message_due(&self, conn: &ConnState) -> bool {
+        self.messages > 0
+            && conn.node.has_groups
+            && matches!(self.phase, Phase::Launched | Phase::Rest)
+            && self.shapes.get(self.answered) == Some(&ReplyShape::Exec)
+            && self.transactions.front().is_some_and(|it| it.is_local && it.pending.is_none())
+    }
+
     /// True if the commands must see the node's undrained eventual writes in the log.
     fn is_eventual(&self) -> bool {
         self.route == Route::Update || !self.piggybacked.is_empty()
@@ -315,7 +333,7 @@ impl Run {
         self.route = route;
         match &parsed.command {
             command if is_unlogged => self.unlogged = Some(command.to_vec()),
-            command if route == Route::Stamp => self.blind.push(command, conn.clock),
+            command if route == Route::Stamp => self.blind.push(command, conn.node.clock),
             command => {
                 if len >= LONG_BATCH_BYTES && (self.encoded.is_empty() || len > KEEP_BYTES) {
                     self.encoded.reserve_exact(len);
@@ -352,7 +370,7 @@ impl Run {
 
     /// Notes that the latest command would take this route by itself.
     pub(super) fn note_piggybacked(&mut self, own: Route, conn: &ConnState) {
-        self.piggybacks_among_groups |= conn.has_groups;
+        self.piggybacks_among_groups |= conn.node.has_groups;
         self.piggybacked.push((self.len() - 1, own));
         self.may_have_sections = true;
         self.add_bytes(size_of::<(usize, Route)>());
@@ -371,7 +389,7 @@ impl Run {
 
     /// Notes that the latest command is this WATCH, for the watched keys of this `epoch`.
     pub(super) fn note_watch(&mut self, command: &Command<'_>, epoch: u64, conn: &ConnState) {
-        self.needs_own_log |= conn.has_groups && !self.is_unlogged();
+        self.needs_own_log |= conn.node.has_groups && !self.is_unlogged();
         self.may_have_sections |= self.needs_own_log;
         let encoded = if self.is_unlogged() { Vec::new() } else { command.to_vec() };
         self.add_bytes(size_of::<PendingWatch>() + encoded.len());
@@ -605,11 +623,6 @@ impl Run {
             Command::Set(Set { key, .. }) => Some((shape, Some(key))),
             _ => Some((shape, None)),
         }
-    }
-
-    /// The shape of the next reply, which stays unanswered.
-    pub(super) fn peek_shape(&self) -> Option<ReplyShape> {
-        self.shapes.get(self.answered).copied()
     }
 
     /// The shape of the next reply.

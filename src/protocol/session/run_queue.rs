@@ -9,6 +9,9 @@ use nodesync_commands::Watch;
 use super::reply_sizes::{REPLY_BYTES_MAX, ValueSize, reply_bytes};
 use super::run::{LONG_BATCH_BYTES, Phase, Route, Run};
 use crate::connection::calls::Calls;
+use crate::connection::state::ConnState;
+use crate::scripting::caller::Caller;
+use crate::scripting::job::Job;
 
 /// The capacity for further runs that an idle connection keeps.
 const KEPT_RUNS: usize = 4;
@@ -28,6 +31,8 @@ pub(super) struct RunQueue {
     /// The expected length of the replies to the runs before the current one.
     earlier_reply_bytes: u64,
     value_size: Option<ValueSize>,
+    /// The number of jobs so far.
+    jobs: u64,
 }
 
 impl RunQueue {
@@ -164,6 +169,33 @@ impl RunQueue {
             next = None;
         }
         Some(pending)
+    }
+
+    /// True once a run has been a job.
+    pub fn has_had_jobs(&self) -> bool {
+        self.jobs > 0
+    }
+
+    /// The run at this position as a job, whose request holds `request_bytes` of working memory.
+    /// `None` if the run has neither steps nor commands to give.
+    pub fn job_of(&mut self, at: usize, request_bytes: usize, conn: &ConnState) -> Option<Job> {
+        let follows_message = self.iter().take(at).any(|run| run.next_publication().is_some());
+        self.jobs += 1;
+        let caller = Caller::new(conn, self.jobs);
+        let run = self.at_mut(at);
+        if run.steps().is_empty() && (run.has_scripts() || run.unanswered().is_empty()) {
+            return None;
+        }
+        let own_message = run.next_publication().filter(|at| *at < run.unanswered_shapes().len());
+        let job = Job::new(run.take_steps(), run.consistency(), caller);
+        Some(Job {
+            is_transaction: run.job_watches.is_some(),
+            watched: run.job_watches.clone().unwrap_or_default(),
+            tracks_keys: run.tracks_keys,
+            request_bytes,
+            publish_barrier: if follows_message { Some(0) } else { own_message },
+            ..job
+        })
     }
 
     /// Sets the source of the sizes for [`RunQueue::expects_long_replies`].

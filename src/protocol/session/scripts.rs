@@ -1,15 +1,15 @@
 //! The part of a session that gathers scripts into a [`Job`], and writes the replies of the job.
 
-use nodesync_base::types::{Consistency, Outcome};
-use nodesync_commands::Command;
+use nodesync_base::types::{Consistency, NodeId, Outcome};
 use nodesync_commands::table::Reply;
 
-use super::{InProgress, Session, Taken, WriteResults};
-use crate::command::{CommandSpec, ScriptCall, Step};
-use crate::scripting::caller::Caller;
+use super::responder::WriteResults;
+use super::router::may_piggyback;
+use super::run::Route;
+use super::{InProgress, Session, Taken};
+use crate::command::{CommandSpec, Step};
 use crate::scripting::job::{Job, JobEnd};
 use crate::server::audit::AuditEvent;
-use crate::session::run::Route;
 
 const OVERDUE: &str = "TRYAGAIN other scripts, or writes to its keys, have kept the script from \
                        running: the command was not done";
@@ -28,9 +28,12 @@ impl Session {
         };
         let may_be_stale =
             self.conn.profile.is_readonly || self.conn.profile.consistency == Consistency::Eventual;
+        let log_route = Route::through_log(&self.conn);
         let (route, piggybacked) = match &step {
-            _ if !may_be_stale || !step.is_read_only() => (self.log_route(), None),
-            Step::Run(call) if self.may_piggyback(len) => (self.log_route(), Some(call.clone())),
+            _ if !may_be_stale || !step.is_read_only() => (log_route, None),
+            Step::Run(call) if may_piggyback(len, &self.runs, &self.conn) => {
+                (log_route, Some(call.clone()))
+            }
             _ => (Route::ReadLocal, None),
         };
         let must_wait = self.runs.current().has_commands() && self.runs.expects_long_replies();
@@ -45,20 +48,6 @@ impl Session {
         taken
     }
 
-    /// True unless each step of the [`Work::Script`](crate::Work::Script) only reads, or
-    /// `has_no_writes` finds the flag of that name for its call.
-    pub fn job_may_write(&self, has_no_writes: impl Fn(&ScriptCall) -> bool) -> bool {
-        let may_write = |step: &Step| match step {
-            Step::Run(call) => !call.is_read_only && !has_no_writes(call),
-            Step::Store(queued) => queued.command().is_write(),
-            // As in Redis, the texts of scripts do not count as data.
-            Step::Load(_) | Step::Flush => false,
-            step => !step.is_read_only(),
-        };
-        self.runs.current().steps().iter().any(may_write)
-            || Command::any_changes_data(self.runs.current().unanswered())
-    }
-
     /// The job of a [`Work::Script`](crate::Work::Script).
     pub fn take_job(&mut self) -> Job {
         self.runs.current_mut().fill_in_states();
@@ -68,24 +57,7 @@ impl Session {
     /// The run at this position as a job, even if it has no script. `None` for a scan, for a batch
     /// that was too long to keep, and while another job has its scripts.
     pub fn job_of(&mut self, at: usize) -> Option<Job> {
-        let follows_message = self.runs.iter().take(at).any(|run| run.next_publication().is_some());
-        self.jobs += 1;
-        let request_bytes = self.reserved_for_request();
-        let caller = Caller::new(&self.conn, self.jobs);
-        let run = self.runs.at_mut(at);
-        if run.steps().is_empty() && (run.has_scripts() || run.unanswered().is_empty()) {
-            return None;
-        }
-        let own_message = run.next_publication().filter(|at| *at < run.unanswered_shapes().len());
-        let job = Job::new(run.take_steps(), run.consistency(), caller);
-        Some(Job {
-            is_transaction: run.job_watches.is_some(),
-            watched: run.job_watches.clone().unwrap_or_default(),
-            tracks_keys: run.tracks_keys,
-            request_bytes,
-            publish_barrier: if follows_message { Some(0) } else { own_message },
-            ..job
-        })
+        self.runs.job_of(at, self.long.reserved_bytes(), &self.conn)
     }
 
     /// Takes back the steps of the run at this position, whose job has done nothing.
@@ -93,13 +65,13 @@ impl Session {
         self.runs.at_mut(at).put_steps_back(steps);
     }
 
-    /// Finishes a [`Work::Script`](crate::Work::Script).
-    pub fn finish_job(&mut self, end: JobEnd) {
+    /// Finishes a [`Work::Script`](crate::Work::Script). `leader` is the current leader, if known.
+    pub fn finish_job(&mut self, end: JobEnd, leader: Option<NodeId>) {
         debug_assert_eq!(self.in_progress, InProgress::Run);
         let (mut outcomes, mut replies) = match end {
             JobEnd::Done { replies, outcomes, rest, shown, audited, .. } => {
                 audited.into_iter().for_each(AuditEvent::record);
-                if self.conn.is_monitored {
+                if self.conn.node.is_monitored {
                     let calls = &mut self.conn.calls.run;
                     let later = calls.shown.split_off(calls.script_at.min(calls.shown.len()));
                     calls.shown.extend(shown);
@@ -130,6 +102,6 @@ impl Session {
         let end = self.runs.current_mut().spare(&mut outcomes, &mut replies);
         let outcomes = outcomes.into_iter();
         let replies = replies.into_iter();
-        self.take_results(WriteResults { end, outcomes, replies, by: self.leader });
+        self.take_results(WriteResults { end, outcomes, replies, by: leader });
     }
 }

@@ -2,7 +2,7 @@
 //! one does. So the node begins to track when ON is read, and stops only when OFF has its turn.
 //! Options that ON replaces hold beside the new ones until ON has its turn.
 
-use nodesync_commands::table::{Reply, ReplyShape};
+use nodesync_commands::table::Reply;
 
 use super::deferred::Action;
 use super::{Session, Taken};
@@ -40,7 +40,7 @@ impl Session {
             return Taken::Ask(Question::Track(Some(wanted)));
         };
         let bytes: usize = former.prefixes.iter().flatten().map(|prefix| prefix.len()).sum();
-        if self.former_trackings >= FORMER_MAX || bytes > FORMER_PREFIX_BYTES_MAX {
+        if self.conn.former_trackings >= FORMER_MAX || bytes > FORMER_PREFIX_BYTES_MAX {
             return Taken::NotYet;
         }
         self.defer(len, Some(spec), Action::EndFormerTracking);
@@ -50,7 +50,7 @@ impl Session {
     /// Takes the node's answer to the question that [`Session::next_ahead`] has asked.
     pub fn finish_tracking(&mut self, question: Question, answer: Reply) {
         if answer == Reply::OK {
-            self.former_trackings += usize::from(matches!(question, Question::TrackAhead(_)));
+            self.conn.former_trackings += usize::from(matches!(question, Question::TrackAhead(_)));
             if let Question::Track(Some(wanted)) | Question::TrackAhead(wanted) = question {
                 self.conn.set_tracking(Some(wanted));
             }
@@ -58,15 +58,6 @@ impl Session {
             self.runs.iter_mut().last().and_then(|run| run.last_deferred())
         {
             deferred.action = Action::Reply(answer);
-        }
-    }
-
-    /// Answers the OFF after this number of commands. A later ON or OFF may have superseded it.
-    pub(super) fn end_tracking(&mut self, number: u64) {
-        if self.conn.ending_tracking.as_ref().is_some_and(|it| it.1 == number) {
-            self.respond(Response::Ask(Question::Track(None), ReplyShape::Plain));
-        } else {
-            self.put(ReplyShape::Plain, Reply::OK);
         }
     }
 }

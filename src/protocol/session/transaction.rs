@@ -92,7 +92,7 @@ impl Transaction {
     /// True if EXEC must wait for all earlier replies, and all later requests for its reply.
     pub fn is_barrier(&self, conn: &ConnState) -> bool {
         // MONITOR shows each later command with its database.
-        conn.is_monitored && selected(conn).is_some()
+        conn.node.is_monitored && selected(conn).is_some()
             || self.queue.as_ref().is_some_and(|queue| queue.is_barrier)
     }
 
@@ -212,7 +212,8 @@ impl Transaction {
         let is_named = conn.overlaps_runs() && may_be_logged && keys.len() <= NAMED_KEYS_MAX;
         let id = is_named.then_some(WatchId { client: conn.id, number: conn.profile.commands });
         let mut command = Command::Watch(Watch { keys, id });
-        let context = RequestContext { database: conn.profile.database, limits, log: conn.level };
+        let context =
+            RequestContext { database: conn.profile.database, limits, log: conn.node.level };
         direct(&mut command, (spec, args), context, names)?;
         Ok(ParsedCommand { command, shape: ReplyShape::Plain })
     }

@@ -72,7 +72,7 @@ fn refuse(cx: &mut RunContext, view: &impl NodeView, work: &Work, unserved: Unse
 fn paused_until(cx: &RunContext, view: &impl NodeView, work: &Work) -> Option<Now> {
     let until = view.paused_until(work)?;
     // The flags of scripts are looked up only during a pause.
-    let only_reads = |store: &Store| !cx.session.job_may_write(|it| has_no_writes(store, it));
+    let only_reads = |store: &Store| !cx.session.run().job_may_write(|it| has_no_writes(store, it));
     if matches!(work, Work::Script { .. }) && view.store().is_some_and(only_reads) {
         return view.paused_until(&Work::Script { may_write: false });
     }

@@ -114,13 +114,13 @@ impl RunContext {
     pub fn next_work(&mut self, view: &impl NodeView) -> Work {
         let work = self.parse(view, Session::next);
         // Report now, so that INFO counts all earlier commands of this client.
-        if matches!(work, Work::Ask(_)) || self.session.answered().is_due() {
+        if matches!(work, Work::Ask(_)) || self.session.conn().answered().is_due() {
             self.report(view);
         }
         if !matches!(work, Work::Wait) {
             let is_asked_by_run =
-                matches!(work, Work::Ask(_)) && self.session.has_waiting_replies();
-            if !is_asked_by_run && !self.session.is_rest() {
+                matches!(work, Work::Ask(_)) && self.session.responder().has_waiting_replies();
+            if !is_asked_by_run && !self.session.run().is_rest() {
                 (self.launched, self.awaited, self.has_read_index) = (view.turn(), None, false);
             } else {
                 self.launched = self.launched.max(view.turn());
@@ -136,29 +136,28 @@ impl RunContext {
         if view.pushed_bytes() > 0 && self.session.is_before_requests() {
             self.take_pushes(view, Index::MAX);
         }
-        self.session.set_growth_refusal(view.growth_refusal());
+        let node = &mut self.session.conn_mut().node;
+        node.growth_refusal = view.growth_refusal();
         // In this order: a wait that has just ended must not be paired with the level before it.
-        let is_awaited = is_level_awaited(view);
-        let level = view.level();
-        self.session.set_level(level, is_awaited);
-        if !level.rules().has_databases {
-            let has_any = view.store().is_some_and(Store::has_other_databases);
-            self.session.set_has_restored_databases(has_any);
+        node.is_level_pending = is_level_awaited(view);
+        node.level = view.level();
+        if !node.level.rules().has_databases {
+            node.has_restored_databases = view.store().is_some_and(Store::has_other_databases);
         }
         let has_groups = layout_revision(view) > 0;
-        self.session.set_has_groups(has_groups);
-        self.session.set_is_following(view.store().is_some_and(Store::is_following));
-        self.session.set_is_at_standby(view.is_standby());
-        self.session.set_clock(view.clock());
-        self.session.set_is_monitored(view.is_monitored());
-        self.session.set_counts_keys(view.counts_keys());
+        node.has_groups = has_groups;
+        node.is_following = view.store().is_some_and(Store::is_following);
+        node.is_at_standby = view.is_standby();
+        node.clock = view.clock();
+        node.is_monitored = view.is_monitored();
+        self.session.conn_mut().set_counts_keys(view.counts_keys());
         let profile = self.session.profile();
         if has_groups && (profile.is_slot_aware() || profile.consistency == Consistency::Eventual) {
             self.note_foreign_slots(view);
         }
-        let before = self.session.refused_for_memory();
+        let before = self.session.conn().refused_for_memory();
         let taken = take(&mut self.session);
-        let refused = self.session.refused_for_memory() - before;
+        let refused = self.session.conn().refused_for_memory() - before;
         if refused > 0 {
             view.count_refused_for_memory(refused);
         }
@@ -176,14 +175,14 @@ impl RunContext {
             // The source of arriving slots may send clients here already: they must not go back.
             let arriving = layout.arriving.map(|it| SlotSet::of(it.slots)).unwrap_or_default();
             let foreign = SlotSet::new(true).without(&layout.held().or(&arriving));
-            self.session.set_foreign_slots(foreign);
+            self.session.conn_mut().node.foreign_slots = Some(foreign);
         }
     }
 
     /// Reports the latest commands for the node's statistics.
     pub fn report(&mut self, view: &impl NodeView) {
-        view.count_answered(self.session.profile(), self.session.answered(), self.awaited);
-        self.session.forget_answered();
+        view.count_answered(self.session.profile(), self.session.conn().answered(), self.awaited);
+        self.session.conn_mut().forget_answered();
     }
 
     /// Tells the session how long its client has waited for the work.
@@ -228,7 +227,7 @@ impl RunContext {
     /// Does the bookkeeping for a run that is not served.
     pub fn note_unserved(&mut self, view: &impl NodeView, unserved: Unserved) {
         if unserved.is_oom() {
-            view.count_refused_for_memory(self.session.commands_under_way() as u64);
+            view.count_refused_for_memory(self.session.run().command_count() as u64);
         }
         self.end_tracked_writes(view);
     }
@@ -236,7 +235,7 @@ impl RunContext {
     /// Registers the keys that the client is about to read or write, if it tracks keys. Changes to
     /// the written ones are withheld from it until [`RunContext::end_tracked_writes`].
     pub fn track(&mut self, view: &impl NodeView) {
-        let keys = self.session.run_keys();
+        let keys = self.session.run().keys();
         if !keys.are_none() {
             view.track(keys);
             self.forbid_caching_linked();
@@ -245,13 +244,13 @@ impl RunContext {
 
     /// True if the run writes, and the client wants no messages about its own changes.
     pub fn has_tracked_writes(&self) -> bool {
-        !self.session.run_keys().written.is_empty()
+        !self.session.run().keys().written.is_empty()
     }
 
     /// Lets the client hear of the changes that others have made to the keys of its writes.
     pub fn end_tracked_writes(&mut self, view: &impl NodeView) {
         if self.has_tracked_writes() {
-            let run = self.session.run_keys().number;
+            let run = self.session.run().keys().number;
             view.end_tracked_writes(run, &self.own_changes.take().unwrap_or_default());
         }
     }
@@ -277,13 +276,13 @@ impl RunContext {
 
     /// Notes that the client must not cache the keys that the run reads.
     pub fn forbid_caching(&mut self) {
-        self.uncached.clone_from(&self.session.run_keys().read);
+        self.uncached.clone_from(&self.session.run().keys().read);
     }
 
     /// Does that if a reply of the run may depend on keys that the client has not named.
     #[inline]
     pub fn forbid_caching_linked(&mut self) {
-        if self.session.run_keys().has_linked_read {
+        if self.session.run().keys().has_linked_read {
             self.forbid_caching();
         }
     }

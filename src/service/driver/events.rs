@@ -120,7 +120,7 @@ fn follow(cx: &mut RunContext, view: &impl NodeView, following: &mut Following) 
     let page = view.changes(since, following.count);
     // Check the rights after the page is read: so no page holds changes from after their loss.
     let reply = match page {
-        _ if cx.session.has_other_rights() => Reply::error(OTHER_RIGHTS),
+        _ if cx.session.conn_mut().has_other_rights() => Reply::error(OTHER_RIGHTS),
         None => Reply::error(NO_FEED),
         Some(page) => match following.take(waiting_time(view), page) {
             Followed::Done(reply) => reply,

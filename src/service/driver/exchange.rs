@@ -62,7 +62,7 @@ impl Exchange {
                 end_policy_change(cx, view, others, reply_of(answer))
             }
             // After the pages are read: so none holds changes from after a loss of rights.
-            (Exchange::FollowCluster, _) if cx.session.has_other_rights() => {
+            (Exchange::FollowCluster, _) if cx.session.conn_mut().has_other_rights() => {
                 Reply::error(OTHER_RIGHTS)
             }
             (_, ClientAnswer::Reply(reply)) => *reply,

@@ -54,7 +54,7 @@ impl Lookahead<'_> {
         let has_capacity = view.may_overlap_more(self.cx.session.own_bytes());
         // The request for a rest may leave another rest, which later runs would overtake. And a
         // stop waits for the requests in flight.
-        if self.cx.session.is_rest() || view.is_stopping() || !has_capacity {
+        if self.cx.session.run().is_rest() || view.is_stopping() || !has_capacity {
             self.pipeline.stall();
         }
         while self.pipeline.is_open() {
@@ -96,7 +96,7 @@ impl Lookahead<'_> {
         let Some(at) = point.first_reads else {
             return self.link(view, point.unsent, work, point.last_link);
         };
-        match self.cx.session.write_of(at) {
+        match self.cx.session.run_at(at).as_write() {
             Some(reads) if self.may_send(view, at, &reads) => {
                 self.link(view, at, reads, point.last_link)
             }
@@ -111,7 +111,7 @@ impl Lookahead<'_> {
             return false;
         }
         match work {
-            Work::Read => reading::are_served(view, session.encoded_of(at)),
+            Work::Read => reading::are_served(view, session.run_at(at).encoded()),
             Work::Write { commands, eventual, may_take_long } => {
                 view.store().is_none_or(|it| !it.has_cold() || it.plan_loads(commands).is_none())
                     && writing::chunks_of(self.cx, view, commands, *may_take_long).is_none()
@@ -157,13 +157,13 @@ impl Lookahead<'_> {
         follows: bool,
     ) -> SendResult {
         // NOLOOP knows the client's own changes by their entry, which must hold nothing else.
-        let is_alone = !self.cx.session.keys_of(at).written.is_empty();
-        let count = if is_alone { WHOLE_ENTRY } else { self.cx.session.commands_of(at) };
+        let is_alone = !self.cx.session.run_at(at).keys().written.is_empty();
+        let count = if is_alone { WHOLE_ENTRY } else { self.cx.session.run_at(at).command_count() };
         if follows && !self.coalescer.may_follow(self.client, &commands, count) {
             return self.await_proposal();
         }
         view.count(Kind::Write);
-        let keys = self.cx.session.keys_of(at);
+        let keys = self.cx.session.run_at(at).keys();
         if !keys.are_none() {
             view.track(keys);
         }
@@ -178,14 +178,15 @@ impl Lookahead<'_> {
             return SendResult::Stalled;
         }
         if matches!(after, Some(JobAfter::Write(_))) {
-            let writes = self.pipeline.writes_in_flight().map(|at| self.cx.session.encoded_of(at));
+            let writes =
+                self.pipeline.writes_in_flight().map(|at| self.cx.session.run_at(at).encoded());
             let writes: Vec<&[u8]> = writes.collect();
             if writes.iter().map(|it| it.len()).sum::<usize>() <= PREDICTED_BYTES_MAX {
                 job.earlier_commands = writes.concat();
             }
         }
         job.after = after;
-        let handle = scripting::submit(view, job, self.cx.session.keys_of(at));
+        let handle = scripting::submit(view, job, self.cx.session.run_at(at).keys());
         self.note_sent(at, SentAs::Job(handle), 0, false);
         SendResult::Submitted
     }

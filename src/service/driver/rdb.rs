@@ -43,7 +43,7 @@ impl RdbTransfer {
     pub fn poll(&mut self, cx: &mut RunContext, view: &impl NodeView) -> Polled {
         let RdbTransfer { only_functions, has_begun } = *self;
         let must_end = view.is_stopping()
-            || cx.session.has_other_rights()
+            || cx.session.conn_mut().has_other_rights()
             || cx.session.output().len() > UNREAD_BYTES_MAX;
         let reply = if must_end {
             Reply::Unserved(Rejected::Stopping.into())
@@ -53,14 +53,14 @@ impl RdbTransfer {
         match reply {
             Reply::Null => return Polled::sleep_until(view.now() + LOOK_INTERVAL),
             Reply::Bulk(piece) => {
-                cx.session.put_raw(&piece);
+                cx.session.responder_mut().put_raw(&piece);
                 self.has_begun = true;
                 return Polled::Need(Next::Flush);
             }
             reply if has_begun || must_end => {
                 cx.session.finish_ask(Reply::Several(Vec::new()));
                 if reply != Reply::OK {
-                    cx.session.close();
+                    cx.session.conn_mut().close();
                 }
             }
             refusal => cx.session.finish_ask(refusal),

@@ -48,7 +48,7 @@ impl ReadPass {
         let records = store.view(self.is_local, clock);
         let touches = store.tracks_access() && !session.profile().no_touch;
         let has_cold = store.has_cold();
-        let count = session.commands_under_way();
+        let count = session.run().command_count();
         let mut done = 0;
         let mut misses = 0;
         let mut work = 0;
@@ -103,7 +103,7 @@ impl ReadPass {
         match memory {
             _ if needs_reader => return PassEnd::NeedsReader,
             Some(Err(shortage)) => return PassEnd::NeedsMemory(shortage),
-            Some(Ok(reserved)) => session.hold(reserved),
+            Some(Ok(reserved)) => session.responder_mut().hold(reserved),
             None => {}
         }
         PassEnd::Done { work }

@@ -77,7 +77,7 @@ impl ReadTasks {
         let store = view.store().expect("only a store has read tasks");
         let records = store.view(is_local, view.clock());
         let mut jobs = Vec::new();
-        let mut reads = session.next_reads();
+        let mut reads = session.run().reads();
         let Some(first) = reads.next() else { return Ok(jobs) };
         // The run has tried TYPE as a GET. In this form it needs no value.
         if matches!(first, Command::Type(_)) {
@@ -94,7 +94,7 @@ impl ReadTasks {
             Err(_) => self.outcome = Some(Rejected::Busy.into()),
         }
         if self.first.is_some() && self.early.is_empty() && store.has_cold() {
-            let later = &mut reads.zip((1..session.commands_under_way()).rev());
+            let later = &mut reads.zip((1..session.run().command_count()).rev());
             self.begin_early(store, &records, position, later, &mut jobs);
         }
         ReaderJob::batch(&mut jobs);

@@ -128,19 +128,19 @@ impl ReadWait {
             return None;
         }
         let copy_revision = view.store().map_or(0, Store::copy_revision);
-        let walk = view.store().and_then(|_| cx.session.unlogged_read_under_way());
+        let walk = view.store().and_then(|_| cx.session.run().unlogged_read());
         let walk = walk.and_then(|command| Walk::new(&command, is_local, view.clock()));
         if let Some(walk) = walk.map(Box::new) {
             *self = ReadWait::Walk { walk, layout_revision: layout_revision(view), copy_revision };
             return Some(Polled::Continue);
         }
-        track_reads(view, cx.session.run_keys());
+        track_reads(view, cx.session.run().keys());
         cx.forbid_caching_linked();
         // A single short read has too few keys.
-        if (cx.session.commands_under_way() > 1 || !are_short(&cx.session))
+        if (cx.session.run().command_count() > 1 || !are_short(&cx.session))
             && cx.read_tasks.is_none()
         {
-            view.prefetch(cx.session.reads_under_way());
+            view.prefetch(cx.session.run().encoded());
         }
         let pass = ReadPass { is_local, may_wait, holds_layout: layout.is_some(), copy_revision };
         let polled = match pass.run(cx, view) {
@@ -225,11 +225,11 @@ impl ReadWait {
             return Polled::sleep_until(view.now() + WorkingMemory::PAUSE);
         }
         view.end_wait();
-        let unanswered = cx.session.reads_under_way().len();
+        let unanswered = cx.session.run().encoded().len();
         let polled = self.execute(cx, view, is_local, may_wait);
         // Another request was faster.
         if let ReadWait::Memory { until: next, .. } = self
-            && cx.session.reads_under_way().len() == unanswered
+            && cx.session.run().encoded().len() == unanswered
         {
             *next = until;
         }
@@ -275,7 +275,7 @@ fn walk_on(
     let mut outcome = Some(if is_whole { outcome } else { Rejected::Copying.into() });
     let mut take = || outcome.take().expect("a walk is alone in its run");
     cx.session.finish_read(Ok(&mut |_, _| take()));
-    cx.session.hold(reserved);
+    cx.session.responder_mut().hold(reserved);
     cx.done(view)
 }
 
@@ -288,11 +288,11 @@ fn restart(cx: &mut RunContext, is_local: bool) -> Polled {
 
 /// Sends the reads to their groups.
 fn forward(cx: &mut RunContext, view: &impl NodeView, is_eventual: bool) -> Polled {
-    track_reads(view, cx.session.run_keys());
+    track_reads(view, cx.session.run().keys());
     // Later reads must not see an older state than these.
     cx.has_read_index = false;
     cx.read_tasks = None;
-    let mut commands = RoutedCommand::decode_all(&cx.session.reads_for_other_group().into());
+    let mut commands = RoutedCommand::decode_all(&cx.session.run().reads_for_other_group().into());
     // A slot-aware client asks each group, and adds up their replies.
     let store = view.store().filter(|_| cx.session.profile().is_slot_aware());
     if let Some(own) = store.and_then(Store::layout).map(|layout| layout.held()) {
@@ -310,14 +310,14 @@ pub(super) fn are_served(view: &impl NodeView, reads: &[u8]) -> bool {
 
 /// True if the reads under way are too few to be prefetched by themselves.
 pub(super) fn are_short(session: &Session) -> bool {
-    session.reads_under_way().len() <= SHORT_READS_BYTES
+    session.run().encoded().len() <= SHORT_READS_BYTES
 }
 
 /// The encoded reads under way.
 fn encoded(session: &Session) -> Cow<'_, [u8]> {
-    match session.unlogged_read_under_way() {
+    match session.run().unlogged_read() {
         Some(command) => command.to_vec().into(),
-        None => session.reads_under_way().into(),
+        None => session.run().encoded().into(),
     }
 }
 

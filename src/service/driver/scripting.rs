@@ -34,7 +34,7 @@ impl JobWait {
         if self.is_forwarded {
             return Polled::Ask(Request::Forwarded(ForwardedRequest::Job(Box::new(job))), 0);
         }
-        Polled::Submitted(submit(view, job, cx.session.run_keys()))
+        Polled::Submitted(submit(view, job, cx.session.run().keys()))
     }
 
     /// Takes the end of the job.
@@ -79,8 +79,7 @@ impl JobWait {
         // An earlier attempt of the run may have been a write.
         cx.end_tracked_writes(view);
         cx.forbid_caching_linked();
-        cx.session.set_leader(view.leader());
-        cx.session.finish_job(end);
+        cx.session.finish_job(end, view.leader());
         cx.done(view)
     }
 }

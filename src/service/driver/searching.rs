@@ -87,7 +87,7 @@ impl SearchWait {
                 Some(SearchEnd::Reply(reply)) => self.end_query(cx, view, reply),
                 Some(SearchEnd::LongReply(reply, reserved)) => {
                     cx.session.finish_ask(reply);
-                    cx.session.hold(reserved);
+                    cx.session.responder_mut().hold(reserved);
                     cx.done(view)
                 }
                 Some(SearchEnd::Keys(keys, index, next)) => {
@@ -100,7 +100,7 @@ impl SearchWait {
                 Some(SearchEnd::Share(_)) => self.enter(SearchStage::Due),
             },
             // The deletion of a large index is long, so check before each entry.
-            SearchStage::Deleting { .. } if cx.session.has_other_rights() => {
+            SearchStage::Deleting { .. } if cx.session.conn_mut().has_other_rights() => {
                 self.end_query(cx, view, Reply::error(OTHER_RIGHTS))
             }
             SearchStage::Deleting { keys, index, next } if keys.is_empty() => {

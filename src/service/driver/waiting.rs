@@ -240,11 +240,11 @@ impl RunWait {
         }
         let reply = view.answer(cx.session.profile(), &question);
         if let (Question::Track(tracking), true) = (question, reply == Reply::OK) {
-            cx.session.set_tracking(tracking);
+            cx.session.conn_mut().set_tracking(tracking);
         }
         cx.session.finish_ask(reply);
         if view.has_closed_itself() {
-            cx.session.close();
+            cx.session.conn_mut().close();
         }
         cx.done(view)
     }
@@ -252,7 +252,7 @@ impl RunWait {
     fn begin_changes(&mut self, cx: &RunContext, view: &impl NodeView, asked: Question) -> Polled {
         // The call may block, so the client gets its earlier replies first.
         if matches!(asked, Question::Changes { cluster: Some(_), .. })
-            && cx.session.new_output() > 0
+            && cx.session.responder().new_output() > 0
         {
             return Polled::hold(Work::Ask(asked), view.now());
         }

@@ -50,7 +50,7 @@ impl WriteWait {
         }
         let chunks = chunks_of(cx, view, &commands, may_take_long);
         let is_elsewhere = || view.store().and_then(|it| unless_served(it, &commands)).is_some();
-        if cx.session.has_pending_states() && (chunks.is_some() || is_elsewhere()) {
+        if cx.session.run().has_pending_states() && (chunks.is_some() || is_elsewhere()) {
             return (WriteWait::Whole(None), hand_back(cx, view, Vec::new(), 0));
         }
         if let Some(mut chunks) = chunks {
@@ -61,9 +61,9 @@ impl WriteWait {
             return (WriteWait::Chunks(chunks), polled);
         }
         // The first clone allocates, which a short write must not pay for.
-        let is_in_session = cx.session.writes_under_way().len() == commands.len();
+        let is_in_session = cx.session.run().encoded().len() == commands.len();
         let whole = WriteWait::Whole((!is_in_session).then(|| commands.clone()));
-        (whole, Polled::Ask(Request::Write(commands), cx.session.commands_under_way()))
+        (whole, Polled::Ask(Request::Write(commands), cx.session.run().command_count()))
     }
 
     /// Proposes the next chunk, once it has the permit that it may need.
@@ -123,7 +123,7 @@ impl WriteWait {
         match self {
             WriteWait::Chunks(chunks) => sent_back(chunks.sent(), why),
             WriteWait::Whole(kept) => {
-                let commands = kept.as_deref().unwrap_or(cx.session.writes_under_way());
+                let commands = kept.as_deref().unwrap_or(cx.session.run().encoded());
                 sent_back(commands, why)
                     .filter(|pending| !why.is_lack_of_space() || !all_grow(pending))
             }
@@ -252,7 +252,7 @@ impl StampWait {
         let Some(existed) = self.0.done(existed.iter().copied()) else { return Polled::Continue };
         // Each eventual write counts as a change. Without a stamper they have gone to another
         // group's log instead. A section may not have changed each key that its run writes.
-        if by.is_some() && cx.has_tracked_writes() && cx.session.is_whole_run() {
+        if by.is_some() && cx.has_tracked_writes() && cx.session.run().is_whole() {
             cx.own_changes = Some(vec![ChangeSource::Other]);
         }
         cx.end_tracked_writes(view);

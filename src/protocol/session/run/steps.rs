@@ -44,7 +44,7 @@ impl Run {
     /// Adds a script, whose request has `len` bytes. False if it cannot join.
     pub fn push_step(&mut self, step: Step, route: Route, len: usize, conn: &ConnState) -> bool {
         // MONITOR shows the commands of each script right after its call.
-        let is_full = self.steps.len() >= if conn.is_monitored { 1 } else { SCRIPTS_MAX }
+        let is_full = self.steps.len() >= if conn.node.is_monitored { 1 } else { SCRIPTS_MAX }
             || self.encoded.len() + self.step_bytes + len > conn.server_info.limits.batch_bytes_max;
         // A changed key of WATCH must not discard other scripts with its transaction.
         let has_only_scripts = self.job_watches.is_none() && self.steps.len() == self.len();

@@ -173,7 +173,7 @@ impl Bench {
     /// with a leading `!` is a script that declares the first argument, and makes that call.
     pub fn submit_with(&mut self, requests: &str, change: &dyn Fn(&mut Job)) -> JobHandle {
         let mut session = Box::new(Session::new(1, Arc::new(ServerInfo::new(NodeId(2), ""))));
-        session.set_level(self.level, false);
+        session.conn_mut().node.level = self.level;
         let mut bytes = String::new();
         for request in requests.split("; ") {
             let mut words: Vec<&str> = request.trim_start_matches('!').split(' ').collect();
@@ -319,7 +319,7 @@ fn show(session: &mut Session, end: JobEnd) -> String {
         JobEnd::Returned(job) => job.steps.len(),
         _ => 0,
     };
-    session.finish_job(end);
+    session.finish_job(end, None);
     let mut bytes = Vec::new();
     session.output().write_to(&mut bytes).unwrap();
     let text = String::from_utf8(bytes).unwrap();
