@@ -24,7 +24,8 @@ pub struct RequestContext<'a> {
 #[inline(always)]
 pub fn direct<'a>(
     command: &mut Command<'a>,
-    request: (&CommandSpec, Args<'_>),
+    spec: &CommandSpec,
+    args: Args<'_>,
     context: RequestContext<'_>,
     names: &'a mut Vec<u8>,
 ) -> Result<(), Reply> {
@@ -35,14 +36,15 @@ pub fn direct<'a>(
         {
             Ok(())
         }
-        _ => direct_any(command, request, context, names),
+        _ => direct_any(command, spec, args, context, names),
     }
 }
 
 #[inline(never)] // or GET and SET would pay for its stack frame
 fn direct_any<'a>(
     command: &mut Command<'a>,
-    (spec, args): (&CommandSpec, Args<'_>),
+    spec: &CommandSpec,
+    args: Args<'_>,
     RequestContext { database, limits, log }: RequestContext<'_>,
     names: &'a mut Vec<u8>,
 ) -> Result<(), Reply> {
@@ -72,7 +74,8 @@ fn direct_any<'a>(
         }
         _ => {}
     }
-    let (mut keys, mut is_reserved) = (0, false);
+    let mut keys = 0;
+    let mut is_reserved = false;
     command.for_each_key(&mut |key| {
         keys += 1;
         is_reserved |= Database::is_reserved(key);
@@ -86,7 +89,8 @@ fn direct_any<'a>(
         *command = restore::decoded(undecoded, args, database, limits, names)?;
         return Ok(());
     }
-    if (database, target) == (Database::ZERO, Database::ZERO) {
+    // In database 0 a key is its own stored name.
+    if database == Database::ZERO && target == Database::ZERO {
         return Ok(());
     }
     // An entry of the log has a maximum length, and stored names are longer than keys.
@@ -109,7 +113,8 @@ fn qualify<'a>(command: &mut Command<'a>, first: Database, rest: Database, names
         names.reserve(database.stored_len(key));
         std::mem::replace(&mut database, rest).qualify_into(key, names);
     });
-    let (mut database, mut names): (_, &'a [u8]) = (first, names);
+    let mut database = first;
+    let mut names: &'a [u8] = names;
     command.change_keys(&mut |key| {
         (*key, names) = names.split_at(std::mem::replace(&mut database, rest).stored_len(key));
     });

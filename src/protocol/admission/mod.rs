@@ -176,7 +176,8 @@ fn reply_to_unknown(conn: &ConnState, args: Args<'_>) -> Reply {
 }
 
 fn check_keys(call: &Call<'_>, limits: &Limits) -> Result<(), Reply> {
-    let (args, bytes_max) = (call.args, limits.key_bytes_max);
+    let args = call.args;
+    let bytes_max = limits.key_bytes_max;
     // No key is longer than the whole request, so most requests need no look at their keys.
     if args.end() <= bytes_max {
         return Ok(());
@@ -189,9 +190,12 @@ fn check_keys(call: &Call<'_>, limits: &Limits) -> Result<(), Reply> {
 
 /// The reply to a request with a word that is too long. `args` are the words before it.
 pub fn too_long(args: Args<'_>, word: TooLong, limits: &Limits) -> Reply {
-    let (len, behind_with) = (word.len, args.behind(command::WITH_WORDS.min(args.count())));
-    let args = if args.is(0, "with") { behind_with } else { args };
-    let (at, count) = (args.count(), args.count() + 1 + word.behind);
+    let len = word.len;
+    let after_with = args.behind(command::WITH_WORDS.min(args.count()));
+    let args = if args.is(0, "with") { after_with } else { args };
+    // The position of the long word, and the number of words that the request has announced.
+    let at = args.count();
+    let count = at + 1 + word.behind;
     let spec = if at > 0 { command::find(args.at(0)) } else { None };
     let keys = spec.filter(|spec| spec.takes(count)).map(|spec| spec.key_words(args, count));
     let words = keys.into_iter().flatten().map(|(word, _)| word);
@@ -213,10 +217,10 @@ pub fn too_long(args: Args<'_>, word: TooLong, limits: &Limits) -> Reply {
 }
 
 fn check_values(args: Args<'_>, limits: &Limits) -> Result<(), Reply> {
-    match args.rest(1).any(|word| word.len() > limits.value_bytes_max) {
-        true => Err(Reply::error(format!("ERR {}", Failure::TooLong))),
-        false => Ok(()),
+    if args.rest(1).any(|word| word.len() > limits.value_bytes_max) {
+        return Err(Reply::error(format!("ERR {}", Failure::TooLong)));
     }
+    Ok(())
 }
 
 /// Refuses a store command that the log may not hold yet. The names of keys are read beside the
@@ -254,7 +258,7 @@ pub fn level_need(call: &Call<'_>, database: Database, conn: &ConnState) -> Leve
             };
             // The first writes to a new cluster must not get the rules of the first release. But an
             // eventual write needs no leader, and so does not wait for the leader's level.
-            let is_first_write = conn.node.level == Level::FIRST
+            let is_first_write = !rules.has_member_changes
                 && command.is_write()
                 && call.mode.unwrap_or_else(|| conn.consistency_of(&command))
                     == Consistency::Strong;
@@ -289,7 +293,8 @@ pub fn level_need(call: &Call<'_>, database: Database, conn: &ConnState) -> Leve
 /// Reads the arguments of a store command, as this client may send it now in `database`. An error
 /// is the reply.
 pub fn read<'a>(
-    (spec, args): (&CommandSpec, Args<'a>),
+    spec: &CommandSpec,
+    args: Args<'a>,
     database: Database,
     names: &'a mut Vec<u8>,
     conn: &ConnState,
@@ -361,7 +366,7 @@ pub fn read_in<'a>(
     };
     let mut parsed = read_within(parse, args, context.limits, context.log);
     if let Ok(ParsedCommand { command, .. }) = &mut parsed
-        && let Err(reply) = direct(command, (spec, args), context, names)
+        && let Err(reply) = direct(command, spec, args, context, names)
     {
         parsed = Err(reply);
     }
@@ -435,7 +440,6 @@ mod tests {
         };
         let new = || Command::ChangeUser(ChangeUser { by: b"a", name: b"b", rules: None });
         assert_eq!(check(new(), Level::MEMBERS), Some(not_allowed_yet()));
-
         assert_eq!(check(new(), Level::USERS), None);
         assert_eq!(check(Command::RandomKey(RandomKey), Level::FIRST), None);
     }

@@ -26,7 +26,8 @@ pub fn decoded<'a>(
     buffer: &'a mut Vec<u8>,
 ) -> Result<Command<'a>, Reply> {
     let key_len = database.stored_len(restore.key);
-    let (memory, mut result) = (&limits.working_memory, None);
+    let memory = &limits.working_memory;
+    let mut result = None;
     // The payload may be compressed, so its own length does not tell the memory.
     let mut fits = |bytes: usize| {
         let spare = if bytes >= memory.nearly_all() { memory.spare() } else { 0 };

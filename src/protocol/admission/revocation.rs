@@ -38,7 +38,8 @@ impl ConnState {
             self.log_out();
             return self.log_in_by_certificate();
         }
-        let (users, name) = (users.get(), self.profile.user.name());
+        let users = users.get();
+        let name = self.profile.user.name();
         if self.profile.is_ended_by(&users) {
             self.closing = true;
             // Without rights, the rest of a transaction is refused.

@@ -34,7 +34,7 @@ fn queue(
         Handler::Store(_) => {
             let database = conn.next_database();
             let mut names = Vec::new();
-            let parsed = read((spec, args), database, &mut names, conn);
+            let parsed = read(spec, args, database, &mut names, conn);
             if let Ok(parsed) = &parsed
                 && let Some(reads) = transaction.late_reads()
             {
@@ -45,7 +45,7 @@ fn queue(
         }
         Handler::Script(parse) => {
             let step = parse(args).and_then(|step| step.admitted(conn.next_database(), conn));
-            transaction.push_script((spec.name, args.end()), step, conn)
+            transaction.push_script(spec.name, args.end(), step, conn)
         }
         _ => transaction.push_session(spec, args, conn),
     }
@@ -83,8 +83,8 @@ fn may_be_lifted(refused: &Refused<'_>, words: Args<'_>, conn: &ConnState) -> bo
 }
 
 impl Session {
-    /// Executes the request in `words`, or adds it to the run. A request that cannot join the run
-    /// stays in the input until the run is answered.
+    /// Executes the first request in the input, or adds it to the run. A request that cannot join
+    /// the run stays in the input until the run is answered.
     #[expect(clippy::too_many_lines, reason = "the way of a request reads best in one piece")]
     pub(super) fn execute(&mut self, len: usize) -> Taken {
         let words = self.reader.request();
@@ -126,12 +126,12 @@ impl Session {
         let database = self.conn.profile.database;
         let mut names = Vec::new();
         let parsed = match spec.handler {
-            Handler::Store(_) => read((spec, args), database, &mut names, &self.conn),
+            Handler::Store(_) => read(spec, args, database, &mut names, &self.conn),
             Handler::Transaction(TransactionStep::Watch) if !self.transaction.is_open() => {
                 let may_be_logged = may_log_watch(mode, len, &self.runs, &self.conn);
-                self.transaction.read_watch((spec, args), &mut names, may_be_logged, &self.conn)
+                self.transaction.read_watch(spec, args, &mut names, may_be_logged, &self.conn)
             }
-            Handler::Script(parse) => return self.join_script((len, spec), parse(args)),
+            Handler::Script(parse) => return self.join_script(len, spec, parse(args)),
             _ => return self.execute_own(len, spec),
         };
         match parsed {

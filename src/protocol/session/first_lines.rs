@@ -121,11 +121,11 @@ impl FirstLines {
                 Some(Load::Plain) => !self.is_cut_short && (is_within_line || is_long),
                 None => false,
             };
-            return match is_load {
-                false => Speaker::Lines,
-                true if is_long || is_overdue || self.is_cut_short => Speaker::Redis,
-                true => Speaker::Unclear(PAUSE_MAX),
-            };
+            if !is_load {
+                return Speaker::Lines;
+            }
+            let is_at_bound = is_long || is_overdue || self.is_cut_short;
+            return if is_at_bound { Speaker::Redis } else { Speaker::Unclear(PAUSE_MAX) };
         }
         if is_within_line {
             return Speaker::Unclear(PAUSE_MAX);

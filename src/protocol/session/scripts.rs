@@ -18,7 +18,8 @@ impl Session {
     /// Adds the first request in the input, which is about scripts, to the run.
     pub(super) fn join_script(
         &mut self,
-        (len, spec): (usize, &'static CommandSpec),
+        len: usize,
+        spec: &'static CommandSpec,
         step: Result<Step, Reply>,
     ) -> Taken {
         let step = match step.and_then(|step| step.admitted(self.conn.profile.database, &self.conn))

@@ -199,7 +199,8 @@ impl Transaction {
     /// proposes.
     pub fn read_watch<'a>(
         &self,
-        (spec, args): (&CommandSpec, Args<'a>),
+        spec: &CommandSpec,
+        args: Args<'a>,
         names: &'a mut Vec<u8>,
         may_be_logged: bool,
         conn: &ConnState,
@@ -214,7 +215,7 @@ impl Transaction {
         let mut command = Command::Watch(Watch { keys, id });
         let context =
             RequestContext { database: conn.profile.database, limits, log: conn.node.level };
-        direct(&mut command, (spec, args), context, names)?;
+        direct(&mut command, spec, args, context, names)?;
         Ok(ParsedCommand { command, shape: ReplyShape::Plain })
     }
 
@@ -305,7 +306,8 @@ impl Transaction {
     /// Queues a command about scripts whose request has `len` bytes, or its reply.
     pub fn push_script(
         &mut self,
-        (name, len): (&'static str, usize),
+        name: &'static str,
+        len: usize,
         step: Result<Step, Reply>,
         conn: &ConnState,
     ) -> Result<Reply, Reply> {
