@@ -305,12 +305,14 @@ mod tests {
 
     use super::*;
     use crate::ServerInfo;
+    use crate::framing::Protocol;
     use crate::session::deferred::{Action, Deferred};
     use crate::session::run_queue::RunQueue;
 
     #[test]
     fn a_question_holds_up_the_later_replies() {
         let conn = &mut ConnState::new(1, Arc::new(ServerInfo::new(NodeId(1), "1")));
+        conn.set_protocol(Protocol::Resp2);
         conn.former_trackings = 1;
         let mut runs = RunQueue::default();
         let one = Action::Reply(Reply::Integer(1));
