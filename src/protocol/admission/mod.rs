@@ -122,7 +122,7 @@ pub fn admit_as<'a>(
     }
     // Refuse only this command: later commands of the pipeline may be reads and deletions, which
     // still work.
-    if let Some(reason) = conn.growth_refusal
+    if let Some(reason) = conn.node.growth_refusal
         && call.spec.may_grow()
     {
         return Err(Reply::Unserved(reason.into()).into());
@@ -176,7 +176,8 @@ fn reply_to_unknown(conn: &ConnState, args: Args<'_>) -> Reply {
 }
 
 fn check_keys(call: &Call<'_>, limits: &Limits) -> Result<(), Reply> {
-    let (args, bytes_max) = (call.args, limits.key_bytes_max);
+    let args = call.args;
+    let bytes_max = limits.key_bytes_max;
     // No key is longer than the whole request, so most requests need no look at their keys.
     if args.end() <= bytes_max {
         return Ok(());
@@ -189,9 +190,12 @@ fn check_keys(call: &Call<'_>, limits: &Limits) -> Result<(), Reply> {
 
 /// The reply to a request with a word that is too long. `args` are the words before it.
 pub fn too_long(args: Args<'_>, word: TooLong, limits: &Limits) -> Reply {
-    let (len, behind_with) = (word.len, args.behind(command::WITH_WORDS.min(args.count())));
-    let args = if args.is(0, "with") { behind_with } else { args };
-    let (at, count) = (args.count(), args.count() + 1 + word.behind);
+    let len = word.len;
+    let after_with = args.behind(command::WITH_WORDS.min(args.count()));
+    let args = if args.is(0, "with") { after_with } else { args };
+    // The position of the long word, and the number of words that the request has announced.
+    let at = args.count();
+    let count = at + 1 + word.behind;
     let spec = if at > 0 { command::find(args.at(0)) } else { None };
     let keys = spec.filter(|spec| spec.takes(count)).map(|spec| spec.key_words(args, count));
     let words = keys.into_iter().flatten().map(|(word, _)| word);
@@ -213,10 +217,10 @@ pub fn too_long(args: Args<'_>, word: TooLong, limits: &Limits) -> Reply {
 }
 
 fn check_values(args: Args<'_>, limits: &Limits) -> Result<(), Reply> {
-    match args.rest(1).any(|word| word.len() > limits.value_bytes_max) {
-        true => Err(Reply::error(format!("ERR {}", Failure::TooLong))),
-        false => Ok(()),
+    if args.rest(1).any(|word| word.len() > limits.value_bytes_max) {
+        return Err(Reply::error(format!("ERR {}", Failure::TooLong)));
     }
+    Ok(())
 }
 
 /// Refuses a store command that the log may not hold yet. The names of keys are read beside the
@@ -240,7 +244,7 @@ pub enum LevelNeed {
 
 /// The need of a call in `database`. No handler sees a call that requires an unknown level.
 pub fn level_need(call: &Call<'_>, database: Database, conn: &ConnState) -> LevelNeed {
-    let rules = conn.level.rules();
+    let rules = conn.node.level.rules();
     let required_unless = |is_known| if is_known { LevelNeed::None } else { LevelNeed::Required };
     match (call.spec.handler, call.spec.name) {
         (Handler::Store(_), _) => {
@@ -254,7 +258,7 @@ pub fn level_need(call: &Call<'_>, database: Database, conn: &ConnState) -> Leve
             };
             // The first writes to a new cluster must not get the rules of the first release. But an
             // eventual write needs no leader, and so does not wait for the leader's level.
-            let is_first_write = conn.level == Level::FIRST
+            let is_first_write = !rules.has_member_changes
                 && command.is_write()
                 && call.mode.unwrap_or_else(|| conn.consistency_of(&command))
                     == Consistency::Strong;
@@ -268,15 +272,17 @@ pub fn level_need(call: &Call<'_>, database: Database, conn: &ConnState) -> Leve
                 LevelNeed::None
             }
         }
-        // A script may call any command.
-        (Handler::Script(_), _) if rules.has_pipelines => LevelNeed::Preferred,
-        (Handler::Script(_), _) => LevelNeed::Required,
+        (Handler::Script(parse), _) => match parse(call.args) {
+            Ok(step) if step.level() > conn.node.level => LevelNeed::Required,
+            // A script may call any command.
+            _ => LevelNeed::Preferred,
+        },
         (_, "config|set") => {
             let sets_policy = (2..call.args.count()).step_by(2).any(|at| call.args.is(at, POLICY));
             required_unless(!sets_policy || rules.has_tenants)
         }
         (_, "acl|setuser" | "acl|deluser") => required_unless(rules.has_tenants),
-        (_, "replicaof" | "slaveof") => required_unless(conn.level >= Level::REPLICAOF),
+        (_, "replicaof" | "slaveof") => required_unless(conn.node.level >= Level::REPLICAOF),
         (_, "slots|accept" | "slots|cancel" | "slots|move" | "slots|remove") => {
             required_unless(rules.has_group_removal)
         }
@@ -287,16 +293,18 @@ pub fn level_need(call: &Call<'_>, database: Database, conn: &ConnState) -> Leve
 /// Reads the arguments of a store command, as this client may send it now in `database`. An error
 /// is the reply.
 pub fn read<'a>(
-    (spec, args): (&CommandSpec, Args<'a>),
+    spec: &CommandSpec,
+    args: Args<'a>,
     database: Database,
     names: &'a mut Vec<u8>,
     conn: &ConnState,
 ) -> Result<ParsedCommand<'a>, Reply> {
     // The old form of FLUSHDB clears all databases below level 9. It must not be chosen by a node
     // that has other databases.
-    let needs_new_form =
-        !conn.level.rules().has_databases && conn.has_restored_databases && spec.name == "flushdb";
-    let log = if needs_new_form { Level::NEWEST } else { conn.level };
+    let needs_new_form = !conn.node.level.rules().has_databases
+        && conn.node.has_restored_databases
+        && spec.name == "flushdb";
+    let log = if needs_new_form { Level::NEWEST } else { conn.node.level };
     let context = RequestContext { database, limits: &conn.server_info.limits, log };
     let mut parsed = read_in(spec, args, context, names);
     if let Ok(parsed) = &mut parsed {
@@ -340,7 +348,7 @@ impl NodeSettings for ConnState {
 
     #[cold]
     fn author(&self) -> Option<String> {
-        (self.level.rules().has_undo).then(|| self.profile.user.name().to_owned())
+        (self.node.level.rules().has_undo).then(|| self.profile.user.name().to_owned())
     }
 }
 
@@ -358,7 +366,7 @@ pub fn read_in<'a>(
     };
     let mut parsed = read_within(parse, args, context.limits, context.log);
     if let Ok(ParsedCommand { command, .. }) = &mut parsed
-        && let Err(reply) = direct(command, (spec, args), context, names)
+        && let Err(reply) = direct(command, spec, args, context, names)
     {
         parsed = Err(reply);
     }
@@ -427,12 +435,11 @@ mod tests {
     fn a_command_needs_its_feature_level() {
         let mut conn = ConnState::new(1, Arc::new(ServerInfo::new(NodeId(1), "0.1.0")));
         let mut check = |command: Command<'_>, level| {
-            conn.level = level;
+            conn.node.level = level;
             check_level(&command, &conn).err()
         };
         let new = || Command::ChangeUser(ChangeUser { by: b"a", name: b"b", rules: None });
         assert_eq!(check(new(), Level::MEMBERS), Some(not_allowed_yet()));
-
         assert_eq!(check(new(), Level::USERS), None);
         assert_eq!(check(Command::RandomKey(RandomKey), Level::FIRST), None);
     }
@@ -441,7 +448,7 @@ mod tests {
     fn a_new_cluster_takes_strong_writes_only_once_it_has_its_level() {
         let mut conn = ConnState::new(1, Arc::new(ServerInfo::new(NodeId(1), "0.1.0")));
         conn.knows_users = true;
-        conn.level = Level::FIRST;
+        conn.node.level = Level::FIRST;
         for (line, need) in [
             ("PING", LevelNeed::None),
             ("GET k", LevelNeed::None),
@@ -458,6 +465,17 @@ mod tests {
     }
 
     #[test]
+    fn a_script_that_the_known_level_allows_is_not_refused() {
+        let mut conn = ConnState::new(1, Arc::new(ServerInfo::new(NodeId(1), "0.1.0")));
+        conn.node.level = Level::SCRIPTS;
+        for (name, need) in [("EVAL_RO", LevelNeed::Preferred), ("FCALL", LevelNeed::Required)] {
+            let (request, spans) = Args::join(&[name, "f", "0"]).unwrap();
+            let call = admit(&conn, Args::new(&request, &spans)).ok().unwrap();
+            assert_eq!(level_need(&call, Database::ZERO, &conn), need, "{name}");
+        }
+    }
+
+    #[test]
     fn users_and_policies_wait_for_no_level_above_their_own() {
         let mut conn = ConnState::new(1, Arc::new(ServerInfo::new(NodeId(1), "0.1.0")));
         conn.knows_users = true;
@@ -465,7 +483,7 @@ mod tests {
             let (request, spans) = Args::join(words).unwrap();
             let call = admit(&conn, Args::new(&request, &spans)).ok().unwrap();
             for (level, need) in [(Level(8), LevelNeed::Required), (Level(9), LevelNeed::None)] {
-                conn.level = level;
+                conn.node.level = level;
                 assert_eq!(level_need(&call, Database::ZERO, &conn), need, "{words:?}");
             }
         }

@@ -92,7 +92,7 @@ impl Transaction {
     /// True if EXEC must wait for all earlier replies, and all later requests for its reply.
     pub fn is_barrier(&self, conn: &ConnState) -> bool {
         // MONITOR shows each later command with its database.
-        conn.is_monitored && selected(conn).is_some()
+        conn.node.is_monitored && selected(conn).is_some()
             || self.queue.as_ref().is_some_and(|queue| queue.is_barrier)
     }
 
@@ -199,7 +199,8 @@ impl Transaction {
     /// proposes.
     pub fn read_watch<'a>(
         &self,
-        (spec, args): (&CommandSpec, Args<'a>),
+        spec: &CommandSpec,
+        args: Args<'a>,
         names: &'a mut Vec<u8>,
         may_be_logged: bool,
         conn: &ConnState,
@@ -212,8 +213,9 @@ impl Transaction {
         let is_named = conn.overlaps_runs() && may_be_logged && keys.len() <= NAMED_KEYS_MAX;
         let id = is_named.then_some(WatchId { client: conn.id, number: conn.profile.commands });
         let mut command = Command::Watch(Watch { keys, id });
-        let context = RequestContext { database: conn.profile.database, limits, log: conn.level };
-        direct(&mut command, (spec, args), context, names)?;
+        let context =
+            RequestContext { database: conn.profile.database, limits, log: conn.node.level };
+        direct(&mut command, spec, args, context, names)?;
         Ok(ParsedCommand { command, shape: ReplyShape::Plain })
     }
 
@@ -224,15 +226,21 @@ impl Transaction {
         }
     }
 
-    /// Notes a request that is refused before it joins a run. After such a WATCH, the next EXEC
-    /// finds a conflict.
+    /// Notes a complete request that gets this error before it joins a run.
     #[cold]
     pub fn note_refusal(&mut self, request: Args<'_>, error: &Reply) {
-        // As in Redis, a WATCH without keys, without the right or after MULTI watches nothing.
-        if request.count() < 2 || self.is_open() || !calls(without_mode(request), "watch") {
-            return;
+        // As in Redis, a WATCH without keys or without the right watches nothing.
+        let is_denied = error.error_code().is_some_and(|code| code == "NOPERM" || code == "NOAUTH");
+        if request.count() > 1 && !is_denied {
+            self.note_skipped(request);
         }
-        if !error.error_code().is_some_and(|code| code == "NOPERM" || code == "NOAUTH") {
+    }
+
+    /// Notes a request that is not executed, by its first words. After such a WATCH, the next EXEC
+    /// finds a conflict.
+    pub fn note_skipped(&mut self, request: Args<'_>) {
+        // After MULTI a WATCH watches nothing in any case.
+        if !self.is_open() && calls(without_mode(request), "watch") {
             self.watched.add_conflict();
         }
     }
@@ -298,7 +306,8 @@ impl Transaction {
     /// Queues a command about scripts whose request has `len` bytes, or its reply.
     pub fn push_script(
         &mut self,
-        (name, len): (&'static str, usize),
+        name: &'static str,
+        len: usize,
         step: Result<Step, Reply>,
         conn: &ConnState,
     ) -> Result<Reply, Reply> {
