@@ -138,7 +138,9 @@ impl Context<'_> {
         purpose: Purpose,
         until: Now,
     ) {
-        let reports_progress = self.hints.rules_of_log(call.to).has_call_progress;
+        // This node answers its own probes, whatever the level of its group is.
+        let reports_progress =
+            addresses == [OWN] || self.hints.rules_of_log(call.to).has_call_progress;
         let callee = Callee { addresses, reports_progress };
         self.calls.begin(self.node.now(), callee, &call, purpose, until);
     }

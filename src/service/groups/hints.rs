@@ -229,11 +229,11 @@ impl Hints {
         Rules::if_known(self.level(group))
     }
 
-    /// The [rules](Hints::rules) of the group whose log has this id.
+    /// The [reached rules](Hints::reached_rules) of the group whose log has this id.
     pub fn rules_of_log(&self, log: u64) -> Rules {
         let mut groups = self.layout.iter().flat_map(|layout| &layout.groups);
         let found = groups.find(|(_, group)| group.founding.id == log);
-        Rules::if_known(found.and_then(|(number, _)| self.level(*number)))
+        Rules::if_known(found.and_then(|(number, _)| self.reached_level(*number)))
     }
 
     /// The rules of [`Hints::reached_level`]. No rule holds while that level is not known.
@@ -371,6 +371,15 @@ mod tests {
             metadata_digest: 0,
             waits_for: String::new(),
         }
+    }
+
+    #[test]
+    fn the_other_members_of_the_own_group_may_be_too_old_for_a_probe() {
+        let layout = Some(Arc::new(description(0, None).report.layout));
+        let mut hints = Hints { layout, own_level: Level(9), ..Hints::default() };
+        assert!(!hints.rules_of_log(1).has_call_progress);
+        hints.own_level = Level(10);
+        assert!(hints.rules_of_log(1).has_call_progress);
     }
 
     #[test]
