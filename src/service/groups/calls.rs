@@ -299,6 +299,8 @@ struct OpenCall {
     deadline: Now,
     /// Its deadline before reports of progress have postponed that.
     plain_deadline: Now,
+    /// The number of the latest copy that has left before that deadline.
+    last_timely_copy: u64,
     /// The time from its beginning to its first deadline.
     timeout: Duration,
     /// Why a copy may have been done.
@@ -392,6 +394,7 @@ impl Calls {
             next_at: now,
             deadline,
             plain_deadline: deadline,
+            last_timely_copy: 0,
             timeout: deadline.since(now),
             doubt: None,
             refused: None,
@@ -419,6 +422,9 @@ impl Calls {
             return self.await_response(now, name, 1);
         }
         self.last_number += 1;
+        if now < call.plain_deadline {
+            call.last_timely_copy = self.last_number;
+        }
         call.unanswered.push(self.last_number);
         self.copies.insert(self.last_number, (name, place));
         self.outbox.push((address.clone(), self.last_number, call.bytes.clone()));
@@ -468,7 +474,9 @@ impl Calls {
         let call = self.open.get_mut(&name).expect("a call that ends takes its copies along");
         // A client waits for a slow command as long as it would at the owner. Other callers may
         // hold locks or leases, and keep their deadlines.
-        if matches!(call.purpose, Purpose::Route(_)) {
+        let is_for_client = matches!(call.purpose, Purpose::Route(_));
+        // A late copy gains no time, or the members could take turns at a stuck lock for ever.
+        if is_for_client && copy <= call.last_timely_copy {
             call.deadline = call.deadline.max(now + call.timeout);
         }
         self.await_response(now, name, 1);
@@ -648,8 +656,7 @@ impl Calls {
         let Some((name, place)) = self.copies.remove(&number) else { return };
         let call = self.open.get_mut(&name).expect("a call that ends takes its copies along");
         call.unanswered.retain(|other| *other != number);
-        // Progress has bought time only for its own copy. Otherwise the members could take turns at
-        // a stuck lock for ever.
+        // No member executes the call any more, so the time that progress has gained is void.
         if call.unanswered.is_empty() {
             call.deadline = call.plain_deadline;
         }
@@ -744,6 +751,37 @@ mod tests {
         let (asked, has_ended) = copies_beside(Some(report));
         assert_eq!(asked[..3], ["a", "b", "b"]);
         assert!(has_ended);
+    }
+
+    #[test]
+    fn a_call_at_a_stuck_lock_ends_although_one_member_stays_silent() {
+        let mut calls = Calls::default();
+        let mut hints = Hints::default();
+        let at = |millis: u64| Now(0) + Duration::from_millis(millis);
+        let response = |body| Some(Response { body, owners: None });
+        let call = Addressed { to: 1, call: Call::Metadata };
+        calls.begin(at(0), callee(true), &call, Purpose::Route(1), at(5_000));
+
+        // Member b parks each copy for 5 s, reports it as progress, and then refuses it.
+        let mut parked: Option<(u64, Now)> = None;
+        for now in (0..20_000).step_by(10).map(at) {
+            calls.tick(now, &mut hints);
+            if let Some((copy, _)) = parked.take_if(|(_, until)| *until <= now) {
+                let refusal = Body::Unserved(Rejected::Locked.into());
+                calls.responded(now, &mut hints, copy, response(refusal));
+            }
+            let copies = std::mem::take(&mut calls.outbox);
+            for (_, number, bytes) in copies.into_iter().filter(|copy| copy.0 == "b") {
+                if bytes == call.to_bytes() {
+                    parked = Some((number, now + Duration::from_secs(5)));
+                } else {
+                    let executing = parked.iter().map(|(copy, _)| *copy).collect();
+                    let report = Body::Progress { executing, has_leader: true };
+                    calls.responded(now, &mut hints, number, response(report));
+                }
+            }
+        }
+        assert!(calls.ended.iter().any(|(purpose, _)| matches!(purpose, Purpose::Route(_))));
     }
 
     #[test]
