@@ -41,7 +41,7 @@ const UNRELEASED: &[&str] = &[
     "PredecessorIncomplete", // service/groups/compat/responses.rs
     "Stopped(Unstated)",     // only a command has this reason
     "Timing",                // raft/replica/dispatch/heartbeats.rs
-    "DescribeInDetail",      // service/groups/gossip.rs
+    "DescribeInDetail",      // service/groups/compat/older_calls.rs
     "Detailed",              // only that call gets it
     "Progress",              // service/groups/calls.rs
     "WithMessages",          // only a job that returns its messages

@@ -20,7 +20,7 @@ use nodesync_base::types::{
 use nodesync_raft::replica::latency::RoundTrip;
 use nodesync_raft::replica::timeouts::commit_timeout;
 
-use super::compat::slow_calls;
+use super::compat::{older_calls, slow_calls};
 use super::hints::Hints;
 use super::listen_calls::ListenCall;
 use super::message::{Addressed, BackupStep, Body, Call, Response};
@@ -121,11 +121,13 @@ pub(super) struct Context<'a> {
 }
 
 impl Context<'_> {
-    /// Calls a group. This node answers for its own.
+    /// Calls a group, in a form that its level knows. This node answers for its own.
     pub fn call(&mut self, group: GroupId, call: Call, purpose: Purpose, deadline: Now) {
-        let (to, addresses) = match group == self.hints.own() {
-            true => (self.own_log(), vec![OWN.to_owned()]),
-            false => self.hints.members(self.node.now(), group).unwrap_or_default(),
+        let call = older_calls::downgrade(call, || self.hints.reached_rules(group));
+        let (to, addresses) = if group == self.hints.own() {
+            (self.own_log(), vec![OWN.to_owned()])
+        } else {
+            self.hints.members(self.node.now(), group).unwrap_or_default()
         };
         self.call_at(addresses, Addressed { to, call }, purpose, deadline);
     }

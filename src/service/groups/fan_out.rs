@@ -27,8 +27,9 @@ use nodesync_store::slot::slot_number;
 
 use self::messages::CarriedMessages;
 use super::calls::Context;
+use super::compat::commands::{downgraded, is_allowed};
+use super::compat::levels::KNOWN_TO_ALL;
 use super::hints::Hints;
-use super::levels::{downgraded, is_allowed};
 use crate::forwarded::{RoutedCommand, Target};
 use crate::plan::{self, Destination, MessageRule, Plan, PlanStep};
 use crate::retry;
@@ -456,7 +457,7 @@ impl FanOut {
                         .for_each(|part| self.add_unserved(&part, Rejected::NoOwner.into()));
                 }
                 Some(level) => parts.retain_mut(|part| self.admit(part, level)),
-                None if parts.iter().all(|part| part.is_allowed(Level::GROUPS)) => {}
+                None if parts.iter().all(|part| part.is_allowed(KNOWN_TO_ALL)) => {}
                 // All of them wait, so that none overtakes another.
                 None => self.pending.extend(parts.drain(..)),
             }

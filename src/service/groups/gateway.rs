@@ -22,13 +22,14 @@ use nodesync_store::AppliedSizes;
 use self::reader_calls::{ReaderCall, StoreWork};
 use super::backup::Member;
 use super::calls::{Context, Ended, Purpose};
-use super::compat::compounds;
+use super::compat::commands::is_allowed;
+use super::compat::levels::KNOWN_TO_ALL;
 use super::compat::responses::{downgrade, may_offer, may_pack, refusal_for_lock};
+use super::compat::{compounds, watches};
 use super::details::own_details;
 use super::discovery::locate;
 use super::gossip::{Gossip, Recipient, describe};
 use super::kept_replies::KeptReplies;
-use super::levels::is_allowed;
 use super::library_repeats::LibraryRepeats;
 use super::listen_calls::ListenCall;
 use super::listen_source::ListenSource;
@@ -263,7 +264,7 @@ impl Gateway {
             Call::Job { id, job } => self.submit(cx, origin, id, &job),
             Call::Watch { wants, millis } => {
                 let until = cx.deadline().min(cx.node.now() + Duration::from_millis(millis));
-                self.watchers.add_once(cx.node, origin, wants, until);
+                self.watchers.add_once(cx.node, origin, watches::as_changes(wants), until);
                 None
             }
             Call::AwaitElements { is_first, changes } => {
@@ -362,7 +363,7 @@ impl Gateway {
         if self.level < Level::NEWEST {
             // A restored group begins at the first level, but only programs that know groups can
             // have loaded its layout.
-            self.level = cx.node.facts().level.max(Level::GROUPS);
+            self.level = cx.node.facts().level.max(KNOWN_TO_ALL);
         }
         let mut decoded = Vec::new();
         for command in Command::decode_all(commands) {

@@ -17,6 +17,7 @@ use nodesync_commands::GroupStepExt;
 use nodesync_store::{completes_metadata, downgrade_metadata};
 
 use super::calls::{Context, Ended, OWN, Purpose, Talk};
+use super::compat::levels;
 use super::details::{forget_stale_details, refresh_own_details, take_details};
 use super::message::{Addressed, Body, Call, Description};
 
@@ -108,7 +109,7 @@ pub(super) fn describe(cx: &Context<'_>, recipient: Recipient<'_>) -> Option<Des
     let (level, may_be_higher) = recipient.level(cx, &layout);
     let metadata_digest = theirs.map(|theirs| theirs.metadata_digest);
     // No group below this level reads such a layout, so the copy may have all its kinds.
-    let level = if layout.has_removals() { level.max(Level::BOUNDS) } else { level };
+    let level = levels::implied_by(&layout).map_or(level, |implied| implied.max(level));
     let (own, own_digest) = (store.metadata().snapshot(), store.metadata().copy_digest(level));
     let is_wanted = layout.keeps_metadata() && metadata_digest != Some(own_digest)
         || theirs.is_some_and(|theirs| theirs.report.layout.lacks_removals_of(&layout));
@@ -166,12 +167,7 @@ impl Gossip {
                 let heard = cx.hints.heard(group).map(|(_, heard)| heard);
                 if let Some(own) = describe(cx, Recipient::Callee(heard)) {
                     partner.asked_at = Some(now);
-                    let own = Some(Box::new(own));
-                    let call = if cx.hints.rules(group).has_description_details {
-                        Call::DescribeInDetail(own)
-                    } else {
-                        Call::Describe(own)
-                    };
+                    let call = Call::DescribeInDetail(Some(Box::new(own)));
                     cx.call(group, call, Purpose::Gossip(Talk::Ask(group)), cx.deadline());
                 }
             }

@@ -8,13 +8,15 @@
 
 use nodesync_base::clock::Now;
 use nodesync_base::types::groups::{GossipReport, GroupStep, MESSAGES_SLOT, METADATA_SLOT};
-use nodesync_base::types::{Failure, GroupId, Level, Rejected, Rules, Unknown};
+use nodesync_base::types::{Failure, GroupId, Rejected, Unknown};
 use nodesync_commands::GroupStepExt;
 use nodesync_protocol::{ForwardedEnd, Job, JobEnd, ReadConsistency, Reply};
 use nodesync_store::downgrade_metadata;
 use nodesync_store::slot::slot_number;
 
 use super::calls::{Context, Ended, Purpose};
+use super::compat::commands::downgrade_job;
+use super::compat::levels::{KNOWN_TO_ALL, known_level};
 use super::hints::Hints;
 use super::message::{Body, Call};
 use crate::plan::jobs::JobPlanner;
@@ -136,17 +138,12 @@ impl JobForwarding {
     ) -> Result<(), Unsent> {
         match &self.spreading {
             Some(Spreading { report: Some(report), groups, .. }) => {
-                let level = known_level(cx, groups[0]).ok_or(Unsent::LevelIsUnknown)?;
+                let level = known_level(cx.hints, groups[0]).ok_or(Unsent::LevelIsUnknown)?;
                 let mut report = report.clone();
                 report.metadata = report.metadata.map(|copy| downgrade_metadata(&copy, level));
                 cx.write(groups[0], GroupStep::Learn(report).command(), purpose, deadline);
             }
-            Some(_) => {
-                let group = cx.hints.metadata_group();
-                let has_whole = Rules::if_known(known_level(cx, group)).serves_whole_metadata;
-                let call = if has_whole { Call::WholeMetadata } else { Call::Metadata };
-                cx.call(group, call, purpose, deadline);
-            }
+            Some(_) => cx.call(cx.hints.metadata_group(), Call::WholeMetadata, purpose, deadline),
             None => {
                 let call = self.forwarded(cx)?;
                 cx.call(self.asked, call, purpose, deadline);
@@ -157,19 +154,14 @@ impl JobForwarding {
 
     /// Chooses the group to ask, and returns the call for it.
     fn forwarded(&mut self, cx: &mut Context<'_>) -> Result<Call, Unsent> {
-        self.asked = match self.job.forwarded_changes_libraries() {
-            true => cx.hints.metadata_group(),
-            false => self.anchor.map_or(cx.hints.own(), |slot| cx.hints.owner(slot)),
+        self.asked = if self.job.forwarded_changes_libraries() {
+            cx.hints.metadata_group()
+        } else {
+            self.anchor.map_or(cx.hints.own(), |slot| cx.hints.owner(slot))
         };
-        if let Some(level) = cx.hints.level(self.asked).filter(|level| *level < Level::NEWEST) {
-            self.job.downgrade(level);
-            // Bundles came with this level.
-            if !level.rules().has_pipelines {
-                self.job.bundle_len = 1;
-            }
-        }
-        // An older group knows no carried message. And a wanted transaction may be impossible.
-        if self.needs_transaction || !cx.hints.rules(self.asked).has_pipelines {
+        downgrade_job(&mut self.job, cx.hints.level(self.asked));
+        // The wanted transaction is impossible, so no log can take the messages.
+        if self.needs_transaction {
             self.job.end_before_messages();
         }
         if self.job.begins_with_lone_command() {
@@ -182,13 +174,12 @@ impl JobForwarding {
                     self.job.failed_elsewhere(Failure::OwnerNotUpgraded),
                 )));
             }
-            None if needed > Level::GROUPS || self.job.caller.audited_address().is_some() => {
+            None if needed > KNOWN_TO_ALL || self.job.caller.audited_address().is_some() => {
                 return Err(Unsent::LevelIsUnknown);
             }
             _ => {}
         }
-        let level = cx.hints.reached_level(self.asked);
-        self.job.returns_messages = level.is_some_and(|it| it.rules().orders_messages);
+        self.job.returns_messages = cx.hints.reached_rules(self.asked).orders_messages;
         let is_own = self.asked == cx.hints.own();
         // The script may have been loaded in this group alone.
         let job = self.job.forward(is_own, &|sha| cx.node.store().script(sha));
@@ -291,13 +282,6 @@ fn plan_job(cx: &Context<'_>, job: &mut Job, steps_max: usize, is_refused: bool)
         is_refused,
     };
     planner.choose_bundle(job, steps_max)
-}
-
-/// The feature level that a group is known to have reached.
-fn known_level(cx: &Context<'_>, group: GroupId) -> Option<Level> {
-    // A group that has left is not heard any more, but a removal needs this level of all groups.
-    let has_removals = cx.hints.layout().is_some_and(|layout| layout.has_removals());
-    cx.hints.reached_level(group).max(has_removals.then_some(Level::BOUNDS))
 }
 
 impl Spreading {

@@ -27,7 +27,6 @@
 //! | `job_forwarding` | a script on its way to the owner of its keys |
 //! | `script_cache` | the texts of scripts on their way between groups |
 //! | `transactions` | commands and scripts whose keys are in several groups, or locked |
-//! | `levels` | what a group at a lower feature level may get |
 //! | `compat` | serves and calls released versions |
 //! | `gateway` | serves calls |
 //! | `reads` | the reads of one call |
@@ -62,7 +61,6 @@ mod gossip;
 mod hints;
 mod job_forwarding;
 mod kept_replies;
-mod levels;
 mod library_repeats;
 mod listen_calls;
 mod listen_source;
@@ -201,27 +199,25 @@ pub struct Groups {
 impl Groups {
     /// Nothing is under way, and nothing is known beside the node's log.
     pub fn new(settings: GroupSettings) -> Groups {
-        let (calls, hints, router, gateway, gossip, mover, relay) = Default::default();
-        let (coordinator, backups, discovery) = Default::default();
         Groups {
             settings,
-            calls,
+            calls: Calls::default(),
             offers: Offers::default(),
             fetches: Fetches::default(),
             replies: RemoteReplies::default(),
-            hints,
-            router,
+            hints: Hints::default(),
+            router: Router::default(),
             waits: RemoteWaits::default(),
-            coordinator,
-            gateway,
-            gossip,
-            mover,
+            coordinator: Coordinator::default(),
+            gateway: Gateway::default(),
+            gossip: Gossip::default(),
+            mover: Mover::default(),
             polls: Polls::default(),
-            relay,
+            relay: Relay::default(),
             listeners: ClusterListeners::default(),
             searches: ScatterSearches::default(),
-            backups,
-            discovery,
+            backups: BackupCoordinator::default(),
+            discovery: Discovery::default(),
         }
     }
 

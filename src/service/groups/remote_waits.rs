@@ -14,6 +14,7 @@ use nodesync_base::types::{GroupId, Key};
 use nodesync_store::slot::slot_number;
 
 use super::calls::{Context, Ended, OWN, Purpose};
+use super::compat::watches::Watches;
 use super::message::{Addressed, Body, Call, WATCH_BYTES, WantsChange};
 use super::watchers::HOLD;
 use crate::pops::Wants;
@@ -25,8 +26,8 @@ const PAUSE_MIN: Duration = Duration::from_millis(5);
 #[derive(Debug, Default)]
 pub(super) struct RemoteWaits {
     groups: BTreeMap<GroupId, GroupWaits>,
-    /// The calls to groups below level 8, which watch one key for one call.
-    polls: BTreeMap<u64, (Key, Wants)>,
+    /// The calls to older groups, which keep no wants.
+    watches: Watches,
     last_number: u64,
 }
 
@@ -92,8 +93,9 @@ impl RemoteWaits {
                     (waits.member, waits.changed) = Default::default();
                     for (key, wants) in mem::take(&mut waits.keys) {
                         self.last_number += 1;
-                        poll(cx, *group, self.last_number, &key, &wants);
-                        self.polls.insert(self.last_number, (key, wants));
+                        let call = self.watches.begin(self.last_number, key, wants, HOLD);
+                        let purpose = Purpose::Wait(*group, self.last_number);
+                        cx.call(*group, call, purpose, cx.node.now() + HOLD + HOLD / 5);
                     }
                 }
                 None => waits.fail(now),
@@ -103,10 +105,8 @@ impl RemoteWaits {
 
     /// Takes the end of a call.
     pub fn ended(&mut self, cx: &mut Context<'_>, group: GroupId, number: u64, ended: Ended) {
-        // The response does not say whether there is an element. A pop finds out.
-        if let Some((key, wants)) = self.polls.remove(&number) {
-            let counts = wants.into_iter().map(|(awaited, _)| (awaited, 1)).collect();
-            return cx.node.report_elements(vec![(key, counts)]);
+        if let Some(report) = self.watches.end(number) {
+            return cx.node.report_elements(vec![report]);
         }
         let Some(waits) = self.groups.get_mut(&group) else { return };
         let Some(member) = waits.member.as_mut().filter(|it| it.number == number) else { return };
@@ -190,11 +190,4 @@ impl GroupWaits {
             self.failures += 1;
         }
     }
-}
-
-/// Has a group below level 8 watch a key for one call.
-fn poll(cx: &mut Context<'_>, group: GroupId, number: u64, key: &Key, wants: &Wants) {
-    let wants = wants.iter().map(|(awaited, _)| (key.clone(), awaited.clone())).collect();
-    let call = Call::Watch { wants, millis: HOLD.as_millis() as u64 };
-    cx.call(group, call, Purpose::Wait(group, number), cx.node.now() + HOLD + HOLD / 5);
 }

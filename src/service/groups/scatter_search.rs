@@ -19,7 +19,7 @@ use bytes::Bytes;
 use nodesync_base::clock::Now;
 use nodesync_base::codec::ByteForm;
 use nodesync_base::types::groups::SlotSet;
-use nodesync_base::types::{Failure, Level, Rejected, Unserved, parse_integer};
+use nodesync_base::types::{Failure, Rejected, Unserved, parse_integer};
 use nodesync_commands::{
     CUTOFFS_ROW, INDEX_CHECK_ROW, SearchHandler, decode_query_part, downgrade_query,
     needs_no_cutoffs,
@@ -29,6 +29,7 @@ use nodesync_search::Definition;
 use nodesync_store::Store;
 
 use super::calls::{Context, Ended, Purpose};
+use super::compat::queries;
 use super::message::{Body, Call};
 use super::query_cut::QueryCut;
 use crate::retry::backoff;
@@ -167,7 +168,8 @@ impl ScatterSearch {
             let slots = owned.and(&self.missing);
             // A later round asks a group whose level is not known yet.
             let Some(level) = cx.hints.level(group).filter(|_| !slots.is_empty()) else { continue };
-            if !level.rules().has_search || self.is_too_new_for(cx.hints.reached_level(group)) {
+            let is_too_new = |level| queries::is_too_new(&self.call, &self.parts[0], level);
+            if !level.rules().has_search || cx.hints.reached_level(group).is_some_and(is_too_new) {
                 return Some(reply(Reply::of_failure(Failure::OwnerNotUpgraded)));
             }
             let (mut query, definition) = (query.clone(), self.parts[0].clone());
@@ -206,21 +208,6 @@ impl ScatterSearch {
             self.calls += 1;
         }
         self.end_round(cx)
-    }
-
-    /// True if a group at this feature level cannot hold the index, or lacks the command.
-    fn is_too_new_for(&self, level: Option<Level>) -> bool {
-        if self.call.query.is_by_labels() {
-            return level.is_some_and(|it| !it.rules().has_time_series);
-        }
-        if self.call.row == CUTOFFS_ROW {
-            return level.is_some_and(|it| !it.rules().has_temporary_indexes);
-        }
-        if matches!(self.call.row.name, "ft.hybrid" | "ft.profile") {
-            return level.is_some_and(|it| !it.rules().serves_hybrid_search);
-        }
-        level.map(Level::rules).is_some_and(|it| it.has_search && !it.has_lexicon)
-            && Definition::from_bytes(&self.parts[0]).is_ok_and(|it| it.level() > Level::SEARCH)
     }
 
     /// Takes the end of a call. Returns the client's answer if that is known now.

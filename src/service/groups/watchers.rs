@@ -110,17 +110,14 @@ impl Watchers {
         &mut self,
         node: &mut dyn GroupNode,
         origin: Origin,
-        wants: Vec<(Key, Awaited)>,
+        wants: Vec<WantsChange>,
         until: Now,
     ) {
         self.last_number += 1;
         let caller = Caller::Once(self.last_number);
         self.watchers.entry(caller).or_default().held = Some(origin);
         self.schedule(caller, until);
-        let mut by_key = BTreeMap::<Key, Vec<_>>::new();
-        wants.into_iter().for_each(|(key, it)| by_key.entry(key).or_default().push((it, 0)));
-        let changes = by_key.into_iter().map(|(key, wants)| WantsChange { key, wants });
-        self.watch(node, caller, changes.collect());
+        self.watch(node, caller, wants);
     }
 
     fn watch(&mut self, node: &mut dyn GroupNode, caller: Caller, changes: Vec<WantsChange>) {

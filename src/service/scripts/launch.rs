@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use nodesync_base::clock::Now;
 use nodesync_base::types::groups::ForeignId;
-use nodesync_base::types::{Database, Key, KeyState, Level, Predecessor, RequestId};
+use nodesync_base::types::{Database, Key, KeyState, Predecessor, RequestId};
 use nodesync_protocol::{JobEnd, ReadConsistency, Step};
 use nodesync_store::{ReadWriteSet, StagedWrites, Store};
 
@@ -36,8 +36,8 @@ struct Triage {
     follows: Vec<RequestId>,
     /// The requests of other nodes among its jobs.
     forwarded: Vec<ForeignId>,
-    /// The highest feature level that one of its clients has seen.
-    level: Level,
+    /// True if one of its clients has seen a level at which later rounds may build on this one.
+    has_pipelines: bool,
     /// True if the store may be behind for one of its jobs, …
     lacks_read_index: bool,
     /// … or the time of the log.
@@ -259,7 +259,8 @@ impl<L> Scripts<L> {
         }
         let Some(predecessor) = lane.predecessor() else { return Some(false) };
         let outcome = round.check(predecessor);
-        triage.level = triage.level.max(Level::PIPELINES);
+        // Only such a level gives a lane a predecessor.
+        triage.has_pipelines = true;
         triage.ran.push(round.launched(id, outcome, Tentative::Check));
         lane.launch_check(self.requests.next_ticket);
         Some(true)
@@ -346,7 +347,7 @@ impl<L> Scripts<L> {
             };
             (round.await_segment(), Tentative::Staged(end))
         };
-        triage.level = triage.level.max(level);
+        triage.has_pipelines |= level.rules().has_pipelines;
         triage.forwarded.extend(forwarded);
         triage.lacks_read_index |= !is_fresh;
         triage.lacks_tick |= !lane.has_ticked();
@@ -511,7 +512,7 @@ impl<L> Scripts<L> {
         }
         let request = Request::Write(effects.into());
         let request = self.requests.ask(now, shell, request, Purpose::Commit(read_set));
-        if let Some(id) = request.id().filter(|_| triage.level.rules().has_pipelines) {
+        if let Some(id) = request.id().filter(|_| triage.has_pipelines) {
             request.staged = Some(Arc::new(StagedWrites { id, records: staged }));
             request._results = set.results;
             request.is_exclusive = set.is_barrier;

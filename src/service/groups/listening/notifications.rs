@@ -105,7 +105,7 @@ impl Notifications {
             if is_older && millis == 0 && EventClasses::from_bits(wanted).needs_newer_level() {
                 cx.node.log(format!("Group {group} needs an upgrade for the event classes ocSTIV"));
             }
-            let call = if EventClasses::from_bits(classes).has_subkeys() && !is_older {
+            let call = if EventClasses::from_bits(classes).has_subkeys() {
                 ListenCall::SubkeyEvents { since, classes, millis }
             } else {
                 ListenCall::Events { since, classes: classes as u16, millis }

@@ -1,0 +1,25 @@
+//! The queries of search that a group at a lower feature level cannot answer.
+
+use nodesync_base::codec::ByteForm;
+use nodesync_base::types::Level;
+use nodesync_commands::CUTOFFS_ROW;
+use nodesync_protocol::SearchCall;
+use nodesync_search::Definition;
+
+/// True if a group at this level lacks the command, or cannot hold the encoded `definition`.
+pub fn is_too_new(call: &SearchCall, definition: &[u8], level: Level) -> bool {
+    let rules = level.rules();
+    if call.query.is_by_labels() {
+        return !rules.has_time_series;
+    }
+    if call.row == CUTOFFS_ROW {
+        return !rules.has_temporary_indexes;
+    }
+    if matches!(call.row.name, "ft.hybrid" | "ft.profile") {
+        return !rules.serves_hybrid_search;
+    }
+    // From the lexicon on, a group can hold every definition, so none needs decoding.
+    rules.has_search
+        && !rules.has_lexicon
+        && Definition::from_bytes(definition).is_ok_and(|it| it.level() > level)
+}
