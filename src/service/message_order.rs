@@ -75,6 +75,11 @@ impl<M> Item<M> {
     fn bytes(&self) -> usize {
         size_of::<Self>() + if let Item::Message { bytes, .. } = self { *bytes } else { 0 }
     }
+
+    /// True if it waits for an entry that its path has not `reached`.
+    fn is_blocked(&self, reached: &BTreeMap<Option<NodeId>, Index>) -> bool {
+        matches!(self, Item::Await { path, entry, .. } if reached.get(path) < Some(entry))
+    }
 }
 
 impl<M> Default for MessageOrder<M> {
@@ -130,9 +135,18 @@ impl<M> MessageOrder<M> {
                     self.bytes -= queue.pop_front().map_or(0, |wait| wait.bytes());
                     is_in_order = false;
                 }
-                _ => return is_in_order,
+                _ => break,
             }
         }
+        debug_assert!(self.is_settled(), "a message is held although nothing before it waits");
+        is_in_order
+    }
+
+    /// True if each queue is empty or begins with a wait that has not ended, and `bytes` agrees.
+    fn is_settled(&self) -> bool {
+        let mut fronts = self.queues.values().filter_map(VecDeque::front).peekable();
+        fronts.peek().is_some() == self.is_holding()
+            && fronts.all(|item| item.is_blocked(&self.reached))
     }
 
     /// Follows each path up to its next wait. True if any has moved.
@@ -142,9 +156,7 @@ impl<M> MessageOrder<M> {
         let bytes_before = self.bytes;
         for (own, queue) in &mut self.queues {
             while let Some(item) = queue.pop_front() {
-                if let Item::Await { path, entry, .. } = &item
-                    && self.reached.get(path) < Some(entry)
-                {
+                if item.is_blocked(&self.reached) {
                     queue.push_front(item);
                     break;
                 }

@@ -82,6 +82,14 @@ pub(crate) enum Plan {
     Transaction(usize),
 }
 
+impl Plan {
+    /// The number of steps that travel.
+    pub fn steps(self) -> usize {
+        let (Plan::Call(len) | Plan::Transaction(len)) = self;
+        len
+    }
+}
+
 /// Plans the longest prefix of `steps` that can travel together.
 ///
 /// A transaction, and a call with a script, *stage* their steps before the log gets them.
@@ -93,6 +101,41 @@ pub(crate) fn plan(
     rule: MessageRule,
 ) -> Plan {
     debug_assert!(steps.len() > 0, "an empty pipeline needs no plan");
+    let plan = choose(steps.clone(), staged_bytes, rule);
+    debug_assert!((1..=steps.len()).contains(&plan.steps()), "a plan must make progress");
+    debug_assert!(
+        plan.steps() == 1 || may_travel_together(plan, steps.take(plan.steps()), rule),
+        "{plan:?} breaks the order of its pipeline"
+    );
+    plan
+}
+
+/// The invariant of a plan that takes these steps.
+fn may_travel_together(
+    plan: Plan,
+    mut steps: impl Iterator<Item = PlanStep>,
+    rule: MessageRule,
+) -> bool {
+    let is_call = matches!(plan, Plan::Call(_));
+    let may_pass_messages = rule == MessageRule::Free || rule == MessageRule::Logged && !is_call;
+    let mut called = None;
+    steps.all(|step| {
+        let fits = match step.destination {
+            // Two logs have no common order.
+            Destination::Group(group) => !is_call || *called.get_or_insert(group) == group,
+            Destination::Transaction => !is_call,
+            Destination::Anywhere => true,
+            Destination::Alone => false,
+        };
+        fits && (step.messages_before == 0 || may_pass_messages)
+    })
+}
+
+fn choose(
+    steps: impl ExactSizeIterator<Item = PlanStep> + Clone,
+    staged_bytes: impl Fn(usize) -> Option<usize>,
+    rule: MessageRule,
+) -> Plan {
     let call = CallPrefix::of(steps.clone(), rule);
     // The first test only saves the work of staging. The second one counts.
     if call.len < steps.len() && prefers_transaction(steps.clone().take(STEPS_MAX), rule) {
@@ -252,6 +295,21 @@ mod tests {
     fn a_step_in_several_groups_takes_earlier_steps_along_only_beside_a_script() {
         check(Free, &[("x", Transaction(1)), ("xaau", Transaction(3)), ("aax", Call(2))]);
         check(Free, &[("aaX", Transaction(3)), ("aAx", Transaction(3))]);
+    }
+
+    #[test]
+    fn each_short_pipeline_gets_a_plan_that_keeps_its_order() {
+        const LETTERS: &[u8] = b"abxmfuABX";
+        for number in 0..LETTERS.len().pow(5) {
+            let letter = |at| LETTERS[number / LETTERS.len().pow(at) % LETTERS.len()] as char;
+            let letters: String = (0..5).map(letter).collect();
+            let bytes = |at: usize| (letters.as_bytes()[at] != b'u').then_some(1);
+            for rule in [Free, Logged, Barrier] {
+                let plan = plan(steps(&letters), bytes, rule);
+                let planned = steps(&letters).take(plan.steps());
+                assert!(plan.steps() == 1 || may_travel_together(plan, planned, rule), "{letters}");
+            }
+        }
     }
 
     #[test]

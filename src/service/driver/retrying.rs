@@ -54,6 +54,7 @@ impl Retry {
         if waiting_time(view) < self.propose_at {
             return Polled::sleep_until(self.propose_at);
         }
+        debug_assert!(self.pending().next().is_some(), "a retry ends with its last command");
         // An invalidation may have ended the tracking of a key that is only read now.
         cx.forbid_caching();
         let count = if self.is_alone { WHOLE_ENTRY } else { self.pending().count() };
@@ -131,6 +132,7 @@ impl Retry {
 ///
 /// `None` if the commands bring eventual writes, without which no later command may run.
 pub(super) fn sent_back(commands: &[u8], why: Unserved) -> Option<Vec<Outcome>> {
+    debug_assert!(matches!(why, Unserved::Rejected(_)), "an unknown write must not go again");
     let outcome = |command: &Command<'_>, bytes: &[u8]| {
         // A full node has no memory to copy a long command that is about to fail.
         if bytes.len() >= LONG_LEN && command.grows() && why.is_lack_of_space() {

@@ -218,13 +218,16 @@ impl Context<'_> {
 }
 
 /// The calls of a node.
+///
+/// Invariants: each open call has one time in the agenda, and each unanswered copy belongs to an
+/// open call. A call that must not be done twice never has two copies that may have arrived.
 #[derive(Debug, Default)]
 pub(super) struct Calls {
     /// By the number of their first copy.
     open: BTreeMap<u64, OpenCall>,
-    /// For the number of each copy without a response: its call, and the place of its address.
+    /// For the number of each copy without a response: its call, and the index of its member.
     copies: BTreeMap<u64, (u64, usize)>,
-    /// The next moment of each call.
+    /// The next time at which each call has work.
     agenda: BTreeSet<(Now, u64)>,
     last_number: u64,
     last_seq: u64,
@@ -307,9 +310,9 @@ struct OpenCall {
     timeout: Duration,
     /// Why a copy may have been done.
     doubt: Option<Unknown>,
-    /// The moment of the first refusal, and the reason of the latest.
+    /// The time of the first refusal, and the reason of the latest.
     refused: Option<(Now, Rejected)>,
-    /// The places of the members that have refused it for lack of disk space.
+    /// The indexes of the members that have refused it for lack of disk space.
     without_space: Vec<usize>,
     /// Its outcomes if an offered response never arrives.
     fallback: Option<Vec<Outcome>>,
@@ -360,7 +363,10 @@ impl Calls {
             _ if reports_progress => 0,
             call => slow_calls::further_wait_ms(call),
         };
-        self.open_seqs.extend(seq);
+        if let Some(seq) = seq {
+            let is_new = self.open_seqs.insert(seq);
+            debug_assert!(is_new, "the log would drop a second call with this id as a copy");
+        }
         let micros = wait_ms * 1_000 + bytes.len() as u64 / BYTES_PER_MICRO;
         let is_pinned = matches!(
             addressed.call,
@@ -411,13 +417,17 @@ impl Calls {
     /// Sends a copy to the next member.
     fn send(&mut self, now: Now, name: u64) {
         let Some(call) = self.open.get_mut(&name) else { return };
-        let place = call.sent % call.addresses.len();
+        debug_assert!(
+            call.may_repeat || call.unanswered.is_empty() && call.doubt.is_none(),
+            "an earlier copy may be done"
+        );
+        let member = call.sent % call.addresses.len();
         let round = call.sent / call.addresses.len();
-        let address = &call.addresses[place];
+        let address = &call.addresses[member];
         call.sent += 1;
 
         let may_execute = |copy: &u64| {
-            self.copies.get(copy) == Some(&(name, place))
+            self.copies.get(copy) == Some(&(name, member))
                 && self.reports.may_execute(address, *copy)
         };
         if call.goes_once_to_each_member && call.unanswered.iter().any(may_execute) {
@@ -428,7 +438,7 @@ impl Calls {
             call.last_timely_copy = self.last_number;
         }
         call.unanswered.push(self.last_number);
-        self.copies.insert(self.last_number, (name, place));
+        self.copies.insert(self.last_number, (name, member));
         self.outbox.push((address.clone(), self.last_number, call.bytes.clone()));
 
         // The wait grows with each round, so that copies do not pile up at a silent group.
@@ -514,8 +524,8 @@ impl Calls {
     /// Stops waiting for these copies of a call to these addresses.
     fn supersede(&mut self, numbers: &[u64], addresses: &[String]) {
         for number in numbers {
-            if let Some((_, place)) = self.copies.remove(number) {
-                self.superseded.insert(*number, addresses[place].clone());
+            if let Some((_, member)) = self.copies.remove(number) {
+                self.superseded.insert(*number, addresses[member].clone());
             }
             if self.superseded.len() > SUPERSEDED_MAX {
                 self.superseded.pop_first();
@@ -525,7 +535,7 @@ impl Calls {
 
     /// Takes the offer of a long response. The call then waits for this copy alone.
     fn take_offer(&mut self, number: u64, len: usize, fallback: Option<Vec<Outcome>>) {
-        let Some(&(name, place)) = self.copies.get(&number) else {
+        let Some(&(name, member)) = self.copies.get(&number) else {
             let address = self.superseded.remove(&number);
             let offered = address.map(|address| Offered { address, len, purpose: None });
             return self.offered.extend(offered.map(|offered| (number, offered)));
@@ -536,7 +546,7 @@ impl Calls {
         let addresses = call.addresses.clone();
         let deadline = call.deadline;
         let offered =
-            Offered { address: addresses[place].clone(), len, purpose: Some(call.purpose) };
+            Offered { address: addresses[member].clone(), len, purpose: Some(call.purpose) };
         self.supersede(&others, &addresses);
         self.schedule(name, deadline);
         self.offered.push((number, offered));
@@ -583,6 +593,11 @@ impl Calls {
             }
             if now >= call.deadline { self.end(name, None) } else { self.send(now, name) }
         }
+        debug_assert_eq!(self.agenda.len(), self.open.len(), "a call without a time never ends");
+        debug_assert!(
+            self.copies.is_empty() || !self.open.is_empty(),
+            "a copy has outlived its call"
+        );
     }
 
     /// The time at which [`Calls::tick`] has work.
@@ -600,12 +615,12 @@ impl Calls {
         if let Some(Response { body: Body::Offered { len, fallback }, .. }) = got {
             return self.take_offer(number, len as usize, fallback);
         }
-        let Some(&(name, place)) = self.copies.get(&number) else { return };
+        let Some(&(name, member)) = self.copies.get(&number) else { return };
         if let Some(Response { owners: Some(owners), .. }) = &got {
             hints.correct(owners);
         }
         if let Some(Response { body: Body::Progress { executing, has_leader }, .. }) = &got {
-            self.reports.take(&self.open[&name].addresses[place], number, executing);
+            self.reports.take(&self.open[&name].addresses[member], number, executing);
             // Without a leader the member may be cut off from its group, so another one must try.
             if *has_leader {
                 executing.iter().for_each(|copy| self.note_progress(now, *copy));
@@ -629,7 +644,7 @@ impl Calls {
                 Outcome::All(queued) => self.note_handles(number, queued),
                 Outcome::Remote(handle) => {
                     let address = match self.copies.get(&number) {
-                        Some((name, place)) => self.open[name].addresses.get(*place),
+                        Some((name, member)) => self.open[name].addresses.get(*member),
                         None => self.superseded.get(&number),
                     };
                     self.remote_replies.extend(address.map(|it| (it.clone(), handle.clone())));
@@ -647,15 +662,15 @@ impl Calls {
     /// Notes that no copy to this address will get its response.
     pub fn link_lost(&mut self, now: Now, hints: &mut Hints, address: &str) {
         self.reports.forget(address);
-        let is_lost = |(_, (name, place)): &(&u64, &(u64, usize))| {
-            self.open[name].addresses[*place] == address
+        let is_lost = |(_, (name, member)): &(&u64, &(u64, usize))| {
+            self.open[name].addresses[*member] == address
         };
         let lost: Vec<u64> = self.copies.iter().filter(is_lost).map(|(it, _)| *it).collect();
         lost.into_iter().for_each(|it| self.failed(now, hints, it, Unknown::TimedOut.into()));
     }
 
     fn failed(&mut self, now: Now, hints: &mut Hints, number: u64, unserved: Unserved) {
-        let Some((name, place)) = self.copies.remove(&number) else { return };
+        let Some((name, member)) = self.copies.remove(&number) else { return };
         let call = self.open.get_mut(&name).expect("a call that ends takes its copies along");
         call.unanswered.retain(|other| *other != number);
         // No member executes the call any more, so the time that progress has gained is void.
@@ -668,14 +683,14 @@ impl Calls {
                 call.refused = Some((call.refused.map_or(now, |(since, _)| since), reason));
             }
         }
-        if unserved == Rejected::DiskFull.into() && !call.without_space.contains(&place) {
-            call.without_space.push(place);
+        if unserved == Rejected::DiskFull.into() && !call.without_space.contains(&member) {
+            call.without_space.push(member);
         }
         // All members refuse alike, and waiting does not help. But a minority may speak only of
         // its own disks.
         let is_full = unserved.is_oom() || 2 * call.without_space.len() > call.addresses.len();
         if !is_full {
-            hints.shun(now, &call.addresses[place]);
+            hints.shun(now, &call.addresses[member]);
         }
         let has_asked_all = call.sent.is_multiple_of(call.addresses.len());
         let is_hopeless = match (call.unserved(), call.refused) {
@@ -686,19 +701,19 @@ impl Calls {
             (_, Some((since, _))) => is_full || has_asked_all && now.since(since) >= REFUSALS_MAX,
             (_, None) => false,
         };
-        match (is_hopeless, has_asked_all) {
-            (true, _) => self.end(name, None),
+        if is_hopeless {
+            self.end(name, None);
+        } else if unserved == Unknown::Dropped.into() {
             // The member has computed a long response in vain. It needs time to send its others.
-            _ if unserved == Unknown::Dropped.into() => {
-                let pause = SILENCE_MAX * call.sent.min(4) as u32;
-                self.schedule(name, now + pause);
-            }
+            let pause = SILENCE_MAX * call.sent.min(4) as u32;
+            self.schedule(name, now + pause);
+        } else if !has_asked_all {
+            self.send(now, name);
+        } else if unserved == Rejected::Unreadable.into() {
             // Each copy may stop the group for a ballot.
-            (false, true) if unserved == Rejected::Unreadable.into() => {
-                self.schedule(name, now + SILENCE_MAX);
-            }
-            (false, true) => self.schedule(name, now + PAUSE),
-            (false, false) => self.send(now, name),
+            self.schedule(name, now + SILENCE_MAX);
+        } else {
+            self.schedule(name, now + PAUSE);
         }
     }
 }

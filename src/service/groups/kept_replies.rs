@@ -99,6 +99,7 @@ impl KeptReply {
         offset: u64,
         protocol: Protocol,
     ) -> Result<Window, NoWindow> {
+        debug_assert!(self.writer.is_none() || self.loading.is_none(), "one window at a time");
         self.read_at = cx.node.now();
         if let Some((pending, reserved)) = self.loading.take_if(|(it, _)| it.is_ready()) {
             return self.take_window(pending.take().flatten(), reserved);
@@ -250,6 +251,7 @@ impl KeptReplies {
             stored,
             read_at: now,
         };
+        debug_assert!(!self.replies.is_open(id), "each reply has its own handle");
         self.replies.open(id, kept, lease_end(cx));
         true
     }

@@ -107,6 +107,7 @@ impl Offers {
         let read = self.0.read(call, offset, |offer| {
             let encoded = offer.encoded(node, settings, is_sending)?;
             let total = encoded.len();
+            debug_assert!(offset <= total as u64, "the offset is the sum of the earlier pieces");
             let len_max = settings.piece_bytes.max(total.div_ceil(PIECES_MAX));
             let bytes = encoded.slice(offset as usize..total.min(offset as usize + len_max));
             let len = bytes.len();

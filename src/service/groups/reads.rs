@@ -44,6 +44,13 @@ enum Begun {
     Task(ReadTask),
 }
 
+impl Begun {
+    /// True if its outcome will be of a later time than its position in the call.
+    fn runs_on_store(&self) -> bool {
+        matches!(self, Begun::Task(task) if !task.is_captured())
+    }
+}
+
 impl CallReads {
     /// Begins encoded reads at a node whose clock shows `clock`.
     ///
@@ -112,13 +119,17 @@ impl CallReads {
                 store.note_access(&command, clock);
             }
             // A later read would show an older state than a task that runs on the store itself.
-            let must_be_last = matches!(&read, Begun::Task(task) if !task.is_captured());
+            let must_be_last = read.runs_on_store();
             // Afterwards too: the decider of a transaction changes a link without locking its key.
             reads.push(link_refusal().map_or(read, Begun::Done));
             if must_be_last || bytes >= READ_BYTES || work >= CHUNK_WORK_MAX {
                 break;
             }
         }
+        debug_assert!(
+            !reads.iter().rev().skip(1).any(Begun::runs_on_store),
+            "no read may show an older state than the one before it"
+        );
         Ok(CallReads {
             reads,
             has_commands: !commands.is_empty(),

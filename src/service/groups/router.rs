@@ -158,7 +158,7 @@ impl Router {
             self.agenda.remove(&(at, number));
             self.begin_round(cx, coordinator, number, &mut gathered);
         }
-        gathered.into_iter().for_each(|(way, call)| self.send(cx, way, call));
+        gathered.into_iter().for_each(|((group, mode), call)| self.send(cx, group, mode, call));
     }
 
     fn begin_round(
@@ -169,9 +169,10 @@ impl Router {
         gathered: &mut BTreeMap<(GroupId, Mode), Gathered>,
     ) {
         let Some(request) = self.requests.get_mut(&number) else { return };
+        debug_assert_eq!(request.calls, 0, "a round must not overtake the one before it");
         let deadline = request.schedule.deadline();
-        let (fan_out, form) = match &mut request.task {
-            Task::Commands(fan_out, form) => (fan_out, *form),
+        let fan_out = match &mut request.task {
+            Task::Commands(fan_out, _) => fan_out,
             Task::Transaction => return,
             Task::Job(job) => {
                 if job.plan(cx) {
@@ -195,7 +196,8 @@ impl Router {
             Plan::Transaction(len) => {
                 let parts = fan_out.next_transaction(len);
                 let commands = parts.iter().map(|part| fan_out.for_transaction(part)).collect();
-                self.transactions.insert(number, parts);
+                let earlier = self.transactions.insert(number, parts);
+                debug_assert!(earlier.is_none(), "a request has one transaction at a time");
                 return coordinator.take(cx, number, Work::Commands(commands), deadline);
             }
         };
@@ -213,20 +215,21 @@ impl Router {
             return self.round_ended(cx, number);
         }
         request.calls = round.len();
-        let merges = fan_out.merges.clone();
-        self.gather(cx, coordinator, (number, form, &merges), round, gathered);
+        self.gather(cx, coordinator, number, round, gathered);
     }
 
-    /// Adds the sub-requests of a request's round to the calls. `merges` are its eventual writes.
+    /// Adds the sub-requests of a request's round to the calls.
     fn gather(
         &mut self,
         cx: &mut Context<'_>,
         coordinator: &Coordinator,
-        (number, form, merges): (u64, Form, &[u8]),
+        number: u64,
         round: Round,
         gathered: &mut BTreeMap<(GroupId, Mode), Gathered>,
     ) {
-        let Underway { schedule, is_alone, .. } = self.requests[&number];
+        let Underway { schedule, is_alone, ref task, .. } = self.requests[&number];
+        let &Task::Commands(ref fan_out, form) = task else { unreachable!("a job has no rounds") };
+        let merges = fan_out.merges.clone();
         let is_finishing = |part: &SubRequest| match part.slots() {
             Some(_) => coordinator.is_finishing_any(),
             None => part.any_key(|key| coordinator.is_finishing(key)),
@@ -257,18 +260,18 @@ impl Router {
                 call.commands.extend_from_slice(Boundary::ENCODED);
             }
             if is_own && mode == Mode::Write {
-                call.commands.extend_from_slice(merges);
+                call.commands.extend_from_slice(&merges);
             }
             parts.iter().for_each(|part| call.commands.extend_from_slice(&part.for_log()));
             call.parts.push((number, parts));
             call.deadline = call.deadline.max(schedule.deadline());
             if is_alone || call.commands.len() >= CALL_BYTES {
-                self.send(cx, (group, mode), mem::take(call));
+                self.send(cx, group, mode, mem::take(call));
             }
         }
     }
 
-    fn send(&mut self, cx: &mut Context<'_>, (group, mode): (GroupId, Mode), call: Gathered) {
+    fn send(&mut self, cx: &mut Context<'_>, group: GroupId, mode: Mode, call: Gathered) {
         let Gathered { commands, parts, deadline } = call;
         let Some((_, first)) = parts.first() else { return };
         let number = self.next_number();

@@ -23,6 +23,7 @@ use super::message::Body;
 /// The open streams with one kind of source, by their handles.
 ///
 /// Invariant: a source makes each window once, and in order. A repeated read gets the same bytes.
+/// An empty window leaves the offset where it was, so a repeated read asks the source again.
 #[derive(Debug)]
 pub(super) struct Streams<Id, Source>(BTreeMap<Id, Stream<Source>>);
 
@@ -105,6 +106,7 @@ impl<Id: Ord + Copy, Source> Streams<Id, Source> {
             stream.next_offset += window.len;
             stream.unconfirmed = Some(window);
         }
+        // Only the latest window is kept: the reader has confirmed all earlier ones.
         match &stream.unconfirmed {
             Some(window) if offset == stream.next_offset - window.len => Ok(window.body.clone()),
             _ => Err(NoWindow::Gone),

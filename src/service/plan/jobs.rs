@@ -31,8 +31,7 @@ impl JobPlanner<'_> {
             && steps_max > 1
             && let Some(plan) = self.plan_bundle(job.steps.iter().take(steps_max))
         {
-            let (Plan::Call(len) | Plan::Transaction(len)) = plan;
-            job.bundle_len = len;
+            job.bundle_len = plan.steps();
             return plan;
         }
         // The first step goes alone. A MULTI counts as one step, with its watched keys.
@@ -77,8 +76,7 @@ impl JobPlanner<'_> {
         }
         let first_script = staged.iter().position(|(step, _)| step.is_script)?;
         let plan = plan(staged.iter().map(|(step, _)| *step), |at| Some(staged[at].1), self.rule);
-        let (Plan::Call(len) | Plan::Transaction(len)) = plan;
-        (first_script < len).then_some(plan)
+        (first_script < plan.steps()).then_some(plan)
     }
 
     /// The destination of the first step, before any of its keys is known.

@@ -24,6 +24,7 @@ impl Claim {
 
     /// A claim for the job at the front of the queue alone. Without keys it claims everything.
     pub fn long(keys: Vec<Key>, duration: Duration) -> Claim {
+        debug_assert!(!duration.is_zero(), "that would be the end of a claim");
         Claim { keys: keys.into(), duration: Some(duration) }
     }
 

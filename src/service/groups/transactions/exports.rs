@@ -88,7 +88,7 @@ impl Exports {
     /// The part of a value at this offset. `None` while a reader loads it.
     pub fn part(&mut self, cx: &mut Context<'_>, id: StagedId, offset: u64) -> Option<Body> {
         self.0.renew(id..=id, part_deadline(cx, offset) + cx.settings.request_timeout);
-        let read = self.0.read(id, offset, |export| export.next_window(cx));
+        let read = self.0.read(id, offset, |export| export.next_window(cx, offset));
         read.map_or_else(|none| none.response(Body::Stopped(StopReason::Changed)), Some)
     }
 
@@ -114,7 +114,7 @@ impl Export {
         Ok(Export { rest, loader: ChunkLoader::default(), read_set: report.read_set })
     }
 
-    fn next_window(&mut self, cx: &mut Context<'_>) -> Result<Window, NoWindow> {
+    fn next_window(&mut self, cx: &mut Context<'_>, offset: u64) -> Result<Window, NoWindow> {
         let fail = |reason| NoWindow::Answered(Body::Stopped(reason));
         let (value, _) = self.rest.as_mut().ok_or(NoWindow::Gone)?;
         if !self.loader.poll(cx.node, &mut value.stream, cx.settings.chunk_bytes) {
@@ -125,6 +125,7 @@ impl Export {
             return Err(fail(StopReason::Overtaken));
         }
         let part = value.next_part(cx.settings.chunk_bytes).map_err(fail)?;
+        debug_assert_eq!(part.offset, offset, "the stream and its source count the same bytes");
         self.rest.take_if(|_| part.is_last);
         let len = part.bytes.len();
         Ok(Window::new(Body::Part(part), len, Reserved::default()))
