@@ -37,7 +37,7 @@ const SMALL_COUNT: usize = 64;
 /// … nor from this many bytes on.
 const SMALL_BYTES: usize = 64 << 10;
 
-/// The number of outcomes for a write that must not share its log entry. No batch has room for it
+/// The number of outcomes for a write that must not share its log entry. It fits into no batch
 /// beside another request, and it takes all outcomes of its answer.
 pub(super) const WHOLE_ENTRY: usize = usize::MAX / 4;
 
@@ -386,9 +386,9 @@ impl Coalescer {
         requesters.insert(at, requester);
     }
 
-    /// The index of a batch with room for this run, which may be a new one.
+    /// The index of a batch into which this run fits, which may be a new one.
     fn batch_for(&mut self, run: &Bytes, count: usize) -> usize {
-        // Only the latest batch is tried: one that had no room before will hardly get any.
+        // Only the latest batch is tried: one that was full before is most likely full still.
         let is_short =
             |it: &Coalesced| matches!(&it.contents, Contents::Batch(it) if !it.is_long());
         let latest = self.coalesced.iter().rposition(is_short);

@@ -143,7 +143,8 @@ pub enum InFlight {
 impl SessionDriver {
     /// Drives a new session. `request_timeout` bounds WAIT.
     pub fn new(session: Session, request_timeout: Duration) -> SessionDriver {
-        let (cx, pipeline) = (RunContext::new(session, request_timeout), Pipeline::default());
+        let cx = RunContext::new(session, request_timeout);
+        let pipeline = Pipeline::default();
         SessionDriver {
             cx,
             pipeline,
@@ -272,12 +273,14 @@ impl SessionDriver {
         match run.state {
             RunState::Unsent => self.waiting.begin(&mut self.cx, view, run.work),
             RunState::Sent(sent) => {
-                (self.cx.launched, self.waiting) = (run.launched, sent.way.waiting());
+                self.cx.launched = run.launched;
+                self.waiting = sent.way.waiting();
                 self.pipeline.set_oldest(sent);
                 Polled::Continue
             }
             RunState::Answered(way, answer) => {
-                (self.cx.launched, self.waiting) = (run.launched, way.waiting());
+                self.cx.launched = run.launched;
+                self.waiting = way.waiting();
                 self.take(view, answer)
             }
         }
@@ -354,7 +357,8 @@ impl SessionDriver {
             let Some(whole) = retry.take(&mut self.cx, view.now(), answer) else {
                 return Polled::Continue;
             };
-            (self.retry, answer) = (None, whole);
+            self.retry = None;
+            answer = whole;
         }
         self.waiting.take(&mut self.cx, view, answer)
     }
@@ -419,7 +423,8 @@ impl SessionDriver {
             Polled::Sleep(next) => Some(self.after_flush(next)),
             Polled::Need(next) => Some(next),
             Polled::Disconnect => {
-                (self.waiting, self.retry) = (RunWait::Disconnect, None);
+                self.waiting = RunWait::Disconnect;
+                self.retry = None;
                 None
             }
         }
@@ -446,7 +451,8 @@ impl SessionDriver {
     #[cold]
     fn poll_loads(&mut self, view: &impl NodeView) -> Option<Next> {
         let (store, (loads, count)) = view.store().zip(self.loads.as_mut())?;
-        let (count, now) = (*count, view.now());
+        let count = *count;
+        let now = view.now();
         let until = match loads.poll(now, store, &mut |job| view.submit_read(job)) {
             Loading::Running => loads.waits_since(now) + self.cx.request_timeout,
             Loading::Paused(until) => until,
@@ -664,7 +670,7 @@ impl SessionDriver {
         self.cx.session.take_reply_memory()
     }
 
-    /// True if replies wait for room in the output.
+    /// True if replies wait for space in the output.
     pub fn has_waiting_replies(&self) -> bool {
         self.cx.session.has_waiting_replies()
     }

@@ -274,7 +274,8 @@ impl Target {
     }
 
     fn of_keys(command: &Command<'_>) -> Target {
-        let (mut first_slot, mut other_slots) = (None, Vec::new());
+        let mut first_slot = None;
+        let mut other_slots = Vec::new();
         command.for_each_key(&mut |key| {
             let slot = slot_number(key);
             if *first_slot.get_or_insert(slot) != slot {

@@ -18,7 +18,7 @@ impl LoadGate {
     /// Reserves the memory of a load. `None` if the load must wait.
     ///
     /// Its read cannot be repeated: the writes beside it are done. So it passes after half of the
-    /// `timeout`, if the process has room. Further loads in that shortage do not wait again.
+    /// `timeout`, if the process has memory. Further loads in that shortage do not wait again.
     pub fn admit(
         &mut self,
         store: &Store,

@@ -52,7 +52,7 @@ pub trait Outside {
     fn post(&mut self, envelope: Envelope);
 
     /// Calls [`Replica::pull`](nodesync_raft::replica::Replica::pull) for the link to `peer` until
-    /// there is no message left, whenever the link has room.
+    /// there is no message left, whenever the link has capacity.
     fn pull(&mut self, peer: NodeId);
 
     /// Queues work for the owner of the store.

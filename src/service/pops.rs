@@ -230,7 +230,7 @@ struct Chosen {
     bytes: usize,
     readers: BTreeSet<BlockedId>,
     denied: BTreeSet<BlockedId>,
-    /// Keys with elements for clients that the request has no room for.
+    /// Keys with elements for clients that do not fit into the request.
     unfinished: Vec<Key>,
 }
 

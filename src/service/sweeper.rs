@@ -122,7 +122,8 @@ impl Sweeper {
         }
         // Only the source removes keys then. But time must pass, so that readers miss them.
         if store.is_following() {
-            (keys, self.was_small) = (Vec::new(), true);
+            keys = Vec::new();
+            self.was_small = true;
         } else if store.has_cold() {
             keep_loadable(&mut keys, time, store);
             if keys.is_empty() {
@@ -163,7 +164,8 @@ mod tests {
     }
 
     fn set(key: &[u8], millis: u64) -> Bytes {
-        let (when, expiry) = (When::Always, Expiry::After(millis));
+        let when = When::Always;
+        let expiry = Expiry::After(millis);
         let mut commands = Vec::new();
         Command::Set(Set { key, value: b"v", when, get: false, expiry }).encode(&mut commands);
         commands.into()
@@ -209,7 +211,8 @@ mod tests {
 
     #[test]
     fn it_sleeps_until_the_earliest_deadline_and_then_removes_the_key() {
-        let (mut sweeper, mut writer) = (Sweeper::default(), Writer::new());
+        let mut sweeper = Sweeper::default();
+        let mut writer = Writer::new();
         let store = writer.store();
         assert_eq!(sweeper.next(Some(UnixTime(9)), &store), Sweep::Sleep(IDLE));
         apply(&mut writer, 1_000, set(b"k", 50));
@@ -229,7 +232,8 @@ mod tests {
 
     #[test]
     fn only_keys_that_expire_one_after_the_other_wait_for_each_other() {
-        let (mut sweeper, mut writer) = (Sweeper::default(), Writer::new());
+        let mut sweeper = Sweeper::default();
+        let mut writer = Writer::new();
         let store = writer.store();
         for (key, millis) in [(b"a", 10), (b"b", 12), (b"c", 50)] {
             apply(&mut writer, 1_000, set(key, millis));
@@ -248,7 +252,8 @@ mod tests {
 
     #[test]
     fn while_other_entries_bring_the_time_it_searches_seldom_and_afterwards_soon() {
-        let (mut sweeper, mut writer) = (Sweeper::default(), Writer::new());
+        let mut sweeper = Sweeper::default();
+        let mut writer = Writer::new();
         let store = writer.store();
         let mut asked_at = Vec::new();
         for time in (1_000..1_075).step_by(5) {
@@ -266,7 +271,8 @@ mod tests {
 
     #[test]
     fn long_keys_go_in_short_proposals() {
-        let (mut sweeper, mut writer) = (Sweeper::default(), Writer::new());
+        let mut sweeper = Sweeper::default();
+        let mut writer = Writer::new();
         for key in 0..48 {
             apply(&mut writer, 1_000, set(&vec![key; BYTES_MAX / 8], 10));
         }
@@ -276,7 +282,8 @@ mod tests {
 
     #[test]
     fn many_keys_go_in_bounded_parts_and_those_with_time_left_stay() {
-        let (mut sweeper, mut writer) = (Sweeper::default(), Writer::new());
+        let mut sweeper = Sweeper::default();
+        let mut writer = Writer::new();
         for key in 0..3_500_u32 {
             let millis = if key % 7 == 0 { 90_000 } else { 10 };
             apply(&mut writer, 1_000, set(&key.to_le_bytes(), millis));

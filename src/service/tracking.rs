@@ -41,7 +41,7 @@ pub struct TrackedKeys<L> {
     items: usize,
     /// The length of all keys together.
     key_bytes: usize,
-    /// The last key that was removed to make room.
+    /// The last key that was evicted from the full table.
     evicted: Option<Key>,
 }
 
@@ -284,7 +284,7 @@ impl<L: Clone> TrackedKeys<L> {
     }
 
     /// Tells the clients that may cache a key to drop it, and removes the key. `change` is `None`
-    /// if the key is only removed to make room.
+    /// if the key is only evicted from the full table.
     fn forget(
         &mut self,
         key: &Key,
@@ -629,22 +629,22 @@ mod tests {
         table.track(1, Tracking { no_loop: true, ..Tracking::default() });
         table.read(1, "a b c d");
         table.write(1, "a");
-        let room = |table: &mut Table, keys_max, bytes_max| {
+        let limit = |table: &mut Table, keys_max, bytes_max| {
             let limits = TrackingLimits { keys_max, bytes_max };
             table.tracked.evict_excess(limits, hear(&mut table.said));
         };
-        room(&mut table, 4, usize::MAX);
+        limit(&mut table, 4, usize::MAX);
         table.expect(&[]);
-        room(&mut table, 2, usize::MAX);
+        limit(&mut table, 2, usize::MAX);
         table.expect(&["1: a", "1: b"]);
         table.read(1, "a b");
-        room(&mut table, 2, usize::MAX);
+        limit(&mut table, 2, usize::MAX);
         table.expect(&["1: c", "1: d"]);
         let bytes = table.tracked.bytes();
         table.read(1, "c");
-        room(&mut table, usize::MAX, bytes);
+        limit(&mut table, usize::MAX, bytes);
         table.expect(&["1: a"]);
-        room(&mut table, usize::MAX, 0);
+        limit(&mut table, usize::MAX, 0);
         table.expect(&["1: b", "1: c"]);
         assert_eq!((table.counts(), table.tracked.bytes()), ((0, 0), 0));
     }

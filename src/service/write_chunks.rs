@@ -95,7 +95,9 @@ impl Withheld {
         if !commands.iter().any(Command::may_take_long) {
             return (batch.into(), Withheld::default());
         }
-        let (mut proposed, mut position, mut positions) = (Vec::new(), 0, Vec::new());
+        let mut proposed = Vec::new();
+        let mut position = 0;
+        let mut positions = Vec::new();
         for (command, work) in commands.iter().zip(work_of_each(commands, sizes)) {
             let mut names_key = false;
             if work == Err(Failure::TooMuchWork) {
@@ -152,7 +154,8 @@ pub(super) struct WriteChunks {
 
 impl WriteChunks {
     fn new(chunks: Vec<Chunk>, is_del: bool, memory: &Arc<WorkingMemory>) -> WriteChunks {
-        let (chunks, sent) = (Chunked::new(chunks), Bytes::new());
+        let chunks = Chunked::new(chunks);
+        let sent = Bytes::new();
         WriteChunks {
             chunks,
             sent,
@@ -176,7 +179,11 @@ impl WriteChunks {
     ) -> WriteChunks {
         let (decoded, encoded): (Vec<_>, Vec<_>) = with_bytes(commands).unzip();
         let works = work_of_each(&decoded, sizes);
-        let (mut chunks, mut start, mut end, mut count, mut sum) = (Vec::new(), 0, 0, 0, 0);
+        let mut chunks = Vec::new();
+        let mut start = 0;
+        let mut end = 0;
+        let mut count = 0;
+        let mut sum = 0;
         let chunk = |from: usize, to: usize, count: usize, sum: u64| Chunk::Propose {
             commands: commands.slice(from..to),
             count,
@@ -192,7 +199,9 @@ impl WriteChunks {
             };
             if (sum + more > CHUNK_WORK_MAX && count > 0) || (refusal.is_some() && start < at) {
                 chunks.push(chunk(start, at, count, sum));
-                (start, count, sum) = (at, 0, 0);
+                start = at;
+                count = 0;
+                sum = 0;
             }
             if let Some(failure) = refusal {
                 chunks.push(Chunk::Refuse(failure));
@@ -245,7 +254,8 @@ impl WriteChunks {
     /// The next chunk to propose, unless one is under way.
     pub fn send(&mut self) -> Option<Bytes> {
         let Chunk::Propose { commands, count, .. } = self.chunks.send()? else { return None };
-        (self.sent, self.count) = (commands.clone(), count);
+        self.sent = commands.clone();
+        self.count = count;
         Some(commands)
     }
 
@@ -257,7 +267,8 @@ impl WriteChunks {
     /// Takes the outcomes of the chunk under way, or none before the first chunk. Returns the
     /// outcomes of the whole run after the last chunk.
     pub fn done(&mut self, outcomes: Vec<Outcome>) -> Option<Vec<Outcome>> {
-        (self.count, self.permit) = (0, None);
+        self.count = 0;
+        self.permit = None;
         // Another group has not served its keys of this chunk. The rest of the DEL is not tried.
         if let (true, [Outcome::Failed(Failure::Unserved(unserved))]) = (self.is_del, &outcomes[..])
         {
@@ -411,7 +422,8 @@ mod tests {
     #[test]
     fn only_the_chunk_under_way_has_an_unknown_result() {
         let mut chunks = cut(&encoded(&vec![bitop("long"); 10]), false);
-        let (unknown, busy) = (Unknown::TimedOut.into(), Rejected::Busy.into());
+        let unknown = Unknown::TimedOut.into();
+        let busy = Rejected::Busy.into();
         chunks.send();
         assert_eq!(chunks.fail_rest(unknown), None);
         chunks.done(outcomes(3));
@@ -509,7 +521,8 @@ mod tests {
         assert!(WriteChunks::of_del(&[del(&keys), del(&keys[..1])].concat()).is_none());
         assert!(WriteChunks::of_del(&b"nonsense".repeat(DEL_KEYS_MAX)).is_none());
 
-        let (mut chunks, mut sent) = (WriteChunks::of_del(&del(&keys)).unwrap(), Vec::new());
+        let mut chunks = WriteChunks::of_del(&del(&keys)).unwrap();
+        let mut sent = Vec::new();
         while let Some(chunk) = chunks.send() {
             sent.push(chunk);
             let whole = chunks.done(vec![Outcome::Integer(7)]);
@@ -518,7 +531,8 @@ mod tests {
         assert_eq!(sent, keys.chunks(DEL_KEYS_MAX).map(del).collect::<Vec<_>>());
 
         let unserved = |unserved: Unserved| vec![Outcome::Failed(Failure::Unserved(unserved))];
-        let (busy, mut chunks) = (Rejected::Busy.into(), WriteChunks::of_del(&del(&keys)).unwrap());
+        let busy = Rejected::Busy.into();
+        let mut chunks = WriteChunks::of_del(&del(&keys)).unwrap();
         assert_eq!(chunks.broken_off(busy), busy);
         chunks.send();
         chunks.done(vec![Outcome::Integer(7)]);

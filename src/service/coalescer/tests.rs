@@ -55,7 +55,7 @@ fn a_write_joins_the_unsent_part_of_its_client_and_names_a_sent_one() {
 }
 
 #[test]
-fn a_run_without_room_beside_its_predecessor_ends_the_delay_of_that() {
+fn a_run_that_does_not_fit_beside_its_predecessor_ends_the_delay_of_that() {
     let (mut coalescer, long) = (coalescer(), Bytes::from(vec![0; LONG_BATCH_BYTES]));
     coalescer.delay_eagerly();
     write(&mut coalescer, 0, "a", false);

@@ -81,7 +81,9 @@ impl ColdWindow {
     }
 
     fn pause(&mut self, reply: Box<ColdReply>, until: Now) -> Polled {
-        (self.reply, self.retry_at, self.writing) = (Some(reply), until, None);
+        self.reply = Some(reply);
+        self.retry_at = until;
+        self.writing = None;
         Polled::Continue
     }
 }

@@ -121,7 +121,9 @@ impl RunContext {
             let is_asked_by_run =
                 matches!(work, Work::Ask(_)) && self.session.has_waiting_replies();
             if !is_asked_by_run && !self.session.is_rest() {
-                (self.launched, self.awaited, self.has_read_index) = (view.turn(), None, false);
+                self.launched = view.turn();
+                self.awaited = None;
+                self.has_read_index = false;
             } else {
                 self.launched = self.launched.max(view.turn());
             }

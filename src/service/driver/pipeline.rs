@@ -208,7 +208,8 @@ impl Pipeline {
 
     /// Lets the oldest run wait for this request.
     pub fn set_oldest(&mut self, sent: SentRun) {
-        (self.oldest, self.is_stalled) = (Some(sent), false);
+        self.oldest = Some(sent);
+        self.is_stalled = false;
     }
 
     /// Notes a request of the run at this position, with the facts for its [`Requester`]. The
@@ -228,7 +229,8 @@ impl Pipeline {
         if self.has_later_runs() && matches!(way, SentAs::Exclusive) {
             let reads = self.later.iter_mut().filter(|run| run.has_asked_to_read());
             reads.for_each(|run| run.state = RunState::Unsent);
-            (self.sent_end, self.linked_end) = (0, 0);
+            self.sent_end = 0;
+            self.linked_end = 0;
         }
         self.set_oldest(SentRun { tag, way });
     }
@@ -317,7 +319,8 @@ impl Pipeline {
 
     fn note_answer(&mut self, breaks_chain: bool) {
         if breaks_chain {
-            (self.sent_end, self.linked_end) = (0, 0);
+            self.sent_end = 0;
+            self.linked_end = 0;
         }
         let mut all = self.oldest.iter().chain(self.later.iter().filter_map(LaterRun::sent));
         self.is_broken = (self.is_broken || breaks_chain) && all.any(|it| it.way.is_in_chain());

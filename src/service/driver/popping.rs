@@ -66,7 +66,8 @@ impl PopWait {
         is_strong: bool,
     ) -> PopWait {
         let deadline = wait_max.map(|wait_max| now + wait_max);
-        let (stage, must_ask) = (PopStage::Look { is_sure: !is_strong }, pop.is_of_consumer());
+        let stage = PopStage::Look { is_sure: !is_strong };
+        let must_ask = pop.is_of_consumer();
         PopWait { pop, deadline, stage, has_waited: false, must_ask, may_tick: is_strong }
     }
 
@@ -157,7 +158,8 @@ impl PopWait {
     /// Runs an XREAD, on a reader thread if it is slow or needs the disk.
     fn read(&mut self, cx: &mut RunContext, view: &impl NodeView) -> Polled {
         let pop = Arc::clone(&self.pop);
-        let (command, clock) = (pop.decoded(), view.clock());
+        let command = pop.decoded();
+        let clock = view.clock();
         let Some(store) = view.store() else {
             return self.end_read(cx, view, view.read(&command, clock));
         };
@@ -211,7 +213,8 @@ impl PopWait {
             PopState::Popped(popped) => end_with(cx, view, popped),
             // The client has left its queues, so the pop begins anew.
             PopState::Denied => {
-                (self.stage, self.has_waited) = (PopStage::Look { is_sure: false }, true);
+                self.stage = PopStage::Look { is_sure: false };
+                self.has_waited = true;
                 self.must_ask = self.pop.is_of_consumer();
                 Polled::Continue
             }

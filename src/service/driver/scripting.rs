@@ -59,7 +59,8 @@ impl JobWait {
         match end {
             // A forwarded job comes back if it has only fetched its scripts from other groups.
             JobEnd::Elsewhere(job) => {
-                (self.moving, self.is_forwarded) = (Some(job), !self.is_forwarded);
+                self.moving = Some(job);
+                self.is_forwarded = !self.is_forwarded;
                 return Polled::Continue;
             }
             JobEnd::Unserved(why) if !self.is_forwarded && cx.must_rediscover(view, why) => {

@@ -155,12 +155,14 @@ impl RunWait {
     ) -> Polled {
         *self = match question {
             Question::Wait { replicas, timeout_ms } => {
-                let (now, status) = (view.now(), view.status());
+                let now = view.now();
+                let status = view.status();
                 let wait = Wait::new(now, &status, replicas, timeout_ms, cx.request_timeout);
                 RunWait::Event(AwaitedEvent::Replicas(wait))
             }
             Question::WaitAof { is_local, replicas, timeout_ms } => {
-                let (now, status) = (view.now(), view.status());
+                let now = view.now();
+                let status = view.status();
                 let wait = Wait::new(now, &status, replicas, timeout_ms, cx.request_timeout);
                 let undrained =
                     status.undrained.filter(|_| cx.has_stamped).map(|(_, newest)| newest);

@@ -181,7 +181,8 @@ impl Context<'_> {
     /// Names a request, for the very next call.
     pub fn next_id(&mut self) -> ForeignId {
         self.calls.last_seq += 1;
-        let (GroupSettings { id, boot, .. }, seq) = (self.settings, self.calls.last_seq);
+        let GroupSettings { id, boot, .. } = self.settings;
+        let seq = self.calls.last_seq;
         let floor = self.calls.open_seqs.first().copied().unwrap_or(seq);
         ForeignId {
             group: self.own_log(),
@@ -804,7 +805,8 @@ mod tests {
     #[test]
     fn an_older_member_gets_a_scatter_read_again_only_if_its_copy_is_lost() {
         let call = Call::Survey { slots: SlotSet::default(), command: Bytes::new() };
-        let (mut calls, call) = (Calls::default(), Addressed { to: 1, call });
+        let mut calls = Calls::default();
+        let call = Addressed { to: 1, call };
         let mut hints = Hints::default();
         let at = |seconds: u64| Now(0) + Duration::from_secs(seconds);
         calls.begin(at(0), callee(false), &call, Purpose::Route(1), at(60));
@@ -820,7 +822,8 @@ mod tests {
 
     #[test]
     fn a_declined_response_loses_only_its_long_outcomes() {
-        let (mut calls, call) = (Calls::default(), Addressed { to: 1, call: Call::Metadata });
+        let mut calls = Calls::default();
+        let call = Addressed { to: 1, call: Call::Metadata };
         calls.begin(Now(0), callee(false), &call, Purpose::Route(1), Now(1_000));
         let [long, short] = [900, 100].map(|len| Outcome::string(&vec![b'v'; len]));
         let whole = Body::Outcomes(vec![long, short.clone(), Outcome::Integer(7)]);

@@ -556,7 +556,8 @@ impl FanOut {
         if is_in_own_way || matches!(share, Outcome::Failed(Failure::TooLongToForward)) {
             return Outcome::OUT_OF_MEMORY;
         }
-        let (bytes, limit) = (share.copied_bytes(), memory.max_with_spare());
+        let bytes = share.copied_bytes();
+        let limit = memory.max_with_spare();
         let own = bytes + self.listed_bytes();
         // Joining two shares copies both.
         let is_long_join = own > bytes && own > memory.small_bytes();
@@ -715,7 +716,8 @@ mod tests {
         let memory = Arc::<WorkingMemory>::default();
         memory.set_max(3 << 20);
         let share = || Outcome::Names(vec![Value::from(vec![b'k'; 2 << 20])]);
-        let (mut first, mut second) = (FanOut::default(), FanOut::default());
+        let mut first = FanOut::default();
+        let mut second = FanOut::default();
         assert!(first.reserve_for(share(), false, &memory) == share());
         assert!(second.reserve_for(share(), false, &memory) == Outcome::from(Rejected::Busy));
         assert!(first.reserve_for(share(), false, &memory) == Outcome::OUT_OF_MEMORY);

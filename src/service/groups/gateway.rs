@@ -47,7 +47,7 @@ use crate::search::CutCheck;
 use crate::write_chunks::Withheld;
 use crate::{Answer, Request, RequestHandle, SearchEnd, SearchJob, Share, Ticket};
 
-/// A longer write is worth the lock that tells whether it has room.
+/// A longer write is worth the lock that tells whether it fits.
 const LONG_WRITE_BYTES: usize = 2 << 20;
 
 /// A branch waits this long for a lock. Then its coordinator lets its other requests go on.
@@ -122,7 +122,8 @@ enum Then {
 impl Then {
     /// True if it is a strong read that may meet an overdue key.
     fn meets_overdue(&self, cx: &Context<'_>) -> bool {
-        let (store, clock) = (cx.node.store(), cx.node.clock());
+        let store = cx.node.store();
+        let clock = cx.node.clock();
         match self {
             Then::Read(commands, ..) | Then::ScatterRead(_, commands, Reading::Strong) => {
                 store.meets_overdue(commands, clock)
@@ -189,7 +190,9 @@ impl Gateway {
             _ if to == 0 || to != cx.own_log() => Some(Body::Unserved(Rejected::Loading.into())),
             call => self.serve(cx, origin, call),
         };
-        body.into_iter().for_each(|body| respond(cx, origin, body));
+        if let Some(body) = body {
+            respond(cx, origin, body);
+        }
     }
 
     /// The numbers of the prober's calls that no other member would end sooner. A call that waits
@@ -387,7 +390,7 @@ impl Gateway {
         }
         let sizes = AppliedSizes(Some(cx.node.store()));
         let (commands, withheld) = Withheld::split(commands, &decoded, sizes);
-        // The log keeps this buffer. Without room for the id after the commands, it would double.
+        // The log keeps this buffer. Without space for the id after the commands, it would double.
         let mut request: Vec<u8> = Vec::new();
         if request.try_reserve_exact(commands.len() + size_of::<Foreign<'_>>()).is_err() {
             return Some(Body::Unserved(Rejected::Busy.into()));
@@ -457,7 +460,8 @@ impl Gateway {
         request: Request,
         then: Then,
     ) -> Option<Body> {
-        let (ticket, deadline) = (self.next_ticket(), cx.deadline());
+        let ticket = self.next_ticket();
+        let deadline = cx.deadline();
         let is_after_tick = matches!(request, Request::ReadAfterTick);
         let handle = cx.node.ask(request, ticket, deadline);
         self.asked.insert(ticket, Asked { origin, handle, deadline, then, is_after_tick });
@@ -467,7 +471,8 @@ impl Gateway {
     /// Gives a new group its number, if this is the metadata group. Any other one only describes
     /// itself, which shows the newcomer the way.
     fn admit(&mut self, cx: &mut Context<'_>, origin: Origin, newcomer: Group) -> Option<Body> {
-        let (facts, layout) = (cx.node.facts(), cx.hints.layout());
+        let facts = cx.node.facts();
+        let layout = cx.hints.layout();
         let is_new = layout.is_none() && cx.settings.extends.is_some();
         let Some(own) = facts.group.filter(|_| !is_new && facts.level.rules().has_groups) else {
             return Some(Body::Unserved(Rejected::Loading.into()));
@@ -646,7 +651,9 @@ impl Gateway {
             Then::CatalogPart(words) => return Some(catalog_part(store, words)),
             Then::Definitions(index) => return Some(definitions(store, index.as_ref())),
             Then::Search(query, definition, slots, check) => {
-                let (query, definition, slots) = (query.clone(), definition.clone(), slots.clone());
+                let query = query.clone();
+                let definition = definition.clone();
+                let slots = slots.clone();
                 let ticket = self.next_ticket();
                 self.jobs.insert(ticket, origin);
                 let job = SearchJob::share(cx.node.now(), query, definition, slots);
@@ -669,7 +676,8 @@ impl Gateway {
         slots: &SlotSet,
         encoded: &Bytes,
     ) -> Option<Body> {
-        let (store, clock) = (cx.node.store(), cx.node.clock());
+        let store = cx.node.store();
+        let clock = cx.node.clock();
         let command = Command::decode(&mut Reader::new(encoded)).ok();
         let read =
             command.and_then(|it| ScatterRead::new(store, slots, &it, clock, may_pack(cx.hints)));
@@ -695,7 +703,9 @@ impl Gateway {
                 Then::Execute(_) => Some(Body::Stopped(StopReason::Stuck)),
                 _ => Some(Body::Unserved(refusal_for_lock(cx.hints).into())),
             };
-            body.into_iter().for_each(|body| respond(cx, origin, body));
+            if let Some(body) = body {
+                respond(cx, origin, body);
+            }
         }
         self.tick_reader_calls(cx);
         cx.offers.tick(now);

@@ -98,9 +98,11 @@ impl Recipient<'_> {
 /// This node's description of its group; `None` without a layout. The metadata group adds its
 /// metadata unless the recipient has it. Any group adds its copy for one that has missed a removal.
 pub(super) fn describe(cx: &Context<'_>, recipient: Recipient<'_>) -> Option<Description> {
-    let (store, facts) = (cx.node.store(), cx.node.facts());
+    let store = cx.node.store();
+    let facts = cx.node.facts();
     // The index first: the layout must be at least as new.
-    let (applied, layout) = (store.applied(), Layout::clone(&*store.layout()?));
+    let applied = store.applied();
+    let layout = Layout::clone(&*store.layout()?);
     let theirs = match recipient {
         Recipient::Caller(theirs) => Some(theirs),
         Recipient::Callee(heard) => heard,
@@ -110,7 +112,8 @@ pub(super) fn describe(cx: &Context<'_>, recipient: Recipient<'_>) -> Option<Des
     let metadata_digest = theirs.map(|theirs| theirs.metadata_digest);
     // No group below this level reads such a layout, so the copy may have all its kinds.
     let level = levels::implied_by(&layout).map_or(level, |implied| implied.max(level));
-    let (own, own_digest) = (store.metadata().snapshot(), store.metadata().copy_digest(level));
+    let own = store.metadata().snapshot();
+    let own_digest = store.metadata().copy_digest(level);
     let is_wanted = layout.keeps_metadata() && metadata_digest != Some(own_digest)
         || theirs.is_some_and(|theirs| theirs.report.layout.lacks_removals_of(&layout));
     // A group drops the kinds that a newer copy lacks. Without a copy it keeps them, and its own
@@ -136,7 +139,8 @@ pub(super) fn describe(cx: &Context<'_>, recipient: Recipient<'_>) -> Option<Des
 impl Gossip {
     /// Takes the description of another group.
     pub fn hear(&mut self, cx: &mut Context<'_>, description: Description) {
-        let (now, report) = (cx.node.now(), &description.report);
+        let now = cx.node.now();
+        let report = &description.report;
         let has_rival = cx.hints.heard(report.layout.own).is_some_and(|(at, heard)| {
             let known = &heard.report.group;
             known.replaces(&report.group)
@@ -152,7 +156,8 @@ impl Gossip {
     pub fn tick(&mut self, cx: &mut Context<'_>) {
         let Some(layout) = cx.hints.layout().cloned() else { return self.enter(cx) };
         self.entry = Entry::default();
-        let (now, store) = (cx.node.now(), cx.node.store());
+        let now = cx.node.now();
+        let store = cx.node.store();
         let revisions = (store.layout_revision(), store.metadata().gossip_revision());
         let has_news = std::mem::replace(&mut self.announced, revisions) != revisions;
         self.partners.retain(|group, _| !layout.is_removed(*group));
@@ -235,7 +240,8 @@ impl Gossip {
             return cx.node.fail("this group has keys: only a new group extends a cluster".into());
         }
         let addresses = self.entry.metadata_members.iter().chain([seed]).cloned().collect();
-        (self.entry.is_calling, self.entry.call_at) = (true, None);
+        self.entry.is_calling = true;
+        self.entry.call_at = None;
         let call = Addressed { to: 0, call: Call::Admit(own) };
         cx.call_at(addresses, call, Purpose::Gossip(Talk::Enter), cx.deadline());
     }
@@ -273,7 +279,8 @@ impl Gossip {
     }
 
     fn admitted(&mut self, cx: &mut Context<'_>, ended: Ended) {
-        (self.entry.is_calling, self.entry.call_at) = (false, Some(cx.node.now() + INTERVAL / 5));
+        self.entry.is_calling = false;
+        self.entry.call_at = Some(cx.node.now() + INTERVAL / 5);
         let seed = cx.settings.extends.as_deref().unwrap_or_default();
         let mut report = match ended {
             // Another leader has brought the group in meanwhile. It may even have left again.
@@ -302,7 +309,8 @@ impl Gossip {
         let id = facts.group.map_or(0, |own| own.founding.id);
         report.metadata = report.metadata.map(|copy| downgrade_metadata(&copy, facts.level));
         if has_metadata && report.layout.for_newcomer(id).is_some() {
-            (self.entry.is_calling, self.entry.call_at) = (true, None);
+            self.entry.is_calling = true;
+            self.entry.call_at = None;
             let call = Addressed { to: 0, call: Call::Enter { id, report: Box::new(report) } };
             cx.call_at(vec![OWN.into()], call, Purpose::Gossip(Talk::Enter), cx.deadline());
         }

@@ -66,7 +66,8 @@ impl Hints {
     /// Takes in the store's layout, if it has changed.
     pub fn follow(&mut self, store: &Store) {
         if self.revision != store.layout_revision() {
-            (self.revision, self.layout) = (store.layout_revision(), store.layout());
+            self.revision = store.layout_revision();
+            self.layout = store.layout();
             if let Some(layout) = &self.layout {
                 self.heard.retain(|group, _| !layout.is_removed(*group));
                 self.suggested.retain(|group, _| !layout.is_removed(*group));
@@ -301,7 +302,8 @@ impl Hints {
     pub fn set_waits_for(&mut self, what: &str) -> bool {
         let is_news = self.waits_for != what;
         if is_news {
-            (self.waits_for, self.has_news) = (what.to_owned(), true);
+            self.waits_for = what.to_owned();
+            self.has_news = true;
         }
         is_news
     }
@@ -334,7 +336,8 @@ impl Hints {
     /// See [`Groups::take_picture`](super::Groups::take_picture).
     pub fn take_picture(&mut self) -> Option<Picture> {
         let owners = self.owners.as_ref().filter(|_| std::mem::take(&mut self.has_news))?.clone();
-        let (others, moves) = (self.heard.clone(), self.moves.clone());
+        let others = self.heard.clone();
+        let moves = self.moves.clone();
         Some(Picture {
             owners,
             others,

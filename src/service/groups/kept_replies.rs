@@ -226,13 +226,15 @@ impl KeptReplies {
         self.last_seq += 1;
         let request =
             RequestId { node: cx.settings.id, boot: cx.settings.boot, seq: self.last_seq };
-        let (id, now) = (ReplyId { log: cx.own_log(), request }, cx.node.now());
+        let id = ReplyId { log: cx.own_log(), request };
+        let now = cx.node.now();
         let outcome = mem::replace(outcome, Outcome::Remote(RemoteReply::new(id)));
         let read = if let Outcome::Deferred(read) = &outcome { Some(read) } else { None };
         let is_long = read.is_some_and(|read| read.is_long());
         let unreserved = read.map(|read| read.load_bytes());
         let reply = cx.node.server_info().limits.reply(shape.shape(), outcome);
-        let (mut stored, mut is_cold) = (Vec::new(), unreserved.is_some());
+        let mut stored = Vec::new();
+        let mut is_cold = unreserved.is_some();
         reply.for_each_share(&mut |value: &Value| {
             is_cold |= value.record().is_partly_cold();
             let is_stored = value.has_key() && !loaded.contains_key(&value.record_address());
@@ -301,7 +303,9 @@ impl KeptReplies {
     /// closed by another rule, so `--max-client-memory` has its own count.
     fn bound_memory(&mut self, store: &Store, now: Now) {
         let memory = store.working_memory();
-        let (mut retained, mut stalled, mut counted) = (0, 0, BTreeSet::<usize>::new());
+        let mut retained = 0;
+        let mut stalled = 0;
+        let mut counted = BTreeSet::<usize>::new();
         self.replies.retain(|kept| {
             let replaced: BTreeMap<usize, usize> = (kept.stored.iter())
                 .filter(|value| !counted.contains(&value.record_address()))

@@ -39,11 +39,13 @@ impl Addressed {
     /// Decodes a call. The commands of a write share the frame, because they may be long.
     pub(super) fn of_frame(frame: &Bytes) -> Result<Addressed, Malformed> {
         let reader = &mut Reader::new(frame);
-        let (to, tag) = (u64::take(reader)?, reader.u8("call")?);
+        let to = u64::take(reader)?;
+        let tag = reader.u8("call")?;
         if tag != RENDERED_WRITE {
             return Addressed::from_bytes(frame);
         }
-        let (id, commands) = (ByteForm::take(reader)?, frame.slice_ref(reader.bytes("commands")?));
+        let id = ByteForm::take(reader)?;
+        let commands = frame.slice_ref(reader.bytes("commands")?);
         let call = Call::RenderedWrite { id, commands, renderings: ByteForm::take(reader)? };
         reader.finish("end of a call").map(|()| Addressed { to, call })
     }

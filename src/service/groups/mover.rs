@@ -148,7 +148,8 @@ impl Mover {
         // A pause for the former rate may last for hours.
         let rate = layout.order.map(|order| order.rate);
         if rate != self.rate {
-            (self.rate, self.resume_at) = (rate, now);
+            self.rate = rate;
+            self.resume_at = now;
         }
         if self.calls == 0 && self.resume_at <= now {
             self.step(cx, &layout);
@@ -201,7 +202,8 @@ impl Mover {
 
     /// True while the next portion waits for queries, whose rounds it would spoil.
     fn is_paused(&mut self, cx: &Context<'_>) -> bool {
-        let (now, pauses) = (cx.node.now(), &cx.hints.pauses);
+        let now = cx.node.now();
+        let pauses = &cx.hints.pauses;
         let begin = || pauses.wait(now, cx.settings.request_timeout, &|_| true);
         let mut wait = self.pause.take().unwrap_or_else(begin);
         self.pause = wait.next_at(now, pauses).map(|_| wait);
@@ -209,7 +211,8 @@ impl Mover {
     }
 
     fn next_round(&mut self, work: Work, calls: usize) -> Purpose {
-        (self.work, self.calls) = (work, calls);
+        self.work = work;
+        self.calls = calls;
         self.round += 1;
         Purpose::Move(self.round)
     }
@@ -231,7 +234,8 @@ impl Mover {
             pause *= self.timeout_factor();
             self.frozen_timeouts += 1;
         }
-        (self.resume_at, self.failures) = (cx.node.now() + pause, self.failures + 1);
+        self.resume_at = cx.node.now() + pause;
+        self.failures += 1;
         match std::mem::take(&mut self.work) {
             Work::Attempt(attempt) => self.propose(cx, Work::Decide, GroupStep::Keep(attempt.name)),
             _ => _ = self.next_round(Work::Nothing, 0),
@@ -273,7 +277,8 @@ impl Mover {
     ) {
         let Work::Attempt(mut own) = std::mem::take(&mut self.work) else { return };
         let Leaving { attempt, slots, to, stage } = leaving;
-        let (from, now) = (layout.own, cx.node.now());
+        let from = layout.own;
+        let now = cx.node.now();
         let (freeze, time) = match stage {
             Stage::Frozen { index, time } => (index, time),
             _ => Default::default(),
@@ -299,11 +304,13 @@ impl Mover {
                 if !bytes.is_empty() {
                     GroupStep::Arrive { from, attempt, offset, bytes }
                 } else if own.phase == Phase::Copy {
-                    (own.phase, own.frozen_at) = (Phase::Freeze, Some(now));
+                    own.phase = Phase::Freeze;
+                    own.frozen_at = Some(now);
                     return self.propose(cx, Work::Attempt(own), GroupStep::Freeze(attempt));
                 } else {
                     own.phase = Phase::Ready;
-                    let (digest, latest) = (own.stream.digest(time), cx.node.store().latest());
+                    let digest = own.stream.digest(time);
+                    let latest = cx.node.store().latest();
                     GroupStep::Ready { from, attempt, digest, latest, time }
                 }
             }
@@ -358,18 +365,16 @@ impl Mover {
                 self.begin(cx, &theirs, before);
             }
             (&mut Work::Begin(level, is_long), _, Some(Outcome::Integer(name))) => {
-                let (stream, loader, passes, frozen_at, refused_at) = Default::default();
-                let (name, phase) = (name.cast_unsigned(), Phase::Offer);
                 let attempt = Attempt {
-                    name,
+                    name: name.cast_unsigned(),
                     level,
-                    phase,
-                    stream,
-                    loader,
+                    phase: Phase::Offer,
+                    stream: CopyStream::default(),
+                    loader: ChunkLoader::default(),
                     is_long,
-                    passes,
-                    frozen_at,
-                    refused_at,
+                    passes: 0,
+                    frozen_at: Default::default(),
+                    refused_at: None,
                 };
                 self.work = Work::Attempt(Box::new(attempt));
             }
@@ -424,7 +429,8 @@ impl Mover {
         let (Some(order), Some(rest)) = (layout.order, layout.ordered().ranges().next()) else {
             return self.work = Work::Nothing;
         };
-        let (store, to) = (cx.node.store(), order.to);
+        let store = cx.node.store();
+        let to = order.to;
         if layout.id_of(to) != Some(theirs.report.group.founding.id) {
             return self.give_up(cx, "the destination to answer");
         }
@@ -447,14 +453,16 @@ impl Mover {
         cx.hints.meter.begin_portion(memory, later);
         let offset = cx.settings.clock_offset_max.as_millis() as u64;
         // The destination has read its time between these two, however slow its answer was.
-        let (before, after) = (before.0, cx.group_time().0);
+        let before = before.0;
+        let after = cx.group_time().0;
         let step = if theirs.free_memory < needed {
             // A member of the destination may still hold the log or the copy of the last attempt.
             let is_under_way = layout.order_from > order.slots.first || self.failures > 0;
             if is_under_way && self.failures < SHORTAGES_MAX {
                 return self.give_up(cx, "memory at the destination");
             }
-            let (free_memory, needed) = (theirs.free_memory >> 20, needed.div_ceil(1 << 20));
+            let free_memory = theirs.free_memory >> 20;
+            let needed = needed.div_ceil(1 << 20);
             GroupStep::Cancel(format!(
                 "group {to} has {free_memory} MB of memory left, and needs {needed}"
             ))

@@ -122,9 +122,9 @@ pub struct Facts {
     pub level: Level,
     /// The bytes of memory that it has left for data.
     pub free_memory: u64,
-    /// The longest write that adds data and has room at this node.
+    /// The longest write that adds data and fits at this node.
     pub write_bytes_max: u64,
-    /// The refusal of new data once there is no room.
+    /// The refusal of new data once memory is full.
     pub oom_reason: Rejected,
     /// See [`Replica::awaited`].
     pub awaited: Index,

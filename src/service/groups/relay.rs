@@ -89,7 +89,7 @@ impl Relay {
 }
 
 impl Queue {
-    /// Adds a publication, unless there is no room.
+    /// Adds a publication, unless the queue is full.
     fn push(&mut self, publication: &Publication) {
         let len = weight(publication);
         if self.publications.is_empty() || self.bytes + len <= WAITING_BYTES_MAX {

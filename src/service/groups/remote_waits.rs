@@ -71,7 +71,8 @@ impl RemoteWaits {
 
     /// Makes the calls that are due.
     pub fn tick(&mut self, cx: &mut Context<'_>) {
-        let (now, mut due) = (cx.node.now(), Vec::new());
+        let now = cx.node.now();
+        let mut due = Vec::new();
         for waits in self.groups.values_mut() {
             if waits.retry_at.take_if(|at| *at <= now).is_some() {
                 due.extend(mem::take(&mut waits.unwatched));
@@ -81,7 +82,7 @@ impl RemoteWaits {
         for (group, waits) in &mut self.groups {
             let is_held = waits.member.as_ref().is_some_and(|member| member.open_calls > 0);
             if !is_held && waits.keys.is_empty() {
-                (waits.member, waits.changed) = Default::default();
+                waits.forget_member();
                 continue;
             }
             match cx.hints.level(*group) {
@@ -90,7 +91,7 @@ impl RemoteWaits {
                     waits.call(cx, *group, &mut self.last_number);
                 }
                 Some(_) => {
-                    (waits.member, waits.changed) = Default::default();
+                    waits.forget_member();
                     for (key, wants) in mem::take(&mut waits.keys) {
                         self.last_number += 1;
                         let call = self.watches.begin(self.last_number, key, wants, HOLD);
@@ -152,7 +153,8 @@ impl GroupWaits {
         let member =
             self.member.get_or_insert(Member { address, number: *last_number, open_calls: 0 });
         loop {
-            let (mut changes, mut bytes) = (Vec::new(), 0);
+            let mut changes = Vec::new();
+            let mut bytes = 0;
             while bytes < WATCH_BYTES
                 && let Some(key) = self.changed.pop_first()
             {
@@ -179,9 +181,15 @@ impl GroupWaits {
 
     /// Gives up the member, which may have missed a change, or whose report may be lost.
     fn fail(&mut self, now: Now) {
-        (self.member, self.changed) = Default::default();
+        self.forget_member();
         self.unwatched.append(&mut self.keys);
         self.retry_later(now);
+    }
+
+    /// The next member gets all wants anew, so no change is left to report.
+    fn forget_member(&mut self) {
+        self.member = None;
+        self.changed.clear();
     }
 
     fn retry_later(&mut self, now: Now) {

@@ -481,7 +481,8 @@ impl Router {
 fn as_strong_writes(cx: &Context<'_>, writes: &[Write]) -> Result<FanOut, Rejected> {
     let mut commands = Vec::new();
     for write in writes {
-        let (key, expiry) = (write.key(), write.deadline().map_or(Expiry::Never, Expiry::At));
+        let key = write.key();
+        let expiry = write.deadline().map_or(Expiry::Never, Expiry::At);
         match write.value() {
             Some(value) => Command::Set(Set { key, value, when: When::Always, get: false, expiry }),
             None => Command::Del(Del { keys: vec![key], by: None }),

@@ -129,7 +129,8 @@ impl ScatterSearch {
 
     /// Makes the calls of a round. Returns the client's answer if that is known without them.
     fn begin_round(&mut self, cx: &mut Context<'_>, number: u64) -> Option<Answer> {
-        let (purpose, query) = (Purpose::Search(number), &self.call.query);
+        let purpose = Purpose::Search(number);
+        let query = &self.call.query;
         self.rounds += 1;
         if matches!(self.call.row.handler, SearchHandler::Catalog(_)) {
             return self.ask_for_catalog(cx, purpose);
@@ -172,7 +173,8 @@ impl ScatterSearch {
             if !level.rules().has_search || cx.hints.reached_level(group).is_some_and(is_too_new) {
                 return Some(reply(Reply::of_failure(Failure::OwnerNotUpgraded)));
             }
-            let (mut query, definition) = (query.clone(), self.parts[0].clone());
+            let mut query = query.clone();
+            let definition = self.parts[0].clone();
             downgrade_query(&mut query.words, cx.hints.reached_level(group).unwrap_or(level));
             let millis = time.as_millis() as u64;
             let call = match self.cut.check(cx, group) {
@@ -188,7 +190,8 @@ impl ScatterSearch {
 
     /// Asks the metadata group for the part of the catalog that the words name.
     fn ask_for_catalog(&mut self, cx: &mut Context<'_>, purpose: Purpose) -> Option<Answer> {
-        let (group, query) = (cx.hints.metadata_group(), &self.call.query);
+        let group = cx.hints.metadata_group();
+        let query = &self.call.query;
         let is_old = |group| cx.hints.level(group).is_some_and(|level| !level.rules().has_lexicon);
         if is_old(group) || cx.hints.owners().runs().any(|(_, owner)| is_old(owner.group)) {
             return Some(reply(Reply::of_failure(Failure::OwnerNotUpgraded)));
@@ -245,7 +248,8 @@ impl ScatterSearch {
             }
             Ok(Body::Definitions(found)) => {
                 if self.parts.first() != found.first() {
-                    (self.parts, self.missing) = (found, SlotSet::new(true));
+                    self.parts = found;
+                    self.missing = SlotSet::new(true);
                 }
                 self.needs_definition = false;
             }

@@ -57,7 +57,8 @@ struct Waiting {
 impl CacheChanges {
     /// The changes of a job that is about to be forwarded.
     pub fn of(cx: &Context<'_>, job: &Job) -> CacheChanges {
-        let (mut changes, mut has_flushed) = (Vec::new(), false);
+        let mut changes = Vec::new();
+        let mut has_flushed = false;
         let steps = job.forwarded_steps().iter().filter(|step| !matches!(step, Step::Logged(_)));
         for (position, step) in steps.enumerate() {
             let change = match step {
@@ -132,7 +133,8 @@ impl ScriptCache {
         if changes.is_empty() {
             return cx.answers.push(reply_to, Answer::Job(Box::new(end)));
         }
-        let (mut commands, mut flushes) = (Vec::new(), Vec::new());
+        let mut commands = Vec::new();
+        let mut flushes = Vec::new();
         for (position, change) in changes {
             match change {
                 Change::Eval(text) => put_load(&text, false, &mut commands),
@@ -145,7 +147,8 @@ impl ScriptCache {
         }
         // A group that has missed a text can fetch it. One that has missed a flush would serve it.
         let deadline = if flushes.is_empty() { cx.after(WAIT_MAX) } else { cx.deadline() };
-        let (number, commands) = (self.wait(reply_to, end, groups.len(), flushes), commands.into());
+        let number = self.wait(reply_to, end, groups.len(), flushes);
+        let commands = commands.into();
         for group in groups {
             cx.write(group, Bytes::clone(&commands), Purpose::Scripts(number), deadline);
         }

@@ -292,8 +292,7 @@ impl Workspace {
         transaction: OptimisticTransaction,
         busy: Vec<Busy>,
     ) -> Workspace {
-        let (result_bytes, slice_end, read, time, interrupted) = Default::default();
-        let (time_limit, is_fresh) = (node.time_limit(), false);
+        let time_limit = node.time_limit();
         let quarter = node.maxmemory().map_or(usize::MAX, |bytes| bytes / 4);
         let mut memory = RoundMemory::default();
         if node.has_address_limit() {
@@ -302,7 +301,7 @@ impl Workspace {
         Workspace {
             node,
             transaction,
-            result_bytes,
+            result_bytes: 0,
             memory_limit: quarter.clamp(MEMORY_LIMIT_MIN, MEMORY_LIMIT_MAX),
             memory,
             lua_bytes: 0,
@@ -312,7 +311,7 @@ impl Workspace {
             budget_before_step: WorkBudget::default(),
             fails_whole_unit: false,
             protected: None,
-            is_fresh,
+            is_fresh: false,
             passes_locks: false,
             may_await_repair: false,
             may_await_disk: false,
@@ -321,15 +320,15 @@ impl Workspace {
             relays_messages: false,
             skips_messages: false,
             returned_messages: None,
-            slice_end,
-            read,
+            slice_end: None,
+            read: None,
             shown: Vec::new(),
             shown_bytes_left: 0,
             audited: Vec::new(),
             audited_before_step: 0,
-            time,
+            time: None,
             has_called_write: false,
-            interrupted,
+            interrupted: None,
             speculating: None,
             job_begun: Now(0),
         }
@@ -337,8 +336,11 @@ impl Workspace {
 
     /// Begins a job, which is interrupted at `slice_end`.
     pub fn begin_job(&mut self, is_fresh: bool, tracks_keys: bool, slice_end: Option<Now>) {
-        (self.is_fresh, self.slice_end) = (is_fresh, slice_end);
-        (self.budget, self.budget_before_step, self.fails_whole_unit) = Default::default();
+        self.is_fresh = is_fresh;
+        self.slice_end = slice_end;
+        self.budget = WorkBudget::default();
+        self.budget_before_step = WorkBudget::default();
+        self.fails_whole_unit = false;
         self.commands = 0;
         if self.speculating.is_some() {
             self.job_begun = self.node.now();
@@ -478,7 +480,8 @@ impl Workspace {
     }
 
     fn run_admitted(&mut self, command: Command<'_>) -> Result<Outcome, Interrupted> {
-        let (mut free, mut keys) = (Ok(()), 0);
+        let mut free = Ok(());
+        let mut keys = 0;
         command.for_each_key(&mut |key| {
             keys += 1;
             if free.is_ok() {
@@ -595,7 +598,8 @@ impl Workspace {
             return Ok(Outcome::Nil);
         }
         self.add_relay(Scripted::Relay { is_sharded, channel, message });
-        let (channel, message) = (channel.into(), message.into());
+        let channel = channel.into();
+        let message = message.into();
         let question = Question::Publish(Publication { is_sharded, channel, message });
         match self.node.answer(&question) {
             Some(Reply::Integer(count)) => self.check_size().map(|()| Outcome::Integer(count)),
@@ -673,7 +677,7 @@ impl Workspace {
 
     /// The end of a script for which the interpreter has found no memory.
     pub fn out_of_memory(&self) -> Interrupted {
-        if self.memory.is_refused() || self.lua_bytes + self.memory.room() < self.memory_limit {
+        if self.memory.is_refused() || self.lua_bytes + self.memory.headroom() < self.memory_limit {
             return self.shortage();
         }
         Interrupted::too_large(self.memory_limit)
@@ -805,9 +809,11 @@ impl ScriptHost {
     /// Begins a script.
     pub fn begin(&mut self, task: Task<'_>, conn: Box<ScriptConn>, permits: Permits) {
         let Workspace { node, time, has_called_write, .. } = &mut self.workspace;
-        (*time, *has_called_write) = (None, false);
+        *time = None;
+        *has_called_write = false;
         node.set_task(Some(task));
-        let (is_load, begun) = (matches!(task, Task::Load), node.now());
+        let is_load = matches!(task, Task::Load);
+        let begun = node.now();
         self.running = Some(Running { conn, permits, is_load, begun });
     }
 
@@ -889,8 +895,8 @@ impl Host for ScriptHost {
 
     fn check_interrupt(&mut self) -> Result<(), Stopped> {
         let Workspace { node, time_limit, slice_end, .. } = &self.workspace;
-        let (now, &Running { begun, is_load, .. }) =
-            (node.now(), self.running.as_ref().ok_or(Stopped)?);
+        let now = node.now();
+        let &Running { begun, is_load, .. } = self.running.as_ref().ok_or(Stopped)?;
         let interrupted = if node.is_killed() {
             Interrupted::Failed(Reply::error(KILLED))
         } else if slice_end.is_some_and(|end| now > end) {

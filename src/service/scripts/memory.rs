@@ -1,7 +1,7 @@
 //! The part of the node's [`WorkingMemory`] that a round of scripts holds.
 //!
 //! The need of a script is unknown until it ends, so its reservation grows while it runs. A script
-//! that finds no room is interrupted, and gives everything back before it waits.
+//! that finds no free memory is interrupted, and gives everything back before it waits.
 //!
 //! The budget is a plan. A round that is not small also measures the [`FreeMemory`] of the process:
 //! it may take what is certainly free, and never takes what certainly is not.
@@ -85,7 +85,7 @@ impl RoundMemory {
     }
 
     /// The further bytes that fitted at the latest look.
-    pub fn room(&self) -> usize {
+    pub fn headroom(&self) -> usize {
         self.granted.saturating_sub(self.needed)
     }
 

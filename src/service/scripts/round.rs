@@ -158,7 +158,8 @@ impl Round {
 
     /// Describes the unit that has just ended.
     pub fn launched(&mut self, lane: LaneId, outcome: usize, result: Tentative) -> LaunchedUnit {
-        let (shown, audited) = (self.take_shown(), self.take_audited());
+        let shown = self.take_shown();
+        let audited = self.take_audited();
         let (result_bytes, read_set) = self.with(|it| {
             it.result_bytes += shown.iter().map(|line| line.words.len()).sum::<usize>();
             (it.result_bytes, it.transaction.read_set().len())

@@ -186,7 +186,8 @@ impl SearchJob {
         let memory = Budget::unlimited().backed_by(cx.store.working_memory());
         let used_bytes = cx.store.working_memory().used();
         if used_bytes != self.used_bytes {
-            (self.used_bytes, self.unchanged_since) = (used_bytes, (cx.now)());
+            self.used_bytes = used_bytes;
+            self.unchanged_since = (cx.now)();
         }
         // Clients that do not read hold a query up for half of its timeout. While replies come and
         // go it waits on, or its reply would get a reading client closed. The partials of a merge
@@ -278,7 +279,8 @@ impl Run<'_, '_> {
                 return self.read_catalog(call, read, &self.cx.store.catalog());
             }
             SearchHandler::Local(serve) => {
-                let (words, catalog) = (slices(&call.query.words[1..]), self.cx.store.catalog());
+                let words = slices(&call.query.words[1..]);
+                let catalog = self.cx.store.catalog();
                 self.cx.with_caller(call, |caller| serve(Words::new(&words), &catalog, caller))?
             }
         };
@@ -309,7 +311,8 @@ impl Run<'_, '_> {
 
     /// Runs both halves of a query in a cluster of one group.
     fn query(&mut self, call: &SearchCall, handler: IndexHandler) -> Result<SearchEnd, Stop> {
-        let (query, catalog) = (&call.query, self.cx.store.catalog());
+        let query = &call.query;
+        let catalog = self.cx.store.catalog();
         let definition = catalog.get(query.index());
         let definition = definition.ok_or_else(|| (handler.unknown_index)(query.index()))?;
         if self.must_renew(definition) {
@@ -334,12 +337,13 @@ impl Run<'_, '_> {
         of: &[u8],
         slots: &SlotSet,
     ) -> Result<SearchEnd, Stop> {
-        let (wanted, catalog) = (decode_query_part::<Definition>(of)?, self.cx.store.catalog());
+        let wanted = decode_query_part::<Definition>(of)?;
+        let catalog = self.cx.store.catalog();
         let Some(definition) = catalog.get(&wanted.name).filter(|it| ***it == wanted) else {
             return Ok(SearchEnd::Share(Share::OtherDefinition));
         };
-        let (words, target) =
-            (slices(&query.words), SearchTarget { definition, is_single_shard: false });
+        let words = slices(&query.words);
+        let target = SearchTarget { definition, is_single_shard: false };
         let request =
             &*search_row(words.first().copied().unwrap_or_default())?.parse(&words, target)?;
         let (partial, slots) =
@@ -380,7 +384,8 @@ impl Run<'_, '_> {
         wanted: &SlotSet,
         run: impl FnOnce(&IndexShard<'_>, &mut Budget<'_>) -> Result<T, Error>,
     ) -> Result<(T, SlotSet), Stop> {
-        let (store, needs_documents) = (self.cx.store, request.needs_documents());
+        let store = self.cx.store;
+        let needs_documents = request.needs_documents();
         let awaits_locks = query.is_strong && needs_documents;
         let (version, lag) = match self.readiness.version(store, definition, awaits_locks) {
             Ok(version) => (version, None),
@@ -413,7 +418,8 @@ impl Run<'_, '_> {
             Some(Lag::Failed(failure)) => (0.0, Some(failure)),
             Some(Lag::Behind | Lag::OutOfMemory) => (0.0, None),
         };
-        let (cx, index) = (self.cx, &*version.index);
+        let cx = self.cx;
+        let index = &*version.index;
         let shard = IndexShard {
             index,
             scope: &scope,

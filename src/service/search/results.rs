@@ -53,7 +53,7 @@ mod tests {
     const MB: usize = 1 << 20;
 
     #[test]
-    fn results_count_while_they_live_and_leave_room_for_the_merge() {
+    fn results_count_while_they_live_and_leave_memory_for_the_merge() {
         let memory = Arc::<WorkingMemory>::default();
         memory.set_max(8 * MB);
         let admit = |earlier: &[Bytes]| {

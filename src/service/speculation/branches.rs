@@ -158,7 +158,6 @@ impl Run {
 impl Branches {
     /// No calls yet, of an attempt that goes by these owners.
     pub fn new(store: Arc<Store>, owners: SlotMap<Owner>, clock: UnixTime) -> Branches {
-        let (calls, positions, states, times, copies, bytes, time) = Default::default();
         Branches {
             memory: AttemptMemory::new(store.working_memory()),
             staging: None,
@@ -168,13 +167,13 @@ impl Branches {
             owners,
             local: None,
             clock,
-            calls,
-            positions,
-            states,
-            times,
-            copies,
-            bytes,
-            time,
+            calls: Default::default(),
+            positions: Default::default(),
+            states: Default::default(),
+            times: Default::default(),
+            copies: Default::default(),
+            bytes: 0,
+            time: None,
             clock_readings: ClockReadings::default(),
             listener_count: Box::new(|_| 0),
             runs: 0,
@@ -222,7 +221,8 @@ impl Branches {
         let command = downgraded.as_ref().unwrap_or(command);
         let mut writes = Vec::new();
         command.for_each_key(&mut |key| writes.push(self.run.keys.get(key).copied().unwrap_or(0)));
-        let (encoded, next) = (Bytes::from(command.to_vec()), self.calls.len());
+        let encoded = Bytes::from(command.to_vec());
+        let next = self.calls.len();
         let position = *self.positions.entry((encoded.clone(), writes.clone())).or_insert(next);
         if position == next {
             self.bytes += encoded.len() + CALL_BYTES;
@@ -326,13 +326,15 @@ impl Branches {
         let store = &self.store;
         let time = self.time_of(own).unwrap_or(self.clock.max(store.time()));
         let stage = local.stage.get_or_insert_with(|| BranchStage::at(store, time));
-        let (states, mut latest) = (stage.read_set().len(), None);
+        let states = stage.read_set().len();
+        let mut latest = None;
         for &position in self.run.called.get(local.calls..)? {
             let Call { group, command: encoded, .. } = &self.calls[position];
             if *group != own || !self.calls[position].is_needed() {
                 continue;
             }
-            let (command, mut is_free) = (Command::decode_all(encoded).next()?.ok()?, true);
+            let command = Command::decode_all(encoded).next()?.ok()?;
+            let mut is_free = true;
             command.for_each_key(&mut |key| {
                 is_free &= store.serves_key(key) && store.hold_locks().ahead_of(id, key).is_empty();
             });
@@ -411,7 +413,8 @@ impl Branches {
     /// The calls that each group must execute for a suspended script, or for the guesses of the
     /// latest run. A group keeps no stage between two requests, so the known writes go along.
     pub fn wanted(&self) -> BTreeMap<GroupId, Vec<usize>> {
-        let (mut wanted, mut seen) = (BTreeMap::<_, Vec<_>>::new(), BTreeSet::new());
+        let mut wanted = BTreeMap::<_, Vec<_>>::new();
+        let mut seen = BTreeSet::new();
         let calls = if self.is_waiting() { &self.waiting.awaited } else { &self.run.called };
         for &position in calls {
             let call = &self.calls[position];

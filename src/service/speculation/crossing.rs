@@ -99,7 +99,8 @@ impl Branches {
             return outcome;
         }
         let store = &self.store;
-        let outcome = self.memory.compute(&mut |room| scratch.run_within(store, command, room));
+        let outcome =
+            self.memory.compute(&mut |headroom| scratch.run_within(store, command, headroom));
         for (key, before) in before {
             let is_written =
                 |it: &&Record| before.as_ref().map(Record::address) != Some(it.address());

@@ -1,4 +1,4 @@
-//! The working memory of an attempt at its coordinator. An attempt that finds no room ends and
+//! The working memory of an attempt at its coordinator. An attempt that finds none ends and
 //! frees all that it holds, so two of them never wait for each other.
 
 use std::sync::Arc;
@@ -62,7 +62,7 @@ impl AttemptMemory {
         self.reserved.resize(bytes.saturating_sub(self.prepaid));
     }
 
-    /// True if there is room for more bytes. Otherwise the attempt must end.
+    /// True if this many more bytes fit. Otherwise the attempt must end.
     pub(super) fn admits(&mut self, bytes: usize) -> bool {
         let needed = (self.bytes + bytes).saturating_sub(self.prepaid);
         if self.lack.is_none()

@@ -136,8 +136,17 @@ impl BackupCoordinator {
         self.last_number += 1;
         let number = self.last_number;
         let id = attempt_id(cx, number);
-        let (attempts, calls, trouble, resume_at, has_read, members) = Default::default();
-        Backup { number, id, attempts, round, calls, trouble, resume_at, has_read, members }
+        Backup {
+            number,
+            id,
+            attempts: 0,
+            round,
+            calls: 0,
+            trouble: None,
+            resume_at: Now(0),
+            has_read: false,
+            members: Default::default(),
+        }
     }
 
     /// Allows each backup one more piece. This node's own member answers at once, and all of its
@@ -148,7 +157,8 @@ impl BackupCoordinator {
 
     /// Begins the rounds that are due. Returns the responses for standbys.
     pub fn tick(&mut self, cx: &mut Context<'_>) -> Vec<(Origin, Body)> {
-        let (last_number, mut responses) = (&mut self.last_number, Vec::new());
+        let last_number = &mut self.last_number;
+        let mut responses = Vec::new();
         self.backups.retain(|_, (backup, reader)| {
             backup.calls > 0 || backup.tick(cx, &**reader, last_number)
         });
@@ -207,7 +217,8 @@ impl Backup {
                 *last_number += 1;
                 self.id = attempt_id(cx, *last_number);
                 // Clients get most of the time, and two coordinators do not meet again and again.
-                let (now, lease) = (cx.node.now(), cx.timeout(cx.settings.hold_lease));
+                let now = cx.node.now();
+                let lease = cx.timeout(cx.settings.hold_lease);
                 let mut rng = Rng::new(now.0 ^ self.id.log ^ u64::from(cx.settings.id.0));
                 let jitter = Duration::from_micros(rng.below(4 * lease.as_micros() as u64));
                 self.resume_at = now + lease + jitter;
@@ -261,7 +272,8 @@ impl Backup {
         let leader = cx.node.facts().leader.and_then(|leader| address(cx, own, leader));
         let leader =
             leader.ok_or_else(|| Trouble::Passing(format!("group {own} has no leader")))?;
-        (self.round, self.calls) = (Round::Release, 1);
+        self.round = Round::Release;
+        self.calls = 1;
         let call = Addressed { to: cx.own_log(), call: Call::Backup(self.id, BackupStep::Cut) };
         cx.call_at(vec![leader], call, Purpose::Backup(self.number, own), cx.deadline());
         Ok(())
@@ -320,7 +332,7 @@ impl Backup {
         Ok(())
     }
 
-    /// Asks for the next piece, if the reader has room for it.
+    /// Asks for the next piece, if the reader can take it.
     fn read(&mut self, cx: &mut Context<'_>, reader: &dyn BackupReader) -> Result<(), Trouble> {
         let Round::Read { rest, offset, renew_at } = &mut self.round else { return Ok(()) };
         if rest.last().is_some_and(|group| self.members[group].len <= Some(*offset))
@@ -336,7 +348,8 @@ impl Backup {
             self.resume_at = *renew_at;
             self.call_members(cx, |_| BackupStep::Renew);
         } else if reader.has_capacity() && !self.has_read {
-            (self.calls, self.has_read) = (1, true);
+            self.calls = 1;
+            self.has_read = true;
             self.members[group].call(cx, self.id, BackupStep::Read(*offset), self.number);
         }
         Ok(())
@@ -345,7 +358,8 @@ impl Backup {
     /// Calls any member of each group.
     fn call_groups(&mut self, cx: &mut Context<'_>, round: Round, call: &Call, until: Now) {
         let groups = groups(cx);
-        (self.round, self.calls) = (round, groups.len());
+        self.round = round;
+        self.calls = groups.len();
         for group in groups {
             cx.call(group, call.clone(), Purpose::Backup(self.number, group), until);
         }

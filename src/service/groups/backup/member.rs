@@ -140,7 +140,8 @@ impl Member {
         if cx.node.store().is_copying() {
             return Some(Body::Unserved(Rejected::Copying.into()));
         }
-        let (now, lease) = (cx.node.now(), cx.timeout(cx.settings.hold_lease));
+        let now = cx.node.now();
+        let lease = cx.timeout(cx.settings.hold_lease);
         // A node's next claim ends its earlier one.
         let is_holding = |part: &Part| {
             matches!(part.stage, Stage::Claiming | Stage::Held(_)) && now < part.lease_ends
@@ -150,7 +151,8 @@ impl Member {
         }
         let millis = u32::try_from(lease.as_millis()).unwrap_or(u32::MAX).max(1);
         let proposal = Some((ticket, cx.node.ask(claim(millis), ticket, cx.deadline()), origin));
-        let (stage, lease_ends) = (Stage::Claiming, now + lease);
+        let stage = Stage::Claiming;
+        let lease_ends = now + lease;
         let expires = expiry(cx, &stage);
         self.parts.insert(id, Part { stage, snapshot: None, proposal, lease_ends, expires });
         None
@@ -172,7 +174,8 @@ impl Member {
             (&Answer::Outcomes(_, index), Stage::Claiming, Some(layout)) if !store.is_copying() => {
                 // The store may be past the hold by now. Then the release is not its next entry.
                 let committed = store.decisions().into_iter().map(|(id, _)| id).collect();
-                let (node, layout) = (cx.settings.id, (*layout).clone());
+                let node = cx.settings.id;
+                let layout = (*layout).clone();
                 cx.node.take_snapshot(id);
                 part.stage = Stage::Held(index);
                 BackupReply::Held(Box::new(Held { node, index, layout, committed }))

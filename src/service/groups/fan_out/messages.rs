@@ -29,10 +29,12 @@ impl FanOut {
     pub(super) fn take_messages(&mut self, command: &mut RoutedCommand) {
         let whole = command.bytes.clone();
         let Some((Command::Exec(exec), _)) = with_bytes(&whole).next() else { return };
-        let (mut publications, mut commands) = (Vec::new(), Vec::new());
+        let mut publications = Vec::new();
+        let mut commands = Vec::new();
         for (inner, bytes) in with_bytes(exec.commands) {
             if let Command::Scripted(Scripted::Relay { is_sharded, channel, message }) = inner {
-                let (channel, message) = (channel.into(), message.into());
+                let channel = channel.into();
+                let message = message.into();
                 publications.push(Publication { is_sharded, channel, message });
             } else {
                 commands.extend_from_slice(bytes);
@@ -49,7 +51,8 @@ impl FanOut {
         {
             *first_slot = slot;
         }
-        let (position, whole) = (self.outcomes.len(), whole.clone());
+        let position = self.outcomes.len();
+        let whole = whole.clone();
         let carried = CarriedMessages { position, whole, publications, is_alone, is_logged: false };
         self.messages.push_back(carried);
     }

@@ -271,7 +271,8 @@ impl Gateway {
 /// log: another member may propose or answer another copy of the call, and the first copy counts.
 fn without_commands(request: &[u8], damaged: Vec<Range<usize>>) -> Bytes {
     let Foreign { id, commands } = decode_request(request);
-    let (failure, mut reduced) = (GroupStep::Unreadable.command(), Vec::<u8>::new());
+    let failure = GroupStep::Unreadable.command();
+    let mut reduced = Vec::<u8>::new();
     for (command, bytes, is_damaged) in with_damage(commands, damaged) {
         let fails = is_damaged && command.has_outcome();
         reduced.extend_from_slice(if fails { &failure[..] } else { bytes });
@@ -281,7 +282,8 @@ fn without_commands(request: &[u8], damaged: Vec<Range<usize>>) -> Bytes {
 
 /// Puts `stall` in the place of each `finish` of a request that needs a damaged value.
 fn with_stalls(store: &Arc<Store>, request: &[u8]) -> Bytes {
-    let (Foreign { id, commands }, mut reduced) = (decode_request(request), Vec::<u8>::new());
+    let Foreign { id, commands } = decode_request(request);
+    let mut reduced = Vec::<u8>::new();
     for (command, bytes) in with_bytes(commands) {
         reduced
             .extend_from_slice(participant::stall_for(store, &command).as_deref().unwrap_or(bytes));

@@ -84,7 +84,8 @@ impl Notifications {
 
     /// Makes the calls to a group that are due. True if its stream has the wanted classes.
     fn ask(&mut self, cx: &mut Context<'_>, group: GroupId, wanted: u32) -> bool {
-        let (now, log) = (cx.node.now(), cx.hints.log_of(group).unwrap_or_default());
+        let now = cx.node.now();
+        let log = cx.hints.log_of(group).unwrap_or_default();
         let stream = self.streams.entry(group).or_insert(Stream { log, ..Stream::default() });
         if stream.renew_at <= now {
             stream.renew_at = now + RENEWAL;
@@ -123,7 +124,8 @@ impl Notifications {
         let Ok(Body::Listened(ListenReply::Events { next, publications, has_gap })) = ended else {
             return stream.call_at = cx.node.now() + PAUSE;
         };
-        (stream.since, stream.classes) = (Some(next), classes);
+        stream.since = Some(next);
+        stream.classes = classes;
         if has_gap {
             cx.node.log(format!("Keyspace notifications of group {group} may have been lost"));
         }

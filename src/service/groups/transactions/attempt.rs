@@ -191,7 +191,8 @@ impl Attempt {
     }
 
     fn next_phase(&mut self, cx: &mut Context<'_>, steps: &mut Steps) -> Progress {
-        let (reason, outcome) = (self.stop_reason.take(), self.outcome.take());
+        let reason = self.stop_reason.take();
+        let outcome = self.outcome.take();
         let unknown = match reason {
             Some(StopReason::Failed(Failure::Unserved(Unserved::Unknown(unknown)))) => {
                 Some(unknown)
@@ -226,7 +227,8 @@ impl Attempt {
                 self.merge(cx, &keys, true)
             }
             (Phase::Lock(group, keys), None) if outcome != Some(Outcome::Integer(0)) => {
-                let (holder, commands) = (self.id, exists(&keys));
+                let holder = self.id;
+                let commands = exists(&keys);
                 let execute = Execute { holder, commands, time: None, copies: Default::default() };
                 self.call(cx, group, Call::Execute { execute, is_fresh: true })?;
                 self.enter(Phase::AwaitLock)
@@ -307,11 +309,14 @@ impl Attempt {
     }
 
     fn run(&mut self, cx: &mut Context<'_>) -> Progress {
-        let (now, has_run) = (cx.node.now(), self.speculation().branches.runs() > 0);
+        let now = cx.node.now();
+        let has_run = self.speculation().branches.runs() > 0;
         if has_run && self.batch.requests.iter().any(|(_, deadline)| *deadline <= now) {
             return Err(StopReason::Changed);
         }
-        let (own, id, has_failed) = (cx.hints.own(), self.id, self.batch.conflicts > 0);
+        let own = cx.hints.own();
+        let id = self.id;
+        let has_failed = self.batch.conflicts > 0;
         let branches = &mut self.speculation().branches;
         // After a conflict this node may lag, or a key may be locked. Only asking waits for that.
         if participant(cx, own).is_ok() && (!has_failed || branches.time_of(own).is_some()) {
@@ -330,7 +335,8 @@ impl Attempt {
         if speculation.branches.runs() < RUNS_BEFORE_COPIES && self.batch.conflicts < 4 {
             self.batch.requests.iter_mut().for_each(|(_, deadline)| *deadline += speculation.took);
         }
-        (self.speculation, self.calls) = (Some(speculation), 0);
+        self.speculation = Some(speculation);
+        self.calls = 0;
     }
 
     fn after_run(&mut self, cx: &mut Context<'_>, steps: &mut Steps) -> Progress {
@@ -402,9 +408,12 @@ impl Attempt {
 
     /// Asks the groups for the outcomes that the latest run has guessed, or waits for.
     fn execute(&mut self, cx: &mut Context<'_>) -> Progress {
-        let (holder, has_failed, has_staged) = (self.id, self.batch.conflicts > 0, self.has_staged);
+        let holder = self.id;
+        let has_failed = self.batch.conflicts > 0;
+        let has_staged = self.has_staged;
         let speculation = self.speculation();
-        let (branches, wanted) = (&speculation.branches, speculation.branches.wanted());
+        let branches = &speculation.branches;
+        let wanted = speculation.branches.wanted();
         let runs = branches.runs();
         // One wrongly guessed write voids the outcomes of all later calls on its key. Without a
         // copy, scripts that share a key would need a round trip each.
@@ -419,7 +428,8 @@ impl Attempt {
         let call = |(group, calls): (&GroupId, &Vec<usize>)| {
             let keys =
                 if wants_copies { branches.guessed_keys(calls, guesses_min) } else { Vec::new() };
-            let (commands, time) = (branches.commands(calls), branches.time_of(*group));
+            let commands = branches.commands(calls);
+            let time = branches.time_of(*group);
             let execute = Execute { holder, commands, time, copies: (keys, runs * bytes_per_run) };
             // The commit checks the states, so a member that lags only costs an attempt. After a
             // transfer that is too dear.
@@ -461,8 +471,8 @@ impl Attempt {
         for group in mem::take(&mut self.holders) {
             if is_answered && self.batch.conflicts == 0 {
                 self.calls += 1;
-                let (asker, at) =
-                    (Asker::Attempt(self.id.request.seq), cx.node.now() + FINISH_WAIT);
+                let asker = Asker::Attempt(self.id.request.seq);
+                let at = cx.node.now() + FINISH_WAIT;
                 steps.add_later(group, (self.id, COMMITTED), asker, (at, cx.deadline()));
             } else {
                 self.step(steps, group, COMMITTED, cx.deadline());

@@ -39,7 +39,8 @@ pub(super) struct ValueStream {
 
 impl ValueStream {
     pub fn new(record: Record) -> ValueStream {
-        let (len, total_weight) = (record.encoded_len() as u64, record.value_weight() as u64);
+        let len = record.encoded_len() as u64;
+        let total_weight = record.value_weight() as u64;
         let mut stream = CopyStream::default();
         // At time 0 nothing has expired: the transaction has decided that the key exists.
         stream.renew(SlotCopy::of_record(record), UnixTime(0), Level::STAGED_VALUES);
@@ -48,7 +49,8 @@ impl ValueStream {
 
     /// The next part, of about this length.
     pub fn next_part(&mut self, len: usize) -> Result<ValuePart, StopReason> {
-        let (offset, total_weight) = (self.stream.offset(), self.total_weight);
+        let offset = self.stream.offset();
+        let total_weight = self.total_weight;
         let bytes = self.stream.take(len).map_err(|error| match error {
             CopyError::TooLong => StopReason::Failed(Failure::TransactionTooLarge),
             CopyError::Unreadable => StopReason::Failed(Failure::Unreadable),

@@ -62,7 +62,8 @@ pub(super) struct Coordinator {
 impl Coordinator {
     /// Takes the work of a request. It begins no attempt after `deadline`.
     pub fn take(&mut self, cx: &Context<'_>, request: u64, work: Work, deadline: Now) {
-        let (now, pauses) = (cx.node.now(), &cx.hints.pauses);
+        let now = cx.node.now();
+        let pauses = &cx.hints.pauses;
         let batch = Batch::of(now, request, work, deadline);
         let mut wait = pauses.wait(now, cx.settings.request_timeout, &|it| batch.may_write(it));
         match wait.next_at(now, pauses) {
@@ -73,7 +74,8 @@ impl Coordinator {
 
     /// Queues the requests whose pauses have ended.
     fn resume(&mut self, cx: &Context<'_>) {
-        let (now, mut resume_at) = (cx.node.now(), None);
+        let now = cx.node.now();
+        let mut resume_at = None;
         let is_over = |(_, wait): &mut (Batch, PauseWait)| {
             let next_at = wait.next_at(now, &cx.hints.pauses);
             resume_at = next_at.into_iter().chain(resume_at).min();
@@ -147,7 +149,9 @@ impl Coordinator {
                 self.steps.hurry();
             }
             self.last_number += 1;
-            let (node, boot, seq) = (cx.settings.id, cx.settings.boot, self.last_number);
+            let node = cx.settings.id;
+            let boot = cx.settings.boot;
+            let seq = self.last_number;
             let id = TransactionId { log: cx.own_log(), request: RequestId { node, boot, seq } };
             self.steps.undecided.insert(seq);
             self.attempts.insert(seq, Attempt::new(cx, id, batch));

@@ -30,7 +30,8 @@ pub(in crate::groups) fn ahead_of(
     if !keys.iter().all(|key| store.serves_key(key)) {
         return Err(StopReason::Elsewhere);
     }
-    let (locks, mut ahead) = (store.hold_locks(), Vec::new());
+    let locks = store.hold_locks();
+    let mut ahead = Vec::new();
     for key in keys {
         let others = locks.ahead_of(*holder, key);
         // It may hold locks that these transactions wait for, so it must not wait out of order.
@@ -60,7 +61,8 @@ pub(in crate::groups) fn execute(
         StageError::Changed => StopReason::Changed,
         StageError::Failed(failure) => StopReason::Failed(failure),
     })?;
-    let (read_set, copies) = (stage.read_set().to_vec(), copy(store, &copies.0, copies.1));
+    let read_set = stage.read_set().to_vec();
+    let copies = copy(store, &copies.0, copies.1);
     Ok(Executed { time, results, read_set, copies })
 }
 
@@ -82,7 +84,8 @@ pub(in crate::groups) fn stall_for(store: &Arc<Store>, command: &Command<'_>) ->
     let on_keys = with_bytes(&effects).filter(|(it, _)| matches!(it.scope(), Scope::NamedKeys));
     let commands = Vec::from_iter(on_keys.map(|(_, bytes)| bytes)).concat().into();
     let writes = Execute { holder: id, commands, time: Some(time), copies: Default::default() };
-    // A plan of loads would also stall the writes that only come near the damage.
+    // Run the writes to see whether they read a damaged block. `Store::plan_loads` is cheaper, but
+    // it also loads pages that they may never read, and so would stall a write that can succeed.
     if !matches!(execute(store, time, &writes), Err(StopReason::Failed(Failure::Unreadable))) {
         return None;
     }

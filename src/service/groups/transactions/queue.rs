@@ -61,7 +61,8 @@ pub(super) struct Batch {
 impl Batch {
     /// The batch of one request.
     pub fn of(now: Now, request: u64, work: Work, deadline: Now) -> Batch {
-        let (mut keys, mut bytes) = (BTreeSet::new(), 0);
+        let mut keys = BTreeSet::new();
+        let mut bytes = 0;
         match &work {
             Work::Commands(commands) => {
                 for encoded in commands {
@@ -76,7 +77,8 @@ impl Batch {
                 bytes += job.forwarded_bytes();
             }
         }
-        let (requests, works) = (vec![(request, deadline)], vec![work]);
+        let requests = vec![(request, deadline)];
+        let works = vec![work];
         Batch { requests, works, keys, bytes, since: now, due_at: now, ..Batch::default() }
     }
 
@@ -285,7 +287,8 @@ impl Queue {
         if !mem::take(&mut self.has_news) && self.next_at.is_none_or(|at| now < at) {
             return Vec::new();
         }
-        let (mut ready, mut by_key) = (Vec::<Batch>::new(), BTreeMap::<Key, usize>::new());
+        let mut ready = Vec::<Batch>::new();
+        let mut by_key = BTreeMap::<Key, usize>::new();
         for batch in mem::take(&mut self.waiting) {
             let is_busy = batch.keys.iter().any(|key| self.busy.contains(key));
             let may_wait = now < batch.due_at + WAIT_MAX;

@@ -201,7 +201,7 @@ impl Draft {
         self.changes.push(change);
     }
 
-    /// Adds a library, unless its names are taken or there is no room.
+    /// Adds a library, unless its names are taken or it does not fit.
     fn put(&mut self, library: Library) -> Result<(), Unchanged> {
         let names = library.functions.iter().map(|function| &function.name);
         if names.chain([&library.name]).any(|name| name.len() > NAME_BYTES_MAX) {

@@ -402,8 +402,11 @@ fn random_pipelines_reply_as_if_each_request_came_alone() {
         "PERSIST $",
     ];
     for seed in 0..60 {
-        let (mut rng, mut alone, mut piped) = (Rng::new(seed), bench(), bench());
-        let (mut after, mut expected) = (piped.write("SET a 1"), Vec::new());
+        let mut rng = Rng::new(seed);
+        let mut alone = bench();
+        let mut piped = bench();
+        let mut after = piped.write("SET a 1");
+        let mut expected = Vec::new();
         alone.write("SET a 1");
         for _ in 0..10 {
             let mut job = Vec::new();

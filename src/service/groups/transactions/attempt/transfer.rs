@@ -37,7 +37,7 @@ pub(super) struct Transfer {
     /// The response to the latest call.
     pub response: Option<Body>,
     unconfirmed: Option<SentPart>,
-    /// The weight that the destination has room for below `maxmemory`.
+    /// The weight that still fits into the destination below `maxmemory`.
     free_memory: u64,
     progress_at: Now,
     _reserved: Reserved,
@@ -61,7 +61,8 @@ enum PartReader {
 
 impl SentPart {
     fn action(&self, decider: Participant, value: &LongValue) -> Action {
-        let (part, allows_oom) = (self.part.clone(), self.allows_oom);
+        let part = self.part.clone();
+        let allows_oom = self.allows_oom;
         Action::Stage { decider, number: value.id.number, part, allows_oom }
     }
 }
@@ -80,22 +81,21 @@ impl Attempt {
                 Some(PartReader::Local(Box::new(ValueStream::new(record.clone()))))
             }
             ValueSource::Stored { group, commands } => {
-                let (commands, time) =
-                    (commands.clone(), self.speculation().branches.time_of(*group));
+                let commands = commands.clone();
+                let time = self.speculation().branches.time_of(*group);
                 let execute =
                     Execute { holder: self.id, commands, time, copies: Default::default() };
                 self.call(cx, *group, Call::Export { id: value.id, execute })?;
                 None
             }
         };
-        let (response, unconfirmed, progress_at) = (None, None, cx.node.now());
         let transfer = Transfer {
             value,
             reader,
-            response,
-            unconfirmed,
+            response: None,
+            unconfirmed: None,
             free_memory: 0,
-            progress_at,
+            progress_at: cx.node.now(),
             _reserved,
         };
         self.enter(Phase::Transfer(Box::new(transfer)))
@@ -208,7 +208,7 @@ impl Attempt {
                 if now + pause + CALL_TIMEOUT >= sent.until {
                     return Err(reason);
                 }
-                // Half of the time is over, so other writes have taken the room, and not the log.
+                // Half of the time is over, so other writes have taken the memory, not the log.
                 if now + waited >= sent.until {
                     transfer.free_memory = 0;
                 }
