@@ -20,7 +20,7 @@ use nodesync_base::types::{
 use nodesync_raft::replica::latency::RoundTrip;
 use nodesync_raft::replica::timeouts::commit_timeout;
 
-use super::compat::slow_calls;
+use super::compat::{older_calls, slow_calls};
 use super::hints::Hints;
 use super::listen_calls::ListenCall;
 use super::message::{Addressed, BackupStep, Body, Call, Response};
@@ -121,11 +121,13 @@ pub(super) struct Context<'a> {
 }
 
 impl Context<'_> {
-    /// Calls a group. This node answers for its own.
+    /// Calls a group, in a form that its level knows. This node answers for its own.
     pub fn call(&mut self, group: GroupId, call: Call, purpose: Purpose, deadline: Now) {
-        let (to, addresses) = match group == self.hints.own() {
-            true => (self.own_log(), vec![OWN.to_owned()]),
-            false => self.hints.members(self.node.now(), group).unwrap_or_default(),
+        let call = older_calls::downgrade(call, || self.hints.reached_rules(group));
+        let (to, addresses) = if group == self.hints.own() {
+            (self.own_log(), vec![OWN.to_owned()])
+        } else {
+            self.hints.members(self.node.now(), group).unwrap_or_default()
         };
         self.call_at(addresses, Addressed { to, call }, purpose, deadline);
     }
@@ -138,7 +140,9 @@ impl Context<'_> {
         purpose: Purpose,
         until: Now,
     ) {
-        let reports_progress = self.hints.rules_of_log(call.to).has_call_progress;
+        // This node answers its own probes, whatever the level of its group is.
+        let reports_progress =
+            addresses == [OWN] || self.hints.rules_of_log(call.to).has_call_progress;
         let callee = Callee { addresses, reports_progress };
         self.calls.begin(self.node.now(), callee, &call, purpose, until);
     }
@@ -177,7 +181,8 @@ impl Context<'_> {
     /// Names a request, for the very next call.
     pub fn next_id(&mut self) -> ForeignId {
         self.calls.last_seq += 1;
-        let (GroupSettings { id, boot, .. }, seq) = (self.settings, self.calls.last_seq);
+        let GroupSettings { id, boot, .. } = self.settings;
+        let seq = self.calls.last_seq;
         let floor = self.calls.open_seqs.first().copied().unwrap_or(seq);
         ForeignId {
             group: self.own_log(),
@@ -214,13 +219,16 @@ impl Context<'_> {
 }
 
 /// The calls of a node.
+///
+/// Invariants: each open call has one time in the agenda, and each unanswered copy belongs to an
+/// open call. A call that must not be done twice never has two copies that may have arrived.
 #[derive(Debug, Default)]
 pub(super) struct Calls {
     /// By the number of their first copy.
     open: BTreeMap<u64, OpenCall>,
-    /// For the number of each copy without a response: its call, and the place of its address.
+    /// For the number of each copy without a response: its call, and the index of its member.
     copies: BTreeMap<u64, (u64, usize)>,
-    /// The next moment of each call.
+    /// The next time at which each call has work.
     agenda: BTreeSet<(Now, u64)>,
     last_number: u64,
     last_seq: u64,
@@ -297,13 +305,15 @@ struct OpenCall {
     deadline: Now,
     /// Its deadline before reports of progress have postponed that.
     plain_deadline: Now,
+    /// The number of the latest copy that has left before that deadline.
+    last_timely_copy: u64,
     /// The time from its beginning to its first deadline.
     timeout: Duration,
     /// Why a copy may have been done.
     doubt: Option<Unknown>,
-    /// The moment of the first refusal, and the reason of the latest.
+    /// The time of the first refusal, and the reason of the latest.
     refused: Option<(Now, Rejected)>,
-    /// The places of the members that have refused it for lack of disk space.
+    /// The indexes of the members that have refused it for lack of disk space.
     without_space: Vec<usize>,
     /// Its outcomes if an offered response never arrives.
     fallback: Option<Vec<Outcome>>,
@@ -354,7 +364,10 @@ impl Calls {
             _ if reports_progress => 0,
             call => slow_calls::further_wait_ms(call),
         };
-        self.open_seqs.extend(seq);
+        if let Some(seq) = seq {
+            let is_new = self.open_seqs.insert(seq);
+            debug_assert!(is_new, "the log would drop a second call with this id as a copy");
+        }
         let micros = wait_ms * 1_000 + bytes.len() as u64 / BYTES_PER_MICRO;
         let is_pinned = matches!(
             addressed.call,
@@ -390,6 +403,7 @@ impl Calls {
             next_at: now,
             deadline,
             plain_deadline: deadline,
+            last_timely_copy: 0,
             timeout: deadline.since(now),
             doubt: None,
             refused: None,
@@ -404,21 +418,28 @@ impl Calls {
     /// Sends a copy to the next member.
     fn send(&mut self, now: Now, name: u64) {
         let Some(call) = self.open.get_mut(&name) else { return };
-        let place = call.sent % call.addresses.len();
+        debug_assert!(
+            call.may_repeat || call.unanswered.is_empty() && call.doubt.is_none(),
+            "an earlier copy may be done"
+        );
+        let member = call.sent % call.addresses.len();
         let round = call.sent / call.addresses.len();
-        let address = &call.addresses[place];
+        let address = &call.addresses[member];
         call.sent += 1;
 
         let may_execute = |copy: &u64| {
-            self.copies.get(copy) == Some(&(name, place))
+            self.copies.get(copy) == Some(&(name, member))
                 && self.reports.may_execute(address, *copy)
         };
         if call.goes_once_to_each_member && call.unanswered.iter().any(may_execute) {
             return self.await_response(now, name, 1);
         }
         self.last_number += 1;
+        if now < call.plain_deadline {
+            call.last_timely_copy = self.last_number;
+        }
         call.unanswered.push(self.last_number);
-        self.copies.insert(self.last_number, (name, place));
+        self.copies.insert(self.last_number, (name, member));
         self.outbox.push((address.clone(), self.last_number, call.bytes.clone()));
 
         // The wait grows with each round, so that copies do not pile up at a silent group.
@@ -466,7 +487,9 @@ impl Calls {
         let call = self.open.get_mut(&name).expect("a call that ends takes its copies along");
         // A client waits for a slow command as long as it would at the owner. Other callers may
         // hold locks or leases, and keep their deadlines.
-        if matches!(call.purpose, Purpose::Route(_)) {
+        let is_for_client = matches!(call.purpose, Purpose::Route(_));
+        // A late copy gains no time, or the members could take turns at a stuck lock for ever.
+        if is_for_client && copy <= call.last_timely_copy {
             call.deadline = call.deadline.max(now + call.timeout);
         }
         self.await_response(now, name, 1);
@@ -502,8 +525,8 @@ impl Calls {
     /// Stops waiting for these copies of a call to these addresses.
     fn supersede(&mut self, numbers: &[u64], addresses: &[String]) {
         for number in numbers {
-            if let Some((_, place)) = self.copies.remove(number) {
-                self.superseded.insert(*number, addresses[place].clone());
+            if let Some((_, member)) = self.copies.remove(number) {
+                self.superseded.insert(*number, addresses[member].clone());
             }
             if self.superseded.len() > SUPERSEDED_MAX {
                 self.superseded.pop_first();
@@ -513,7 +536,7 @@ impl Calls {
 
     /// Takes the offer of a long response. The call then waits for this copy alone.
     fn take_offer(&mut self, number: u64, len: usize, fallback: Option<Vec<Outcome>>) {
-        let Some(&(name, place)) = self.copies.get(&number) else {
+        let Some(&(name, member)) = self.copies.get(&number) else {
             let address = self.superseded.remove(&number);
             let offered = address.map(|address| Offered { address, len, purpose: None });
             return self.offered.extend(offered.map(|offered| (number, offered)));
@@ -524,7 +547,7 @@ impl Calls {
         let addresses = call.addresses.clone();
         let deadline = call.deadline;
         let offered =
-            Offered { address: addresses[place].clone(), len, purpose: Some(call.purpose) };
+            Offered { address: addresses[member].clone(), len, purpose: Some(call.purpose) };
         self.supersede(&others, &addresses);
         self.schedule(name, deadline);
         self.offered.push((number, offered));
@@ -571,6 +594,11 @@ impl Calls {
             }
             if now >= call.deadline { self.end(name, None) } else { self.send(now, name) }
         }
+        debug_assert_eq!(self.agenda.len(), self.open.len(), "a call without a time never ends");
+        debug_assert!(
+            self.copies.is_empty() || !self.open.is_empty(),
+            "a copy has outlived its call"
+        );
     }
 
     /// The time at which [`Calls::tick`] has work.
@@ -588,12 +616,12 @@ impl Calls {
         if let Some(Response { body: Body::Offered { len, fallback }, .. }) = got {
             return self.take_offer(number, len as usize, fallback);
         }
-        let Some(&(name, place)) = self.copies.get(&number) else { return };
+        let Some(&(name, member)) = self.copies.get(&number) else { return };
         if let Some(Response { owners: Some(owners), .. }) = &got {
             hints.correct(owners);
         }
         if let Some(Response { body: Body::Progress { executing, has_leader }, .. }) = &got {
-            self.reports.take(&self.open[&name].addresses[place], number, executing);
+            self.reports.take(&self.open[&name].addresses[member], number, executing);
             // Without a leader the member may be cut off from its group, so another one must try.
             if *has_leader {
                 executing.iter().for_each(|copy| self.note_progress(now, *copy));
@@ -617,7 +645,7 @@ impl Calls {
                 Outcome::All(queued) => self.note_handles(number, queued),
                 Outcome::Remote(handle) => {
                     let address = match self.copies.get(&number) {
-                        Some((name, place)) => self.open[name].addresses.get(*place),
+                        Some((name, member)) => self.open[name].addresses.get(*member),
                         None => self.superseded.get(&number),
                     };
                     self.remote_replies.extend(address.map(|it| (it.clone(), handle.clone())));
@@ -635,19 +663,18 @@ impl Calls {
     /// Notes that no copy to this address will get its response.
     pub fn link_lost(&mut self, now: Now, hints: &mut Hints, address: &str) {
         self.reports.forget(address);
-        let is_lost = |(_, (name, place)): &(&u64, &(u64, usize))| {
-            self.open[name].addresses[*place] == address
+        let is_lost = |(_, (name, member)): &(&u64, &(u64, usize))| {
+            self.open[name].addresses[*member] == address
         };
         let lost: Vec<u64> = self.copies.iter().filter(is_lost).map(|(it, _)| *it).collect();
         lost.into_iter().for_each(|it| self.failed(now, hints, it, Unknown::TimedOut.into()));
     }
 
     fn failed(&mut self, now: Now, hints: &mut Hints, number: u64, unserved: Unserved) {
-        let Some((name, place)) = self.copies.remove(&number) else { return };
+        let Some((name, member)) = self.copies.remove(&number) else { return };
         let call = self.open.get_mut(&name).expect("a call that ends takes its copies along");
         call.unanswered.retain(|other| *other != number);
-        // Progress has bought time only for its own copy. Otherwise the members could take turns at
-        // a stuck lock for ever.
+        // No member executes the call any more, so the time that progress has gained is void.
         if call.unanswered.is_empty() {
             call.deadline = call.plain_deadline;
         }
@@ -657,14 +684,14 @@ impl Calls {
                 call.refused = Some((call.refused.map_or(now, |(since, _)| since), reason));
             }
         }
-        if unserved == Rejected::DiskFull.into() && !call.without_space.contains(&place) {
-            call.without_space.push(place);
+        if unserved == Rejected::DiskFull.into() && !call.without_space.contains(&member) {
+            call.without_space.push(member);
         }
         // All members refuse alike, and waiting does not help. But a minority may speak only of
         // its own disks.
         let is_full = unserved.is_oom() || 2 * call.without_space.len() > call.addresses.len();
         if !is_full {
-            hints.shun(now, &call.addresses[place]);
+            hints.shun(now, &call.addresses[member]);
         }
         let has_asked_all = call.sent.is_multiple_of(call.addresses.len());
         let is_hopeless = match (call.unserved(), call.refused) {
@@ -675,19 +702,19 @@ impl Calls {
             (_, Some((since, _))) => is_full || has_asked_all && now.since(since) >= REFUSALS_MAX,
             (_, None) => false,
         };
-        match (is_hopeless, has_asked_all) {
-            (true, _) => self.end(name, None),
+        if is_hopeless {
+            self.end(name, None);
+        } else if unserved == Unknown::Dropped.into() {
             // The member has computed a long response in vain. It needs time to send its others.
-            _ if unserved == Unknown::Dropped.into() => {
-                let pause = SILENCE_MAX * call.sent.min(4) as u32;
-                self.schedule(name, now + pause);
-            }
+            let pause = SILENCE_MAX * call.sent.min(4) as u32;
+            self.schedule(name, now + pause);
+        } else if !has_asked_all {
+            self.send(now, name);
+        } else if unserved == Rejected::Unreadable.into() {
             // Each copy may stop the group for a ballot.
-            (false, true) if unserved == Rejected::Unreadable.into() => {
-                self.schedule(name, now + SILENCE_MAX);
-            }
-            (false, true) => self.schedule(name, now + PAUSE),
-            (false, false) => self.send(now, name),
+            self.schedule(name, now + SILENCE_MAX);
+        } else {
+            self.schedule(name, now + PAUSE);
         }
     }
 }
@@ -745,9 +772,41 @@ mod tests {
     }
 
     #[test]
+    fn a_call_at_a_stuck_lock_ends_although_one_member_stays_silent() {
+        let mut calls = Calls::default();
+        let mut hints = Hints::default();
+        let at = |millis: u64| Now(0) + Duration::from_millis(millis);
+        let response = |body| Some(Response { body, owners: None });
+        let call = Addressed { to: 1, call: Call::Metadata };
+        calls.begin(at(0), callee(true), &call, Purpose::Route(1), at(5_000));
+
+        // Member b parks each copy for 5 s, reports it as progress, and then refuses it.
+        let mut parked: Option<(u64, Now)> = None;
+        for now in (0..20_000).step_by(10).map(at) {
+            calls.tick(now, &mut hints);
+            if let Some((copy, _)) = parked.take_if(|(_, until)| *until <= now) {
+                let refusal = Body::Unserved(Rejected::Locked.into());
+                calls.responded(now, &mut hints, copy, response(refusal));
+            }
+            let copies = std::mem::take(&mut calls.outbox);
+            for (_, number, bytes) in copies.into_iter().filter(|copy| copy.0 == "b") {
+                if bytes == call.to_bytes() {
+                    parked = Some((number, now + Duration::from_secs(5)));
+                } else {
+                    let executing = parked.iter().map(|(copy, _)| *copy).collect();
+                    let report = Body::Progress { executing, has_leader: true };
+                    calls.responded(now, &mut hints, number, response(report));
+                }
+            }
+        }
+        assert!(calls.ended.iter().any(|(purpose, _)| matches!(purpose, Purpose::Route(_))));
+    }
+
+    #[test]
     fn an_older_member_gets_a_scatter_read_again_only_if_its_copy_is_lost() {
         let call = Call::Survey { slots: SlotSet::default(), command: Bytes::new() };
-        let (mut calls, call) = (Calls::default(), Addressed { to: 1, call });
+        let mut calls = Calls::default();
+        let call = Addressed { to: 1, call };
         let mut hints = Hints::default();
         let at = |seconds: u64| Now(0) + Duration::from_secs(seconds);
         calls.begin(at(0), callee(false), &call, Purpose::Route(1), at(60));
@@ -763,7 +822,8 @@ mod tests {
 
     #[test]
     fn a_declined_response_loses_only_its_long_outcomes() {
-        let (mut calls, call) = (Calls::default(), Addressed { to: 1, call: Call::Metadata });
+        let mut calls = Calls::default();
+        let call = Addressed { to: 1, call: Call::Metadata };
         calls.begin(Now(0), callee(false), &call, Purpose::Route(1), Now(1_000));
         let [long, short] = [900, 100].map(|len| Outcome::string(&vec![b'v'; len]));
         let whole = Body::Outcomes(vec![long, short.clone(), Outcome::Integer(7)]);

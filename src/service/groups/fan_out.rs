@@ -27,8 +27,9 @@ use nodesync_store::slot::slot_number;
 
 use self::messages::CarriedMessages;
 use super::calls::Context;
+use super::compat::commands::{downgraded, is_allowed};
+use super::compat::levels::KNOWN_TO_ALL;
 use super::hints::Hints;
-use super::levels::{downgraded, is_allowed};
 use crate::forwarded::{RoutedCommand, Target};
 use crate::plan::{self, Destination, MessageRule, Plan, PlanStep};
 use crate::retry;
@@ -456,7 +457,7 @@ impl FanOut {
                         .for_each(|part| self.add_unserved(&part, Rejected::NoOwner.into()));
                 }
                 Some(level) => parts.retain_mut(|part| self.admit(part, level)),
-                None if parts.iter().all(|part| part.is_allowed(Level::GROUPS)) => {}
+                None if parts.iter().all(|part| part.is_allowed(KNOWN_TO_ALL)) => {}
                 // All of them wait, so that none overtakes another.
                 None => self.pending.extend(parts.drain(..)),
             }
@@ -555,7 +556,8 @@ impl FanOut {
         if is_in_own_way || matches!(share, Outcome::Failed(Failure::TooLongToForward)) {
             return Outcome::OUT_OF_MEMORY;
         }
-        let (bytes, limit) = (share.copied_bytes(), memory.max_with_spare());
+        let bytes = share.copied_bytes();
+        let limit = memory.max_with_spare();
         let own = bytes + self.listed_bytes();
         // Joining two shares copies both.
         let is_long_join = own > bytes && own > memory.small_bytes();
@@ -714,7 +716,8 @@ mod tests {
         let memory = Arc::<WorkingMemory>::default();
         memory.set_max(3 << 20);
         let share = || Outcome::Names(vec![Value::from(vec![b'k'; 2 << 20])]);
-        let (mut first, mut second) = (FanOut::default(), FanOut::default());
+        let mut first = FanOut::default();
+        let mut second = FanOut::default();
         assert!(first.reserve_for(share(), false, &memory) == share());
         assert!(second.reserve_for(share(), false, &memory) == Outcome::from(Rejected::Busy));
         assert!(first.reserve_for(share(), false, &memory) == Outcome::OUT_OF_MEMORY);

@@ -22,13 +22,14 @@ use nodesync_store::AppliedSizes;
 use self::reader_calls::{ReaderCall, StoreWork};
 use super::backup::Member;
 use super::calls::{Context, Ended, Purpose};
-use super::compat::compounds;
+use super::compat::commands::is_allowed;
+use super::compat::levels::KNOWN_TO_ALL;
 use super::compat::responses::{downgrade, may_offer, may_pack, refusal_for_lock};
+use super::compat::{compounds, watches};
 use super::details::own_details;
 use super::discovery::locate;
 use super::gossip::{Gossip, Recipient, describe};
 use super::kept_replies::KeptReplies;
-use super::levels::is_allowed;
 use super::library_repeats::LibraryRepeats;
 use super::listen_calls::ListenCall;
 use super::listen_source::ListenSource;
@@ -46,7 +47,7 @@ use crate::search::CutCheck;
 use crate::write_chunks::Withheld;
 use crate::{Answer, Request, RequestHandle, SearchEnd, SearchJob, Share, Ticket};
 
-/// A longer write is worth the lock that tells whether it has room.
+/// A longer write is worth the lock that tells whether it fits.
 const LONG_WRITE_BYTES: usize = 2 << 20;
 
 /// A branch waits this long for a lock. Then its coordinator lets its other requests go on.
@@ -121,7 +122,8 @@ enum Then {
 impl Then {
     /// True if it is a strong read that may meet an overdue key.
     fn meets_overdue(&self, cx: &Context<'_>) -> bool {
-        let (store, clock) = (cx.node.store(), cx.node.clock());
+        let store = cx.node.store();
+        let clock = cx.node.clock();
         match self {
             Then::Read(commands, ..) | Then::ScatterRead(_, commands, Reading::Strong) => {
                 store.meets_overdue(commands, clock)
@@ -188,7 +190,9 @@ impl Gateway {
             _ if to == 0 || to != cx.own_log() => Some(Body::Unserved(Rejected::Loading.into())),
             call => self.serve(cx, origin, call),
         };
-        body.into_iter().for_each(|body| respond(cx, origin, body));
+        if let Some(body) = body {
+            respond(cx, origin, body);
+        }
     }
 
     /// The numbers of the prober's calls that no other member would end sooner. A call that waits
@@ -263,7 +267,7 @@ impl Gateway {
             Call::Job { id, job } => self.submit(cx, origin, id, &job),
             Call::Watch { wants, millis } => {
                 let until = cx.deadline().min(cx.node.now() + Duration::from_millis(millis));
-                self.watchers.add_once(cx.node, origin, wants, until);
+                self.watchers.add_once(cx.node, origin, watches::as_changes(wants), until);
                 None
             }
             Call::AwaitElements { is_first, changes } => {
@@ -362,7 +366,7 @@ impl Gateway {
         if self.level < Level::NEWEST {
             // A restored group begins at the first level, but only programs that know groups can
             // have loaded its layout.
-            self.level = cx.node.facts().level.max(Level::GROUPS);
+            self.level = cx.node.facts().level.max(KNOWN_TO_ALL);
         }
         let mut decoded = Vec::new();
         for command in Command::decode_all(commands) {
@@ -386,7 +390,7 @@ impl Gateway {
         }
         let sizes = AppliedSizes(Some(cx.node.store()));
         let (commands, withheld) = Withheld::split(commands, &decoded, sizes);
-        // The log keeps this buffer. Without room for the id after the commands, it would double.
+        // The log keeps this buffer. Without space for the id after the commands, it would double.
         let mut request: Vec<u8> = Vec::new();
         if request.try_reserve_exact(commands.len() + size_of::<Foreign<'_>>()).is_err() {
             return Some(Body::Unserved(Rejected::Busy.into()));
@@ -456,7 +460,8 @@ impl Gateway {
         request: Request,
         then: Then,
     ) -> Option<Body> {
-        let (ticket, deadline) = (self.next_ticket(), cx.deadline());
+        let ticket = self.next_ticket();
+        let deadline = cx.deadline();
         let is_after_tick = matches!(request, Request::ReadAfterTick);
         let handle = cx.node.ask(request, ticket, deadline);
         self.asked.insert(ticket, Asked { origin, handle, deadline, then, is_after_tick });
@@ -466,7 +471,8 @@ impl Gateway {
     /// Gives a new group its number, if this is the metadata group. Any other one only describes
     /// itself, which shows the newcomer the way.
     fn admit(&mut self, cx: &mut Context<'_>, origin: Origin, newcomer: Group) -> Option<Body> {
-        let (facts, layout) = (cx.node.facts(), cx.hints.layout());
+        let facts = cx.node.facts();
+        let layout = cx.hints.layout();
         let is_new = layout.is_none() && cx.settings.extends.is_some();
         let Some(own) = facts.group.filter(|_| !is_new && facts.level.rules().has_groups) else {
             return Some(Body::Unserved(Rejected::Loading.into()));
@@ -645,7 +651,9 @@ impl Gateway {
             Then::CatalogPart(words) => return Some(catalog_part(store, words)),
             Then::Definitions(index) => return Some(definitions(store, index.as_ref())),
             Then::Search(query, definition, slots, check) => {
-                let (query, definition, slots) = (query.clone(), definition.clone(), slots.clone());
+                let query = query.clone();
+                let definition = definition.clone();
+                let slots = slots.clone();
                 let ticket = self.next_ticket();
                 self.jobs.insert(ticket, origin);
                 let job = SearchJob::share(cx.node.now(), query, definition, slots);
@@ -668,7 +676,8 @@ impl Gateway {
         slots: &SlotSet,
         encoded: &Bytes,
     ) -> Option<Body> {
-        let (store, clock) = (cx.node.store(), cx.node.clock());
+        let store = cx.node.store();
+        let clock = cx.node.clock();
         let command = Command::decode(&mut Reader::new(encoded)).ok();
         let read =
             command.and_then(|it| ScatterRead::new(store, slots, &it, clock, may_pack(cx.hints)));
@@ -694,7 +703,9 @@ impl Gateway {
                 Then::Execute(_) => Some(Body::Stopped(StopReason::Stuck)),
                 _ => Some(Body::Unserved(refusal_for_lock(cx.hints).into())),
             };
-            body.into_iter().for_each(|body| respond(cx, origin, body));
+            if let Some(body) = body {
+                respond(cx, origin, body);
+            }
         }
         self.tick_reader_calls(cx);
         cx.offers.tick(now);

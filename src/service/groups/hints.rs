@@ -66,7 +66,8 @@ impl Hints {
     /// Takes in the store's layout, if it has changed.
     pub fn follow(&mut self, store: &Store) {
         if self.revision != store.layout_revision() {
-            (self.revision, self.layout) = (store.layout_revision(), store.layout());
+            self.revision = store.layout_revision();
+            self.layout = store.layout();
             if let Some(layout) = &self.layout {
                 self.heard.retain(|group, _| !layout.is_removed(*group));
                 self.suggested.retain(|group, _| !layout.is_removed(*group));
@@ -229,11 +230,11 @@ impl Hints {
         Rules::if_known(self.level(group))
     }
 
-    /// The [rules](Hints::rules) of the group whose log has this id.
+    /// The [reached rules](Hints::reached_rules) of the group whose log has this id.
     pub fn rules_of_log(&self, log: u64) -> Rules {
         let mut groups = self.layout.iter().flat_map(|layout| &layout.groups);
         let found = groups.find(|(_, group)| group.founding.id == log);
-        Rules::if_known(found.and_then(|(number, _)| self.level(*number)))
+        Rules::if_known(found.and_then(|(number, _)| self.reached_level(*number)))
     }
 
     /// The rules of [`Hints::reached_level`]. No rule holds while that level is not known.
@@ -301,7 +302,8 @@ impl Hints {
     pub fn set_waits_for(&mut self, what: &str) -> bool {
         let is_news = self.waits_for != what;
         if is_news {
-            (self.waits_for, self.has_news) = (what.to_owned(), true);
+            self.waits_for = what.to_owned();
+            self.has_news = true;
         }
         is_news
     }
@@ -334,7 +336,8 @@ impl Hints {
     /// See [`Groups::take_picture`](super::Groups::take_picture).
     pub fn take_picture(&mut self) -> Option<Picture> {
         let owners = self.owners.as_ref().filter(|_| std::mem::take(&mut self.has_news))?.clone();
-        let (others, moves) = (self.heard.clone(), self.moves.clone());
+        let others = self.heard.clone();
+        let moves = self.moves.clone();
         Some(Picture {
             owners,
             others,
@@ -371,6 +374,15 @@ mod tests {
             metadata_digest: 0,
             waits_for: String::new(),
         }
+    }
+
+    #[test]
+    fn the_other_members_of_the_own_group_may_be_too_old_for_a_probe() {
+        let layout = Some(Arc::new(description(0, None).report.layout));
+        let mut hints = Hints { layout, own_level: Level(9), ..Hints::default() };
+        assert!(!hints.rules_of_log(1).has_call_progress);
+        hints.own_level = Level(10);
+        assert!(hints.rules_of_log(1).has_call_progress);
     }
 
     #[test]

@@ -14,6 +14,7 @@ use nodesync_base::types::{GroupId, Key};
 use nodesync_store::slot::slot_number;
 
 use super::calls::{Context, Ended, OWN, Purpose};
+use super::compat::watches::Watches;
 use super::message::{Addressed, Body, Call, WATCH_BYTES, WantsChange};
 use super::watchers::HOLD;
 use crate::pops::Wants;
@@ -25,8 +26,8 @@ const PAUSE_MIN: Duration = Duration::from_millis(5);
 #[derive(Debug, Default)]
 pub(super) struct RemoteWaits {
     groups: BTreeMap<GroupId, GroupWaits>,
-    /// The calls to groups below level 8, which watch one key for one call.
-    polls: BTreeMap<u64, (Key, Wants)>,
+    /// The calls to older groups, which keep no wants.
+    watches: Watches,
     last_number: u64,
 }
 
@@ -70,7 +71,8 @@ impl RemoteWaits {
 
     /// Makes the calls that are due.
     pub fn tick(&mut self, cx: &mut Context<'_>) {
-        let (now, mut due) = (cx.node.now(), Vec::new());
+        let now = cx.node.now();
+        let mut due = Vec::new();
         for waits in self.groups.values_mut() {
             if waits.retry_at.take_if(|at| *at <= now).is_some() {
                 due.extend(mem::take(&mut waits.unwatched));
@@ -80,7 +82,7 @@ impl RemoteWaits {
         for (group, waits) in &mut self.groups {
             let is_held = waits.member.as_ref().is_some_and(|member| member.open_calls > 0);
             if !is_held && waits.keys.is_empty() {
-                (waits.member, waits.changed) = Default::default();
+                waits.forget_member();
                 continue;
             }
             match cx.hints.level(*group) {
@@ -89,11 +91,12 @@ impl RemoteWaits {
                     waits.call(cx, *group, &mut self.last_number);
                 }
                 Some(_) => {
-                    (waits.member, waits.changed) = Default::default();
+                    waits.forget_member();
                     for (key, wants) in mem::take(&mut waits.keys) {
                         self.last_number += 1;
-                        poll(cx, *group, self.last_number, &key, &wants);
-                        self.polls.insert(self.last_number, (key, wants));
+                        let call = self.watches.begin(self.last_number, key, wants, HOLD);
+                        let purpose = Purpose::Wait(*group, self.last_number);
+                        cx.call(*group, call, purpose, cx.node.now() + HOLD + HOLD / 5);
                     }
                 }
                 None => waits.fail(now),
@@ -103,10 +106,8 @@ impl RemoteWaits {
 
     /// Takes the end of a call.
     pub fn ended(&mut self, cx: &mut Context<'_>, group: GroupId, number: u64, ended: Ended) {
-        // The response does not say whether there is an element. A pop finds out.
-        if let Some((key, wants)) = self.polls.remove(&number) {
-            let counts = wants.into_iter().map(|(awaited, _)| (awaited, 1)).collect();
-            return cx.node.report_elements(vec![(key, counts)]);
+        if let Some(report) = self.watches.end(number) {
+            return cx.node.report_elements(vec![report]);
         }
         let Some(waits) = self.groups.get_mut(&group) else { return };
         let Some(member) = waits.member.as_mut().filter(|it| it.number == number) else { return };
@@ -152,7 +153,8 @@ impl GroupWaits {
         let member =
             self.member.get_or_insert(Member { address, number: *last_number, open_calls: 0 });
         loop {
-            let (mut changes, mut bytes) = (Vec::new(), 0);
+            let mut changes = Vec::new();
+            let mut bytes = 0;
             while bytes < WATCH_BYTES
                 && let Some(key) = self.changed.pop_first()
             {
@@ -179,9 +181,15 @@ impl GroupWaits {
 
     /// Gives up the member, which may have missed a change, or whose report may be lost.
     fn fail(&mut self, now: Now) {
-        (self.member, self.changed) = Default::default();
+        self.forget_member();
         self.unwatched.append(&mut self.keys);
         self.retry_later(now);
+    }
+
+    /// The next member gets all wants anew, so no change is left to report.
+    fn forget_member(&mut self) {
+        self.member = None;
+        self.changed.clear();
     }
 
     fn retry_later(&mut self, now: Now) {
@@ -190,11 +198,4 @@ impl GroupWaits {
             self.failures += 1;
         }
     }
-}
-
-/// Has a group below level 8 watch a key for one call.
-fn poll(cx: &mut Context<'_>, group: GroupId, number: u64, key: &Key, wants: &Wants) {
-    let wants = wants.iter().map(|(awaited, _)| (key.clone(), awaited.clone())).collect();
-    let call = Call::Watch { wants, millis: HOLD.as_millis() as u64 };
-    cx.call(group, call, Purpose::Wait(group, number), cx.node.now() + HOLD + HOLD / 5);
 }

@@ -19,7 +19,7 @@ use bytes::Bytes;
 use nodesync_base::clock::Now;
 use nodesync_base::codec::ByteForm;
 use nodesync_base::types::groups::SlotSet;
-use nodesync_base::types::{Failure, Level, Rejected, Unserved, parse_integer};
+use nodesync_base::types::{Failure, Rejected, Unserved, parse_integer};
 use nodesync_commands::{
     CUTOFFS_ROW, INDEX_CHECK_ROW, SearchHandler, decode_query_part, downgrade_query,
     needs_no_cutoffs,
@@ -29,6 +29,7 @@ use nodesync_search::Definition;
 use nodesync_store::Store;
 
 use super::calls::{Context, Ended, Purpose};
+use super::compat::queries;
 use super::message::{Body, Call};
 use super::query_cut::QueryCut;
 use crate::retry::backoff;
@@ -128,7 +129,8 @@ impl ScatterSearch {
 
     /// Makes the calls of a round. Returns the client's answer if that is known without them.
     fn begin_round(&mut self, cx: &mut Context<'_>, number: u64) -> Option<Answer> {
-        let (purpose, query) = (Purpose::Search(number), &self.call.query);
+        let purpose = Purpose::Search(number);
+        let query = &self.call.query;
         self.rounds += 1;
         if matches!(self.call.row.handler, SearchHandler::Catalog(_)) {
             return self.ask_for_catalog(cx, purpose);
@@ -167,10 +169,12 @@ impl ScatterSearch {
             let slots = owned.and(&self.missing);
             // A later round asks a group whose level is not known yet.
             let Some(level) = cx.hints.level(group).filter(|_| !slots.is_empty()) else { continue };
-            if !level.rules().has_search || self.is_too_new_for(cx.hints.reached_level(group)) {
+            let is_too_new = |level| queries::is_too_new(&self.call, &self.parts[0], level);
+            if !level.rules().has_search || cx.hints.reached_level(group).is_some_and(is_too_new) {
                 return Some(reply(Reply::of_failure(Failure::OwnerNotUpgraded)));
             }
-            let (mut query, definition) = (query.clone(), self.parts[0].clone());
+            let mut query = query.clone();
+            let definition = self.parts[0].clone();
             downgrade_query(&mut query.words, cx.hints.reached_level(group).unwrap_or(level));
             let millis = time.as_millis() as u64;
             let call = match self.cut.check(cx, group) {
@@ -186,7 +190,8 @@ impl ScatterSearch {
 
     /// Asks the metadata group for the part of the catalog that the words name.
     fn ask_for_catalog(&mut self, cx: &mut Context<'_>, purpose: Purpose) -> Option<Answer> {
-        let (group, query) = (cx.hints.metadata_group(), &self.call.query);
+        let group = cx.hints.metadata_group();
+        let query = &self.call.query;
         let is_old = |group| cx.hints.level(group).is_some_and(|level| !level.rules().has_lexicon);
         if is_old(group) || cx.hints.owners().runs().any(|(_, owner)| is_old(owner.group)) {
             return Some(reply(Reply::of_failure(Failure::OwnerNotUpgraded)));
@@ -206,21 +211,6 @@ impl ScatterSearch {
             self.calls += 1;
         }
         self.end_round(cx)
-    }
-
-    /// True if a group at this feature level cannot hold the index, or lacks the command.
-    fn is_too_new_for(&self, level: Option<Level>) -> bool {
-        if self.call.query.is_by_labels() {
-            return level.is_some_and(|it| !it.rules().has_time_series);
-        }
-        if self.call.row == CUTOFFS_ROW {
-            return level.is_some_and(|it| !it.rules().has_temporary_indexes);
-        }
-        if matches!(self.call.row.name, "ft.hybrid" | "ft.profile") {
-            return level.is_some_and(|it| !it.rules().serves_hybrid_search);
-        }
-        level.map(Level::rules).is_some_and(|it| it.has_search && !it.has_lexicon)
-            && Definition::from_bytes(&self.parts[0]).is_ok_and(|it| it.level() > Level::SEARCH)
     }
 
     /// Takes the end of a call. Returns the client's answer if that is known now.
@@ -258,7 +248,8 @@ impl ScatterSearch {
             }
             Ok(Body::Definitions(found)) => {
                 if self.parts.first() != found.first() {
-                    (self.parts, self.missing) = (found, SlotSet::new(true));
+                    self.parts = found;
+                    self.missing = SlotSet::new(true);
                 }
                 self.needs_definition = false;
             }

@@ -84,7 +84,8 @@ impl Notifications {
 
     /// Makes the calls to a group that are due. True if its stream has the wanted classes.
     fn ask(&mut self, cx: &mut Context<'_>, group: GroupId, wanted: u32) -> bool {
-        let (now, log) = (cx.node.now(), cx.hints.log_of(group).unwrap_or_default());
+        let now = cx.node.now();
+        let log = cx.hints.log_of(group).unwrap_or_default();
         let stream = self.streams.entry(group).or_insert(Stream { log, ..Stream::default() });
         if stream.renew_at <= now {
             stream.renew_at = now + RENEWAL;
@@ -105,7 +106,7 @@ impl Notifications {
             if is_older && millis == 0 && EventClasses::from_bits(wanted).needs_newer_level() {
                 cx.node.log(format!("Group {group} needs an upgrade for the event classes ocSTIV"));
             }
-            let call = if EventClasses::from_bits(classes).has_subkeys() && !is_older {
+            let call = if EventClasses::from_bits(classes).has_subkeys() {
                 ListenCall::SubkeyEvents { since, classes, millis }
             } else {
                 ListenCall::Events { since, classes: classes as u16, millis }
@@ -123,7 +124,8 @@ impl Notifications {
         let Ok(Body::Listened(ListenReply::Events { next, publications, has_gap })) = ended else {
             return stream.call_at = cx.node.now() + PAUSE;
         };
-        (stream.since, stream.classes) = (Some(next), classes);
+        stream.since = Some(next);
+        stream.classes = classes;
         if has_gap {
             cx.node.log(format!("Keyspace notifications of group {group} may have been lost"));
         }
