@@ -20,7 +20,7 @@ use crate::accounting::changed_keys::ChangedKeys;
 use crate::accounting::digest::StateDigest;
 use crate::accounting::keyspace::Accounting;
 use crate::apply::batch::Batch;
-use crate::apply::entry_limits::EntryLimits;
+use crate::apply::keyspace::BatchKeyspace;
 use crate::apply::merge::Merged;
 use crate::apply::purpose::Purpose;
 use crate::apply::throttle::Throttle;
@@ -499,11 +499,11 @@ impl Writer {
         let mut batch =
             Batch::new(&self.store, &mut self.accounting, Purpose::Apply(&mut self.changes));
         batch.commands = commands;
-        batch.limits = EntryLimits::new(stamp.memory);
-        batch.level = self.members.as_ref().map(Members::level).unwrap_or_default();
-        batch.throttle = throttle;
+        batch.keys.memory_limit = stamp.memory;
+        batch.keys.level = self.members.as_ref().map(Members::level).unwrap_or_default();
+        batch.keys.throttle = throttle;
         batch.proposal = id;
-        batch.replies.begin_entry(want_outcomes, self.store.working_memory());
+        batch.keys.replies.begin_entry(want_outcomes, self.store.working_memory());
         // A few commands at a time: what is prefetched for all of a long entry leaves the cache
         // again before its turn.
         let mut rest = Reader::new(commands);
@@ -519,12 +519,12 @@ impl Writer {
             }
             for command in &group {
                 if let Some(outcome) = batch.run(command)? {
-                    batch.replies.push(outcome);
+                    batch.keys.replies.push(outcome);
                 }
             }
         }
         batch.parts.end();
-        let Batch { replies, parts, level, .. } = batch;
+        let Batch { keys: BatchKeyspace { replies, level, .. }, parts, .. } = batch;
         if let Some(id) = id.filter(|_| level.rules().has_pipelines) {
             self.store.completions.write().insert(id, self.accounting.version, parts);
         }
@@ -545,10 +545,10 @@ impl Writer {
     fn merge(&mut self, writes: &[Write]) -> Applied {
         let mut taken = 0;
         let mut late = 0;
-        let mut batch =
-            Batch::new(&self.store, &mut self.accounting, Purpose::Apply(&mut self.changes));
+        let purpose = Purpose::Apply(&mut self.changes);
+        let mut keys = BatchKeyspace::new(&self.store, &mut self.accounting, purpose);
         for write in self.store.prefetched(writes) {
-            match batch.merge(write.clone()) {
+            match keys.merge(write.clone()) {
                 Merged::Taken => taken += 1,
                 Merged::Older | Merged::Deferred => {}
                 Merged::Late => late += 1,

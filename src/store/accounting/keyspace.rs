@@ -8,7 +8,6 @@ use nodesync_base::types::{Database, Key, Record, Stamp, UnixTime, Version};
 use nodesync_base::values::HUGE_LEN_MIN;
 
 use super::changed_keys::ChangedKeys;
-use super::copy_account::CopyAccount;
 use super::digest::floor_digest;
 use super::huge_values::HugeValues;
 use super::residency::ResidencyAccount;
@@ -67,7 +66,6 @@ pub(crate) struct Accounting {
     /// The bytes that the latest write has copied of values that it does not name, as SWAPDB does.
     /// Only a dry run reads it.
     pub unnamed_bytes: u64,
-    pub copies: CopyAccount,
     /// No record has a later version. The list of changed keys is complete only if that holds, so
     /// it comes from the records themselves and not from the log.
     pub record_version_max: Version,

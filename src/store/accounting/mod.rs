@@ -7,11 +7,10 @@
 //! | `keyspace` | the version and time of the current entry, and all figures below |
 //! | `totals`, `digest` | sizes and digests, which are equal on all replicas |
 //! | `tombstones`, `changed_keys` | the work for the next purge and the next snapshot |
-//! | `residency`, `huge_values`, `copy_account` | the use of memory on this node |
+//! | `residency`, `huge_values` | the use of memory on this node |
 //! | `published` | the copies of these figures that other threads read |
 
 pub mod changed_keys;
-pub mod copy_account;
 pub mod digest;
 mod huge_values;
 pub mod keyspace;

@@ -14,8 +14,9 @@ use nodesync_base::types::{Database, Metadata, Outcome, Replicated};
 use nodesync_commands::{ChangeCatalog, Command, error};
 use nodesync_search::{Catalog, Cutoffs, Error};
 
-use super::batch::Batch;
 use crate::Store;
+use crate::accounting::keyspace::Accounting;
+use crate::records::stage::Stage;
 
 const FLUSH_KEEPS_INDEXES: &str =
     "ERR another group keeps the indexes: flush outside of MULTI and scripts";
@@ -47,11 +48,30 @@ impl Store {
     }
 }
 
-impl Batch<'_> {
+/// The catalog as the commands of a batch see and change it.
+///
+/// Invariant: the changes of a transaction stay on its stage, and appear with its records.
+pub(crate) struct BatchCatalog<'b> {
+    store: &'b Store,
+    accounting: &'b mut Accounting,
+    layout: Option<&'b Layout>,
+    stage: Option<&'b mut Stage>,
+}
+
+impl<'b> BatchCatalog<'b> {
+    pub fn new(
+        store: &'b Store,
+        accounting: &'b mut Accounting,
+        layout: Option<&'b Layout>,
+        stage: Option<&'b mut Stage>,
+    ) -> BatchCatalog<'b> {
+        BatchCatalog { store, accounting, layout, stage }
+    }
+
     /// Changes the catalog.
-    pub(crate) fn change_catalog(&mut self, change: &ChangeCatalog<'_>) -> Outcome {
+    pub fn change(&mut self, change: &ChangeCatalog<'_>) -> Outcome {
         // A transaction runs where its keys are, and that group may have only a copy.
-        if self.stage.is_some() && self.layout.as_deref().is_some_and(has_other_groups) {
+        if self.stage.is_some() && self.layout.is_some_and(has_other_groups) {
             return error("ERR with several groups, indexes cannot be changed inside MULTI");
         }
         let former = self.catalog();
@@ -62,14 +82,14 @@ impl Batch<'_> {
             return error(&refusal.0);
         }
         let outcome = change.change.outcome(&former, &catalog);
-        self.put_catalog(catalog);
+        self.put(catalog);
         outcome
     }
 
     /// Gives a changed catalog the version of its change.
     fn stamp(&mut self, catalog: &mut Catalog, change: &ChangeCatalog<'_>) -> Result<(), Error> {
         // An index has one version up to which it skips documents, and that fits only one log.
-        if self.layout.as_deref().is_some_and(has_other_groups)
+        if self.layout.is_some_and(has_other_groups)
             && catalog.definitions().any(|it| it.skips_up_to_now())
         {
             return Err(Error::new("SKIPINITIALSCAN is not supported with several groups"));
@@ -92,21 +112,21 @@ impl Batch<'_> {
 
     /// Ends the SKIPINITIALSCAN of FT.CREATE when the cluster gets a second group. If the clock of
     /// that group lags, its new documents would be skipped too.
-    pub(crate) fn adapt_catalog(&mut self, next: &Layout) {
+    pub fn adapt(&mut self, next: &Layout) {
         if next.keeps_metadata() && has_other_groups(next) {
             let mut catalog = Catalog::clone(&self.catalog());
             if catalog.include_skipped_documents() {
-                self.put_catalog(catalog);
+                self.put(catalog);
             }
         }
     }
 
     /// Drops all indexes and dictionaries if the flush of a database, or of all, removes documents.
-    pub(crate) fn flush_catalog(&mut self, database: Option<Database>) {
-        let keeps_metadata = self.layout.as_ref().is_none_or(|layout| layout.keeps_metadata());
+    pub fn flush(&mut self, database: Option<Database>) {
+        let keeps_metadata = self.layout.is_none_or(|layout| layout.keeps_metadata());
         let has_documents = database.is_none_or(|database| database == Database::ZERO);
         if keeps_metadata && has_documents && !self.catalog().is_default() {
-            self.put_catalog(Catalog::default());
+            self.put(Catalog::default());
         }
     }
 
@@ -116,7 +136,7 @@ impl Batch<'_> {
         staged.unwrap_or_else(|| self.store.catalog())
     }
 
-    fn put_catalog(&mut self, catalog: Catalog) {
+    fn put(&mut self, catalog: Catalog) {
         match &mut self.stage {
             Some(stage) => stage.catalog = Some(Arc::new(catalog)),
             None => self.store.metadata.catalog.set(Arc::new(catalog)),

@@ -16,8 +16,9 @@ use nodesync_commands::{
     Ran, Records, of_kind, typed,
 };
 
-use super::batch::Batch;
-use crate::changes::hook::{Changes, Modification};
+use super::keyspace::BatchKeyspace;
+use super::page_copies::OversizedCopy;
+use crate::changes::hook::Modification;
 use crate::changes::subkeys;
 use crate::records::slot::slot_of;
 
@@ -44,7 +45,7 @@ impl Pace {
     }
 }
 
-impl Batch<'_> {
+impl BatchKeyspace<'_> {
     /// [`Keyspace::edit`].
     pub fn edit_collection(&mut self, key: &[u8], edit: &Edit<'_>) -> Ran {
         let mut held = self.find(key);
@@ -65,14 +66,19 @@ impl Batch<'_> {
         let EditProperties { kind, is_bulk, .. } = edit.properties();
         let found = of_kind(held.as_ref(), kind)?;
         if let Some(large) = held.as_ref().filter(|held| held.is_large_object()) {
+            let process = self.process();
             // A sweep is a part of another command, and cannot fail.
-            if self.limits_copies() && !is_sweep(edit) {
-                self.admit_edit(large, edit)?;
+            if let Some(copies) = self.copy_account()
+                && !is_sweep(edit)
+            {
+                copies.admit_edit(large, edit, process)?;
             }
+            let memory = self.store.memory.working();
             let mut copy = None;
-            if self.may_copy_much(large) {
+            // Even a whole copy of a lighter value is not worth a measurement.
+            if large.value_weight() > memory.small_bytes() {
                 let elements = found.and_then(|found| edit.scattered_elements(found));
-                copy = self.oversized_copy(large, elements);
+                copy = OversizedCopy::of(large, elements, memory);
             }
             let pace = match found {
                 Some(found) if found.is_partly_cold() => self.prepare_cold(key, found, edit),
@@ -140,7 +146,7 @@ impl Batch<'_> {
         let count_before = self.stage.is_some().then(|| collection.as_ref().count());
         let memory = &**self.store.working_memory();
         let moved = self.moved.as_ref();
-        let propagated = self.purpose.changes_mut().and_then(Changes::propagated);
+        let propagated = self.purpose.propagated();
         let context =
             EditContext { key, now, time_of_fields, wants_outcome, memory, moved, propagated };
         let result = edit.apply(collection, context);
@@ -167,7 +173,7 @@ impl Batch<'_> {
             if !is_at_resident_end
                 && let Some(ahead) = edit.read_ahead(held, QueueBurst { count, len_max })
             {
-                self.read_ahead(move || ahead.run());
+                self.purpose.read_ahead(move || ahead.run());
             }
         }
         // A transaction changes its own version, and holds no lock.
@@ -178,15 +184,13 @@ impl Batch<'_> {
 
     /// Edits a large collection that exists.
     fn edit_large(&mut self, key: &[u8], edit: &Edit<'_>, pace: Pace) -> Ran {
-        self.change_in_place(key, pace, is_sweep(edit), |batch, object| {
+        self.change_in_place(key, pace, is_sweep(edit), |keys, object| {
             let collection = object.collection_mut().expect("the caller has checked the type");
             let before = collection.as_ref().count();
-            let edited = batch.apply_edit(key, collection, edit)?;
-            batch
-                .store
-                .counters
-                .count_work(edited.work + edit.work(before, collection.as_ref().count()));
-            Ok((batch.announce(edit, &edited, collection.as_ref()), edited.outcome))
+            let edited = keys.apply_edit(key, collection, edit)?;
+            let work = edited.work + edit.work(before, collection.as_ref().count());
+            keys.store.counters.count_work(work);
+            Ok((keys.announce(edit, &edited, collection.as_ref()), edited.outcome))
         })
     }
 
@@ -197,8 +201,8 @@ impl Batch<'_> {
         is_bulk: bool,
         change: impl FnOnce(Held<'_, T>, &mut Propagation<'_>) -> Ran,
     ) -> Ran {
-        let run = |batch: &mut Self, held: Held<'_, T>| {
-            let mut propagation = Propagation::new(batch.propagated());
+        let run = |keys: &mut Self, held: Held<'_, T>| {
+            let mut propagation = Propagation::new(keys.purpose.propagated());
             let outcome = change(held, &mut propagation)?;
             Ok((propagation.event().map(Event::Module), outcome))
         };
@@ -208,8 +212,8 @@ impl Batch<'_> {
             if is_bulk {
                 self.before_scattered_change(key, None);
             }
-            return self.change_in_place(key, Pace::bulk_if(is_bulk), false, |batch, object| {
-                run(batch, Held::Present(T::of_mut(object).expect("the type was checked above")))
+            return self.change_in_place(key, Pace::bulk_if(is_bulk), false, |keys, object| {
+                run(keys, Held::Present(T::of_mut(object).expect("the type was checked above")))
             });
         }
         let mut created = None;
@@ -310,7 +314,7 @@ impl Batch<'_> {
         changed: CollectionRef<'_>,
     ) -> Option<Event> {
         let event = Event::Collection(changed.kind(), edited.event?);
-        if let Some(out) = self.propagated() {
+        if let Some(out) = self.purpose.propagated() {
             edit.propagate(changed, &edited.outcome, out);
         }
         Some(event)

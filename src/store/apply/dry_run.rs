@@ -2,84 +2,84 @@
 
 use std::collections::BTreeMap;
 
-use nodesync_base::types::{CHUNKED_LEN_MIN, Failure, Outcome};
+use nodesync_base::types::{Failure, Outcome};
 use nodesync_commands::{
     Command, Estimate, Headroom, Move, SMALL_LEN_MAX, Scope, Scripted, Size, Sizes,
 };
 
-use super::batch::Batch;
 use super::capacity::COPIES_MIN;
-use super::purpose::Purpose;
+use super::copy_limit::{COPY_PER_EDIT, CopyAccount, CopyLimit};
+use super::entry_limits::EntryLimits;
+use super::keyspace::BatchKeyspace;
+use super::purpose::{Origin, Purpose};
 use super::work_budget::WorkBudget;
-use crate::accounting::copy_account::CopyLimit;
 
-/// The copied bytes for each change of a string: all of a short one, or a chunk of a long one.
-pub(crate) const COPY_PER_EDIT: u64 = 32 << 10;
-const _: () = assert!(CHUNKED_LEN_MIN as u64 <= COPY_PER_EDIT);
-
-impl Batch<'_> {
-    /// Runs the writes among `commands` on a stage and an account of their own. Returns their
-    /// growth, unless one has passed the hard limit, or (with `has_budget`) the budget of work.
-    pub(super) fn dry_run<'c>(
-        &self,
-        commands: impl Iterator<Item = Command<'c>>,
-        has_budget: bool,
-    ) -> Result<u64, Failure> {
-        let mut accounting = self.accounting.for_dry_run();
-        let mut batch = Batch::new(self.store, &mut accounting, Purpose::DryRun);
-        // Only a rehearsal has a stage here.
-        batch.stage = Some(self.stage.clone().unwrap_or_default());
-        batch.throttle = self.throttle;
-        batch.level = self.level;
-        // Above the limit, a script that deletes a job may still add less than it has freed.
-        let mut limit = self.used() + self.capacity().free();
-        let mut staged = Staged::default();
-        let mut budget = WorkBudget::default();
-        for command in commands {
-            let before = batch.used();
-            // The values that a transaction replaces stay in memory until its end.
-            let taken = before.max(self.used() + staged.bytes);
-            batch.headroom = Headroom(limit.saturating_sub(taken));
-            if let Command::Scripted(Scripted::Load { text, .. }) = command {
-                batch.headroom.take(text.len() as u64)?;
-                limit -= text.len() as u64;
-            }
-            match command.scope() {
-                // A dry run must change nothing beside its stage.
-                Scope::Metadata | Scope::Cleanup | Scope::Control | Scope::Preamble => {}
-                // The real run reports these as malformed.
-                Scope::Envelope(_) => {}
-                Scope::NamedKeys | Scope::AllKeys(_) if !command.is_write() => {}
-                Scope::NamedKeys | Scope::AllKeys(_) => {
-                    if has_budget {
-                        budget.admit(&command)?;
-                    }
-                    let may_grow = Estimate::new(&batch).next(&command).growth > 0;
-                    batch.accounting.rewritten = 0;
-                    batch.accounting.unnamed_bytes = 0;
-                    let copies_max = limit.saturating_sub(self.used()).max(COPIES_MIN);
-                    let left = copies_max.saturating_sub(staged.bytes_beside(&command));
-                    batch.accounting.copies.limit = if self.level.rules().has_work_budgets {
-                        CopyLimit::Bytes(left)
-                    } else if staged.knows_counts(&command, self, &batch) {
-                        CopyLimit::Compatible(left)
-                    } else {
-                        CopyLimit::None
-                    };
-                    let is_refused = batch.write(&command) == Outcome::OUT_OF_MEMORY;
-                    if is_refused || may_grow && batch.used() > limit.max(before) {
-                        return Err(Failure::OUT_OF_MEMORY);
-                    }
-                    budget.spend(&command, batch.work.take());
-                    staged.follow(&command, self, &batch);
-                    if staged.bytes > copies_max {
-                        return Err(Failure::OUT_OF_MEMORY);
-                    }
+/// Runs the writes among `commands` on a stage and an account of their own. Returns their growth,
+/// unless one has passed the hard limit, or (with `has_budget`) the budget of work.
+pub(super) fn dry_run<'c>(
+    real: &BatchKeyspace<'_>,
+    commands: impl Iterator<Item = Command<'c>>,
+    has_budget: bool,
+) -> Result<u64, Failure> {
+    let mut accounting = real.accounting.for_dry_run();
+    let mut copies = CopyAccount::default();
+    let mut keys = BatchKeyspace::new(real.store, &mut accounting, Purpose::DryRun);
+    // Only a rehearsal has a stage here.
+    keys.stage = Some(real.stage.clone().unwrap_or_default());
+    keys.throttle = real.throttle;
+    keys.level = real.level;
+    keys.copies = Some(&mut copies);
+    // Above the limit, a script that deletes a job may still add less than it has freed.
+    let mut limit = real.used() + real.capacity().free();
+    let mut staged = Staged::default();
+    let mut budget = WorkBudget::default();
+    for command in commands {
+        let before = keys.used();
+        // The values that a transaction replaces stay in memory until its end.
+        let taken = before.max(real.used() + staged.bytes);
+        keys.headroom = Headroom(limit.saturating_sub(taken));
+        if let Command::Scripted(Scripted::Load { text, .. }) = command {
+            keys.headroom.take(text.len() as u64)?;
+            limit -= text.len() as u64;
+        }
+        match command.scope() {
+            // A dry run must change nothing beside its stage.
+            Scope::Metadata | Scope::Cleanup | Scope::Control | Scope::Preamble => {}
+            // The real run reports these as malformed.
+            Scope::Envelope(_) => {}
+            Scope::NamedKeys | Scope::AllKeys(_) if !command.is_write() => {}
+            Scope::NamedKeys | Scope::AllKeys(_) => {
+                if has_budget {
+                    budget.admit(&command)?;
+                }
+                let may_grow = Estimate::new(&keys).next(&command).growth > 0;
+                keys.accounting.rewritten = 0;
+                keys.accounting.unnamed_bytes = 0;
+                let copies_max = limit.saturating_sub(real.used()).max(COPIES_MIN);
+                let left = copies_max.saturating_sub(staged.bytes_beside(&command));
+                let copy_limit = if real.level.rules().has_work_budgets {
+                    CopyLimit::Bytes(left)
+                } else if staged.knows_counts(&command, real, &keys) {
+                    CopyLimit::Compatible(left)
+                } else {
+                    CopyLimit::None
+                };
+                keys.copies.as_mut().expect("it was set above").begin_write(copy_limit);
+                keys.wait_for_memory();
+                let outcome = keys.write(&command, Origin::Client, &mut EntryLimits::default());
+                let is_refused = outcome == Outcome::OUT_OF_MEMORY;
+                if is_refused || may_grow && keys.used() > limit.max(before) {
+                    return Err(Failure::OUT_OF_MEMORY);
+                }
+                budget.spend(&command, keys.work.take());
+                staged.follow(&command, real, &keys);
+                if staged.bytes > copies_max {
+                    return Err(Failure::OUT_OF_MEMORY);
                 }
             }
         }
-        Ok(batch.used().saturating_sub(self.used()))
     }
+    Ok(keys.used().saturating_sub(real.used()))
 }
 
 /// The memory of the values on the stage of a dry run, as far as the store does not share it.
@@ -113,7 +113,12 @@ impl<'c> Staged<'c> {
 
     /// True if [`Staged::follow`] will see each element that a command removes. After SWAPDB it
     /// compares with the count of another value.
-    fn knows_counts(&self, command: &Command<'c>, real: &Batch<'_>, dry_run: &Batch<'_>) -> bool {
+    fn knows_counts(
+        &self,
+        command: &Command<'c>,
+        real: &BatchKeyspace<'_>,
+        dry_run: &BatchKeyspace<'_>,
+    ) -> bool {
         let mut knows_all = true;
         command.for_each_key(&mut |key| {
             let known = self.by_key.get(key).map_or_else(|| real.size(key).count, |it| it.count);
@@ -123,7 +128,12 @@ impl<'c> Staged<'c> {
     }
 
     /// Counts the values that a command has just written in `dry_run`. `real` has not changed.
-    fn follow(&mut self, command: &Command<'c>, real: &Batch<'_>, dry_run: &Batch<'_>) {
+    fn follow(
+        &mut self,
+        command: &Command<'c>,
+        real: &BatchKeyspace<'_>,
+        dry_run: &BatchKeyspace<'_>,
+    ) {
         let footprint = command.footprint();
         let computed = footprint.destination;
         let mut changed = footprint.elements as u64;

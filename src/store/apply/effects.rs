@@ -4,10 +4,12 @@ use std::mem;
 use std::sync::Arc;
 
 use nodesync_base::codec::Malformed;
-use nodesync_base::types::{Expiry, KeyState, Metadata, Outcome, Publication, UnixTime};
-use nodesync_commands::{Command, Exec, Keyspace, Records, Scripted};
+use nodesync_base::types::{KeyState, Metadata, Outcome, Publication};
+use nodesync_commands::{Command, Exec, Records, Scripted};
 
 use super::batch::Batch;
+use super::keep_ahead::keep_ahead;
+use super::keyspace::BatchKeyspace;
 use super::purpose::Origin;
 
 /// Effects up to this length are decoded only once, and may be installed (`install.rs`). Their
@@ -20,7 +22,7 @@ const EFFECT_BYTES: usize = 32;
 /// The stage of a round of scripts preallocates up to this many keys.
 pub(crate) const STAGE_KEYS: usize = 200;
 
-impl Batch<'_> {
+impl BatchKeyspace<'_> {
     /// True if a key is as an optimistic transaction has found it.
     pub fn is_unchanged(&self, key: &[u8], state: KeyState) -> bool {
         let state = self.store.resolved(state);
@@ -31,27 +33,30 @@ impl Batch<'_> {
         state.holds(held.as_ref(), self.now())
             && !self.store.deletions.was_deleted_since(key, state)
     }
+}
 
+impl Batch<'_> {
     /// Applies a command that a script has logged.
     pub fn scripted(&mut self, scripted: &Scripted<'_>) -> Result<Outcome, Malformed> {
         match scripted {
-            Scripted::Effects { .. } if self.stage.is_some() => {
+            Scripted::Effects { .. } if self.keys.stage.is_some() => {
                 return Err(Malformed("effects of scripts within a transaction"));
             }
             Scripted::Effects { watched, commands, libraries } => {
                 let store = self.store;
-                if !watched.iter().all(|(key, state)| self.is_unchanged(key, *state))
+                if !watched.iter().all(|(key, state)| self.keys.is_unchanged(key, *state))
                     || libraries.as_ref().is_some_and(|it| it.found != store.libraries().digest())
                 {
                     return Ok(Outcome::Nil);
                 }
-                self.free_garbage_if_short();
+                self.keys.free_garbage_if_short();
                 let short = decode_short(commands)?;
                 let allows_oom = libraries.as_ref().is_some_and(|it| it.allows_oom);
+                let admission = self.admission();
                 let obviously_fits =
-                    short.as_ref().is_some_and(|it| self.obviously_fits(it, commands));
-                if !obviously_fits && !self.admits_effects(commands, allows_oom) {
-                    return Ok(self.effects_refusal(commands));
+                    short.as_ref().is_some_and(|it| admission.obviously_fits(it, commands));
+                if !obviously_fits && !admission.admits_effects(commands, allows_oom) {
+                    return Ok(admission.effects_refusal(commands));
                 }
                 let write_keys = |batch: &mut Self| batch.run_effects(commands, short);
                 match libraries.as_ref().filter(|it| !it.changes.is_empty()) {
@@ -71,9 +76,13 @@ impl Batch<'_> {
                 let channel = channel.into();
                 let message = message.into();
                 let is_relayed = matches!(scripted, Scripted::Relay { .. });
-                if let Some(changes) = self.purpose.changes_mut() {
+                if let Some(changes) = self.keys.purpose.changes_mut() {
                     let publication = Publication { is_sharded, channel, message };
-                    return Ok(changes.publish(publication, is_relayed, self.replies.are_wanted()));
+                    return Ok(changes.publish(
+                        publication,
+                        is_relayed,
+                        self.keys.replies.are_wanted(),
+                    ));
                 }
             }
             Scripted::Unchanged { watched } => {
@@ -97,29 +106,31 @@ impl Batch<'_> {
         commands: &[u8],
         short: Option<Vec<Command<'_>>>,
     ) -> Result<(), Malformed> {
-        if let (Some(stage), Some(decoded)) = (&mut self.stage, &short) {
+        if let (Some(stage), Some(decoded)) = (&mut self.keys.stage, &short) {
             stage.reserve(decoded.len().min(STAGE_KEYS));
         }
-        let mut plan = short.as_ref().and_then(|it| self.install_plan(commands, it));
+        let mut plan =
+            short.as_ref().and_then(|it| self.keys.install_plan(self.commands, commands, it));
         // The scripts have had the outcomes. But only a node that wants them notes the use of keys.
-        let needs_outcomes = self.replies.are_wanted() && self.store.policies().any_tracks_access();
-        let were_wanted = self.replies.set_wanted(needs_outcomes);
+        let needs_outcomes =
+            self.keys.replies.are_wanted() && self.store.policies().any_tracks_access();
+        let were_wanted = self.keys.replies.set_wanted(needs_outcomes);
         let outer = mem::replace(&mut self.origin, Origin::Effects);
         let mut write = |command: &mut Command<'_>| {
-            if plan.as_mut().is_some_and(|plan| self.install(plan, command)) {
+            if plan.as_mut().is_some_and(|plan| self.keys.install(plan, command)) {
                 return Ok(());
             }
-            keep_ahead(command, self.now());
+            keep_ahead(command, self.keys.now());
             self.run(command).map(drop)
         };
         let written = match short {
             Some(mut decoded) => decoded.iter_mut().try_for_each(write),
             None => Command::decode_all(commands).try_for_each(|command| write(&mut command?)),
         };
-        self.replies.set_wanted(were_wanted);
+        self.keys.replies.set_wanted(were_wanted);
         self.origin = outer;
         if let Some(plan) = plan {
-            self.end_install(plan);
+            self.keys.end_install(plan);
         }
         written
     }
@@ -135,14 +146,4 @@ fn decode_short(commands: &[u8]) -> Result<Option<Vec<Command<'_>>>, Malformed> 
         decoded.push(command?);
     }
     Ok(Some(decoded))
-}
-
-/// Keeps the expiry of a script's command ahead of `now`, the time of its entry, if it was ahead
-/// while the script ran. Later commands of the script have found the key.
-pub(crate) fn keep_ahead(command: &mut Command<'_>, now: UnixTime) {
-    command.change_expiries(|expiry| {
-        if let Expiry::At(UnixTime(at @ 1..)) = expiry {
-            *at = (*at).max(now.0.saturating_add(1));
-        }
-    });
 }

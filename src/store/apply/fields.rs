@@ -1,4 +1,4 @@
-//! The removal of expired fields, by the one writer.
+//! The removal of expired keys and fields, by the one writer.
 //!
 //! As for keys, the log's time decides. A field whose expiry has passed is gone for every command
 //! of that index, whether or not its entry is still there, and so is a hash that has no other
@@ -8,10 +8,10 @@
 
 use std::borrow::Cow;
 
-use nodesync_base::types::{Expiry, Record};
-use nodesync_commands::{Edit, FieldAction, FieldEdit, Records};
+use nodesync_base::types::{Expiry, Outcome, Record};
+use nodesync_commands::{Edit, Event, FieldAction, FieldEdit, Keyspace, Records};
 
-use super::batch::Batch;
+use super::keyspace::BatchKeyspace;
 use crate::records::slot::slot_number;
 
 /// The most fields that one sweep removes, of all its keys together. The store needs some ten
@@ -26,10 +26,28 @@ pub(crate) fn fields_per_key(keys: usize) -> usize {
     (FIELDS_MAX / keys).max(1)
 }
 
-impl Batch<'_> {
+impl BatchKeyspace<'_> {
+    /// Makes tombstones of records whose expiries have passed. They keep their versions: a write
+    /// that was newer than such a record still is. Of a hash that stays, expired fields go.
+    pub(super) fn sweep(&mut self, keys: &[&[u8]]) -> Outcome {
+        let mut removed = 0;
+        // A prepared transaction must find its keys as they were.
+        let store = self.store;
+        for key in keys.iter().filter(|key| !store.is_locked(key)) {
+            let is_over = |record: &Record| record.has_value() && !record.is_live(self.now());
+            if let Some(record) = self.raw(key).filter(is_over) {
+                self.put(Event::Delete, Record::new(record.version(), key, None));
+                removed += 1;
+            } else {
+                self.sweep_fields(key, keys.len());
+            }
+        }
+        Outcome::Integer(removed)
+    }
+
     /// Removes expired fields of one of the `count` keys of a sweep. The leader finds the key again
     /// if some are left.
-    pub fn sweep_fields(&mut self, key: &[u8], count: usize) {
+    fn sweep_fields(&mut self, key: &[u8], count: usize) {
         // The copy of a slot that is being handed over must stay equal to the slot.
         if self.layout.as_ref().is_none_or(|layout| layout.serves(slot_number(key))) {
             self.remove_expired(key, Vec::new(), fields_per_key(count));
@@ -71,10 +89,8 @@ impl Batch<'_> {
                 self.store.counters.count_expired_fields(names.len() as u64);
             }
             let sweep = FieldEdit::new(names, Expiry::Keep, FieldAction::Sweep);
-            // Removing expired fields changes nothing visible, so a script needs no entry for it.
-            let writes = self.writes;
-            self.edit_found(key, held, &sweep.into()).expect("a sweep of a hash cannot fail");
-            self.writes = writes;
+            let swept = self.uncounted(|keys| keys.edit_found(key, held, &sweep.into()));
+            swept.expect("a sweep of a hash cannot fail");
         }
     }
 }

@@ -25,6 +25,7 @@ use nodesync_search::Catalog;
 use parking_lot::RwLock;
 
 use super::batch::Batch;
+use super::keyspace::BatchKeyspace;
 use crate::Store;
 
 const HOLDS_DATA: &str = "ERR this cluster holds data, which the full copy would replace: send \
@@ -132,7 +133,7 @@ impl Batch<'_> {
     pub fn refusal_while_following(&self, command: &Command<'_>) -> Option<Outcome> {
         let rejected = self.store.refusal_while_following(command)?;
         // The last group of a cluster still gets calls: from its own nodes, and from removed ones.
-        if self.layout.is_some() {
+        if self.keys.layout.is_some() {
             let step: Option<&GroupStep> =
                 if let Command::Group(group) = command { Some(&group.step) } else { None };
             match (command, step) {
@@ -153,49 +154,58 @@ impl Batch<'_> {
 
     /// Takes a step in following a source.
     pub fn follow(&mut self, step: &FollowStep<'_>) -> Result<Outcome, Malformed> {
-        if self.stage.is_some() {
+        if self.keys.stage.is_some() {
             return Err(Malformed("step of a source within a transaction"));
         }
         let source = self.store.source().map(Arc::unwrap_or_clone);
+        let mut control = LinkControl { store: self.store, keys: &mut self.keys };
         Ok(match (step, source) {
-            (FollowStep::Start { host, port }, former) => self.start(host, *port, former),
-            (FollowStep::End { is_forced }, Some(source)) => self.end(&source, *is_forced),
+            (FollowStep::Start { host, port }, former) => control.start(host, *port, former),
+            (FollowStep::End { is_forced }, Some(source)) => control.end(&source, *is_forced),
             (FollowStep::End { .. }, None) => Outcome::Done,
             (_, None) => Outcome::Nil,
             (_, Some(source)) if source.is_stopped() => Outcome::Nil,
             (FollowStep::Claim, Some(source)) => {
                 // This is the index of the entry that is being applied.
                 let link = self.store.applied() + 1;
-                self.set_status(Source { link, ..source }, LinkStatus::connecting());
+                control.set_status(Source { link, ..source }, LinkStatus::connecting());
                 Outcome::Integer(link.cast_signed())
             }
             (FollowStep::Report { link, status }, Some(source)) if *link == source.link => {
-                self.set_status(source, status.clone());
+                control.set_status(source, status.clone());
                 Outcome::Done
             }
             // A deposed leader's batch may reach the log after those of its successor.
             (FollowStep::Apply(batch), Some(source))
                 if batch.link == source.link && batch.from == source.progress =>
             {
-                let time = mem::take(&mut self.accounting.totals.time);
+                let time = mem::take(&mut self.keys.accounting.totals.time);
                 let behind_since = source.behind_since.or(Some(time));
                 let outcome = self.apply_batch(batch, Source { behind_since, ..source });
-                self.accounting.totals.time = time;
+                self.keys.accounting.totals.time = time;
                 outcome?
             }
             (FollowStep::Report { .. } | FollowStep::Apply(_), Some(_)) => Outcome::Nil,
         })
     }
+}
 
+/// The steps that bring no writes of the source: REPLICAOF, and the reports of the link.
+struct LinkControl<'b, 'a> {
+    store: &'a Store,
+    keys: &'b mut BatchKeyspace<'a>,
+}
+
+impl LinkControl<'_, '_> {
     /// `REPLICAOF host port`.
     fn start(&mut self, host: &str, port: u16, former: Option<Source>) -> Outcome {
         let holds_data =
-            self.accounting.totals.stats.keys > 0 || !self.store.libraries().is_empty();
+            self.keys.accounting.totals.stats.keys > 0 || !self.store.libraries().is_empty();
         let (progress, behind_since, full_copies) = match former {
-            None if self.layout.as_ref().is_some_and(|it| !it.is_last_group()) => {
+            None if self.keys.layout.as_ref().is_some_and(|it| !it.is_last_group()) => {
                 return error(HAS_GROUPS);
             }
-            None if self.layout.is_some() && !self.level.rules().has_drained_groups => {
+            None if self.keys.layout.is_some() && !self.keys.level.rules().has_drained_groups => {
                 return error(HAD_GROUPS);
             }
             None if holds_data => return error(HOLDS_DATA),
@@ -225,9 +235,9 @@ impl Batch<'_> {
         let store = self.store;
         store.following.replace(None, || {
             if is_partial {
-                self.flush(None, None);
+                self.keys.flush(None, None);
                 store.metadata.libraries.set(Arc::default());
-                store.published.set_sizes(self.accounting);
+                store.published.set_sizes(self.keys.accounting);
             }
         });
         Outcome::Done
@@ -235,10 +245,13 @@ impl Batch<'_> {
 
     /// Sets the status of a link that brings no batches.
     fn set_status(&self, source: Source, status: LinkStatus) {
-        let behind_since = source.behind_since.or(Some(self.accounting.time()));
+        let behind_since = source.behind_since.or(Some(self.keys.accounting.time()));
         self.store.following.replace(Some(Source { status, behind_since, ..source }), || {});
     }
+}
 
+/// The writes of the source.
+impl Batch<'_> {
     /// Applies the next batch of a source, which counts as behind until then.
     fn apply_batch(
         &mut self,
@@ -246,9 +259,9 @@ impl Batch<'_> {
         source: Source,
     ) -> Result<Outcome, Malformed> {
         // The source has done these commands, so no budget of work or loads may refuse them.
-        self.limits.lift_load_limit();
-        if self.admit_transaction(batch.commands, false).is_err() {
-            return Ok(self.capacity().oom_outcome());
+        self.keys.memory_limit.load = u32::MAX;
+        if self.admission().admit_transaction(batch.commands, false).is_err() {
+            return Ok(self.keys.capacity().oom_outcome());
         }
         let store = self.store;
         let begins_copy = batch.to == Progress::EMPTIED;
@@ -259,23 +272,24 @@ impl Batch<'_> {
                 .replace(Some(Source { progress: Progress::EMPTIED, ..source.clone() }), || {});
         }
         // The same on every replica, whoever waits for the outcome.
-        let were_wanted = self.replies.set_wanted(false);
-        let failure = self.atomically(|writer| {
-            let failure = writer.write_all(batch.commands);
+        let were_wanted = self.keys.replies.set_wanted(false);
+        let failure = self.atomically(|applying| {
+            let failure = applying.write_all(batch.commands);
             // A copy brings no indexes, so its flush spares those that the operator has made.
-            if let Some(stage) = writer.stage.as_mut().filter(|_| begins_copy) {
+            if let Some(stage) = applying.keys.stage.as_mut().filter(|_| begins_copy) {
                 stage.catalog = None;
             }
             failure
         });
-        self.replies.set_wanted(were_wanted);
+        self.keys.replies.set_wanted(were_wanted);
         let mut failure = failure?;
         if !batch.libraries.is_empty() {
             let mut libraries = Libraries::clone(&store.libraries());
             batch.libraries.iter().for_each(|change| libraries.change(change));
-            match libraries.fit() {
-                true => store.metadata.libraries.set(Arc::new(libraries)),
-                false => failure = Some("the libraries of functions exceed their limits".into()),
+            if libraries.fit() {
+                store.metadata.libraries.set(Arc::new(libraries));
+            } else {
+                failure = Some("the libraries of functions exceed their limits".into());
             }
         }
         let next = Source {
@@ -286,7 +300,7 @@ impl Batch<'_> {
             ..source
         };
         // DBSIZE must count the last keys of a copy once that is whole.
-        store.following.replace(Some(next), || store.published.set_sizes(self.accounting));
+        store.following.replace(Some(next), || store.published.set_sizes(self.keys.accounting));
         Ok(Outcome::Done)
     }
 

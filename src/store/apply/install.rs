@@ -17,7 +17,7 @@ use nodesync_base::types::{Key, Record};
 use nodesync_commands::{Command, Edit, Event, Keyspace, Records, Scope};
 use parking_lot::Mutex;
 
-use super::batch::Batch;
+use super::keyspace::BatchKeyspace;
 use crate::records::entropy::key_hash;
 use crate::records::stage::StagedRecord;
 
@@ -57,7 +57,8 @@ pub(crate) struct Offers(Mutex<Vec<Weak<StagedResults>>>);
 
 impl Offers {
     pub fn add(&self, results: StagedResults) -> Arc<StagedResults> {
-        let (results, mut all) = (Arc::new(results), self.0.lock());
+        let results = Arc::new(results);
+        let mut all = self.0.lock();
         all.retain(|offer| offer.strong_count() > 0);
         all.push(Arc::downgrade(&results));
         results
@@ -103,10 +104,11 @@ fn ignores_time(edit: &Edit<'_>) -> bool {
     !matches!(edit, Edit::FieldEdit(_))
 }
 
-impl Batch<'_> {
-    /// The plan for validated effects, if this node has their results.
+impl BatchKeyspace<'_> {
+    /// The plan for the validated effects in an `entry`, if this node has their results.
     pub(crate) fn install_plan(
         &self,
+        entry: &[u8],
         commands: &[u8],
         decoded: &[Command<'_>],
     ) -> Option<InstallPlan> {
@@ -122,7 +124,7 @@ impl Batch<'_> {
         {
             return None;
         }
-        let results = self.store.offers.find(self.commands, commands)?;
+        let results = self.store.offers.find(entry, commands)?;
         for (key, digest) in &results.inherited {
             if self.resident(self.raw(key)?).collection()?.digest() != *digest {
                 return None;
@@ -181,7 +183,8 @@ impl Batch<'_> {
             return true;
         }
         let staged = &plan.results.records[at].record;
-        let (held, version) = (self.find(key), self.version());
+        let held = self.find(key);
+        let version = self.version();
         let record = if staged.has_value() {
             // An edit keeps the expiry, unless it has emptied the collection.
             let expiry = staged.deadline().and(held.as_ref().and_then(Record::deadline));

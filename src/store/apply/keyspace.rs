@@ -4,22 +4,81 @@
 //! when it takes a write lock. Values are therefore copied, joined and digested outside locks. Old
 //! values are freed after the lock is released: freeing half a gigabyte takes a while.
 
-use nodesync_base::types::groups::SlotSet;
+use std::cell::Cell;
+use std::sync::Arc;
+
+use nodesync_base::types::groups::{Layout, SlotSet};
 use nodesync_base::types::{
-    Awaited, CHUNKED_LEN_MIN, Database, Failure, Level, Outcome, Record, UnixTime, Value, Version,
+    Awaited, CHUNKED_LEN_MIN, Database, Failure, Level, MemoryLimit, Outcome, Record, UnixTime,
+    Value, Version,
 };
 use nodesync_base::values::{Listed, cold};
-use nodesync_commands::{Edit, Event, Headroom, Held, Keyspace, Propagation, Ran, Records};
+use nodesync_commands::{
+    Command, Edit, Event, Headroom, Held, Keyspace, Propagation, Ran, Records,
+};
 
-use super::batch::Batch;
-use super::purpose::Purpose;
+use super::catalog::BatchCatalog;
+use super::copy_limit::{CopyAccount, copied_bytes};
+use super::entry_limits::EntryLimits;
+use super::purpose::{Origin, Purpose};
+use super::replies::Replies;
+use super::throttle::{ProcessMemory, Throttle, WaitFor};
+use crate::Store;
+use crate::accounting::keyspace::Accounting;
 use crate::changes::hook::Modification;
 use crate::changes::mass_deletion::DeletionScope;
 use crate::changes::pop_attempts::PopAttempt;
+use crate::records::loaded_values::LoadedValue;
 use crate::records::slot::{Replaced, slot_of};
+use crate::records::stage::Stage;
 use crate::records::view::View;
 
-impl Keyspace for Batch<'_> {
+/// The records of a store, with the staged writes of the current transaction on top. It knows
+/// neither the entry nor its proposal, and sends no command back.
+///
+/// Invariant: each write reaches the accounting and the hook of changes at once, also on a stage.
+/// Only [`Purpose::Apply`] writes without a stage.
+pub(crate) struct BatchKeyspace<'a> {
+    pub store: &'a Store,
+    pub accounting: &'a mut Accounting,
+    pub purpose: Purpose<'a>,
+    /// The writes that no reader sees yet. Boxed, because each call of a script moves it.
+    pub stage: Option<Box<Stage>>,
+
+    // The rules, which are equal on all replicas.
+    /// The feature level of the cluster.
+    pub level: Level,
+    /// `None` in a cluster of one group, and for [`Purpose::Evaluate`].
+    pub layout: Option<Arc<Layout>>,
+    /// The limit that the leader has logged with the entry.
+    pub memory_limit: MemoryLimit,
+
+    // The memory of this node.
+    /// Blocks while the process lacks memory. It is called only while no slot is locked.
+    pub throttle: Option<Throttle<'a>>,
+    /// They share values with the records, so a write may have to drop some of them.
+    pub replies: Replies,
+    /// The bound on the copies of a stage that nothing has admitted.
+    pub copies: Option<&'a mut CopyAccount>,
+
+    // The current command.
+    /// The memory that the command may take for its result.
+    pub headroom: Headroom,
+    /// The work that commands have counted since a transaction's budget last took it.
+    pub work: Cell<u64>,
+    /// The long element that LMOVE pushes, which the destination shares instead of copying it.
+    pub(super) moved: Option<Value>,
+
+    /// The number of writes to keys so far.
+    writes: u64,
+    /// The record that the latest SET has replaced, for the next one of the same length. It is in
+    /// the processor's cache, and a block from the allocator seldom is.
+    spare: Option<Record>,
+    /// The value of the latest stub, because a command looks its key up several times.
+    last_loaded: Cell<Option<Arc<LoadedValue>>>,
+}
+
+impl Keyspace for BatchKeyspace<'_> {
     fn log_id(&self) -> u64 {
         self.store.log_id()
     }
@@ -75,15 +134,9 @@ impl Keyspace for Batch<'_> {
     }
 
     fn atomically<T>(&mut self, work: impl FnOnce(&mut Self) -> T) -> T {
-        if self.stage.is_some() {
-            return work(self);
-        }
-        let was_empty = self.is_store_empty();
-        self.stage = Some(Box::default());
+        let Some(opened) = self.open_stage() else { return work(self) };
         let result = work(self);
-        if let Some(mut stage) = self.stage.take() {
-            self.publish(&mut stage, was_empty);
-        }
+        self.publish(opened);
         result
     }
 
@@ -163,7 +216,7 @@ impl Keyspace for Batch<'_> {
         if let Some(changes) = self.purpose.changes_mut() {
             changes.note_mass_deletion(DeletionScope::Flush(database), totals.stats.keys, by);
         }
-        self.flush_catalog(database);
+        self.catalog().flush(database);
         self.notify(Modification::Flush(database));
         let held = self.layout.as_ref().map(|layout| layout.held());
         let part = held.filter(|held| *held != SlotSet::new(true));
@@ -226,7 +279,81 @@ impl Keyspace for Batch<'_> {
     }
 }
 
-impl Batch<'_> {
+impl<'a> BatchKeyspace<'a> {
+    /// A keyspace at the newest feature level, without limits.
+    #[inline(always)] // each call of a script makes one, for a purpose that is known there
+    pub fn new(
+        store: &'a Store,
+        accounting: &'a mut Accounting,
+        purpose: Purpose<'a>,
+    ) -> BatchKeyspace<'a> {
+        let is_evaluation = matches!(purpose, Purpose::Evaluate { .. });
+        BatchKeyspace {
+            store,
+            accounting,
+            purpose,
+            stage: None,
+            level: Level::NEWEST,
+            // The caller of an evaluation may hold the lock of the layout.
+            layout: if is_evaluation { None } else { store.layout() },
+            memory_limit: MemoryLimit::NONE,
+            throttle: None,
+            replies: Replies::unlimited(is_evaluation),
+            copies: None,
+            headroom: Headroom::UNLIMITED,
+            work: Cell::new(0),
+            moved: None,
+            writes: 0,
+            spare: None,
+            last_loaded: Cell::new(None),
+        }
+    }
+
+    /// Performs an admitted write to keys. Its compactions of time series count against `limits`.
+    #[inline(always)] // the caller's match over the kinds of commands joins this one
+    pub fn write(
+        &mut self,
+        command: &Command<'_>,
+        origin: Origin,
+        limits: &mut EntryLimits,
+    ) -> Outcome {
+        match command {
+            Command::PutStaged(put) => self.put_staged(put),
+            command if command.follows_links() && origin != Origin::Effects => {
+                self.write_linked(command, limits)
+            }
+            command => command.write(self),
+        }
+    }
+
+    /// True if a command has written a key.
+    pub fn has_written(&self) -> bool {
+        self.writes > 0
+    }
+
+    /// Runs writes that change nothing visible, so that a script needs no entry for them.
+    pub(super) fn uncounted<T>(&mut self, write: impl FnOnce(&mut Self) -> T) -> T {
+        let writes = self.writes;
+        let result = write(self);
+        self.writes = writes;
+        result
+    }
+
+    /// The record of a key, also a stub, a tombstone or one whose deadline has passed.
+    pub fn raw(&self, key: &[u8]) -> Option<Record> {
+        let staged = self.stage.as_ref().and_then(|stage| stage.get(key));
+        staged.cloned().or_else(|| self.unstaged(key))
+    }
+
+    /// Like [`BatchKeyspace::raw`], for a key that is not on the stage.
+    #[inline]
+    fn unstaged(&self, key: &[u8]) -> Option<Record> {
+        if self.stage.as_ref().is_some_and(|stage| stage.has_cleared(Database::of(key))) {
+            return None;
+        }
+        self.store.slots[slot_of(key)].read().base.get(key).cloned()
+    }
+
     /// The record of a key that exists. It may be a stub.
     #[inline]
     pub(crate) fn live(&self, key: &[u8]) -> Option<Record> {
@@ -249,6 +376,75 @@ impl Batch<'_> {
         loaded
     }
 
+    /// Lets go of the value of the latest stub.
+    pub(crate) fn forget_loaded(&self) {
+        self.last_loaded.set(None);
+    }
+
+    /// Brings a write into the totals, and takes out what it has replaced; returns the key's old
+    /// record if the key existed.
+    pub fn settle(&mut self, event: Event, record: &Record, replaced: Replaced) -> Option<Record> {
+        let Replaced { base, overlay, freed } = replaced;
+        if !freed.is_empty() {
+            self.accounting.garbage.add(freed);
+        }
+        self.supersede(overlay, !record.has_value());
+        // In this order: two deletions of a key in one batch have the same version.
+        if let Some(old) = &base {
+            self.accounting.remove(old);
+            if old.is_large_object() {
+                self.accounting.discard(old);
+            }
+            self.accounting.add_successor(record);
+        } else {
+            self.accounting.add(record);
+        }
+        let now = self.now();
+        let of_fields = self.time_of_fields();
+        let mut old = base.filter(Record::has_value);
+        if let Some(expired) = old.take_if(|old| !old.is_live_at(now, of_fields)) {
+            let has_own_expiry = expired.deadline().is_some_and(|end| end < now);
+            self.notify(if has_own_expiry {
+                Modification::Expiry(&expired)
+            } else {
+                Modification::ExpiryOfAllFields(&expired)
+            });
+        }
+        if let Some(old) = old.as_ref().filter(|_| self.store.policies().keeps_frequency()) {
+            record.set_frequency(old.frequency(now));
+        }
+        let former = old.as_ref().and_then(Record::key_type);
+        self.notify(Modification::Write { event, record, former });
+        old
+    }
+
+    /// Passes a modification to the hook, and counts it.
+    #[inline(always)]
+    pub fn notify(&mut self, modification: Modification<'_>) {
+        self.writes += u64::from(matches!(modification, Modification::Write { .. }));
+        let Some(changes) = self.purpose.changes_mut() else { return };
+        match modification {
+            Modification::Write { .. } => self.store.counters.count_change(),
+            Modification::Expiry(_) => self.store.counters.count_expired(1),
+            Modification::ExpiryOfAllFields(hash) => {
+                let fields = hash.element_count();
+                self.store.counters.count_expired_fields(fields as u64);
+            }
+            Modification::Flush(_) | Modification::Load | Modification::Slots { .. } => {}
+        }
+        changes.notify(modification);
+    }
+
+    /// Reports that a write to the base has removed this eventual write from the overlay.
+    #[inline]
+    pub fn supersede(&mut self, eventual: Option<Record>, is_deletion: bool) {
+        let Some(eventual) = eventual else { return };
+        self.store.count_forgotten(1);
+        if let Some(changes) = self.purpose.changes_mut().filter(|_| is_deletion) {
+            changes.hide(&eventual);
+        }
+    }
+
     /// Adds to the work of the current command.
     pub(crate) fn add_work(&self, work: u64) {
         self.work.set(self.work.get().saturating_add(work));
@@ -259,6 +455,44 @@ impl Batch<'_> {
         let stage = self.stage.as_deref();
         let is_newest = matches!(self.purpose, Purpose::Evaluate { lists_overlay: true });
         View { stage, is_newest, ..self.store.applied_view(self.now()) }
+    }
+
+    /// The definitions of indexes, with the changes of the transaction that runs.
+    pub(crate) fn catalog(&mut self) -> BatchCatalog<'_> {
+        let stage = self.stage.as_deref_mut();
+        BatchCatalog::new(self.store, self.accounting, self.layout.as_deref(), stage)
+    }
+
+    /// Waits until the process has memory. Call it before the data grows.
+    #[inline]
+    pub fn wait_for_memory(&self) {
+        if let Some(throttle) = self.throttle {
+            throttle(WaitFor::Memory);
+        }
+    }
+
+    /// The memory of the process, and the way to wait for it.
+    #[inline]
+    pub(super) fn process(&self) -> ProcessMemory<'a> {
+        ProcessMemory::new(&self.store.memory, self.throttle)
+    }
+
+    /// The account of the copied pages, if the current write may be refused for them.
+    #[inline]
+    pub(super) fn copy_account(&mut self) -> Option<&mut CopyAccount> {
+        self.copies.as_deref_mut().filter(|copies| copies.is_limited())
+    }
+
+    /// The bytes that a change of this many elements of a key copies at most, and the headroom for
+    /// it.
+    fn copy_and_headroom(&mut self, key: &[u8], elements: Option<usize>) -> (u64, Headroom) {
+        if self.copy_account().is_none() {
+            return (0, Headroom::UNLIMITED);
+        }
+        let bytes = self.see(key, |held| held.map_or(0, |held| copied_bytes(held, elements)));
+        let process = self.process();
+        let copies = self.copy_account().expect("it was found above");
+        (bytes, copies.headroom_for(bytes, process))
     }
 
     /// Cuts a long string into chunks, so that its copies share them. The result also takes

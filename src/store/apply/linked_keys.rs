@@ -9,50 +9,43 @@ use nodesync_commands::{
     Appends, Command, Edit, Keyspace, Need, Records, SMALL_LEN_MAX, may_have_links,
 };
 
-use super::batch::Batch;
+use super::entry_limits::EntryLimits;
+use super::keyspace::BatchKeyspace;
 use crate::Store;
 use crate::records::slot::slot_number;
 
 /// This many samples stay within the budget of a transaction, even if each rewrites a full chunk.
 const SAFE_SAMPLES_MAX: usize = 32 << 10;
 
-impl Batch<'_> {
-    /// True if the samples of a transaction may spend its budget of work, which only a dry run can
-    /// tell. Most transactions only append, and need none.
-    pub(crate) fn may_recompute_long(&self, commands: &[u8]) -> bool {
-        let mut appends = BTreeMap::<Vec<u8>, Appends>::new();
-        let mut samples = 0;
-        Command::decode_all(commands).map_while(Result::ok).any(|command| {
-            // After these, a key may have other rules than it has now.
-            let mut is_unbounded = command.imports_links(true)
-                || matches!(
-                    command,
-                    Command::TsCreateRule(_) | Command::Move(_) | Command::SwapDb(_)
-                );
-            command.needs(&mut |key, need| {
-                let Need::Edit(Edit::SeriesEdit(edit)) = need else { return };
-                let record = self.live(key).filter(may_have_links).map(|it| self.resident(it));
-                let held = record.as_ref().and_then(|it| it.collection());
-                let rules = held.and_then(|it| it.series()).map_or(0, |it| it.rules().len());
-                // Each rule may pass a sample on to its destination.
-                samples += edit.change.samples().count() * (1 + rules);
-                if let Some(held) = held.filter(|_| rules > 0) {
-                    let earlier = appends.entry(key.to_vec()).or_default();
-                    match edit.appends(held, self.now(), *earlier) {
-                        Some(all) => *earlier = all,
-                        None => is_unbounded = true,
-                    }
+/// True if the samples of a transaction may spend its budget of work, which only a dry run can
+/// tell. Most transactions only append, and need none.
+pub(super) fn may_recompute_long(keys: &BatchKeyspace<'_>, commands: &[u8]) -> bool {
+    let mut appends = BTreeMap::<Vec<u8>, Appends>::new();
+    let mut samples = 0;
+    Command::decode_all(commands).map_while(Result::ok).any(|command| {
+        // After these, a key may have other rules than it has now.
+        let mut is_unbounded = command.imports_links(true)
+            || matches!(command, Command::TsCreateRule(_) | Command::Move(_) | Command::SwapDb(_));
+        command.needs(&mut |key, need| {
+            let Need::Edit(Edit::SeriesEdit(edit)) = need else { return };
+            let record = keys.live(key).filter(may_have_links).map(|it| keys.resident(it));
+            let held = record.as_ref().and_then(|it| it.collection());
+            let rules = held.and_then(|it| it.series()).map_or(0, |it| it.rules().len());
+            // Each rule may pass a sample on to its destination.
+            samples += edit.change.samples().count() * (1 + rules);
+            if let Some(held) = held.filter(|_| rules > 0) {
+                let earlier = appends.entry(key.to_vec()).or_default();
+                match edit.appends(held, keys.now(), *earlier) {
+                    Some(all) => *earlier = all,
+                    None => is_unbounded = true,
                 }
-            });
-            is_unbounded || samples > SAFE_SAMPLES_MAX
-        })
-    }
+            }
+        });
+        is_unbounded || samples > SAFE_SAMPLES_MAX
+    })
+}
 
-    /// True if a further write of samples must wait for another entry.
-    pub(crate) fn has_compacted_its_share(&self) -> bool {
-        self.stage.is_none() && self.limits.has_compacted_its_share()
-    }
-
+impl BatchKeyspace<'_> {
     /// The keys that a command may reach by links. It loads the stubs of the named series.
     pub(crate) fn linked_keys(&self, command: &Command<'_>) -> Vec<Vec<u8>> {
         command.linked_keys(self.now(), &mut |key| {
@@ -62,7 +55,11 @@ impl Batch<'_> {
 
     /// Performs a write and its steps on linked keys, atomically for every reader.
     #[inline(never)]
-    pub(crate) fn write_linked(&mut self, command: &Command<'_>) -> Outcome {
+    pub(super) fn write_linked(
+        &mut self,
+        command: &Command<'_>,
+        limits: &mut EntryLimits,
+    ) -> Outcome {
         if let Command::Move(it) = command
             && !self.live(it.from).is_some_and(|record| may_have_links(&record))
         {
@@ -77,9 +74,9 @@ impl Batch<'_> {
         let outcome = match command {
             _ if self.stage.is_some() => command.follow_links(&mut |step| self.run_step(step)),
             Command::TsMAdd(madd) if let Some(outcome) = self.append_in_place(madd) => outcome,
-            _ => self.atomically(|batch| command.follow_links(&mut |it| batch.run_step(it))),
+            _ => self.atomically(|keys| command.follow_links(&mut |it| keys.run_step(it))),
         };
-        self.limits.count_compaction(self.work.get() - before);
+        limits.count_compaction(self.work.get() - before);
         outcome
     }
 

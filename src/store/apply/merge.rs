@@ -3,7 +3,7 @@
 use nodesync_base::types::Record;
 use nodesync_commands::Event;
 
-use super::batch::Batch;
+use super::keyspace::BatchKeyspace;
 use crate::records::slot::{database_of, slot_of};
 
 /// The result of a merged write.
@@ -19,7 +19,7 @@ pub(crate) enum Merged {
     Deferred,
 }
 
-impl Batch<'_> {
+impl BatchKeyspace<'_> {
     /// Puts a write into the base if it is the newest of its key.
     pub fn merge(&mut self, record: Record) -> Merged {
         self.defer(record).map_or(Merged::Deferred, |record| self.merge_now(record))

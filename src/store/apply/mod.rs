@@ -1,32 +1,41 @@
 //! Runs the commands of an entry, with the same result on every replica.
 //!
-//! Begin with `Batch::run` in `batch.rs`, then read `keyspace.rs`.
+//! There are three layers, and each one uses only those below it:
 //!
-//! | module | holds |
-//! |---|---|
-//! | `batch`, `purpose` | the dispatch of commands |
-//! | `transaction`, `effects`, `merge` | EXEC, the writes of scripts, and eventual writes |
-//! | `keyspace`, `collections`, `fields` | the changes that commands make to records |
-//! | `linked_keys`, `series_appends`, `swap` | commands that write many keys |
-//! | `watch`, `catalog`, `follow` | WATCH, definitions of indexes, REPLICAOF |
-//! | `install`, `scratch` | results that were computed outside the log |
-//! | `admission`, `capacity`, `entry_limits` | the limits that refuse a write on all replicas |
-//! | `dry_run`, `load_limit`, `work_budget`, `sizes` | the measures for those limits |
-//! | `copy_limit`, `page_copies`, `replies`, `throttle` | the memory of this node |
+//! 1. `Batch` takes the commands in their order, and opens those that hold others. Begin with
+//!    `Batch::run`.
+//! 2. `WriteAdmission` judges a write before it runs. It only reads.
+//! 3. `BatchKeyspace` reads and changes records, and reports each change.
+//!
+//! | layer | module | holds |
+//! |---|---|---|
+//! | 1 | `batch`, `purpose` | the dispatch of commands |
+//! | 1 | `transaction`, `watch` | EXEC with its stage, and WATCH |
+//! | 1 | `effects`, `keep_ahead`, `install` | the writes of scripts |
+//! | 1 | `follow`, `scratch` | REPLICAOF, and commands on records that are in no store |
+//! | 2 | `admission`, `capacity`, `entry_limits` | the limits that refuse a write on all replicas |
+//! | 2 | `dry_run`, `load_limit`, `work_budget`, `sizes` | the measures for those limits |
+//! | 3 | `keyspace`, `collections`, `fields` | the changes that commands make to records |
+//! | 3 | `linked_keys`, `series_appends`, `swap` | commands that write many keys |
+//! | 3 | `merge`, `catalog` | eventual writes, and the definitions of indexes |
+//! | 3 | `copy_limit`, `page_copies`, `replies`, `throttle` | the memory of this node |
+//!
+//! The steps of groups are in `groups/steps.rs` and `groups/transactions.rs`.
 
-mod admission;
+pub mod admission;
 pub mod batch;
 pub mod capacity;
 mod catalog;
 mod collections;
-mod copy_limit;
+pub mod copy_limit;
 mod dry_run;
 pub mod effects;
 pub mod entry_limits;
 pub mod fields;
 pub mod follow;
 pub mod install;
-mod keyspace;
+pub mod keep_ahead;
+pub mod keyspace;
 mod linked_keys;
 mod load_limit;
 pub mod merge;

@@ -5,10 +5,10 @@
 //! a write whose copies may not fit waits for the snapshots first: alone, in a transaction, in a
 //! dry run and in a script. No wait changes a result.
 
-use nodesync_base::types::{CHUNKED_LEN_MIN, KeyType, Record};
+use nodesync_base::types::{CHUNKED_LEN_MIN, KeyType, Record, WorkingMemory};
 use nodesync_base::values::Kind;
 
-use super::batch::Batch;
+use super::keyspace::BatchKeyspace;
 use super::replies::Replies;
 use super::throttle::WaitFor;
 use crate::records::slot::slot_of;
@@ -22,7 +22,34 @@ pub(crate) enum OversizedCopy {
     Expected,
 }
 
-impl Batch<'_> {
+impl OversizedCopy {
+    /// Judges a write that changes this many scattered elements, or an unknown number of them.
+    pub fn of(
+        held: &Record,
+        elements: Option<usize>,
+        memory: &WorkingMemory,
+    ) -> Option<OversizedCopy> {
+        let weight = held.value_weight();
+        let (bytes, copy) = match elements {
+            // Memory stays free for a copy of the longest element (`accounting/huge_values.rs`).
+            Some(0 | 1) => return None,
+            // No other version shares the pages that it is loaded into.
+            _ if held.is_stub() => return None,
+            Some(count) => {
+                let each = held.object().map_or(CHUNKED_LEN_MIN, |object| {
+                    object.copied_per_element() + weight / object.count().max(1)
+                });
+                (count.saturating_mul(each).min(weight), OversizedCopy::Expected)
+            }
+            None => (weight, OversizedCopy::Possible),
+        };
+        // Pages take more than their elements, and the allocator rounds them up.
+        let fits = bytes <= memory.small_bytes() || bytes + bytes / 4 <= memory.free_in_process();
+        (!fits).then_some(copy)
+    }
+}
+
+impl BatchKeyspace<'_> {
     /// Frees memory for a write that copies the value of this record, if replies hold that memory.
     #[inline]
     pub(super) fn before_copy(&mut self, held: &Record) {
@@ -42,66 +69,27 @@ impl Batch<'_> {
         self.replies = replies;
     }
 
-    /// False if even a copy of the whole value is not worth a measurement.
-    #[inline]
-    pub(crate) fn may_copy_much(&self, held: &Record) -> bool {
-        held.value_weight() > self.store.working_memory().small_bytes()
-    }
-
-    /// Judges a write that changes this many scattered elements, or an unknown number of them.
-    pub(crate) fn oversized_copy(
-        &self,
-        held: &Record,
-        elements: Option<usize>,
-    ) -> Option<OversizedCopy> {
-        let memory = self.store.working_memory();
-        let weight = held.value_weight();
-        let (bytes, copy) = match elements {
-            // Memory stays free for a copy of the longest element (`accounting/huge_values.rs`).
-            Some(0 | 1) => return None,
-            // No other version shares the pages that it is loaded into.
-            _ if held.is_stub() => return None,
-            Some(count) => {
-                let each = held.object().map_or(CHUNKED_LEN_MIN, |object| {
-                    object.copied_per_element() + weight / object.count().max(1)
-                });
-                (count.saturating_mul(each).min(weight), OversizedCopy::Expected)
-            }
-            None => (weight, OversizedCopy::Possible),
-        };
-        // Pages take more than their elements, and the allocator rounds them up.
-        let fits = bytes <= memory.small_bytes() || bytes + bytes / 4 <= memory.free_in_process();
-        (!fits).then_some(copy)
-    }
-
     /// Waits for running snapshots if the pages that such a write copies may not fit.
     pub(crate) fn before_scattered_change(&self, key: &[u8], elements: Option<usize>) {
-        if self.raw(key).is_some_and(|held| self.oversized_copy(&held, elements).is_some()) {
-            self.wait_for_snapshots();
+        let memory = self.store.memory.working();
+        if self.raw(key).and_then(|held| OversizedCopy::of(&held, elements, memory)).is_some() {
+            self.process().wait_for_snapshots();
         }
     }
 
     /// Waits until the other versions of a collection are freed. The caller must not hold it.
     #[cold]
     pub(crate) fn wait_before_copy(&self, key: &[u8], copy: OversizedCopy, is_bulk: bool) {
-        self.wait_for_snapshots();
+        self.process().wait_for_snapshots();
         // No client is closed on suspicion. A transaction copies the pages even without readers.
         if copy == OversizedCopy::Expected && is_bulk && self.stage.is_none() {
             self.wait_for_readers(key);
         }
     }
 
-    /// Call it while no slot is locked.
-    pub(crate) fn wait_for_snapshots(&self) {
-        if let Some(throttle) = self.throttle {
-            throttle(WaitFor::Snapshots);
-        } else {
-            self.store.memory.wait_for_snapshots();
-        }
-    }
-
     fn wait_for_readers(&self, key: &[u8]) {
-        let (Some(throttle), Some(held)) = (self.throttle, self.raw(key)) else { return };
+        let Some(throttle) = self.throttle else { return };
+        let Some(held) = self.raw(key) else { return };
         let store = self.store;
         let bytes = held.value_weight();
         // An index keeps its documents however long the writer waits.

@@ -32,6 +32,11 @@ impl Purpose<'_> {
     pub fn changes_mut(&mut self) -> Option<&mut Changes> {
         if let Purpose::Apply(changes) = self { Some(changes) } else { None }
     }
+
+    /// The buffer for the edits of the next write, if CHANGES may need them.
+    pub fn propagated(&mut self) -> Option<&mut Vec<u8>> {
+        self.changes_mut().and_then(Changes::propagated)
+    }
 }
 
 /// Where the current commands come from. It changes within an entry, because commands nest.

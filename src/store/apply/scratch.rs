@@ -56,12 +56,13 @@ impl Scratch {
     ) -> Outcome {
         let mut batch =
             Batch::new(store, &mut self.accounting, Purpose::Evaluate { lists_overlay: false });
-        batch.stage = Some(std::mem::take(&mut self.stage));
-        batch.headroom = headroom;
+        batch.keys.stage = Some(std::mem::take(&mut self.stage));
+        batch.keys.headroom = headroom;
         let mut run =
-            || if command.is_write() { batch.write(command) } else { command.read(&batch) };
+            || if command.is_write() { batch.write(command) } else { command.read(&batch.keys) };
         let outcome = if command.is_timed() { store.timer.time(command, &mut run) } else { run() };
-        self.stage = batch.stage.take().expect("a command leaves the stage to its transaction");
+        self.stage =
+            batch.keys.stage.take().expect("a command leaves the stage to its transaction");
         outcome
     }
 

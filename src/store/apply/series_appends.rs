@@ -11,19 +11,19 @@ use nodesync_base::values::time_series::Sample;
 use nodesync_base::values::{Collection, CollectionRef, Kind};
 use nodesync_commands::{Edit, Edited, Event, Keyspace, Records, TsMAdd};
 
-use super::batch::Batch;
+use super::keyspace::BatchKeyspace;
 use crate::changes::hook::Modification;
 use crate::records::slot::{LockOrder, Slot};
 
 /// Readers wait about two milliseconds for this many samples.
 const SAMPLES_MAX: usize = 4 << 10;
 
-impl Batch<'_> {
+impl BatchKeyspace<'_> {
     /// Runs a TS.MADD outside of a transaction, if it only appends to series without rules that are
     /// in memory. Otherwise it changes nothing.
     pub(crate) fn append_in_place(&mut self, madd: &TsMAdd<'_>) -> Option<Outcome> {
         let count = madd.samples.len() / Sample::LEN;
-        if count > SAMPLES_MAX || self.limits_copies() {
+        if count > SAMPLES_MAX || self.copy_account().is_some() {
             return None;
         }
         let store = self.store;
@@ -110,7 +110,7 @@ impl Batch<'_> {
     ) -> Edited {
         // Most runs are one plain append, which counts no work.
         if let Ok(only) = <&[u8; Sample::LEN]>::try_from(packed).map(Sample::unpack)
-            && self.propagated().is_none()
+            && self.purpose.propagated().is_none()
             && rows.series_mut().append(only)
         {
             return Edited::new("ts.add", Outcome::Integer(only.timestamp.cast_signed()));

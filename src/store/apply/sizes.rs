@@ -4,7 +4,7 @@ use nodesync_base::types::Record;
 use nodesync_base::values::cold;
 use nodesync_commands::{Records, Size, Sizes};
 
-use super::batch::Batch;
+use super::keyspace::BatchKeyspace;
 use crate::Store;
 
 /// The size that a value of another group is taken to have. So a pipeline of BITOPs goes there in
@@ -65,7 +65,7 @@ impl Sizes for AppliedSizes<'_> {
     }
 }
 
-impl Sizes for Batch<'_> {
+impl Sizes for BatchKeyspace<'_> {
     fn size(&self, key: &[u8]) -> Size {
         self.see_stored(key, Size::of)
     }

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use nodesync_base::types::{Database, Failure, Outcome, Record, Rejected};
 use nodesync_commands::{Event, Keyspace, SMALL_LEN_MAX};
 
-use super::batch::Batch;
+use super::keyspace::BatchKeyspace;
 use super::load_limit::loads_whole;
 use crate::Stats;
 
@@ -20,7 +20,7 @@ const BYTES_MAX: u64 = 256 << 20;
 /// The work for one key.
 const KEY_WORK: u64 = 16 << 10;
 
-impl Batch<'_> {
+impl BatchKeyspace<'_> {
     /// Exchanges the keys of two databases atomically.
     pub fn swap_databases(&mut self, one: Database, other: Database) -> Outcome {
         if one == other {
@@ -40,7 +40,7 @@ impl Batch<'_> {
             return self.capacity().oom_outcome();
         }
         let loaded = live.iter().flatten().filter(|it| loads_whole(it)).map(Record::value_weight);
-        if loaded.sum::<usize>() as u64 > self.limits.memory().load_max() {
+        if loaded.sum::<usize>() as u64 > self.memory_limit.load_max() {
             return Rejected::TooMuchToLoad.into();
         }
         let version = self.accounting.version;

@@ -1,6 +1,8 @@
 //! Waits within an entry. Snapshots and unread replies keep old values, which no limit of the log
 //! counts. Only the node can wait for them, and its waits change no result.
 
+use crate::node_memory::NodeMemory;
+
 /// Blocks the writer. It is called while no slot is locked.
 pub type Throttle<'a> = &'a dyn Fn(WaitFor<'_>);
 
@@ -17,4 +19,31 @@ pub enum WaitFor<'a> {
         /// True while a reply holds its present version.
         is_read: &'a dyn Fn() -> bool,
     },
+}
+
+/// The memory of the process, as a write that copies pages measures it and waits for it.
+#[derive(Clone, Copy)]
+pub(crate) struct ProcessMemory<'a> {
+    memory: &'a NodeMemory,
+    throttle: Option<Throttle<'a>>,
+}
+
+impl<'a> ProcessMemory<'a> {
+    #[inline]
+    pub fn new(memory: &'a NodeMemory, throttle: Option<Throttle<'a>>) -> ProcessMemory<'a> {
+        ProcessMemory { memory, throttle }
+    }
+
+    /// Measures the free memory.
+    pub fn free_bytes(self) -> u64 {
+        self.memory.working().free_in_process() as u64
+    }
+
+    /// Waits until running snapshots have freed their old values. Call it while no slot is locked.
+    pub fn wait_for_snapshots(self) {
+        match self.throttle {
+            Some(throttle) => throttle(WaitFor::Snapshots),
+            None => self.memory.wait_for_snapshots(),
+        }
+    }
 }

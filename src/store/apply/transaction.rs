@@ -9,15 +9,16 @@ use std::sync::Arc;
 
 use nodesync_base::codec::Malformed;
 use nodesync_base::types::{Database, Failure, Outcome, Record, StopReason};
-use nodesync_commands::{CLEAR_WORK, Command, Exec, Keyspace};
+use nodesync_commands::{CLEAR_WORK, Command, Exec};
 
+use super::admission::Refusal;
 use super::batch::Batch;
+use super::keyspace::BatchKeyspace;
 use super::work_budget::WorkBudget;
 use crate::Store;
 use crate::accounting::keyspace::Accounting;
 use crate::records::base::Base;
 use crate::records::slot::{LockOrder, Maps, Replaced, SLOTS, slot_of, slots_of};
-use crate::records::stage::Stage;
 
 impl Batch<'_> {
     /// Runs the transaction of this command, unless a watched key has changed.
@@ -26,7 +27,7 @@ impl Batch<'_> {
         command: &Command<'_>,
         exec: &Exec<'_>,
     ) -> Result<Outcome, Malformed> {
-        if self.stage.is_some() {
+        if self.keys.stage.is_some() {
             return Err(Malformed("transaction within a transaction"));
         }
         Ok(match self.are_as_watched(&exec.watched) {
@@ -34,7 +35,7 @@ impl Batch<'_> {
             // from the reply to that WATCH.
             None => self.send_back(command, StopReason::PredecessorIncomplete),
             Some(false) => Outcome::Nil,
-            Some(true) if self.limits.has_loaded_its_share() => {
+            Some(true) if self.limits.has_loaded_its_share(self.keys.memory_limit) => {
                 self.send_back(command, StopReason::BudgetSpent)
             }
             Some(true) if self.has_compacted_its_share() && command.cost_flags().recomputes => {
@@ -48,7 +49,9 @@ impl Batch<'_> {
                     self.limits.count_compaction(u64::MAX);
                     refusal
                 }
-                Outcome::Failed(Failure::OUT_OF_MEMORY) => self.memory_refusal(command),
+                Outcome::Failed(Failure::OUT_OF_MEMORY) => {
+                    self.refuse(command, Refusal::OutOfMemory)
+                }
                 outcome => outcome,
             },
         })
@@ -56,18 +59,18 @@ impl Batch<'_> {
 
     /// Runs the commands of a transaction atomically for every reader.
     fn transaction(&mut self, commands: &[u8]) -> Result<Outcome, Malformed> {
-        if self.level.rules().has_drained_groups
+        if self.keys.level.rules().has_drained_groups
             && let Some(refusal) = self.store.flush_refusal(commands)
         {
             return Ok(refusal);
         }
-        self.free_garbage_if_short();
-        let has_budget = self.level.rules().has_work_budgets;
-        if let Err(failure) = self.admit_transaction(commands, has_budget) {
+        self.keys.free_garbage_if_short();
+        let has_budget = self.keys.level.rules().has_work_budgets;
+        if let Err(failure) = self.admission().admit_transaction(commands, has_budget) {
             return Ok(Outcome::Failed(failure));
         }
         // Earlier commands of the entry have left their work here.
-        self.work.set(0);
+        self.keys.work.set(0);
         self.atomically(|batch| {
             let mut outcomes = Vec::new();
             let mut budget = WorkBudget::default();
@@ -77,20 +80,51 @@ impl Batch<'_> {
                     Err(failure) if has_budget => outcomes.push(Outcome::Failed(failure)),
                     _ => outcomes.extend(batch.run(&command)?),
                 }
-                budget.spend(&command, batch.work.take());
+                budget.spend(&command, batch.keys.work.take());
             }
             Ok(Outcome::All(outcomes))
         })
     }
 
-    /// Moves the writes of a transaction into their slots, which `were_empty` before it or not.
-    pub fn publish(&mut self, stage: &mut Stage, were_empty: bool) {
+    /// Runs commands on a stage, whose writes then appear at once. It joins a running transaction.
+    pub fn atomically<T>(&mut self, work: impl FnOnce(&mut Self) -> T) -> T {
+        let Some(opened) = self.keys.open_stage() else { return work(self) };
+        let result = work(self);
+        self.keys.publish(opened);
+        result
+    }
+}
+
+/// The duty to publish a stage.
+#[must_use]
+pub(super) struct OpenedStage {
+    /// True if the slots held nothing that a flush could remove, so that it need not visit them.
+    were_empty: bool,
+}
+
+impl BatchKeyspace<'_> {
+    /// Sends all further writes to a new stage. `None` if they go to one already.
+    #[inline]
+    pub(super) fn open_stage(&mut self) -> Option<OpenedStage> {
+        if self.stage.is_some() {
+            return None;
+        }
+        debug_assert!(self.purpose.is_apply(), "only the log publishes a stage");
+        let were_empty = self.accounting.totals.are_empty() && self.store.overlaid() == 0;
+        self.stage = Some(Box::default());
+        Some(OpenedStage { were_empty })
+    }
+
+    /// Moves the writes of the stage into their slots.
+    pub(super) fn publish(&mut self, OpenedStage { were_empty }: OpenedStage) {
+        let mut stage = self.stage.take().expect("a command leaves the stage to its transaction");
         if let Some(catalog) = stage.catalog.take() {
             self.store.metadata.catalog.set(catalog);
         }
-        let cleared = match stage.is_cleared {
-            true => self.store.slots.used_databases(),
-            false => stage.cleared_databases.iter().copied().collect(),
+        let cleared = if stage.is_cleared {
+            self.store.slots.used_databases()
+        } else {
+            stage.cleared_databases.iter().copied().collect()
         };
         if !cleared.is_empty() && were_empty {
             self.store.published.set_floors(self.accounting);
@@ -113,15 +147,13 @@ impl Batch<'_> {
         }
     }
 
-    /// True if there is nothing that FLUSHALL could remove, so that it need not visit every slot.
-    /// Not while a transaction runs.
-    pub fn is_store_empty(&self) -> bool {
-        self.accounting.totals.are_empty() && self.store.overlaid() == 0
-    }
-
     /// Empties the slots of databases that the accounting has cleared, and puts records in the same
     /// moment; returns what these have replaced.
-    pub fn empty_slots(&mut self, databases: &[Database], records: &[Record]) -> Vec<Replaced> {
+    pub(super) fn empty_slots(
+        &mut self,
+        databases: &[Database],
+        records: &[Record],
+    ) -> Vec<Replaced> {
         self.store.counters.count_work(CLEAR_WORK * databases.len() as u64);
         // Locked before the slots, so that no reader misses a key both there and in the history.
         let (old, replaced) = self.store.deletions.change(|deletions| {

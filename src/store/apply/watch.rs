@@ -9,10 +9,12 @@ impl Batch<'_> {
     /// The states of keys at this position of the entry.
     #[cold]
     pub fn watch(&mut self, watch: &Watch<'_>) -> Outcome {
-        let latest = self.accounting.version;
-        let now = self.accounting.time();
-        let state = |key: &&[u8]| match self.raw(key).filter(|record| record.is_live(now)) {
-            Some(hash) if hash.has_expired_fields(now) => KeyState::of(&self.resident(hash), now),
+        let latest = self.keys.accounting.version;
+        let now = self.keys.accounting.time();
+        let state = |key: &&[u8]| match self.keys.raw(key).filter(|record| record.is_live(now)) {
+            Some(hash) if hash.has_expired_fields(now) => {
+                KeyState::of(&self.keys.resident(hash), now)
+            }
             Some(record) => KeyState::of(&record, now),
             None => KeyState::Absent(latest),
         };
@@ -21,7 +23,7 @@ impl Batch<'_> {
             self.store.completions.write().insert_watch(proposal, id, states.clone());
         }
         // EXEC must tell the entry's later writes from its earlier ones.
-        self.accounting.rise_above(latest);
+        self.keys.accounting.rise_above(latest);
         Outcome::States(states)
     }
 
@@ -41,8 +43,8 @@ impl Batch<'_> {
             if let KeyState::Pending(watch, nth) = state {
                 state = self.store.completions.read().watched(self.proposal?, watch, nth)?;
             }
-            let state = self.store.watched_state(key, state, self.level);
-            if !state.holds(self.raw(key).as_ref(), self.accounting.time())
+            let state = self.store.watched_state(key, state, self.keys.level);
+            if !state.holds(self.keys.raw(key).as_ref(), self.keys.accounting.time())
                 || self.store.may_be_deleted_since(key, state)
             {
                 return Some(false);

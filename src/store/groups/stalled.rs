@@ -36,23 +36,10 @@ impl Store {
 }
 
 impl Batch<'_> {
-    /// Notes that a prepared transaction is committed, and cannot read these keys.
-    pub(super) fn stall(&self, id: TransactionId, damaged: &[Key]) -> Outcome {
-        self.store.groups.locks.change(|locks| {
-            if let Some(prepared) = locks.holders.get_mut(&id).and_then(|it| it.prepared.as_mut()) {
-                let lost = prepared.connected_keys(damaged.iter().map(|key| &key[..]).collect());
-                prepared.lost_keys = lost.into_iter().map(Key::from).collect();
-                // A DEL may have overtaken this step.
-                locks.drop_overwritten_writes(id);
-            }
-        });
-        Outcome::Nil
-    }
-
     /// Performs a DEL that no lock has refused.
     pub(crate) fn delete_among_groups(&mut self, command: &Command<'_>, del: &Del<'_>) -> Outcome {
         // On a stage, the only locks on its keys are those of its own transaction.
-        if self.stage.is_some() || !del.keys.iter().any(|key| self.store.is_locked(key)) {
+        if self.keys.stage.is_some() || !del.keys.iter().any(|key| self.store.is_locked(key)) {
             return self.write(command);
         }
         let (lost, keys): (Vec<&[u8]>, _) =
@@ -70,8 +57,9 @@ impl Batch<'_> {
         for &key in keys {
             let id = self.store.hold_locks().queue(key)[0];
             let deferred = self.store.hold_locks().holders[&id].deferred.get(key).cloned();
-            deleted += i64::from(deferred.map_or_else(|| self.exists(key), |it| it.has_value()));
-            self.defer(Record::new(self.version(), key, None));
+            deleted +=
+                i64::from(deferred.map_or_else(|| self.keys.exists(key), |it| it.has_value()));
+            self.keys.defer(Record::new(self.keys.version(), key, None));
             holders.insert(id);
         }
         for id in holders {
@@ -82,6 +70,16 @@ impl Batch<'_> {
 }
 
 impl Locks {
+    /// Notes that a prepared transaction is committed, and cannot read these keys.
+    pub(super) fn stall(&mut self, id: TransactionId, damaged: &[Key]) {
+        if let Some(prepared) = self.holders.get_mut(&id).and_then(|it| it.prepared.as_mut()) {
+            let lost = prepared.connected_keys(damaged.iter().map(|key| &key[..]).collect());
+            prepared.lost_keys = lost.into_iter().map(Key::from).collect();
+            // A DEL may have overtaken this step.
+            self.drop_overwritten_writes(id);
+        }
+    }
+
     /// Drops the prepared writes to lost keys whose results deferred writes will all replace.
     fn drop_overwritten_writes(&mut self, id: TransactionId) {
         let holder = &self.holders[&id];

@@ -14,7 +14,9 @@ use nodesync_commands::{Command, EnvelopeKind, Event, Keyspace, Scope, Scripted}
 use super::arrived::Arrived;
 use super::verdict::needs_keys;
 use super::{Arrival, Verdict, verdict};
+use crate::Store;
 use crate::apply::batch::Batch;
+use crate::apply::keyspace::BatchKeyspace;
 use crate::apply::purpose::Origin;
 use crate::changes::hook::{Handover, Modification};
 use crate::changes::pop_attempts::PopAttempt;
@@ -24,20 +26,20 @@ use crate::records::slot::slot_number;
 impl Batch<'_> {
     /// The outcome of a command that this group does not do.
     pub(crate) fn refusal(&mut self, command: &Command<'_>) -> Option<Outcome> {
-        let keeps_order = self.parts.is_interrupted() && self.level.rules().has_pipelines;
+        let keeps_order = self.parts.is_interrupted() && self.keys.level.rules().has_pipelines;
         if keeps_order && matches!(command, Command::Scripted(Scripted::Effects { .. })) {
             return Some(Outcome::Nil);
         }
         // In a single group, a write waits for eviction or for its predecessor. All later commands
         // wait with it, so that the last outcome tells a driver whether it must send any again.
-        if self.layout.is_none() && command.has_outcome() {
+        if self.keys.layout.is_none() && command.has_outcome() {
             return self
                 .parts
                 .is_interrupted()
                 .then(|| self.send_back(command, StopReason::PredecessorIncomplete));
         }
         // A transaction was checked as a whole, before its first command.
-        let layout = self.layout.as_ref().filter(|_| self.stage.is_none())?;
+        let layout = self.keys.layout.as_ref().filter(|_| self.keys.stage.is_none())?;
         let follows_refusal = self.parts.is_interrupted() && command.is_on_keys()
             || keeps_order && is_of_client(command.scope());
         let (verdict, reason) = match verdict(layout, command) {
@@ -46,19 +48,19 @@ impl Batch<'_> {
             Verdict::Here if self.is_blocked(command) => {
                 (Verdict::Elsewhere, StopReason::KeyLocked)
             }
-            Verdict::Here if self.lacks_linked_key(layout, command) => {
+            Verdict::Here if self.keys.lacks_linked_key(layout, command) => {
                 (Verdict::Elsewhere, StopReason::CrossesGroups)
             }
             Verdict::Here => return None,
             Verdict::Elsewhere => (Verdict::Elsewhere, StopReason::Elsewhere),
             refused @ Verdict::Refused(_) => (refused, StopReason::CrossesGroups),
         };
-        let needs_transaction = self.level.rules().has_transactions
+        let needs_transaction = self.keys.level.rules().has_transactions
             && matches!(verdict, Verdict::Refused(failure) if failure.needs_transaction());
         match (verdict, command) {
             // As for a changed key: the scripts run again, and find out.
             (_, Command::Scripted(Scripted::Effects { .. })) => {
-                if self.level.rules().has_pipelines {
+                if self.keys.level.rules().has_pipelines {
                     self.parts.interrupt();
                 }
                 Some(Outcome::Nil)
@@ -66,7 +68,7 @@ impl Batch<'_> {
             // A restored group is at the first level until its leader has raised it.
             (Verdict::Refused(failure), _)
                 if failure.needs_transaction()
-                    && !self.level.rules().has_groups
+                    && !self.keys.level.rules().has_groups
                     && self.origin != Origin::OtherGroup =>
             {
                 Some(Rejected::NoOwner.into())
@@ -96,15 +98,6 @@ impl Batch<'_> {
         locks.is_some_and(|locks| needs_keys(command.scope()) && locks.block(command))
     }
 
-    /// True if an eventual write is for a slot that this group has given away, or has since had to
-    /// take anew. No client has an answer for such a write: `give` waits for all others.
-    pub(crate) fn is_misrouted(&self, write: &Record) -> bool {
-        self.layout.as_ref().is_some_and(|layout| {
-            !layout.holds(slot_number(write.key()))
-                || write.version() <= self.store.arrival(write.key()).since
-        })
-    }
-
     /// Runs the commands of another group's request, unless the log has done so before.
     pub(crate) fn foreign(&mut self, id: ForeignId, commands: &[u8]) -> Result<Outcome, Malformed> {
         let mut state = self.store.groups.state.lock();
@@ -124,12 +117,12 @@ impl Batch<'_> {
     }
 
     fn pop_attempts(&mut self) -> &mut [PopAttempt] {
-        self.purpose.changes_mut().map_or(&mut [], |changes| &mut changes.pop_attempts)
+        self.keys.purpose.changes_mut().map_or(&mut [], |changes| &mut changes.pop_attempts)
     }
 
     /// Runs commands whose outcomes every replica needs.
     fn outcomes_of(&mut self, commands: &[u8]) -> Result<Vec<Outcome>, Malformed> {
-        let were_wanted = self.replies.set_wanted(true);
+        let were_wanted = self.keys.replies.set_wanted(true);
         let mut outcomes = Vec::new();
         for command in Command::decode_all(commands) {
             match command? {
@@ -137,23 +130,75 @@ impl Batch<'_> {
                 command => outcomes.extend(self.run(&command)?),
             }
         }
-        self.replies.set_wanted(were_wanted);
+        self.keys.replies.set_wanted(were_wanted);
         Ok(outcomes)
+    }
+
+    fn scripts(&mut self, receipts: &[Receipt], effects: &[u8]) -> Result<Outcome, Malformed> {
+        if receipts.iter().any(|receipt| self.store.foreign_outcome(receipt.id).is_some()) {
+            if self.keys.level.rules().has_pipelines {
+                self.parts.interrupt();
+            }
+            return Ok(Outcome::Nil);
+        }
+        let outcome = self.outcomes_of(effects)?.pop().unwrap_or(Outcome::Nil);
+        let mut state = self.store.groups.state.lock();
+        for Receipt { id, response } in receipts.iter().filter(|_| outcome == Outcome::Done) {
+            state.requests.admit(*id);
+            state.outcomes.keep(*id, Outcome::Value(response[..].into()), self.store.memory_max());
+        }
+        Ok(outcome)
     }
 
     /// Takes a step.
     pub(crate) fn group_step(&mut self, step: &GroupStep) -> Result<Outcome, Malformed> {
-        let mut layout = match (self.layout.as_deref(), step) {
-            _ if self.stage.is_some() => return Err(Malformed("step within a transaction")),
-            (Some(_), GroupStep::Transaction(step)) => return self.transaction_step(step),
+        if self.keys.stage.is_some() {
+            return Err(Malformed("step within a transaction"));
+        }
+        let has_groups = self.keys.layout.is_some();
+        match step {
+            GroupStep::Transaction(step) if has_groups => self.transaction_step(step),
+            GroupStep::Scripts { receipts, effects } if has_groups => {
+                self.scripts(receipts, effects)
+            }
+            _ => LayoutSteps { store: self.store, keys: &mut self.keys }.take(step),
+        }
+    }
+}
+
+impl BatchKeyspace<'_> {
+    /// True if an eventual write is for a slot that this group has given away, or has since had to
+    /// take anew. No client has an answer for such a write: `give` waits for all others.
+    pub(crate) fn is_misrouted(&self, write: &Record) -> bool {
+        self.layout.as_ref().is_some_and(|layout| {
+            !layout.holds(slot_number(write.key()))
+                || write.version() <= self.store.arrival(write.key()).since
+        })
+    }
+}
+
+/// The steps that change which groups there are, and which slots they own. They run no commands.
+///
+/// Invariant: a step changes a copy of the layout. Readers get the new layout together with the
+/// records that it brings or takes away.
+struct LayoutSteps<'b, 'a> {
+    store: &'a Store,
+    keys: &'b mut BatchKeyspace<'a>,
+}
+
+impl LayoutSteps<'_, '_> {
+    fn take(&mut self, step: &GroupStep) -> Result<Outcome, Malformed> {
+        let mut layout = match (self.keys.layout.as_deref(), step) {
             // Another leader has brought the group in. This copy of the metadata may be newer, but
             // it was made for the lowest level.
-            (Some(_), GroupStep::Enter { .. }) if self.level.rules().serves_whole_metadata => {
+            (Some(_), GroupStep::Enter { .. }) if self.keys.level.rules().serves_whole_metadata => {
                 return Ok(Outcome::Done);
             }
             (Some(layout), _) => layout.clone(),
             (None, GroupStep::Admit { own, .. }) => Layout::first(own.clone()),
-            (None, GroupStep::Enter { id, report }) if self.accounting.totals.stats.keys == 0 => {
+            (None, GroupStep::Enter { id, report })
+                if self.keys.accounting.totals.stats.keys == 0 =>
+            {
                 let Some(layout) = report.layout.for_newcomer(*id) else { return Ok(Outcome::Nil) };
                 layout
             }
@@ -177,7 +222,8 @@ impl Batch<'_> {
             GroupStep::Cancel(reason) => Some(cancel(&mut layout, reason)),
             GroupStep::Accept => {
                 let mut state = self.store.groups.state.lock();
-                (state.restored_empty, state.unsaved) = Default::default();
+                state.restored_empty = SlotSet::default();
+                state.unsaved = SlotSet::default();
                 Some(covered(&layout.held()))
             }
             GroupStep::Report(slots) => {
@@ -199,11 +245,12 @@ impl Batch<'_> {
             }
             GroupStep::Unreadable => Some(Outcome::Failed(Failure::Unreadable)),
             GroupStep::Clear(command) => Some(self.clear_share(&layout, command)?),
-            GroupStep::Scripts { receipts, effects } => return self.scripts(receipts, effects),
-            GroupStep::Transaction(_) => unreachable!("it changes no layout, and was taken above"),
+            GroupStep::Scripts { .. } | GroupStep::Transaction(_) => {
+                unreachable!("they run commands, so the batch takes them")
+            }
         };
-        if self.layout.as_deref() != Some(&layout) {
-            self.adapt_catalog(&layout);
+        if self.keys.layout.as_deref() != Some(&layout) {
+            self.keys.catalog().adapt(&layout);
             self.change_layout(layout);
         }
         Ok(outcome.unwrap_or(Outcome::Nil))
@@ -266,7 +313,7 @@ impl Batch<'_> {
         let leaving = layout.leaving.as_mut()?;
         match (step, leaving.stage) {
             (GroupStep::Freeze(attempt), Stage::Copying) if *attempt == leaving.attempt => {
-                leaving.stage = Stage::Frozen { index, time: self.accounting.time() };
+                leaving.stage = Stage::Frozen { index, time: self.keys.accounting.time() };
                 return Some(Outcome::Integer(index.cast_signed()));
             }
             // The copy lacks the writes of a transaction that is not finished.
@@ -292,10 +339,10 @@ impl Batch<'_> {
 
     fn step_of_destination(&self, layout: &mut Layout, step: &GroupStep) -> Option<Outcome> {
         if matches!(step, GroupStep::Arrive { .. }) {
-            self.wait_for_memory();
+            self.keys.wait_for_memory();
         }
-        let version = self.accounting.version;
-        let rule = self.store.spill_rule().filter(|_| self.level.rules().has_key_files);
+        let version = self.keys.accounting.version;
+        let rule = self.store.spill_rule().filter(|_| self.keys.level.rules().has_key_files);
         let arrived = &mut self.store.groups.state.lock().arrived;
         let is_open = |arriving: &&mut Arriving, from, attempt| {
             (arriving.from, arriving.attempt, arriving.ready) == (from, attempt, None)
@@ -341,30 +388,14 @@ impl Batch<'_> {
         // The destination may have the records of frozen slots already.
         let may_clear = layout.frozen().is_none() && layout.ownership == Ownership::Valid;
         match Command::decode(&mut Reader::new(command))? {
-            _ if !may_clear || !self.may_flush() => return Ok(Outcome::Nil),
+            _ if !may_clear || !self.keys.may_flush() => return Ok(Outcome::Nil),
             Command::FlushAll(flush) => {
-                self.flush(flush.database_at(self.level), flush.by.as_deref())
+                self.keys.flush(flush.database_at(self.keys.level), flush.by.as_deref())
             }
-            Command::FlushDb(flush) => self.flush(Some(flush.database), flush.by.as_deref()),
+            Command::FlushDb(flush) => self.keys.flush(Some(flush.database), flush.by.as_deref()),
             _ => return Err(Malformed("command that clears")),
         }
         Ok(covered(&layout.held()))
-    }
-
-    fn scripts(&mut self, receipts: &[Receipt], effects: &[u8]) -> Result<Outcome, Malformed> {
-        if receipts.iter().any(|receipt| self.store.foreign_outcome(receipt.id).is_some()) {
-            if self.level.rules().has_pipelines {
-                self.parts.interrupt();
-            }
-            return Ok(Outcome::Nil);
-        }
-        let outcome = self.outcomes_of(effects)?.pop().unwrap_or(Outcome::Nil);
-        let mut state = self.store.groups.state.lock();
-        for Receipt { id, response } in receipts.iter().filter(|_| outcome == Outcome::Done) {
-            state.requests.admit(*id);
-            state.outcomes.keep(*id, Outcome::Value(response[..].into()), self.store.memory_max());
-        }
-        Ok(outcome)
     }
 
     /// Publishes a layout. Drops the records of slots that have gone, and takes the copy of those
@@ -372,7 +403,7 @@ impl Batch<'_> {
     fn change_layout(&mut self, next: Layout) {
         let store = self.store;
         let next = Arc::new(next);
-        let Some(before) = self.layout.replace(Arc::clone(&next)) else {
+        let Some(before) = self.keys.layout.replace(Arc::clone(&next)) else {
             return store.groups.publish(next, || {});
         };
         let lost = before.held().without(&next.held());
@@ -382,9 +413,10 @@ impl Batch<'_> {
         let arrived = ended.map(|_| mem::take(&mut state.arrived));
         let ready = ended.and_then(|arriving| Some((arriving, arriving.ready?)));
         let given = ready.filter(|(it, _)| SlotSet::of(it.slots).without(&gained).is_empty());
-        let version = self.accounting.version;
+        let version = self.keys.accounting.version;
         for slots in gained.ranges() {
-            let (since, latest) = given.map_or((version, version), |(it, at)| (it.since, at.0));
+            let since = given.map_or(version, |(arriving, _)| arriving.since);
+            let latest = given.map_or(version, |(_, (latest, _))| latest);
             let watched_from = version.max(latest.next_of_log());
             state.arrivals.set(slots, Arrival { since, watched_from });
         }
@@ -392,7 +424,7 @@ impl Batch<'_> {
         let copied = given.map(|(arriving, _)| SlotSet::of(arriving.slots)).unwrap_or_default();
         state.restored_empty = state.restored_empty.without(&lost);
         state.unsaved = state.unsaved.without(&lost);
-        let is_saved = self.level.rules().saves_restored_empty;
+        let is_saved = self.keys.level.rules().saves_restored_empty;
         let empty = if is_saved { &mut state.restored_empty } else { &mut state.unsaved };
         *empty = empty.or(&gained.without(&copied));
         drop(state);
@@ -401,13 +433,13 @@ impl Batch<'_> {
             if let (Some(arrived), Some(_)) = (arrived, given) {
                 self.take_slots(arrived);
             }
-            store.published.set_sizes(self.accounting);
+            store.published.set_sizes(self.keys.accounting);
         });
         for (slots, event) in [(lost, Event::SlotsOut), (gained, Event::SlotsIn)] {
             for slots in slots.ranges() {
                 let owner = next.owners.get(slots.first);
-                self.notify(Modification::Slots { event, slots, owner });
-                if let Some(changes) = self.purpose.changes_mut() {
+                self.keys.notify(Modification::Slots { event, slots, owner });
+                if let Some(changes) = self.keys.purpose.changes_mut() {
                     let from = given.map(|(arriving, _)| arriving.from);
                     changes.annotate(&Handover { slots, epoch: owner.epoch, from });
                 }
@@ -420,22 +452,22 @@ impl Batch<'_> {
         for place in self.store.places_of(slots) {
             let base = mem::take(&mut self.store.slots[place].write().base);
             for record in base.iter() {
-                self.accounting.remove(record);
-                if let Some(changes) = self.purpose.changes_mut() {
+                self.keys.accounting.remove(record);
+                if let Some(changes) = self.keys.purpose.changes_mut() {
                     changes.labels.note_gone(record);
                 }
             }
             dropped.push(base);
         }
-        self.accounting.garbage.add_slots(dropped);
+        self.keys.accounting.garbage.add_slots(dropped);
         self.end_key_orders();
     }
 
     fn take_slots(&mut self, arrived: Arrived) {
         for (place, map) in arrived.copy.into_maps() {
             for record in map.iter() {
-                self.accounting.add(record);
-                if let Some(changes) = self.purpose.changes_mut() {
+                self.keys.accounting.add(record);
+                if let Some(changes) = self.keys.purpose.changes_mut() {
                     changes.labels.note_reloaded(record);
                 }
             }

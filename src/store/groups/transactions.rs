@@ -13,27 +13,31 @@ use nodesync_base::types::{Failure, Key, KeyState, Outcome, Record, RequestId, U
 use nodesync_commands::{Command, Keyspace, PutStaged, Records};
 
 use super::locks::{Holder, Locks, Prepared};
+use crate::Store;
+use crate::apply::admission::WriteAdmission;
 use crate::apply::batch::Batch;
-use crate::apply::effects::keep_ahead;
+use crate::apply::entry_limits::EntryLimits;
+use crate::apply::keep_ahead::keep_ahead;
+use crate::apply::keyspace::BatchKeyspace;
 use crate::apply::purpose::Origin;
 use crate::records::slot::slot_number;
 
 /// A flush that has met a lock keeps new transactions out for this long. It is repeated sooner.
 const CLOSED_MILLIS: u64 = 200;
 
-impl Batch<'_> {
+impl<'a> Batch<'a> {
     /// Takes a step of a transaction.
     pub(super) fn transaction_step(
         &mut self,
         step: &TransactionStep,
     ) -> Result<Outcome, Malformed> {
-        let limit = self.limits.memory();
+        let limit = self.keys.memory_limit;
         let staged = self.store.hold_locks().staged.weight_of(step.id);
         if staged > 0 && !matches!(step.action, Action::Stage { .. }) {
-            self.limits.set_memory(self.capacity().limit_beside(staged));
+            self.keys.memory_limit = self.keys.capacity().limit_beside(staged);
         }
         let outcome = self.take_action(step);
-        self.limits.set_memory(limit);
+        self.keys.memory_limit = limit;
         outcome
     }
 
@@ -44,37 +48,39 @@ impl Batch<'_> {
         Ok(match action {
             // The layout could never tell that this decider's log is lost.
             Action::Lock { decider, .. } | Action::Prepare { decider, .. }
-                if !self.knows(*decider) =>
+                if !self.steps().knows(*decider) =>
             {
                 Outcome::Nil
             }
-            Action::Lock { decider, keys } => self.lock(name, *id, *decider, keys),
+            Action::Lock { decider, keys } => self.steps().lock(name, *id, *decider, keys),
             Action::Stage { decider, number, part, allows_oom } => {
                 let id = StagedId { transaction: *id, number: *number };
-                self.stage_part(name, id, *decider, part, *allows_oom)
+                self.steps().stage_part(name, id, *decider, part, *allows_oom)
             }
             Action::Renew => locks.change(|locks| {
                 let renewed = locks.holders.get_mut(id).map(|holder| holder.renewals += 1);
                 renewed.map_or(Outcome::Nil, |()| Outcome::Done)
             }),
-            Action::Prepare { decider, peers, branch } => match self.check(name, *id, branch) {
-                Err(refusal) => refusal,
-                Ok(()) => self.prepare(*id, *decider, peers, branch),
-            },
-            Action::Commit { log, prepared, branch } if self.is_decider(*log) => {
-                let checked = self.check(name, *id, branch);
+            Action::Prepare { decider, peers, branch } => {
+                match self.steps().check(name, *id, branch) {
+                    Err(refusal) => refusal,
+                    Ok(()) => self.steps().prepare(*id, *decider, peers, branch),
+                }
+            }
+            Action::Commit { log, prepared, branch } if self.steps().is_decider(*log) => {
+                let checked = self.steps().check(name, *id, branch);
                 if checked.is_ok() {
                     self.write_effects(&branch.effects, !prepared.is_empty())?;
                     locks.change(|locks| locks.keep_decision(name, *id, prepared));
                 }
-                self.unlock(name, *id);
+                self.steps().unlock(name, *id);
                 checked.err().unwrap_or(Outcome::Done)
             }
             Action::Commit { .. } => Outcome::Nil,
             Action::Resolve { .. } if self.store.has_committed(*id) => Outcome::Integer(1),
             // Of `commit` and `resolve` the first one counts: from now on `check` refuses.
-            Action::Resolve { log } if self.is_decider(*log) => {
-                self.unlock(name, *id);
+            Action::Resolve { log } if self.steps().is_decider(*log) => {
+                self.steps().unlock(name, *id);
                 Outcome::Integer(0)
             }
             Action::Resolve { .. } => {
@@ -91,14 +97,17 @@ impl Batch<'_> {
                 if *action != (Action::Finish { is_committed: false }) {
                     self.write_prepared(name, *id)?;
                 }
-                self.unlock(name, *id);
+                self.steps().unlock(name, *id);
                 Outcome::Done
             }
-            Action::Stall { damaged } => self.stall(*id, damaged),
+            Action::Stall { damaged } => {
+                locks.change(|locks| locks.stall(*id, damaged));
+                Outcome::Nil
+            }
             Action::Forget => {
                 locks.change(|locks| match floor {
                     // The coordinator may still ask, if it has lost the outcome of `commit`.
-                    0 => locks.decisions.get_mut(id).into_iter().for_each(Vec::clear),
+                    0 => _ = locks.decisions.get_mut(id).map(Vec::clear),
                     _ => _ = locks.decisions.remove(id),
                 });
                 Outcome::Done
@@ -106,26 +115,96 @@ impl Batch<'_> {
         })
     }
 
+    /// Does the writes of a prepared transaction as if `prepare` had done them. Their keys are
+    /// unchanged since then, so they have the results that were checked, and no limit refuses them.
+    fn write_prepared(&mut self, name: ForeignId, id: TransactionId) -> Result<(), Malformed> {
+        let holder = |locks: &Locks| locks.holders.get(&id)?.prepared.clone();
+        let prepared = holder(&self.store.hold_locks());
+        let Some(Prepared { peers, effects, version, time, .. }) = prepared else { return Ok(()) };
+        // The client may have its reply already. With the older version these writes lose against
+        // the eventual writes that it has made since.
+        let version = mem::replace(&mut self.keys.accounting.version, version);
+        let time = mem::replace(&mut self.keys.accounting.totals.time, time);
+        let written = self.write_effects(&effects, true);
+        self.keys.accounting.version = version;
+        self.keys.accounting.totals.time = time;
+        // If the decider is restored, the peers ask this group.
+        if !peers.is_empty() {
+            self.store.groups.locks.change(|locks| locks.keep_decision(name, id, &peers));
+        }
+        written
+    }
+
+    /// Does the writes of a branch. `is_crossing`: other groups take part in its transaction.
+    fn write_effects(&mut self, effects: &[u8], is_crossing: bool) -> Result<(), Malformed> {
+        self.set_is_crossing(is_crossing);
+        let outer = mem::replace(&mut self.origin, Origin::Effects);
+        let written = self.atomically(|batch| {
+            Command::decode_all(effects).try_for_each(|command| {
+                let mut command = command?;
+                let mut is_held = true;
+                // A restored group may have lost the slot of a key that was locked in its backup.
+                command.for_each_key(&mut |key| {
+                    is_held &=
+                        batch.keys.layout.as_ref().is_none_or(|it| it.holds(slot_number(key)));
+                });
+                keep_ahead(&mut command, batch.keys.now());
+                if is_held { batch.run(&command).map(drop) } else { Ok(()) }
+            })
+        });
+        self.origin = outer;
+        self.set_is_crossing(false);
+        written
+    }
+
+    fn set_is_crossing(&mut self, is_crossing: bool) {
+        if let Some(changes) = self.keys.purpose.changes_mut() {
+            changes.indexes.is_crossing = is_crossing;
+        }
+    }
+
+    fn steps(&mut self) -> BranchSteps<'_, 'a> {
+        BranchSteps { store: self.store, keys: &mut self.keys, limits: &self.limits }
+    }
+}
+
+/// The steps of a transaction that lock, check and unlock its keys in this group. They run none of
+/// its commands.
+///
+/// Invariant: once a branch is prepared, its keys stay locked and its memory stays reserved until
+/// [`BranchSteps::unlock`]. So nothing can refuse its writes later.
+struct BranchSteps<'b, 'a> {
+    store: &'a Store,
+    keys: &'b mut BatchKeyspace<'a>,
+    limits: &'b EntryLimits,
+}
+
+impl BranchSteps<'_, '_> {
+    fn admission(&self) -> WriteAdmission<'_> {
+        WriteAdmission::new(self.keys, self.limits)
+    }
+
     fn knows(&self, participant: Participant) -> bool {
-        self.layout.as_ref().is_some_and(|layout| layout.has_log(participant))
+        self.keys.layout.as_ref().is_some_and(|layout| layout.has_log(participant))
     }
 
     fn is_decider(&self, log: u64) -> bool {
-        self.layout.as_ref().is_some_and(|it| it.has_log(Participant { group: it.own, log }))
+        self.keys.layout.as_ref().is_some_and(|it| it.has_log(Participant { group: it.own, log }))
     }
 
     /// True if a transaction may take or use the locks of these keys.
     fn is_admitted<'k>(
         &self,
-        (name, id): (ForeignId, TransactionId),
+        name: ForeignId,
+        id: TransactionId,
         mut keys: impl Iterator<Item = &'k Key>,
     ) -> bool {
         let locks = self.store.hold_locks();
         // A frozen slot gets no new lock, so its move only waits for those that it has.
-        let is_served = self.layout.as_ref().is_some_and(|layout| {
+        let is_served = self.keys.layout.as_ref().is_some_and(|layout| {
             layout.ownership == Ownership::Valid && keys.all(|key| layout.serves(slot_number(key)))
         });
-        if locks.is_open(id) || self.now() >= locks.closed_until {
+        if locks.is_open(id) || self.keys.now() >= locks.closed_until {
             return is_served && !locks.ended.contains(name);
         }
         drop(locks);
@@ -142,7 +221,7 @@ impl Batch<'_> {
         decider: Participant,
         keys: &[Key],
     ) -> Outcome {
-        if !self.is_admitted((name, id), keys.iter()) || self.store.hold_locks().is_open(id) {
+        if !self.is_admitted(name, id, keys.iter()) || self.store.hold_locks().is_open(id) {
             return Outcome::Nil;
         }
         self.store.groups.locks.change(|locks| {
@@ -162,26 +241,30 @@ impl Batch<'_> {
     ) -> Outcome {
         let locks = &self.store.groups.locks;
         let transaction = id.transaction;
-        let may_stage = self.knows(decider) && self.is_admitted((name, transaction), iter::empty());
+        let may_stage = self.knows(decider) && self.is_admitted(name, transaction, iter::empty());
         let growth = locks.read().staged.growth_by(id, part);
         let Some(growth) = growth.filter(|_| may_stage) else { return Outcome::Nil };
         let awaited = locks.read().staged.awaited_weight();
         let admitted = if part.offset == 0 {
             let reserved = self.store.reserved_bytes();
-            let headroom =
-                self.capacity().admit_staging(part.total_weight, awaited, reserved, allows_oom);
+            let headroom = self.keys.capacity().admit_staging(
+                part.total_weight,
+                awaited,
+                reserved,
+                allows_oom,
+            );
             headroom.map(|headroom| Outcome::Integer(i64::try_from(headroom).unwrap_or(i64::MAX)))
         } else {
             Some(Outcome::Done)
         };
-        let Some(outcome) = admitted.filter(|_| self.capacity().fits(growth)) else {
-            let may_fit_later = part.offset == 0 && self.awaits_eviction();
-            return if may_fit_later { Outcome::Nil } else { self.capacity().oom_outcome() };
+        let Some(outcome) = admitted.filter(|_| self.keys.capacity().fits(growth)) else {
+            let may_fit_later = part.offset == 0 && self.admission().awaits_eviction();
+            return if may_fit_later { Outcome::Nil } else { self.keys.capacity().oom_outcome() };
         };
-        self.wait_for_memory();
+        self.keys.wait_for_memory();
         // Readers need the locks, and must not wait while the part is decoded.
         let mut value = locks.change(|locks| locks.staged.lend(id));
-        if value.add(part, self.version(), self.store.spill_rule().as_ref()).is_err() {
+        if value.add(part, self.keys.version(), self.store.spill_rule().as_ref()).is_err() {
             // A stream that cannot be read ends the transaction, and not this node.
             self.unlock(name, transaction);
             return Outcome::Failed(Failure::Malformed);
@@ -194,15 +277,6 @@ impl Batch<'_> {
             locks.reserve(transaction, locks.staged.weight_of(transaction));
         });
         outcome
-    }
-
-    /// Publishes a staged value. `Nil` if this member lacks it.
-    #[cold]
-    pub(crate) fn put_staged(&mut self, put: &PutStaged<'_>) -> Outcome {
-        let staged = self.store.hold_locks().staged.whole(put);
-        let Some(staged) = staged else { return Outcome::Nil };
-        put.publish(&staged, self);
-        Outcome::Done
     }
 
     /// True if this group has all values that these encoded effects publish. A restored one may
@@ -218,20 +292,24 @@ impl Batch<'_> {
     fn check(&self, name: ForeignId, id: TransactionId, branch: &Branch) -> Result<(), Outcome> {
         let keys = || branch.read_set.iter().map(|(key, _)| key);
         let holds = |(key, state): &(Key, KeyState)| {
-            self.is_unchanged(key, *state) && !self.store.has_returned(key, *state)
+            self.keys.is_unchanged(key, *state) && !self.store.has_returned(key, *state)
         };
         let is_free = |locks: &Locks| keys().all(|key| locks.ahead_of(id, key).is_empty());
-        let may_run = self.is_admitted((name, id), keys()) && is_free(&self.store.hold_locks());
+        let may_run = self.is_admitted(name, id, keys()) && is_free(&self.store.hold_locks());
         if !may_run || !branch.read_set.iter().all(holds) {
             return Err(Outcome::Nil);
         }
         if !self.has_staged_values(&branch.effects) {
             return Err(Outcome::Nil);
         }
-        if !self.admits_effects(&branch.effects, branch.allows_oom) {
+        if !self.admission().admits_effects(&branch.effects, branch.allows_oom) {
             // As after a conflict, the coordinator tries again.
-            let may_fit_later = self.awaits_eviction();
-            return Err(if may_fit_later { Outcome::Nil } else { self.capacity().oom_outcome() });
+            let may_fit_later = self.admission().awaits_eviction();
+            return Err(if may_fit_later {
+                Outcome::Nil
+            } else {
+                self.keys.capacity().oom_outcome()
+            });
         }
         Ok(())
     }
@@ -243,8 +321,8 @@ impl Batch<'_> {
         peers: &[Participant],
         branch: &Branch,
     ) -> Outcome {
-        let version = self.version();
-        let time = self.now();
+        let version = self.keys.version();
+        let time = self.keys.now();
         let prepared = Prepared {
             peers: peers.to_vec(),
             effects: branch.effects.clone(),
@@ -256,59 +334,12 @@ impl Batch<'_> {
         let keys = branch.read_set.iter().map(|(key, _)| key);
         // A staged value stays in memory beside the value that it will replace.
         let staged = self.store.hold_locks().staged.weight_of(id);
-        let growth = self.reservation_for(&branch.effects).max(staged);
+        let growth = self.admission().reservation_for(&branch.effects).max(staged);
         self.store.groups.locks.change(|locks| {
             locks.join(id, decider, keys, Some(prepared));
             locks.reserve(id, growth);
         });
         Outcome::Done
-    }
-
-    /// Does the writes of a prepared transaction as if `prepare` had done them. Their keys are
-    /// unchanged since then, so they have the results that were checked, and no limit refuses them.
-    fn write_prepared(&mut self, name: ForeignId, id: TransactionId) -> Result<(), Malformed> {
-        let holder = |locks: &Locks| locks.holders.get(&id)?.prepared.clone();
-        let prepared = holder(&self.store.hold_locks());
-        let Some(Prepared { peers, effects, version, time, .. }) = prepared else { return Ok(()) };
-        // The client may have its reply already. With the older version these writes lose against
-        // the eventual writes that it has made since.
-        let version = mem::replace(&mut self.accounting.version, version);
-        let time = mem::replace(&mut self.accounting.totals.time, time);
-        let written = self.write_effects(&effects, true);
-        self.accounting.version = version;
-        self.accounting.totals.time = time;
-        // If the decider is restored, the peers ask this group.
-        if !peers.is_empty() {
-            self.store.groups.locks.change(|locks| locks.keep_decision(name, id, &peers));
-        }
-        written
-    }
-
-    /// Does the writes of a branch. `is_crossing`: other groups take part in its transaction.
-    fn write_effects(&mut self, effects: &[u8], is_crossing: bool) -> Result<(), Malformed> {
-        self.set_is_crossing(is_crossing);
-        let outer = mem::replace(&mut self.origin, Origin::Effects);
-        let written = self.atomically(|batch| {
-            Command::decode_all(effects).try_for_each(|command| {
-                let mut command = command?;
-                let mut is_held = true;
-                // A restored group may have lost the slot of a key that was locked in its backup.
-                command.for_each_key(&mut |key| {
-                    is_held &= batch.layout.as_ref().is_none_or(|it| it.holds(slot_number(key)));
-                });
-                keep_ahead(&mut command, batch.now());
-                if is_held { batch.run(&command).map(drop) } else { Ok(()) }
-            })
-        });
-        self.origin = outer;
-        self.set_is_crossing(false);
-        written
-    }
-
-    fn set_is_crossing(&mut self, is_crossing: bool) {
-        if let Some(changes) = self.purpose.changes_mut() {
-            changes.indexes.is_crossing = is_crossing;
-        }
     }
 
     /// Ends a transaction in this group for good, and unlocks its keys.
@@ -317,7 +348,7 @@ impl Batch<'_> {
         // Before the next transaction in the queue reads the keys.
         let deferred = deferred(&self.store.hold_locks());
         for write in deferred.into_iter().flat_map(BTreeMap::into_values) {
-            self.merge_now(write);
+            self.keys.merge_now(write);
         }
         let staged = self.store.groups.locks.change(|locks| {
             locks.ended.admit(name);
@@ -325,8 +356,19 @@ impl Batch<'_> {
             locks.staged.remove(id)
         });
         for record in staged.iter().filter_map(|value| value.record()) {
-            self.accounting.garbage.add([record.clone()]);
+            self.keys.accounting.garbage.add([record.clone()]);
         }
+    }
+}
+
+impl BatchKeyspace<'_> {
+    /// Publishes a staged value. `Nil` if this member lacks it.
+    #[cold]
+    pub(crate) fn put_staged(&mut self, put: &PutStaged<'_>) -> Outcome {
+        let staged = self.store.hold_locks().staged.whole(put);
+        let Some(staged) = staged else { return Outcome::Nil };
+        put.publish(&staged, self);
+        Outcome::Done
     }
 
     /// Keeps an eventual write to a locked key for the end of the transaction. Returns the write if
@@ -371,8 +413,14 @@ impl Locks {
     ) {
         let mut holder = self.holders.get(&id).cloned().unwrap_or_else(|| {
             self.next_position += 1;
-            let (keys, renewals, prepared, deferred) = Default::default();
-            Holder { decider, position: self.next_position, keys, renewals, prepared, deferred }
+            Holder {
+                decider,
+                position: self.next_position,
+                keys: Vec::new(),
+                renewals: 0,
+                prepared: None,
+                deferred: BTreeMap::new(),
+            }
         });
         holder.keys.extend(keys.cloned());
         holder.keys.sort_unstable();

@@ -7,7 +7,7 @@ use nodesync_base::types::{Entry, Index};
 
 use super::preload::{Load, Loads};
 use crate::Store;
-use crate::apply::batch::Batch;
+use crate::apply::purpose::Purpose;
 use crate::changes::bursts::ReadAhead;
 use crate::read::reader_job::ReaderJob;
 
@@ -73,10 +73,10 @@ impl LookAhead {
     }
 }
 
-impl Batch<'_> {
+impl Purpose<'_> {
     /// Lets a reader thread run `load` after this entry. A dry run drops it.
     pub fn read_ahead(&self, load: impl FnOnce() + Send + 'static) {
-        if let Some(changes) = self.purpose.changes() {
+        if let Some(changes) = self.changes() {
             changes.read_ahead.lock().push(ReadAhead(Box::new(load)));
         }
     }

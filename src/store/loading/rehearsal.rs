@@ -13,7 +13,6 @@ use super::load_plan::DEPTH_MAX;
 use crate::Store;
 use crate::accounting::keyspace::Accounting;
 use crate::apply::batch::Batch;
-use crate::apply::entry_limits::EntryLimits;
 use crate::apply::purpose::{Origin, Purpose};
 use crate::apply::throttle::Throttle;
 
@@ -32,12 +31,13 @@ pub(crate) fn rehearse(
     let mut accounting = accounting.for_dry_run();
     accounting.begin(*stamp);
     let mut batch = Batch::new(store, &mut accounting, Purpose::DryRun);
-    batch.level = level;
-    batch.limits = EntryLimits::new(stamp.memory);
+    batch.keys.level = level;
+    batch.keys.memory_limit = stamp.memory;
     batch.proposal = Some(proposal.id);
-    batch.stage = Some(Box::default());
-    batch.throttle = throttle;
-    let Err(failure) = cold::catch(|| batch.rehearse_each(&proposal.commands, 0)) else {
+    batch.keys.stage = Some(Box::default());
+    batch.keys.throttle = throttle;
+    let mut rehearsal = Rehearsal { store, batch };
+    let Err(failure) = cold::catch(|| rehearsal.rehearse_each(&proposal.commands, 0)) else {
         return Ok(());
     };
     let mut damaged = None;
@@ -56,48 +56,64 @@ pub(crate) fn rehearse(
     Err(Vec::from_iter(damaged))
 }
 
-impl Batch<'_> {
+/// Leads a batch through the writes of an entry.
+///
+/// Invariant: it runs only writes to keys, and those stay on the stage. No reader sees a change.
+struct Rehearsal<'a> {
+    store: &'a Store,
+    batch: Batch<'a>,
+}
+
+impl Rehearsal<'_> {
     /// Rehearses encoded commands of which each is admitted by itself.
     fn rehearse_each(&mut self, commands: &[u8], depth: usize) {
         for command in Command::decode_all(commands).map_while(Result::ok) {
             // Hide the stage: `refusal` skips its checks for the commands of a transaction.
-            let stage = self.stage.take();
-            let is_refused = self.refusal(&command).is_some()
-                || self.store.is_following() && self.refusal_while_following(&command).is_some();
-            self.stage = stage;
+            let stage = self.batch.keys.stage.take();
+            let is_refused = self.batch.refusal(&command).is_some()
+                || self.store.is_following()
+                    && self.batch.refusal_while_following(&command).is_some();
+            self.batch.keys.stage = stage;
             if !is_refused && command.is_write() && depth <= DEPTH_MAX {
-                self.headroom = Headroom(self.capacity().copies_max());
+                self.batch.keys.headroom = Headroom(self.batch.keys.capacity().copies_max());
                 self.rehearse(&command, depth);
             }
         }
     }
 
     fn rehearse(&mut self, command: &Command<'_>, depth: usize) {
-        self.origin = match command {
+        let batch = &mut self.batch;
+        let now = batch.keys.accounting.time();
+        let limit = batch.keys.memory_limit;
+        batch.origin = match command {
             Command::Scripted(_) | Command::Group(_) => Origin::Effects,
             _ => Origin::Client,
         };
         match (command, command.scope()) {
-            (Command::Boundary(_), _) => self.parts.end(),
+            (Command::Boundary(_), _) => batch.parts.end(),
             (Command::After(after), _) => {
                 let may_follow = |own| self.store.is_complete(own, after.predecessor);
-                if !self.proposal.is_some_and(may_follow) {
-                    self.parts.interrupt();
+                if !batch.proposal.is_some_and(may_follow) {
+                    batch.parts.interrupt();
                 }
             }
-            (Command::Exec(exec), _) if self.are_as_watched(&exec.watched) == Some(false) => {}
-            (Command::Exec(_), _) if self.limits.has_loaded_its_share() => self.parts.interrupt(),
-            (Command::Exec(exec), _) if self.admit_transaction(exec.commands, true).is_ok() => {
-                self.rehearse_writes(exec.commands, self.accounting.time());
+            (Command::Exec(exec), _) if batch.are_as_watched(&exec.watched) == Some(false) => {}
+            (Command::Exec(_), _) if batch.limits.has_loaded_its_share(limit) => {
+                batch.parts.interrupt()
+            }
+            (Command::Exec(exec), _)
+                if batch.admission().admit_transaction(exec.commands, true).is_ok() =>
+            {
+                self.rehearse_writes(exec.commands, now);
             }
             (Command::Scripted(Scripted::Effects { watched, commands, libraries }), _) => {
                 let allows_oom = libraries.as_ref().is_some_and(|it| it.allows_oom);
-                if watched.iter().all(|(key, state)| self.is_unchanged(key, *state))
-                    && self.admits_effects(commands, allows_oom)
+                if watched.iter().all(|(key, state)| batch.keys.is_unchanged(key, *state))
+                    && batch.admission().admits_effects(commands, allows_oom)
                 {
-                    self.rehearse_writes(commands, self.accounting.time());
+                    self.rehearse_writes(commands, now);
                 } else {
-                    self.parts.interrupt();
+                    batch.parts.interrupt();
                 }
             }
             (Command::Foreign(foreign), _) if self.store.foreign_outcome(foreign.id).is_none() => {
@@ -109,8 +125,10 @@ impl Batch<'_> {
                 self.rehearse_writes(writes, UnixTime(0));
             }
             (_, Scope::NamedKeys | Scope::AllKeys(_)) => {
-                let is_admitted = self.admits(command);
-                _ = if is_admitted { self.write(command) } else { self.memory_refusal(command) };
+                _ = match batch.admit(command) {
+                    Ok(()) => batch.write(command),
+                    Err(refusal) => batch.refuse(command, refusal),
+                };
             }
             _ => {}
         }
@@ -124,9 +142,9 @@ impl Batch<'_> {
         };
         match &step.action {
             Action::Prepare { branch, .. } | Action::Commit { branch, .. }
-                if self.admits_effects(&branch.effects, true) =>
+                if self.batch.admission().admits_effects(&branch.effects, true) =>
             {
-                self.rehearse_writes(&branch.effects, self.accounting.time());
+                self.rehearse_writes(&branch.effects, self.batch.keys.accounting.time());
             }
             Action::Finish { is_committed: true } | Action::Salvage => {
                 let prepared = self.store.hold_locks().prepared_effects(step.id);
@@ -140,14 +158,14 @@ impl Batch<'_> {
 
     /// Rehearses encoded commands that are admitted together, and run at this time.
     fn rehearse_writes(&mut self, commands: &[u8], time: UnixTime) {
-        let outer = std::mem::replace(&mut self.accounting.totals.time, time);
+        let outer = std::mem::replace(&mut self.batch.keys.accounting.totals.time, time);
         for command in Command::decode_all(commands).map_while(Result::ok) {
             // All other writes would change the store beside the stage.
             if command.is_write() && matches!(command.scope(), Scope::NamedKeys | Scope::AllKeys(_))
             {
-                _ = self.write(&command);
+                _ = self.batch.write(&command);
             }
         }
-        self.accounting.totals.time = outer;
+        self.batch.keys.accounting.totals.time = outer;
     }
 }

@@ -59,8 +59,10 @@ use crate::Store;
 use crate::accounting::keyspace::Accounting;
 use crate::apply::batch::Batch;
 use crate::apply::capacity::COPIES_MIN;
+use crate::apply::copy_limit::CopyAccount;
 use crate::apply::effects::STAGE_KEYS;
 use crate::apply::purpose::Purpose;
+use crate::apply::throttle::ProcessMemory;
 use crate::groups::{Verdict, verdict_on_whole};
 use crate::records::entropy::key_hash;
 use crate::records::prefetch::GROUP;
@@ -98,6 +100,8 @@ pub struct OptimisticTransaction {
     stage: Option<Box<Stage>>,
     /// The account of the stage alone.
     accounting: Accounting,
+    /// The pages that its writes have copied.
+    copies: CopyAccount,
     /// The bytes of the records that came from the store, …
     copied_bytes: u64,
     /// … and their number in each database.
@@ -173,6 +177,7 @@ impl OptimisticTransaction {
             is_newest,
             stage: Some(Box::default()),
             accounting,
+            copies: CopyAccount::default(),
             copied_bytes: 0,
             copied: Vec::new(),
             has_stubs: false,
@@ -359,24 +364,29 @@ impl OptimisticTransaction {
         let purpose = Purpose::Evaluate { lists_overlay: self.is_newest };
         let mut batch = Batch::new(&self.store, &mut self.accounting, purpose);
         let may_copy_much = self.copied_bytes > COPIES_MIN && command.is_write();
-        if may_copy_much && !batch.begin_measured_write(self.copied_bytes) {
-            return Err(Abort::OutOfMemory);
+        if may_copy_much {
+            let process = ProcessMemory::new(&self.store.memory, None);
+            if !self.copies.begin_measured_write(self.copied_bytes, process) {
+                return Err(Abort::OutOfMemory);
+            }
+            batch.keys.copies = Some(&mut self.copies);
         }
-        batch.stage = self.stage.take();
-        batch.headroom = self.store.memory.headroom();
+        batch.keys.stage = self.stage.take();
+        batch.keys.headroom = self.store.memory.headroom();
         let outcome = match (command, sorted) {
             (_, Some(Err(failure))) => Some(Outcome::Failed(failure)),
-            (Command::Sort(sort), Some(Ok(sorted))) => Some(sort.finish(sorted, &mut batch)),
+            (Command::Sort(sort), Some(Ok(sorted))) => Some(sort.finish(sorted, &mut batch.keys)),
             _ => batch.run(command).ok().flatten(),
         };
-        self.stage = batch.stage.take();
-        self.work = batch.work.get();
+        self.stage = batch.keys.stage.take();
+        self.work = batch.keys.work.get();
+        let has_written = batch.keys.has_written();
         let outcome = outcome.expect("only the log has commands without outcomes");
         // The log refuses a transaction whole for its copies, so no part may take effect here.
-        if may_copy_much && batch.accounting.copies.is_short && outcome == Outcome::OUT_OF_MEMORY {
+        if may_copy_much && self.copies.is_short() && outcome == Outcome::OUT_OF_MEMORY {
             return Err(Abort::OutOfMemory);
         }
-        Ok((outcome, batch.has_written()))
+        Ok((outcome, has_written))
     }
 
     /// The outcome of a WATCH. The versions on the stage are not the log's, so these states are the
@@ -532,7 +542,10 @@ impl OptimisticTransaction {
     pub fn add(&mut self, scripted: Scripted<'_>) {
         match scripted {
             Scripted::Load { sha, text, .. } => self.loaded.push((sha.into(), text.into())),
-            Scripted::Flush => (self.loaded, self.has_flushed) = (Vec::new(), true),
+            Scripted::Flush => {
+                self.loaded = Vec::new();
+                self.has_flushed = true;
+            }
             _ => {}
         }
         Command::Scripted(scripted).encode(&mut self.commands);

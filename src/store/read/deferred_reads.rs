@@ -14,6 +14,7 @@ use super::cold_strings::{Form, capture};
 use super::task::{INLINE_WORK_MAX, needs_only_named_keys, read_work};
 use crate::Store;
 use crate::apply::batch::Batch;
+use crate::apply::keyspace::BatchKeyspace;
 
 /// A read of an entry may always load this many bytes. Unlike other reads it cannot wait for them.
 const LOAD_BYTES_MIN: usize = 8 << 20;
@@ -23,9 +24,10 @@ impl Batch<'_> {
     /// that is damaged or too large fails the command, and does not block the entry.
     #[inline(never)]
     pub(crate) fn read_cold(&self, command: &Command<'_>) -> Outcome {
-        let outcome = self.store.bounded(&mut || self.read_or_defer(command));
+        let outcome =
+            self.store.bounded(&mut || EntryReads::new(&self.keys).read_or_defer(command));
         // A value that looks shared would not count against the budget of replies.
-        self.last_loaded.set(None);
+        self.keys.forget_loaded();
         outcome
     }
 
@@ -38,30 +40,46 @@ impl Batch<'_> {
             return None;
         }
         // The estimate may need a cold value. Then the read is deferred for that reason.
-        let work = cold::without_reads(|| read_work(command, &*self))?;
-        if work <= INLINE_WORK_MAX || !self.replies.try_defer(work) {
+        let work = cold::without_reads(|| read_work(command, &self.keys))?;
+        if work <= INLINE_WORK_MAX || !self.keys.replies.try_defer(work) {
             return None;
         }
-        let deferred = cold::without_reads(|| self.deferred(command, self.capture_keys(command)))?;
+        let reads = EntryReads::new(&self.keys);
+        let deferred =
+            cold::without_reads(|| reads.deferred(command, reads.capture_keys(command)))?;
         // Without the memory to keep its records, the result itself may still fit.
         Some(self.keep_outcome(deferred)).filter(|outcome| *outcome != ReplyBudget::DROPPED)
     }
+}
+
+/// Runs the reads of an entry that need no disk, and captures the records of the others.
+///
+/// Invariant: a captured read sees the records of its position in the entry, whenever it runs.
+struct EntryReads<'b> {
+    store: &'b Store,
+    keys: &'b BatchKeyspace<'b>,
+}
+
+impl<'b> EntryReads<'b> {
+    fn new(keys: &'b BatchKeyspace<'b>) -> EntryReads<'b> {
+        EntryReads { store: keys.store, keys }
+    }
 
     fn read_or_defer(&self, command: &Command<'_>) -> Outcome {
-        let string = |key: &[u8]| capture(self.live(key).as_ref());
+        let string = |key: &[u8]| capture(self.keys.live(key).as_ref());
         match command {
             // The node acts on these outcomes: it keeps the states, or lets the client block.
-            Command::Watch(_) => command.read(self),
-            Command::XRead(_) if self.stage.is_none() => command.read(self),
+            Command::Watch(_) => command.read(self.keys),
+            Command::XRead(_) if self.keys.stage.is_none() => command.read(self.keys),
             // Many replies must not keep values in memory that the store demotes meanwhile.
             Command::Get(get)
-                if self.replies.shared_bytes()
+                if self.keys.replies.shared_bytes()
                     > LOAD_BYTES_MIN.max(self.store.read_load_max() / 4)
-                    && let Some(held) = self.live(get.key).filter(Record::is_text) =>
+                    && let Some(held) = self.keys.live(get.key).filter(Record::is_text) =>
             {
                 self.store.strings_outcome(Form::Single, vec![capture(Some(&held.for_long_hold()))])
             }
-            _ if let Some(outcome) = cold::without_reads(|| command.read(self)) => outcome,
+            _ if let Some(outcome) = cold::without_reads(|| command.read(self.keys)) => outcome,
             Command::Get(get) if let Some(string) = string(get.key) => {
                 self.store.strings_outcome(Form::Single, vec![Some(string)])
             }
@@ -73,7 +91,7 @@ impl Batch<'_> {
             _ if matches!(command.scope(), Scope::AllKeys(_))
                 && !matches!(command, Command::Sort(_)) =>
             {
-                command.read(self)
+                command.read(self.keys)
             }
             _ => {
                 let mut found = self.capture_keys(command);
@@ -81,7 +99,7 @@ impl Batch<'_> {
                     && sort.has_patterns()
                     && self.capture_patterns(sort, &mut found).is_err()
                 {
-                    return command.read(self);
+                    return command.read(self.keys);
                 }
                 self.deferred(command, found)
             }
@@ -91,13 +109,13 @@ impl Batch<'_> {
     /// Captures the keys that a command names, and those that they link to.
     fn capture_keys(&self, command: &Command<'_>) -> Capture {
         let mut found = Capture::default();
-        command.for_each_key(&mut |key| found.add(self.live(key)));
-        self.linked_keys(command).iter().for_each(|key| found.add(self.live(key)));
+        command.for_each_key(&mut |key| found.add(self.keys.live(key)));
+        self.keys.linked_keys(command).iter().for_each(|key| found.add(self.keys.live(key)));
         found
     }
 
     fn deferred(&self, command: &Command<'_>, found: Capture) -> Outcome {
-        let captured = found.finish(command, self.now(), self.time_of_fields());
+        let captured = found.finish(command, self.keys.now(), self.keys.time_of_fields());
         let read = EntryRead { store: self.store.this.clone(), captured };
         Outcome::Deferred(DeferredRead(Arc::new(read)))
     }
@@ -110,9 +128,9 @@ impl Batch<'_> {
         if sort.options.by.is_some() && !sort.options.keeps_order() {
             sort.options.limit = Default::default();
         }
-        let sorted = sort.sorted(Records::headroom(self), &mut |key, _| {
-            found.add(self.live(key));
-            Ok(if key == sort.key { self.find(key) } else { None })
+        let sorted = sort.sorted(Records::headroom(self.keys), &mut |key, _| {
+            found.add(self.keys.live(key));
+            Ok(if key == sort.key { self.keys.find(key) } else { None })
         });
         sorted.map(drop)
     }

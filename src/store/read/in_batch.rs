@@ -1,4 +1,4 @@
-//! The records as a command in a [`Batch`] reads them: with the writes of its own transaction.
+//! The records as a command of a batch reads them: with the writes of its own transaction.
 
 use std::sync::Arc;
 
@@ -8,13 +8,13 @@ use nodesync_base::types::{
 use nodesync_commands::{Command, Find, Headroom, Ran, Records, unless_expired};
 
 use super::walk::Walk;
-use crate::apply::batch::Batch;
+use crate::apply::keyspace::BatchKeyspace;
 use crate::records::entropy::random;
 
 /// The longest walk of KEYS or SCAN in a transaction: about a second, over some millions of names.
 const WALK_WORK_MAX: u64 = 4_000_000_000;
 
-impl Records for Batch<'_> {
+impl Records for BatchKeyspace<'_> {
     fn now(&self) -> UnixTime {
         self.accounting.time()
     }

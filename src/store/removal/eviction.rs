@@ -15,7 +15,8 @@ use nodesync_base::types::{
 };
 use nodesync_commands::{DeclarePolicy, Event, Evict, Keyspace, SetEvictionPolicy};
 
-use crate::apply::batch::Batch;
+use crate::apply::keyspace::BatchKeyspace;
+use crate::metadata::SharedMetadata;
 use crate::records::slot::{slot_number, slots_of};
 use crate::{Stats, Store};
 
@@ -94,31 +95,31 @@ impl Store {
     }
 }
 
-impl Batch<'_> {
-    /// Changes the policies.
-    pub(crate) fn set_policy(&self, set: &SetEvictionPolicy) -> Outcome {
-        let policies = self.store.policies();
-        if set.is_initial && !policies.get().is_default() {
+/// Changes the policies.
+pub(crate) fn set_policy(metadata: &SharedMetadata, set: &SetEvictionPolicy) -> Outcome {
+    let policies = &metadata.policies;
+    if set.is_initial && !policies.get().is_default() {
+        return Outcome::Nil;
+    }
+    policies.change(|policies| policies.change(&set.change));
+    Outcome::Done
+}
+
+/// Records the setting of a node, and applies it if it is an edit.
+#[cold]
+pub(crate) fn declare_policy(metadata: &SharedMetadata, declared: &DeclarePolicy) -> Outcome {
+    let setting = declared.setting.as_ref();
+    // Under the lock: an evictor that sees the record must see the new policies.
+    metadata.declared_policies.change(|all| {
+        if !all.declare(declared.node, setting) {
             return Outcome::Nil;
         }
-        policies.change(|policies| policies.change(&set.change));
+        metadata.policies.set(Arc::new(EvictionPolicies::of(setting)));
         Outcome::Done
-    }
+    })
+}
 
-    /// Records the setting of a node, and applies it if it is an edit.
-    #[cold]
-    pub(crate) fn declare_policy(&self, declared: &DeclarePolicy) -> Outcome {
-        let setting = declared.setting.as_ref();
-        // Under the lock: an evictor that sees the record must see the new policies.
-        self.store.metadata.declared_policies.change(|all| {
-            if !all.declare(declared.node, setting) {
-                return Outcome::Nil;
-            }
-            self.store.policies().set(Arc::new(EvictionPolicies::of(setting)));
-            Outcome::Done
-        })
-    }
-
+impl BatchKeyspace<'_> {
     /// Evicts the victims that are still as the leader has found them, and forgets tombstones.
     pub(crate) fn evict(&mut self, evict: &Evict<'_>) -> Outcome {
         // No leader puts it into a transaction, whose tombstones are in no slot yet.
