@@ -131,7 +131,9 @@ impl BatchKeyspace<'_> {
         }
         if !stage.flushed_keys.is_empty() && self.level.rules().has_deletion_history {
             let version = self.accounting.version;
-            self.store.deletions.extend(stage.flushed_keys.iter().map(|key| (&key[..], version)));
+            let gone =
+                stage.flushed_keys.iter().map(|it| (&it.key[..], it.mark.unwrap_or(version)));
+            self.store.deletions.extend(gone);
         }
         let records = stage.take_records();
         let replaced = if cleared.is_empty() || were_empty {

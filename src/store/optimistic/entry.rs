@@ -280,7 +280,7 @@ impl OptimisticTransaction {
         let Some(stage) = &mut self.stage else { return Default::default() };
         let rows = stage.take_rows();
         let mut keys: Vec<Key> = self.entry.unstaged.iter().cloned().collect();
-        keys.extend(stage.flushed_keys.iter().map(|key| Key::from(&key[..])));
+        keys.extend(stage.flushed_keys.iter().map(|it| Key::from(&it.key[..])));
         let mut staged = Vec::with_capacity(rows.len().min(savepoint.writes as usize));
         for StageRow { record, hash, first_write, last_write } in rows {
             let is_written = (1..=savepoint.writes).contains(&first_write);

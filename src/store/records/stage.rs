@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use hashbrown::HashTable;
-use nodesync_base::types::{Database, Record};
+use nodesync_base::types::{Database, Record, Version};
 use nodesync_base::values::steps;
 use nodesync_commands::Event;
 use nodesync_search::Catalog;
@@ -48,6 +48,25 @@ impl StagedRecord {
     }
 }
 
+/// A key that a transaction has written and then flushed.
+#[derive(Clone, Debug)]
+pub(crate) struct FlushedKey {
+    pub key: Box<[u8]>,
+    /// The version of its last change, if the last write was a deletion that found nothing.
+    pub mark: Option<Version>,
+}
+
+impl FlushedKey {
+    /// `None` if the record knows of no change of its key.
+    fn of(record: &Record) -> Option<FlushedKey> {
+        let last_change = record.last_change()?;
+        Some(FlushedKey {
+            key: record.key().into(),
+            mark: record.is_marked().then_some(last_change),
+        })
+    }
+}
+
 /// The writes of a transaction that only its own commands see.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Stage {
@@ -64,7 +83,7 @@ pub(crate) struct Stage {
     /// The single databases that it has cleared before the writes to them.
     pub cleared_databases: BTreeSet<Database>,
     /// The keys that it has changed and then flushed. WATCH must notice those writes too.
-    pub flushed_keys: Vec<Box<[u8]>>,
+    pub flushed_keys: Vec<FlushedKey>,
     /// The event of the latest write that has replaced a record.
     pub event: Event,
     /// The definitions of indexes, if it has changed them.
@@ -86,8 +105,7 @@ impl Stage {
     /// Clears all databases.
     pub fn clear(&mut self) {
         let mut flushed_keys = std::mem::take(&mut self.flushed_keys);
-        let changed = self.records().filter(|record| !record.is_marked());
-        flushed_keys.extend(changed.map(|record| Box::from(record.key())));
+        flushed_keys.extend(self.records().filter_map(FlushedKey::of));
         *self = Stage { flushed_keys, ..Stage::cleared() };
     }
 
@@ -101,9 +119,7 @@ impl Stage {
         for row in std::mem::take(&mut self.rows) {
             match &row.record {
                 Some(record) if Database::of(record.key()) == database => {
-                    if !record.is_marked() {
-                        self.flushed_keys.push(record.key().into());
-                    }
+                    self.flushed_keys.extend(FlushedKey::of(record));
                 }
                 _ => self.push(row),
             }

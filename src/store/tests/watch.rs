@@ -66,6 +66,10 @@ fn only_a_del_that_finds_its_key_is_a_change() {
         ("watch, SET k 1, DEL k k", false),
         ("watch, SET k 1; DEL k; DEL k", false),
         ("watch, SET k 1; DEL k; DEL k; FLUSHALL", false),
+        // This FT.CREATE raises the version within the transaction, so the second DEL has a mark.
+        ("watch, SET k 1; DEL k; FT.CREATE i SKIPINITIALSCAN SCHEMA f TAG; DEL k; FLUSHALL", false),
+        ("watch, SET k 1; DEL k; FT.CREATE i SKIPINITIALSCAN SCHEMA f TAG; DEL k; FLUSHDB", false),
+        ("SET k 1, DEL k, watch, DEL k; FLUSHALL", true),
         ("watch, SADD k 1, SREM k 1", false),
         ("watch, SET k 1, FLUSHALL", false),
     ];
