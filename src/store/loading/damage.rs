@@ -117,11 +117,12 @@ impl Damage {
         &self,
         mut entries: Vec<Entry>,
         applied: Index,
-        has_cold: bool,
+        has_cold: impl FnOnce() -> bool,
     ) -> io::Result<Vec<Entry>> {
         let mut fence = self.fence.write();
-        // Any entry that is not applied yet may still meet a damaged value.
-        if has_cold {
+        // Any entry that is not applied yet may still meet a damaged value. Ask under the lock,
+        // because a promise sets that flag under it.
+        if has_cold() {
             let last = applied.max(fence.released);
             entries.truncate(entries.partition_point(|entry| entry.index <= last));
         }
@@ -171,7 +172,7 @@ impl Store {
     /// # Errors
     /// Those of [`Promises::amend`].
     pub fn release_entries(&self, entries: Vec<Entry>) -> io::Result<Vec<Entry>> {
-        self.damage.release(entries, self.applied(), self.has_cold())
+        self.damage.release(entries, self.applied(), || self.has_cold())
     }
 }
 
@@ -191,8 +192,8 @@ mod tests {
         damage.set_blocked(Some(Blocked { index: 3, keys: Vec::new(), is_torn: true }));
         assert_eq!(first(), Some(4));
         let entries = vec![Entry { index: 4, term: 1, payload: Payload::Noop }];
-        assert!(damage.release(entries.clone(), 2, true).unwrap().is_empty());
-        assert_eq!(damage.release(entries, 2, false).unwrap().len(), 1);
+        assert!(damage.release(entries.clone(), 2, || true).unwrap().is_empty());
+        assert_eq!(damage.release(entries, 2, || false).unwrap().len(), 1);
         assert_eq!(first(), Some(5));
     }
 }

@@ -273,7 +273,8 @@ impl DeletionHistory {
 impl Store {
     /// The latest version in the history, or in that of an earlier owner of this group's slots.
     pub fn latest_purged(&self) -> Option<Version> {
-        let deletions = self.deletions.share();
+        // Under the lock: while a share exists, the writer's next change copies the history.
+        let deletions = self.deletions.deletions.read();
         let newest = deletions.newest.max(deletions.elsewhere);
         (!deletions.is_empty())
             .then(|| deletions.flushes.values().copied().fold(newest, Version::max))
