@@ -133,7 +133,7 @@ const RESERVED: &[Reserved] = &[
             "src/store/records/loaded_values.rs",
             "src/store/optimistic/mod.rs",
             "src/store/optimistic/fields.rs",
-            "src/store/records/undrained.rs",
+            "src/store/overlays.rs",
             "src/sim/linearizability/",
             "src/sim/oracle/log.rs",
             "src/sim/oracle/requests.rs",

@@ -213,7 +213,7 @@ fn replay(
     spill: &Arc<dyn Spill>,
 ) -> Result<Result<Snapshot, ApplyError>, Failure> {
     let mut writer = Writer::new();
-    writer.store().resume_promises(survivor.void_entries.clone(), 0);
+    writer.store().damage.resume(survivor.void_entries.clone(), 0, &writer.store().published);
     if let Some(snapshot) = base {
         drop(writer.restore(snapshot));
     }

@@ -102,7 +102,7 @@ impl Evictor {
         }
         let step = match pressure {
             _ if let Some(initial) = self.initial_policy(level, store) => initial,
-            Some(pressure) if store.evictable() != Evictable::Off => {
+            Some(pressure) if store.eviction().evictable() != Evictable::Off => {
                 self.evict(pressure, store, is_idle)
             }
             _ => Sweep::Sleep(Duration::MAX),
@@ -126,9 +126,9 @@ impl Evictor {
 
     fn evict(&mut self, pressure: MemoryPressure, store: &Store, is_idle: bool) -> Sweep {
         let headroom = (pressure.limit / HEADROOM_PART).min(HEADROOM_MAX);
-        let mark = (pressure.limit - headroom).saturating_sub(store.reserved_bytes());
+        let mark = (pressure.limit - headroom).saturating_sub(store.groups.locks.reserved_bytes());
         let data = store.stats().memory();
-        let databases: Vec<EvictingDatabase> = store.evicting_databases().collect();
+        let databases: Vec<EvictingDatabase> = store.eviction().databases().collect();
         if data <= mark || databases.is_empty() {
             return Sweep::Sleep(if is_idle || data < mark / 2 { IDLE } else { INTERVAL });
         }
@@ -160,7 +160,7 @@ impl Evictor {
             }
             for &EvictingDatabase { database, policy, .. } in databases {
                 let Some(order) = policy.order() else { continue };
-                store.sample(database, slot, seed, |record| {
+                store.slots.sample(database, slot, seed, |record| {
                     visited += 1;
                     // The sweeper removes the keys that have expired.
                     if record.is_live(now) && policy.allows(record.deadline().is_some()) {

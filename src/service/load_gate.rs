@@ -26,7 +26,7 @@ impl LoadGate {
         now: Now,
         timeout: Duration,
     ) -> Option<Reserved> {
-        if let Ok(reserved) = store.admit_load(bytes, true) {
+        if let Ok(reserved) = store.memory.admit_load(bytes, true) {
             // A short load passes in any case, so it does not show that the shortage is over.
             if reserved.bytes() > 0 {
                 *self = LoadGate::default();

@@ -207,7 +207,7 @@ impl Look<'_> {
 
     /// True if this group's log would refuse an encoded command.
     fn is_refused(&self, command: &[u8]) -> bool {
-        !self.store.serves(command) || self.store.is_blocked(command)
+        !self.store.groups.serves(command) || self.store.groups.locks.is_blocked(command)
     }
 
     fn must_forward<L>(&self, client: &BlockedClient<L>) -> bool {
@@ -216,7 +216,7 @@ impl Look<'_> {
 
     /// True if another group owns a key.
     fn is_remote(&self, key: &Key) -> bool {
-        self.store.hold_layout().is_some_and(|layout| !layout.holds(slot_number(key)))
+        self.store.groups.hold_layout().is_some_and(|layout| !layout.holds(slot_number(key)))
     }
 }
 

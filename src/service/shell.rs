@@ -47,7 +47,7 @@ pub enum Request {
     /// Grant a linearizable read of this node's store: [`Answer::MayRead`].
     Read,
     /// Grant such a read after an entry with the present time, unless the log cannot advance. It is
-    /// for a read that has met an [overdue](Store::is_overdue) key.
+    /// for a read that has met an overdue key.
     ReadAfterTick,
     /// Forward this to the groups that serve it.
     Forwarded(ForwardedRequest),
@@ -139,7 +139,7 @@ impl AfterStep {
     /// answers.
     pub fn complete(mut self, store: &Store, written: impl Fn(&[Write])) {
         for Taken { writes, by, reply_to } in self.taken {
-            let existed = store.put_overlay(&writes);
+            let existed = store.overlays().put(&writes);
             written(&writes);
             if let Some(reply_to) = reply_to {
                 self.answers.push(reply_to, Answer::Stamped { existed, by });
@@ -152,7 +152,7 @@ impl AfterStep {
 impl Shell {
     /// Wraps a replica that has not been stepped yet.
     pub fn new(mut replica: Replica, store: Arc<Store>) -> Shell {
-        replica.withhold_entries(store.promises().last_index());
+        replica.withhold_entries(store.damage.promises().last_index());
         Shell {
             replica,
             effects: Effects::default(),
@@ -192,7 +192,7 @@ impl Shell {
         }
         self.step(now, Input::PersistCommit(freeze));
         // The end of a transaction writes to its keys.
-        !self.store.hold_locks().any_in(slots)
+        !self.store.groups.locks.read().any_in(slots)
             && self.replica.has_drained(freeze, |key| slots.contains(slot_number(key)))
     }
 
@@ -240,7 +240,7 @@ impl Shell {
                 self.forward(request, reply_to);
                 return RequestHandle::Forwarded;
             }
-            Request::Stamp(writes) if !self.store.serves_writes(&writes) => {
+            Request::Stamp(writes) if !self.store.groups.serves_writes(&writes) => {
                 return self.ask(
                     now,
                     Request::Forwarded(ForwardedRequest::Stamp(writes)),
@@ -393,7 +393,7 @@ impl Shell {
     pub fn admit_merges(&self, now: Now, newest: Version, len: usize) -> Result<(), Rejected> {
         // A version from a wrong clock would win for ever.
         self.replica.trust(now, newest)?;
-        self.store.admit_merges(len)
+        self.store.memory.admit_merges(len)
     }
 
     /// Returns the deadline of the alarm. The caller becomes its watcher, and [`Outside::poke`]

@@ -22,13 +22,13 @@ pub struct SnapshotTarget {
 impl SnapshotTarget {
     /// The ends of the transactions that are prepared in a store now.
     pub fn new(store: &Store, now: Now) -> SnapshotTarget {
-        let open = store.open_transactions().into_iter();
+        let open = store.groups.locks.open_transactions().into_iter();
         let prepared = open.filter(|open| open.is_prepared).map(|open| open.id).collect();
         SnapshotTarget { prepared, until: now + WAIT_MAX }
     }
 
     /// False while the snapshot must wait for a transaction.
     pub fn is_reached(&self, store: &Store, now: Now) -> bool {
-        now >= self.until || !self.prepared.iter().any(|id| store.hold_locks().is_open(*id))
+        now >= self.until || !self.prepared.iter().any(|id| store.groups.locks.read().is_open(*id))
     }
 }

@@ -88,11 +88,17 @@ impl Sweeper {
     /// The next step. `time` is the timestamp that a new entry would get now. `None` if this node
     /// does not lead.
     pub fn next(&mut self, time: Option<UnixTime>, store: &Store) -> Sweep {
-        let (Some(time), Some(earliest)) = (time, store.earliest_deadline()) else {
+        let (Some(time), Some(earliest)) = (time, store.due.earliest()) else {
             // A search raises the bounds by which the reads of a follower rule out overdue keys.
-            let is_stale = store.earliest_deadline().is_some_and(|it| it < store.time());
+            let is_stale = store.due.earliest().is_some_and(|it| it < store.time());
             if is_stale {
-                store.search_due(store.time(), &mut self.cursor, (KEYS_MAX, RECORDS_MAX));
+                store.due.search(
+                    &store.slots,
+                    &store.groups.locks,
+                    store.time(),
+                    &mut self.cursor,
+                    (KEYS_MAX, RECORDS_MAX),
+                );
             }
             return Sweep::Sleep(IDLE);
         };
@@ -104,7 +110,7 @@ impl Sweeper {
             return Sweep::Sleep(left.min(IDLE));
         }
         if std::mem::take(&mut self.was_small) {
-            return Sweep::Sleep(if store.is_following() { IDLE } else { INTERVAL });
+            return Sweep::Sleep(if store.following.is_following() { IDLE } else { INTERVAL });
         }
         let since = |earlier: UnixTime| Duration::from_millis(time.0.saturating_sub(earlier.0));
         let is_recent = |searched| searched < store.time() && since(searched) < BUSY_INTERVAL;
@@ -112,7 +118,13 @@ impl Sweeper {
         if log_is_busy && self.searched.is_some_and(is_recent) {
             return Sweep::Sleep(INTERVAL);
         }
-        let mut keys = store.search_due(time, &mut self.cursor, (KEYS_MAX, RECORDS_MAX));
+        let mut keys = store.due.search(
+            &store.slots,
+            &store.groups.locks,
+            time,
+            &mut self.cursor,
+            (KEYS_MAX, RECORDS_MAX),
+        );
         self.was_small = keys.len() < KEYS_MAX;
         self.searched = self.was_small.then_some(time);
         if keys.is_empty() {
@@ -121,7 +133,7 @@ impl Sweeper {
             return Sweep::Sleep(INTERVAL);
         }
         // Only the source removes keys then. But time must pass, so that readers miss them.
-        if store.is_following() {
+        if store.following.is_following() {
             (keys, self.was_small) = (Vec::new(), true);
         } else if store.has_cold() {
             keep_loadable(&mut keys, time, store);
@@ -194,7 +206,7 @@ mod tests {
         apply(&mut writer, 1_000, set(b"{k}long", 5_000));
         let overdue = |clock| {
             ["{k}short", "{k}long", "{k}none"]
-                .map(|key| store.is_overdue(key.as_bytes(), UnixTime(clock)))
+                .map(|key| store.overdue().contains(key.as_bytes(), UnixTime(clock)))
         };
         assert_eq!(overdue(1_050), [false; 3]);
         assert_eq!(overdue(1_051), [true, false, false]);
@@ -202,9 +214,9 @@ mod tests {
         assert_eq!(overdue(2_000), [false; 3]);
 
         apply(&mut writer, 1_052, set(b"{k}short", 5_000));
-        assert!(store.may_have_overdue(UnixTime(2_000)));
+        assert!(store.overdue().is_possible(UnixTime(2_000)));
         assert_eq!(Sweeper::default().next(None, &store), Sweep::Sleep(IDLE));
-        assert!(!store.may_have_overdue(UnixTime(2_000)), "a follower raises its bounds too");
+        assert!(!store.overdue().is_possible(UnixTime(2_000)), "a follower raises its bounds too");
     }
 
     #[test]
@@ -224,7 +236,7 @@ mod tests {
             (0, 0, 1)
         );
         assert_eq!(store.read(&Command::Get(Get { key: b"k" })), Outcome::Nil);
-        assert_eq!(store.earliest_deadline(), None);
+        assert_eq!(store.due.earliest(), None);
     }
 
     #[test]

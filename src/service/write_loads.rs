@@ -89,7 +89,7 @@ impl WriteLoads {
     }
 
     fn submit(&mut self, now: Now, store: &Store, plan: Loads, submit: &mut dyn FnMut(ReaderJob)) {
-        match store.admit_load(plan.bytes() as usize, true) {
+        match store.memory.admit_load(plan.bytes() as usize, true) {
             Ok(reserved) => self.reserved = reserved,
             Err(_) if self.memory_pauses == MEMORY_PAUSES_MAX => {}
             Err(_) => {

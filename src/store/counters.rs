@@ -82,6 +82,26 @@ impl Counters {
     }
 }
 
+/// The reads of this node's clients since it has had cold values.
+#[derive(Debug, Default)]
+pub struct ReadCounts {
+    /// Those that were served from memory.
+    pub hits: AtomicU64,
+    /// Those that have waited for the disk.
+    pub misses: AtomicU64,
+}
+
+impl ReadCounts {
+    /// Counts commands.
+    pub fn add(&self, hits: usize, misses: usize) {
+        for (counter, count) in [(&self.hits, hits), (&self.misses, misses)] {
+            if count > 0 {
+                counter.fetch_add(count as u64, Relaxed);
+            }
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

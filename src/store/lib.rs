@@ -2,10 +2,12 @@
 //!
 //! Begin with [`Writer::apply`], which takes one committed entry, and then with [`Store`].
 //!
-//! | folder | job |
+//! | module | job |
 //! |---|---|
 //! | `records` | holds the records in slots |
+//! | `slot_writer`, `overlays` | put the log's writes there, and this node's eventual ones |
 //! | `accounting` | keeps their sizes and digests |
+//! | `node_memory`, `measure` | hold the limits of this process, and add up the memory in use |
 //! | `apply`, `read` | run the commands of an entry, and reads on any thread |
 //! | `optimistic` | runs the commands of scripts beside the writer |
 //! | `changes`, `indexes` | report what an entry has changed, and keep the search indexes |
@@ -46,7 +48,7 @@
 //!
 //! # The overlay
 //! It holds the writes of eventual sessions on this node that the log has not applied yet. Any
-//! thread adds to it ([`Store::put_overlay`]), and only eventual reads see it. Applying a write to
+//! thread adds to it ([`Overlays::put`]), and only eventual reads see it. Applying a write to
 //! a key removes the overlay's record that it supersedes in the same moment, so to
 //! [`Store::read_newest`] a write does not vanish on its way from the overlay to the base. The
 //! overlay is local to the node: it is in no snapshot and no digest.
@@ -61,7 +63,7 @@
 //!   commands come between them. A transaction is atomic.
 //! - [`Store::applied`]: a reader that has seen an index there sees all effects of the log up to
 //!   it. The writer stores the index last (release); the reader loads it first (acquire).
-//! - [`Store::put_overlay`]: each write becomes visible by itself. A session that has put a write
+//! - [`Overlays::put`]: each write becomes visible by itself. A session that has put a write
 //!   in sees it, or a later one, in every newest read from then on.
 //!
 //! # Metadata and scripts
@@ -87,7 +89,7 @@
 //!
 //! # Eviction
 //! The leader names victims in the log (`removal/eviction.rs`). The time and the frequency of reads
-//! are no part of the state (`removal/access.rs`).
+//! are no part of the state (`access.rs`).
 //!
 //! # Cold values
 //! With tiering, a record may be the stub of a value on disk. Each node decides that for itself,
@@ -142,21 +144,26 @@
 
 #![warn(clippy::unwrap_used)]
 
+mod access;
 mod accounting;
 mod apply;
 mod changes;
 mod counters;
+mod following;
 mod groups;
 mod indexes;
 mod loading;
+mod measure;
 mod metadata;
 mod node_memory;
 mod optimistic;
+mod overlays;
 mod proposals;
 mod read;
 mod records;
 mod removal;
 mod resolution;
+mod slot_writer;
 mod snapshot;
 #[cfg(any(test, feature = "test-support"))]
 pub mod testing;
@@ -169,31 +176,22 @@ mod writer;
 use std::fmt;
 use std::sync::{Arc, Weak};
 
+use nodesync_base::types::groups::Layout;
 use nodesync_base::types::libraries::Libraries;
 use nodesync_base::types::{
-    Database, Evictable, Index, Record, SharedUsers, UnixTime, Value, Version, WorkingMemory,
+    Index, Record, SharedPolicies, SharedUsers, UnixTime, Version, WorkingMemory,
 };
-use parking_lot::RwLock;
+use nodesync_search::Catalog;
 
-use accounting::keyspace::Accounting;
-use accounting::published::Published;
-use accounting::residency::PublishedResidency;
-use apply::follow::Following;
-use groups::Groups;
-use metadata::scripts::Scripts;
-use node_memory::NodeMemory;
-use proposals::completions::Completions;
-use records::key_order::KeyOrders;
 use records::loaded_values::LoadedValues;
-use records::overlay_count::OverlayCount;
-use records::slots::Slots;
-use removal::access::Hints;
-use removal::deletions::DeletionHistory;
-use removal::due::Due;
+use removal::purge::Purger;
+use slot_writer::SlotWriter;
 
+pub use access::{AccessTracker, Hints};
 pub use accounting::changed_keys::{ChangedKey, ChangedKeys};
 pub use accounting::digest::StateDigest;
-pub use accounting::residency::Residency;
+pub use accounting::published::Published;
+pub use accounting::residency::{PublishedResidency, Residency};
 pub use apply::install::StagedResults;
 pub use apply::scratch::Scratch;
 pub use apply::sizes::{AppliedSizes, ServedSizes};
@@ -202,26 +200,33 @@ pub use apply::work_budget::WorkBudget;
 pub use changes::hook::{Change, Handover};
 pub use changes::mass_deletion::{DeletionScope, MassDeletion};
 pub use changes::pop_attempts::{Found, PopAttempt};
-pub use counters::Counters;
+pub use counters::{Counters, ReadCounts};
+pub use following::Following;
 pub use groups::{
-    CopyError, CopyStream, Locks, OpenTransaction, SlotCopy, Verdict, serves_all, verdict,
+    CopyError, CopyStream, Groups, Locks, OpenTransaction, SharedLocks, SlotCopy, Verdict,
+    serves_all, verdict,
 };
 pub use indexes::{
     CacheFiles, CacheSaver, CacheStats, DerivedIndex, FillFile, IndexVersion, Indexes, Lag,
-    LogPosition, SaveContext, SeriesSnapshot,
+    LogPosition, ResidentDocuments, SaveContext, SeriesSnapshot,
 };
 pub use loading::damage::{Blocked, Damage, DamagedPage};
 pub use loading::look_ahead::LookAhead;
 pub use loading::preload::Loads;
 pub use loading::promises::{Promise, Promises};
+pub use measure::StoreMemory;
+pub use metadata::scripts::SharedScripts;
 pub use metadata::{MetadataSnapshot, SharedMetadata, completes_metadata, downgrade_metadata};
+pub use node_memory::NodeMemory;
 pub use optimistic::{
     Abort, ColdMiss, OptimisticTransaction, PrefetchedValues, ReadWriteSet, Savepoint,
     ShownExpiries, StagedWrites,
 };
+pub use overlays::Overlays;
+pub use proposals::completions::SharedCompletions;
 pub use proposals::requests::{Admission, AppliedRequests};
 pub use read::captured::CapturedCommand;
-pub use read::load_admission::ReadCounts;
+pub use read::prefetch::Prefetcher;
 pub use read::ranges::slots_of_range;
 pub use read::reader_job::{Pending, ReaderJob};
 pub use read::task::{INLINE_WORK_MAX, ReadPosition, ReadTask, RunningRead, TaskResult, read_work};
@@ -229,50 +234,61 @@ pub use read::walk::Walk;
 pub use records::entropy::seed_entropy;
 pub use records::garbage::Garbage;
 pub use records::slot;
+pub use records::slots::Slots;
 pub use records::stage::StagedRecord;
 pub use records::view::View;
-pub use removal::eviction::EvictingDatabase;
+pub use removal::deletions::DeletionHistory;
+pub use removal::due::Due;
+pub use removal::eviction::{EvictingDatabase, Eviction};
+pub use removal::overdue::Overdue;
 pub use resolution::Resolution;
 pub use snapshot::{
     BackupFile, DamagedImage, Manifest, ManifestEntry, SlotRecords, Snapshot, SnapshotBuilder,
     SnapshotError, Summary, flipped_bit,
 };
 pub use tiering::demotion::{GoodCopy, ReplaySpill};
-pub use tiering::{Advice, PolicyInput, ResidencyPolicy, TieringState};
+pub use tiering::{Advice, PolicyInput, ResidencyPolicy, TieringState, ValueCache};
 pub use timer::{Execution, ExecutionObserver, ExecutionTimer};
 pub use writer::{Applied, ApplyError, Writer};
 
 /// The stored data, for reading. [`Writer::store`] returns it.
 ///
-/// Each field is a part with its own locks and its own invariant. The methods of the store combine
-/// several parts, or offer one to other crates.
+/// Each field is a part with its own locks and its own invariant, and callers ask that part. A job
+/// that needs several parts has a type that borrows only those, such as [`Overlays`]. The store
+/// itself answers only the most frequent questions, runs reads (`read/`), plans loads (`loading/`)
+/// and adds up its memory (`measure.rs`).
 pub struct Store {
     // Replicated state: equal on all members at the same index, but for the overlays in the slots.
-    slots: Slots,
+    /// The records.
+    pub slots: Slots,
     metadata: SharedMetadata,
-    scripts: RwLock<Arc<Scripts>>,
-    /// Its lock comes before those of slots.
-    deletions: DeletionHistory,
-    /// No other lock is taken while this one is held.
-    completions: RwLock<Completions>,
-    groups: Groups,
-    following: Following,
+    /// The texts of scripts.
+    pub scripts: SharedScripts,
+    /// The deletions that WATCH may need. Its lock comes before those of slots.
+    pub deletions: DeletionHistory,
+    /// How the latest proposals have ended.
+    pub completions: SharedCompletions,
+    /// The layout, and the locks of transactions across groups.
+    pub groups: Groups,
+    /// The source of REPLICAOF.
+    pub following: Following,
 
     // Derived from the records, so that readers need not scan them.
-    published: Published,
-    residency: PublishedResidency,
-    overlay_count: OverlayCount,
-    due: Due,
+    /// The sizes, the floors and the applied index.
+    pub published: Published,
+    /// The earliest expiries.
+    pub due: Due,
     indexes: Indexes,
-    key_orders: KeyOrders,
 
     // Local to this node. No replicated state depends on these parts.
     /// For deferred reads. The store keeps some of them, so they must not keep the store.
     this: Weak<Store>,
-    memory: NodeMemory,
+    /// The limits of this process.
+    pub memory: NodeMemory,
     loaded: Arc<LoadedValues>,
     offers: apply::install::Offers,
-    hints: Hints,
+    /// The uses of keys that the other nodes have yet to hear of.
+    pub hints: Hints,
     /// The values that this node cannot read, and the entries that need them.
     pub damage: Damage,
     /// The events since the process started.
@@ -281,7 +297,6 @@ pub struct Store {
     pub tiering: TieringState,
     /// The hits and misses of tiering.
     pub read_counts: ReadCounts,
-    stalled: read::load_admission::StalledMemory,
     /// Times the commands that may take long.
     pub timer: ExecutionTimer,
 }
@@ -322,37 +337,21 @@ impl Stats {
     }
 }
 
-/// The result of [`Store::measure`], in bytes.
-#[derive(Clone, Copy, Debug)]
-pub struct StoreMemory {
-    /// All of it.
-    pub bytes: u64,
-    /// The part that is records.
-    pub data: u64,
-    /// The part that the indexes of search take once they have followed the records.
-    pub indexes: u64,
-    /// Whether eviction can free a part of the data.
-    pub evictable: Evictable,
-    /// It includes the entries up to this one.
-    pub applied: Index,
-}
-
 impl Store {
     fn empty(this: &Weak<Store>) -> Store {
+        let metadata = SharedMetadata::default();
+        let indexes = Indexes::new(metadata.shared_catalog());
         Store {
             slots: Slots::default(),
-            metadata: SharedMetadata::default(),
-            scripts: RwLock::default(),
+            metadata,
+            scripts: SharedScripts::default(),
             deletions: DeletionHistory::default(),
-            completions: RwLock::default(),
+            completions: SharedCompletions::default(),
             groups: Groups::default(),
             following: Following::default(),
             published: Published::default(),
-            residency: PublishedResidency::default(),
-            overlay_count: OverlayCount::default(),
             due: Due::default(),
-            indexes: Indexes::default(),
-            key_orders: KeyOrders::default(),
+            indexes,
             this: this.clone(),
             memory: NodeMemory::default(),
             loaded: Arc::default(),
@@ -362,85 +361,69 @@ impl Store {
             counters: Counters::default(),
             tiering: TieringState::default(),
             read_counts: ReadCounts::default(),
-            stalled: read::load_admission::StalledMemory::default(),
             timer: ExecutionTimer::default(),
         }
+    }
+
+    /// This node's eventual writes.
+    #[inline]
+    pub fn overlays(&self) -> Overlays<'_> {
+        Overlays::new(&self.slots, &self.published, &self.following)
+    }
+
+    /// The keys that have expired by this node's clock, but not by the log's time.
+    #[inline]
+    pub fn overdue(&self) -> Overdue<'_> {
+        Overdue::new(&self.due, &self.slots, &self.published)
+    }
+
+    /// The keys that may be evicted.
+    #[inline]
+    pub fn eviction(&self) -> Eviction<'_> {
+        Eviction::new(&self.slots, &self.published, &self.metadata.policies, &self.following)
+    }
+
+    /// The values that tiering keeps in memory.
+    #[inline]
+    pub fn value_cache(&self) -> ValueCache<'_> {
+        ValueCache::new(&self.tiering, &self.memory, &self.published, &self.metadata.policies)
+    }
+
+    /// The recency and the frequency of keys.
+    #[inline]
+    pub fn access_tracker(&self) -> AccessTracker<'_> {
+        AccessTracker::new(
+            &self.slots,
+            &self.hints,
+            &self.metadata.policies,
+            &self.tiering,
+            &self.memory,
+            &self.published,
+        )
+    }
+
+    /// Prepares the look-ups of many keys.
+    #[inline]
+    pub fn prefetcher(&self) -> Prefetcher<'_> {
+        Prefetcher::new(&self.slots, &self.published)
+    }
+
+    /// Only for the owner of the [`Writer`].
+    #[inline]
+    fn slot_writer(&self) -> SlotWriter<'_> {
+        SlotWriter::new(&self.slots, &self.published)
+    }
+
+    /// Only for the owner of the [`Writer`].
+    #[inline]
+    fn purger(&self) -> Purger<'_> {
+        Purger::new(&self.slots, &self.published, &self.groups.locks, &self.deletions)
     }
 
     /// The last index whose effects every read that starts from now on will see.
     #[inline]
     pub fn applied(&self) -> Index {
         self.published.applied()
-    }
-
-    /// All metadata as of the last applied entry.
-    pub fn metadata(&self) -> &SharedMetadata {
-        &self.metadata
-    }
-
-    /// The users as of the last applied entry. The handle also shows later changes.
-    pub fn users(&self) -> &SharedUsers {
-        &self.metadata.users
-    }
-
-    /// The number of known scripts.
-    pub fn scripts(&self) -> usize {
-        self.scripts.read().count()
-    }
-
-    /// The text of the script with this SHA-1.
-    pub fn script(&self, sha: &[u8]) -> Option<Value> {
-        self.scripts.read().get(sha)
-    }
-
-    /// The text of each script, and true if SCRIPT LOAD has brought it.
-    pub fn script_texts(&self) -> Vec<(Value, bool)> {
-        self.scripts.read().texts()
-    }
-
-    /// The libraries of functions.
-    pub fn libraries(&self) -> Arc<Libraries> {
-        self.metadata.libraries.get()
-    }
-
-    /// About the memory of records, scripts and metadata, and of what other groups have sent,
-    /// staged or prepared.
-    pub fn memory(&self) -> u64 {
-        let derived = self.indexes.memory() + self.key_orders.memory();
-        self.data_memory() + self.reserved_memory() + derived + self.memory_beside_data()
-    }
-
-    /// Its memory as `maxmemory` counts it. The orders of keys give way, so no write is refused and
-    /// no key is evicted for their sake.
-    pub fn measure(&self) -> StoreMemory {
-        // Read `applied` first: an entry that is applied in between then counts twice, and never
-        // zero times.
-        let applied = self.applied();
-        // Data without the keys that it has to evict would refuse writes. An entry may bring the
-        // first of these keys meanwhile, or evict the last.
-        let had_victims = self.evictable() == Evictable::Keys;
-        let data = self.stats().memory() + self.reserved_bytes();
-        let evictable = if had_victims { Evictable::Keys } else { self.evictable() };
-        let indexes = self.indexes.memory_for(data);
-        StoreMemory {
-            bytes: data + indexes + self.memory_beside_data(),
-            data,
-            indexes,
-            evictable,
-            applied,
-        }
-    }
-
-    /// The part of [`Store::memory`] that is neither in records nor derived from them.
-    fn memory_beside_data(&self) -> u64 {
-        (self.metadata.memory() + self.scripts.read().bytes()) as u64
-            + self.groups.memory(self.memory_max())
-    }
-
-    /// The size of all databases as of the last applied entry. Takes no lock.
-    #[inline]
-    pub fn stats(&self) -> Stats {
-        self.published.stats()
     }
 
     /// The latest version that the log has held, as of the last applied entry.
@@ -455,62 +438,10 @@ impl Store {
         self.published.time()
     }
 
-    /// The number of keys with a write in the overlay, which the log has not applied yet.
+    /// The size of all databases as of the last applied entry. Takes no lock.
     #[inline]
-    pub fn overlaid(&self) -> u64 {
-        self.overlay_count.get()
-    }
-
-    /// The floor of database 0: see [`Store::floor_of`].
-    pub fn floor(&self) -> Version {
-        self.floor_of(Database::ZERO)
-    }
-
-    /// The version of a key, as of the last applied entry: that of its record, or the floor.
-    pub fn version(&self, key: &[u8]) -> Version {
-        let slot = self.slots[slot::slot_of(key)].read();
-        slot.base.get(key).map_or(self.floor_of(Database::of(key)), Record::version)
-    }
-
-    /// The version of every key of a database that has no record: writes up to it are too late.
-    #[inline]
-    pub fn floor_of(&self, database: Database) -> Version {
-        self.published.floor_of(database)
-    }
-
-    /// The size of a database as of the last applied entry.
-    pub fn stats_of(&self, database: Database) -> Stats {
-        self.published.stats_of(database)
-    }
-
-    /// True if a database other than 0 has a key.
-    #[cold]
-    pub fn has_other_databases(&self) -> bool {
-        self.slots.databases().skip(1).any(|database| self.stats_of(database).keys > 0)
-    }
-
-    /// The record that the log has applied to a key: also a stub, a tombstone or an expired one.
-    pub fn stored(&self, key: &[u8]) -> Option<Record> {
-        self.slots[slot::slot_of(key)].read().base.get(key).cloned()
-    }
-
-    /// The applied records of a slot that are `wanted`, in the order of their keys.
-    pub fn sorted_slot(&self, slot: usize, wanted: &mut dyn FnMut(&Record) -> bool) -> Vec<Record> {
-        let mut records = Vec::new();
-        self.slots
-            .visit(slot, &mut |record| records.extend(wanted(record).then(|| record.clone())));
-        records.sort_unstable_by(|one, other| one.key().cmp(other.key()));
-        records
-    }
-
-    /// The slots that may have applied records, in ascending order.
-    pub fn occupied_slots(&self) -> impl Iterator<Item = usize> {
-        self.slots.occupied()
-    }
-
-    /// The slots of the databases that are in use, in ascending order.
-    pub fn used_slots(&self) -> impl Iterator<Item = usize> {
-        self.slots.databases().flat_map(slot::slots_of)
+    pub fn stats(&self) -> Stats {
+        self.published.stats()
     }
 
     /// The budget of the node that has this store. No replicated state depends on it.
@@ -519,31 +450,58 @@ impl Store {
         self.memory.working()
     }
 
-    /// Sets this node's `maxmemory`, which bounds its indexes and its orders of keys.
-    pub fn bound_memory(&self, bytes: u64) {
-        self.memory.set_max(bytes);
+    /// All metadata as of the last applied entry.
+    pub fn metadata(&self) -> &SharedMetadata {
+        &self.metadata
     }
 
-    /// This node's `maxmemory`; 0 for no bound.
-    pub fn memory_max(&self) -> u64 {
-        self.memory.max()
+    /// The users as of the last applied entry. The handle also shows later changes.
+    pub fn users(&self) -> &SharedUsers {
+        &self.metadata.users
     }
 
-    /// Sets the function that blocks until the running snapshots have ended. Scripts call it,
-    /// because they run beside the writer and its throttle. Only the first call counts.
-    pub fn wait_for_snapshots_by(&self, wait: Box<dyn Fn() + Send + Sync>) {
-        self.memory.set_snapshot_wait(wait);
+    /// The libraries of functions.
+    pub fn libraries(&self) -> Arc<Libraries> {
+        self.metadata.libraries.get()
     }
 
-    fn publish_residency(&self, accounting: &Accounting) {
-        self.residency.set(&accounting.residency, accounting.totals.stats.memory());
+    /// The definitions of indexes as of the last applied entry, or a later one.
+    pub fn catalog(&self) -> Arc<Catalog> {
+        self.metadata.catalog.get()
     }
 
-    /// Publishes the totals and the index of an entry or a snapshot, after its slots have changed.
+    /// The eviction policies as of the last applied entry. The handle also shows later changes.
+    pub fn policies(&self) -> &SharedPolicies {
+        &self.metadata.policies
+    }
+
+    /// The indexes of search.
+    pub fn indexes(&self) -> &Indexes {
+        &self.indexes
+    }
+
+    /// False if no value has been cold since the process started.
     #[inline]
-    fn publish(&self, accounting: &Accounting, applied: Index) {
-        self.residency.update(&accounting.residency, accounting.totals.stats.memory());
-        self.published.end_entry(accounting, applied);
+    pub fn has_cold(&self) -> bool {
+        self.published.residency.has_cold()
+    }
+
+    /// The record that the log has applied to a key: also a stub, a tombstone or an expired one.
+    #[inline]
+    pub fn stored(&self, key: &[u8]) -> Option<Record> {
+        self.slots.stored(key)
+    }
+
+    /// Grows with each change of the layout; 0 while the cluster has one group.
+    #[inline]
+    pub fn layout_revision(&self) -> u64 {
+        self.groups.layout_revision()
+    }
+
+    /// The layout as of the last applied entry; `None` while the cluster has one group.
+    #[inline]
+    pub fn layout(&self) -> Option<Arc<Layout>> {
+        self.groups.layout()
     }
 }
 

@@ -32,9 +32,9 @@ use crate::loading::preload::Loads;
 use crate::loading::promises::voided;
 use crate::loading::rehearsal::rehearse;
 use crate::proposals::requests::{Admission, AppliedRequests};
+use crate::read::prefetch;
 use crate::read::reader_job::ReaderJob;
 use crate::records::garbage::Garbage;
-use crate::records::prefetch;
 use crate::records::slot::database_of;
 use crate::snapshot::Snapshot;
 
@@ -152,8 +152,8 @@ impl Writer {
         // An applied entry may have sent its commands back: among groups, and at any level that
         // keeps completions.
         let may_skip = !self.store.completions.read().is_empty();
-        let is_done =
-            self.store.layout_revision() == 0 && (!may_skip || self.store.version_of(id).is_some());
+        let is_done = self.store.layout_revision() == 0
+            && (!may_skip || self.store.completions.version_of(id).is_some());
         let lost = if is_done { Unknown::ResultLost } else { Unknown::Forgotten };
         self.requests.contains(id).then_some(lost)
     }
@@ -176,7 +176,7 @@ impl Writer {
             ^ deletions
             ^ metadata.digest(Level::SCRIPTS..)
             ^ store.groups.digest()
-            ^ store.source().map_or(0, |source| source.digest());
+            ^ store.following.source().map_or(0, |source| source.digest());
         StateDigest { users, others, ..self.accounting.totals.digest(self.accounting.unread()) }
     }
 
@@ -347,10 +347,10 @@ impl Writer {
         want_outcomes: bool,
         throttle: Option<Throttle<'_>>,
     ) -> Result<Applied, ApplyError> {
-        let is_promised = self.store.promise_for(entry.index).is_some();
+        let is_promised = self.store.damage.promise_for(entry.index).is_some();
         let _loads = if is_promised { Loads::default() } else { self.preload(entry, throttle)? };
         // Repair may have promised until `preload` has unblocked the writer.
-        if let Some(promise) = self.store.promise_for(entry.index) {
+        if let Some(promise) = self.store.damage.promise_for(entry.index) {
             if !promise.is_void {
                 return Err(self.block(entry.index, Vec::new(), false));
             }
@@ -473,11 +473,13 @@ impl Writer {
         self.applied = SnapshotMeta { index: entry.index, term: entry.term };
         // Before the index is published: a query that has seen it then need not wait for this.
         self.feed_indexes();
-        self.store.publish(&self.accounting, entry.index);
+        self.store.published.end_entry(&self.accounting, entry.index);
         self.store.metadata.users.applied(entry.index);
         self.changes.labels.end_entry(lock, &self.store, &mut self.accounting.garbage);
-        if self.store.key_orders.are_used() {
-            self.store.tidy_key_orders(&mut self.accounting.garbage);
+        let key_orders = self.store.slots.key_orders();
+        if key_orders.are_used() {
+            let has_memory = self.store.has_spare_memory(0);
+            key_orders.tidy(has_memory, self.store.time(), &mut self.accounting.garbage);
         }
         Ok(applied)
     }
@@ -515,7 +517,7 @@ impl Writer {
             }
             // The most frequent entries have a single key, whose waits overlap with nothing.
             if !matches!(group[..], [Command::Set(_) | Command::EditCollection(_)]) {
-                self.store.prefetch_keys_of(group.iter());
+                self.store.prefetcher().prefetch_keys_of(group.iter());
             }
             for command in &group {
                 if let Some(outcome) = batch.run(command)? {
@@ -547,7 +549,7 @@ impl Writer {
         let mut late = 0;
         let mut batch =
             Batch::new(&self.store, &mut self.accounting, Purpose::Apply(&mut self.changes));
-        for write in self.store.prefetched(writes) {
+        for write in self.store.prefetcher().prefetched(writes) {
             match batch.merge(write.clone()) {
                 Merged::Taken => taken += 1,
                 Merged::Older | Merged::Deferred => {}
@@ -561,7 +563,7 @@ impl Writer {
     fn checkpoint(&mut self, floor: Version, purge: Purge) -> Applied {
         // Strong writes must stay above the floor too, so it counts as a version of the log.
         self.accounting.observe(floor);
-        self.store.purge(&mut self.accounting, floor, purge);
+        self.store.purger().purge(&mut self.accounting, floor, purge);
         self.accounting.note_digests();
         Applied::Checkpoint { digest: self.state_digest() }
     }
@@ -573,7 +575,7 @@ impl Writer {
         let mut freed = Vec::new();
         // Slot by slot, not under one lock: this is the only writer, so no base changes meanwhile.
         let share = |slot: usize| (slot, self.store.slots[slot].write().base.share(&mut freed));
-        let slots = self.store.occupied_slots().map(share).collect();
+        let slots = self.store.slots.occupied().map(share).collect();
         let parts = self.accounting.parts.clone();
         let requests = self.requests.clone();
         let totals = self.accounting.totals;
@@ -592,7 +594,7 @@ impl Writer {
             scripts,
             deletions,
             groups: self.store.groups.snapshot(),
-            source: self.store.source().map(Arc::unwrap_or_clone),
+            source: self.store.following.source().map(Arc::unwrap_or_clone),
             requests,
             completions: self.store.completions.read().clone(),
             slots,
@@ -665,17 +667,19 @@ impl Writer {
         });
         let labels = Arc::clone(&self.store.indexes.labels);
         let lock = labels.begin_entry();
-        self.store.publish_residency(&self.accounting);
+        self.store.published.set_residency(&self.accounting);
         // Before the locks are released: no reader takes a restored key for a live one.
         let publish = || {
             *self.store.scripts.write() = scripts;
             self.store.metadata.restore(metadata);
             self.store.metadata.users.applied(meta.index);
-            self.store.publish(&self.accounting, meta.index);
+            self.store.published.end_entry(&self.accounting, meta.index);
         };
         // Before the slots: the newer history covers the tombstones that they lose.
         self.store.deletions.change(|history| *history = deletions);
-        let replace = || self.store.replace_all(&databases, slots, &self.accounting, &[], publish);
+        let replace = || {
+            self.store.slot_writer().replace_all(&databases, slots, &self.accounting, &[], publish)
+        };
         let replace = || self.store.groups.restore(groups, replace);
         let (slots, _) = self.store.following.replace(source, replace);
         self.applied = meta;

@@ -73,7 +73,7 @@ impl Log {
     }
 
     fn source(&self) -> Source {
-        Source::clone(&self.writer.store().source().unwrap())
+        Source::clone(&self.writer.store().following.source().unwrap())
     }
 
     /// Applies the proposals of a follower, and returns its first other need.
@@ -185,9 +185,9 @@ fn the_log_refuses_strong_writes_and_drops_eventual_ones() {
     let evict = Evict { victims: vec![(b"copied", Version(1))], floor: Version(0) };
     assert_eq!(log.run(evict), Rejected::ReadOnly.into());
     let eventual = [Write::new(Version(u64::MAX >> 1), b"k", Some(b"v"))];
-    log.writer.store().put_overlay(&eventual);
+    log.writer.store().overlays().put(&eventual);
     log.append(Payload::Merge(eventual[..].into()));
-    assert_eq!((log.get(0, "k"), log.writer.store().overlaid()), (Outcome::Nil, 0));
+    assert_eq!((log.get(0, "k"), log.writer.store().slots.overlaid()), (Outcome::Nil, 0));
     assert_eq!([log.end(false), log.run(Command::set(b"k", b"v"))], [Outcome::Done, Outcome::Done]);
     assert_error(log.start(), "holds data");
 }
@@ -216,7 +216,7 @@ fn a_query_does_not_answer_from_a_part_of_a_copy() {
 #[test]
 fn a_part_of_a_copy_is_neither_read_nor_kept_also_after_a_snapshot_or_a_restore() {
     let mut log = Log::following();
-    let revision = log.writer.store().copy_revision();
+    let revision = log.writer.store().following.copy_revision();
     log.copying();
     assert_eq!(log.writer.store().stats().keys, 1);
     let mut bytes = Vec::new();
@@ -234,11 +234,14 @@ fn a_part_of_a_copy_is_neither_read_nor_kept_also_after_a_snapshot_or_a_restore(
 
     log.streaming();
     let store = log.writer.store();
-    assert!(!store.was_whole_since(revision) && store.was_whole_since(store.copy_revision()));
+    assert!(
+        !store.following.was_whole_since(revision)
+            && store.following.was_whole_since(store.following.copy_revision())
+    );
     assert_eq!((log.get(0, "copied"), log.source().full_copies), (text("1"), 2));
     let mut restored = Writer::new();
     restored.restore(log.writer.snapshot().refounded(Founding { id: 1, at_ms: 1 }, 50));
-    assert_eq!((restored.store().source(), restored.store().stats().keys), (None, 1));
+    assert_eq!((restored.store().following.source(), restored.store().stats().keys), (None, 1));
 }
 
 #[test]

@@ -86,7 +86,8 @@ impl LoggedStore {
     /// Applies an eventual write; true if the key existed before.
     pub fn put_overlay(&mut self, write: &Write) -> bool {
         let key = write.key();
-        let existed = self.writer.store().newest(key).is_some_and(|record| record.is_live(NOW));
+        let existed =
+            self.writer.store().overlays().newest(key).is_some_and(|record| record.is_live(NOW));
         let expiry = write.deadline().map_or(Expiry::Never, Expiry::At);
         match write.value() {
             Some(value) => {
@@ -227,7 +228,7 @@ impl FakeNode {
 
     /// All keys with their values.
     pub fn content(&self) -> BTreeMap<Vec<u8>, Option<Vec<u8>>> {
-        let records = self.store.borrow().writer.store().base_records();
+        let records = self.store.borrow().writer.store().slots.base_records();
         let pair = |record: &Record| (record.key().to_vec(), record.value().map(<[u8]>::to_vec));
         records.iter().map(pair).collect()
     }
@@ -552,7 +553,7 @@ impl Driven {
             awaited: Awaited::default(),
             access: Access::new(
                 node.store.borrow().writer.store().users().clone(),
-                node.store.borrow().writer.store().shared_catalog(),
+                node.store.borrow().writer.store().metadata().shared_catalog(),
             ),
             endpoints: endpoints(),
             sentinel: Default::default(),

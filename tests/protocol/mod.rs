@@ -221,7 +221,8 @@ fn sessions_follow_their_scripts_with_every_value_cold() {
         // A deferred read waits until the earlier replies are written. That changes no byte.
         let flush = "    flush\n";
         let found = if expected.contains(flush) { found } else { found.replace(flush, "") };
-        has_cold |= runner.0.node.store.get_mut().writer.store().residency().cold_keys > 0;
+        has_cold |=
+            runner.0.node.store.get_mut().writer.store().published.residency.counts().cold_keys > 0;
         if found != expected {
             let lines = found.lines().zip(expected.lines()).filter(|(own, other)| own != other);
             differences.push(format!("{}: {:?}", script.display(), Vec::from_iter(lines.take(3))));

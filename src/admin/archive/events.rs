@@ -86,7 +86,7 @@ impl Finder for KeyHistory<'_> {
 }
 
 fn has_key(writer: &Writer, key: &[u8]) -> bool {
-    writer.store().newest(key).is_some_and(|record| record.has_value())
+    writer.store().overlays().newest(key).is_some_and(|record| record.has_value())
 }
 
 fn removes_key(event: Event) -> bool {

@@ -548,7 +548,7 @@ impl ServingLoop<'_> {
             Stage::Client(client) => client.driver.short_reads(),
             Stage::New(_) | Stage::Lingering(_) => None,
         });
-        self.shared.store.prefetch_commands(reads);
+        self.shared.store.prefetcher().prefetch_commands(reads);
     }
 
     /// Gives a client an answer. [`run_filled`](Self::run_filled) must follow.

@@ -129,7 +129,7 @@ impl StoreReads for ClientView<'_> {
     }
 
     fn undrained(&self, commands: &[u8]) -> (Vec<u8>, Version) {
-        self.shared.store.undrained(commands)
+        self.shared.store.overlays().undrained(commands)
     }
 
     fn changes(&self, since: Option<Index>, count: usize) -> Option<Result<Page, Compacted>> {
@@ -343,7 +343,7 @@ impl Monitoring for ClientView<'_> {
 
 impl Prefetching for ClientView<'_> {
     fn prefetch(&self, commands: &[u8]) {
-        self.shared.store.prefetch_commands([commands]);
+        self.shared.store.prefetcher().prefetch_commands([commands]);
     }
 
     fn is_in_crowd(&self) -> bool {

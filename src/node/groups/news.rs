@@ -27,7 +27,7 @@ impl LayoutNews {
             return;
         }
         // Calls may wait for a lock, and a new lock needs a watch on its coordinator.
-        let locks_revision = shared.store.locks_revision();
+        let locks_revision = shared.store.groups.locks.revision();
         if std::mem::replace(&mut self.locks_revision, locks_revision) != locks_revision
             && shared.groups.wants_locks.load(Ordering::SeqCst)
         {
@@ -46,7 +46,8 @@ impl LayoutNews {
         if held != layout.held() {
             shared.core.pops.all_changed();
         }
-        let known = std::mem::replace(&mut self.restored_empty, shared.store.restored_empty());
+        let known =
+            std::mem::replace(&mut self.restored_empty, shared.store.groups.restored_empty());
         let empty = self.restored_empty.without(&known);
         if !empty.is_empty() {
             log::error!(

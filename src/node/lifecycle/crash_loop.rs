@@ -58,7 +58,7 @@ pub fn prepare(shared: &Shared) {
 pub fn run(shared: &Shared, last: Index) {
     while !shared.stop.wait_for(CHECK_INTERVAL) {
         let (status, store) = (shared.core.status(), &shared.store);
-        let indexes_behind = |goal| store.indexes_behind(goal);
+        let indexes_behind = |goal| store.indexes().count_behind(goal);
         if shared.start_trace.has_caught_up(&status, last, store.applied(), indexes_behind) {
             store.indexes().enable();
             return shared.start_trace.complete();

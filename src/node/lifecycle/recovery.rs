@@ -87,7 +87,7 @@ impl Recovery {
         let options = data_dir.log_options(config.segment_bytes as u64);
         let (snapshots, mut writer) = (FileSnapshots::new(Arc::clone(&disk)), Writer::new());
         set_limits(config, &writer.store(), &snapshots, memory_max, config.disk_max);
-        writer.store().set_spill(snapshots.spill());
+        writer.store().groups.set_spill(snapshots.spill());
         let mut users_changed_at = 0;
         let (mut log, mut recovered, salvaged) = crash_loop::trace_load(&config.dir, || {
             let (log, found) = open_log(config, disk, options, &mut users_changed_at)?;
@@ -159,7 +159,7 @@ fn standing_without_log(config: &Config, data_dir: &DataDir) -> Result<Standing,
 fn resume_promises(config: &Config, writer: &Writer, last: Index) -> Result<(), Fatal> {
     let promises = read_promises(&FileDisk::new(&config.dir));
     let promises = promises.map_err(|e| Fatal::Data(format!("{}: {e}", config.dir.display())))?;
-    writer.store().resume_promises(promises, last);
+    writer.store().damage.resume(promises, last, &writer.store().published);
     Ok(())
 }
 
@@ -178,7 +178,7 @@ fn join_log_and_state(
         data_dir.check_founding(founding).map_err(|e| data_dir_error(&e))?;
     }
     recovered.hard.founding = recovered.hard.founding.or(founding);
-    writer.store().put_overlay(&recovered.held);
+    writer.store().overlays().put(&recovered.held);
     // New versions of this node must be higher than all that it has given or seen (hybrid clock).
     recovered.logged = latest;
     Ok(members.cloned())
@@ -310,7 +310,7 @@ fn restore(
         return Ok(None);
     }
     // The node would run out of memory, or its low limit would make the leader evict most keys.
-    let max = writer.store().memory_max();
+    let max = writer.store().memory.max();
     let hard_limit = max.saturating_add(MemoryLimit::reserve(max, MemoryLimit::RESERVE_MIN));
     if max > 0
         && snapshots.tiering().is_none()

@@ -46,7 +46,8 @@ pub fn run(shared: &Shared, users: Option<AclFile>) {
 fn declare_policy(shared: &Shared) {
     let Shared { core, store, config, directory, .. } = shared;
     let setting = config.eviction_policy.as_ref();
-    let is_due = store.declared_policies().is_due(*directory, setting, &store.policies().get());
+    let is_due =
+        store.metadata().declared_policies().is_due(*directory, setting, &store.policies().get());
     if is_due && core.level().rules().has_declared_policies {
         let command = Command::from(DeclarePolicy { node: *directory, setting: setting.cloned() });
         let deadline = shared.clock.now() + config.request_timeout;

@@ -369,7 +369,7 @@ fn spawn_all(
     let Owned { groups_poll, sweep_sooner, queue_ends, log, writer, .. } = owned;
     let mut threads = Spawner { shared, handles: Vec::new() };
     // Otherwise the first heartbeat would advertise the limit of a node without tiering.
-    if shared.store.tiering.disk_max() > 0 {
+    if shared.store.memory.disk_max() > 0 {
         shared.core.step([shared.measure_store()]);
     }
     if let Some(one) = shared.archive.clone() {
@@ -613,7 +613,10 @@ fn server_info(config: &Config, port: u16, memory: &MemoryLimits, writer: &Write
         consistency: config.consistency,
         config: Parameters::new(described).with_policies(writer.store().policies()),
         awaited: Awaited::default(),
-        access: Access::new(writer.store().users().clone(), writer.store().shared_catalog()),
+        access: Access::new(
+            writer.store().users().clone(),
+            writer.store().metadata().shared_catalog(),
+        ),
         endpoints: config.endpoints.clone(),
         sentinel: SentinelSettings {
             master_name: config.master_name.clone(),

@@ -200,7 +200,9 @@ fn read_frames(shared: &Shared, wire: &mut Wire<'_, TcpStream>, peer: NodeId) ->
                     inputs.push(Input::Message(envelope));
                 }
                 Frame::Relayed(relayed) => pubsub::relayed(shared, peer, &relayed),
-                Frame::AccessHints(batch) => shared.store.receive_hints(&batch, shared.core.time()),
+                Frame::AccessHints(batch) => {
+                    shared.store.access_tracker().receive_hints(&batch, shared.core.time())
+                }
                 Frame::Repair(message) => shared.repair.receive(peer, message),
                 Frame::Chunk(chunk) => {
                     let taken =

@@ -48,8 +48,8 @@ pub fn set_limits(
     if let Some(files) = open_files(config) {
         snapshots.keep_open(files);
     }
-    store.bound_memory(memory_max);
-    store.set_tiering(mode, disk_max);
+    store.memory.set_max(memory_max);
+    store.value_cache().set_tiering(mode, disk_max);
 }
 
 #[cfg(test)]

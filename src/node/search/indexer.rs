@@ -53,7 +53,7 @@ fn run(shared: &Shared) {
         while !shared.stop.is_set() && work(shared) {}
         if began.elapsed() >= BUILD_MIN {
             // The shares of a build leave deltas in the slots, as those of a snapshot do.
-            let _ = shared.snapshot_work.send(SnapshotWork::Free(store.fold_deltas()));
+            let _ = shared.snapshot_work.send(SnapshotWork::Free(store.slots.fold_deltas()));
         }
         let has_memory = store.indexes_may_grow();
         if !has_memory {

@@ -62,7 +62,7 @@ pub fn begin(
     format: impl BackupFormat,
 ) -> Result<PendingBackup, Reply> {
     let counted = admit(shared, earlier)?;
-    if shared.store.is_copying() {
+    if shared.store.following.is_copying() {
         return Err(unreadable(Rejected::Copying));
     }
     let (ready, pending) = bounded(1);

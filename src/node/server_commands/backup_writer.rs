@@ -186,7 +186,7 @@ fn wait_while(shared: &Shared, mut must_wait: impl FnMut() -> bool) -> io::Resul
 /// Gives the store its maps back.
 fn detach(shared: &Shared, snapshot: Snapshot) -> Snapshot {
     let snapshot = snapshot.detached();
-    let _ = shared.snapshot_work.send(SnapshotWork::Free(shared.store.fold_deltas()));
+    let _ = shared.snapshot_work.send(SnapshotWork::Free(shared.store.slots.fold_deltas()));
     snapshot
 }
 
@@ -223,7 +223,7 @@ fn encode(
 
 fn growth_max(shared: &Shared) -> u64 {
     let data =
-        Some(shared.store.memory_max()).filter(|it| *it > 0).unwrap_or(shared.memory.process);
+        Some(shared.store.memory.max()).filter(|it| *it > 0).unwrap_or(shared.memory.process);
     (data / GROWTH_PART).max(GROWTH_BYTES_MIN)
 }
 

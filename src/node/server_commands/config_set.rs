@@ -62,11 +62,11 @@ fn change_limits(shared: &Shared, changes: &Changes) -> Option<Reply> {
     memory_max.or(disk_max)?;
     // Otherwise two clients could leave the store and the replica with different limits.
     let _one_at_a_time = shared.limit_change.lock();
-    let memory_max = memory_max.unwrap_or(store.memory_max());
-    let disk_max = disk_max.unwrap_or(store.tiering.disk_max());
+    let memory_max = memory_max.unwrap_or(store.memory.max());
+    let disk_max = disk_max.unwrap_or(store.memory.disk_max());
     let (data, process) = (store.stats().memory(), shared.memory.process);
     let data_max = if memory_max == 0 { process } else { memory_max.min(process) };
-    let was_tiered = store.tiering.disk_max() > 0;
+    let was_tiered = store.memory.disk_max() > 0;
     if was_tiered && disk_max == 0 && data > data_max {
         return Some(Reply::error(format!(
             "ERR CONFIG SET failed (possibly related to argument 'maxdisk') - the data takes \

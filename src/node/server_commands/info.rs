@@ -315,7 +315,7 @@ fn memory(shared: &Shared, status: &Status, out: &mut String) {
     line(out, "used_memory_tracking", parts.tracking);
     line(out, "used_memory_tombstones", shared.store.tombstone_memory().bytes);
     line(out, "used_memory_lua", shared.scripts.lua_bytes.load(Ordering::Relaxed));
-    line(out, "number_of_cached_scripts", shared.store.scripts());
+    line(out, "number_of_cached_scripts", shared.store.scripts.count());
     let libraries = shared.store.libraries();
     line(out, "number_of_functions", libraries.functions());
     line(out, "number_of_libraries", libraries.iter().len());
@@ -351,7 +351,7 @@ fn indexes(shared: &Shared, status: &Status, out: &mut String) {
     line(out, "search_number_of_indexes", shared.store.catalog().definitions().len());
     line(out, "search_used_memory_indexes", shared.store.indexes().memory());
     line(out, "search_indexes_loading", shared.loading_indexes(status));
-    line(out, "search_indexes_building", shared.store.indexes_building());
+    line(out, "search_indexes_building", shared.store.indexes().count_building());
     line(out, "search_indexes_failed", shared.store.indexes().failures().len());
     line(out, "search_indexes_fit", yes_or_no(shared.store.indexes_may_grow()));
     let cache = shared.store.indexes().cache_stats();
@@ -370,7 +370,7 @@ fn eviction(shared: &Shared, database: Database, out: &mut String) {
     line(out, "maxmemory_policies", policies.get());
     let is_ignored = ignored_flag(shared).is_some();
     line(out, "maxmemory_policy_flag_ignored", yes_or_no(is_ignored));
-    line(out, "evictable_keys", shared.store.evicting_databases().map(|it| it.keys).sum::<u64>());
+    line(out, "evictable_keys", shared.store.eviction().databases().map(|it| it.keys).sum::<u64>());
 }
 
 fn percent(part: u64, whole: u64) -> String {
@@ -533,7 +533,7 @@ fn replication(shared: &Shared, status: &Status, out: &mut String) {
     }
     line(out, "master_failover_state", "no-failover");
     line(out, "master_repl_offset", status.commit);
-    if let Some(source) = shared.store.source() {
+    if let Some(source) = shared.store.following.source() {
         source_lines(shared, status, &source, out);
     }
 }
@@ -626,7 +626,7 @@ fn eventual(shared: &Shared, status: &Status, out: &mut String) {
     line(out, "eventual_backlog_writes", status.backlog.0);
     line(out, "eventual_backlog_bytes", status.backlog.1);
     line(out, "eventual_unsynced_writes", status.unsynced);
-    line(out, "eventual_overlaid_keys", shared.store.overlaid());
+    line(out, "eventual_overlaid_keys", shared.store.slots.overlaid());
     line(out, "eventual_late_writes", shared.store.counters.late());
     line(out, "tombstones", shared.store.stats().tombstones);
     line(out, "clock_trusted", yes_or_no(status.clock_trusted));
@@ -639,7 +639,7 @@ fn eventual(shared: &Shared, status: &Status, out: &mut String) {
 fn keyspace(shared: &Shared, _: &Status, out: &mut String) {
     let now = shared.core.time().max(shared.store.time());
     for database in Database::all() {
-        let stats = shared.store.stats_of(database);
+        let stats = shared.store.published.stats_of(database);
         let (keys, expires, avg_ttl) = (stats.keys, stats.expires, stats.mean_ttl(now));
         if keys > 0 {
             let size = format!("keys={keys},expires={expires},avg_ttl={avg_ttl}");

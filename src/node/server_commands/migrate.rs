@@ -210,14 +210,14 @@ impl<'a> Transfer<'a> {
     fn read(&self, reads: Bytes) -> Result<Vec<Outcome>, Unserved> {
         let Shared { core, store, .. } = self.shared;
         // Otherwise the deletion would beat an acknowledged eventual write that was never sent.
-        let (undrained, newest) = store.undrained(&reads);
+        let (undrained, newest) = store.overlays().undrained(&reads);
         if !undrained.is_empty() {
             core.admit_merges(newest, undrained.len())?;
             self.ask(Request::Write(undrained.into()))?;
         }
         if store.layout_revision() == 0 {
             self.ask(Request::Read)?;
-            if store.meets_overdue(&reads, core.time()) {
+            if store.overdue().is_read_by(&reads, core.time()) {
                 self.ask(Request::ReadAfterTick)?;
             }
             let (view, mut outcomes, mut loaded) = (store.applied_view(core.time()), Vec::new(), 0);

@@ -145,7 +145,7 @@ pub fn answer(shared: &Shared, client: &Arc<ConnectedClient>, question: &Questio
         Question::Members => members::list(shared, |id| host_and_port(shared, id)),
         Question::Groups => groups::list(shared),
         Question::SlotMemory(slots) => {
-            let memory = shared.store.memory_by_slot(*slots).into_iter();
+            let memory = shared.store.slots.memory_by_slot(*slots).into_iter();
             Reply::Array(memory.map(|bytes| Reply::Integer(bytes.cast_signed())).collect())
         }
         Question::Founders => members::founders(shared),

@@ -87,7 +87,7 @@ fn write(shared: &Shared, path: &Path) -> io::Result<u64> {
     match shared.core.ask_and_wait(Request::Read, &Arc::default(), deadline) {
         Answer::Unserved(unserved) => return Err(io::Error::other(unserved.to_string())),
         _ if shared.is_outside() => return Err(io::Error::other(Rejected::Loading.to_string())),
-        _ if shared.store.is_copying() => {
+        _ if shared.store.following.is_copying() => {
             return Err(io::Error::other(Rejected::Copying.to_string()));
         }
         _ => {}

@@ -435,7 +435,7 @@ impl Core {
             LogRead::Stored(_) => Err(io::Error::other("a long entry does not fit into memory")),
             LogRead::Dropped(_) => Err(io::ErrorKind::NotFound.into()),
         };
-        self.store.release_entries(entries?)
+        self.store.damage.release(entries?, &self.store.published)
     }
 
     /// The length of the entries that the disk keeps although a snapshot covers them.
@@ -626,7 +626,7 @@ impl Core {
     /// Sends the store's access hints to all peers.
     pub fn send_hints(&self) {
         // A restored cluster has its policies before it has their feature level.
-        for batch in self.store.take_hints().iter().filter(|_| self.level().rules().has_eviction) {
+        for batch in self.store.hints.take().iter().filter(|_| self.level().rules().has_eviction) {
             self.queues.all_links().iter().for_each(|link| link.hint(batch));
         }
     }

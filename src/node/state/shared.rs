@@ -333,7 +333,10 @@ impl Shared {
 
     /// True while the cluster has yet to take this node's edited `maxmemory-policy`.
     pub fn awaits_policy(&self) -> bool {
-        self.store.declared_policies().is_edit(self.directory, self.config.eviction_policy.as_ref())
+        self.store
+            .metadata()
+            .declared_policies()
+            .is_edit(self.directory, self.config.eviction_policy.as_ref())
     }
 
     /// The availability zone of a member, if this node knows of one.
@@ -445,7 +448,7 @@ impl Shared {
         }
         // Read this first: an entry that is still to be applied may create an index.
         let has_applied = self.store.applied() >= status.awaited;
-        let count = self.store.indexes_behind(status.awaited);
+        let count = self.store.indexes().count_behind(status.awaited);
         self.search.has_loaded.fetch_or(has_applied && count == 0, Ordering::Relaxed);
         count
     }
@@ -455,7 +458,7 @@ impl Shared {
         self.loading_indexes(status) == 0
             && !self.store.catalog().is_empty()
             && self.has_caught_up(status)
-            && self.store.indexes_building() == 0
+            && self.store.indexes().count_building() == 0
             && self.store.indexes().failures().is_empty()
             && self.store.indexes_may_grow()
     }

@@ -21,7 +21,7 @@ impl SweepAlarm {
     /// Call it after entries were applied. Relaxed is enough: a missed wake-up costs a tenth of a
     /// second.
     pub fn applied(&self, store: &Store) {
-        let earliest = store.earliest_deadline().map_or(u64::MAX, |deadline| deadline.0);
+        let earliest = store.due.earliest().map_or(u64::MAX, |deadline| deadline.0);
         if earliest < self.earliest.load(Ordering::Relaxed) {
             self.earliest.store(earliest, Ordering::Relaxed);
             self.wake();
@@ -36,7 +36,7 @@ impl SweepAlarm {
 
     /// Records the earliest expiry. The thread calls it before it sleeps.
     pub fn rests(&self, store: &Store) {
-        let earliest = store.earliest_deadline().map_or(u64::MAX, |deadline| deadline.0);
+        let earliest = store.due.earliest().map_or(u64::MAX, |deadline| deadline.0);
         self.earliest.store(earliest, Ordering::Relaxed);
     }
 }

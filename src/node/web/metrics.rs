@@ -168,7 +168,7 @@ impl Page {
             self.sample("group_slots", &labels, group.slots.len());
         }
         self.head("slots_restored_empty", GAUGE, "Slots that the group's restored backup lacked.");
-        self.sample("slots_restored_empty", "", shared.store.restored_empty().len());
+        self.sample("slots_restored_empty", "", shared.store.groups.restored_empty().len());
     }
 
     fn of_commands(&mut self, shared: &Shared) {

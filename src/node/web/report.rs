@@ -151,9 +151,9 @@ pub fn view(shared: &Shared, request: &Request) -> Value {
         "lab": lab::token(shared, request),
         "conditions": health::conditions(shared).iter().map(Condition::json).collect::<Value>(),
         "transactions": shared.statistics.transactions.sums().across_groups,
-        "locked_keys": shared.store.locked_keys(),
+        "locked_keys": shared.store.groups.locks.locked_keys(),
         "transactions_in_doubt": doubts(shared).len(),
-        "restored_empty": ranges(shared.store.restored_empty()),
+        "restored_empty": ranges(shared.store.groups.restored_empty()),
     });
     // With more fields, `json!` would exceed the compiler's recursion limit.
     view["limits"] = limits(shared, &status);

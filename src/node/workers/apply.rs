@@ -71,7 +71,7 @@ pub fn run(
         layout_news: LayoutNews::default(),
         evictable: Evictable::Off,
     };
-    shared.store.wait_for_snapshots_by(applier.snapshots.waiter());
+    shared.store.memory.set_snapshot_wait(applier.snapshots.waiter());
     applier.note_evictable();
     pubsub::note_applied(shared, applier.writer.applied().index);
     applier.tend();
@@ -261,7 +261,7 @@ impl Applier<'_> {
         if self.failed || self.writer.is_torn() {
             return Err(Rejected::Stopping);
         }
-        if self.shared.store.is_copying() {
+        if self.shared.store.following.is_copying() {
             return Err(Rejected::Copying);
         }
         Ok((self.writer.snapshot(), self.snapshots.begin_backup()))
@@ -269,7 +269,7 @@ impl Applier<'_> {
 
     /// Tells the replica if eviction has become possible, or impossible.
     fn note_evictable(&mut self) {
-        let evictable = self.shared.store.evictable();
+        let evictable = self.shared.store.eviction().evictable();
         if std::mem::replace(&mut self.evictable, evictable) != evictable {
             self.shared.core.step([self.shared.measure_store()]);
         }

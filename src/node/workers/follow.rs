@@ -43,9 +43,9 @@ pub struct FollowThread(Option<JoinHandle<()>>);
 impl FollowThread {
     /// Starts the thread, if this node should have one and has none.
     pub fn start_if_needed(&mut self, shared: &Arc<Shared>) {
-        let is_needed = shared.store.is_following()
+        let is_needed = shared.store.following.is_following()
             && leads(shared)
-            && shared.store.source().is_some_and(|source| !source.is_stopped());
+            && shared.store.following.source().is_some_and(|source| !source.is_stopped());
         if is_needed && self.0.as_ref().is_none_or(JoinHandle::is_finished) {
             let started = spawn(shared, "follow", |shared| run(shared));
             let warn = |error| shared.log_limiter.warn(&format!("No link to the source: {error}"));
@@ -71,7 +71,7 @@ fn run(shared: &Shared) {
     let (follower, reserved) = (Follower::new(translator), shared.store.working_memory().count(0));
     let mut thread = Thread { shared, follower, waiter: Arc::default(), reserved };
     while let Need::Connect { from } = thread.next() {
-        let Some(source) = shared.store.source() else { return };
+        let Some(source) = shared.store.following.source() else { return };
         match thread.connect(&source, from.as_ref()) {
             Ok(()) => {}
             Err(psync::Error::Refused { reply, .. }) if needs_login(&reply) => {
@@ -104,11 +104,12 @@ impl Thread<'_> {
             self.reserved.resize(self.follower.working_bytes());
             match self.follower.next(store, core.time()) {
                 Need::Propose(commands) => {
-                    let (before, deadline) = (store.source(), clock.now() + config.request_timeout);
+                    let (before, deadline) =
+                        (store.following.source(), clock.now() + config.request_timeout);
                     let answer =
                         core.ask_and_wait(Request::Write(commands), &self.waiter, deadline);
                     self.follower.answered(&answer);
-                    if let (Some(before), Some(after)) = (before, store.source()) {
+                    if let (Some(before), Some(after)) = (before, store.following.source()) {
                         log_change(&before, &after);
                     }
                 }
@@ -142,7 +143,7 @@ impl Thread<'_> {
 
     fn copy(&mut self, link: &mut Link<Socket<'_>>) -> Result<(), rdb::Error> {
         let copy = link.full_copy().map_err(|error| rdb::Error::Io(io::Error::other(error)))?;
-        let part_bytes = match self.shared.store.memory_max() {
+        let part_bytes = match self.shared.store.memory.max() {
             0 => PART_BYTES_MAX,
             max => (max / PARTS_PER_MEMORY).clamp(PART_BYTES_MIN, PART_BYTES_MAX),
         };
@@ -259,7 +260,7 @@ impl Read for Socket<'_> {
                 Err(error) if error.kind() == ErrorKind::WouldBlock => error,
                 result => return result.inspect(|_| self.heard_at = Instant::now()),
             };
-            let link = self.shared.store.source().map(|source| source.link);
+            let link = self.shared.store.following.source().map(|source| source.link);
             if !leads(self.shared) || link != Some(self.link) {
                 return Err(io::Error::other("this node has given up the link"));
             }

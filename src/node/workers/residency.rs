@@ -89,7 +89,7 @@ impl<'a> ResidencyDriver<'a> {
             readers.submit(job, Box::new(|| ()));
         }
         let is_busy = advice == Advice::Continue;
-        let unmeasured_max = TierMemory::write_buffer(store.memory_max()) / MEASURE_PART;
+        let unmeasured_max = TierMemory::write_buffer(store.memory.max()) / MEASURE_PART;
         if self.has_evicted_one && !is_busy || (1..self.unmeasured).contains(&unmeasured_max) {
             (self.unmeasured, self.has_evicted_one) = (0, is_busy);
             core.step([self.shared.measure_store()]);
@@ -106,7 +106,7 @@ impl<'a> ResidencyDriver<'a> {
         snapshots: &mut RunningSnapshots,
     ) {
         let Shared { store, stop, supervisor, .. } = self.shared;
-        if store.tiering.disk_max() == 0 {
+        if store.memory.disk_max() == 0 {
             return;
         }
         self.unmeasured += entry.encoded_len() as u64;

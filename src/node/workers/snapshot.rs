@@ -195,7 +195,7 @@ fn write_own(
     flushes::trim(shared);
     shared.snapshots.volume.release_space(snapshot.stats().bytes, bytes_max);
     let written = write(&shared.snapshots, snapshot, hold, &shared.stop);
-    shared.store.fold_deltas().free(held);
+    shared.store.slots.fold_deltas().free(held);
     // Before the replica orders the next snapshot, which would write the same values again.
     if written.is_ok() {
         let _ = done.send(shared.snapshots.take_stubs());

@@ -59,7 +59,7 @@ pub fn run_heartbeat(shared: &Arc<Shared>, mut roster: Roster, stopped: &Receive
         }
         let status = shared.core.status();
         shared.take_samples(&status);
-        shared.store.sample_for_peers(status.has_tiered_peer, shared.core.time());
+        shared.store.value_cache().sample_for_peers(status.has_tiered_peer, shared.core.time());
         exchange_tickets(shared, &status, &mut ticket);
         if serves_queries != shared.serves_queries(&status) {
             serves_queries = !serves_queries;
@@ -76,7 +76,7 @@ pub fn run_heartbeat(shared: &Arc<Shared>, mut roster: Roster, stopped: &Receive
             looked_at = Instant::now();
             close_idle(shared);
             shared.server_info.limits.long_requests.drop_stalled();
-            shared.store.note_stalled_memory();
+            shared.store.memory.note_stalled_memory();
         }
         users.look(shared);
         policies.look(shared);
@@ -109,13 +109,13 @@ fn tend_tiering(shared: &Shared) {
     shared.core.send_to_apply(ApplyJob::Tend);
     // Requests and replies have limits of their own, and must not displace hot values.
     let others = (shared.clients.memory.bytes() + shared.store.working_memory().used()) as u64;
-    let mark = shared.store.process_mark();
+    let mark = shared.store.value_cache().process_mark();
     let measure = || mark.map_or(0, |mark| resident_bytes().saturating_sub(mark + others));
     // The allocator would keep the pages of demoted values for seconds.
     if measure() > 0 {
         heap::purge();
     }
-    shared.store.note_process_excess(measure());
+    shared.store.value_cache().note_process_excess(measure());
 }
 
 /// Under `ulimit` the allocator may keep the addresses of its peak, and leave none for a stack.

@@ -87,7 +87,7 @@ fn has_no_writes(store: &Store, call: &ScriptCall) -> bool {
         let libraries = store.libraries();
         libraries.function(call.script()).is_some_and(|(_, it)| it.has_flag("no-writes"))
     } else if call.is_by_sha {
-        let text = store.script(&call.script().to_ascii_lowercase());
+        let text = store.scripts.get(&call.script().to_ascii_lowercase());
         text.is_some_and(|text| nodesync_script::has_no_writes(&text))
     } else {
         nodesync_script::has_no_writes(call.script())

@@ -142,12 +142,13 @@ impl RunContext {
         let level = view.level();
         self.session.set_level(level, is_awaited);
         if !level.rules().has_databases {
-            let has_any = view.store().is_some_and(Store::has_other_databases);
+            let has_any = view.store().is_some_and(|store| store.published.has_other_databases());
             self.session.set_has_restored_databases(has_any);
         }
         let has_groups = layout_revision(view) > 0;
         self.session.set_has_groups(has_groups);
-        self.session.set_is_following(view.store().is_some_and(Store::is_following));
+        self.session
+            .set_is_following(view.store().is_some_and(|store| store.following.is_following()));
         self.session.set_is_at_standby(view.is_standby());
         self.session.set_clock(view.clock());
         self.session.set_is_monitored(view.is_monitored());

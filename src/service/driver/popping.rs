@@ -133,7 +133,8 @@ impl PopWait {
             return count_wait(cx, view);
         }
         if is_sure && self.pop.only_reads() && !needs_log(view, &self.pop) {
-            let meets_overdue = |it: &Store| it.meets_overdue(&self.pop.command, view.clock());
+            let meets_overdue =
+                |it: &Store| it.overdue().is_read_by(&self.pop.command, view.clock());
             if self.may_tick && view.store().is_some_and(meets_overdue) {
                 self.may_tick = false;
                 return Polled::Ask(Request::ReadAfterTick, 0);
@@ -312,9 +313,9 @@ fn may_pop(view: &impl NodeView, pop: &BlockingPop) -> bool {
 /// transaction has locked one, or the cluster follows a source, and its log would refuse the pop.
 fn needs_log(view: &impl NodeView, pop: &BlockingPop) -> bool {
     let is_refused = |store: &Store| match pop.only_reads() {
-        true => store.is_copying(),
-        false => store.is_following(),
+        true => store.following.is_copying(),
+        false => store.following.is_following(),
     };
-    let is_locked = |store: &Store| store.is_blocked(&pop.command);
+    let is_locked = |store: &Store| store.groups.locks.is_blocked(&pop.command);
     is_elsewhere(view, pop) || view.store().is_some_and(|it| is_refused(it) || is_locked(it))
 }

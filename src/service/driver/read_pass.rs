@@ -46,7 +46,7 @@ impl ReadPass {
             return PassEnd::Done { work: 0 };
         };
         let records = store.view(self.is_local, clock);
-        let touches = store.tracks_access() && !session.profile().no_touch;
+        let touches = store.policies().wants_notes() && !session.profile().no_touch;
         let has_cold = store.has_cold();
         let count = session.commands_under_way();
         let mut done = 0;
@@ -78,7 +78,7 @@ impl ReadPass {
             done += 1;
             // Only now, so that an attempt does not count as a use.
             if touches {
-                store.note_access(command, clock);
+                store.access_tracker().note(command, clock);
             }
             if let Some(rejected) = self.refusal(store, command) {
                 return rejected.into();
@@ -125,7 +125,7 @@ impl ReadPass {
         memory: &mut ReplyMemory,
     ) -> Outcome {
         let outcome = self.read(view, command, clock);
-        if !store.is_large_read(command, &outcome) {
+        if !store.memory.is_large_read(command, &outcome) {
             return outcome;
         }
         // The run has gone on, so an earlier reply is copied into the output.
@@ -176,10 +176,10 @@ impl ReadPass {
     #[inline(always)]
     fn refusal(self, store: &Store, command: &Command<'_>) -> Option<Rejected> {
         // This thread has stood still from before the second group until after a move.
-        if !self.holds_layout && store.verdict(command) != Verdict::Here {
+        if !self.holds_layout && store.groups.verdict(command) != Verdict::Here {
             return Some(Rejected::Busy);
         }
-        (!store.was_whole_since(self.copy_revision)).then_some(Rejected::Copying)
+        (!store.following.was_whole_since(self.copy_revision)).then_some(Rejected::Copying)
     }
 }
 

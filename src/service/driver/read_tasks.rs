@@ -88,7 +88,7 @@ impl ReadTasks {
         self.began = (!first.may_take_long()).then(|| view.now());
         let mut task = records.read_task(&first, position);
         task.count_captured(store, may_wait)?;
-        match store.admit_load(task.load_bytes(store), may_wait) {
+        match store.memory.admit_load(task.load_bytes(store), may_wait) {
             Ok(reserved) => self.first = Some(task.start(reserved, &mut jobs)),
             Err(shortage) if may_wait => return Err(shortage),
             Err(_) => self.outcome = Some(Rejected::Busy.into()),

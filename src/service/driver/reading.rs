@@ -25,7 +25,7 @@ pub(super) enum ReadWait {
     Local,
     /// Strong reads need a ReadIndex (thesis §6.4), or the outcomes of other groups.
     Strong,
-    /// They have met an [overdue](Store::is_overdue) key, and need a tick.
+    /// They have met an overdue key, and need a tick.
     Tick,
     /// The first read waits until other requests have freed memory. Its ReadIndex stays valid.
     Memory { shortage: Shortage, is_local: bool, until: Now },
@@ -118,16 +118,19 @@ impl ReadWait {
         may_wait: bool,
     ) -> Option<Polled> {
         // No slot leaves while the reads run.
-        let layout = view.store().and_then(Store::hold_layout);
+        let layout = view.store().and_then(|store| store.groups.hold_layout());
         if layout.as_ref().is_some_and(|layout| !serves_all(layout, &encoded(&cx.session))) {
             return None;
         }
         // Nor is a key locked: a transaction that has locked one may be committed already.
-        let locks = view.store().filter(|_| layout.is_some() && !is_local).map(Store::hold_locks);
+        let locks = view
+            .store()
+            .filter(|_| layout.is_some() && !is_local)
+            .map(|store| store.groups.locks.read());
         if locks.as_ref().is_some_and(|locks| locks.block_any(&encoded(&cx.session))) {
             return None;
         }
-        let copy_revision = view.store().map_or(0, Store::copy_revision);
+        let copy_revision = view.store().map_or(0, |store| store.following.copy_revision());
         let walk = view.store().and_then(|_| cx.session.unlogged_read_under_way());
         let walk = walk.and_then(|command| Walk::new(&command, is_local, view.clock()));
         if let Some(walk) = walk.map(Box::new) {
@@ -264,14 +267,14 @@ fn walk_on(
     copy_revision: u64,
 ) -> Polled {
     let store = view.store().expect("only a store has walks");
-    let Some((outcome, reserved)) = store.walk_packing(walk, Walk::TURN_WORK) else {
+    let Some((outcome, reserved)) = walk.advance_packing(store, Walk::TURN_WORK) else {
         return Polled::Need(Next::Yield);
     };
     // Slots may have gone meanwhile.
     if store.layout_revision() != layout_revision {
         return forward(cx, view, false);
     }
-    let is_whole = store.was_whole_since(copy_revision);
+    let is_whole = store.following.was_whole_since(copy_revision);
     let mut outcome = Some(if is_whole { outcome } else { Rejected::Copying.into() });
     let mut take = || outcome.take().expect("a walk is alone in its run");
     cx.session.finish_read(Ok(&mut |_, _| take()));
@@ -305,7 +308,7 @@ fn forward(cx: &mut RunContext, view: &impl NodeView, is_eventual: bool) -> Poll
 /// True if this group owns the keys of these encoded reads, and none of them is locked.
 pub(super) fn are_served(view: &impl NodeView, reads: &[u8]) -> bool {
     let store = view.store().filter(|store| store.layout_revision() > 0);
-    store.is_none_or(|store| store.serves(reads) && !store.is_blocked(reads))
+    store.is_none_or(|store| store.groups.serves(reads) && !store.groups.locks.is_blocked(reads))
 }
 
 /// True if the reads under way are too few to be prefetched by themselves.
@@ -321,9 +324,9 @@ fn encoded(session: &Session) -> Cow<'_, [u8]> {
     }
 }
 
-/// True if the reads under way may meet an [overdue](Store::is_overdue) key.
+/// True if the reads under way may meet an overdue key.
 #[inline]
 fn meets_overdue(cx: &RunContext, view: &impl NodeView) -> bool {
-    let store = view.store().filter(|store| store.may_have_overdue(view.clock()));
-    store.is_some_and(|store| store.meets_overdue(&encoded(&cx.session), view.clock()))
+    let store = view.store().filter(|store| store.overdue().is_possible(view.clock()));
+    store.is_some_and(|store| store.overdue().is_read_by(&encoded(&cx.session), view.clock()))
 }

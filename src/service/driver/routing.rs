@@ -27,7 +27,9 @@ pub(super) fn route(
             }
             ForwardedRequest::Write(commands)
         }
-        Request::Stamp(writes) if !store.serves_writes(&writes) => ForwardedRequest::Stamp(writes),
+        Request::Stamp(writes) if !store.groups.serves_writes(&writes) => {
+            ForwardedRequest::Stamp(writes)
+        }
         Request::Forwarded(forwarded) => forwarded,
         request => return request,
     };
@@ -48,5 +50,5 @@ pub(super) fn with_piggybacked(cx: &mut RunContext, request: Request) -> Request
 
 /// Decodes a batch that must be forwarded. `None` if this group serves all of its commands.
 pub(super) fn unless_served(store: &Store, batch: &Bytes) -> Option<Vec<RoutedCommand>> {
-    store.hold_layout().and_then(|layout| RoutedCommand::unless_served(&layout, batch))
+    store.groups.hold_layout().and_then(|layout| RoutedCommand::unless_served(&layout, batch))
 }

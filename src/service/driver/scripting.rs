@@ -103,7 +103,7 @@ pub(super) fn is_served(view: &impl NodeView, job: &mut Job) -> bool {
             let planner = JobPlanner {
                 store,
                 // Only the router has hints of the owners. Here all other groups count as one.
-                owner_of: &|key| GroupId(store.serves_key(key).into()),
+                owner_of: &|key| GroupId(store.groups.serves_key(key).into()),
                 takes_bundles: &|_| true,
                 rule: MessageRule::Free,
                 is_refused: false,
@@ -114,7 +114,7 @@ pub(super) fn is_served(view: &impl NodeView, job: &mut Job) -> bool {
         if job.begins_with_lone_command() {
             return true;
         }
-        job.for_each_forwarded_key(|key| is_served = is_served && store.serves_key(key));
+        job.for_each_forwarded_key(|key| is_served = is_served && store.groups.serves_key(key));
     }
     is_served
 }

@@ -157,7 +157,7 @@ impl SearchWait {
             (SearchStage::Renewing(index, since), answer) => {
                 match (reply_of(answer), view.store()) {
                     (reply, Some(store)) if reply == Reply::OK => {
-                        store.note_renewal(index.clone(), *since);
+                        store.indexes().note_renewal(index.clone(), *since);
                     }
                     _ if !self.call.query.is_strong => {}
                     // A query changes nothing, so it is never in doubt.
@@ -233,7 +233,7 @@ fn first_request(view: &impl NodeView, call: &Arc<SearchCall>) -> Option<Request
 fn meets_overdue(view: &impl NodeView, call: &SearchCall) -> bool {
     let Some(store) = view.store() else { return false };
     if call.query.is_by_labels() {
-        return store.database_has_overdue(call.scope.database, view.clock());
+        return store.overdue().any_in_database(call.scope.database, view.clock());
     }
     store.index_has_overdue(call.query.index(), view.clock())
 }

@@ -156,7 +156,7 @@ pub(super) fn chunks_of(
     if !may_take_long {
         return WriteChunks::of_del(commands).map(Box::new);
     }
-    let has_undrained = view.store().is_some_and(|store| store.overlaid() > 0);
+    let has_undrained = view.store().is_some_and(|store| store.slots.overlaid() > 0);
     let (sizes, memory) = (AppliedSizes(view.store()), &cx.session.limits().working_memory);
     let chunks = WriteChunks::by_work(commands, sizes, has_undrained, memory);
     (!chunks.is_one_short_entry(commands.len())).then(|| Box::new(chunks))

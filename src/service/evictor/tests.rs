@@ -109,10 +109,14 @@ fn each_policy_keeps_the_keys_that_it_values() {
         (0..100).for_each(|number| leader.set(&key(0, number), Expiry::After(50_000)));
         let store = leader.writer.store();
         for (number, later) in (0..5_000).map(|it| (100 + it % 100, 2_000)) {
-            store.note_access(&Command::Get(Get { key: &key(1, number) }), UnixTime(START + later));
+            store
+                .access_tracker()
+                .note(&Command::Get(Get { key: &key(1, number) }), UnixTime(START + later));
         }
         for number in 0..100 {
-            store.note_access(&Command::Get(Get { key: &key(1, number) }), UnixTime(START + 3_000));
+            store
+                .access_tracker()
+                .note(&Command::Get(Get { key: &key(1, number) }), UnixTime(START + 3_000));
         }
         let limit = leader.memory() * 6 / 10;
         leader.evict_to(limit);
@@ -187,14 +191,15 @@ fn hints_bring_reads_to_another_store_and_only_where_the_policy_needs_them() {
         [0, 1].into_iter().for_each(|database| leader.set(&key(database, 0), Expiry::Never));
     }
     let (store, now) = (one.writer.store(), UnixTime(START + 5_000));
-    store.note_access(&Command::Get(Get { key: &key(0, 0) }), now);
-    assert!(store.take_hints().is_empty());
-    (0..1_000).for_each(|_| store.note_access(&Command::Get(Get { key: &key(1, 0) }), now));
-    let hints = store.take_hints().concat();
+    store.access_tracker().note(&Command::Get(Get { key: &key(0, 0) }), now);
+    assert!(store.hints.take().is_empty());
+    (0..1_000)
+        .for_each(|_| store.access_tracker().note(&Command::Get(Get { key: &key(1, 0) }), now));
+    let hints = store.hints.take().concat();
     assert!(hints.len() < 1_000, "{} bytes for one hot key", hints.len());
-    other.writer.store().receive_hints(&hints, now);
+    other.writer.store().access_tracker().receive_hints(&hints, now);
     let usage = |leader: &Leader| {
-        let record = leader.writer.store().newest(&key(1, 0)).unwrap();
+        let record = leader.writer.store().overlays().newest(&key(1, 0)).unwrap();
         (record.last_access(), record.frequency(now))
     };
     let (accessed, frequency) = usage(&other);

@@ -131,7 +131,7 @@ impl Follower {
 
     /// The next need. `clock` is the node's.
     pub fn next(&mut self, store: &Store, clock: UnixTime) -> Need {
-        let Some(source) = store.source().filter(|source| !source.is_stopped()) else {
+        let Some(source) = store.following.source().filter(|source| !source.is_stopped()) else {
             return Need::End;
         };
         if let Some(pause) = self.retry_pause.take() {

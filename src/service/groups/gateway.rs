@@ -124,12 +124,13 @@ impl Then {
         let (store, clock) = (cx.node.store(), cx.node.clock());
         match self {
             Then::Read(commands, ..) | Then::ScatterRead(_, commands, Reading::Strong) => {
-                store.meets_overdue(commands, clock)
+                store.overdue().is_read_by(commands, clock)
             }
             // A later tick, before validation, would fail each read of fields that keep expiring.
-            Then::Execute(it) => store.meets_overdue(&it.commands, it.time.unwrap_or(clock)),
+            Then::Execute(it) => store.overdue().is_read_by(&it.commands, it.time.unwrap_or(clock)),
             Then::Search(query, scope, ..) if query.is_by_labels() => {
-                query.is_strong && store.database_has_overdue(LabelScope::database_in(scope), clock)
+                query.is_strong
+                    && store.overdue().any_in_database(LabelScope::database_in(scope), clock)
             }
             Then::Search(query, ..) => {
                 query.is_strong && store.index_has_overdue(query.index(), clock)
@@ -379,7 +380,7 @@ impl Gateway {
         // The replica would refuse it too, but only after the copy below.
         if commands.len() > LONG_WRITE_BYTES
             && commands.len() as u64 > cx.node.facts().write_bytes_max
-            && cx.node.store().evictable_bytes() == 0
+            && cx.node.store().eviction().evictable_bytes() == 0
             && Command::any_grows(commands)
         {
             return Some(Body::Unserved(Rejected::OutOfMemory.into()));
@@ -398,7 +399,7 @@ impl Gateway {
             return self.ask(cx, origin, Request::Read, Then::Leave(removal));
         }
         let then = Then::Outcomes(withheld, renderings);
-        if cx.node.store().has_damage()
+        if cx.node.store().damage.is_known()
             && self.level.rules().has_tiering
             && decoded.iter().any(|command| participant::finishing_step(command).is_some())
         {
@@ -488,7 +489,7 @@ impl Gateway {
             Some(layout) if layout.groups.len() >= GROUPS_MAX => {
                 Some(Body::Refused(format!("the cluster has {GROUPS_MAX} groups, the most")))
             }
-            _ if cx.node.store().is_following() => {
+            _ if cx.node.store().following.is_following() => {
                 Some(Body::Refused("the cluster follows a source: end REPLICAOF first".into()))
             }
             _ => {
@@ -506,7 +507,7 @@ impl Gateway {
         job: &[u8],
     ) -> Option<Body> {
         let facts = cx.node.facts();
-        let is_full = facts.free_memory == 0 && cx.node.store().evictable_bytes() == 0;
+        let is_full = facts.free_memory == 0 && cx.node.store().eviction().evictable_bytes() == 0;
         let state = (facts.level, cx.node.clock(), is_full.then_some(facts.oom_reason));
         // The job's user may be newer than this group's copy of the users.
         let job = Job::of_forwarded(job, id, cx.node.server_info(), state);
@@ -621,7 +622,8 @@ impl Gateway {
             Then::ScatterRead(slots, command, reading) => {
                 // A prepared transaction may be committed, and its client may have the reply.
                 let may_wait = !has_waited && *reading == Reading::Strong;
-                let open = if may_wait { store.open_transactions() } else { Vec::new() };
+                let open =
+                    if may_wait { store.groups.locks.open_transactions() } else { Vec::new() };
                 let ahead: Vec<_> =
                     open.iter().filter(|it| it.is_prepared).map(|it| it.id).collect();
                 if ahead.is_empty() {

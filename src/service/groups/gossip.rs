@@ -125,7 +125,7 @@ pub(super) fn describe(cx: &Context<'_>, recipient: Recipient<'_>) -> Option<Des
         away: facts.away,
         level: facts.level,
         time: cx.group_time(),
-        free_memory: facts.free_memory.saturating_add(store.evictable_bytes()),
+        free_memory: facts.free_memory.saturating_add(store.eviction().evictable_bytes()),
         keys: store.stats().keys,
         metadata_digest: own_digest,
         waits_for: cx.hints.waits_for().to_owned(),
@@ -188,7 +188,7 @@ impl Gossip {
     /// A restored group may learn of its empty slots before it has a feature level. Its leader logs
     /// them once the level allows it, so that all members keep them.
     fn report_restored_empty(&mut self, cx: &mut Context<'_>, own: GroupId) {
-        let slots = cx.node.store().unsaved_restored_empty();
+        let slots = cx.node.store().groups.unsaved_restored_empty();
         if slots.is_empty() || !cx.node.is_leader() {
             return;
         }

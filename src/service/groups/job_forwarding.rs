@@ -191,7 +191,7 @@ impl JobForwarding {
         self.job.returns_messages = level.is_some_and(|it| it.rules().orders_messages);
         let is_own = self.asked == cx.hints.own();
         // The script may have been loaded in this group alone.
-        let job = self.job.forward(is_own, &|sha| cx.node.store().script(sha));
+        let job = self.job.forward(is_own, &|sha| cx.node.store().scripts.get(sha));
         let id = self.job.forwarded_may_write().then(|| cx.next_id());
         Ok(Call::Job { id, job })
     }

@@ -372,7 +372,7 @@ impl Groups {
 
     /// True if there has been such a change since the latest [`Groups::work`].
     pub fn lags(&self, store: &Store) -> bool {
-        self.watches_locks() && self.coordinator.lags(store.locks_revision())
+        self.watches_locks() && self.coordinator.lags(store.groups.locks.revision())
     }
 
     /// True while a call waits for an element: see [`GroupNode::watch_filled`].

@@ -433,14 +433,16 @@ impl Mover {
         let records_max = cx.settings.portion_records.min(cx.settings.portion_bytes / mean.max(1));
         let slots = portion(store, rest, records_max);
         // The mean hides a large key. Its slot moves alone, so that no other one is frozen with it.
-        let (slots, memory) = store.copy_slots(slots).first_slots(slots, cx.settings.portion_bytes);
-        let records: u64 = layout.ordered().ranges().flat_map(|it| store.records_in(it)).sum();
+        let (slots, memory) =
+            store.slots.copy_slots(slots).first_slots(slots, cx.settings.portion_bytes);
+        let records: u64 =
+            layout.ordered().ranges().flat_map(|it| store.slots.records_in(it)).sum();
         // All groups have the same policies, so the destination may evict the keys of earlier
         // portions. But a portion that does not fit would be copied again for ever.
-        let lasting = stats.memory().saturating_sub(store.evictable_bytes());
+        let lasting = stats.memory().saturating_sub(store.eviction().evictable_bytes());
         let needed = (mean * records).min(lasting + memory).max(memory);
         // The later portions get their share of the memory that this one leaves.
-        let own: u64 = store.records_in(slots).sum();
+        let own: u64 = store.slots.records_in(slots).sum();
         let others = (stats.keys + stats.tombstones).saturating_sub(own).max(1);
         let later = stats.memory_with_tombstones().saturating_sub(memory) / others
             * records.saturating_sub(own);
@@ -532,7 +534,7 @@ impl Attempt {
         slots: SlotRange,
         time: UnixTime,
     ) -> Result<(), &'static str> {
-        let mut copy = cx.node.store().copy_slots(slots);
+        let mut copy = cx.node.store().slots.copy_slots(slots);
         if self.is_long && self.frozen_at.is_none() && cx.node.store().has_cold() {
             copy = copy.for_long_hold();
         }
@@ -551,7 +553,7 @@ impl Attempt {
 fn for_destination(step: GroupStep, level: Level, store: &Store) -> Bytes {
     // The history of deletions stays behind, so the destination must fail the watches that need it.
     let ends_copy = matches!(step, GroupStep::Ready { .. }) && level.rules().has_deletion_history;
-    match ends_copy.then(|| store.latest_purged()).flatten() {
+    match ends_copy.then(|| store.deletions.latest_purged()).flatten() {
         Some(version) => [step.command(), GroupStep::Purged(version).command()].concat().into(),
         None => step.command(),
     }
@@ -564,6 +566,6 @@ fn portion(store: &Store, rest: SlotRange, records_max: u64) -> SlotRange {
         records += more;
         records <= records_max
     };
-    let count = store.records_in(rest).take(PORTION_SLOTS).take_while(fits).count();
+    let count = store.slots.records_in(rest).take(PORTION_SLOTS).take_while(fits).count();
     SlotRange { first: rest.first, last: rest.first + count.saturating_sub(1) as u16 }
 }

@@ -51,8 +51,8 @@ impl<T> ParkedCalls<T> {
         if self.calls.is_empty() {
             return Vec::new();
         }
-        if self.revision.replace(store.locks_revision()) != self.revision {
-            let locks = store.hold_locks();
+        if self.revision.replace(store.groups.locks.revision()) != self.revision {
+            let locks = store.groups.locks.read();
             for Parked { ahead, timeout, until, .. } in &mut self.calls {
                 if ahead.extract_if(.., |id| !locks.is_open(*id)).count() > 0 {
                     *until = now + *timeout;

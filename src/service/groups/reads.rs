@@ -55,13 +55,13 @@ impl CallReads {
         commands: &[u8],
         reading: Reading,
     ) -> Result<CallReads, Body> {
-        let layout = store.hold_layout().ok_or(Body::Unserved(Rejected::Loading.into()))?;
+        let layout = store.groups.hold_layout().ok_or(Body::Unserved(Rejected::Loading.into()))?;
         let obeys_locks = reading == Reading::Strong;
-        let locks = obeys_locks.then(|| store.hold_locks());
+        let locks = obeys_locks.then(|| store.groups.locks.read());
         let is_locked = |key: &[u8]| locks.as_ref().is_some_and(|it| !it.queue(key).is_empty());
         let view = store.view(reading == Reading::Eventual, clock);
-        let copy_revision = store.copy_revision();
-        store.prefetch_commands([commands]);
+        let copy_revision = store.following.copy_revision();
+        store.prefetcher().prefetch_commands([commands]);
 
         let mut reads = Vec::new();
         let mut bytes = 0;
@@ -108,8 +108,8 @@ impl CallReads {
                 }
             };
             // A load asks whether its key was used before, so a task counts only after its run.
-            if store.tracks_access() && matches!(read, Begun::Done(_)) {
-                store.note_access(&command, clock);
+            if store.policies().wants_notes() && matches!(read, Begun::Done(_)) {
+                store.access_tracker().note(&command, clock);
             }
             // A later read would show an older state than a task that runs on the store itself.
             let must_be_last = matches!(&read, Begun::Task(task) if !task.is_captured());
@@ -155,7 +155,7 @@ impl CallReads {
             // The first read lacks working memory. The caller asks again, after a pause.
             return Body::Unserved(Unknown::Dropped.into());
         }
-        if !store.was_whole_since(self.copy_revision) {
+        if !store.following.was_whole_since(self.copy_revision) {
             outcomes.fill(Rejected::Copying.into());
         }
         Body::Outcomes(outcomes)
@@ -167,7 +167,12 @@ fn run(store: &Store, mut task: ReadTask, clock: UnixTime, obeys_locks: bool) ->
     let link_refusal = |task: &ReadTask| {
         let command = task.command();
         let layout = store.layout().filter(|_| command.follows_links() && !task.is_captured())?;
-        refusal_of_links(store, &layout, &|key| obeys_locks && store.is_locked(key), &command)
+        refusal_of_links(
+            store,
+            &layout,
+            &|key| obeys_locks && store.groups.locks.is_locked(key),
+            &command,
+        )
     };
     if let Some(refusal) = link_refusal(&task) {
         return Some(refusal);
@@ -178,8 +183,8 @@ fn run(store: &Store, mut task: ReadTask, clock: UnixTime, obeys_locks: bool) ->
         bytes => Some(memory.reserve(bytes.min(memory.nearly_all()))?),
     };
     let outcome = task.run(store).unwrap_or(Ok(Outcome::Elsewhere([].into()))).ok()?;
-    if store.tracks_access() {
-        store.note_access(&task.command(), clock);
+    if store.policies().wants_notes() {
+        store.access_tracker().note(&task.command(), clock);
     }
     Some(link_refusal(&task).unwrap_or(outcome))
 }
@@ -192,7 +197,7 @@ fn refusal_of_links(
     command: &Command<'_>,
 ) -> Option<Outcome> {
     let is_usable = |key: &Vec<u8>| layout.serves(slot_number(key)) && !is_locked(key);
-    match cold::catch(|| store.linked_keys(command)) {
+    match cold::catch(|| store.slots.linked_keys(command, store.time())) {
         Ok(keys) if keys.iter().all(is_usable) => None,
         Ok(_) => Some(Outcome::sent_back([], StopReason::CrossesGroups)),
         Err(_) => Some(Outcome::Failed(Failure::Unreadable)),

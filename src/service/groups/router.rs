@@ -485,7 +485,7 @@ fn as_strong_writes(cx: &Context<'_>, writes: &[Write]) -> Result<FanOut, Reject
         }
         .encode(&mut commands);
     }
-    let (merges, newest) = cx.node.store().undrained(&commands);
+    let (merges, newest) = cx.node.store().overlays().undrained(&commands);
     if !merges.is_empty() {
         cx.node.admit_merges(newest, merges.len())?;
     }

@@ -19,7 +19,7 @@ pub(super) struct ScatterRead {
     stage: Stage,
     /// True for KEYS of a caller that takes packed names.
     packs: bool,
-    /// The [`Store::copy_revision`] when it began.
+    /// The copy revision of the store when it began.
     copy_revision: u64,
 }
 
@@ -38,8 +38,8 @@ impl ScatterRead {
         clock: UnixTime,
         may_pack: bool,
     ) -> Option<ScatterRead> {
-        let layout = store.hold_layout()?;
-        let copy_revision = store.copy_revision();
+        let layout = store.groups.hold_layout()?;
+        let copy_revision = store.following.copy_revision();
         let mut slots = wanted.and(&layout.served());
         let stage = match command.without_database() {
             (database, Command::DbSize(DbSize)) => {
@@ -74,9 +74,9 @@ impl ScatterRead {
             Stage::Done(outcome) => (self.slots.clone(), outcome.clone()),
             Stage::Walk(walk) => {
                 let outcome = if self.packs {
-                    store.walk_packing(walk, Walk::TURN_WORK)?.0
+                    walk.advance_packing(store, Walk::TURN_WORK)?.0
                 } else {
-                    store.walk(walk, Walk::TURN_WORK)?
+                    walk.advance(store, Walk::TURN_WORK)?
                 };
                 // A slot with the same epoch has had its records here all the time.
                 let stayed = store.layout()?.owners.zip(&self.layout.owners, |a, b| a == b);
@@ -85,7 +85,7 @@ impl ScatterRead {
         };
         let covers = |name: &[u8]| slots.get(slot_number(name));
         let outcome = match outcome {
-            _ if !store.was_whole_since(self.copy_revision) => Rejected::Copying.into(),
+            _ if !store.following.was_whole_since(self.copy_revision) => Rejected::Copying.into(),
             Outcome::Names(mut names) => {
                 names.retain(|name| covers(name));
                 Outcome::Names(names)
@@ -113,8 +113,8 @@ impl ScatterRead {
 
 /// The number of keys in these slots. It visits them, or the group's others if those are fewer.
 fn count(store: &Store, layout: &Layout, database: Database, slots: &SlotSet) -> Outcome {
-    let keys_in = |slots: &SlotSet| slots.slots().map(|it| store.keys_in(database, it)).sum();
-    let (others, all) = (layout.held().without(slots), store.stats_of(database).keys);
+    let keys_in = |slots: &SlotSet| slots.slots().map(|it| store.slots.keys_in(database, it)).sum();
+    let (others, all) = (layout.held().without(slots), store.published.stats_of(database).keys);
     let keys: u64 = match others.len() < slots.len() {
         _ if all == 0 => 0,
         true => all.saturating_sub(keys_in(&others)),

@@ -86,7 +86,8 @@ impl ScriptCache {
         reply_to: &ReplyTo,
     ) -> Option<Box<Job>> {
         let names = job.forwarded_steps().iter().flat_map(Step::script_names);
-        let names: BTreeSet<_> = names.filter(|it| cx.node.store().script(it).is_none()).collect();
+        let names: BTreeSet<_> =
+            names.filter(|it| cx.node.store().scripts.get(it).is_none()).collect();
         if mem::replace(&mut job.has_searched, true) || names.is_empty() {
             return Some(job);
         }
@@ -212,7 +213,7 @@ impl ScriptHandover {
     pub fn new(cx: &Context<'_>) -> ScriptHandover {
         let is_drained =
             cx.hints.layout().is_some_and(|it| it.held().is_empty() && !it.is_removed(it.own));
-        let texts = if is_drained { cx.node.store().script_texts() } else { Vec::new() };
+        let texts = if is_drained { cx.node.store().scripts.texts() } else { Vec::new() };
         ScriptHandover(texts.into_iter())
     }
 
@@ -237,7 +238,7 @@ impl ScriptHandover {
 pub(super) fn texts(cx: &Context<'_>, names: &[Vec<u8>]) -> Body {
     let mut bytes_left = cx.settings.response_bytes_max;
     let text = |name: &Vec<u8>| {
-        let text = cx.node.store().script(name)?;
+        let text = cx.node.store().scripts.get(name)?;
         bytes_left = bytes_left.checked_sub(text.len())?;
         Some(Bytes::copy_from_slice(&text))
     };
@@ -250,7 +251,7 @@ fn all_groups(cx: &Context<'_>) -> Vec<GroupId> {
 }
 
 fn is_cached(cx: &Context<'_>, text: &[u8]) -> bool {
-    cx.node.store().script(&nodesync_script::sha(text)).is_some()
+    cx.node.store().scripts.get(&nodesync_script::sha(text)).is_some()
 }
 
 fn put_load(text: &[u8], is_kept: bool, out: &mut Vec<u8>) {

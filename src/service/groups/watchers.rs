@@ -210,7 +210,7 @@ impl Watchers {
         let mut reports = BTreeMap::<Caller, Counts>::new();
         let version = node.store().version(key);
         let was_reserved = self.reservations.get(key).is_some_and(|it| it.version == version);
-        if node.store().serves_key(key) {
+        if node.store().groups.serves_key(key) {
             let read = |command: &Command<'_>| node.store().read(command);
             let count = |awaited: &Awaited| match awaited {
                 _ if was_reserved => None,

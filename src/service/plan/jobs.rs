@@ -92,7 +92,7 @@ impl JobPlanner<'_> {
             Step::Run(call) => {
                 // The other group may lack the script, so its text travels with each call.
                 let text_len = match step.script_names().next() {
-                    Some(sha) => self.store.script(&sha)?.len(),
+                    Some(sha) => self.store.scripts.get(&sha)?.len(),
                     None => 0,
                 };
                 Some(text_len + call.words().map(<[u8]>::len).sum::<usize>())

@@ -156,7 +156,7 @@ impl<L> Scripts<L> {
                 keys.extend(call.keys().next());
             }
         }
-        node.store().prefetch_keys(&keys);
+        node.store().prefetcher().prefetch_keys(&keys);
     }
 
     /// Gives the lanes at the front of the queue their turns, for as long as the round takes them.
@@ -269,8 +269,9 @@ impl<L> Scripts<L> {
     fn predict(&mut self, id: LaneId, node: &dyn ScriptNode, round: &mut Round) {
         let lane = &mut self.lanes[id];
         let Some(Predecessor { seq, .. }) = lane.predecessor() else { return };
-        let is_applied =
-            |own: RequestId| node.store().version_of(RequestId { seq, ..own }).is_some();
+        let is_applied = |own: RequestId| {
+            node.store().completions.version_of(RequestId { seq, ..own }).is_some()
+        };
         if !self.requests.latest_own.is_some_and(is_applied) {
             let declared = declared_keys(&mut lane.nearby_steps());
             round.predict(&lane.first().earlier_commands, &declared);
@@ -472,7 +473,7 @@ impl<L> Scripts<L> {
             let ReadWriteSet { read_set, libraries, reads: commands, .. } = set;
             let ran = mem::take(&mut triage.ran);
             let clock = node.clock();
-            let is_overdue = |(key, _): &(Key, KeyState)| store.is_overdue(key, clock);
+            let is_overdue = |(key, _): &(Key, KeyState)| store.overdue().contains(key, clock);
             let needs_tick = triage.lacks_tick && read_set.iter().any(is_overdue);
             let has_read = !read_set.is_empty() || libraries.is_some() || !commands.is_empty();
             let reads = ReadOnlyRound { read_set, libraries, commands, clock };

@@ -410,7 +410,7 @@ impl<L> Scripts<L> {
         }
         // A copy of another node's job may be done.
         let forwarded = lane.next().0.forwarded.flatten();
-        let end = match forwarded.and_then(|request| node.store().foreign_outcome(request)) {
+        let end = match forwarded.and_then(|request| node.store().groups.foreign_outcome(request)) {
             Some(Outcome::Value(end)) => JobEnd::Forwarded(end.to_vec().into()),
             Some(_) => JobEnd::Unserved(Unknown::Forgotten.into()),
             None if lane.in_flight().is_none() && now > lane.attempts.deadline => JobEnd::Overdue,

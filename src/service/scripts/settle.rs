@@ -67,7 +67,8 @@ impl<L> Scripts<L> {
         match purpose {
             Purpose::Commit(read_set) => {
                 let outcomes = outcomes.unwrap_or_default();
-                if let Some(id) = proposal.filter(|id| store.version_of(*id).is_none()) {
+                if let Some(id) = proposal.filter(|id| store.completions.version_of(*id).is_none())
+                {
                     self.requests.cascade_abort(id);
                     if !is_aborted && request.replaces.is_some() {
                         self.contention.note_lost_entry(now, store, &read_set);
@@ -156,7 +157,7 @@ impl<L> Scripts<L> {
         // has seen the store of its position among those reads.
         let outcomes = store.outcomes_without_entry(commands, *clock);
         // The locks first: a key that is unlocked later has got its new version before.
-        if !read_set.iter().any(|(key, _)| store.is_locked(key))
+        if !read_set.iter().any(|(key, _)| store.groups.locks.is_locked(key))
             && read_set.iter().all(|(key, state)| store.is_unchanged(key, *state))
             && libraries.is_none_or(|found| found == store.libraries().digest())
         {

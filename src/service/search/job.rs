@@ -303,8 +303,8 @@ impl Run<'_, '_> {
         let (store, Some(idle_time)) = (self.cx.store, definition.idle_time) else { return false };
         let is_old = |at| (self.cx.now)().since(at) >= renewal_interval(idle_time);
         self.renews
-            && !store.is_following()
-            && store.renewed_at(&definition.name).is_none_or(is_old)
+            && !store.following.is_following()
+            && store.indexes().renewed_at(&definition.name).is_none_or(is_old)
     }
 
     /// Runs both halves of a query in a cluster of one group.
@@ -404,7 +404,7 @@ impl Run<'_, '_> {
         let may_read = filter.as_ref().map(|filter| |key: &[u8]| filter.allows(key));
         let scope = KeyScope {
             slots: is_part.then_some(&slots),
-            log: store.log_id(),
+            log: store.groups.log_id(),
             may_read: may_read.as_ref().map(|it| it as &dyn Fn(&[u8]) -> bool),
         };
         let (progress, failure) = match &lag {

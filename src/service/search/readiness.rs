@@ -128,13 +128,13 @@ impl Readiness {
         let mut locks_revision = 0;
         if awaits_locks && store.layout_revision() > 0 {
             // A prepared transaction may be committed, and its client may have the reply.
-            let locks = store.hold_locks();
+            let locks = store.groups.locks.read();
             let ahead = self.ahead.get_or_insert_with(|| locks.prepared_for(covers));
             ahead.retain(|id| locks.is_open(*id));
             if !ahead.is_empty() {
                 return Err(Obstacle::Locked);
             }
-            locks_revision = store.locks_revision();
+            locks_revision = store.groups.locks.revision();
         }
         Ok(LogPosition { applied: store.applied(), locks_revision, ..LogPosition::default() })
     }

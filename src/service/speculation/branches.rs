@@ -320,7 +320,7 @@ impl Branches {
         id: TransactionId,
     ) -> Option<LocalRun> {
         // The session may have seen eventual writes, which must enter the log first.
-        if self.store.overlaid() > 0 {
+        if self.store.slots.overlaid() > 0 {
             return None;
         }
         let store = &self.store;
@@ -334,12 +334,16 @@ impl Branches {
             }
             let (command, mut is_free) = (Command::decode_all(encoded).next()?.ok()?, true);
             command.for_each_key(&mut |key| {
-                is_free &= store.serves_key(key) && store.hold_locks().ahead_of(id, key).is_empty();
+                is_free &= store.groups.serves_key(key)
+                    && store.groups.locks.read().ahead_of(id, key).is_empty();
             });
             if command.may_take_long() {
                 local.work += Estimate::best_case(AppliedSizes(Some(store))).all(encoded).work;
             }
-            if !is_free || local.work > COMMAND_WORK_MAX || store.meets_overdue(encoded, time) {
+            if !is_free
+                || local.work > COMMAND_WORK_MAX
+                || store.overdue().is_read_by(encoded, time)
+            {
                 return None;
             }
             let result = cold::without_reads(|| stage.execute(command, encoded))?.ok();

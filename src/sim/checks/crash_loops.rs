@@ -78,7 +78,7 @@ impl World {
             let process = self.nodes[node].process.as_ref()?;
             let status = process.shell.replica().status();
             let store = process.writer.store();
-            let behind = |goal| store.indexes_behind(goal);
+            let behind = |goal| store.indexes().count_behind(goal);
             if start.trace.has_caught_up(&status, process.found.1, store.applied(), behind) {
                 return None;
             }

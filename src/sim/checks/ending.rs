@@ -281,7 +281,7 @@ impl World {
     pub fn all_drained(&self) -> bool {
         self.nodes.iter().filter_map(|node| node.process.as_ref()).all(|process| {
             let backlog = process.shell.replica().status().backlog;
-            backlog.0 == 0 && process.writer.store().overlaid() == 0
+            backlog.0 == 0 && process.writer.store().slots.overlaid() == 0
         })
     }
 

@@ -86,7 +86,8 @@ impl World {
     fn all_have_caught_up(&self) -> bool {
         let end = self.source.as_ref().map(SourceModel::offset);
         self.nodes.iter().all(|node| {
-            let source = node.process.as_ref().and_then(|process| process.writer.store().source());
+            let source =
+                node.process.as_ref().and_then(|process| process.writer.store().following.source());
             source.is_some_and(|source| match source.progress {
                 Progress::Streaming { offset, .. } => {
                     Some(offset) == end && source.behind_since.is_none()

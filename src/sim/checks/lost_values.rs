@@ -68,7 +68,7 @@ impl World {
         while let Some(process) =
             self.nodes[node].process.as_ref().filter(|_| self.scheduler.now() < limit)
         {
-            let promises = process.writer.store().promises();
+            let promises = process.writer.store().damage.promises();
             let promises = if awaits_decision { promises.decided() } else { promises };
             if promises.last_index() > 0 || self.has_failed() {
                 break;
@@ -125,7 +125,7 @@ impl World {
     /// Gives a new writer the promises on the disk of a node whose log ends at `last`.
     pub fn resume_promises(&mut self, node: usize, writer: &Writer, last: Index) {
         match read_promises(&*self.nodes[node].disk.files) {
-            Ok(promises) => writer.store().resume_promises(promises, last),
+            Ok(promises) => writer.store().damage.resume(promises, last, &writer.store().published),
             Err(error) => self.fail("every node recovers from its disk", error.to_string()),
         }
     }

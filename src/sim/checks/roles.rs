@@ -80,7 +80,7 @@ impl World {
         self.call(client, "DEL passed").ok();
         let deleted = store.version(b"passed");
         for _ in 0..CHECKPOINTS_MAX {
-            if self.has_failed() || store.floor_of(Database::of(b"passed")) >= deleted {
+            if self.has_failed() || store.published.floor_of(Database::of(b"passed")) >= deleted {
                 return;
             }
             // An idle log gets no checkpoint.

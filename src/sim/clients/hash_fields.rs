@@ -33,7 +33,11 @@ impl World {
         }
         let store = process.writer.store();
         for change in process.writer.changes() {
-            if store.newest(&change.key).is_some_and(|record| record.has_field_expiries()) {
+            if store
+                .overlays()
+                .newest(&change.key)
+                .is_some_and(|record| record.has_field_expiries())
+            {
                 self.coverage.exercise(Feature::FieldExpiry);
             }
         }
@@ -41,7 +45,8 @@ impl World {
 
     /// True if no node holds a field with a deadline any more.
     pub fn all_fields_are_swept(&self) -> bool {
-        let has_timed = |store: &Store| store.base_records().iter().any(Record::has_field_expiries);
+        let has_timed =
+            |store: &Store| store.slots.base_records().iter().any(Record::has_field_expiries);
         let mut processes = self.nodes.iter().filter_map(|node| node.process.as_ref());
         !self.plan.has(Feature::FieldExpiry) || !processes.any(|it| has_timed(&it.writer.store()))
     }

@@ -12,7 +12,7 @@ use crate::world::World;
 
 /// The memory that a store would take if all its values were resident.
 pub fn logical_memory(store: &Store) -> u64 {
-    store.memory() - store.data_memory() + store.stats().memory()
+    store.memory() - store.value_cache().data_memory() + store.stats().memory()
 }
 
 impl World {
@@ -26,13 +26,13 @@ impl World {
     /// Brings a node's access hints to the other nodes. Some get lost.
     pub fn send_hints(&mut self, from: usize) {
         let Some(process) = &self.nodes[from].process else { return };
-        for batch in process.writer.store().take_hints() {
+        for batch in process.writer.store().hints.take() {
             for to in self.running().into_iter().filter(|to| *to != from) {
                 let clock = UnixTime(self.wall(to) / 1_000);
                 if let Some(peer) =
                     self.nodes[to].process.as_ref().filter(|_| self.rng.chance(3, 4))
                 {
-                    peer.writer.store().receive_hints(&batch, clock);
+                    peer.writer.store().access_tracker().receive_hints(&batch, clock);
                 }
             }
         }

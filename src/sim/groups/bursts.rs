@@ -48,7 +48,7 @@ impl Federation {
         let (at, mut clients) = (self.any_node(), Vec::new());
         // The asked group decides. With long values of its own it would refuse first.
         let own = self.ownership.states[at.group].store();
-        let len = |tag: &str| if own.serves_key(tag.as_bytes()) { 0 } else { VALUE_LEN };
+        let len = |tag: &str| if own.groups.serves_key(tag.as_bytes()) { 0 } else { VALUE_LEN };
         for number in 0..TRANSACTIONS {
             let writes =
                 TAGS.map(|tag| format!("SETRANGE {number}{tag} {} x", len(tag))).join("; ");

@@ -18,7 +18,7 @@ impl Federation {
         // The payer's ledger, which other tellers change meanwhile.
         let ledger = &request.commands[1][1];
         let owner = |key: &str| {
-            self.ownership.states.iter().position(|it| it.store().serves_key(key.as_bytes()))
+            self.ownership.states.iter().position(|it| it.store().groups.serves_key(key.as_bytes()))
         };
         let key = |name: &str, is_beside_ledger: bool| {
             let mut keys = TAGS.iter().map(|tag| format!("{PREFIX}{number}{name}{tag}"));
@@ -65,12 +65,12 @@ impl Federation {
     /// A group has applied steps of transactions.
     pub fn check_staged_values(&mut self, place: usize) {
         let store = self.ownership.states[place].store();
-        let staged = store.hold_locks().staged_bytes();
+        let staged = store.groups.locks.read().staged_bytes();
         if staged == 0 {
             return;
         }
         self.worlds[0].coverage.exercise(Feature::StagedValues);
-        if store.open_transactions().iter().all(|open| !open.has_staged) {
+        if store.groups.locks.open_transactions().iter().all(|open| !open.has_staged) {
             self.fail("staged values end with their transaction", format!("group {place}"));
         }
         // A transfer is short, so members rarely load a snapshot that was taken during one.
@@ -79,7 +79,7 @@ impl Federation {
             let written = self.ownership.states[place].snapshot().write(&mut bytes);
             written.expect("a list takes all bytes");
             drop(restored.restore(Snapshot::read(&mut &bytes[..]).expect("it was just written")));
-            let kept = restored.store().hold_locks().staged_bytes();
+            let kept = restored.store().groups.locks.read().staged_bytes();
             if kept != staged {
                 self.fail("a snapshot keeps staged values", format!("{kept} of {staged} bytes"));
             }

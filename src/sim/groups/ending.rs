@@ -129,7 +129,11 @@ impl Federation {
             let layouts =
                 self.ownership.layouts().map(|(at, it)| format!("\n    {at}: {}", words(&it)));
             let locks = self.ownership.states.iter().map(Writer::store).map(|store| {
-                format!("\n    {:?} {:?}", store.open_transactions(), store.decisions())
+                format!(
+                    "\n    {:?} {:?}",
+                    store.groups.locks.open_transactions(),
+                    store.groups.locks.decisions()
+                )
             });
             let how: String =
                 layouts.chain(locks).chain(self.worlds.iter().map(World::describe)).collect();

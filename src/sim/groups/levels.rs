@@ -119,7 +119,7 @@ impl Federation {
         if self.lower_level(place).is_none_or(|level| level.rules().has_functions) {
             return;
         }
-        let copy = self.ownership.states[place].store().copy_slots(slots);
+        let copy = self.ownership.states[place].store().slots.copy_slots(slots);
         for record in copy.changes_since(&SlotCopy::default(), UnixTime(0)) {
             if record.collection().is_some_and(|it| it.stream().is_some() || it.has_deadlines()) {
                 self.fail(INVARIANT, format!("group {place} has got {:?}", record.share_key()));

@@ -145,7 +145,7 @@ impl Federation {
         in_place.restore(backup.clone());
         alone.restore(backup.clone().alone());
         let (store, keys) = (alone.store(), values(&alone));
-        let serves_all = TAGS.iter().all(|tag| store.serves_key(tag.as_bytes()));
+        let serves_all = TAGS.iter().all(|tag| store.groups.serves_key(tag.as_bytes()));
         let are_own = keys.keys().all(|key| held.get(slot_number(key)));
         if !serves_all || !are_own || keys != values(&in_place) {
             let how = format!("{:?}, {:?}", store.layout(), keys.keys());

@@ -58,7 +58,7 @@ impl Federation {
         let may_give = steps.iter().any(|step| matches!(step, GroupStep::Give(_)));
         let leaving = before.as_ref().and_then(|layout| layout.leaving).filter(|_| may_give);
         let portion = leaving.map(|leaving| self.portion(place, leaving));
-        let were_empty = self.ownership.states[place].store().restored_empty();
+        let were_empty = self.ownership.states[place].store().groups.restored_empty();
         let in_doubt = self.before_transactions(place, entry, &steps);
         let former_metadata = self.metadata_digest(place);
         if let Err(error) = self.ownership.states[place].apply(entry, false) {
@@ -126,7 +126,7 @@ impl Federation {
     /// A group reports each slot that it gains without a copy, until the slot leaves, and no other.
     fn check_restored_empty(&mut self, place: usize, before: &Layout, were_empty: &SlotSet) {
         let store = self.ownership.states[place].store();
-        let (held, reported) = (store.layout().map(|it| it.held()), store.restored_empty());
+        let (held, reported) = (store.layout().map(|it| it.held()), store.groups.restored_empty());
         let held = held.unwrap_or_default();
         let gained = held.without(&before.held());
         let ready = before.arriving.filter(|arriving| arriving.ready.is_some());

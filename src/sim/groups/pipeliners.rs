@@ -20,7 +20,11 @@ impl Federation {
     /// The committed list of a key, unless it moves or is locked. A decided transaction is
     /// committed before its groups have written its keys.
     fn settled_list(&self, key: &str) -> Option<Vec<u8>> {
-        let is_locked = self.ownership.states.iter().any(|it| it.store().is_locked(key.as_bytes()));
+        let is_locked = self
+            .ownership
+            .states
+            .iter()
+            .any(|it| it.store().groups.locks.is_locked(key.as_bytes()));
         self.ownership.served_value(key).filter(|_| !is_locked)
     }
 

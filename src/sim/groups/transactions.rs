@@ -21,19 +21,22 @@ fn transaction_steps(steps: &[GroupStep]) -> impl Iterator<Item = &TransactionSt
 impl Federation {
     /// The transactions that a group has prepared and not finished.
     pub fn in_doubt(&self, place: usize) -> Vec<OpenTransaction> {
-        let mut open = self.ownership.states[place].store().open_transactions();
+        let mut open = self.ownership.states[place].store().groups.locks.open_transactions();
         open.retain(|transaction| transaction.is_prepared);
         open
     }
 
     /// True if no group has a lock.
     pub fn are_unlocked(&self) -> bool {
-        self.ownership.states.iter().all(|state| state.store().open_transactions().is_empty())
+        self.ownership
+            .states
+            .iter()
+            .all(|state| state.store().groups.locks.open_transactions().is_empty())
     }
 
     /// True if no group keeps a decision for another one.
     pub fn have_forgotten_decisions(&self) -> bool {
-        self.ownership.states.iter().all(|state| state.store().decisions().is_empty())
+        self.ownership.states.iter().all(|state| state.store().groups.locks.decisions().is_empty())
     }
 
     /// The id of a group's log.
@@ -55,13 +58,15 @@ impl Federation {
     ) -> Vec<OpenTransaction> {
         let store = self.ownership.states[place].store();
         if let Payload::Merge(writes) = &entry.payload
-            && writes.iter().any(|write| store.is_locked(write.key()))
+            && writes.iter().any(|write| store.groups.locks.is_locked(write.key()))
         {
             self.coverage.count("eventual writes to a locked key");
         }
         for TransactionStep { id, action, .. } in transaction_steps(steps) {
             self.coverage.count(match action {
-                Action::Commit { .. } if store.has_committed(*id) => "commits that came again",
+                Action::Commit { .. } if store.groups.locks.has_committed(*id) => {
+                    "commits that came again"
+                }
                 Action::Lock { .. } => "transactions that locked first",
                 Action::Resolve { .. } => "decisions asked for",
                 _ => continue,
@@ -81,7 +86,8 @@ impl Federation {
         let entry = self.ownership.states[place].store().applied();
         for TransactionStep { id, action, .. } in transaction_steps(steps) {
             let is_in_doubt = after.iter().any(|open| open.id == *id);
-            let has_committed = self.ownership.states[place].store().has_committed(*id);
+            let has_committed =
+                self.ownership.states[place].store().groups.locks.has_committed(*id);
             let progress = self.transactions.entry(*id).or_default();
             let position = before.iter().position(|open| open.id == *id);
             match (action, position) {
@@ -167,7 +173,7 @@ impl Federation {
             let is_lost = |open: &OpenTransaction| {
                 let decider =
                     self.place_of(open.decider).map(|it| self.ownership.states[it].store());
-                decider.is_some_and(|decider| !decider.has_committed(open.id))
+                decider.is_some_and(|decider| !decider.groups.locks.has_committed(open.id))
             };
             if let Some(open) = self.in_doubt(place).into_iter().filter(is_needed).find(is_lost) {
                 let how = format!("group {place} has not finished {open:?}");
@@ -180,7 +186,7 @@ impl Federation {
     pub fn check_locks_at_move(&mut self, place: usize, step: &str) {
         let store = self.ownership.states[place].store();
         let leaving = store.layout().and_then(|layout| layout.leaving);
-        if !leaving.is_some_and(|leaving| store.hold_locks().any_in(leaving.slots)) {
+        if !leaving.is_some_and(|leaving| store.groups.locks.read().any_in(leaving.slots)) {
             return;
         }
         match step {

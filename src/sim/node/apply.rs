@@ -173,7 +173,7 @@ impl World {
             victims: allowed_victims(&store, entry),
             versions: versions_before(entry, &store),
             size: bounded_size(&store),
-            arrived_bytes: store.arrived_bytes(),
+            arrived_bytes: store.groups.arrived_bytes(),
         };
         let applied = match process.writer.apply(spoilt.as_ref().unwrap_or(entry), true) {
             Ok(applied) => applied,

@@ -37,7 +37,7 @@ impl LocalData for Member<'_> {
             LogRead::Stored(stored) => self.disk.read_entries(stored).ok(),
             LogRead::Dropped(_) => None,
         };
-        self.store.release_entries(entries?).ok()
+        self.store.damage.release(entries?, &self.store.published).ok()
     }
 
     fn hold_log(&mut self, after: Index) {

@@ -199,7 +199,15 @@ impl World {
         let Some(process) = &mut self.nodes[node].process else { return };
         let life = process.life;
         let applied = process.writer.applied();
-        if process.writer.store().open_transactions().iter().any(|open| open.is_prepared) {
+        if process
+            .writer
+            .store()
+            .groups
+            .locks
+            .open_transactions()
+            .iter()
+            .any(|open| open.is_prepared)
+        {
             self.coverage.groups.count("snapshots with a transaction in doubt");
         }
         let snapshot = process.writer.snapshot_with_changes();

@@ -53,7 +53,9 @@ impl World {
             LogRead::Stored(stored) => disk.read_entries(stored),
             LogRead::Dropped(_) => Err(io::ErrorKind::NotFound.into()),
         };
-        let mut read = |first| process.writer.store().release_entries(logged(first)?);
+        let mut read = |first| {
+            process.writer.store().damage.release(logged(first)?, &process.writer.store().published)
+        };
         // A server only logs the error.
         let _ = kept.save(&state, covered, &mut read);
     }

@@ -31,7 +31,7 @@ impl World {
     pub fn follow(&mut self, node: usize) {
         let Some(process) = &mut self.nodes[node].process else { return };
         let life = process.life;
-        let is_following = process.writer.store().is_following();
+        let is_following = process.writer.store().following.is_following();
         let level = process.shell.replica().committed_members().level();
         let mut thread = process.follow.take();
         if thread.is_none() && is_following && self.leads(node) {

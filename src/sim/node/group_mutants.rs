@@ -132,17 +132,20 @@ pub fn decide_alone(
     let store = node.store();
     let now = node.now();
     let frozen = store.layout().and_then(|layout| layout.frozen());
-    let prepared = store.open_transactions().into_iter().filter(|open| open.is_prepared);
+    let prepared =
+        store.groups.locks.open_transactions().into_iter().filter(|open| open.is_prepared);
     let (mut ids, abort): (Vec<_>, _) =
         (prepared.map(|open| open.id).collect(), Action::Finish { is_committed: false });
     let (action, delay) = match mutant {
         Mutant::CommitBeforeDecision => (Action::Finish { is_committed: true }, Duration::ZERO),
         Mutant::AbortByTimeOut => (abort, TIME_OUT),
-        Mutant::PreparedKeyMoves if frozen.is_some_and(|it| store.hold_locks().any_in(it)) => {
+        Mutant::PreparedKeyMoves
+            if frozen.is_some_and(|it| store.groups.locks.read().any_in(it)) =>
+        {
             (abort, Duration::ZERO)
         }
         Mutant::DecisionForgotten => {
-            ids = store.decisions().into_iter().map(|(id, _)| id).collect();
+            ids = store.groups.locks.decisions().into_iter().map(|(id, _)| id).collect();
             (Action::Forget, Duration::ZERO)
         }
         _ => return,
@@ -225,16 +228,20 @@ pub fn spoil_call(
     });
     let outcomes = match (mutant, call) {
         // An earlier copy may have been done before the slot left. The caller never hears of it.
-        (Mutant::RetryAtNewOwner, Ok(Call::Write { commands, .. })) if !store.serves(&commands) => {
+        (Mutant::RetryAtNewOwner, Ok(Call::Write { commands, .. }))
+            if !store.groups.serves(&commands) =>
+        {
             let elsewhere = |_| Outcome::Elsewhere([].into());
             Command::decode_all(&commands).map(elsewhere).collect()
         }
         // The caller's map has led it here, so the keys must be here.
-        (Mutant::MapBelieved, Ok(Call::Read { commands, .. })) if !store.serves(&commands) => {
+        (Mutant::MapBelieved, Ok(Call::Read { commands, .. }))
+            if !store.groups.serves(&commands) =>
+        {
             Command::decode_all(&commands).flatten().map(|read| store.read(&read)).collect()
         }
         (Mutant::ReadPastLock, Ok(Call::Read { commands, .. }))
-            if store.serves(&commands) && store.is_blocked(&commands) =>
+            if store.groups.serves(&commands) && store.groups.locks.is_blocked(&commands) =>
         {
             Command::decode_all(&commands).flatten().map(|read| store.read(&read)).collect()
         }

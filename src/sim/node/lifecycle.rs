@@ -123,7 +123,7 @@ impl World {
         }
         self.open_index_cache(node, &writer.store());
         self.resume_promises(node, &writer, log.last_index());
-        writer.store().put_overlay(&log.held);
+        writer.store().overlays().put(&log.held);
         log.logged = writer.latest();
         if let Some(salvaged) = &self.nodes[node].disk.salvaged {
             writer.block_until_restore(log.snapshot.index + 1);

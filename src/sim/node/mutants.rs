@@ -90,7 +90,7 @@ impl World {
                 proposal.commands = Command::Evict(evict).to_vec().into();
             }
             (Payload::Batch { proposal, .. }, Mutant::OffsetIgnored) => {
-                let source = process.writer.store().source()?;
+                let source = process.writer.store().following.source()?;
                 proposal.commands = at_offset_of(&source, &proposal.commands)?.into();
             }
             (Payload::Batch { proposal, .. }, Mutant::WildcardTakesFirst) => {

@@ -50,9 +50,9 @@ impl World {
         machine.disk.snapshots().set_tiering(settings.of_files());
         let Some(process) = &machine.process else { return };
         let store = process.writer.store();
-        store.set_spill(machine.disk.snapshots().spill());
-        store.bound_memory(settings.memory_max);
-        store.set_tiering(settings.mode, settings.disk_max);
+        store.groups.set_spill(machine.disk.snapshots().spill());
+        store.memory.set_max(settings.memory_max);
+        store.value_cache().set_tiering(settings.mode, settings.disk_max);
         let measured = process.measure_store();
         self.note(node, [50, settings.memory_max, settings.disk_max], || {
             format!("-- {settings:?}")
@@ -133,7 +133,7 @@ impl World {
         let clock = UnixTime(self.wall(node) / 1_000);
         if let Some(process) = &self.nodes[node].process {
             let has_tiered_peer = process.shell.replica().has_tiered_peer();
-            process.writer.store().sample_for_peers(has_tiered_peer, clock);
+            process.writer.store().value_cache().sample_for_peers(has_tiered_peer, clock);
         }
         self.send_hints(node);
         self.tend(node);
@@ -174,7 +174,7 @@ impl World {
         process.cold.ended.push_back(is_written.then(|| machine.disk.snapshots().take_stubs()));
         // Replaced records keep their files until then. Elsewhere the next snapshot is soon enough.
         if self.nemesis.is_calm() && machine.tier.disk_max > 0 {
-            drop(process.writer.store().fold_deltas());
+            drop(process.writer.store().slots.fold_deltas());
         }
         if std::mem::take(&mut process.cold.is_waiting) {
             process.apply_is_busy = true;

@@ -158,7 +158,7 @@ impl StoreReads for RecordingView<'_> {
         {
             self.incremented.set(Some(key.into()));
         }
-        self.store.undrained(commands)
+        self.store.overlays().undrained(commands)
     }
 
     fn changes(&self, since: Option<Index>, count: usize) -> Option<Result<Page, Compacted>> {
@@ -269,7 +269,7 @@ impl World {
         let mut info = server_info(self.nodes[node].id, limits);
         let store = self.nodes[node].process.as_ref()?.writer.store();
         Arc::make_mut(&mut info).access =
-            Access::new(store.users().clone(), store.shared_catalog());
+            Access::new(store.users().clone(), store.metadata().shared_catalog());
         let info = with_notifications(info, self.plan.notifying_node == Some(node));
         let session = Session::new(number as u64, info);
         let driver = SessionDriver::new(session, timeout);

@@ -26,7 +26,7 @@ pub fn check_blocked(node: &SimNode) -> Checked {
     // A promise not to apply the entry outlives the damage, which a restart may have removed.
     let stopped = node.process.as_ref().zip(blocked.as_ref());
     let has_promised = stopped.is_some_and(|(process, blocked)| {
-        process.writer.store().promise_for(blocked.index).is_some()
+        process.writer.store().damage.promise_for(blocked.index).is_some()
     });
     if node.is_sound() && !has_promised {
         return Err((STAYS_READABLE, format!("{node}: {blocked:?}")));
@@ -59,8 +59,8 @@ pub fn check_residency(nodes: &[SimNode]) -> Checked {
     for node in nodes {
         let Some(process) = &node.process else { continue };
         let store = process.writer.store();
-        let records = store.base_records();
-        let counted = store.residency();
+        let records = store.slots.base_records();
+        let counted = store.published.residency.counts();
         let sum = |of: fn(&Record) -> usize| records.iter().map(of).sum::<usize>() as u64;
         let found =
             [sum(|it| it.is_cold().into()), sum(Record::cold_bytes), sum(Record::stub_bytes)];
@@ -79,7 +79,7 @@ pub fn check_resident_bytes(node: &SimNode) -> Checked {
         return Ok(());
     }
     // The apply thread waits only between entries, and one may hold a whole pipeline.
-    let resident = process.writer.store().data_memory();
+    let resident = process.writer.store().value_cache().data_memory();
     if resident > tier.memory_max / 16 * 15 + BULK_PIPELINE_LEN as u64 * BULK_VALUE_LEN {
         let how = format!("{node}: {resident} bytes with {tier:?}");
         return Err(("resident values stay within maxmemory", how));
@@ -106,7 +106,7 @@ pub fn are_healed(nodes: &[SimNode]) -> bool {
 fn has_damaged_block(store: &Store) -> bool {
     let mut has_failed = false;
     for record in
-        store.occupied_slots().flat_map(|slot| store.sorted_slot(slot, &mut Record::is_cold))
+        store.slots.occupied().flat_map(|slot| store.slots.sorted_slot(slot, &mut Record::is_cold))
     {
         record.cold_blocks(&mut |block| has_failed |= block.read().is_err());
     }

@@ -362,7 +362,7 @@ impl EventualWrites {
         let Payload::Merge(writes) = &entry.payload else { return Ok(()) };
 
         // Such a cluster drops all eventual writes.
-        if store.is_following() {
+        if store.following.is_following() {
             return Ok(());
         }
         for write in writes.iter() {
@@ -373,7 +373,7 @@ impl EventualWrites {
             // key has a record.
             if fresh
                 && write.version() <= current
-                && current == store.floor_of(Database::of(write.key()))
+                && current == store.published.floor_of(Database::of(write.key()))
             {
                 if self.has_short_horizon || self.may_be_passed_over(write, log) {
                     self.acked.remove(write.key());

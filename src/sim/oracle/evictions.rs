@@ -73,7 +73,7 @@ pub fn allowed_victims(store: &Store, entry: &Entry) -> Vec<Key> {
         let has_expiry = matches!(times, Outcome::Lifetime(Lifetime { deadline: Some(_), .. }));
         let policy = store.policies().of(database).name();
         CACHES.contains(&database)
-            && !store.is_locked(key)
+            && !store.groups.locks.is_locked(key)
             && (policy.starts_with("allkeys-") || policy.starts_with("volatile-") && has_expiry)
     };
     let unchanged = evict.victims.iter().filter(|(key, version)| store.version(key) == *version);

@@ -9,7 +9,7 @@ use crate::report::Coverage;
 
 /// Counts the dependencies of a proposal that `store` has just applied.
 pub fn count_dependencies(proposal: &Proposal, store: &Store, coverage: &mut Coverage) {
-    let is_complete = |id| store.version_of(id).is_some();
+    let is_complete = |id| store.completions.version_of(id).is_some();
     for command in Command::decode_all(&proposal.commands).map_while(Result::ok) {
         match command {
             Command::After(_) if is_complete(proposal.id) => coverage.successors += 1,

@@ -176,7 +176,8 @@ fn difference_to_a_build(index: &nodesync_search::Index, store: &Store) -> Optio
 /// The document at a key, unless the key is missing or does not fit the indexes.
 fn document(store: &Store, key: &[u8]) -> Option<Document> {
     let time = store.time();
-    let record = store.newest(key).filter(|record| record.is_live_at(time, time))?.loaded();
+    let record =
+        store.overlays().newest(key).filter(|record| record.is_live_at(time, time))?.loaded();
     if let Some(series) = record.collection().and_then(|it| it.series()) {
         let tag = series.labels().find(|(name, _)| *name == b"t").map(|(_, value)| value.to_vec());
         return Some(Document { is_series: true, number: Some(series.last()?.timestamp), tag });
@@ -196,7 +197,8 @@ fn searchable(writer: &Writer) -> Searchable {
     let catalog = store.catalog();
     let held = |number| {
         let key = key(number).into_bytes();
-        let prepared = store.hold_locks().prepared_for(|locked| locked == key).first().copied();
+        let prepared =
+            store.groups.locks.read().prepared_for(|locked| locked == key).first().copied();
         let is_held = layout.as_ref().is_none_or(|layout| layout.holds(slot_number(&key)));
         let was_deleted =
             writer.changes().iter().any(|it| it.event == Event::Delete && it.key[..] == key[..]);

@@ -34,7 +34,7 @@ impl SourceHistory {
             return Ok(());
         };
         let store = process.writer.store();
-        let Some(source) = store.source() else { return Ok(()) };
+        let Some(source) = store.following.source() else { return Ok(()) };
         if source.is_stopped() {
             return Err(("a sound source never stops the link", format!("{source:?}")));
         }
@@ -52,7 +52,8 @@ impl SourceHistory {
         }
         // Also expired keys count: only the source removes them.
         let find = |name: Name| {
-            let record = store.newest(&Database(name.0).qualify(name.1.as_bytes()))?.loaded();
+            let record =
+                store.overlays().newest(&Database(name.0).qualify(name.1.as_bytes()))?.loaded();
             let value = match record.object() {
                 Some(object) => object.digest(),
                 None => str::from_utf8(record.value()?).ok()?.parse().ok()?,

@@ -129,7 +129,7 @@ impl StateHistory {
         self.snapshots.entry(meta.index).or_default();
         // The check of the disk needs the length of the longest one.
         let may_be_longest =
-            store.stats().bytes + store.arrived_bytes() + store.arrived_cold_bytes()
+            store.stats().bytes + store.groups.arrived_bytes() + store.groups.arrived_cold_bytes()
                 >= self.snapshot_bytes;
         if !plan.reads_back(meta.index) && !may_be_longest {
             return Ok(());
@@ -137,8 +137,8 @@ impl StateHistory {
         let _observer = node.disk.files.observe();
         let mut image = image_of(snapshot.clone());
         // An arriving or staged collection is written in patches if it has cold pages.
-        let has_staged = store.has_cold() && store.hold_locks().staged_bytes() > 0;
-        if store.arrived_cold_bytes() > 0 || has_staged {
+        let has_staged = store.has_cold() && store.groups.locks.read().staged_bytes() > 0;
+        if store.groups.arrived_cold_bytes() > 0 || has_staged {
             image = image.and_then(|bytes| image_of(Snapshot::read(&mut &bytes[..])?));
         }
         check_failed_reads(node, plan)?;
@@ -196,7 +196,7 @@ pub fn versions_before(entry: &Entry, store: &Store) -> Vec<(Key, Version)> {
     let known = |key: &[u8]| store.version(key);
     let of = |command| match command {
         // Under REPLICAOF the log drops the eventual writes that a batch brings along.
-        Command::Merge(Merge { write }) if store.is_following() => {
+        Command::Merge(Merge { write }) if store.following.is_following() => {
             Some((write.share_key(), known(write.key())))
         }
         Command::Merge(Merge { write }) => {

@@ -58,7 +58,7 @@ impl SourceObjects {
     pub fn write(&mut self, key: ObjectKey, expiry: UnixTime) -> (String, u64) {
         let store = self.0.store();
         let index = self.0.applied().index + 1;
-        let digest = || Some(store.newest(key.name.as_bytes())?.object()?.digest());
+        let digest = || Some(store.overlays().newest(key.name.as_bytes())?.object()?.digest());
         let is_edit = digest().is_some() && !index.is_multiple_of(4);
         let line = key.commands[usize::from(is_edit)]
             .replace('#', &index.to_string())
@@ -77,8 +77,9 @@ impl SourceObjects {
         let encode = || {
             let mut encoder =
                 Encoder::new(Vec::new(), Format::Redis88, UnixTime(0))?.with_json(true);
-            for record in
-                OBJECT_KEYS.iter().filter_map(|it| self.0.store().newest(it.name.as_bytes()))
+            for record in OBJECT_KEYS
+                .iter()
+                .filter_map(|it| self.0.store().overlays().newest(it.name.as_bytes()))
             {
                 encoder.record(&record)?;
             }

@@ -165,7 +165,7 @@ impl GreedyClient {
 
     /// The next request of the greedy client at a node, after a read.
     fn cache_request(&self, cluster: &mut impl Cluster, store: &Store, clock: UnixTime) -> Request {
-        store.note_access(&Command::Get(Get { key: &self.cache_key(cluster) }), clock);
+        store.access_tracker().note(&Command::Get(Get { key: &self.cache_key(cluster) }), clock);
         let key = &self.cache_key(cluster);
         let command = match cluster.rng().below(32) {
             _ if !store.policies().any_evicts() => policy_change(cluster),
@@ -212,7 +212,7 @@ impl GreedyClient {
         let mut pairs = self.tags.iter().map(|tag| marks(tag).map(read));
         let torn = pairs.find(|[first, last]| first != last);
         // Slots that become data have taken their memory before, and have lowered the limit by it.
-        let owned = arrived.saturating_sub(store.arrived_bytes());
+        let owned = arrived.saturating_sub(store.groups.arrived_bytes());
         if size > before.max(stamp.memory.hard) + owned + own.min(VALUE_LEN.into()) {
             let how = format!("{node}: {before}, then {size} at {}: {stamp:?}", entry.index);
             return Err(("data stay within the limit of their entry", how));
@@ -234,7 +234,7 @@ fn marks(tag: &str) -> [Vec<u8>; 2] {
 
 /// The size that the limit of an entry bounds: the data, and the growth of prepared transactions.
 pub fn bounded_size(store: &Store) -> u64 {
-    store.stats().memory() + store.reserved_bytes()
+    store.stats().memory() + store.groups.locks.reserved_bytes()
 }
 
 /// A value that no other write has.

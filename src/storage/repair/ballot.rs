@@ -40,7 +40,7 @@ impl Ballot {
         let result =
             if are_alive { vote(store, host, index, epoch, is_binding) } else { Vote::Unable };
         // After a promise, any single peer may know the result.
-        let is_worth_asking = result != Vote::Unable || store.promise_for(index).is_some();
+        let is_worth_asking = result != Vote::Unable || store.damage.promise_for(index).is_some();
         unasked.retain(|member| is_worth_asking && peers.contains(member));
         Ballot { index, epoch, is_binding, unasked, result }
     }
@@ -72,18 +72,20 @@ pub fn vote<D: Disk + 'static>(
 ) -> Vote {
     // A replayed entry may have been acknowledged, and must never lose its effects.
     let vouches = |status: RepairStatus| index > status.vouches_after && status.members.1 == epoch;
-    match store.promise_for(index) {
+    match store.damage.promise_for(index) {
         Some(promise) if promise.is_void => return Vote::Void,
         // A member that has left since may never have promised.
         Some(promise) if promise.epoch != epoch => return Vote::Unable,
         Some(_) => {}
         None if store.applied() >= index || !vouches(host.status()) => return Vote::Unable,
         None if store.damage.blocked().is_none() => return Vote::Behind,
-        None if !store.try_promise(index, None) => return Vote::Unable,
+        None if !store.damage.try_promise(index, None, &store.published) => return Vote::Unable,
         None if is_binding => {
             // In this order: a member that is added after the check does not get the entry.
             host.step(RepairInput::Withhold(index));
-            if !vouches(host.status()) || !store.try_promise(index, Some(epoch)) {
+            if !vouches(host.status())
+                || !store.damage.try_promise(index, Some(epoch), &store.published)
+            {
                 return Vote::Unable;
             }
         }
@@ -92,14 +94,16 @@ pub fn vote<D: Disk + 'static>(
     if !is_binding {
         return Vote::Willing;
     }
-    host.snapshots().write_promises(&store.promises()).map_or(Vote::Unable, |()| Vote::Promised)
+    host.snapshots()
+        .write_promises(&store.damage.promises())
+        .map_or(Vote::Unable, |()| Vote::Promised)
 }
 
 /// Lets the writer pass an entry that all members have promised. False if the disk fails.
 pub fn set_void<D: Disk + 'static>(store: &Store, host: &mut dyn Host<D>, index: Index) -> bool {
-    let Some(promise) = store.promise_for(index) else { return false };
+    let Some(promise) = store.damage.promise_for(index) else { return false };
     if !promise.is_void {
-        let mut promises = store.promises();
+        let mut promises = store.damage.promises();
         promises.set_void(index, host.status().snapshot);
         // Durable first, so that a replay of this directory needs no peer.
         if host.snapshots().write_promises(&promises).is_err() {

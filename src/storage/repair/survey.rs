@@ -161,11 +161,11 @@ impl Survey {
     /// Queues the suspect blocks of the next slots. True after the last slot.
     fn gather(&mut self, store: &Store) -> bool {
         let (mut work, first) = (0, self.next_slot);
-        for slot in store.used_slots().filter(|slot| *slot >= first) {
+        for slot in store.slots.used().filter(|slot| *slot >= first) {
             if work >= STEP_RECORDS || self.queue.len() >= STEP_READS {
                 return false;
             }
-            let cold = store.sorted_slot(slot, &mut |record| {
+            let cold = store.slots.sorted_slot(slot, &mut |record| {
                 work += 1;
                 let in_suspect_file = |block: &BlockRef| self.files.contains(&block.file.number());
                 // The pages of a collection are not walked under the lock of its slot.

@@ -395,8 +395,8 @@ impl<D: Disk + 'static> Repair<D> {
         // the digest of a long JSON array misses some such changes.
         let is_torn = self.store.damage.blocked().is_some_and(|blocked| blocked.is_torn);
         let (latest, mut records) = (self.store.latest(), Vec::new());
-        for slot in self.store.occupied_slots() {
-            records.append(&mut self.store.sorted_slot(slot, &mut |record| {
+        for slot in self.store.slots.occupied() {
+            records.append(&mut self.store.slots.sorted_slot(slot, &mut |record| {
                 let is_half_done = is_torn && record.version() > latest;
                 !is_half_done && !self.in_state.contains(record.key())
             }));

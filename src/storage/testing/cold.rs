@@ -33,7 +33,7 @@ pub fn spill_changed(writer: &mut Writer, spill: &dyn Spill) {
     for key in Vec::from_iter(writer.changes().iter().map(|change| change.key.clone())) {
         if let Some(record) = store.stored(&key)
             && record.has_value()
-            && !store.must_stay_resident(&record)
+            && !store.indexes().documents.must_stay_resident(&record)
             && let Ok(cold) = spill.spill(&record)
         {
             // It swaps in any form of the same record, and has the next snapshot name its blocks.

@@ -37,8 +37,11 @@ impl Node {
         snapshots.set_tiering(Some(Tiering { value_len_min: COLD_LEN_MIN, resident_bytes: 0 }));
         let (mut writer, policy) = (Writer::new(), ResidencyPolicy::default());
         raise_level(&mut writer, Level::TIERING);
-        writer.store().bound_memory(MEMORY);
-        writer.store().set_tiering(mode, if mode == TieringMode::Off { 0 } else { 1 << 40 });
+        writer.store().memory.set_max(MEMORY);
+        writer
+            .store()
+            .value_cache()
+            .set_tiering(mode, if mode == TieringMode::Off { 0 } else { 1 << 40 });
         Node { writer, snapshots, policy, clock: UnixTime(1_800_000_000_000), limit: LIMIT }
     }
 
@@ -95,7 +98,7 @@ impl Node {
                 "{:?}",
                 outcomes.iter().position(|it| !is_done(it))
             );
-            assert!(self.writer.store().data_memory() <= MEMORY / 4 * 3);
+            assert!(self.writer.store().value_cache().data_memory() <= MEMORY / 4 * 3);
         }
     }
 
@@ -104,7 +107,7 @@ impl Node {
         for part in numbers.chunks(20) {
             for key in part.iter().map(|it| format!("k{it}")) {
                 let get = Command::Get(Get { key: key.as_bytes() });
-                store.note_access(&get, self.clock);
+                store.access_tracker().note(&get, self.clock);
                 assert!(matches!(store.read(&get), Outcome::Value(_)));
             }
             self.tend();
@@ -144,8 +147,8 @@ fn a_busy_node_takes_fewer_samples_while_no_value_leaves() {
     let mut notes_after_step = || {
         node.tend();
         let mut notes = 0;
-        while store.tracks_access() {
-            store.note_access(&get, node.clock);
+        while store.policies().wants_notes() {
+            store.access_tracker().note(&get, node.clock);
             notes += 1;
         }
         notes
@@ -163,8 +166,8 @@ fn the_reads_of_another_node_warm_this_one() {
     assert_eq!(follower.cold_among(&cold), cold, "the order of a map decides nothing");
     for expected in [20, 0] {
         leader.read(&cold[..20]);
-        let hints = leader.writer.store().take_hints().concat();
-        follower.writer.store().receive_hints(&hints, follower.clock);
+        let hints = leader.writer.store().hints.take().concat();
+        follower.writer.store().access_tracker().receive_hints(&hints, follower.clock);
         follower.tend();
         assert_eq!(follower.cold_among(&cold[..20]).len(), expected);
     }
@@ -176,10 +179,10 @@ fn a_node_without_tiering_takes_notes_only_while_a_peer_has_it() {
     node.fill("SET k", 0..3);
     let store = node.writer.store();
     for (number, has_tiered_peer) in [false, true, false].into_iter().enumerate() {
-        store.sample_for_peers(has_tiered_peer, node.clock);
-        assert_eq!(store.tracks_access(), has_tiered_peer);
+        store.value_cache().sample_for_peers(has_tiered_peer, node.clock);
+        assert_eq!(store.policies().wants_notes(), has_tiered_peer);
         node.read(&[number]);
-        assert_eq!(store.take_hints().len(), usize::from(has_tiered_peer));
+        assert_eq!(store.hints.take().len(), usize::from(has_tiered_peer));
     }
 }
 
@@ -202,9 +205,9 @@ fn values_that_cannot_leave_count_as_fixed_until_they_are_deleted() {
 #[test]
 fn the_cache_yields_quickly_while_the_process_is_too_large_and_grows_back_slowly() {
     let store = Node::new(TieringMode::On).writer.store();
-    store.bound_memory(1 << 30);
+    store.memory.set_max(1 << 30);
     let room_after = |heartbeats: usize, excess: u64| {
-        (0..heartbeats).for_each(|_| store.note_process_excess(excess << 20));
+        (0..heartbeats).for_each(|_| store.value_cache().note_process_excess(excess << 20));
         store.measure_tier(0).unwrap().write_room >> 20
     };
     assert_eq!([room_after(1, 0), room_after(1, 25), room_after(9, 25)], [896, 880, 796]);
@@ -215,9 +218,9 @@ fn the_cache_yields_quickly_while_the_process_is_too_large_and_grows_back_slowly
 fn a_small_maxmemory_leaves_room_for_the_program() {
     let rooms_mb = [16, 64, 128, 256].map(|max_mb: u64| {
         let store = Node::new(TieringMode::On).writer.store();
-        store.bound_memory(max_mb << 20);
+        store.memory.set_max(max_mb << 20);
         [0, u64::MAX].map(|excess| {
-            (0..64).for_each(|_| store.note_process_excess(excess));
+            (0..64).for_each(|_| store.value_cache().note_process_excess(excess));
             store.measure_tier(0).unwrap().write_room >> 20
         })
     });

@@ -153,7 +153,7 @@ impl Stored {
 }
 
 fn records(writer: &Writer) -> Vec<Record> {
-    let mut records = writer.store().base_records();
+    let mut records = writer.store().slots.base_records();
     records.sort_by(|a, b| a.key().cmp(b.key()));
     records
 }

@@ -9,8 +9,6 @@ use std::collections::BTreeMap;
 use nodesync_base::types::{Content, Database, Record};
 use nodesync_base::values::HUGE_LEN_MIN;
 
-use crate::Store;
-
 /// For each such value, the part of a second block that its weight does not count already.
 #[derive(Default)]
 pub(crate) struct HugeValues {
@@ -59,14 +57,5 @@ impl HugeValues {
     #[cold]
     fn recount(&mut self) {
         self.copy_bytes = self.copies.values().copied().max().unwrap_or(0);
-    }
-}
-
-impl Store {
-    /// The bytes of `maxmemory` that stay free for a copy of the largest block. It is 0 if half of
-    /// the working memory can hold that copy.
-    pub fn copy_reserve(&self) -> u64 {
-        let bytes = self.published.huge_copy_bytes();
-        if bytes > self.working_memory().max() as u64 / 2 { bytes } else { 0 }
     }
 }

@@ -6,16 +6,17 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 use nodesync_base::types::{Database, Index, UnixTime, Version};
 
 use super::keyspace::Accounting;
+use super::residency::PublishedResidency;
 use crate::Stats;
 
-/// A copy of the [`Accounting`] that only the writer changes.
+/// A copy of the accounting that only the writer changes.
 ///
-/// Invariant: a thread that has seen an [applied index](Published::applied) finds each figure as of
+/// Invariant: a thread that has seen an applied index finds each figure as of
 /// that entry or a later one. Two figures may be of different entries.
 ///
 /// The time and the floors decide which records count. The writer stores them before it changes a
 /// slot, and a reader loads them under the slot's lock. That lock orders the relaxed accesses.
-pub(crate) struct Published {
+pub struct Published {
     applied: AtomicU64,
     latest: AtomicU64,
     time: AtomicU64,
@@ -24,6 +25,8 @@ pub(crate) struct Published {
     tombstone_bytes: AtomicU64,
     is_purge_unfinished: AtomicBool,
     huge_copy_bytes: AtomicU64,
+    /// Where the values live on this node.
+    pub residency: PublishedResidency,
 }
 
 #[derive(Default)]
@@ -74,39 +77,48 @@ impl Default for Published {
             tombstone_bytes: AtomicU64::new(0),
             is_purge_unfinished: AtomicBool::new(false),
             huge_copy_bytes: AtomicU64::new(0),
+            residency: PublishedResidency::default(),
         }
     }
 }
 
 impl Published {
     #[inline]
-    pub fn applied(&self) -> Index {
+    pub(crate) fn applied(&self) -> Index {
         // Pairs with the release in `end_entry`.
         self.applied.load(Acquire)
     }
 
     #[inline]
-    pub fn latest(&self) -> Version {
+    pub(crate) fn latest(&self) -> Version {
         Version(self.latest.load(Relaxed))
     }
 
     #[inline]
-    pub fn time(&self) -> UnixTime {
+    pub(crate) fn time(&self) -> UnixTime {
         UnixTime(self.time.load(Relaxed))
     }
 
     #[inline]
-    pub fn stats(&self) -> Stats {
+    pub(crate) fn stats(&self) -> Stats {
         self.stats.load()
     }
 
+    /// The size of a database as of the last applied entry.
     pub fn stats_of(&self, database: Database) -> Stats {
         self.database(database).stats.load()
     }
 
+    /// The version of every key of a database that has no record: writes up to it are too late.
     #[inline]
     pub fn floor_of(&self, database: Database) -> Version {
         Version(self.database(database).floor.load(Relaxed))
+    }
+
+    /// True if a database other than 0 has a key.
+    #[cold]
+    pub fn has_other_databases(&self) -> bool {
+        self.databases[1..].iter().any(|database| database.stats.keys.load(Relaxed) > 0)
     }
 
     #[inline]
@@ -114,47 +126,53 @@ impl Published {
         &self.databases[usize::from(database.0)]
     }
 
-    pub fn tombstone_bytes(&self) -> u64 {
+    pub(crate) fn tombstone_bytes(&self) -> u64 {
         self.tombstone_bytes.load(Relaxed)
     }
 
     /// True if the latest purge has reached its limit, so that the leader should log another one.
-    pub fn is_purge_unfinished(&self) -> bool {
+    pub(crate) fn is_purge_unfinished(&self) -> bool {
         self.is_purge_unfinished.load(Relaxed)
     }
 
     /// The memory for a copy of the largest block of any value.
-    pub fn huge_copy_bytes(&self) -> u64 {
+    pub(crate) fn huge_copy_bytes(&self) -> u64 {
         self.huge_copy_bytes.load(Relaxed)
     }
 
-    pub fn set_purge_unfinished(&self, is_unfinished: bool) {
+    pub(crate) fn set_purge_unfinished(&self, is_unfinished: bool) {
         self.is_purge_unfinished.store(is_unfinished, Relaxed);
     }
 
     /// Publishes the time of an entry, before its commands run.
-    pub fn advance_time(&self, time: UnixTime) {
+    pub(crate) fn advance_time(&self, time: UnixTime) {
         debug_assert!(time >= self.time(), "the time of the log never goes back");
         self.time.store(time.0, Relaxed);
     }
 
     /// Publishes the floors. From now on readers ignore older eventual writes in the overlay.
-    pub fn set_floors(&self, accounting: &Accounting) {
+    pub(crate) fn set_floors(&self, accounting: &Accounting) {
         for database in Database::all() {
             self.database(database).floor.store(accounting.floor_of(database).0, Relaxed);
         }
     }
 
     /// Publishes the size of each database.
-    pub fn set_sizes(&self, accounting: &Accounting) {
+    pub(crate) fn set_sizes(&self, accounting: &Accounting) {
         for database in accounting.databases() {
             self.database(database).stats.store(accounting.totals_of(database).stats);
         }
     }
 
+    /// Publishes where the values live, after a change between entries.
+    pub(crate) fn set_residency(&self, accounting: &Accounting) {
+        self.residency.set(&accounting.residency, accounting.totals.stats.memory());
+    }
+
     /// Publishes the totals and the index of an entry or a snapshot, after its slots have changed.
     #[inline]
-    pub fn end_entry(&self, accounting: &Accounting, index: Index) {
+    pub(crate) fn end_entry(&self, accounting: &Accounting, index: Index) {
+        self.residency.update(&accounting.residency, accounting.totals.stats.memory());
         self.set_sizes(accounting);
         self.stats.store(accounting.totals.stats);
         self.tombstone_bytes.store(accounting.tombstones.bytes(), Relaxed);
@@ -182,6 +200,7 @@ mod tests {
         published.end_entry(&accounting, 7);
         assert_eq!(published.applied(), 7);
         assert_eq!(published.stats().keys, 1);
+        assert!(published.has_other_databases());
         assert_eq!(published.stats_of(Database(1)), published.stats());
         assert_eq!(published.stats_of(Database::ZERO), Stats::default());
         assert_eq!(published.floor_of(Database(1)), Version(3));

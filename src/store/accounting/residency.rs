@@ -5,8 +5,6 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use nodesync_base::types::{COLD_LEN_MIN, Database, Record};
 
-use crate::Store;
-
 /// Where the values of a store live. Bytes of values are their [weights](Record::value_weight).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Residency {
@@ -135,7 +133,7 @@ impl ResidencyAccount {
 
 /// The counts for other threads. Relaxed: they only steer the policy, and show in INFO.
 #[derive(Default)]
-pub(crate) struct PublishedResidency {
+pub struct PublishedResidency {
     counts: [AtomicU64; 6],
     /// One number, because the logical size and the cold bytes of two entries may differ widely.
     resident_bytes: AtomicU64,
@@ -147,7 +145,7 @@ pub(crate) struct PublishedResidency {
 impl PublishedResidency {
     /// Publishes the account of a state with this logical size.
     #[inline]
-    pub fn update(&self, account: &ResidencyAccount, logical_bytes: u64) {
+    pub(crate) fn update(&self, account: &ResidencyAccount, logical_bytes: u64) {
         if account.is_used {
             self.set(account, logical_bytes);
         } else {
@@ -157,7 +155,7 @@ impl PublishedResidency {
     }
 
     /// Publishes an account also if it is unused: it may replace one that was used.
-    pub fn set(&self, account: &ResidencyAccount, logical_bytes: u64) {
+    pub(crate) fn set(&self, account: &ResidencyAccount, logical_bytes: u64) {
         let add = |sum: Counts, part: &Counts| array::from_fn(|at| sum[at].wrapping_add(part[at]));
         let sums: Counts = account.others.iter().fold(account.first, add);
         let [cold_keys, cold_bytes, clean, dirty, paged, stub_bytes] = sums;
@@ -172,37 +170,41 @@ impl PublishedResidency {
             self.has_cold.store(true, Ordering::Relaxed);
         }
     }
-}
 
-impl Store {
     /// False if no value has been cold since the process started. A reader that races with the
     /// first cold value merely loads it on its own thread.
     #[inline]
     pub fn has_cold(&self) -> bool {
-        self.residency.has_cold.load(Ordering::Relaxed)
+        self.has_cold.load(Ordering::Relaxed)
     }
 
-    /// Makes [`Store::has_cold`] true before any value is cold.
+    /// Makes [`PublishedResidency::has_cold`] true before any value is cold.
     pub fn expect_cold(&self) {
-        self.residency.has_cold.store(true, Ordering::Relaxed);
+        self.has_cold.store(true, Ordering::Relaxed);
     }
 
     /// Where its values live, as of the latest entry or change of residency.
-    pub fn residency(&self) -> Residency {
+    pub fn counts(&self) -> Residency {
         let [cold_keys, cold_bytes, clean_bytes, dirty_bytes, paged_bytes, stub_bytes] =
-            self.residency.counts.each_ref().map(|count| count.load(Ordering::Relaxed));
+            self.counts.each_ref().map(|count| count.load(Ordering::Relaxed));
         Residency { cold_keys, cold_bytes, clean_bytes, dirty_bytes, paged_bytes, stub_bytes }
     }
 
     /// The memory of keys, stubs, and the values that are too short to go cold.
     pub(crate) fn unmovable_bytes(&self) -> u64 {
-        self.residency.unmovable_bytes.load(Ordering::Relaxed)
+        self.unmovable_bytes.load(Ordering::Relaxed)
     }
 
     /// About the memory of its records. Without tiering it is [`Stats::memory`].
     ///
     /// [`Stats::memory`]: crate::Stats::memory
     pub fn resident_bytes(&self) -> u64 {
-        self.residency.resident_bytes.load(Ordering::Relaxed)
+        self.resident_bytes.load(Ordering::Relaxed)
+    }
+
+    /// The resident bytes of all values that are long enough to go cold.
+    pub(crate) fn movable_bytes(&self) -> u64 {
+        let residency = self.counts();
+        residency.clean_bytes + residency.dirty_bytes + residency.paged_bytes
     }
 }

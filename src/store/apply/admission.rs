@@ -59,7 +59,7 @@ impl Batch<'_> {
 
     /// The size that the limit bounds.
     pub(super) fn used(&self) -> u64 {
-        self.stored() + self.store.reserved_bytes()
+        self.stored() + self.store.groups.locks.reserved_bytes()
     }
 
     /// The limit of the entry, beside the present size of the data.

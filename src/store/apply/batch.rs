@@ -141,7 +141,7 @@ impl<'a> Batch<'a> {
         {
             return Ok(self.replies.are_wanted().then_some(self.unexecuted(command, refusal)));
         }
-        if self.store.is_following()
+        if self.store.following.is_following()
             && let Some(refusal) = self.refusal_while_following(command)
         {
             // Refused effects end their part, like those that have met a changed key.
@@ -155,8 +155,8 @@ impl<'a> Batch<'a> {
             self.replies.begin_command(|| count_with_foreign(self.commands));
         }
         // Before the command: a record that it replaces passes its frequency on.
-        if self.store.tracks_access() && self.replies.are_wanted() {
-            self.store.note_access(command, self.now());
+        if self.store.policies().wants_notes() && self.replies.are_wanted() {
+            self.store.access_tracker().note(command, self.now());
         }
         if !command.is_write() {
             if let Command::Watch(watch) = command
@@ -183,7 +183,7 @@ impl<'a> Batch<'a> {
             }
             // A pipelined proposal must not overtake one that the log has lost or sent back.
             Command::After(after) => {
-                let may_follow = |own| self.store.is_complete(own, after.predecessor);
+                let may_follow = |own| self.store.completions.is_complete(own, after.predecessor);
                 if !self.proposal.is_some_and(may_follow) {
                     self.parts.interrupt();
                 }
@@ -307,7 +307,7 @@ impl<'a> Batch<'a> {
         let mut removed = 0;
         // A prepared transaction must find its keys as they were.
         let store = self.store;
-        for key in keys.iter().filter(|key| !store.is_locked(key)) {
+        for key in keys.iter().filter(|key| !store.groups.locks.is_locked(key)) {
             let is_over = |record: &Record| record.has_value() && !record.is_live(self.now());
             if let Some(record) = self.raw(key).filter(is_over) {
                 self.put(Event::Delete, Record::new(record.version(), key, None));
@@ -406,7 +406,7 @@ impl<'a> Batch<'a> {
     #[inline]
     pub fn supersede(&mut self, eventual: Option<Record>, is_deletion: bool) {
         let Some(eventual) = eventual else { return };
-        self.store.count_forgotten(1);
+        self.store.slot_writer().count_forgotten(1);
         if let Some(changes) = self.purpose.changes_mut().filter(|_| is_deletion) {
             changes.hide(&eventual);
         }

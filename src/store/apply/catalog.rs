@@ -10,40 +10,29 @@
 use std::sync::Arc;
 
 use nodesync_base::types::groups::Layout;
-use nodesync_base::types::{Database, Metadata, Outcome, Replicated};
+use nodesync_base::types::{Database, Metadata, Outcome};
 use nodesync_commands::{ChangeCatalog, Command, error};
 use nodesync_search::{Catalog, Cutoffs, Error};
 
 use super::batch::Batch;
-use crate::Store;
+use crate::metadata::SharedMetadata;
 
 const FLUSH_KEEPS_INDEXES: &str =
     "ERR another group keeps the indexes: flush outside of MULTI and scripts";
 
-impl Store {
-    /// The definitions of indexes as of the last applied entry, or a later one.
-    pub fn catalog(&self) -> Arc<Catalog> {
-        self.metadata.catalog.get()
-    }
-
-    /// The id of this log in [`Cutoffs`]. It is 0 until the cluster gets a second group.
-    pub fn log_id(&self) -> u64 {
-        self.layout().and_then(|layout| layout.id_of(layout.own)).unwrap_or(0)
-    }
-
+impl SharedMetadata {
     /// The error for a transaction with these encoded commands, if it would flush the documents of
     /// indexes that only another group can drop.
-    pub(crate) fn flush_refusal(&self, commands: &[u8]) -> Option<Outcome> {
-        let has_copy = self.layout().is_some_and(|layout| !layout.keeps_metadata());
+    pub(crate) fn flush_refusal(
+        &self,
+        layout: Option<Arc<Layout>>,
+        commands: &[u8],
+    ) -> Option<Outcome> {
+        let has_copy = layout.is_some_and(|layout| !layout.keeps_metadata());
         let is_refused = has_copy
-            && !self.catalog().is_default()
+            && !self.catalog.get().is_default()
             && Command::decode_all(commands).flatten().any(|it| it.drops_indexes());
         is_refused.then(|| error(FLUSH_KEEPS_INDEXES))
-    }
-
-    /// A handle on the definitions of indexes, which sees later changes too.
-    pub fn shared_catalog(&self) -> Arc<Replicated<Catalog>> {
-        Arc::clone(&self.metadata.catalog)
     }
 }
 
@@ -77,9 +66,9 @@ impl Batch<'_> {
         let version = self.accounting.version;
         let digest = catalog.digest();
         let mut cutoffs = change.cutoffs.as_deref().map_or_else(Cutoffs::default, Cutoffs::clone);
-        cutoffs.0.push((self.store.log_id(), version));
+        cutoffs.0.push((self.store.groups.log_id(), version));
         // A source sends a DEL for each document.
-        if !self.store.is_following() {
+        if !self.store.following.is_following() {
             catalog.hide_dropped(&self.catalog(), version, &cutoffs)?;
         }
         catalog.stamp(version, &cutoffs)?;

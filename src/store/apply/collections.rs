@@ -163,7 +163,8 @@ impl Batch<'_> {
             && let Some(count) = edit.burst_count()
         {
             let count = changes.bursts.add(key, self.accounting.version, count);
-            let len_max = self.store.waiting_bytes_max().min(BURST_READ_AHEAD_BYTES_MAX) as usize;
+            let len_max =
+                self.store.memory.waiting_bytes_max().min(BURST_READ_AHEAD_BYTES_MAX) as usize;
             if !is_at_resident_end
                 && let Some(ahead) = edit.read_ahead(held, QueueBurst { count, len_max })
             {
@@ -272,8 +273,8 @@ impl Batch<'_> {
             let mut slot = slot.unwrap_or_else(|| store.slots[place].write());
             // The record was taken out, so `put_into` would take the key for a new one.
             let replaced = slot.put(changed.clone());
-            if !changed.has_value() && store.key_orders.are_used() {
-                store.note_name(&slot, key);
+            if !changed.has_value() && store.slots.key_orders().are_used() {
+                store.slot_writer().note_name(&slot, key);
             }
             drop(slot);
             store.due.note(place, changed.first_deadline());

@@ -23,7 +23,7 @@ pub(crate) const STAGE_KEYS: usize = 200;
 impl Batch<'_> {
     /// True if a key is as an optimistic transaction has found it.
     pub fn is_unchanged(&self, key: &[u8], state: KeyState) -> bool {
-        let state = self.store.resolved(state);
+        let state = self.store.completions.resolved(state);
         let mut held = self.raw(key);
         if matches!(state, KeyState::Content(..)) {
             held = held.filter(|it| it.is_live(self.now())).map(|it| self.resident(it));

@@ -11,21 +11,16 @@
 
 use std::mem;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use nodesync_base::codec::Malformed;
 use nodesync_base::types::groups::GroupStep;
 use nodesync_base::types::libraries::Libraries;
-use nodesync_base::types::{Database, LinkStatus, Outcome, Progress, Rejected, Source};
+use nodesync_base::types::{Database, LinkStatus, Outcome, Progress, Source};
 use nodesync_commands::table::{Reply, excerpt};
-use nodesync_commands::{
-    Command, EnvelopeKind, FollowStep, Keyspace, Scope, Scripted, SourceBatch, error,
-};
+use nodesync_commands::{Command, FollowStep, Keyspace, Scope, Scripted, SourceBatch, error};
 use nodesync_search::Catalog;
-use parking_lot::RwLock;
 
 use super::batch::Batch;
-use crate::Store;
 
 const HOLDS_DATA: &str = "ERR this cluster holds data, which the full copy would replace: send \
     FLUSHALL and FUNCTION FLUSH first, or keep the data and use nodesync import --follow";
@@ -41,96 +36,11 @@ const IS_COPYING: &str = "ERR the full copy is not complete: wait for source_syn
 const IS_STOPPED: &str = "ERR the link has stopped, so writes of the source are missing: see \
     source_error in INFO, or accept the loss with REPLICAOF NO ONE FORCE";
 
-/// The part of a store that concerns its source.
-#[derive(Default)]
-pub(crate) struct Following {
-    source: RwLock<Option<Arc<Source>>>,
-    /// True if there is a source. It is all that the writer reads if there is none.
-    is_set: AtomicBool,
-    /// Counts the beginnings and ends of full copies, so it is odd during one.
-    copy_revision: AtomicU64,
-}
-
-impl Following {
-    /// Replaces the source, while `change_records` brings the slots in line with it.
-    pub fn replace<T>(&self, next: Option<Source>, change_records: impl FnOnce() -> T) -> T {
-        let is_whole = next.as_ref().is_none_or(|source| source.progress.is_whole());
-        // Before the records: a reader that finds a changed one under its slot's lock sees this.
-        if !is_whole {
-            self.copy_revision.fetch_or(1, Ordering::Release);
-        }
-        let result = change_records();
-        self.is_set.store(next.is_some(), Ordering::Release);
-        *self.source.write() = next.map(Arc::new);
-        if is_whole && self.copy_revision.load(Ordering::Relaxed) % 2 == 1 {
-            self.copy_revision.fetch_add(1, Ordering::Release);
-        }
-        result
-    }
-}
-
-impl Store {
-    /// True while the cluster follows a source, also if the link is down or stopped.
-    #[inline]
-    pub fn is_following(&self) -> bool {
-        self.following.is_set.load(Ordering::Acquire)
-    }
-
-    /// The source as of the last applied entry.
-    pub fn source(&self) -> Option<Arc<Source>> {
-        self.following.source.read().clone()
-    }
-
-    /// Grows when the store begins to wait for a full copy, and when that is whole. It is odd in
-    /// between. A reader takes it before it reads, for [`Store::was_whole_since`].
-    #[inline]
-    pub fn copy_revision(&self) -> u64 {
-        self.following.copy_revision.load(Ordering::Acquire)
-    }
-
-    /// True if no read since this [revision](Store::copy_revision) has seen a part of a full copy.
-    #[inline]
-    pub fn was_whole_since(&self, revision: u64) -> bool {
-        revision.is_multiple_of(2) && self.copy_revision() == revision
-    }
-
-    /// True while the store waits for a full copy, or for the rest of one.
-    pub fn is_copying(&self) -> bool {
-        !self.copy_revision().is_multiple_of(2)
-    }
-
-    /// Why a command may not run, if the reason is that the cluster follows a source.
-    pub fn refusal_while_following(&self, command: &Command<'_>) -> Option<Rejected> {
-        if !self.is_following() {
-            return None;
-        }
-        if !command.is_write() {
-            return self.is_copying().then_some(Rejected::Copying);
-        }
-        let is_refused = match command.scope() {
-            // An eviction may have been proposed before REPLICAOF.
-            Scope::NamedKeys | Scope::AllKeys(_) | Scope::Cleanup => true,
-            Scope::Envelope(EnvelopeKind::Transaction(_)) if command.changes_libraries() => true,
-            Scope::Envelope(EnvelopeKind::Transaction(commands)) => {
-                let mut commands = Command::decode_all(commands).map_while(Result::ok);
-                return commands.find_map(|command| self.refusal_while_following(&command));
-            }
-            Scope::Envelope(EnvelopeKind::Forwarded) => command.is_on_keys(),
-            // No second group may come: the source's writes would belong to both.
-            Scope::Envelope(EnvelopeKind::GroupStep) => true,
-            Scope::Envelope(EnvelopeKind::Source(_)) => false,
-            // Users, members and settings may change. The store drops a merged write by itself.
-            Scope::Metadata | Scope::Control | Scope::Preamble => false,
-        };
-        is_refused.then_some(Rejected::ReadOnly)
-    }
-}
-
 impl Batch<'_> {
     /// The outcome of a command that may not run while the cluster follows a source.
     #[cold]
     pub fn refusal_while_following(&self, command: &Command<'_>) -> Option<Outcome> {
-        let rejected = self.store.refusal_while_following(command)?;
+        let rejected = self.store.following.refusal(command)?;
         // The last group of a cluster still gets calls: from its own nodes, and from removed ones.
         if self.layout.is_some() {
             let step: Option<&GroupStep> =
@@ -156,7 +66,7 @@ impl Batch<'_> {
         if self.stage.is_some() {
             return Err(Malformed("step of a source within a transaction"));
         }
-        let source = self.store.source().map(Arc::unwrap_or_clone);
+        let source = self.store.following.source().map(Arc::unwrap_or_clone);
         Ok(match (step, source) {
             (FollowStep::Start { host, port }, former) => self.start(host, *port, former),
             (FollowStep::End { is_forced }, Some(source)) => self.end(&source, *is_forced),

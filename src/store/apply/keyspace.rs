@@ -21,7 +21,7 @@ use crate::records::view::View;
 
 impl Keyspace for Batch<'_> {
     fn log_id(&self) -> u64 {
-        self.store.log_id()
+        self.store.groups.log_id()
     }
 
     fn version(&self) -> Version {
@@ -36,7 +36,11 @@ impl Keyspace for Batch<'_> {
         } else {
             debug_assert!(self.purpose.is_apply(), "only the log writes to the slots");
             let slot = slot_of(record.key());
-            let replaced = self.store.put_into(slot, &mut self.store.slots[slot].write(), &record);
+            let replaced = self.store.slot_writer().put_into(
+                slot,
+                &mut self.store.slots[slot].write(),
+                &record,
+            );
             self.store.due.note(slot, record.first_deadline());
             replaced
         };
@@ -63,7 +67,7 @@ impl Keyspace for Batch<'_> {
         if self.stage.is_some() {
             return records.into_iter().map(|it| i64::from(self.put(event, it).is_some())).sum();
         }
-        let replaced = self.store.put_all(&records);
+        let replaced = self.store.slot_writer().put_all(&records);
         let mut existed = 0;
         // In the order of the writes: of a key that is named twice, the first record is added
         // before the second one replaces it.
@@ -148,7 +152,7 @@ impl Keyspace for Batch<'_> {
 
     fn flush(&mut self, database: Option<Database>, by: Option<&str>) {
         let totals = database.map_or(self.accounting.totals, |it| self.accounting.totals_of(it));
-        let is_empty = totals.are_empty() && self.store.overlaid() == 0;
+        let is_empty = totals.are_empty() && self.store.slots.overlaid() == 0;
         match database {
             None => self.accounting.clear(),
             Some(database) => self.accounting.clear_database(database),

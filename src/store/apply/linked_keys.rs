@@ -3,14 +3,13 @@
 
 use std::collections::BTreeMap;
 
+use nodesync_base::types::Outcome;
 use nodesync_base::types::groups::{Layout, SlotSet};
-use nodesync_base::types::{Outcome, Record};
 use nodesync_commands::{
     Appends, Command, Edit, Keyspace, Need, Records, SMALL_LEN_MAX, may_have_links,
 };
 
 use super::batch::Batch;
-use crate::Store;
 use crate::records::slot::slot_number;
 
 /// This many samples stay within the budget of a transaction, even if each rewrites a full chunk.
@@ -108,7 +107,9 @@ impl Batch<'_> {
 
     #[inline(never)]
     fn finds_unusable_link(&self, layout: &Layout, command: &Command<'_>) -> bool {
-        let lacks = |key: &Vec<u8>| !layout.serves(slot_number(key)) || self.store.is_locked(key);
+        let lacks = |key: &Vec<u8>| {
+            !layout.serves(slot_number(key)) || self.store.groups.locks.is_locked(key)
+        };
         let Command::Exec(exec) = command else {
             return self.linked_keys(command).iter().any(lacks);
         };
@@ -121,7 +122,7 @@ impl Batch<'_> {
                 let has_all_keys = || {
                     layout.held() == SlotSet::new(true)
                         && layout.frozen().is_none()
-                        && self.store.locked_keys() == 0
+                        && self.store.groups.locks.locked_keys() == 0
                 };
                 if has_unknown_links && !has_all_keys() {
                     return true;
@@ -132,15 +133,6 @@ impl Batch<'_> {
             }
             has_unknown_links |= inner.imports_links(has_series);
             self.linked_keys(&inner).iter().any(lacks)
-        })
-    }
-}
-
-impl Store {
-    /// The keys that a command may reach by links now. It loads the stubs of the named series.
-    pub fn linked_keys(&self, command: &Command<'_>) -> Vec<Vec<u8>> {
-        command.linked_keys(self.time(), &mut |key| {
-            self.stored(key).filter(may_have_links).map(Record::loaded)
         })
     }
 }

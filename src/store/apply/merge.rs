@@ -32,7 +32,7 @@ impl Batch<'_> {
         self.accounting.observe(version);
         // While the cluster follows a source, only that writes.
         let place = slot_of(key);
-        let is_misrouted = self.is_misrouted(&record) || self.store.is_following();
+        let is_misrouted = self.is_misrouted(&record) || self.store.following.is_following();
         let mut slot = self.store.slots[place].write();
         let held = slot.base.get(key).map(Record::version);
         // Last writer wins: an older write, or a second copy of this one, changes nothing.
@@ -42,8 +42,8 @@ impl Batch<'_> {
             // The log has now ordered this write, so the overlay need not keep it or older ones.
             let settled = held.map_or(version, |held| held.max(version));
             let forgotten = slot.overlay.forget(key, settled);
-            if forgotten.is_some() && self.store.key_orders.are_used() {
-                self.store.note_name(&slot, key);
+            if forgotten.is_some() && self.store.slots.key_orders().are_used() {
+                self.store.slot_writer().note_name(&slot, key);
             }
             drop(slot);
             self.supersede(forgotten, held.is_none());
@@ -55,7 +55,7 @@ impl Batch<'_> {
             self.store.counters.count_late(1);
             return Merged::Late;
         }
-        let replaced = self.store.put_into(place, &mut slot, &record);
+        let replaced = self.store.slot_writer().put_into(place, &mut slot, &record);
         drop(slot);
         self.store.due.note(place, record.first_deadline());
         let event = if record.deadline().is_some() { Event::SetWithExpiry } else { Event::Set };

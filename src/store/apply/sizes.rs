@@ -47,7 +47,7 @@ pub struct AppliedSizes<'s>(pub Option<&'s Store>);
 impl AppliedSizes<'_> {
     /// The real sizes, unless another group has this key.
     fn served(&self, key: &[u8]) -> Option<ServedSizes<'_>> {
-        self.0.is_none_or(|store| store.serves_key(key)).then_some(ServedSizes(self.0))
+        self.0.is_none_or(|store| store.groups.serves_key(key)).then_some(ServedSizes(self.0))
     }
 }
 

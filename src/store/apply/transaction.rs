@@ -4,7 +4,6 @@
 //! move into their slots at once. There is no rollback, so the accounting follows each write
 //! immediately, and `admission.rs` checks the memory limit before the first one.
 
-use std::mem;
 use std::sync::Arc;
 
 use nodesync_base::codec::Malformed;
@@ -13,10 +12,7 @@ use nodesync_commands::{CLEAR_WORK, Command, Exec, Keyspace};
 
 use super::batch::Batch;
 use super::work_budget::WorkBudget;
-use crate::Store;
-use crate::accounting::keyspace::Accounting;
-use crate::records::base::Base;
-use crate::records::slot::{LockOrder, Maps, Replaced, SLOTS, slot_of, slots_of};
+use crate::records::slot::{Maps, Replaced};
 use crate::records::stage::Stage;
 
 impl Batch<'_> {
@@ -57,7 +53,7 @@ impl Batch<'_> {
     /// Runs the commands of a transaction atomically for every reader.
     fn transaction(&mut self, commands: &[u8]) -> Result<Outcome, Malformed> {
         if self.level.rules().has_drained_groups
-            && let Some(refusal) = self.store.flush_refusal(commands)
+            && let Some(refusal) = self.store.metadata.flush_refusal(self.store.layout(), commands)
         {
             return Ok(refusal);
         }
@@ -101,7 +97,7 @@ impl Batch<'_> {
         }
         let records = stage.take_records();
         let replaced = if cleared.is_empty() || were_empty {
-            self.store.put_sorted(&records)
+            self.store.slot_writer().put_sorted(&records)
         } else {
             let records: Vec<Record> = records.iter().map(|(_, record)| record.clone()).collect();
             self.empty_slots(&cleared, &records)
@@ -116,7 +112,7 @@ impl Batch<'_> {
     /// True if there is nothing that FLUSHALL could remove, so that it need not visit every slot.
     /// Not while a transaction runs.
     pub fn is_store_empty(&self) -> bool {
-        self.accounting.totals.are_empty() && self.store.overlaid() == 0
+        self.accounting.totals.are_empty() && self.store.slots.overlaid() == 0
     }
 
     /// Empties the slots of databases that the accounting has cleared, and puts records in the same
@@ -125,8 +121,13 @@ impl Batch<'_> {
         self.store.counters.count_work(CLEAR_WORK * databases.len() as u64);
         // Locked before the slots, so that no reader misses a key both there and in the history.
         let (old, replaced) = self.store.deletions.change(|deletions| {
-            let (old, replaced) =
-                self.store.replace_all(databases, Maps::new(), self.accounting, records, || {});
+            let (old, replaced) = self.store.slot_writer().replace_all(
+                databases,
+                Maps::new(),
+                self.accounting,
+                records,
+                || {},
+            );
             if self.level.rules().has_deletion_history {
                 for (database, slots) in databases.iter().zip(&old) {
                     Arc::make_mut(deletions).insert_flushed(
@@ -139,94 +140,6 @@ impl Batch<'_> {
             (old, replaced)
         });
         old.into_iter().for_each(|slots| self.accounting.garbage.add_slots(slots));
-        replaced
-    }
-}
-
-impl Store {
-    /// Replaces the bases of `databases` by `maps`, supersedes all writes up to the accounting's
-    /// floors, and puts `records`. Returns the old bases of each database, and what the records
-    /// have replaced.
-    ///
-    /// To all readers but KEYS and SCAN it is atomic: every lock is held from before the first
-    /// slot changes until `publish` has run. A lock over the whole store would do as well, but
-    /// every reader would pay for it all the time.
-    pub(crate) fn replace_all(
-        &self,
-        databases: &[Database],
-        maps: Maps,
-        accounting: &Accounting,
-        records: &[Record],
-        publish: impl FnOnce(),
-    ) -> (Vec<Vec<Base>>, Vec<Replaced>) {
-        let mut old = Vec::new();
-        let mut forgotten = Vec::new();
-        let mut order = Vec::with_capacity(databases.len() * SLOTS + records.len());
-        databases.iter().for_each(|database| order.extend(slots_of(*database)));
-        order.extend(records.iter().map(|record| slot_of(record.key())));
-        // Lock order: ascending, and each slot once.
-        order.sort_unstable();
-        order.dedup();
-        let place = |slot| order.binary_search(&slot).expect("every slot was put in above");
-        // Before the locks, because a new base counts its keys.
-        let mut bases: Vec<_> = maps.into_iter().map(|(at, map)| (at, Base::from(map))).collect();
-        let mut slots: Vec<_> = order.iter().map(|&slot| self.slots[slot].write()).collect();
-        self.published.set_floors(accounting);
-        for &database in databases {
-            self.key_orders.end(database);
-            let range = slots_of(database);
-            let slots = &mut slots[place(range.start)..][..SLOTS];
-            old.push(self.slots.take_bases(database, slots));
-            let first = bases.partition_point(|(at, _)| *at < range.start);
-            for (at, base) in bases[first..].iter_mut().take_while(|(at, _)| *at < range.end) {
-                self.slots.set_base(*at, &mut slots[*at % SLOTS], mem::take(base));
-            }
-            // A write is counted under the lock of its slot, so the count misses none of these.
-            if self.overlaid() > 0 {
-                let floor = accounting.floor_of(database);
-                for slot in slots {
-                    let slot = &mut **slot;
-                    slot.overlay.prune(&slot.base, floor, &mut forgotten);
-                }
-            }
-        }
-        let put = |record: &Record| {
-            let at = slot_of(record.key());
-            self.put_into(at, &mut slots[place(at)], record)
-        };
-        let replaced = records.iter().map(put).collect();
-        publish();
-        drop(slots);
-        self.count_forgotten(forgotten.len());
-        (old, replaced)
-    }
-
-    /// Puts records into their slots atomically; returns what they have replaced.
-    pub(crate) fn put_all(&self, records: &[Record]) -> Vec<Replaced> {
-        let order = LockOrder::of(records.iter().map(Record::key));
-        let mut replaced = Vec::with_capacity(records.len());
-        // One moment for every reader: all locks are held before the first slot changes.
-        let mut slots: Vec<_> = order.slots.iter().map(|&slot| self.slots[slot].write()).collect();
-        for (record, &place) in records.iter().zip(&order.places) {
-            replaced.push(self.put_into(order.slots[place], &mut slots[place], record));
-        }
-        drop(slots);
-        replaced
-    }
-
-    /// Like [`Store::put_all`], for records that come with their slots, in the order of those.
-    fn put_sorted(&self, records: &[(usize, Record)]) -> Vec<Replaced> {
-        let by_slot = || records.chunk_by(|one, other| one.0 == other.0);
-        let mut replaced = Vec::with_capacity(records.len());
-        let mut slots = Vec::with_capacity(records.len().min(SLOTS));
-        // Lock order: ascending, and each slot once.
-        slots.extend(by_slot().map(|same| self.slots[same[0].0].write()));
-        for (same, slot) in by_slot().zip(&mut slots) {
-            for (place, record) in same {
-                replaced.push(self.put_into(*place, slot, record));
-            }
-        }
-        drop(slots);
         replaced
     }
 }

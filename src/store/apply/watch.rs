@@ -41,9 +41,12 @@ impl Batch<'_> {
             if let KeyState::Pending(watch, nth) = state {
                 state = self.store.completions.read().watched(self.proposal?, watch, nth)?;
             }
-            let state = self.store.watched_state(key, state, self.level);
+            let state = self
+                .store
+                .groups
+                .watched_state(key, state, self.level, || self.store.deletions.purged_elsewhere());
             if !state.holds(self.raw(key).as_ref(), self.accounting.time())
-                || self.store.may_be_deleted_since(key, state)
+                || self.store.deletions.may_be_deleted_since(key, state, &self.store.groups)
             {
                 return Some(false);
             }

@@ -21,9 +21,9 @@ use nodesync_base::types::{Database, Record, UnixTime, Version};
 use parking_lot::Mutex;
 
 use super::copy_reader::LENGTH_LEN;
-use crate::Store;
 use crate::records::map::Map;
 use crate::records::slot::{SLOTS, slot_of, slots_of};
+use crate::records::slots::Slots;
 
 /// The most records of a slot that are weighed at a time. Other clients wait meanwhile.
 const MEASURED_MAX: usize = 10_000;
@@ -148,19 +148,19 @@ pub(super) fn encode_record(record: &Record, put: &mut dyn FnMut(&[u8])) {
     record.stream_value(put);
 }
 
-impl Store {
+impl Slots {
     /// The places of a slot in all databases that have been used.
     pub(super) fn places_of(&self, slots: SlotRange) -> impl Iterator<Item = usize> + use<> {
         let places = move |database| {
             slots.slots().map(move |slot| slots_of(database).start + usize::from(slot))
         };
-        self.slots.used_databases().into_iter().flat_map(places)
+        self.used_databases().into_iter().flat_map(places)
     }
 
     /// The records of these slots, each slot at a moment of its own.
     pub fn copy_slots(&self, slots: SlotRange) -> SlotCopy {
         let copy = |place| {
-            let slot = self.slots[place].read();
+            let slot = self[place].read();
             let (mut map, delta) = slot.base.parts();
             let delta: Vec<Record> = delta.cloned().collect();
             // A change copies the map, and no writer waits for that.
@@ -173,9 +173,9 @@ impl Store {
 
     /// About the number of records in each slot, tombstones among them. Visits none of them.
     pub fn records_in(&self, slots: SlotRange) -> impl Iterator<Item = u64> {
-        let databases = self.slots.used_databases();
+        let databases = self.used_databases();
         let len = |database: Database, slot: u16| {
-            let slot = self.slots[slots_of(database).start + usize::from(slot)].read();
+            let slot = self[slots_of(database).start + usize::from(slot)].read();
             let (map, delta) = slot.base.maps();
             (map.len() + delta.map_or(0, Map::len)) as u64
         };
@@ -185,13 +185,13 @@ impl Store {
     /// About the memory of the keys in the first of these slots, at least in one. It visits a
     /// bounded number of records, and estimates a larger slot from a sample.
     pub fn memory_by_slot(&self, slots: SlotRange) -> Vec<u64> {
-        let databases = self.slots.used_databases();
+        let databases = self.used_databases();
         let mut visited = 0;
         let mut memory = Vec::new();
         for slot in slots.slots() {
             let mut bytes = 0;
             for database in &databases {
-                let slot = self.slots[slots_of(*database).start + usize::from(slot)].read();
+                let slot = self[slots_of(*database).start + usize::from(slot)].read();
                 let (map, delta) = slot.base.maps();
                 let len = map.len() + delta.map_or(0, Map::len);
                 let sample = slot.base.iter().take(MEASURED_MAX).filter(|it| it.has_value());
@@ -209,7 +209,7 @@ impl Store {
 
     /// The number of keys that DBSIZE counts in a slot of a database.
     pub fn keys_in(&self, database: Database, slot: u16) -> u64 {
-        let slot = self.slots[slots_of(database).start + usize::from(slot)].read();
+        let slot = self[slots_of(database).start + usize::from(slot)].read();
         slot.base.keys()
     }
 }

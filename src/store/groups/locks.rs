@@ -19,7 +19,6 @@ use parking_lot::RwLock;
 use super::foreign::ForeignRequests;
 use super::read_guard::{Guarded, ReadGuard};
 use super::staged::StagedValues;
-use crate::Store;
 use crate::records::slot::slot_number;
 
 /// About the memory of a locked key beside its name.
@@ -341,36 +340,40 @@ impl Locks {
 }
 
 /// [`Locks`] for all threads. Its lock comes after that of the layout, and before those of slots.
+///
+/// Invariant: `bytes` is 0 only while no key is locked and no change is under way.
 #[derive(Default)]
-pub(super) struct SharedLocks {
+pub struct SharedLocks {
     table: RwLock<Locks>,
     /// The memory of the holders, which is 0 without any. Most commands read nothing else.
     bytes: AtomicU64,
     /// The sum of the reservations. Relaxed: only the writer's own decisions need it exactly.
     reserved: AtomicU64,
     /// The bytes of staged values that are only on disk.
-    pub spilled: AtomicU64,
+    spilled: AtomicU64,
     revision: AtomicU64,
 }
 
 impl SharedLocks {
+    /// The locks as of the last applied entry. No key is locked or unlocked until the result is
+    /// dropped. A thread must not take it twice, nor wait for anything meanwhile.
     pub fn read(&self) -> impl Deref<Target = Locks> {
         ReadGuard::new(Guarded::Locks, self.table.read())
     }
 
     /// The table, unless no key is locked.
     #[inline]
-    pub fn if_any(&self) -> Option<impl Deref<Target = Locks>> {
+    pub(crate) fn if_any(&self) -> Option<impl Deref<Target = Locks>> {
         // Pairs with the stores in `change`: a reader that misses a lock sees the writes made under
         // it.
         (self.bytes() > 0).then(|| self.read())
     }
 
-    pub fn bytes(&self) -> u64 {
+    pub(crate) fn bytes(&self) -> u64 {
         self.bytes.load(Ordering::SeqCst)
     }
 
-    pub fn change<T>(&self, change: impl FnOnce(&mut Locks) -> T) -> T {
+    pub(crate) fn change<T>(&self, change: impl FnOnce(&mut Locks) -> T) -> T {
         let mut table = self.table.write();
         // Meanwhile every reader takes the lock, and so waits for the result.
         self.bytes.store(table.bytes.max(1) as u64, Ordering::SeqCst);
@@ -381,57 +384,55 @@ impl SharedLocks {
         self.revision.fetch_add(1, Ordering::SeqCst);
         result
     }
-}
-
-impl Store {
-    /// The locks as of the last applied entry. No key is locked or unlocked until the result is
-    /// dropped. A thread must not take it twice, nor wait for anything meanwhile.
-    pub fn hold_locks(&self) -> impl Deref<Target = Locks> {
-        self.groups.locks.read()
-    }
 
     /// Grows with each step of a transaction in this process.
-    pub fn locks_revision(&self) -> u64 {
-        self.groups.locks.revision.load(Ordering::SeqCst)
+    pub fn revision(&self) -> u64 {
+        self.revision.load(Ordering::SeqCst)
     }
 
     /// The bytes that staged values and the writes of prepared transactions will add to the data.
     #[inline]
     pub fn reserved_bytes(&self) -> u64 {
-        self.groups.locks.reserved.load(Ordering::Relaxed)
+        self.reserved.load(Ordering::Relaxed)
+    }
+
+    /// The part of [`SharedLocks::reserved_bytes`] that takes memory, or will.
+    pub(crate) fn reserved_memory(&self) -> u64 {
+        let spilled = self.spilled.load(Ordering::Relaxed);
+        self.reserved_bytes().saturating_sub(spilled)
     }
 
     /// True if a transaction has locked this key.
     #[inline]
     pub fn is_locked(&self, key: &[u8]) -> bool {
-        self.groups.locks.if_any().is_some_and(|locks| !locks.queue(key).is_empty())
+        self.if_any().is_some_and(|locks| !locks.queue(key).is_empty())
     }
 
     /// True if one of these encoded commands may use a locked key.
     pub fn is_blocked(&self, commands: &[u8]) -> bool {
-        self.groups.locks.if_any().is_some_and(|locks| locks.block_any(commands))
+        self.if_any().is_some_and(|locks| locks.block_any(commands))
     }
 
     /// The number of locked keys.
     pub fn locked_keys(&self) -> usize {
-        self.groups.locks.if_any().map_or(0, |locks| locks.queues.len())
+        self.if_any().map_or(0, |locks| locks.queues.len())
     }
 
     /// The decider of each transaction that was prepared before this time, and is not finished.
     pub fn deciders_awaited_since(&self, time: UnixTime) -> Vec<GroupId> {
-        let Some(locks) = self.groups.locks.if_any() else { return Vec::new() };
+        let Some(locks) = self.if_any() else { return Vec::new() };
         let is_old = |holder: &&Holder| holder.prepared.as_ref().is_some_and(|it| it.time < time);
         locks.holders.values().filter(is_old).map(|holder| holder.decider.group).collect()
     }
 
     /// The transactions that hold locks, or wait for them.
     pub fn open_transactions(&self) -> Vec<OpenTransaction> {
-        self.hold_locks().open()
+        self.read().open()
     }
 
     /// The commits of this group, each with the groups that may still ask for it.
     pub fn decisions(&self) -> Vec<(TransactionId, Vec<Participant>)> {
-        let locks = self.hold_locks();
+        let locks = self.read();
         let needed = locks.decisions.iter().filter(|(_, unfinished)| !unfinished.is_empty());
         needed.map(|(id, unfinished)| (*id, unfinished.clone())).collect()
     }
@@ -439,17 +440,17 @@ impl Store {
     /// True if this group has committed a transaction. Only a transaction that every group has
     /// finished may be forgotten.
     pub fn has_committed(&self, id: TransactionId) -> bool {
-        self.hold_locks().decisions.contains_key(&id)
+        self.read().decisions.contains_key(&id)
     }
 
     /// The highest floor up to `wanted` that refuses no write which a transaction holds back.
     pub(crate) fn floor_up_to(&self, wanted: Version) -> Version {
-        self.groups.locks.if_any().map_or(wanted, |locks| locks.floor_up_to(wanted))
+        self.if_any().map_or(wanted, |locks| locks.floor_up_to(wanted))
     }
 
     /// The keys whose eventual writes wait for the end of a transaction.
     pub(crate) fn deferred_keys(&self) -> BTreeSet<Key> {
-        let Some(locks) = self.groups.locks.if_any() else { return BTreeSet::new() };
+        let Some(locks) = self.if_any() else { return BTreeSet::new() };
         locks.holders.values().flat_map(|holder| holder.deferred.keys().cloned()).collect()
     }
 }

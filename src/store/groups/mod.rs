@@ -17,7 +17,7 @@
 //! | `transactions` | applies the steps of transactions across groups |
 //!
 //! Records enter and leave the keyspace under the write lock of the layout. So a reader that holds
-//! the read lock ([`Store::hold_layout`]) finds every record of each slot that the layout serves.
+//! the read lock ([`Groups::hold_layout`]) finds every record of each slot that the layout serves.
 //! That lock comes before those of slots.
 
 mod arrived;
@@ -53,30 +53,32 @@ pub(super) use self::arrived::SpillRule;
 pub use self::copy::SlotCopy;
 pub use self::copy_stream::{CopyError, CopyStream};
 use self::foreign::{ForeignRequests, KeptOutcomes};
-use self::locks::SharedLocks;
-pub use self::locks::{Locks, OpenTransaction};
+pub use self::locks::{Locks, OpenTransaction, SharedLocks};
 use self::read_guard::{Guarded, ReadGuard};
 pub use self::verdict::{Verdict, serves_all, verdict, verdict_on_whole};
-use super::Store;
 use super::slot::slot_number;
 
 /// Arriving values are spilled in steps of `maxmemory` divided by this. The members of a sorted
 /// set come in the order of their hashes, so each step rewrites many of its pages.
 const SPILL_STEP_PARTS: u64 = 16;
 
-/// The part of a store that concerns groups.
+/// The slots that this group serves, and the state that it keeps for other groups.
+///
+/// Invariant: while a thread holds the layout, the store has every record of each slot that the
+/// layout serves.
 #[derive(Default)]
-pub(super) struct Groups {
+pub struct Groups {
     /// The number of changes of the layout in this process; 0 while there is none. It is all that
     /// a cluster of one group ever reads.
     revision: AtomicU64,
     layout: RwLock<Option<Arc<Layout>>>,
     /// A thread that holds this lock takes no other one.
     state: Mutex<GroupState>,
-    locks: SharedLocks,
+    /// The keys that transactions have locked.
+    pub locks: SharedLocks,
     spill: OnceLock<Arc<dyn Spill>>,
     /// The rule of a tool that replays a log. Its store has no tiering.
-    pub replay_rule: OnceLock<SpillRule>,
+    pub(crate) replay_rule: OnceLock<SpillRule>,
 }
 
 /// The slots that migrate to this group, and the requests that other groups have forwarded.
@@ -85,7 +87,7 @@ struct GroupState {
     arrivals: SlotMap<Arrival>,
     arrived: Arrived,
     requests: ForeignRequests,
-    /// The replicated part of [`Store::restored_empty`].
+    /// The replicated part of [`Groups::restored_empty`].
     restored_empty: SlotSet,
     /// The other part, which came below feature level 8. No snapshot of such a level can name these
     /// slots, so a member that has restarted may have forgotten them.
@@ -195,7 +197,7 @@ impl Groups {
         Some(ReadGuard::new(Guarded::Layout, layout))
     }
 
-    pub fn snapshot(&self) -> Option<GroupsSnapshot> {
+    pub(crate) fn snapshot(&self) -> Option<GroupsSnapshot> {
         let layout = Arc::clone(&*self.read_layout()?);
         let locks = self.locks.read().clone();
         let state = self.state.lock();
@@ -210,7 +212,11 @@ impl Groups {
     }
 
     /// Replaces the state, and in the same moment lets `replace` replace the records.
-    pub fn restore<T>(&self, snapshot: Option<GroupsSnapshot>, replace: impl FnOnce() -> T) -> T {
+    pub(crate) fn restore<T>(
+        &self,
+        snapshot: Option<GroupsSnapshot>,
+        replace: impl FnOnce() -> T,
+    ) -> T {
         // A later state of the same log has a layout if this one has.
         let Some(GroupsSnapshot { layout, arrivals, requests, arrived, restored_empty, locks }) =
             snapshot
@@ -242,59 +248,23 @@ impl Groups {
     }
 
     /// The digest of the layout and the locks; 0 without a layout.
-    pub fn digest(&self) -> u64 {
+    pub(crate) fn digest(&self) -> u64 {
         let layout = self.read_layout().map_or(0, |layout| xxh3_64(&layout.to_bytes()));
         let locks = self.locks.read();
         if locks.is_unused() { layout } else { layout ^ xxh3_64(&locks.to_bytes()) }
     }
 
     /// About the memory of the copy, the kept outcomes and the locks.
-    pub fn memory(&self, memory_max: u64) -> u64 {
+    pub(crate) fn memory(&self, memory_max: u64) -> u64 {
         let state = self.state.lock();
         let arrived = state.arrived.memory() - state.arrived.cold_bytes;
         arrived + state.outcomes.memory(memory_max) + self.locks.bytes()
-    }
-}
-
-impl Store {
-    /// The size of the slots that have arrived from another group and are not served yet.
-    pub fn arrived_bytes(&self) -> u64 {
-        self.groups.state.lock().arrived.memory()
-    }
-
-    /// The part of [`Store::arrived_bytes`] that is only on disk.
-    pub fn arrived_cold_bytes(&self) -> u64 {
-        self.groups.state.lock().arrived.cold_bytes
-    }
-
-    /// The part of [`Store::reserved_bytes`] that takes memory, or will.
-    pub(super) fn reserved_memory(&self) -> u64 {
-        let spilled = self.groups.locks.spilled.load(Ordering::Relaxed);
-        self.reserved_bytes().saturating_sub(spilled)
-    }
-
-    /// Sets the files that take arriving values while tiering is on. Only the first call counts.
-    pub fn set_spill(&self, spill: Arc<dyn Spill>) {
-        self.groups.spill.get_or_init(|| spill);
-    }
-
-    fn spill_rule(&self) -> Option<SpillRule> {
-        let Some(spill) = self.groups.spill.get() else {
-            return self.groups.replay_rule.get().cloned();
-        };
-        let rule = SpillRule::new(Arc::clone(spill));
-        let step_bytes = match self.tiering.mode() {
-            TieringMode::Off => return None,
-            TieringMode::On => rule.step_bytes.max(self.memory_max() / SPILL_STEP_PARTS),
-            TieringMode::Always => 0,
-        };
-        Some(SpillRule { step_bytes, ..rule })
     }
 
     /// Grows with each change of the layout; 0 while the cluster has one group.
     #[inline]
     pub fn layout_revision(&self) -> u64 {
-        self.groups.revision.load(Ordering::Acquire)
+        self.revision.load(Ordering::Acquire)
     }
 
     /// The layout as of the last applied entry; `None` while the cluster has one group.
@@ -310,21 +280,12 @@ impl Store {
         if self.layout_revision() == 0 {
             return None;
         }
-        self.groups.read_layout()
+        self.read_layout()
     }
 
-    /// The slots that this group has got without their keys, because it was restored from a backup
-    /// that is older than their move. They count until they leave, or an operator accepts the loss.
-    pub fn restored_empty(&self) -> SlotSet {
-        let state = self.groups.state.lock();
-        state.restored_empty.or(&state.unsaved)
-    }
-
-    /// Those of them that only
-    /// [`GroupStep::Report`](nodesync_base::types::groups::GroupStep::Report) brings into
-    /// snapshots.
-    pub fn unsaved_restored_empty(&self) -> SlotSet {
-        self.groups.state.lock().unsaved.clone()
+    /// The id of this log in the cutoffs of indexes. It is 0 until the cluster gets a second group.
+    pub fn log_id(&self) -> u64 {
+        self.layout().and_then(|layout| layout.id_of(layout.own)).unwrap_or(0)
     }
 
     /// True if this group serves a key.
@@ -351,22 +312,64 @@ impl Store {
         self.hold_layout().map_or(Verdict::Here, |layout| verdict(&layout, command))
     }
 
+    /// The size of the slots that have arrived from another group and are not served yet.
+    pub fn arrived_bytes(&self) -> u64 {
+        self.state.lock().arrived.memory()
+    }
+
+    /// The part of [`Groups::arrived_bytes`] that is only on disk.
+    pub fn arrived_cold_bytes(&self) -> u64 {
+        self.state.lock().arrived.cold_bytes
+    }
+
+    /// Sets the files that take arriving values while tiering is on. Only the first call counts.
+    pub fn set_spill(&self, spill: Arc<dyn Spill>) {
+        self.spill.get_or_init(|| spill);
+    }
+
+    fn spill_rule(&self, mode: TieringMode, memory_max: u64) -> Option<SpillRule> {
+        let Some(spill) = self.spill.get() else {
+            return self.replay_rule.get().cloned();
+        };
+        let rule = SpillRule::new(Arc::clone(spill));
+        let step_bytes = match mode {
+            TieringMode::Off => return None,
+            TieringMode::On => rule.step_bytes.max(memory_max / SPILL_STEP_PARTS),
+            TieringMode::Always => 0,
+        };
+        Some(SpillRule { step_bytes, ..rule })
+    }
+
+    /// The slots that this group has got without their keys, because it was restored from a backup
+    /// that is older than their move. They count until they leave, or an operator accepts the loss.
+    pub fn restored_empty(&self) -> SlotSet {
+        let state = self.state.lock();
+        state.restored_empty.or(&state.unsaved)
+    }
+
+    /// Those of them that only
+    /// [`GroupStep::Report`](nodesync_base::types::groups::GroupStep::Report) brings into
+    /// snapshots.
+    pub fn unsaved_restored_empty(&self) -> SlotSet {
+        self.state.lock().unsaved.clone()
+    }
+
     /// The outcome that a request of another group has had, if the log has done it.
     pub fn foreign_outcome(&self, id: ForeignId) -> Option<Outcome> {
-        let state = self.groups.state.lock();
+        let state = self.state.lock();
         state.requests.contains(id).then(|| state.outcomes.get(id))
     }
 
     /// Drops those outcomes if they are deferred or cold, and were kept at the previous call too.
     /// The latest request of an idle node would keep their records and files for ever.
     pub fn forget_cold_outcomes(&self) {
-        self.groups.state.lock().outcomes.forget_cold();
+        self.state.lock().outcomes.forget_cold();
     }
 
     fn arrival(&self, key: &[u8]) -> Arrival {
         match self.layout_revision() {
             0 => Arrival::default(),
-            _ => self.groups.state.lock().arrivals.get(slot_number(key)),
+            _ => self.state.lock().arrivals.get(slot_number(key)),
         }
     }
 
@@ -377,12 +380,18 @@ impl Store {
 
     /// The state that a key must be in here, if WATCH has found it in `state` at any group. A
     /// present key that has moved since has a new version, and counts as changed.
-    pub(super) fn watched_state(&self, key: &[u8], state: KeyState, level: Level) -> KeyState {
+    pub(super) fn watched_state(
+        &self,
+        key: &[u8],
+        state: KeyState,
+        level: Level,
+        purged_elsewhere: impl FnOnce() -> Version,
+    ) -> KeyState {
         match state {
             KeyState::Absent(seen) if seen >= self.arrival(key).watched_from => state,
             // Versions of two groups cannot be compared, so any tombstone counts as a change.
             KeyState::Absent(seen)
-                if level.rules().has_transactions && seen >= self.deletions.purged_elsewhere() =>
+                if level.rules().has_transactions && seen >= purged_elsewhere() =>
             {
                 KeyState::Absent(Version::default())
             }
@@ -393,8 +402,8 @@ impl Store {
     }
 
     /// The version of this log that stands for one which WATCH has seen at any group.
-    pub(super) fn local_version(&self, key: &[u8], seen: Version) -> Version {
-        seen.min(self.latest()).max(self.arrival(key).since)
+    pub(super) fn local_version(&self, key: &[u8], seen: Version, latest: Version) -> Version {
+        seen.min(latest).max(self.arrival(key).since)
     }
 
     /// True if a key has gone and returned since this very group has found it absent.

@@ -57,7 +57,7 @@ mod tests {
     #[should_panic(expected = "the read lock of Locks twice")]
     fn a_nested_read_lock_panics_although_no_writer_waits() {
         let store = crate::Writer::new().store();
-        let _outer = store.hold_locks();
-        store.open_transactions();
+        let _outer = store.groups.locks.read();
+        store.groups.locks.open_transactions();
     }
 }

@@ -15,22 +15,22 @@ use nodesync_base::types::groups::TransactionId;
 use nodesync_base::types::{Key, Outcome, Record};
 use nodesync_commands::{Command, Del, Keyspace, Records};
 
-use super::locks::{Holder, Locks, may_use};
-use crate::Store;
+use super::locks::{Holder, Locks, SharedLocks, may_use};
 use crate::apply::batch::Batch;
+use crate::records::slots::Slots;
 
-impl Store {
+impl SharedLocks {
     /// The keys whose deletion lets a stalled transaction finish. Empty for any other one.
     pub fn lost_keys(&self, id: TransactionId) -> Vec<Key> {
-        let locks = self.hold_locks();
+        let locks = self.read();
         let prepared = locks.holders.get(&id).and_then(|holder| holder.prepared.as_ref());
         prepared.map(|it| it.lost_keys.clone()).unwrap_or_default()
     }
 
     /// The keys of a transaction that have a damaged block. It reads all their blocks.
-    pub fn unreadable_keys_of(&self, id: TransactionId) -> Vec<Key> {
-        let keys = self.hold_locks().holders.get(&id).map(|holder| holder.keys.clone());
-        let is_damaged = |key: &Key| self.stored(key).is_some_and(|record| !record.is_readable());
+    pub fn unreadable_keys_of(&self, id: TransactionId, slots: &Slots) -> Vec<Key> {
+        let keys = self.read().holders.get(&id).map(|holder| holder.keys.clone());
+        let is_damaged = |key: &Key| slots.stored(key).is_some_and(|record| !record.is_readable());
         keys.into_iter().flatten().filter(is_damaged).collect()
     }
 }
@@ -52,11 +52,13 @@ impl Batch<'_> {
     /// Performs a DEL that no lock has refused.
     pub(crate) fn delete_among_groups(&mut self, command: &Command<'_>, del: &Del<'_>) -> Outcome {
         // On a stage, the only locks on its keys are those of its own transaction.
-        if self.stage.is_some() || !del.keys.iter().any(|key| self.store.is_locked(key)) {
+        if self.stage.is_some()
+            || !del.keys.iter().any(|key| self.store.groups.locks.is_locked(key))
+        {
             return self.write(command);
         }
         let (lost, keys): (Vec<&[u8]>, _) =
-            del.keys.iter().copied().partition(|key| self.store.is_locked(key));
+            del.keys.iter().copied().partition(|key| self.store.groups.locks.is_locked(key));
         match self.write(&Del { keys, by: del.by.clone() }.into()) {
             Outcome::Integer(deleted) => Outcome::Integer(deleted + self.delete_lost(&lost)),
             failure => failure,
@@ -68,8 +70,8 @@ impl Batch<'_> {
         let mut deleted = 0;
         let mut holders = BTreeSet::new();
         for &key in keys {
-            let id = self.store.hold_locks().queue(key)[0];
-            let deferred = self.store.hold_locks().holders[&id].deferred.get(key).cloned();
+            let id = self.store.groups.locks.read().queue(key)[0];
+            let deferred = self.store.groups.locks.read().holders[&id].deferred.get(key).cloned();
             deleted += i64::from(deferred.map_or_else(|| self.exists(key), |it| it.has_value()));
             self.defer(Record::new(self.version(), key, None));
             holders.insert(id);

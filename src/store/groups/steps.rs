@@ -101,7 +101,7 @@ impl Batch<'_> {
     pub(crate) fn is_misrouted(&self, write: &Record) -> bool {
         self.layout.as_ref().is_some_and(|layout| {
             !layout.holds(slot_number(write.key()))
-                || write.version() <= self.store.arrival(write.key()).since
+                || write.version() <= self.store.groups.arrival(write.key()).since
         })
     }
 
@@ -119,7 +119,7 @@ impl Batch<'_> {
         for attempt in &mut self.pop_attempts()[earlier..] {
             attempt.caller = Some((id.group, id.request.node));
         }
-        self.store.groups.state.lock().outcomes.keep(id, outcome.clone(), self.store.memory_max());
+        self.store.groups.state.lock().outcomes.keep(id, outcome.clone(), self.store.memory.max());
         Ok(outcome)
     }
 
@@ -223,8 +223,8 @@ impl Batch<'_> {
     /// no move and no transaction, so it never decides anything again.
     fn leave(&self, layout: &mut Layout) -> Outcome {
         let own = layout.own;
-        let has_transactions =
-            !self.store.open_transactions().is_empty() || !self.store.decisions().is_empty();
+        let has_transactions = !self.store.groups.locks.open_transactions().is_empty()
+            || !self.store.groups.locks.decisions().is_empty();
         let refusal = match layout.ownership {
             Ownership::Removed => return Outcome::Done,
             Ownership::Unconfirmed(_) | Ownership::Replaced => {
@@ -270,7 +270,7 @@ impl Batch<'_> {
                 return Some(Outcome::Integer(index.cast_signed()));
             }
             // The copy lacks the writes of a transaction that is not finished.
-            (GroupStep::Give(_), _) if self.store.hold_locks().any_in(leaving.slots) => {
+            (GroupStep::Give(_), _) if self.store.groups.locks.read().any_in(leaving.slots) => {
                 return None;
             }
             // Of `give` and `keep` the first one counts: each leaves a stage the other refuses.
@@ -295,7 +295,11 @@ impl Batch<'_> {
             self.wait_for_memory();
         }
         let version = self.accounting.version;
-        let rule = self.store.spill_rule().filter(|_| self.level.rules().has_key_files);
+        let rule = self
+            .store
+            .groups
+            .spill_rule(self.store.tiering.mode(), self.store.memory.max())
+            .filter(|_| self.level.rules().has_key_files);
         let arrived = &mut self.store.groups.state.lock().arrived;
         let is_open = |arriving: &&mut Arriving, from, attempt| {
             (arriving.from, arriving.attempt, arriving.ready) == (from, attempt, None)
@@ -352,7 +356,7 @@ impl Batch<'_> {
     }
 
     fn scripts(&mut self, receipts: &[Receipt], effects: &[u8]) -> Result<Outcome, Malformed> {
-        if receipts.iter().any(|receipt| self.store.foreign_outcome(receipt.id).is_some()) {
+        if receipts.iter().any(|receipt| self.store.groups.foreign_outcome(receipt.id).is_some()) {
             if self.level.rules().has_pipelines {
                 self.parts.interrupt();
             }
@@ -362,7 +366,7 @@ impl Batch<'_> {
         let mut state = self.store.groups.state.lock();
         for Receipt { id, response } in receipts.iter().filter(|_| outcome == Outcome::Done) {
             state.requests.admit(*id);
-            state.outcomes.keep(*id, Outcome::Value(response[..].into()), self.store.memory_max());
+            state.outcomes.keep(*id, Outcome::Value(response[..].into()), self.store.memory.max());
         }
         Ok(outcome)
     }
@@ -417,7 +421,7 @@ impl Batch<'_> {
 
     fn drop_slots(&mut self, slots: SlotRange) {
         let mut dropped = Vec::new();
-        for place in self.store.places_of(slots) {
+        for place in self.store.slots.places_of(slots) {
             let base = mem::take(&mut self.store.slots[place].write().base);
             for record in base.iter() {
                 self.accounting.remove(record);
@@ -446,7 +450,11 @@ impl Batch<'_> {
     }
 
     fn end_key_orders(&self) {
-        self.store.slots.used_databases().into_iter().for_each(|it| self.store.key_orders.end(it));
+        self.store
+            .slots
+            .used_databases()
+            .into_iter()
+            .for_each(|it| self.store.slots.key_orders().end(it));
     }
 }
 

@@ -28,7 +28,7 @@ impl Batch<'_> {
         step: &TransactionStep,
     ) -> Result<Outcome, Malformed> {
         let limit = self.limits.memory();
-        let staged = self.store.hold_locks().staged.weight_of(step.id);
+        let staged = self.store.groups.locks.read().staged.weight_of(step.id);
         if staged > 0 && !matches!(step.action, Action::Stage { .. }) {
             self.limits.set_memory(self.capacity().limit_beside(staged));
         }
@@ -71,7 +71,9 @@ impl Batch<'_> {
                 checked.err().unwrap_or(Outcome::Done)
             }
             Action::Commit { .. } => Outcome::Nil,
-            Action::Resolve { .. } if self.store.has_committed(*id) => Outcome::Integer(1),
+            Action::Resolve { .. } if self.store.groups.locks.has_committed(*id) => {
+                Outcome::Integer(1)
+            }
             // Of `commit` and `resolve` the first one counts: from now on `check` refuses.
             Action::Resolve { log } if self.is_decider(*log) => {
                 self.unlock(name, *id);
@@ -120,7 +122,7 @@ impl Batch<'_> {
         (name, id): (ForeignId, TransactionId),
         mut keys: impl Iterator<Item = &'k Key>,
     ) -> bool {
-        let locks = self.store.hold_locks();
+        let locks = self.store.groups.locks.read();
         // A frozen slot gets no new lock, so its move only waits for those that it has.
         let is_served = self.layout.as_ref().is_some_and(|layout| {
             layout.ownership == Ownership::Valid && keys.all(|key| layout.serves(slot_number(key)))
@@ -142,7 +144,8 @@ impl Batch<'_> {
         decider: Participant,
         keys: &[Key],
     ) -> Outcome {
-        if !self.is_admitted((name, id), keys.iter()) || self.store.hold_locks().is_open(id) {
+        if !self.is_admitted((name, id), keys.iter()) || self.store.groups.locks.read().is_open(id)
+        {
             return Outcome::Nil;
         }
         self.store.groups.locks.change(|locks| {
@@ -167,7 +170,7 @@ impl Batch<'_> {
         let Some(growth) = growth.filter(|_| may_stage) else { return Outcome::Nil };
         let awaited = locks.read().staged.awaited_weight();
         let admitted = if part.offset == 0 {
-            let reserved = self.store.reserved_bytes();
+            let reserved = self.store.groups.locks.reserved_bytes();
             let headroom =
                 self.capacity().admit_staging(part.total_weight, awaited, reserved, allows_oom);
             headroom.map(|headroom| Outcome::Integer(i64::try_from(headroom).unwrap_or(i64::MAX)))
@@ -181,7 +184,17 @@ impl Batch<'_> {
         self.wait_for_memory();
         // Readers need the locks, and must not wait while the part is decoded.
         let mut value = locks.change(|locks| locks.staged.lend(id));
-        if value.add(part, self.version(), self.store.spill_rule().as_ref()).is_err() {
+        if value
+            .add(
+                part,
+                self.version(),
+                self.store
+                    .groups
+                    .spill_rule(self.store.tiering.mode(), self.store.memory.max())
+                    .as_ref(),
+            )
+            .is_err()
+        {
             // A stream that cannot be read ends the transaction, and not this node.
             self.unlock(name, transaction);
             return Outcome::Failed(Failure::Malformed);
@@ -199,7 +212,7 @@ impl Batch<'_> {
     /// Publishes a staged value. `Nil` if this member lacks it.
     #[cold]
     pub(crate) fn put_staged(&mut self, put: &PutStaged<'_>) -> Outcome {
-        let staged = self.store.hold_locks().staged.whole(put);
+        let staged = self.store.groups.locks.read().staged.whole(put);
         let Some(staged) = staged else { return Outcome::Nil };
         put.publish(&staged, self);
         Outcome::Done
@@ -209,7 +222,7 @@ impl Batch<'_> {
     /// have lost some parts.
     fn has_staged_values(&self, effects: &[u8]) -> bool {
         Command::decode_all(effects).map_while(Result::ok).all(|command| match command {
-            Command::PutStaged(put) => self.store.hold_locks().staged.whole(&put).is_some(),
+            Command::PutStaged(put) => self.store.groups.locks.read().staged.whole(&put).is_some(),
             _ => true,
         })
     }
@@ -218,10 +231,11 @@ impl Batch<'_> {
     fn check(&self, name: ForeignId, id: TransactionId, branch: &Branch) -> Result<(), Outcome> {
         let keys = || branch.read_set.iter().map(|(key, _)| key);
         let holds = |(key, state): &(Key, KeyState)| {
-            self.is_unchanged(key, *state) && !self.store.has_returned(key, *state)
+            self.is_unchanged(key, *state) && !self.store.groups.has_returned(key, *state)
         };
         let is_free = |locks: &Locks| keys().all(|key| locks.ahead_of(id, key).is_empty());
-        let may_run = self.is_admitted((name, id), keys()) && is_free(&self.store.hold_locks());
+        let may_run =
+            self.is_admitted((name, id), keys()) && is_free(&self.store.groups.locks.read());
         if !may_run || !branch.read_set.iter().all(holds) {
             return Err(Outcome::Nil);
         }
@@ -255,7 +269,7 @@ impl Batch<'_> {
         };
         let keys = branch.read_set.iter().map(|(key, _)| key);
         // A staged value stays in memory beside the value that it will replace.
-        let staged = self.store.hold_locks().staged.weight_of(id);
+        let staged = self.store.groups.locks.read().staged.weight_of(id);
         let growth = self.reservation_for(&branch.effects).max(staged);
         self.store.groups.locks.change(|locks| {
             locks.join(id, decider, keys, Some(prepared));
@@ -268,7 +282,7 @@ impl Batch<'_> {
     /// unchanged since then, so they have the results that were checked, and no limit refuses them.
     fn write_prepared(&mut self, name: ForeignId, id: TransactionId) -> Result<(), Malformed> {
         let holder = |locks: &Locks| locks.holders.get(&id)?.prepared.clone();
-        let prepared = holder(&self.store.hold_locks());
+        let prepared = holder(&self.store.groups.locks.read());
         let Some(Prepared { peers, effects, version, time, .. }) = prepared else { return Ok(()) };
         // The client may have its reply already. With the older version these writes lose against
         // the eventual writes that it has made since.
@@ -315,7 +329,7 @@ impl Batch<'_> {
     fn unlock(&mut self, name: ForeignId, id: TransactionId) {
         let deferred = |locks: &Locks| locks.holders.get(&id).map(|it| it.deferred.clone());
         // Before the next transaction in the queue reads the keys.
-        let deferred = deferred(&self.store.hold_locks());
+        let deferred = deferred(&self.store.groups.locks.read());
         for write in deferred.into_iter().flat_map(BTreeMap::into_values) {
             self.merge_now(write);
         }
@@ -332,7 +346,7 @@ impl Batch<'_> {
     /// Keeps an eventual write to a locked key for the end of the transaction. Returns the write if
     /// the key is not locked.
     pub(crate) fn defer(&mut self, write: Record) -> Option<Record> {
-        if self.layout.is_none() || !self.store.is_locked(write.key()) {
+        if self.layout.is_none() || !self.store.groups.locks.is_locked(write.key()) {
             return Some(write);
         }
         self.accounting.observe(write.version());

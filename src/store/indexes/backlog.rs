@@ -14,7 +14,7 @@ use crate::records::slot::slot_number;
 pub struct LogPosition {
     /// The index of the entry.
     pub applied: Index,
-    /// The [revision](crate::Store::locks_revision) of the locks. A transaction unlocks its
+    /// The [revision](crate::SharedLocks::revision) of the locks. A transaction unlocks its
     /// keys in the middle of an entry, so `applied` alone does not tell if its writes are included.
     pub locks_revision: u64,
     /// True if the store has only a part of a source's full copy.

@@ -441,8 +441,14 @@ impl Builder {
         };
         if record.is_cold() {
             // Without `maxdisk`, a cold value counts against `maxmemory` already.
-            let fits = limits.store.tiering.disk_max() == 0 || record.cold_bytes() <= bytes_max;
-            let retry = match fits.then(|| limits.store.load_document(record)) {
+            let fits = limits.store.memory.disk_max() == 0 || record.cold_bytes() <= bytes_max;
+            let retry = match fits.then(|| {
+                limits.store.indexes.documents.load(
+                    record,
+                    &limits.store.slots,
+                    limits.store.working_memory(),
+                )
+            }) {
                 Some(Ok(Some(resident))) => return self.put(&resident, limits),
                 Some(Ok(None)) => Retry::AfterTurns(BLOCK_RETRY_TURNS),
                 Some(Err(_)) => Retry::AfterRepair(BLOCK_RETRY_TURNS),

@@ -4,15 +4,18 @@
 //! the writer then promotes those very records. So the store and all indexes share one copy.
 
 use std::mem;
-use std::sync::atomic::Ordering;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
-use nodesync_base::types::{Database, KeyType, Record};
+use nodesync_base::types::{Database, KeyType, Record, Replicated, WorkingMemory};
 use nodesync_base::values::cold::{self, Unreadable};
 use nodesync_base::values::{Kind, ObjectType};
 use nodesync_search::schema::Source;
-use nodesync_search::{Budget, Definition, Index};
+use nodesync_search::{Budget, Catalog, Definition, Index};
+use parking_lot::Mutex;
 
-use crate::Store;
+use crate::records::map::Map;
+use crate::records::slots::Slots;
 
 /// True if a record has the type and the prefix of an index's documents. It may be a stub.
 pub(super) fn is_document_of(definition: &Definition, record: &Record) -> bool {
@@ -25,46 +28,67 @@ pub(super) fn is_document_of(definition: &Definition, record: &Record) -> bool {
         && !definition.skips(record.version())
 }
 
-impl Store {
+/// Decides which records stay in memory for the indexes, and brings cold ones back.
+///
+/// Invariant: a loaded document that must stay resident remains here until the writer takes it.
+#[derive(Default)]
+pub struct ResidentDocuments {
+    catalog: Arc<Replicated<Catalog>>,
+    /// The cold documents that builders have loaded. This lock comes before those of slots.
+    loaded: Mutex<Map>,
+    /// The size of the documents that builders have asked for since a measurement admitted one.
+    unmeasured_bytes: AtomicUsize,
+}
+
+impl ResidentDocuments {
+    pub(super) fn new(catalog: Arc<Replicated<Catalog>>) -> ResidentDocuments {
+        ResidentDocuments { catalog, ..ResidentDocuments::default() }
+    }
+
     /// True if an index may share the value of this record, so that a demotion would free nothing.
     pub fn must_stay_resident(&self, record: &Record) -> bool {
         let holds = |it: &Definition| is_document_of(it, record) && !Index::filters_out(it, record);
         !record.is_text()
             && !record.is_cold()
             && Database::of(record.key()) == Database::ZERO
-            && self.catalog().definitions().any(|it| holds(it))
+            && self.catalog.get().definitions().any(|it| holds(it))
     }
 
     /// The resident record of a cold document. `None` if the process has no memory for it now.
-    pub(super) fn load_document(&self, document: &Record) -> Result<Option<Record>, Unreadable> {
+    pub(super) fn load(
+        &self,
+        document: &Record,
+        slots: &Slots,
+        memory: &WorkingMemory,
+    ) -> Result<Option<Record>, Unreadable> {
         // Another builder may have loaded it, and a repair may have replaced its block.
         let key = document.key();
-        let loaded = self.indexes.loaded.lock();
-        let mut known = [loaded.get(key).cloned(), self.stored(key)].into_iter().flatten();
+        let loaded = self.loaded.lock();
+        let mut known = [loaded.get(key).cloned(), slots.stored(key)].into_iter().flatten();
         drop(loaded);
         let best = known.find(|it| it.is_same(document)).unwrap_or_else(|| document.clone());
         if !best.is_cold() {
             return Ok(Some(best));
         }
-        if !self.has_memory_to_load(best.cold_bytes()) {
+        if !self.has_memory_to_load(best.cold_bytes(), memory) {
             return Ok(None);
         }
         let resident = cold::catch(|| best.fully_loaded())?;
         if self.must_stay_resident(&resident) {
-            self.indexes.loaded.lock().put(resident.clone());
+            self.loaded.lock().put(resident.clone());
         }
         Ok(Some(resident))
     }
 
     /// True if the process can get these bytes. `maxmemory` does not tell: other threads may have
     /// taken the memory that cold values have left. Small documents share one measurement.
-    fn has_memory_to_load(&self, bytes: usize) -> bool {
-        let unmeasured = &self.indexes.unmeasured_bytes;
+    fn has_memory_to_load(&self, bytes: usize, memory: &WorkingMemory) -> bool {
+        let unmeasured = &self.unmeasured_bytes;
         if unmeasured.fetch_add(bytes, Ordering::Relaxed) + bytes < Budget::MEASURED_STEP_BYTES {
             return true;
         }
         // The allocator adds up to a quarter.
-        let fits = bytes + bytes / 4 <= self.working_memory().free_in_process();
+        let fits = bytes + bytes / 4 <= memory.free_in_process();
         if fits {
             unmeasured.store(0, Ordering::Relaxed);
         }
@@ -72,9 +96,9 @@ impl Store {
     }
 
     /// Hands over the documents that builders have loaded. `promote` puts them into the store.
-    pub(crate) fn drain_loaded_documents(&self, promote: &mut dyn FnMut(Record)) {
+    pub(crate) fn drain_loaded(&self, promote: &mut dyn FnMut(Record)) {
         // The lock lasts, so that a builder finds each document here or in the store.
-        let mut loaded = self.indexes.loaded.lock();
+        let mut loaded = self.loaded.lock();
         for document in mem::take(&mut *loaded).into_records() {
             promote(document);
         }

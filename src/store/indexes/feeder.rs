@@ -95,8 +95,8 @@ impl Feeder {
         if self.is_started && (self.is_active() || has_new_catalog) {
             let position = LogPosition {
                 applied,
-                locks_revision: store.locks_revision(),
-                is_copying: store.is_copying(),
+                locks_revision: store.groups.locks.revision(),
+                is_copying: store.following.is_copying(),
                 data_bytes: accounting.totals.stats.memory(),
                 time: accounting.time(),
                 layout: store.layout(),

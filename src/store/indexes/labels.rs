@@ -103,6 +103,58 @@ impl SharedLabels {
         self.has_unread.store(has_unread, Ordering::Relaxed);
         has_unread
     }
+
+    /// Gives each database with unread series one turn. Returns false if there was nothing to do.
+    pub(super) fn work(&self, store: &Store) -> bool {
+        let mut has_worked = false;
+        if self.has_unread.load(Ordering::Relaxed) {
+            for database in store.slots.used_databases() {
+                has_worked |= matches!(self.read(store, database), Ok(1..) | Err(Lag::Behind));
+            }
+        }
+        has_worked
+    }
+
+    /// Indexes some unread series of a database, and returns their number.
+    pub(super) fn read(&self, store: &Store, database: Database) -> Result<usize, Lag> {
+        let len = if store.indexes.has_short_turns.load(Ordering::Relaxed) { 1 } else { TURN_LEN };
+        let state = self.state.try_read_for(ENTRY_LOCK_TIMEOUT).ok_or(Lag::Behind)?;
+        let Some(labels) = state.databases.get(usize::from(database.0)) else { return Ok(0) };
+        let keys = Vec::from_iter(labels.unread.iter().take(len).cloned());
+        drop(state);
+
+        // No lock waits for the disk.
+        let mut loaded = Vec::new();
+        let mut lag = Lag::OutOfMemory;
+        for key in &keys {
+            let stub = store.stored(key).filter(|it| it.is_stub() && it.key_type() == SERIES);
+            let result = stub.map(|stub| stub.load());
+            if matches!(result, Some(Err(_))) {
+                lag = Lag::Failed(IndexFailure::DocumentDamaged(Bytes::copy_from_slice(key)));
+            }
+            loaded.push(result);
+        }
+
+        let mut state = self.state.try_write_for(ENTRY_LOCK_TIMEOUT).ok_or(Lag::Behind)?;
+        let mut count = 0;
+        for (key, loaded) in keys.iter().zip(loaded) {
+            let record = match (store.stored(key), loaded) {
+                (Some(stored), Some(Ok(loaded))) if stored.is_same(&loaded) => Some(loaded),
+                (stored, Some(Err(_))) => stored,
+                (stored, _) => {
+                    // It may have gone cold since the look above.
+                    if stored.as_ref().is_some_and(Record::is_stub) {
+                        lag = Lag::Behind;
+                    }
+                    stored
+                }
+            };
+            count += usize::from(state.refresh(store, key.clone(), record.as_ref()));
+        }
+        self.publish(&state);
+        RwLockWriteGuard::unlock_fair(state);
+        if count > 0 || keys.is_empty() { Ok(count) } else { Err(lag) }
+    }
 }
 
 impl LabelState {
@@ -119,7 +171,8 @@ impl LabelState {
     fn refresh(&mut self, store: &Store, key: CompactBytes, record: Option<&Record>) -> bool {
         let labels = self.of_key(&key);
         let record = record.filter(|it| it.key_type() == SERIES);
-        let has_memory = || store.indexes_may_grow() && store.process_has_memory();
+        let has_memory =
+            || store.indexes_may_grow() && store.indexes.process_has_memory(store.working_memory());
         if record.is_some_and(|it| it.is_stub() || !has_memory()) {
             labels.unread.insert(key);
             return false;
@@ -143,7 +196,7 @@ impl LabelFeeder {
         self.is_started = true;
         self.note_crossing();
         if self.has_seen_series {
-            for slot in store.occupied_slots() {
+            for slot in store.slots.occupied() {
                 store.slots[slot].read().base.iter().for_each(|record| self.note_reloaded(record));
             }
         }
@@ -236,60 +289,5 @@ impl LabelFeeder {
         if store.indexes.labels.publish(state) {
             store.indexes.has_news.store(true, Ordering::Relaxed);
         }
-    }
-}
-
-impl Store {
-    /// Gives each database with unread series one turn. Returns false if there was nothing to do.
-    pub(super) fn work_on_labels(&self) -> bool {
-        let mut has_worked = false;
-        if self.indexes.labels.has_unread.load(Ordering::Relaxed) {
-            for database in self.slots.used_databases() {
-                has_worked |= matches!(self.read_labels(database), Ok(1..) | Err(Lag::Behind));
-            }
-        }
-        has_worked
-    }
-
-    /// Indexes some unread series of a database, and returns their number.
-    pub(super) fn read_labels(&self, database: Database) -> Result<usize, Lag> {
-        let shared = &self.indexes.labels;
-        let len = if self.indexes.has_short_turns.load(Ordering::Relaxed) { 1 } else { TURN_LEN };
-        let state = shared.state.try_read_for(ENTRY_LOCK_TIMEOUT).ok_or(Lag::Behind)?;
-        let Some(labels) = state.databases.get(usize::from(database.0)) else { return Ok(0) };
-        let keys = Vec::from_iter(labels.unread.iter().take(len).cloned());
-        drop(state);
-
-        // No lock waits for the disk.
-        let mut loaded = Vec::new();
-        let mut lag = Lag::OutOfMemory;
-        for key in &keys {
-            let stub = self.stored(key).filter(|it| it.is_stub() && it.key_type() == SERIES);
-            let result = stub.map(|stub| stub.load());
-            if matches!(result, Some(Err(_))) {
-                lag = Lag::Failed(IndexFailure::DocumentDamaged(Bytes::copy_from_slice(key)));
-            }
-            loaded.push(result);
-        }
-
-        let mut state = shared.state.try_write_for(ENTRY_LOCK_TIMEOUT).ok_or(Lag::Behind)?;
-        let mut count = 0;
-        for (key, loaded) in keys.iter().zip(loaded) {
-            let record = match (self.stored(key), loaded) {
-                (Some(stored), Some(Ok(loaded))) if stored.is_same(&loaded) => Some(loaded),
-                (stored, Some(Err(_))) => stored,
-                (stored, _) => {
-                    // It may have gone cold since the look above.
-                    if stored.as_ref().is_some_and(Record::is_stub) {
-                        lag = Lag::Behind;
-                    }
-                    stored
-                }
-            };
-            count += usize::from(state.refresh(self, key.clone(), record.as_ref()));
-        }
-        shared.publish(&state);
-        RwLockWriteGuard::unlock_fair(state);
-        if count > 0 || keys.is_empty() { Ok(count) } else { Err(lag) }
     }
 }

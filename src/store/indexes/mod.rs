@@ -57,6 +57,7 @@ mod tests;
 pub use backlog::LogPosition;
 pub use builder::{IndexVersion, Lag};
 pub use cache::{CacheFiles, CacheStats, FillFile};
+pub use documents::ResidentDocuments;
 pub(super) use feeder::Feeder;
 pub(super) use labels::LabelFeeder;
 pub use saver::{CacheSaver, SaveContext};

@@ -31,31 +31,31 @@ pub struct SeriesSnapshot {
     keeps_all_keys: bool,
 }
 
-impl Store {
+impl SeriesSnapshot {
     /// The snapshot for a filter. With `keeps_all_keys`, [`SeriesSnapshot::get`] finds any key.
     ///
     /// # Errors
     /// The reason why there is none yet.
-    pub fn series_snapshot(
-        &self,
+    pub fn new(
+        store: &Store,
         database: Database,
         filter: &LabelFilter,
         keeps_all_keys: bool,
     ) -> Result<SeriesSnapshot, Lag> {
         for _ in 0..TURNS {
-            let state = self.indexes.labels.state.try_read_for(ENTRY_LOCK_TIMEOUT);
+            let state = store.indexes.labels.state.try_read_for(ENTRY_LOCK_TIMEOUT);
             let state = state.filter(|it| !it.is_torn).ok_or(Lag::Behind)?;
             let labels = state.databases.get(usize::from(database.0));
             if labels.is_some_and(|it| !it.unread.is_empty()) {
                 drop(state);
-                self.read_labels(database)?;
+                store.indexes.labels.read(store, database)?;
                 continue;
             }
             let position = LogPosition {
-                applied: self.applied(),
-                is_copying: self.is_copying(),
-                time: self.time(),
-                layout: self.layout(),
+                applied: store.applied(),
+                is_copying: store.following.is_copying(),
+                time: store.time(),
+                layout: store.layout(),
                 ..LogPosition::default()
             };
             let mut found = Vec::new();
@@ -66,12 +66,12 @@ impl Store {
                 Some(own) if !keeps_all_keys && own.is_short(filter) => {
                     let keys = own.find(filter, &mut Budget::unlimited());
                     let keys = keys.expect("the budget never ends");
-                    found.extend(keys.filter_map(|key| self.stored(key)));
+                    found.extend(keys.filter_map(|key| store.stored(key)));
                 }
                 own => {
                     index = own.cloned().unwrap_or_default();
-                    let share = |slot: usize| (slot, self.slots[slot].read().base.clone());
-                    slots.extend(self.slots.occupied_in(database).map(share));
+                    let share = |slot: usize| (slot, store.slots[slot].read().base.clone());
+                    slots.extend(store.slots.occupied_in(database).map(share));
                 }
             }
             let crossed_at = state.crossed_at;
@@ -86,9 +86,7 @@ impl Store {
         }
         Err(Lag::Building(0.0))
     }
-}
 
-impl SeriesSnapshot {
     /// Takes the records that its filter finds, in the order of their keys. They may be cold.
     ///
     /// # Errors

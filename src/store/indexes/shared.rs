@@ -5,23 +5,23 @@
 
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::{mem, ptr};
 
 use bytes::Bytes;
 use nodesync_base::clock::Now;
-use nodesync_base::types::MemoryLimit;
+use nodesync_base::types::{Replicated, WorkingMemory};
 use nodesync_search::schema::Source;
-use nodesync_search::{Budget, Definition, IndexFailure};
+use nodesync_search::{Budget, Catalog, Definition, IndexFailure};
 use parking_lot::{Mutex, MutexGuard};
 
 use super::backlog::{Backlog, LogPosition};
 use super::builder::{Builder, IndexVersion, Lag, TurnLimits};
 use super::cache::{CacheFiles, CacheStats, IndexCache};
+use super::documents::ResidentDocuments;
 use super::labels::SharedLabels;
 use crate::Store;
-use crate::records::map::Map;
 
 const PANICKED: &str = "a bug has stopped its indexing; restart the node, or create the index anew";
 
@@ -31,6 +31,8 @@ type TurnObserver = Box<dyn Fn(&[u8], bool) + Send + Sync>;
 /// The indexes of a store.
 #[derive(Default)]
 pub struct Indexes {
+    /// The definitions, which are a part of the metadata.
+    catalog: Arc<Replicated<Catalog>>,
     pub(super) backlogs: Mutex<Backlogs>,
     /// True if the writer has added to a backlog since [`Indexes::take_news`].
     pub(super) has_news: AtomicBool,
@@ -46,10 +48,8 @@ pub struct Indexes {
     /// For some temporary indexes: the time at which this node has proposed its latest renewal.
     renewals: Mutex<Vec<(Bytes, Now)>>,
     pub(super) cache: OnceLock<IndexCache>,
-    /// The cold documents that builders have loaded. This lock comes before those of slots.
-    pub(super) loaded: Mutex<Map>,
-    /// The size of the documents that builders have asked for since a measurement admitted one.
-    pub(super) unmeasured_bytes: AtomicUsize,
+    /// The records that the indexes keep in memory.
+    pub documents: ResidentDocuments,
 }
 
 /// What the writer hands to the builders.
@@ -175,9 +175,9 @@ impl DerivedIndex {
     /// Brings changes into the index for one turn. Returns false if there was nothing to do, or no
     /// memory for it.
     fn turn(&self, store: &Store, builder: &mut Builder) -> bool {
-        let document_bytes = store
-            .document_bytes_max()
-            .filter(|bytes| store.process_has_memory() && builder.resume(*bytes));
+        let document_bytes = store.document_bytes_max().filter(|bytes| {
+            store.indexes.process_has_memory(store.working_memory()) && builder.resume(*bytes)
+        });
         let may_grow = document_bytes.is_some();
         // An index that took changes all the time would never be complete. But a reload saves work,
         // and deletions save memory.
@@ -281,6 +281,11 @@ pub(super) fn is_same(one: &Arc<Definition>, other: &Arc<Definition>) -> bool {
 }
 
 impl Indexes {
+    pub(crate) fn new(catalog: Arc<Replicated<Catalog>>) -> Indexes {
+        let documents = ResidentDocuments::new(Arc::clone(&catalog));
+        Indexes { catalog, documents, ..Indexes::default() }
+    }
+
     /// The index with this definition. `None` if the writer has not made it yet, or has dropped it.
     pub fn get(&self, definition: &Arc<Definition>) -> Option<Arc<DerivedIndex>> {
         let index = Arc::clone(&self.backlogs.lock().indexes.get(&definition.name)?.0);
@@ -412,31 +417,24 @@ impl Indexes {
     pub fn take_news(&self) -> bool {
         self.has_news.load(Ordering::Relaxed) && self.has_news.swap(false, Ordering::Relaxed)
     }
-}
-
-impl Store {
-    /// The indexes of search.
-    pub fn indexes(&self) -> &Indexes {
-        &self.indexes
-    }
 
     /// Notes that the log has renewed a temporary index, as this node has proposed at this time.
     pub fn note_renewal(&self, index: Bytes, proposed_at: Now) {
-        let catalog = self.catalog();
-        let mut renewals = self.indexes.renewals.lock();
+        let catalog = self.catalog.get();
+        let mut renewals = self.renewals.lock();
         renewals.retain(|(name, _)| *name != index && catalog.lease(name).is_some());
         renewals.push((index, proposed_at));
     }
 
     /// The time of the latest such proposal for an index.
     pub fn renewed_at(&self, index: &[u8]) -> Option<Now> {
-        self.indexes.renewals.lock().iter().find(|(name, _)| name == index).map(|(_, at)| *at)
+        self.renewals.lock().iter().find(|(name, _)| name == index).map(|(_, at)| *at)
     }
 
     /// The number of indexes that read existing keys.
-    pub fn indexes_building(&self) -> usize {
-        let catalog = self.catalog();
-        let backlogs = self.indexes.backlogs.lock();
+    pub fn count_building(&self) -> usize {
+        let catalog = self.catalog.get();
+        let backlogs = self.backlogs.lock();
         let is_building = |(index, backlog): &(Arc<DerivedIndex>, Backlog)| {
             (!backlog.reloads.is_empty() || index.is_building.load(Ordering::Relaxed))
                 && index.failure().is_none()
@@ -448,9 +446,9 @@ impl Store {
 
     /// The number of indexes that lack writes up to this entry and have not failed. It waits for no
     /// builder.
-    pub fn indexes_behind(&self, applied: u64) -> usize {
-        let catalog = self.catalog();
-        let backlogs = self.indexes.backlogs.lock();
+    pub fn count_behind(&self, applied: u64) -> usize {
+        let catalog = self.catalog.get();
+        let backlogs = self.backlogs.lock();
         let has_reached = |(index, backlog): &(Arc<DerivedIndex>, Backlog)| {
             // A builder gets no turn for entries that do not concern it.
             let is_idle = backlog.is_empty() && !index.is_behind.load(Ordering::Relaxed);
@@ -462,62 +460,32 @@ impl Store {
         indexes.filter(|index| !index.is_some_and(has_reached)).count()
     }
 
-    /// Gives each index one turn, and frees dropped ones. Returns false if there was nothing to do.
-    pub fn work_on_indexes(&self) -> bool {
-        let dropped = mem::take(&mut self.indexes.backlogs.lock().dropped);
-        let mut has_worked = !dropped.is_empty();
-        drop(dropped);
-        has_worked |= self.work_on_labels();
-        for index in self.indexes.all() {
-            has_worked |= index.work(self);
-        }
-        has_worked
-    }
-
-    /// False while the indexes take all the memory that they may. Then they stop growing and
-    /// queries fail: a definition of a few bytes can ask for gigabytes on every node, at every
-    /// start.
-    pub fn indexes_may_grow(&self) -> bool {
-        self.index_headroom().is_some()
-    }
-
-    /// The most memory for indexing one document; `None` if the indexes may not grow.
-    fn document_bytes_max(&self) -> Option<usize> {
-        // An ordinary document may cross the limit, so that full indexes show as such.
-        let bytes = self.index_headroom()?.saturating_add(MemoryLimit::RESERVE_MIN);
-        let working = self.working_memory().max() as u64;
-        let unused = match self.memory_max() {
-            0 => u64::MAX,
-            max => max.saturating_sub(self.fixed_memory() + self.indexes.memory()),
-        };
-        // About half of a document's bytes stay in the index, and may come from unused `maxmemory`.
-        // Its removal needs the other half again, also on a full node.
-        Some(bytes.min(working.saturating_add(unused.min(working))) as usize)
-    }
-
     /// False if the process has no memory left. The budget of a small document never measures it.
-    pub(super) fn process_has_memory(&self) -> bool {
-        let bytes = self.indexes.memory();
-        let measured_at = &self.indexes.measured_at;
+    pub(super) fn process_has_memory(&self, memory: &WorkingMemory) -> bool {
+        let bytes = self.memory();
+        let measured_at = &self.measured_at;
         let change = bytes.abs_diff(measured_at.load(Ordering::Relaxed));
         if change < Budget::MEASURED_STEP_BYTES as u64 {
             return true;
         }
-        let has_memory = self.working_memory().free_in_process() > 0;
+        let has_memory = memory.free_in_process() > 0;
         if has_memory {
             measured_at.store(bytes, Ordering::Relaxed);
         }
         has_memory
     }
+}
 
-    fn index_headroom(&self) -> Option<u64> {
-        let max = self.memory_max();
-        if max == 0 {
-            return Some(u64::MAX);
+impl Store {
+    /// Gives each index one turn, and frees dropped ones. Returns false if there was nothing to do.
+    pub fn work_on_indexes(&self) -> bool {
+        let dropped = mem::take(&mut self.indexes.backlogs.lock().dropped);
+        let mut has_worked = !dropped.is_empty();
+        drop(dropped);
+        has_worked |= self.indexes.labels.work(self);
+        for index in self.indexes.all() {
+            has_worked |= index.work(self);
         }
-        // The indexes keep their reserve even if `maxmemory` was lowered below the data.
-        let headroom = max.saturating_sub(self.fixed_memory());
-        let reserve = MemoryLimit::reserve(max, MemoryLimit::RESERVE_MIN);
-        headroom.saturating_add(reserve).checked_sub(self.indexes.memory())
+        has_worked
     }
 }

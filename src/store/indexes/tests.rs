@@ -147,7 +147,7 @@ fn queries_equal_a_scan_through_writes_expiries_snapshots_and_restarts() {
                 _ if step % 100 == 0 => {
                     let store = writer.store();
                     let version = catch_up(&store, store.applied(), usize::MAX).unwrap();
-                    let records = store.base_records();
+                    let records = store.slots.base_records();
                     matches += check_against_scan(&version.index, &records, store.time(), rng, 40);
                 }
                 _ if rng.chance(1, 10) => _ = writer.store().work_on_indexes(),
@@ -260,7 +260,10 @@ fn a_panic_fails_one_index_until_it_is_created_anew() {
         while store.work_on_indexes() {}
         assert!(matches!(catch_up(&store, store.applied(), 9), Err(Lag::Failed(_))));
         assert_eq!(store.indexes().failures().len(), 1);
-        assert_eq!((store.indexes_building(), store.indexes_behind(store.applied())), (0, 0));
+        assert_eq!(
+            (store.indexes().count_building(), store.indexes().count_behind(store.applied())),
+            (0, 0)
+        );
         assert!(store.indexes().backlogs.lock().indexes.values().all(|it| it.1.is_empty()));
         assert_eq!(by_key(store.indexes().all()[1].unfinished().index.records()), scan(&store));
     }

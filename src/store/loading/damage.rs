@@ -8,7 +8,7 @@ use nodesync_base::values::cold::Address;
 use parking_lot::RwLock;
 
 use super::promises::{Promise, Promises};
-use crate::Store;
+use crate::accounting::published::Published;
 
 /// A page that repair has found unreadable.
 #[derive(Debug)]
@@ -58,7 +58,8 @@ impl Damage {
         self.is_known.store(has_damage, Ordering::Relaxed);
     }
 
-    fn is_known(&self) -> bool {
+    /// True if some block is known to be damaged.
+    pub fn is_known(&self) -> bool {
         self.is_known.load(Ordering::Relaxed)
     }
 
@@ -86,93 +87,61 @@ impl Damage {
         self.fence.write().promises = promises;
     }
 
-    fn resume(&self, promises: Promises, last: Index) {
+    /// Takes the promises of a directory whose log ends at `last`, before any entry is applied.
+    pub fn resume(&self, promises: Promises, last: Index, published: &Published) {
+        // The writer looks for promises only on its path for cold values.
+        if promises.last_index() > published.applied() {
+            published.residency.expect_cold();
+        }
         *self.fence.write() = Fence { promises, released: last };
     }
 
-    fn promises(&self) -> Promises {
+    /// All promises of this node.
+    pub fn promises(&self) -> Promises {
         self.fence.read().promises.clone()
     }
 
-    fn promise_for(&self, index: Index) -> Option<Promise> {
+    /// This node's promise for an entry.
+    pub fn promise_for(&self, index: Index) -> Option<Promise> {
         self.fence.read().promises.get(index)
     }
 
-    /// Calls `promise` and returns true, if the invariant allows a promise for this entry.
-    fn if_unstarted(&self, index: Index, promise: impl FnOnce(&mut Promises)) -> bool {
+    /// True if the writer is blocked, and nothing of this entry has run or has left the node. With
+    /// an `epoch` of the members, it then promises never to run the entry.
+    pub fn try_promise(&self, index: Index, epoch: Option<u64>, published: &Published) -> bool {
         // The writer needs this lock to go on, and looks for a promise afterwards.
         let blocked = self.blocked.read();
         let mut fence = self.fence.write();
         // A part of a torn entry has run already.
         let first_unstarted = blocked.as_ref().map(|it| it.index + u64::from(it.is_torn));
         let may_promise = index > fence.released && first_unstarted.is_some_and(|it| it <= index);
-        if may_promise {
-            promise(&mut fence.promises);
+        if may_promise && let Some(epoch) = epoch {
+            published.residency.expect_cold();
+            fence.promises.add(index, epoch);
         }
         may_promise
     }
 
-    /// Returns those of `entries` that may leave the node. They get no promise from now on.
-    fn release(
+    /// Prepares committed entries for a copy of the log. Those that may become void stay behind.
+    /// The others get no promise from now on.
+    ///
+    /// # Errors
+    /// Those of [`Promises::amend`].
+    pub fn release(
         &self,
         mut entries: Vec<Entry>,
-        applied: Index,
-        has_cold: impl FnOnce() -> bool,
+        published: &Published,
     ) -> io::Result<Vec<Entry>> {
+        let applied = published.applied();
         let mut fence = self.fence.write();
         // Any entry that is not applied yet may still meet a damaged value. Ask under the lock,
         // because a promise sets that flag under it.
-        if has_cold() {
+        if published.residency.has_cold() {
             let last = applied.max(fence.released);
             entries.truncate(entries.partition_point(|entry| entry.index <= last));
         }
         fence.released = fence.released.max(entries.last().map_or(0, |entry| entry.index));
         fence.promises.amend(entries, applied)
-    }
-}
-
-impl Store {
-    /// True if some block is known to be damaged.
-    pub fn has_damage(&self) -> bool {
-        self.damage.is_known()
-    }
-
-    /// Takes the promises of a directory whose log ends at `last`, before any entry is applied.
-    pub fn resume_promises(&self, promises: Promises, last: Index) {
-        // The writer looks for promises only on its path for cold values.
-        if promises.last_index() > self.applied() {
-            self.expect_cold();
-        }
-        self.damage.resume(promises, last);
-    }
-
-    /// All promises of this node.
-    pub fn promises(&self) -> Promises {
-        self.damage.promises()
-    }
-
-    /// This node's promise for an entry.
-    pub fn promise_for(&self, index: Index) -> Option<Promise> {
-        self.damage.promise_for(index)
-    }
-
-    /// True if the writer is blocked, and nothing of this entry has run or has left the node. With
-    /// an `epoch` of the members, it then promises never to run the entry.
-    pub fn try_promise(&self, index: Index, epoch: Option<u64>) -> bool {
-        self.damage.if_unstarted(index, |promises| {
-            if let Some(epoch) = epoch {
-                self.expect_cold();
-                promises.add(index, epoch);
-            }
-        })
-    }
-
-    /// Prepares committed entries for a copy of the log. Those that may become void stay behind.
-    ///
-    /// # Errors
-    /// Those of [`Promises::amend`].
-    pub fn release_entries(&self, entries: Vec<Entry>) -> io::Result<Vec<Entry>> {
-        self.damage.release(entries, self.applied(), || self.has_cold())
     }
 }
 
@@ -185,15 +154,18 @@ mod tests {
     #[test]
     fn only_an_entry_that_has_neither_run_nor_left_gets_a_promise() {
         let damage = Damage::default();
-        let first = || (1..10).find(|index| damage.if_unstarted(*index, |_| {}));
+        let resident = Published::default();
+        let tiered = Published::default();
+        tiered.residency.expect_cold();
+        let first = || (1..10).find(|index| damage.try_promise(*index, None, &tiered));
         assert_eq!(first(), None, "the writer is running");
         damage.set_blocked(Some(Blocked { index: 3, keys: Vec::new(), is_torn: false }));
         assert_eq!(first(), Some(3));
         damage.set_blocked(Some(Blocked { index: 3, keys: Vec::new(), is_torn: true }));
         assert_eq!(first(), Some(4));
         let entries = vec![Entry { index: 4, term: 1, payload: Payload::Noop }];
-        assert!(damage.release(entries.clone(), 2, || true).unwrap().is_empty());
-        assert_eq!(damage.release(entries, 2, || false).unwrap().len(), 1);
+        assert!(damage.release(entries.clone(), &tiered).unwrap().is_empty());
+        assert_eq!(damage.release(entries, &resident).unwrap().len(), 1);
         assert_eq!(first(), Some(5));
     }
 }

@@ -44,8 +44,8 @@ impl Store {
             return None;
         }
         let mut planner = Planner::new(self, self.time(), false);
-        planner.has_damage = self.has_damage();
-        if self.tiering.disk_max() > 0 {
+        planner.has_damage = self.damage.is_known();
+        if self.memory.disk_max() > 0 {
             planner.entry_bytes_max = planner.bytes_max / ENTRY_PART;
         }
         planner.commands(commands);
@@ -213,7 +213,7 @@ impl<'s> Planner<'s> {
             }
             // A repeated request is not executed again, so a damaged value must not fail it.
             (Command::Foreign(copy), _)
-                if self.has_damage && self.store.foreign_outcome(copy.id).is_some() => {}
+                if self.has_damage && self.store.groups.foreign_outcome(copy.id).is_some() => {}
             (Command::Foreign(foreign), _) => {
                 // The gateway keeps no loaded value.
                 self.read_bytes_left = 0;
@@ -250,7 +250,7 @@ impl<'s> Planner<'s> {
             }
             // Nothing may refuse these, so only their entry needs a plan.
             Action::Finish { is_committed: true } | Action::Salvage if self.is_logged => {
-                let prepared = self.store.hold_locks().prepared_effects(step.id);
+                let prepared = self.store.groups.locks.read().prepared_effects(step.id);
                 if let Some((effects, time)) = prepared {
                     self.commands_at(&effects, time);
                 }
@@ -271,7 +271,9 @@ impl<'s> Planner<'s> {
             Command::Scripted(Scripted::Effects { watched, .. }) => {
                 watched.iter().for_each(|(key, state)| self.state(key, *state));
             }
-            Command::SwapDb(swap) if may_swap(swap.databases.map(|it| self.store.stats_of(it))) => {
+            Command::SwapDb(swap)
+                if may_swap(swap.databases.map(|it| self.store.published.stats_of(it))) =>
+            {
                 swap.databases.iter().for_each(|it| self.check(b"", Target::Database(*it)));
             }
             Command::Sort(sort) if sort.has_patterns() && command.is_write() => {

@@ -39,7 +39,7 @@ impl LookAhead {
         let mut jobs = Vec::new();
         for entry in &entries[entries.partition_point(|entry| entry.index <= self.planned)..] {
             // Stop at a gap: the missing entries come first, and must find memory for their values.
-            if entry.index != self.planned + 1 || self.bytes >= store.waiting_bytes_max() {
+            if entry.index != self.planned + 1 || self.bytes >= store.memory.waiting_bytes_max() {
                 break;
             }
             self.planned = entry.index;

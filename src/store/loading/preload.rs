@@ -19,9 +19,6 @@ use nodesync_commands::{Command, Edit, Need};
 use crate::Store;
 use crate::records::loaded_values::LoadedValue;
 
-/// The values that wait for their entries take at most `NodeMemory::load_max` divided by this.
-const WAITING_PARTS: u64 = 4;
-
 /// The cold values of some commands. Those that were loaded stay in memory while this exists.
 #[derive(Default)]
 pub struct Loads {
@@ -67,13 +64,6 @@ pub(crate) enum Target {
     Patterns(Arc<[u8]>),
 }
 
-impl Store {
-    /// The most memory of values that are loaded for entries which are not applied yet.
-    pub(crate) fn waiting_bytes_max(&self) -> u64 {
-        self.memory.load_max() / WAITING_PARTS
-    }
-}
-
 impl Loads {
     /// The memory of the whole values that it loads.
     pub fn bytes(&self) -> u64 {
@@ -112,7 +102,11 @@ impl Loads {
             store.damage.set_damaged(true);
             return Err(failed);
         }
-        Ok(if store.loaded.bytes() > store.waiting_bytes_max() { Loads::default() } else { self })
+        Ok(if store.loaded.bytes() > store.memory.waiting_bytes_max() {
+            Loads::default()
+        } else {
+            self
+        })
     }
 
     /// Reads the disk, and returns the keys for which that has failed.

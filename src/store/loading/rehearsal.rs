@@ -63,7 +63,8 @@ impl Batch<'_> {
             // Hide the stage: `refusal` skips its checks for the commands of a transaction.
             let stage = self.stage.take();
             let is_refused = self.refusal(&command).is_some()
-                || self.store.is_following() && self.refusal_while_following(&command).is_some();
+                || self.store.following.is_following()
+                    && self.refusal_while_following(&command).is_some();
             self.stage = stage;
             if !is_refused && command.is_write() && depth <= DEPTH_MAX {
                 self.headroom = Headroom(self.capacity().copies_max());
@@ -80,7 +81,7 @@ impl Batch<'_> {
         match (command, command.scope()) {
             (Command::Boundary(_), _) => self.parts.end(),
             (Command::After(after), _) => {
-                let may_follow = |own| self.store.is_complete(own, after.predecessor);
+                let may_follow = |own| self.store.completions.is_complete(own, after.predecessor);
                 if !self.proposal.is_some_and(may_follow) {
                     self.parts.interrupt();
                 }
@@ -100,7 +101,9 @@ impl Batch<'_> {
                     self.parts.interrupt();
                 }
             }
-            (Command::Foreign(foreign), _) if self.store.foreign_outcome(foreign.id).is_none() => {
+            (Command::Foreign(foreign), _)
+                if self.store.groups.foreign_outcome(foreign.id).is_none() =>
+            {
                 self.rehearse_each(foreign.commands, depth + 1);
             }
             (Command::Group(group), _) => self.rehearse_step(&group.step, depth),
@@ -129,7 +132,7 @@ impl Batch<'_> {
                 self.rehearse_writes(&branch.effects, self.accounting.time());
             }
             Action::Finish { is_committed: true } | Action::Salvage => {
-                let prepared = self.store.hold_locks().prepared_effects(step.id);
+                let prepared = self.store.groups.locks.read().prepared_effects(step.id);
                 if let Some((effects, time)) = prepared {
                     self.rehearse_writes(&effects, time);
                 }

@@ -10,7 +10,8 @@ use std::ops::RangeBounds;
 use std::sync::Arc;
 
 use nodesync_base::codec::{Malformed, Reader};
-use nodesync_base::types::{Level, Metadata, Replicated};
+use nodesync_base::types::{DeclaredPolicies, Level, Metadata, Replicated};
+use nodesync_search::Catalog;
 
 use copy::Framing::{self, Bare, Delimited, Marked};
 pub use copy::{completes_metadata, downgrade_metadata};
@@ -100,6 +101,16 @@ impl SharedMetadata {
     /// The digest of the kinds that came with these feature levels.
     pub(super) fn digest(&self, levels: impl RangeBounds<Level>) -> u64 {
         kinds(levels).fold(0, |digest, kind| digest ^ (kind.digest)(self))
+    }
+
+    /// The policies that the nodes have in their settings.
+    pub fn declared_policies(&self) -> Arc<DeclaredPolicies> {
+        self.declared_policies.get()
+    }
+
+    /// A handle on the definitions of indexes, which sees later changes too.
+    pub fn shared_catalog(&self) -> Arc<Replicated<Catalog>> {
+        Arc::clone(&self.catalog)
     }
 }
 

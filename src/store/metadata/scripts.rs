@@ -5,10 +5,12 @@
 //! in Redis 7.4: some programs make a new text for each call.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 
 use bytes::BufMut;
 use nodesync_base::codec::{Malformed, Reader, put_bytes};
 use nodesync_base::types::{Record, Value, Version};
+use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::records::map::Map;
@@ -22,6 +24,37 @@ const RECENT_BYTES_MAX: usize = 64 << 20;
 /// The versions of the records say whether their texts are kept.
 const KEPT: Version = Version(1);
 const RECENT: Version = Version(0);
+
+/// The scripts as of the last applied entry. A snapshot shares them until the next change.
+#[derive(Default)]
+pub struct SharedScripts(RwLock<Arc<Scripts>>);
+
+impl SharedScripts {
+    #[inline]
+    pub(crate) fn read(&self) -> RwLockReadGuard<'_, Arc<Scripts>> {
+        self.0.read()
+    }
+
+    #[inline]
+    pub(crate) fn write(&self) -> RwLockWriteGuard<'_, Arc<Scripts>> {
+        self.0.write()
+    }
+
+    /// The number of known scripts.
+    pub fn count(&self) -> usize {
+        self.read().count()
+    }
+
+    /// The text of the script with this SHA-1.
+    pub fn get(&self, sha: &[u8]) -> Option<Value> {
+        self.read().get(sha)
+    }
+
+    /// The text of each script, and true if SCRIPT LOAD has brought it.
+    pub fn texts(&self) -> Vec<(Value, bool)> {
+        self.read().texts()
+    }
+}
 
 /// The known scripts.
 #[derive(Clone, Debug, Default)]

@@ -14,20 +14,14 @@ use std::sync::Arc;
 
 use nodesync_base::types::groups::{GroupStep, Receipt};
 use nodesync_base::types::libraries::LibraryEffects;
-use nodesync_base::types::{
-    Database, Key, KeyState, Metadata, Outcome, Predecessor, RequestId, UnixTime, Version,
-};
+use nodesync_base::types::{Database, Key, KeyState, Metadata, Predecessor, RequestId, Version};
 use nodesync_commands::{After, Command, GroupStepExt, Merge, Scope, Scripted, may_have_links};
 
 use super::staged::DIVERGENCE_MAX;
 use super::{OptimisticTransaction, Savepoint};
-use crate::Store;
 use crate::apply::effects::SHORT_EFFECTS_BYTES;
 use crate::apply::install::StagedResults;
 use crate::records::stage::{StageRow, StagedRecord};
-
-/// Reads outside the log stop once their outcomes take this much memory.
-const READ_BYTES_MAX: usize = 4 << 20;
 
 /// About the length of an encoded key with its state.
 const STATE_BYTES: usize = 40;
@@ -104,7 +98,7 @@ pub struct ReadWriteSet {
     pub newest: Option<Version>,
     /// The digest of the libraries that it has found, if it has used them.
     pub libraries: Option<u64>,
-    /// True if it may have listed an [overdue](Store::is_overdue) key. No state describes that.
+    /// True if it may have listed an overdue key. No state describes that.
     pub has_listed_overdue: bool,
 }
 
@@ -200,12 +194,12 @@ impl OptimisticTransaction {
             && command.scope() == Scope::NamedKeys
             && !command.may_take_long()
             && !command.follows_links()
-            && !self.store.meets_overdue(encoded, self.accounting.time())
+            && !self.store.overdue().is_read_by(encoded, self.accounting.time())
     }
 
     /// Logs the eventual writes that an encoded command must see. True if there are any.
     fn merge_undrained(&mut self, encoded: &[u8]) -> bool {
-        let (merges, _) = self.store.undrained(encoded);
+        let (merges, _) = self.store.overlays().undrained(encoded);
         let before = self.entry.bytes.len();
         for command in Command::decode_all(&merges).flatten() {
             // A key on the stage has had its merge, and no later segment would notice another one.
@@ -318,39 +312,5 @@ impl OptimisticTransaction {
         keys.sort_unstable();
         keys.dedup();
         (staged, keys)
-    }
-}
-
-impl Store {
-    /// The outcomes that the log would give to the [`ReadWriteSet::reads`] now. They count if the
-    /// states of the read set still hold afterwards. A read that needs more care is sent back.
-    pub fn outcomes_without_entry(&self, reads: &[u8], clock: UnixTime) -> Vec<Outcome> {
-        let mut outcomes = Vec::new();
-        let mut bytes = 0;
-        for command in Command::decode_all(reads).flatten() {
-            if matches!(command, Command::Scripted(_)) {
-                outcomes.push(Outcome::Done);
-                continue;
-            }
-            // The locks first: a key that is unlocked later has got its new value before.
-            let mut counts = bytes <= READ_BYTES_MAX;
-            command.for_each_key(&mut |key| counts &= !self.is_locked(key));
-            let outcome = self.applied_view(clock).read_resident(&command);
-            // Check ownership after the read: a key whose slot has moved away looks absent.
-            command.for_each_key(&mut |key| counts &= self.serves_key(key));
-            counts &= self.refusal_while_following(&command).is_none();
-            let Some(outcome) = outcome.filter(|it| counts && *it != Outcome::OUT_OF_MEMORY) else {
-                outcomes.push(Outcome::Elsewhere(command.to_vec().into()));
-                return outcomes;
-            };
-            if self.tracks_access() {
-                self.note_access(&command, clock);
-            }
-            bytes += outcome.weight();
-            outcomes.push(outcome);
-        }
-        // The last segment is not among the bytes.
-        outcomes.push(Outcome::Done);
-        outcomes
     }
 }

@@ -89,9 +89,9 @@ impl ColdMiss {
             return;
         }
         let command = self.0.command();
-        let bytes_max = store.read_load_max();
+        let bytes_max = store.memory.read_load_max();
         if !command.is_write() {
-            let _ = store.read_without_waiting(&self.0).load_pages(bytes_max);
+            let _ = self.0.run_without_waiting(store).load_pages(bytes_max);
             return;
         }
         command.needs(&mut |key, need| {
@@ -108,7 +108,7 @@ impl ColdMiss {
 
     fn keep_all_pages(&self, store: &Store) {
         let bytes: usize = self.0.records().map(Record::cold_bytes).sum();
-        if bytes <= store.read_load_max() / SCANNED_PART {
+        if bytes <= store.memory.read_load_max() / SCANNED_PART {
             for held in self.0.records().filter_map(Record::paged_collection) {
                 held.from(0).for_each(|_| ());
             }

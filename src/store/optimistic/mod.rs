@@ -62,8 +62,8 @@ use crate::apply::capacity::COPIES_MIN;
 use crate::apply::effects::STAGE_KEYS;
 use crate::apply::purpose::Purpose;
 use crate::groups::{Verdict, verdict_on_whole};
+use crate::read::prefetch::GROUP;
 use crate::records::entropy::key_hash;
-use crate::records::prefetch::GROUP;
 use crate::records::slot::slot_of;
 use crate::records::stage::{Stage, StagedRecord};
 
@@ -293,9 +293,9 @@ impl OptimisticTransaction {
             self.has_listed = true;
         }
         self.has_listed_overdue |=
-            !names_keys && self.store.finds_overdue(&command, self.accounting.time());
+            !names_keys && self.store.overdue().is_found_by(&command, self.accounting.time());
         // After the keys are read: a full copy may have begun meanwhile.
-        if let Some(rejected) = self.store.refusal_while_following(&command) {
+        if let Some(rejected) = self.store.following.refusal(&command) {
             return Ok(rejected.into());
         }
         if let Command::Watch(watch) = &command {
@@ -398,7 +398,7 @@ impl OptimisticTransaction {
     pub fn touch_keys(&mut self, command: &Command<'_>) -> Result<bool, Abort> {
         // Job queues delete several keys of each job, and none of them is in the cache.
         if let Command::Del(del) = command {
-            self.store.prefetch_keys(&del.keys[..del.keys.len().min(GROUP)]);
+            self.store.prefetcher().prefetch_keys(&del.keys[..del.keys.len().min(GROUP)]);
         }
         let mut touched = Ok(());
         let mut names_keys = false;
@@ -450,7 +450,9 @@ impl OptimisticTransaction {
                 return Err(Abort::Elsewhere);
             }
             Verdict::Refused(failure) => Some(Outcome::Failed(failure)),
-            Verdict::Here if command.drops_indexes() => self.store.flush_refusal(&command.to_vec()),
+            Verdict::Here if command.drops_indexes() => {
+                self.store.metadata.flush_refusal(self.store.layout(), &command.to_vec())
+            }
             Verdict::Here => None,
         })
     }
@@ -510,7 +512,7 @@ impl OptimisticTransaction {
     /// The number of a database's keys that are not in the stage.
     fn others(&self, database: Database) -> i64 {
         let copied = self.copied.get(usize::from(database.0)).copied().unwrap_or(0);
-        let keys = self.store.count_keys(database, self.is_newest);
+        let keys = self.store.overlays().count_keys(database, self.is_newest);
         let others = keys.saturating_sub(copied);
         if self.has_cleared(database) { 0 } else { others.cast_signed() }
     }
@@ -540,17 +542,17 @@ impl OptimisticTransaction {
 
     /// True while the cluster follows a source, as far as this node knows.
     pub fn is_following(&self) -> bool {
-        self.store.is_following()
+        self.store.following.is_following()
     }
 
     /// True if a transaction across groups has locked a key.
     pub fn is_locked(&self, key: &[u8]) -> bool {
-        self.store.is_locked(key)
+        self.store.groups.locks.is_locked(key)
     }
 
     /// True if this group serves a key.
     pub fn serves(&self, key: &[u8]) -> bool {
-        self.store.serves_key(key)
+        self.store.groups.serves_key(key)
     }
 
     /// The text of the script with this SHA-1.
@@ -558,7 +560,7 @@ impl OptimisticTransaction {
         match self.loaded.iter().find(|(name, _)| name[..] == *sha) {
             Some((_, text)) => Some(text.clone()),
             None if self.has_flushed => None,
-            None => self.store.script(sha),
+            None => self.store.scripts.get(sha),
         }
     }
 
@@ -604,11 +606,16 @@ impl OptimisticTransaction {
             || row.is_some_and(|row| row.last_write > 0) && !is_still_absent;
         // WATCH may have looked at another group. Later checks compare with this log's versions.
         let noted = match state {
-            KeyState::Absent(seen) => KeyState::Absent(self.store.local_version(key, seen)),
+            KeyState::Absent(seen) => {
+                KeyState::Absent(self.store.groups.local_version(key, seen, self.store.latest()))
+            }
             state => state,
         };
-        let state = self.store.watched_state(key, state, level);
-        let floor = self.store.floor_of(Database::of(key));
+        let state = self
+            .store
+            .groups
+            .watched_state(key, state, level, || self.store.deletions.purged_elsewhere());
+        let floor = self.store.published.floor_of(Database::of(key));
         let undrained = self.store.slots[slot_of(key)].read().undrained(key, floor).cloned();
         // An eventual WATCH sees the overlay, so the entry brings that write before its check.
         if let Some(write) = undrained.filter(|_| self.is_newest) {
@@ -622,7 +629,7 @@ impl OptimisticTransaction {
         }
         let holds = !is_written
             && self.store.is_unchanged(key, state)
-            && !self.store.may_be_deleted_since(key, state);
+            && !self.store.deletions.may_be_deleted_since(key, state, &self.store.groups);
         if holds {
             self.note_state(key, noted);
         }
@@ -703,7 +710,7 @@ impl OptimisticTransaction {
         let record = staged.record.clone();
         let unconfirmed = record.deadline().filter(|_| !staged.has_exact_expiry);
         // Only the log knows whether an eventual write is newer than that proposal.
-        let floor = || self.store.floor_of(Database::of(key));
+        let floor = || self.store.published.floor_of(Database::of(key));
         let is_undrained =
             || self.store.slots[slot_of(key)].read().undrained(key, floor()).is_some();
         if self.has_listed || self.is_newest && is_undrained() {
@@ -734,7 +741,7 @@ impl OptimisticTransaction {
     /// The store's record of a key, of the same moment as all earlier ones.
     fn copy(&mut self, key: &[u8]) -> Result<Option<Record>, Abort> {
         let slot = &self.store.slots[slot_of(key)];
-        let floor = || self.store.floor_of(Database::of(key));
+        let floor = || self.store.published.floor_of(Database::of(key));
         if self.is_newest
             && let Some(write) = slot.read().undrained(key, floor())
         {
@@ -820,30 +827,5 @@ impl OptimisticTransaction {
     pub fn has_written_since(&self, savepoint: Savepoint) -> bool {
         self.commands.len() > savepoint.commands
             || self.library_changes().len() > savepoint.library_changes
-    }
-}
-
-impl Store {
-    /// True if the log has left a key as it was found. Versions only grow: so if this holds for
-    /// several keys, one after the other, there was a moment at which all had their states.
-    pub fn is_unchanged(&self, key: &[u8], state: KeyState) -> bool {
-        let state = self.resolved(state);
-        let holds = match self.slots[slot_of(key)].read().base.get(key) {
-            // No disk is read under the lock. A repeated run finds the version of the key instead.
-            Some(held) if matches!(state, KeyState::Content(..)) && held.is_stub() => false,
-            held => state.holds(held, self.time()),
-        };
-        // Check ownership after the read: a key whose slot has moved away looks absent.
-        holds && self.serves_key(key)
-    }
-
-    /// Replaces the proposal in a state by its version, if all of that proposal is applied.
-    pub(super) fn resolved(&self, state: KeyState) -> KeyState {
-        let KeyState::WrittenBy(id, exists) = state else { return state };
-        match self.version_of(id) {
-            Some(version) if exists => KeyState::Present(version),
-            Some(version) => KeyState::Absent(version),
-            None => state,
-        }
     }
 }

@@ -16,8 +16,7 @@ use std::collections::BTreeMap;
 
 use nodesync_base::codec::byte_form;
 use nodesync_base::types::{KeyState, NodeId, Predecessor, RequestId, Version, WatchId};
-
-use crate::Store;
+use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 /// The number of proposals that are kept of each node. It decides results, so it is a part of the
 /// log's format.
@@ -116,16 +115,40 @@ impl Completions {
     }
 }
 
-impl Store {
+/// The ends of the latest proposals, for all threads. No other lock is taken under its lock.
+#[derive(Default)]
+pub struct SharedCompletions(RwLock<Completions>);
+
+impl SharedCompletions {
+    #[inline]
+    pub(crate) fn read(&self) -> RwLockReadGuard<'_, Completions> {
+        self.0.read()
+    }
+
+    #[inline]
+    pub(crate) fn write(&self) -> RwLockWriteGuard<'_, Completions> {
+        self.0.write()
+    }
+
     /// True if the predecessor of the proposal `own` is known to be complete.
     pub(crate) fn is_complete(&self, own: RequestId, predecessor: Predecessor) -> bool {
-        let ended = self.completions.read().get(RequestId { seq: predecessor.seq, ..own });
+        let ended = self.read().get(RequestId { seq: predecessor.seq, ..own });
         ended.is_some_and(|it| it.incomplete & bit(predecessor.part) == 0)
     }
 
     /// The version of a proposal's last writes, if all its parts are known to be complete.
     pub fn version_of(&self, id: RequestId) -> Option<Version> {
-        self.completions.read().get(id).filter(|it| it.incomplete == 0).map(|it| it.version)
+        self.read().get(id).filter(|it| it.incomplete == 0).map(|it| it.version)
+    }
+
+    /// Replaces the proposal in a state by its version, if all of that proposal is applied.
+    pub(crate) fn resolved(&self, state: KeyState) -> KeyState {
+        let KeyState::WrittenBy(id, exists) = state else { return state };
+        match self.version_of(id) {
+            Some(version) if exists => KeyState::Present(version),
+            Some(version) => KeyState::Absent(version),
+            None => state,
+        }
     }
 }
 

@@ -212,21 +212,24 @@ impl CapturedCommand {
             latest: Cell::default(),
         })
     }
-}
 
-impl Store {
-    /// Runs and times a captured read, and turns a failed load into its outcome.
-    pub(super) fn evaluate(
-        &self,
-        captured: &CapturedCommand,
-        headroom: &dyn Fn() -> Headroom,
-    ) -> Outcome {
-        let command = captured.command();
+    /// Runs and times the read, and turns a failed load into its outcome.
+    pub(super) fn run(&self, store: &Store, headroom: &dyn Fn() -> Headroom) -> Outcome {
+        let command = self.command();
         let mut read = || {
-            cold::catch(|| captured.evaluate(self, headroom))
+            cold::catch(|| self.evaluate(store, headroom))
                 .unwrap_or(Outcome::Failed(Failure::Unreadable))
         };
-        if command.is_timed() { self.timer.time(&command, &mut read) } else { read() }
+        if command.is_timed() { store.timer.time(&command, &mut read) } else { read() }
+    }
+
+    /// Runs a read that cannot wait for memory, because writes beside it are done.
+    pub(crate) fn run_without_waiting(&self, store: &Store) -> Outcome {
+        let memory = &store.memory;
+        if self.loads_more_than(memory.entry_read_load_max()) {
+            return Outcome::Failed(Failure::TooMuchToRead);
+        }
+        memory.bound_read(&mut || self.run(store, &|| memory.measured_headroom()))
     }
 }
 

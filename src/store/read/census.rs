@@ -57,7 +57,7 @@ impl View<'_> {
     /// The number of keys in a slot, with this node's eventual writes. Like DBSIZE it counts an
     /// expired key until the log removes it.
     pub fn count_in_slot(self, database: Database, slot: u16) -> u64 {
-        let floor = self.store.floor_of(database);
+        let floor = self.store.published.floor_of(database);
         self.store.slots[slots_of(database).start + usize::from(slot)].read().newest_keys(floor)
     }
 

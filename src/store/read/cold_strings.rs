@@ -48,7 +48,7 @@ impl Store {
     pub(crate) fn strings_outcome(&self, form: Form, mut strings: Vec<Option<Value>>) -> Outcome {
         let len: usize = strings.iter().flatten().map(|it| it.record().value_weight()).sum();
         // A long reply must not keep values in memory that the store demotes meanwhile.
-        if len > self.read_load_max() / 2 {
+        if len > self.memory.read_load_max() / 2 {
             for string in strings.iter_mut().flatten() {
                 *string = string.record().for_long_hold().share_key();
             }
@@ -70,7 +70,7 @@ impl Store {
             return Ok(resident.plain().clone());
         }
         let loaded = self.loaded.entry(stub).get(self).ok();
-        loaded.or_else(|| self.healed(stub)?.load().ok()).ok_or(Failure::Unreadable)
+        loaded.or_else(|| self.slots.healed(stub)?.load().ok()).ok_or(Failure::Unreadable)
     }
 }
 
@@ -83,7 +83,7 @@ impl View<'_> {
             cold_bytes += held.filter(|it| it.is_stub()).map_or(0, Record::value_weight);
             strings.push(capture(held));
         });
-        let is_long = cold_bytes > self.store.read_load_max() / 2;
+        let is_long = cold_bytes > self.store.memory.read_load_max() / 2;
         is_long.then(|| self.store.strings_outcome(Form::List, strings))
     }
 }

@@ -14,16 +14,14 @@ use super::cold_strings::{Form, capture};
 use super::task::{INLINE_WORK_MAX, needs_only_named_keys, read_work};
 use crate::Store;
 use crate::apply::batch::Batch;
-
-/// A read of an entry may always load this many bytes. Unlike other reads it cannot wait for them.
-const LOAD_BYTES_MIN: usize = 8 << 20;
+use crate::node_memory::LOAD_BYTES_MIN;
 
 impl Batch<'_> {
     /// Runs a read of an entry, or defers it. No other replica depends on its outcome, so a value
     /// that is damaged or too large fails the command, and does not block the entry.
     #[inline(never)]
     pub(crate) fn read_cold(&self, command: &Command<'_>) -> Outcome {
-        let outcome = self.store.bounded(&mut || self.read_or_defer(command));
+        let outcome = self.store.memory.bound_read(&mut || self.read_or_defer(command));
         // A value that looks shared would not count against the budget of replies.
         self.last_loaded.set(None);
         outcome
@@ -56,7 +54,7 @@ impl Batch<'_> {
             // Many replies must not keep values in memory that the store demotes meanwhile.
             Command::Get(get)
                 if self.replies.shared_bytes()
-                    > LOAD_BYTES_MIN.max(self.store.read_load_max() / 4)
+                    > LOAD_BYTES_MIN.max(self.store.memory.read_load_max() / 4)
                     && let Some(held) = self.live(get.key).filter(Record::is_text) =>
             {
                 self.store.strings_outcome(Form::Single, vec![capture(Some(&held.for_long_hold()))])
@@ -118,35 +116,6 @@ impl Batch<'_> {
     }
 }
 
-impl Store {
-    /// Runs a read that cannot wait for memory, and turns a failed load into its outcome.
-    fn bounded(&self, read: &mut dyn FnMut() -> Outcome) -> Outcome {
-        match cold::catch(|| cold::within(self.entry_read_load_max(), read)) {
-            Ok(outcome) => outcome.unwrap_or(Outcome::Failed(Failure::TooMuchToRead)),
-            Err(_) => Outcome::Failed(Failure::Unreadable),
-        }
-    }
-
-    /// Runs a captured read that cannot wait for memory, because writes beside it are done.
-    pub(crate) fn read_without_waiting(&self, captured: &CapturedCommand) -> Outcome {
-        if captured.loads_more_than(self.entry_read_load_max()) {
-            return Outcome::Failed(Failure::TooMuchToRead);
-        }
-        self.bounded(&mut || self.evaluate(captured, &|| self.memory.measured_headroom()))
-    }
-
-    fn entry_read_load_max(&self) -> usize {
-        self.read_load_max().max(LOAD_BYTES_MIN)
-    }
-
-    /// The stored record that has taken the place of a cold one, with the same value.
-    pub(crate) fn healed(&self, captured: &Record) -> Option<Record> {
-        let is_other_form =
-            |it: &Record| it.address() != captured.address() && it.is_same(captured);
-        self.stored(captured.key()).filter(|it| captured.is_cold() && is_other_form(it))
-    }
-}
-
 /// A read of an entry that is not evaluated yet.
 struct EntryRead {
     store: Weak<Store>,
@@ -156,13 +125,15 @@ struct EntryRead {
 impl CapturedRead for EntryRead {
     fn outcome(&self) -> Outcome {
         let Some(store) = self.store.upgrade() else { return Rejected::Stopping.into() };
-        let outcome = store.read_without_waiting(&self.captured);
+        let outcome = self.captured.run_without_waiting(&store);
         // This read cannot begin anew, so it takes the records that a repair has brought since.
-        if outcome.has_unreadable() && self.captured.records().any(|it| store.healed(it).is_some())
+        if outcome.has_unreadable()
+            && self.captured.records().any(|it| store.slots.healed(it).is_some())
         {
-            let healed =
-                self.captured.with_records(|it| store.healed(it).unwrap_or_else(|| it.clone()));
-            return store.read_without_waiting(&healed);
+            let healed = self
+                .captured
+                .with_records(|it| store.slots.healed(it).unwrap_or_else(|| it.clone()));
+            return healed.run_without_waiting(&store);
         }
         outcome
     }
@@ -172,7 +143,7 @@ impl CapturedRead for EntryRead {
     }
 
     fn load_bytes(&self) -> usize {
-        let bytes_max = self.store.upgrade().map_or(0, |store| store.entry_read_load_max());
+        let bytes_max = self.store.upgrade().map_or(0, |store| store.memory.entry_read_load_max());
         let weights = || self.captured.stubs().map(Record::value_weight);
         weights().sum::<usize>().min(weights().fold(bytes_max, usize::max))
     }

@@ -61,8 +61,8 @@ impl Records for Batch<'_> {
             }
             ((database, Command::RandomKey(_)), _) => self.view().random_key(database),
             // Only the client's own node wants this outcome, so replicas may differ in it.
-            ((database, _), _) if command.is_eventual_size() && self.store.overlaid() > 0 => {
-                Outcome::Integer(self.store.count_keys(database, true).cast_signed())
+            ((database, _), _) if command.is_eventual_size() && self.store.slots.overlaid() > 0 => {
+                Outcome::Integer(self.store.overlays().count_keys(database, true).cast_signed())
             }
             ((database, _), _) => {
                 Outcome::Integer(self.accounting.totals_of(database).stats.keys.cast_signed())

@@ -7,26 +7,34 @@ use nodesync_base::types::{Failure, Outcome, Reserved, Shortage};
 use nodesync_base::values::cold;
 use nodesync_commands::{Command, Records};
 
-use crate::Store;
+use crate::node_memory::NodeMemory;
 use crate::records::view::View;
 
 /// Any read may keep this many bytes of cold pages in memory.
 const PINNED_BYTES_MIN: usize = 1 << 20;
 
-impl Store {
+impl NodeMemory {
     /// True if a read with this first outcome must go on with [`View::read_for_client`].
     #[inline]
     pub fn is_large_read(&self, command: &Command<'_>, first: &Outcome) -> bool {
         // GET shares its value with the store.
         !matches!(command, Command::Get(_))
-            && (lacks_memory(first) || first.own_bytes() > self.working_memory().small_bytes())
+            && (lacks_memory(first) || first.own_bytes() > self.working().small_bytes())
+    }
+
+    /// Runs a read that cannot wait for memory, and turns a failed load into its outcome.
+    pub(super) fn bound_read(&self, read: &mut dyn FnMut() -> Outcome) -> Outcome {
+        match cold::catch(|| cold::within(self.entry_read_load_max(), read)) {
+            Ok(outcome) => outcome.unwrap_or(Outcome::Failed(Failure::TooMuchToRead)),
+            Err(_) => Outcome::Failed(Failure::Unreadable),
+        }
     }
 }
 
 impl View<'_> {
     /// Runs a read on this view. The cold pages that it keeps must fit the headroom too.
     pub(crate) fn within_headroom(&self, read: &dyn Fn(&View<'_>) -> Outcome) -> Outcome {
-        let load_max = self.store.read_load_max();
+        let load_max = self.store.memory.read_load_max();
         let bytes = load_max.min(self.headroom().0 as usize).max(PINNED_BYTES_MIN);
         // After OOM the read runs again with more headroom.
         let failure =

@@ -8,7 +8,8 @@
 //! | `dependent_reads`, `large_reads` | reads that follow values to keys, or need much memory |
 //! | `task`, `deferred_reads` | slow and cold reads: beside the writer, or in an entry |
 //! | `captured` | the records that such a read takes to a reader thread |
-//! | `cold_strings`, `load_admission` | cold strings in windows; the memory for loads |
+//! | `cold_strings` | cold strings, which a reply loads in windows |
+//! | `prefetch` | a pass that brings many records into the processor's cache |
 //! | `reader_job` | work for a reader thread |
 //! | `walk`, `ranges`, `packed_names`, `census` | scans over the names of keys |
 
@@ -19,8 +20,8 @@ pub mod deferred_reads;
 mod dependent_reads;
 mod in_batch;
 mod large_reads;
-pub mod load_admission;
 mod packed_names;
+pub mod prefetch;
 pub mod ranges;
 pub mod reader_job;
 mod records;

@@ -123,7 +123,10 @@ impl Page {
             Phase::Build { order, slot, mut names, end } => {
                 let count = names.len().min(STEP_NAMES_MAX);
                 names.drain(names.len() - count..).for_each(|name| order.insert(name));
-                let phase = if count > 0 && !view.store.keep_key_order(self.database) {
+                let orders = view.store.slots.key_orders();
+                let is_ended =
+                    count > 0 && !orders.keep(self.database, view.store.has_spare_memory(0));
+                let phase = if is_ended {
                     Phase::Scan(0)
                 } else if names.is_empty() {
                     order.finish_slot(slot);
@@ -154,9 +157,13 @@ impl Page {
             return Phase::Scan(0);
         }
         let order = if may_build {
-            store.begin_key_order(self.database, now)
+            let keys = store.published.stats_of(self.database).keys;
+            store
+                .slots
+                .key_orders()
+                .begin(self.database, now, keys, |it| store.has_spare_memory(it))
         } else {
-            store.key_orders.get(self.database, now)
+            store.slots.key_orders().get(self.database, now)
         };
         let Some(order) = order else { return Phase::Scan(0) };
         let end = order.next_slot() + if may_build { SLOTS_BUILT_MAX } else { 0 };
@@ -178,7 +185,7 @@ impl Page {
         } else if slot >= end {
             return Phase::Scan(0);
         }
-        let names = view.store.names_in(self.place(slot));
+        let names = view.store.slots.names_in(self.place(slot));
         Phase::Build { order, slot, names, end }
     }
 
@@ -229,7 +236,7 @@ impl Page {
     /// Ends the page, unless it may lack keys beyond the candidates. Then it begins anew.
     fn end_reading(&mut self, view: View<'_>, candidates: Candidates) -> Phase {
         let (Candidates { order, count, last, .. }, range) = (candidates, decoded(&self.range));
-        let is_current = view.store.key_orders.get(self.database, view.clock);
+        let is_current = view.store.slots.key_orders().get(self.database, view.clock);
         let is_current = is_current.is_some_and(|current| Arc::ptr_eq(&current, &order));
         let ends_before = |last: &[u8], worst: &Ranked| {
             let key = Database::split(worst.record.key()).1;

@@ -4,18 +4,19 @@ use std::sync::Arc;
 
 use nodesync_base::types::{
     Database, EvictionPolicy, Failure, KeyState, Outcome, Record, UnixTime, Version, WorkingMemory,
-    huge_loads,
 };
 use nodesync_base::values::cold;
 use nodesync_commands::{Command, Find, Headroom, Ran, Records};
-use parking_lot::RwLock;
 
 use super::walk::Walk;
 use crate::Store;
 use crate::records::entropy::random;
 use crate::records::map::Map;
-use crate::records::slot::{LockOrder, SLOTS, Slot, slot_of, slots_of};
+use crate::records::slot::{LockOrder, SLOTS, slot_of, slots_of};
 use crate::records::view::View;
+
+/// Reads outside the log stop once their outcomes take this much memory.
+const READ_BYTES_MAX: usize = 4 << 20;
 
 /// True for the record of an eventual write. No other write has its version.
 fn is_stamped(record: &Record) -> bool {
@@ -76,7 +77,7 @@ impl Records for View<'_> {
             return None;
         }
         let loaded = stored.clone().loaded();
-        self.store.note_cold_read(&stored, &loaded);
+        self.store.access_tracker().note_cold_read(&stored, &loaded);
         Some(loaded)
     }
 
@@ -128,7 +129,7 @@ impl Records for View<'_> {
         let latest = self.store.latest();
         // An eventual deletion may be ahead of the log, and is no change when it gets there.
         let deletion = |key: &&[u8]| {
-            let newest = if self.is_newest { self.store.newest(key) } else { None };
+            let newest = if self.is_newest { self.store.overlays().newest(key) } else { None };
             newest.filter(|it| !it.has_value() && is_stamped(it)).map(|it| it.version())
         };
         let seen = |key| deletion(key).map_or(latest, |it| it.max(latest));
@@ -174,35 +175,66 @@ impl Store {
         self.newest_view(UnixTime::default()).read(command)
     }
 
-    /// The record that an eventual read of a key finds, a tombstone too.
-    pub fn newest(&self, key: &[u8]) -> Option<Record> {
-        self.slots[slot_of(key)].read().newest(key, self.floor_of(Database::of(key))).cloned()
-    }
-
-    /// True if the store keeps the record of a key that has this [address](Record::address).
-    /// The largest loaded value counts as kept, so that clients can read a cold value of any size.
-    pub fn has_record_at(&self, key: &[u8], address: usize) -> bool {
-        if self.memory.is_replacing(address) {
-            return false;
-        }
+    /// The version of a key, as of the last applied entry: that of its record, or the floor.
+    pub fn version(&self, key: &[u8]) -> Version {
         let slot = self.slots[slot_of(key)].read();
-        let held = [slot.base.get(key), slot.newest(key, self.floor_of(Database::of(key)))];
-        held.iter()
-            .flatten()
-            .any(|it| it.address() == address || huge_loads::is_largest(it, address))
+        slot.base.get(key).map_or(self.published.floor_of(Database::of(key)), Record::version)
     }
 
-    /// Every record that the log has applied, tombstones among them, slot by slot. For a view of
-    /// small stores.
-    pub fn base_records(&self) -> Vec<Record> {
-        let records = |slot: usize| Vec::from_iter(self.slots[slot].read().base.iter().cloned());
-        self.occupied_slots().flat_map(records).collect()
+    /// True if the log has left a key as it was found. Versions only grow: so if this holds for
+    /// several keys, one after the other, there was a moment at which all had their states.
+    pub fn is_unchanged(&self, key: &[u8], state: KeyState) -> bool {
+        let state = self.completions.resolved(state);
+        let holds = match self.slots[slot_of(key)].read().base.get(key) {
+            // No disk is read under the lock. A repeated run finds the version of the key instead.
+            Some(held) if matches!(state, KeyState::Content(..)) && held.is_stub() => false,
+            held => state.holds(held, self.time()),
+        };
+        // Check ownership after the read: a key whose slot has moved away looks absent.
+        holds && self.groups.serves_key(key)
     }
 
-    /// Every record of the overlays, slot by slot. For a view of small stores.
-    pub fn overlay_records(&self) -> Vec<Record> {
-        let records = |slot: &RwLock<Slot>| slot.read().overlay.iter().cloned().collect::<Vec<_>>();
-        self.slots.iter().flat_map(records).collect()
+    /// True if the index with this name or alias may hold an overdue key.
+    pub fn index_has_overdue(&self, index: &[u8], clock: UnixTime) -> bool {
+        self.overdue().is_possible(clock)
+            && self.catalog().get(index).is_some_and(|definition| {
+                let covers = |key: &[u8]| definition.covers(key);
+                self.indexes.may_have_expiries(definition, self.applied())
+                    && self.overdue().any_in_slots(slots_of(Database::ZERO), clock, &covers)
+            })
+    }
+
+    /// The outcomes that the log would give to the [reads](crate::ReadWriteSet::reads) now. They
+    /// count if the states of the read set still hold afterwards. A read that needs more care is
+    /// sent back.
+    pub fn outcomes_without_entry(&self, reads: &[u8], clock: UnixTime) -> Vec<Outcome> {
+        let mut outcomes = Vec::new();
+        let mut bytes = 0;
+        for command in Command::decode_all(reads).flatten() {
+            if matches!(command, Command::Scripted(_)) {
+                outcomes.push(Outcome::Done);
+                continue;
+            }
+            // The locks first: a key that is unlocked later has got its new value before.
+            let mut counts = bytes <= READ_BYTES_MAX;
+            command.for_each_key(&mut |key| counts &= !self.groups.locks.is_locked(key));
+            let outcome = self.applied_view(clock).read_resident(&command);
+            // Check ownership after the read: a key whose slot has moved away looks absent.
+            command.for_each_key(&mut |key| counts &= self.groups.serves_key(key));
+            counts &= self.following.refusal(&command).is_none();
+            let Some(outcome) = outcome.filter(|it| counts && *it != Outcome::OUT_OF_MEMORY) else {
+                outcomes.push(Outcome::Elsewhere(command.to_vec().into()));
+                return outcomes;
+            };
+            if self.policies().wants_notes() {
+                self.access_tracker().note(&command, clock);
+            }
+            bytes += outcome.weight();
+            outcomes.push(outcome);
+        }
+        // The last segment is not among the bytes.
+        outcomes.push(Outcome::Done);
+        outcomes
     }
 }
 
@@ -276,7 +308,7 @@ impl View<'_> {
 
     /// The number of keys in a database.
     fn count(&self, database: Database) -> i64 {
-        self.store.count_keys(database, self.is_newest).cast_signed()
+        self.store.overlays().count_keys(database, self.is_newest).cast_signed()
     }
 
     /// The first key that exists from a random slot on, among its neighbours a random one.

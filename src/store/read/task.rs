@@ -86,8 +86,8 @@ impl View<'_> {
 
     /// Captures a read for a reader thread. It reads no disk.
     pub fn read_task(&self, command: &Command<'_>, position: ReadPosition<'_>) -> ReadTask {
-        let copy_revision = self.store.copy_revision();
-        let locks_revision = position.obeys_locks.then(|| self.store.locks_revision());
+        let copy_revision = self.store.following.copy_revision();
+        let locks_revision = position.obeys_locks.then(|| self.store.groups.locks.revision());
         let complete = if command.follows_links() {
             cold::without_reads(|| self.capture_linked(command))
         } else {
@@ -140,7 +140,7 @@ impl ReadTask {
     /// The memory of the whole values that it loads. The caller reserves it.
     pub fn load_bytes(&self, store: &Store) -> usize {
         // Such a task fails before its first load.
-        if self.captured.loads_more_than(store.read_load_max()) {
+        if self.captured.loads_more_than(store.memory.read_load_max()) {
             0
         } else {
             self.captured.load_bytes()
@@ -167,14 +167,14 @@ impl ReadTask {
     pub fn run(&mut self, store: &Store) -> TaskResult {
         // The read itself may need all working memory. The threads bound the tasks that run.
         self.queued = Reserved::default();
-        if self.captured.loads_more_than(store.read_load_max()) {
+        if self.captured.loads_more_than(store.memory.read_load_max()) {
             return Some(Ok(Outcome::Failed(Failure::TooMuchToRead)));
         }
         let command = self.captured.command();
         let view = store.view(self.is_newest, self.clock);
         let read = |view: &View<'_>| {
             if self.has_all_records {
-                store.evaluate(&self.captured, &|| view.headroom())
+                self.captured.run(store, &|| view.headroom())
             } else {
                 view.read(&command)
             }
@@ -183,7 +183,7 @@ impl ReadTask {
 
         // A key looks absent while the store copies a source. It may also have left with its slot,
         // if there was no layout yet for the caller to keep still.
-        let was_whole = store.copy_revision() == self.copy_revision
+        let was_whole = store.following.copy_revision() == self.copy_revision
             && (self.layout.is_some() || store.layout_revision() == 0);
         (was_whole && (self.has_all_records || self.is_still_allowed(&view, &command)))
             .then_some(result)
@@ -206,7 +206,8 @@ impl ReadTask {
 
         // A transaction may have locked one key and committed elsewhere, before another key was
         // written. The read must not show that write without the transaction.
-        let are_locks_unchanged = self.locks_revision.is_none_or(|it| it == store.locks_revision());
+        let are_locks_unchanged =
+            self.locks_revision.is_none_or(|it| it == store.groups.locks.revision());
         has_stayed && (are_locks_unchanged || self.captured.is_current(view))
     }
 

@@ -146,6 +146,39 @@ impl Walk {
             Some(_) => Outcome::Page(if self.slot < SLOTS { self.slot as u64 } else { 0 }, names),
         }
     }
+
+    /// Goes on for about this much [work](nodesync_commands::Cost::work). Returns the
+    /// outcome of its command once it is over.
+    pub fn advance(&mut self, store: &Store, work: u64) -> Option<Outcome> {
+        self.may_build = true;
+        let began = store.timer.now();
+        let outcome = store.view(self.is_newest, self.clock).walk(self, work);
+        self.took += store.timer.now().since(began);
+        if outcome.is_some()
+            && let Some(Ok(command)) = Command::decode_all(&self.command).next()
+        {
+            store.timer.report_command(&command, self.took, None);
+        }
+        outcome
+    }
+
+    /// Goes on for a reader that takes many names as `Elements`. These come with their
+    /// working memory.
+    pub fn advance_packing(&mut self, store: &Store, work: u64) -> Option<(Outcome, Reserved)> {
+        let refusal = |rejected: Rejected| (Outcome::from(rejected), Reserved::default());
+        let (cursor, names) = match self.advance(store, work) {
+            None => return self.pack(store.working_memory()).err().map(refusal),
+            Some(Outcome::Names(names)) => (None, names),
+            Some(Outcome::Page(cursor, names)) => (Some(cursor), names),
+            Some(range) => return Some((range, Reserved::default())),
+        };
+        self.names = names;
+        Some(match self.pack(store.working_memory()).map(|()| self.packed.take()) {
+            Ok(Some(packed)) => packed.finish(cursor),
+            Ok(None) => (self.outcome(store), Reserved::default()),
+            Err(rejected) => refusal(rejected),
+        })
+    }
 }
 
 impl SlotWalk {
@@ -182,44 +215,8 @@ impl SlotWalk {
     }
 }
 
-impl Store {
-    /// Goes on with a walk for about this much [work](nodesync_commands::Cost::work). Returns the
-    /// outcome of its command once it is over.
-    pub fn walk(&self, walk: &mut Walk, work: u64) -> Option<Outcome> {
-        walk.may_build = true;
-        let (is_newest, clock) = (walk.is_newest, walk.clock);
-        let began = self.timer.now();
-        let outcome = View { is_newest, ..self.applied_view(clock) }.walk(walk, work);
-        walk.took += self.timer.now().since(began);
-        if outcome.is_some()
-            && let Some(Ok(command)) = Command::decode_all(&walk.command).next()
-        {
-            self.timer.report_command(&command, walk.took, None);
-        }
-        outcome
-    }
-
-    /// Goes on with a walk whose reader takes many names as `Elements`. These come with their
-    /// working memory.
-    pub fn walk_packing(&self, walk: &mut Walk, work: u64) -> Option<(Outcome, Reserved)> {
-        let refusal = |rejected: Rejected| (Outcome::from(rejected), Reserved::default());
-        let (cursor, names) = match self.walk(walk, work) {
-            None => return walk.pack(self.working_memory()).err().map(refusal),
-            Some(Outcome::Names(names)) => (None, names),
-            Some(Outcome::Page(cursor, names)) => (Some(cursor), names),
-            Some(range) => return Some((range, Reserved::default())),
-        };
-        walk.names = names;
-        Some(match walk.pack(self.working_memory()).map(|()| walk.packed.take()) {
-            Ok(Some(packed)) => packed.finish(cursor),
-            Ok(None) => (walk.outcome(self), Reserved::default()),
-            Err(rejected) => refusal(rejected),
-        })
-    }
-}
-
 impl View<'_> {
-    /// See [`Store::walk`].
+    /// Goes on with a walk over this view, without timing it.
     pub(crate) fn walk(self, walk: &mut Walk, work: u64) -> Option<Outcome> {
         let mut steps = work.div_ceil(STEP_WORK);
         loop {
@@ -286,7 +283,7 @@ impl View<'_> {
         let (mut base, delta) = slot.base.parts();
         let mut over: Map = delta.cloned().collect();
         if self.is_newest {
-            let floor = self.store.floor_of(database_of(place));
+            let floor = self.store.published.floor_of(database_of(place));
             let overlaid = slot.overlay.iter();
             let counting = overlaid.filter_map(|record| slot.undrained(record.key(), floor));
             counting.for_each(|record| drop(over.put(record.clone())));
@@ -341,7 +338,7 @@ mod tests {
             let mut walk = Walk::new(&command, true, UnixTime::default()).unwrap();
             let mut parts = 1;
             let outcome = loop {
-                match store.walk(&mut walk, 1_000) {
+                match walk.advance(&store, 1_000) {
                     Some(outcome) => break outcome,
                     None => parts += 1,
                 }

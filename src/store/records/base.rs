@@ -5,7 +5,7 @@
 //! before its first write would take as many steps as it has records, and after a snapshot has
 //! begun every writer would pay that in the same moments. A write to a shared map therefore goes
 //! into the delta. After the last share is dropped, the next write folds the delta into the map, or
-//! [`Store::fold_deltas`](crate::Store::fold_deltas) does.
+//! [`Slots::fold_deltas`](crate::Slots::fold_deltas) does.
 //!
 //! Left out: removals in the delta. Only tombstones are ever removed, when a checkpoint makes them
 //! superfluous, and for that a shared map is copied.

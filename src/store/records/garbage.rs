@@ -8,7 +8,6 @@
 use nodesync_base::types::Record;
 
 use super::base::Base;
-use crate::Store;
 
 /// Less garbage is not worth a measurement of the memory.
 const LARGE_BYTES_MIN: usize = 4 << 20;
@@ -61,22 +60,5 @@ impl Garbage {
         let cleared = self.slots.into_iter().flat_map(Base::into_records);
         let records = self.objects.into_iter().chain(cleared);
         held.objects.extend(records.filter(|it| it.is_shared() && it.is_large_object()));
-    }
-}
-
-impl Store {
-    /// Folds the deltas that a snapshot has left. Otherwise a slot that is not written again would
-    /// keep its replaced records, and its readers would look in two maps. Any thread may call it:
-    /// no key changes its record.
-    pub fn fold_deltas(&self) -> Garbage {
-        let mut garbage = Garbage::default();
-        let mut freed = Vec::new();
-        for slot in self.occupied_slots() {
-            if self.slots[slot].read().base.may_fold() {
-                self.slots[slot].write().base.fold(&mut freed);
-                garbage.add(freed.drain(..));
-            }
-        }
-        garbage
     }
 }

@@ -20,8 +20,7 @@ use nodesync_search::shared::CompactBytes;
 use parking_lot::Mutex;
 
 use super::garbage::Garbage;
-use super::slot::{Replaced, SLOTS, Slot, slot_number};
-use crate::Store;
+use super::slot::{SLOTS, Slot, slot_number};
 
 /// An order ends after this time without a page.
 const IDLE_MS_MAX: u64 = 600_000;
@@ -162,101 +161,67 @@ impl KeyOrders {
         let lists = self.lists.lock();
         lists.current.values().map(|order| order.bytes.load(Ordering::Relaxed)).sum()
     }
-}
-
-impl Store {
-    /// Puts a record into the base of its slot, which has the number `place`.
-    #[inline]
-    pub(crate) fn put_into(&self, place: usize, slot: &mut Slot, record: &Record) -> Replaced {
-        let replaced = self.slots.put(place, slot, record.clone());
-        if self.key_orders.are_used() {
-            let had_value = replaced.base.as_ref().is_some_and(Record::has_value);
-            if !(had_value && record.has_value()) {
-                self.note_name(slot, record.key());
-            }
-        }
-        replaced
-    }
 
     /// Notes that a key may have come to a slot or left it. The slot must still be locked: an
     /// eventual session must find its write while that moves from the overlay to the base.
     #[cold]
-    pub(crate) fn note_name(&self, slot: &Slot, key: &[u8]) {
+    pub fn note_name(&self, slot: &Slot, key: &[u8], applied: impl FnOnce() -> Index) {
         let records = [slot.base.get(key), slot.overlay.get(key)];
         let has_value = records.into_iter().flatten().any(Record::has_value);
         let (database, name) = Database::split(key);
-        let lists = self.key_orders.lists.lock();
+        let lists = self.lists.lock();
         let Some(order) = lists.current.get(&database) else { return };
         let changed_at = &order.changed_at[usize::from(slot_number(key))];
-        changed_at.store(self.applied() + 1, Ordering::Relaxed);
+        changed_at.store(applied() + 1, Ordering::Relaxed);
         if has_value { order.insert(name.into()) } else { order.remove(&name.into()) }
     }
 
-    /// The names that an order needs of a slot: those with a value in its base or in its overlay.
-    pub(crate) fn names_in(&self, place: usize) -> Vec<Name> {
-        let slot = self.slots[place].read();
-        let base = slot.base.clone();
-        let overlay = Vec::from_iter(slot.overlay.iter().cloned());
-        drop(slot);
-        let records = base.iter().chain(&overlay).filter(|record| record.has_value());
-        records.map(|record| Database::split(record.key()).1.into()).collect()
-    }
-
-    /// The order of a database. Begins one if there is none and memory allows.
-    pub(crate) fn begin_key_order(
+    /// The order of a database with this many keys. Begins one if there is none and memory allows.
+    pub fn begin(
         &self,
         database: Database,
         now: UnixTime,
+        keys: u64,
+        has_spare_memory: impl FnOnce(u64) -> bool,
     ) -> Option<Arc<KeyOrder>> {
-        if let known @ Some(_) = self.key_orders.get(database, now) {
+        if let known @ Some(_) = self.get(database, now) {
             return known;
         }
-        let name_bytes = self.key_orders.name_bytes.load(Ordering::Relaxed).max(NAME_BYTES);
-        if !self.has_spare_memory(EMPTY_BYTES + self.stats_of(database).keys * name_bytes) {
+        let name_bytes = self.name_bytes.load(Ordering::Relaxed).max(NAME_BYTES);
+        if !has_spare_memory(EMPTY_BYTES + keys * name_bytes) {
             return None;
         }
-        let mut lists = self.key_orders.lists.lock();
-        self.key_orders.are_used.store(true, Ordering::Relaxed);
+        let mut lists = self.lists.lock();
+        self.are_used.store(true, Ordering::Relaxed);
         let new = || Arc::new(KeyOrder::new(now));
         Some(Arc::clone(lists.current.entry(database).or_insert_with(new)))
     }
 
     /// False if there is no memory for an order that is being built. That ends it.
-    pub(crate) fn keep_key_order(&self, database: Database) -> bool {
-        if self.has_spare_memory(0) {
+    pub fn keep(&self, database: Database, has_memory: bool) -> bool {
+        if has_memory {
             return true;
         }
         // Freed here: a node that only reads has no entry that would free it.
-        let ended = self.key_orders.lists.lock().current.remove(&database);
+        let ended = self.lists.lock().current.remove(&database);
         if let Some(order) = ended {
             let bytes = order.bytes.load(Ordering::Relaxed).saturating_sub(EMPTY_BYTES);
             let mean = bytes.div_ceil(order.names.lock().len().max(1) as u64);
-            self.key_orders.name_bytes.store(mean, Ordering::Relaxed);
+            self.name_bytes.store(mean, Ordering::Relaxed);
         }
         false
     }
 
     /// Ends the orders that are idle, or all if memory runs short. Call it after an entry.
     #[cold]
-    pub(crate) fn tidy_key_orders(&self, garbage: &mut Garbage) {
-        let has_memory = self.has_spare_memory(0);
-        let now = self.time();
-        let Lists { current, ended } = &mut *self.key_orders.lists.lock();
+    pub fn tidy(&self, has_memory: bool, now: UnixTime, garbage: &mut Garbage) {
+        let Lists { current, ended } = &mut *self.lists.lock();
         let is_over = |_: &Database, order: &mut Arc<KeyOrder>| {
             let idle_ms = now.0.saturating_sub(order.used_at_ms.load(Ordering::Relaxed));
             !has_memory || idle_ms > IDLE_MS_MAX
         };
         ended.extend(current.extract_if(.., is_over).map(|(_, order)| order));
         mem::take(ended).into_iter().for_each(|order| garbage.add_other(order));
-        self.key_orders.are_used.store(!current.is_empty(), Ordering::Relaxed);
-    }
-
-    /// True if this many more bytes leave a third of `maxmemory` free. The log in memory takes up
-    /// to a quarter.
-    fn has_spare_memory(&self, bytes: u64) -> bool {
-        let max = self.memory_max();
-        // With tiering, cached values can be demoted, so they do not count.
-        let cached = self.data_memory().saturating_sub(self.fixed_memory());
-        max == 0 || self.memory().saturating_sub(cached) + bytes <= max / 3 * 2
+        self.are_used.store(!current.is_empty(), Ordering::Relaxed);
     }
 }

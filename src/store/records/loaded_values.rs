@@ -75,7 +75,7 @@ impl LoadedValue {
         drop(plain);
         self.table.bytes.fetch_add(self.stub.value_weight() as u64, Ordering::Relaxed);
         // Writes may use a value again and again without changing it, as a source for example.
-        store.note_cold_read(&self.stub, &loaded);
+        store.access_tracker().note_cold_read(&self.stub, &loaded);
         Ok(loaded)
     }
 }

@@ -6,9 +6,9 @@
 //! |---|---|
 //! | `slot`, `slots`, `by_slot`, `occupied` | the slots, and the order of their locks |
 //! | `base`, `map`, `entropy` | the records that the log has applied |
-//! | `overlay`, `overlay_count`, `undrained` | eventual writes that the log has not applied yet |
+//! | `overlay`, `overlay_count` | eventual writes that the log has not applied yet |
 //! | `stage` | the writes of a running transaction |
-//! | `view`, `prefetch` | the records as a reader finds them |
+//! | `view` | the records as a reader finds them |
 //! | `key_order` | the sorted names that KEYRANGE uses |
 //! | `loaded_values`, `garbage` | values on their way into memory, and out of it |
 
@@ -22,9 +22,7 @@ pub mod map;
 mod occupied;
 mod overlay;
 pub mod overlay_count;
-pub mod prefetch;
 pub mod slot;
 pub mod slots;
 pub mod stage;
-mod undrained;
 pub mod view;

@@ -27,7 +27,7 @@ impl View<'_> {
     pub(crate) fn live<'s>(&self, slot: &'s Slot, key: &[u8]) -> Option<&'s Record> {
         let record = match self.is_newest && !slot.overlay.is_empty() {
             false => slot.base.get(key),
-            true => slot.newest(key, self.store.floor_of(Database::of(key))),
+            true => slot.newest(key, self.store.published.floor_of(Database::of(key))),
         };
         record.filter(|record| self.is_live(record))
     }

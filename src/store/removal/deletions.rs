@@ -23,7 +23,7 @@ use nodesync_base::types::{Database, KeyState, Record, Version};
 use parking_lot::RwLock;
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::Store;
+use crate::groups::Groups;
 use crate::records::base::Base;
 
 const BUCKETS: u16 = 4 << 10;
@@ -208,12 +208,12 @@ impl Deletions {
     }
 }
 
-/// The [`Deletions`] of a store, which snapshots share.
+/// The latest deletions of a store, which snapshots share.
 ///
 /// Invariant: a deletion enters the history before its tombstone leaves its slot. So a reader that
 /// looks at the slot first, and then here, misses no deletion.
 #[derive(Default)]
-pub(crate) struct DeletionHistory {
+pub struct DeletionHistory {
     deletions: RwLock<Arc<Deletions>>,
     /// Kept beside the lock, because heartbeats read it and must not wait for a flush.
     encoded_len_max: AtomicU64,
@@ -221,17 +221,17 @@ pub(crate) struct DeletionHistory {
 
 impl DeletionHistory {
     /// The present history, which later deletions do not change.
-    pub fn share(&self) -> Arc<Deletions> {
+    pub(crate) fn share(&self) -> Arc<Deletions> {
         Arc::clone(&self.deletions.read())
     }
 
     /// The most bytes that the history takes in a snapshot.
-    pub fn encoded_len_max(&self) -> u64 {
+    pub(crate) fn encoded_len_max(&self) -> u64 {
         self.encoded_len_max.load(Ordering::Relaxed)
     }
 
     /// Changes or replaces the history. Its readers wait until `change` returns.
-    pub fn change<T>(&self, change: impl FnOnce(&mut Arc<Deletions>) -> T) -> T {
+    pub(crate) fn change<T>(&self, change: impl FnOnce(&mut Arc<Deletions>) -> T) -> T {
         let mut deletions = self.deletions.write();
         let result = change(&mut deletions);
         self.encoded_len_max.store(deletions.encoded_len_max(), Ordering::Relaxed);
@@ -239,42 +239,34 @@ impl DeletionHistory {
     }
 
     /// Adds the deletions of these keys at these versions.
-    pub fn extend<'a>(&self, gone: impl Iterator<Item = (&'a [u8], Version)>) {
+    pub(crate) fn extend<'a>(&self, gone: impl Iterator<Item = (&'a [u8], Version)>) {
         self.change(|shared| {
             let deletions = Arc::make_mut(shared);
             gone.for_each(|(key, version)| deletions.insert(key, version));
         });
     }
 
-    /// Takes in the [`Store::latest_purged`] of a group that moves slots here.
-    pub fn note_purged_elsewhere(&self, version: Version) {
+    /// Takes in the [`DeletionHistory::latest_purged`] of a group that moves slots here.
+    pub(crate) fn note_purged_elsewhere(&self, version: Version) {
         let mut deletions = self.deletions.write();
         Arc::make_mut(&mut deletions).elsewhere = version.max(deletions.elsewhere);
     }
 
     /// The version up to which slots may have arrived without their tombstones.
-    pub fn purged_elsewhere(&self) -> Version {
+    pub(crate) fn purged_elsewhere(&self) -> Version {
         self.deletions.read().elsewhere
     }
 
     /// True if the history shows that a key has come and gone since it was found absent. A reader
     /// must look at the key's slot first, because tombstones move from there to the history.
-    pub fn was_deleted_since(&self, key: &[u8], state: KeyState) -> bool {
+    pub(crate) fn was_deleted_since(&self, key: &[u8], state: KeyState) -> bool {
         matches!(state, KeyState::Absent(seen) if self.deletions.read().contains(key, seen))
     }
 
-    /// True unless the history proves that a key had no deletion after `since`.
-    fn may_contain(&self, key: &[u8], since: Version) -> bool {
-        let deletions = self.deletions.read();
-        deletions.contains(key, since) || deletions.may_have_dropped(key, since)
-    }
-}
-
-impl Store {
     /// The latest version in the history, or in that of an earlier owner of this group's slots.
     pub fn latest_purged(&self) -> Option<Version> {
         // Under the lock: while a share exists, the writer's next change copies the history.
-        let deletions = self.deletions.deletions.read();
+        let deletions = self.deletions.read();
         let newest = deletions.newest.max(deletions.elsewhere);
         (!deletions.is_empty())
             .then(|| deletions.flushes.values().copied().fold(newest, Version::max))
@@ -282,11 +274,17 @@ impl Store {
 
     /// True unless the history proves that a key has stayed absent. Only WATCH needs that proof. A
     /// script depends on values alone, and a slow one could fail for ever.
-    pub(crate) fn may_be_deleted_since(&self, key: &[u8], state: KeyState) -> bool {
+    pub(crate) fn may_be_deleted_since(
+        &self,
+        key: &[u8],
+        state: KeyState,
+        groups: &Groups,
+    ) -> bool {
         let KeyState::Absent(seen) = state else { return false };
         // The history from before the arrival of the key's slot says nothing about the key.
-        let since = seen.max(self.before_arrival(key));
-        self.deletions.may_contain(key, since)
+        let since = seen.max(groups.before_arrival(key));
+        let deletions = self.deletions.read();
+        deletions.contains(key, since) || deletions.may_have_dropped(key, since)
     }
 }
 

@@ -14,16 +14,17 @@ use std::sync::atomic::{AtomicU64, Ordering, fence};
 
 use nodesync_base::types::{Key, Record, UnixTime};
 
-use crate::Store;
+use crate::groups::SharedLocks;
 use crate::records::by_slot::BySlot;
 use crate::records::slot::{Maps, SLOTS, slot_of, slots_of};
+use crate::records::slots::{SlotLock, Slots};
 
 /// No record has a deadline.
 const NEVER: u64 = u64::MAX;
 
 /// The bounds of a store. Their accesses are relaxed, because a bound that is too low only costs a
-/// search, and [`Store::search_due`] says why none is too high.
-pub(crate) struct Due {
+/// search, and [`Due::search`] says why none is too high.
+pub struct Due {
     /// Made for a database at its first deadline.
     slots: BySlot<AtomicU64>,
     /// Not above any of `slots`.
@@ -48,12 +49,12 @@ impl fmt::Debug for Due {
 impl Due {
     /// False if no record has an expiry before `time`.
     #[inline]
-    pub fn any_before(&self, time: UnixTime) -> bool {
+    pub(crate) fn any_before(&self, time: UnixTime) -> bool {
         self.may_be_before(&self.earliest, time)
     }
 
     /// False if no record of this slot has an expiry before `time`.
-    pub fn any_in_slot_before(&self, slot: usize, time: UnixTime) -> bool {
+    pub(crate) fn any_in_slot_before(&self, slot: usize, time: UnixTime) -> bool {
         self.may_be_before(&self.slots[slot], time)
     }
 
@@ -69,7 +70,7 @@ impl Due {
     }
 
     /// Notes a deadline in a slot, after its record is in the slot's map.
-    pub fn note(&self, slot: usize, deadline: Option<UnixTime>) {
+    pub(crate) fn note(&self, slot: usize, deadline: Option<UnixTime>) {
         if let Some(UnixTime(deadline)) = deadline {
             self.slots[slot].fetch_min(deadline, Ordering::Relaxed);
             self.earliest.fetch_min(deadline, Ordering::Relaxed);
@@ -77,48 +78,48 @@ impl Due {
     }
 
     /// Notes the first expiry of a record whose slot is not at hand.
-    pub fn note_record(&self, record: &Record) {
+    pub(crate) fn note_record(&self, record: &Record) {
         if let deadline @ Some(_) = record.first_deadline() {
             self.note(slot_of(record.key()), deadline);
         }
     }
 
     /// Notes the deadlines of restored records, and shows each to `visit` while it is in the cache.
-    pub fn note_all(&self, slots: &Maps, mut visit: impl FnMut(&Record)) {
+    pub(crate) fn note_all(&self, slots: &Maps, mut visit: impl FnMut(&Record)) {
         for (slot, map) in slots {
             let records = map.iter().inspect(|record| visit(record));
             self.note(*slot, records.filter_map(Record::first_deadline).min());
         }
     }
-}
 
-impl Store {
     /// No key has an earlier deadline; `None` if no key has one.
-    pub fn earliest_deadline(&self) -> Option<UnixTime> {
-        let earliest = self.due.earliest.load(Ordering::Relaxed);
+    pub fn earliest(&self) -> Option<UnixTime> {
+        let earliest = self.earliest.load(Ordering::Relaxed);
         (earliest != NEVER).then_some(UnixTime(earliest))
     }
 
     /// Keys whose deadlines lie before `time`. Searches slots from `cursor` on, which moves, and
     /// ends when it has found `keys_max` keys or visited `records_max` records, or at the end of a
     /// slot beyond that. Only one thread may search at a time.
-    pub fn search_due(
+    pub fn search(
         &self,
+        slots: &Slots,
+        locks: &SharedLocks,
         time: UnixTime,
         cursor: &mut usize,
         (keys_max, records_max): (usize, usize),
     ) -> Vec<Key> {
-        self.due.searches.fetch_add(1, Ordering::Relaxed);
+        self.searches.fetch_add(1, Ordering::Relaxed);
         fence(Ordering::Release);
         // Reset the bounds before reading the maps: a record that this search misses was put in
         // later, and its writer then lowers the bounds again.
-        self.due.earliest.store(NEVER, Ordering::Relaxed);
+        self.earliest.store(NEVER, Ordering::Relaxed);
         let mut keys = Vec::new();
         let mut visited = 0;
         let mut earliest = NEVER;
         let mut is_any_left = false;
         // The cursor counts the slots of the databases that have had deadlines.
-        let databases: Vec<_> = self.due.slots.used().collect();
+        let databases: Vec<_> = self.slots.used().collect();
         let first = *cursor;
         let count = databases.len() * SLOTS;
         for at in (first..count).chain(0..first.min(count)) {
@@ -128,7 +129,7 @@ impl Store {
             let mut next = bound.load(Ordering::Relaxed);
             if next < time.0 && keys.len() < keys_max && visited < records_max {
                 bound.store(NEVER, Ordering::Relaxed);
-                next = self.search_slot(slot, time, (&mut keys, keys_max), &mut visited);
+                next = search_slot(&slots[slot], locks, time, (&mut keys, keys_max), &mut visited);
                 bound.fetch_min(next, Ordering::Relaxed);
             } else if next < time.0 && !mem::replace(&mut is_any_left, true) {
                 // The first slot that is left for the next search.
@@ -136,38 +137,38 @@ impl Store {
             }
             earliest = earliest.min(next);
         }
-        self.due.earliest.fetch_min(earliest, Ordering::Relaxed);
-        self.due.searches.fetch_add(1, Ordering::Release);
+        self.earliest.fetch_min(earliest, Ordering::Relaxed);
+        self.searches.fetch_add(1, Ordering::Release);
         keys
     }
+}
 
-    /// Searches one slot; returns its earliest deadline, due ones included, because their records
-    /// stay until the log removes them.
-    fn search_slot(
-        &self,
-        slot: usize,
-        time: UnixTime,
-        (keys, keys_max): (&mut Vec<Key>, usize),
-        visited: &mut usize,
-    ) -> u64 {
-        // Share the map, as KEYS does, so that no writer waits while a large slot is searched.
-        let (base, delta): (_, Vec<Record>) = {
-            let slot = self.slots[slot].read();
-            let (base, delta) = slot.base.parts();
-            (base, delta.cloned().collect())
-        };
-        *visited += base.len() + delta.len();
-        let mut earliest = NEVER;
-        // A record of the base that the delta replaces may be among them. The log removes only
-        // records whose own deadlines have passed.
-        for record in base.iter().chain(&delta) {
-            let Some(deadline) = record.first_deadline() else { continue };
-            earliest = earliest.min(deadline.0);
-            // The log would skip a locked key, and the leader would propose it again at once.
-            if deadline < time && keys.len() < keys_max && !self.is_locked(record.key()) {
-                keys.push(record.share_key());
-            }
+/// Searches one slot; returns its earliest deadline, due ones included, because their records
+/// stay until the log removes them.
+fn search_slot(
+    slot: &SlotLock,
+    locks: &SharedLocks,
+    time: UnixTime,
+    (keys, keys_max): (&mut Vec<Key>, usize),
+    visited: &mut usize,
+) -> u64 {
+    // Share the map, as KEYS does, so that no writer waits while a large slot is searched.
+    let (base, delta): (_, Vec<Record>) = {
+        let slot = slot.read();
+        let (base, delta) = slot.base.parts();
+        (base, delta.cloned().collect())
+    };
+    *visited += base.len() + delta.len();
+    let mut earliest = NEVER;
+    // A record of the base that the delta replaces may be among them. The log removes only
+    // records whose own deadlines have passed.
+    for record in base.iter().chain(&delta) {
+        let Some(deadline) = record.first_deadline() else { continue };
+        earliest = earliest.min(deadline.0);
+        // The log would skip a locked key, and the leader would propose it again at once.
+        if deadline < time && keys.len() < keys_max && !locks.is_locked(record.key()) {
+            keys.push(record.share_key());
         }
-        earliest
     }
+    earliest
 }

@@ -10,20 +10,20 @@
 use std::sync::Arc;
 
 use nodesync_base::types::{
-    Database, DeclaredPolicies, Evictable, EvictionPolicies, EvictionPolicy, Metadata, Outcome,
-    Record, SharedPolicies, Version,
+    Database, Evictable, EvictionPolicies, EvictionPolicy, Metadata, Outcome, Record,
+    SharedPolicies, Version,
 };
 use nodesync_commands::{DeclarePolicy, Event, Evict, Keyspace, SetEvictionPolicy};
 
+use crate::Stats;
+use crate::accounting::published::Published;
 use crate::apply::batch::Batch;
-use crate::records::slot::{slot_number, slots_of};
-use crate::{Stats, Store};
+use crate::following::Following;
+use crate::records::slot::slot_number;
+use crate::records::slots::Slots;
 
 /// The most tombstones that one eviction forgets. Frozen for feature level 8.
 const PURGED_MAX: usize = 16 << 10;
-
-/// The most records that a sample takes from one slot. One hash tag may hold all keys.
-const SAMPLED_MAX: usize = 32 << 10;
 
 /// A database that evicts.
 #[derive(Clone, Copy, Debug)]
@@ -36,23 +36,31 @@ pub struct EvictingDatabase {
     pub keys: u64,
 }
 
-impl Store {
-    /// The eviction policies as of the last applied entry. The handle also shows later changes.
-    pub fn policies(&self) -> &SharedPolicies {
-        &self.metadata.policies
-    }
+/// The keys that the policies of their databases allow to evict.
+#[derive(Clone, Copy)]
+pub struct Eviction<'a> {
+    slots: &'a Slots,
+    published: &'a Published,
+    policies: &'a SharedPolicies,
+    following: &'a Following,
+}
 
-    /// The policies that the nodes have in their settings.
-    pub fn declared_policies(&self) -> Arc<DeclaredPolicies> {
-        self.metadata.declared_policies.get()
+impl<'a> Eviction<'a> {
+    #[inline]
+    pub(crate) fn new(
+        slots: &'a Slots,
+        published: &'a Published,
+        policies: &'a SharedPolicies,
+        following: &'a Following,
+    ) -> Eviction<'a> {
+        Eviction { slots, published, policies, following }
     }
 
     /// The databases in which eviction can free memory.
-    pub fn evicting_databases(&self) -> impl Iterator<Item = EvictingDatabase> {
-        self.slots.databases().filter_map(|database| {
-            let policy =
-                Some(self.metadata.policies.of(database)).filter(|policy| policy.evicts())?;
-            let Stats { keys, expires, .. } = self.stats_of(database);
+    pub fn databases(self) -> impl Iterator<Item = EvictingDatabase> {
+        self.slots.databases().filter_map(move |database| {
+            let policy = Some(self.policies.of(database)).filter(|policy| policy.evicts())?;
+            let Stats { keys, expires, .. } = self.published.stats_of(database);
             let keys = if policy.allows(false) { keys } else { expires };
             (keys > 0).then_some(EvictingDatabase { database, policy, keys })
         })
@@ -61,36 +69,23 @@ impl Store {
     /// About the memory of the keys that their policies allow to evict.
     pub fn evictable_bytes(&self) -> u64 {
         let bytes = |evicting: EvictingDatabase| {
-            let stats = self.stats_of(evicting.database);
+            let stats = self.published.stats_of(evicting.database);
             stats.memory() / stats.keys.max(1) * evicting.keys
         };
-        self.evicting_databases().map(bytes).sum()
+        self.databases().map(bytes).sum()
     }
 
     /// Whether eviction can free memory.
     #[inline]
     pub fn evictable(&self) -> Evictable {
         // Only the source of REPLICAOF evicts, or its next write might miss a key.
-        if !self.metadata.policies.any_evicts() || self.is_following() {
+        if !self.policies.any_evicts() || self.following.is_following() {
             Evictable::Off
-        } else if self.evicting_databases().next().is_none() {
+        } else if self.databases().next().is_none() {
             Evictable::NoKeys
         } else {
             Evictable::Keys
         }
-    }
-
-    /// Calls `visit` with the records of one slot, in any order. Of a very large slot it takes a
-    /// part, which `random` chooses. The writer waits meanwhile.
-    pub fn sample(&self, database: Database, slot: u16, random: u64, visit: impl FnMut(&Record)) {
-        let place = slots_of(database).start + usize::from(slot);
-        if !self.slots.is_occupied(place) {
-            return;
-        }
-        let slot = self.slots[place].read();
-        let left_out = slot.base.maps().0.len().saturating_sub(SAMPLED_MAX);
-        let first = random as usize % (left_out + 1);
-        slot.base.iter().skip(first).take(SAMPLED_MAX).for_each(visit);
     }
 }
 
@@ -133,14 +128,19 @@ impl Batch<'_> {
             let policy = self.store.metadata.policies.of(Database::of(key));
             let is_victim =
                 |it: Record| it.version() == version && policy.allows(it.deadline().is_some());
-            if is_served && !self.store.is_locked(key) && self.live(key).is_some_and(is_victim) {
+            if is_served
+                && !self.store.groups.locks.is_locked(key)
+                && self.live(key).is_some_and(is_victim)
+            {
                 self.put(Event::Evicted, Record::new(version, key, None));
                 evicted += 1;
             }
         }
         self.store.counters.count_evicted(evicted);
         // Later strong writes must stay above the floor.
-        self.purge_evicting(self.store.floor_up_to(evict.floor.min(self.accounting.version)));
+        self.purge_evicting(
+            self.store.groups.locks.floor_up_to(evict.floor.min(self.accounting.version)),
+        );
         Outcome::Integer(evicted.cast_signed())
     }
 
@@ -157,8 +157,13 @@ impl Batch<'_> {
             self.accounting.raise_floor_of(database, floor);
             self.store.published.set_floors(self.accounting);
             let keeps_history = self.level.rules().has_deletion_history;
-            left -=
-                self.store.forget_tombstones(self.accounting, database, floor, left, keeps_history);
+            left -= self.store.purger().forget_tombstones(
+                self.accounting,
+                database,
+                floor,
+                left,
+                keeps_history,
+            );
         }
     }
 }

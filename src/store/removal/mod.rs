@@ -6,12 +6,11 @@
 //! | module | holds |
 //! |---|---|
 //! | `due`, `overdue` | the search for expired keys |
-//! | `eviction`, `access` | victims, and the recency and frequency that choose them |
+//! | `eviction` | the keys that may be evicted, and their removal |
 //! | `purge`, `deletions` | the end of tombstones, and what WATCH still needs of them |
 
-pub mod access;
 pub mod deletions;
 pub mod due;
 pub mod eviction;
-mod overdue;
-mod purge;
+pub mod overdue;
+pub mod purge;

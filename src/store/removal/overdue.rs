@@ -11,22 +11,38 @@ use nodesync_base::types::{Database, Record, UnixTime};
 use nodesync_base::values::cold;
 use nodesync_commands::Command;
 
-use crate::Store;
+use super::due::Due;
+use crate::accounting::published::Published;
 use crate::records::slot::{SLOTS, slot_of, slots_of};
+use crate::records::slots::Slots;
 
 /// A look at many keys visits this many records at most. Then it assumes an overdue one.
 const RECORDS_MAX: usize = 2_000;
 
-impl Store {
+/// The overdue keys of a store. An answer may err only by assuming one, which costs a wait.
+#[derive(Clone, Copy)]
+pub struct Overdue<'a> {
+    due: &'a Due,
+    slots: &'a Slots,
+    published: &'a Published,
+}
+
+impl<'a> Overdue<'a> {
+    #[inline]
+    pub(crate) fn new(due: &'a Due, slots: &'a Slots, published: &'a Published) -> Overdue<'a> {
+        Overdue { due, slots, published }
+    }
+
     /// False if no key is overdue at a node whose clock shows `clock`.
     #[inline]
-    pub fn may_have_overdue(&self, clock: UnixTime) -> bool {
-        self.due.any_before(clock) && self.time() < clock
+    pub fn is_possible(&self, clock: UnixTime) -> bool {
+        self.due.any_before(clock) && self.published.time() < clock
     }
 
     /// True if a key or one of its fields has expired by `clock`, but not by the time of the log.
-    pub fn is_overdue(&self, key: &[u8], clock: UnixTime) -> bool {
-        if !self.may_have_overdue(clock) {
+    #[inline]
+    pub fn contains(&self, key: &[u8], clock: UnixTime) -> bool {
+        if !self.is_possible(clock) {
             return false;
         }
         let slot = slot_of(key);
@@ -35,21 +51,22 @@ impl Store {
     }
 
     /// True if one of these encoded commands may read an overdue key.
-    pub fn meets_overdue(&self, commands: &[u8], clock: UnixTime) -> bool {
-        if !self.may_have_overdue(clock) {
+    #[inline]
+    pub fn is_read_by(&self, commands: &[u8], clock: UnixTime) -> bool {
+        if !self.is_possible(clock) {
             return false;
         }
         Command::decode_all(commands).flatten().any(|command| {
-            let mut meets = self.finds_overdue(&command, clock);
-            command.for_each_key(&mut |key| meets = meets || self.is_overdue(key, clock));
+            let mut meets = self.is_found_by(&command, clock);
+            command.for_each_key(&mut |key| meets = meets || self.contains(key, clock));
             meets
         })
     }
 
     /// True if a command may read an overdue key that it does not name.
-    pub(crate) fn finds_overdue(&self, command: &Command<'_>, clock: UnixTime) -> bool {
+    pub(crate) fn is_found_by(&self, command: &Command<'_>, clock: UnixTime) -> bool {
         let slots = match command.without_database() {
-            _ if !self.may_have_overdue(clock) => return false,
+            _ if !self.is_possible(clock) => return false,
             // As in Redis, it counts expired keys until they are removed.
             (_, Command::DbSize(_)) => return false,
             (database, Command::Scan(scan)) => self.page_slots(database, scan.cursor, scan.count),
@@ -63,27 +80,18 @@ impl Store {
             (database, _) if command.is_listing() => slots_of(database),
             _ if command.follows_links() && !command.is_write() => {
                 // Only the disk knows the links of a stub, and a needless wait does no harm.
-                let linked = cold::without_reads(|| self.linked_keys(command));
-                return linked.is_none_or(|keys| keys.iter().any(|it| self.is_overdue(it, clock)));
+                let linked =
+                    cold::without_reads(|| self.slots.linked_keys(command, self.published.time()));
+                return linked.is_none_or(|keys| keys.iter().any(|it| self.contains(it, clock)));
             }
             _ => return false,
         };
-        self.has_overdue_in(slots, clock, &|_| true)
-    }
-
-    /// True if the index with this name or alias may hold an overdue key.
-    pub fn index_has_overdue(&self, index: &[u8], clock: UnixTime) -> bool {
-        self.may_have_overdue(clock)
-            && self.catalog().get(index).is_some_and(|definition| {
-                let covers = |key: &[u8]| definition.covers(key);
-                self.indexes.may_have_expiries(definition, self.applied())
-                    && self.has_overdue_in(slots_of(Database::ZERO), clock, &covers)
-            })
+        self.any_in_slots(slots, clock, &|_| true)
     }
 
     /// True if a database may hold an overdue key.
-    pub fn database_has_overdue(&self, database: Database, clock: UnixTime) -> bool {
-        self.may_have_overdue(clock) && self.has_overdue_in(slots_of(database), clock, &|_| true)
+    pub fn any_in_database(&self, database: Database, clock: UnixTime) -> bool {
+        self.is_possible(clock) && self.any_in_slots(slots_of(database), clock, &|_| true)
     }
 
     /// The slots that a page of SCAN may visit.
@@ -101,7 +109,8 @@ impl Store {
         first..all.end
     }
 
-    fn has_overdue_in(
+    /// True if these slots may hold an overdue key that `is_wanted`.
+    pub(crate) fn any_in_slots(
         &self,
         slots: Range<usize>,
         clock: UnixTime,
@@ -124,7 +133,7 @@ impl Store {
 
     /// True if a reader sees a record, or a field of it, whose expiry lies before `clock`.
     fn ends_before(&self, record: &Record, clock: UnixTime) -> bool {
-        let time = self.time();
+        let time = self.published.time();
         // A stub knows only the first expiry of its fields. If that has passed, the next one may be
         // overdue, and a needless wait for an entry does no harm.
         let of_field = if record.is_stub() {

@@ -4,30 +4,40 @@
 use std::collections::BTreeSet;
 
 use nodesync_base::types::{Database, Purge, Record, Version};
-use nodesync_raft::replica::TombstoneMemory;
 
-use super::deletions::last_change;
-use crate::Store;
+use super::deletions::{DeletionHistory, last_change};
 use crate::accounting::keyspace::Accounting;
+use crate::accounting::published::Published;
+use crate::groups::SharedLocks;
 use crate::records::slot::slot_of;
+use crate::records::slots::Slots;
 
-impl Store {
-    /// The tombstones as of the last applied entry.
-    pub fn tombstone_memory(&self) -> TombstoneMemory {
-        let bytes = self.published.tombstone_bytes();
-        let completions = self.completions.read().encoded_len_max();
-        TombstoneMemory {
-            bytes,
-            snapshot_bytes: bytes + self.deletions.encoded_len_max() + completions,
-            is_purge_unfinished: self.published.is_purge_unfinished(),
-            latest: self.latest(),
-        }
+/// Forgets tombstones.
+///
+/// Invariant: a tombstone leaves its slot only after a floor at or above its version is published.
+#[derive(Clone, Copy)]
+pub(crate) struct Purger<'a> {
+    slots: &'a Slots,
+    published: &'a Published,
+    locks: &'a SharedLocks,
+    deletions: &'a DeletionHistory,
+}
+
+impl<'a> Purger<'a> {
+    #[inline]
+    pub(crate) fn new(
+        slots: &'a Slots,
+        published: &'a Published,
+        locks: &'a SharedLocks,
+        deletions: &'a DeletionHistory,
+    ) -> Purger<'a> {
+        Purger { slots, published, locks, deletions }
     }
 
     /// Raises the floor of all databases, and forgets tombstones up to it.
     pub(crate) fn purge(&self, accounting: &mut Accounting, floor: Version, purge: Purge) {
         let (floor, mut left) = match purge {
-            Purge::Unbounded => (self.floor_up_to(floor), usize::MAX),
+            Purge::Unbounded => (self.locks.floor_up_to(floor), usize::MAX),
             Purge::Bounded(count) => {
                 self.shield_deferred_writes(accounting);
                 (floor, count as usize)
@@ -47,7 +57,7 @@ impl Store {
     /// transaction. Higher floors do not refuse that write then. So they need not wait for the
     /// transaction, which stays in doubt for as long as another group is down.
     fn shield_deferred_writes(&self, accounting: &mut Accounting) {
-        for key in self.deferred_keys() {
+        for key in self.locks.deferred_keys() {
             let place = slot_of(&key);
             let mut slot = self.slots[place].write();
             let mut freed = Vec::new();
@@ -76,7 +86,8 @@ impl Store {
         count_max: usize,
         keeps_history: bool,
     ) -> usize {
-        let shielded = if keeps_history { self.deferred_keys() } else { BTreeSet::new() };
+        debug_assert!(floor <= self.published.floor_of(database), "the floor is published");
+        let shielded = if keeps_history { self.locks.deferred_keys() } else { BTreeSet::new() };
         let superfluous =
             accounting.tombstones.up_to(database, floor).filter(|(_, key)| !shielded.contains(key));
         let superfluous: Vec<_> = superfluous.take(count_max).cloned().collect();

@@ -39,7 +39,7 @@ pub fn scan(store: &Store) -> BTreeMap<Vec<u8>, Record> {
             && record.key_type() == Some(hash)
             && record.is_live(store.time())
     };
-    by_key(store.base_records().iter().filter(is_document))
+    by_key(store.slots.base_records().iter().filter(is_document))
 }
 
 /// Writes `count` documents with this number.

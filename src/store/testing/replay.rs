@@ -79,7 +79,7 @@ pub fn with_parsed<T>(words: &[&[u8]], see: impl FnOnce(Command<'_>) -> T) -> Re
 
 /// The values of all keys in words, each with its number of entries if it is an object.
 pub fn values(writer: &Writer) -> BTreeMap<Vec<u8>, (String, usize)> {
-    let live = writer.store().base_records().into_iter().filter(Record::has_value);
+    let live = writer.store().slots.base_records().into_iter().filter(Record::has_value);
     let value = |record: &Record| {
         let (count, value) = match record.object() {
             // Steps do not carry the times of consumers.

@@ -88,10 +88,10 @@ pub fn assert_snapshots_and_changes_agree(lines: &[&str]) {
 /// None of these requests changes a value, a version, or the feed.
 pub fn assert_no_effect(writer: &mut Writer, requests: &[&str]) {
     writer.want_changes(true);
-    let before = writer.store().base_records();
+    let before = writer.store().slots.base_records();
     for request in requests {
         run(writer, request);
         assert!(writer.changes().is_empty(), "{request}");
-        assert_eq!(writer.store().base_records(), before, "WATCH finds the same version");
+        assert_eq!(writer.store().slots.base_records(), before, "WATCH finds the same version");
     }
 }

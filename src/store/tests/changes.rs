@@ -177,7 +177,7 @@ fn an_eventual_write_that_a_deletion_hides_before_the_log_has_it_is_told_apart()
     let mut writer = listening();
     let store = writer.store();
     let eventual = |key: &[u8]| write(key, Some(b"1"), 1);
-    store.put_overlay(&[b"a", b"b", b"c", b"d"].map(|key| eventual(key)));
+    store.overlays().put(&[b"a", b"b", b"c", b"d"].map(|key| eventual(key)));
     let delete = Command::Del(Del { keys: vec![b"a", b"none"], by: None });
     check(&mut writer, delete, &[]);
     assert_eq!(writer.hidden(), [Key::from(*b"a")]);
@@ -192,7 +192,7 @@ fn an_eventual_write_that_a_deletion_hides_before_the_log_has_it_is_told_apart()
     merge(&mut writer, &[eventual(b"d")]);
     assert_eq!(writer.hidden(), [Key::from(*b"d")]);
     writer.want_changes(false);
-    store.put_overlay(&[write(b"e", Some(b"1"), 901 << 8)]);
+    store.overlays().put(&[write(b"e", Some(b"1"), 901 << 8)]);
     checkpoint(&mut writer, 902 << 8);
     apply(&mut writer, Command::Del(Del { keys: vec![b"e"], by: None }));
     assert_eq!(writer.hidden(), []);

@@ -79,18 +79,3 @@ fn each_key_is_loaded_once_and_a_batch_wakes_once() {
         assert_eq!(node.take_reads(), 2, "{request}");
     }
 }
-
-#[test]
-fn loads_keep_their_share_beside_stalled_memory() {
-    let store = Node::cold("SET a 1").writer.store();
-    store.bound_memory(64 << 20);
-    let load = || store.admit_load(6 << 20, true).ok();
-    let stalled = load().unwrap();
-    store.note_stalled_memory();
-    assert!(load().is_none(), "the first load has only just begun");
-    store.note_stalled_memory();
-    let admitted = || [load(), load()].map(|it| it.is_some());
-    assert_eq!(admitted(), [true, false]);
-    drop(stalled);
-    assert_eq!(admitted(), [true, false]);
-}

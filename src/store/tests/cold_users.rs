@@ -63,7 +63,10 @@ fn indexes_wait_for_a_damaged_document_and_then_share_it_with_the_store() {
         assert_eq!(store.indexes().failures().len(), failures);
     }
     node.writer.promote_documents();
-    assert_eq!((node.writer.demote(b"doc:1"), store.residency().cold_keys), (0, 3));
+    assert_eq!(
+        (node.writer.demote(b"doc:1"), store.published.residency.counts().cold_keys),
+        (0, 3)
+    );
     let stored = store.stored(b"doc:1").unwrap();
     assert_eq!(store.indexes().document_bytes(), stored.value_weight() as u64);
     for index in store.indexes().all() {
@@ -78,7 +81,7 @@ fn an_index_does_not_count_a_cold_document_against_maxmemory_twice() {
     let store = node.writer.store();
     node.writer.derive_indexes();
     node.run("FT.CREATE index SCHEMA n NUMERIC");
-    store.bound_memory(store.stats().memory());
+    store.memory.set_max(store.stats().memory());
     store.working_memory().set_max(200_000);
     (0..99).for_each(|_| _ = store.work_on_indexes());
     assert!(store.indexes().failures().is_empty());

@@ -43,7 +43,7 @@ fn a_part_that_overtakes_its_predecessor_is_skipped_with_its_successors_alone() 
     let (seq, outcomes) = propose(&mut writer, &commands);
     let skipped = Outcome::sent_back(commands[1].to_vec(), StopReason::PredecessorIncomplete);
     assert_eq!(outcomes, [skipped, Outcome::Done]);
-    assert!(writer.store().newest(b"a").is_none());
+    assert!(writer.store().overlays().newest(b"a").is_none());
     assert!(!is_complete(&mut writer, seq, 0) && is_complete(&mut writer, seq, 1));
 }
 

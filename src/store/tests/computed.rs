@@ -66,11 +66,11 @@ fn an_eventual_sort_sees_the_overlay_and_takes_it_to_the_log() {
     let mut writer = Writer::new();
     apply(&mut writer, push(b"list", vec![b"a"]));
     let (store, weight) = (writer.store(), write(b"w:a", Some(b"1"), 1 << 40));
-    store.put_overlay(&[weight.clone(), write(b"other", Some(b"1"), 1 << 40)]);
+    store.overlays().put(&[weight.clone(), write(b"other", Some(b"1"), 1 << 40)]);
     let sort = get_each(b"w:*", None);
     assert_eq!(store.read(&sort), Outcome::Values(vec![None]));
     assert_eq!(store.read_newest(&sort), Outcome::Values(vec![Some(b"1"[..].into())]));
-    let (merges, _) = store.undrained(&get_each(b"w:*", Some(b"to")).to_vec());
+    let (merges, _) = store.overlays().undrained(&get_each(b"w:*", Some(b"to")).to_vec());
     assert_eq!(merges, Command::Merge(Merge { write: weight }).to_vec());
 }
 

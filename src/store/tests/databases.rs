@@ -67,10 +67,10 @@ fn flushdb_supersedes_the_older_writes_of_its_database_only() {
         let mut writer = Writer::new();
         let old = |database: Database, key| write(&database.qualify(key), Some(b"v"), 5);
         let store = writer.store();
-        store.put_overlay(&[old(cleared, b"shown"), old(other, b"shown")]);
+        store.overlays().put(&[old(cleared, b"shown"), old(other, b"shown")]);
         apply(&mut writer, clear(cleared));
         let counts = [cleared, other].map(|database| store.read_newest(&count(database)));
-        assert_eq!((counts, store.overlaid()), ([0, 1].map(Outcome::Integer), 1));
+        assert_eq!((counts, store.slots.overlaid()), ([0, 1].map(Outcome::Integer), 1));
         // Also on a node that has the state from a snapshot.
         for mut writer in [restored(&snapshot_bytes(&writer)), writer] {
             assert_eq!(merge(&mut writer, &[old(cleared, b"late")]), (0, 1));
@@ -130,7 +130,10 @@ fn swapdb_moves_deadlines_and_changes_the_watched_keys_of_either_database() {
     );
     let events: Vec<_> = writer.changes().iter().map(|it| (it.event, it.key.to_vec())).collect();
     assert_eq!(events, [(Event::SwapFrom, b"k".to_vec()), (Event::SwapTo, moved.clone())]);
-    assert_eq!(store.search_due(UnixTime(8), &mut 0, (9, 9)), [Value::from(&moved[..])]);
+    assert_eq!(
+        store.due.search(&store.slots, &store.groups.locks, UnixTime(8), &mut 0, (9, 9)),
+        [Value::from(&moved[..])]
+    );
     let runs = |watched: (&[u8], KeyState)| {
         let transaction = Command::Exec(Exec { watched: vec![watched], commands: &[] });
         apply(&mut writer, transaction) != Outcome::Nil
@@ -149,7 +152,13 @@ fn the_search_for_due_keys_goes_on_through_all_databases() {
     }
     let mut cursor = 0;
     for name in names {
-        let due = writer.store().search_due(UnixTime(8), &mut cursor, (1, 9));
+        let due = writer.store().due.search(
+            &writer.store().slots,
+            &writer.store().groups.locks,
+            UnixTime(8),
+            &mut cursor,
+            (1, 9),
+        );
         assert_eq!(due, [Value::from(name)]);
     }
 }

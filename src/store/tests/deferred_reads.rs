@@ -98,7 +98,7 @@ fn the_kept_outcome_for_another_group_takes_no_read_and_lets_go_of_its_file() {
     apply(&mut node.writer, Command::Foreign(Foreign { id, commands }).to_vec(), MemoryLimit::NONE);
     assert_eq!(node.take_reads(), 0);
     for is_kept in [true, false] {
-        store.forget_cold_outcomes();
-        assert_eq!(store.foreign_outcome(id).unwrap().is_cold(), is_kept);
+        store.groups.forget_cold_outcomes();
+        assert_eq!(store.groups.foreign_outcome(id).unwrap().is_cold(), is_kept);
     }
 }

@@ -65,18 +65,29 @@ fn many_fields_are_gone_at_once_and_are_removed_in_bounded_steps() {
     let mut writer = Writer::new();
     apply_at(&mut writer, 1, &[set(&names, at(100)), set(&[b"stays"], Expiry::Never)]);
     let (store, version) = (writer.store(), writer.store().version(b"h"));
-    assert_eq!(store.earliest_deadline(), Some(UnixTime(100)));
+    assert_eq!(store.due.earliest(), Some(UnixTime(100)));
     assert_eq!(apply_at(&mut writer, 100, &[ask(Query::Len(Len))]), Outcome::Integer(9_001));
     assert_eq!(apply_at(&mut writer, 101, &[ask(Query::Len(Len))]), Outcome::Integer(1));
     writer.want_changes(true);
     for removed in [4_000, 8_000, 9_000] {
-        assert_eq!(store.search_due(UnixTime(101), &mut 0, (9, 9)).len(), 1);
+        assert_eq!(
+            store
+                .due
+                .search(&store.slots, &store.groups.locks, UnixTime(101), &mut 0, (9, 9))
+                .len(),
+            1
+        );
         sweep(&mut writer, 101);
         let events: Vec<_> = writer.changes().iter().map(|change| change.event).collect();
         assert_eq!(events, [Event::Collection(Kind::Hash, "hexpired")]);
         assert_eq!((store.counters.expired_fields(), store.version(b"h")), (removed, version));
     }
-    assert!(store.search_due(UnixTime(101), &mut 0, (9, 9)).is_empty());
+    assert!(
+        store
+            .due
+            .search(&store.slots, &store.groups.locks, UnixTime(101), &mut 0, (9, 9))
+            .is_empty()
+    );
     assert!(store.stats().bytes < 20, "{:?}", store.stats());
     // A write removes the expired fields that it names, and only few others.
     apply_at(&mut writer, 101, &[set(&names, at(200))]);
@@ -158,7 +169,7 @@ fn a_condition_of_a_script_is_logged_as_its_result() {
     let codes = transaction.run(change(&[b"a", b"b"], Expiry::After(180), earlier));
     assert_eq!(codes, Ok(Outcome::All(vec![Outcome::Integer(0), Outcome::Integer(1)])));
     assert!(commit(&mut writer, 50, transaction));
-    let record = writer.store().newest(b"h").unwrap();
+    let record = writer.store().overlays().newest(b"h").unwrap();
     let deadlines = [b"a", b"b"].map(|name| record.collection().unwrap().deadline(name));
     assert_eq!(deadlines, [Some(100), Some(230)]);
 }

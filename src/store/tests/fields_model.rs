@@ -174,11 +174,10 @@ fn run(seed: u64, fields: u64) {
     drop(restored.restore(Snapshot::read(&mut &snapshot_bytes(&writer)[..]).unwrap()));
     assert_eq!(restored.digest(), writer.digest());
     compare(&restored, &model, &[b"0"], &mut rng);
-    let first = writer.store().newest(b"h").and_then(|record| record.first_deadline());
-    assert_eq!(restored.store().earliest_deadline(), first);
+    let first = writer.store().overlays().newest(b"h").and_then(|record| record.first_deadline());
+    assert_eq!(restored.store().due.earliest(), first);
     assert!(
-        first
-            .is_none_or(|_| writer.store().earliest_deadline().is_some_and(|it| Some(it) <= first))
+        first.is_none_or(|_| writer.store().due.earliest().is_some_and(|it| Some(it) <= first))
     );
 }
 

@@ -73,7 +73,8 @@ impl Nodes {
         let [installed, executed] = self.0.each_ref().map(|writer| {
             let store = writer.store();
             // A key that is empty again can wake no client.
-            let has_elements = |key: &&Key| store.newest(key).is_some_and(|it| it.has_value());
+            let has_elements =
+                |key: &&Key| store.overlays().newest(key).is_some_and(|it| it.has_value());
             let filled: BTreeSet<_> =
                 writer.filled().iter().filter(has_elements).cloned().collect();
             let events = (
@@ -84,7 +85,7 @@ impl Nodes {
             );
             // A walk over all slots is slow, and the digest covers each entry.
             let mut records =
-                if time.is_multiple_of(100) { store.base_records() } else { Vec::new() };
+                if time.is_multiple_of(100) { store.slots.base_records() } else { Vec::new() };
             records.sort_by(|a, b| a.key().cmp(b.key()));
             (records, store.stats(), writer.digest(), events)
         });

@@ -28,7 +28,7 @@ fn page(
 ) -> (Outcome, usize) {
     let mut walk = Walk::new(&Command::KeyRange(range), is_newest, UnixTime(0)).unwrap();
     for turns in 1.. {
-        match store.walk(&mut walk, Walk::TURN_WORK / 8) {
+        match walk.advance(store, Walk::TURN_WORK / 8) {
             Some(outcome) => return (outcome, turns),
             None => between(),
         }
@@ -38,7 +38,12 @@ fn page(
 
 /// Asks for pages until database 0 has a complete order.
 fn build(store: &Store, mut between: impl FnMut()) {
-    while !store.key_orders.get(Database::ZERO, UnixTime(0)).is_some_and(|it| it.is_complete()) {
+    while !store
+        .slots
+        .key_orders()
+        .get(Database::ZERO, UnixTime(0))
+        .is_some_and(|it| it.is_complete())
+    {
         page(store, ALL, false, &mut between);
     }
 }
@@ -64,7 +69,7 @@ fn change(writer: &mut Writer, rng: &mut Rng) {
     ];
     match rng.below(6) {
         0 => _ = apply(writer, set(&key, b"v")),
-        1 => _ = writer.store().put_overlay(&eventual),
+        1 => _ = writer.store().overlays().put(&eventual),
         2 => _ = merge(writer, &eventual),
         _ => {
             let [x, y] = [(); 2].map(|()| ["a", "ab", "b", "ca"][rng.below(4) as usize]);
@@ -125,7 +130,7 @@ fn an_order_follows_all_writes_also_during_its_build() {
 fn page_in_steps(store: &Store, limit: u32, mut between: impl FnMut(usize)) -> Vec<Outcome> {
     let mut walk = Walk::new(&KeyRange { limit, ..ALL }.into(), false, UnixTime(0)).unwrap();
     for step in 0.. {
-        match store.walk(&mut walk, 1) {
+        match walk.advance(store, 1) {
             Some(Outcome::All(page)) => return page,
             _ => between(step),
         }
@@ -175,7 +180,7 @@ fn a_page_beside_the_writer_has_a_renamed_key_once_and_an_eventual_write() {
         });
         let count_after_write = |round: u64| {
             let eventual = write(format!("m{round}").as_bytes(), Some(b"v"), (1 << 40) + round);
-            store.put_overlay(std::slice::from_ref(&eventual));
+            store.overlays().put(std::slice::from_ref(&eventual));
             writes.send(eventual).unwrap();
             let (page, _) = page(&store, KeyRange { limit: 1_000, ..ALL }, true, || {});
             if let Outcome::All(keys) = page { keys.len() } else { 0 }
@@ -204,7 +209,10 @@ fn an_order_counts_as_memory_and_ends_when_it_is_idle() {
         let Payload::Batch { stamp, .. } = &mut entry.payload else { unreachable!() };
         stamp.time = UnixTime(time);
         writer.apply(&entry, false).unwrap();
-        assert_eq!((store.key_orders.are_used(), store.memory() > before), (is_kept, is_kept));
+        assert_eq!(
+            (store.slots.key_orders().are_used(), store.memory() > before),
+            (is_kept, is_kept)
+        );
     }
 }
 
@@ -214,10 +222,10 @@ fn an_order_gives_way_to_data_near_maxmemory() {
     let store = writer.store();
     build(&store, || {});
     let (ordered, _) = page(&store, ALL, false, || {});
-    store.bound_memory(store.memory());
+    store.memory.set_max(store.memory());
     run(&mut writer, "SET other v");
     assert_eq!(page(&store, ALL, false, || {}).0, ordered);
-    assert!(!store.key_orders.are_used());
+    assert!(!store.slots.key_orders().are_used());
 }
 
 #[test]
@@ -226,12 +234,12 @@ fn a_build_of_long_names_stops_at_the_bound_and_does_not_begin_again() {
     (0..1_000).for_each(|n| _ = apply(&mut writer, set(format!("{n:01000}").as_bytes(), b"v")));
     let store = writer.store();
     let bound = 2 * store.memory();
-    store.bound_memory(bound);
+    store.memory.set_max(bound);
     for _ in 0..10 {
         page(&store, ALL, false, || assert!(store.memory() < bound * 3 / 4));
     }
-    assert_eq!(store.key_orders.memory(), 0);
-    page(&store, ALL, false, || assert_eq!(store.key_orders.memory(), 0));
+    assert_eq!(store.slots.key_orders().memory(), 0);
+    page(&store, ALL, false, || assert_eq!(store.slots.key_orders().memory(), 0));
 }
 
 #[test]
@@ -242,7 +250,7 @@ fn an_eventual_deletion_hides_no_key_from_a_build() {
     let _snapshot = writer.snapshot();
     run(&mut writer, "SET {tag}new v");
     let store = writer.store();
-    store.put_overlay(&[write(b"{tag}new", None, u64::MAX >> 1)]);
+    store.overlays().put(&[write(b"{tag}new", None, u64::MAX >> 1)]);
     build(&store, || {});
     let both = vec![value(b"{tag}new"), value(b"{tag}old")];
     assert_eq!(page(&store, ALL, false, || {}).0, Outcome::All(both));

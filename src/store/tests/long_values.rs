@@ -14,7 +14,7 @@ fn bytes(len: usize) -> Vec<u8> {
 }
 
 fn record(writer: &Writer, key: &[u8]) -> Record {
-    writer.store().newest(key).expect("the key has a record")
+    writer.store().overlays().newest(key).expect("the key has a record")
 }
 
 /// This state in a new store, which holds its values in one piece.
@@ -278,7 +278,7 @@ fn flushall_visits_no_slot_of_an_empty_store() {
     apply(&mut writer, Command::Exec(Exec { watched: Vec::new(), commands: &commands }));
     assert!(!visits_slots());
     // It supersedes older writes all the same.
-    assert_eq!(store.floor(), writer.latest().version);
+    assert_eq!(store.published.floor_of(Database::ZERO), writer.latest().version);
     assert_eq!(merge(&mut writer, &[write(b"k", Some(b"v"), 1)]), (0, 1));
     apply(&mut writer, set(b"k", b"v"));
     apply(&mut writer, Command::FlushAll(FlushAll::default()));

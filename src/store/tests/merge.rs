@@ -142,7 +142,10 @@ fn after_a_mark_older_writes_to_forgotten_keys_are_refused_and_counted() {
     merge(&mut writer, &[alive, write(b"old", None, 20), write(b"young", None, 40)]);
     assert_eq!((store.stats().tombstones, store.stats().keys), (2, 1));
     assert_eq!(checkpoint(&mut writer, 30), writer.digest());
-    assert_eq!((store.stats().tombstones, store.floor()), (1, Version(30)));
+    assert_eq!(
+        (store.stats().tombstones, store.published.floor_of(Database::ZERO)),
+        (1, Version(30))
+    );
 
     let back = [write(b"old", Some(b"back"), 19), write(b"none", Some(b""), 30)];
     assert_eq!(merge(&mut writer, &back), (0, 2));
@@ -154,7 +157,7 @@ fn after_a_mark_older_writes_to_forgotten_keys_are_refused_and_counted() {
     assert_eq!(merge(&mut writer, &[write(b"old", Some(b"new"), 31)]), (1, 0));
     // A checkpoint never lowers the floor.
     checkpoint(&mut writer, 7);
-    assert_eq!(store.floor(), Version(30));
+    assert_eq!(store.published.floor_of(Database::ZERO), Version(30));
 }
 
 #[test]
@@ -176,7 +179,7 @@ fn deleting_everything_refuses_all_that_is_older() {
     merge(&mut writer, &[write(b"a", Some(b"1"), 5 << 8), write(b"b", None, 6 << 8)]);
     apply(&mut writer, Command::FlushAll(FlushAll::default()));
     assert_eq!(writer.store().stats(), crate::Stats::default());
-    assert_eq!(writer.store().floor(), writer.latest().version);
+    assert_eq!(writer.store().published.floor_of(Database::ZERO), writer.latest().version);
     assert_eq!(merge(&mut writer, &[write(b"a", Some(b"1"), 5 << 8)]), (0, 1));
     assert_eq!(merge(&mut writer, &[write(b"a", Some(b"2"), 8 << 8)]), (1, 0));
 }

@@ -42,8 +42,8 @@ mod watch;
 use bytes::Bytes;
 use nodesync_base::testing::rounds;
 use nodesync_base::types::{
-    Entry, Expiry, NodeId, Outcome, Payload, Proposal, Purge, RequestId, Stamp, UnixTime, Version,
-    Write,
+    Database, Entry, Expiry, NodeId, Outcome, Payload, Proposal, Purge, RequestId, Stamp, UnixTime,
+    Version, Write,
 };
 use nodesync_commands::Command;
 

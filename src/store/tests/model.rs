@@ -309,7 +309,8 @@ proptest! {
             prop_assert_eq!(quiet.digest(), writer.digest());
             prop_assert_eq!(store.stats(), model.stats());
             prop_assert_eq!(store.applied(), entry.index);
-            prop_assert_eq!((store.floor(), writer.latest().version), (model.floor, model.latest));
+            prop_assert_eq!(store.published.floor_of(Database::ZERO), model.floor);
+            prop_assert_eq!(writer.latest().version, model.latest);
             prop_assert_eq!(store.counters.late(), model.late);
             if number % snapshot_every == 0 {
                 // Kept, so that later writes go into the deltas of shared maps.

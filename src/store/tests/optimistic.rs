@@ -125,13 +125,13 @@ fn a_transaction_of_an_eventual_session_takes_the_writes_that_it_sees_into_the_l
     let mut writer = Writer::new();
     apply(&mut writer, set(b"gone", b"1"));
     let store = writer.store();
-    store.put_overlay(&[write(b"n", Some(b"7"), 1 << 20), write(b"gone", None, 1 << 20)]);
+    store.overlays().put(&[write(b"n", Some(b"7"), 1 << 20), write(b"gone", None, 1 << 20)]);
     let mut transaction = OptimisticTransaction::new(writer.store(), UnixTime(0), true);
     assert_eq!(transaction.run(increment(b"n")), Ok(Outcome::Integer(8)));
     assert_eq!(transaction.run(increment(b"gone")), Ok(Outcome::Integer(1)));
     assert!(commit(&mut writer, 0, transaction));
     assert_eq!([get(b"n"), get(b"gone")].map(|it| store.read(&it)), [value(b"8"), value(b"1")]);
-    assert_eq!(store.overlaid(), 0);
+    assert_eq!(store.slots.overlaid(), 0);
 }
 
 #[test]

@@ -28,8 +28,8 @@ fn an_put_write_is_seen_by_eventual_readers_alone_until_it_is_drained() {
         write(b"a", Some(b"2"), at + 3),
         write(b"c", None, at + 4),
     ];
-    assert_eq!(store.put_overlay(&writes), [false, true, true, false]);
-    assert_eq!(store.overlaid(), 3);
+    assert_eq!(store.overlays().put(&writes), [false, true, true, false]);
+    assert_eq!(store.slots.overlaid(), 3);
     assert_eq!(newest(&store, b"a"), value(b"2"));
     assert_eq!(newest(&store, b"b"), Outcome::Nil);
     assert_eq!(store.read(&Command::Get(Get { key: b"a" })), Outcome::Nil);
@@ -38,9 +38,9 @@ fn an_put_write_is_seen_by_eventual_readers_alone_until_it_is_drained() {
     assert_eq!(store.read_newest(&Command::DbSize(DbSize)), Outcome::Integer(1));
 
     merge(&mut writer, &writes[..2]);
-    assert_eq!(store.overlaid(), 2, "the second write to a is newer than the first");
+    assert_eq!(store.slots.overlaid(), 2, "the second write to a is newer than the first");
     merge(&mut writer, &writes);
-    assert_eq!(store.overlaid(), 0);
+    assert_eq!(store.slots.overlaid(), 0);
     assert_eq!(store.read(&Command::Get(Get { key: b"a" })), value(b"2"));
 }
 
@@ -48,7 +48,7 @@ fn an_put_write_is_seen_by_eventual_readers_alone_until_it_is_drained() {
 fn sizes_within(writer: &mut Writer, commands: &[Command<'_>], late: &[Write]) -> Vec<Outcome> {
     let (store, sizes, entry) = (writer.store(), RefCell::new(Vec::new()), entry(writer, commands));
     let count = |_: WaitFor<'_>| {
-        store.put_overlay(late);
+        store.overlays().put(late);
         sizes.borrow_mut().push(store.read_newest(&Command::DbSize(DbSize)));
     };
     writer.apply_throttled(&entry, false, Some(&count)).unwrap();
@@ -62,7 +62,7 @@ fn an_eventual_dbsize_is_exact_in_the_middle_of_a_drain() {
     apply(&mut writer, set(b"gone", b""));
     let at = writer.latest().version.0 + 1;
     let writes = [write(b"gone", None, at), write(b"a", Some(b""), at), write(b"b", Some(b""), at)];
-    writer.store().put_overlay(&writes);
+    writer.store().overlays().put(&writes);
     let drain = |write: &Write| [Command::Merge(Merge { write: write.clone() }), set(b"kept", b"")];
     let commands: Vec<_> = writes.iter().flat_map(drain).collect();
     assert_eq!(sizes_within(&mut writer, &commands, &[]), [3; 3].map(Outcome::Integer));
@@ -72,7 +72,7 @@ fn an_eventual_dbsize_is_exact_in_the_middle_of_a_drain() {
     assert_eq!(sizes_within(&mut writer, &drain(&late[0]), &late), [Outcome::Integer(4)]);
 
     // A strong write supersedes this one.
-    writer.store().put_overlay(&[write(b"d", Some(b""), at)]);
+    writer.store().overlays().put(&[write(b"d", Some(b""), at)]);
     let commands = [set(b"d", b""), set(b"kept", b"")];
     assert_eq!(sizes_within(&mut writer, &commands, &[]), [5; 2].map(Outcome::Integer));
 }
@@ -83,15 +83,15 @@ fn a_write_that_is_superseded_already_leaves_nothing_in_the_overlay() {
     let store = writer.store();
     let drained = [write(b"a", Some(b"1"), 100), write(b"b", None, 100)];
     merge(&mut writer, &drained);
-    assert_eq!(store.put_overlay(&drained), [true, false]);
-    assert_eq!(store.overlaid(), 0);
-    store.put_overlay(&[write(b"a", Some(b"3"), 300)]);
-    assert_eq!(store.put_overlay(&[write(b"a", Some(b"2"), 200)]), [true]);
+    assert_eq!(store.overlays().put(&drained), [true, false]);
+    assert_eq!(store.slots.overlaid(), 0);
+    store.overlays().put(&[write(b"a", Some(b"3"), 300)]);
+    assert_eq!(store.overlays().put(&[write(b"a", Some(b"2"), 200)]), [true]);
     assert_eq!(newest(&store, b"a"), value(b"3"));
     checkpoint(&mut writer, 500);
-    assert_eq!(store.put_overlay(&[write(b"none", Some(b""), 500)]), [false]);
+    assert_eq!(store.overlays().put(&[write(b"none", Some(b""), 500)]), [false]);
     assert_eq!(newest(&store, b"none"), Outcome::Nil);
-    assert_eq!(store.overlaid(), 1);
+    assert_eq!(store.slots.overlaid(), 1);
 }
 
 #[test]
@@ -101,7 +101,7 @@ fn a_strong_write_removes_what_is_older_and_leaves_what_is_newer() {
     let far = 900 << 8;
     let both = |key: &[u8]| [write(key, Some(b"old"), 1), write(&[key, b"+"].concat(), None, far)];
     for key in [b"a", b"b", b"c"] {
-        store.put_overlay(&both(key));
+        store.overlays().put(&both(key));
     }
     for command in [
         Command::MSet(MSet { pairs: vec![(b"a", b"1"), (b"a+", b"1")], only_new: false }),
@@ -111,7 +111,7 @@ fn a_strong_write_removes_what_is_older_and_leaves_what_is_newer() {
     ] {
         apply(&mut writer, command);
     }
-    assert_eq!(store.overlaid(), 3);
+    assert_eq!(store.slots.overlaid(), 3);
     assert_eq!((newest(&store, b"a"), newest(&store, b"b")), (value(b"1"), Outcome::Nil));
     assert_eq!((newest(&store, b"a+"), newest(&store, b"c+")), (Outcome::Nil, Outcome::Nil));
 }
@@ -121,26 +121,26 @@ fn a_refused_late_write_leaves_the_overlay_and_so_does_what_a_snapshot_or_a_clea
     let mut writer = Writer::new();
     let store = writer.store();
     let late = write(b"late", Some(b""), 10);
-    store.put_overlay(slice::from_ref(&late));
+    store.overlays().put(slice::from_ref(&late));
     checkpoint(&mut writer, 20);
     assert_eq!(newest(&store, b"late"), Outcome::Nil);
     assert_eq!(merge(&mut writer, &[late]), (0, 1));
-    assert_eq!(store.overlaid(), 0);
+    assert_eq!(store.slots.overlaid(), 0);
 
     let (old, new) = (write(b"old", Some(b""), 50), write(b"new", Some(b"n"), 900 << 8));
-    store.put_overlay(&[old.clone(), new.clone(), write(b"other", Some(b""), 60)]);
+    store.overlays().put(&[old.clone(), new.clone(), write(b"other", Some(b""), 60)]);
     let mut ahead = Writer::new();
     merge(&mut ahead, &[old]);
     checkpoint(&mut ahead, 70);
     writer.restore(ahead.snapshot());
-    assert_eq!(store.overlaid(), 1);
+    assert_eq!(store.slots.overlaid(), 1);
     assert_eq!(newest(&store, b"new"), value(b"n"));
 
     apply(&mut writer, Command::FlushAll(FlushAll::default()));
-    assert_eq!((store.overlaid(), newest(&store, b"new")), (1, value(b"n")));
+    assert_eq!((store.slots.overlaid(), newest(&store, b"new")), (1, value(b"n")));
     merge(&mut writer, &[write(b"x", None, 950 << 8)]);
     apply(&mut writer, Command::FlushAll(FlushAll::default()));
-    assert_eq!((store.overlaid(), newest(&store, b"new")), (0, Outcome::Nil));
+    assert_eq!((store.slots.overlaid(), newest(&store, b"new")), (0, Outcome::Nil));
 }
 
 #[test]
@@ -158,24 +158,24 @@ fn what_is_undrained_stands_in_front_of_the_commands_that_need_it() {
         Command::MSet(MSet { pairs: vec![(b"gone", b"x"), (b"done", b"x")], only_new: false }),
     ];
     let bytes = encoded(&commands);
-    assert!(store.undrained(&bytes).0.is_empty());
+    assert!(store.overlays().undrained(&bytes).0.is_empty());
     let done = write(b"done", Some(b"d"), 10);
     let more = [write(b"n", Some(b"7"), 30), write(b"gone", None, 40), write(b"else", None, 50)];
-    store.put_overlay(slice::from_ref(&done));
-    store.put_overlay(&more);
+    store.overlays().put(slice::from_ref(&done));
+    store.overlays().put(&more);
     merge(&mut writer, &[done]);
 
     let front = [
         Command::Merge(Merge { write: write(b"n", Some(b"7"), 30) }),
         Command::Merge(Merge { write: write(b"gone", None, 40) }),
     ];
-    assert_eq!(store.undrained(&bytes), (encoded(&front), Version(40)));
+    assert_eq!(store.overlays().undrained(&bytes), (encoded(&front), Version(40)));
     let entry = entry(&writer, &[&front[..], &commands[..1]].concat());
     let done = Applied::Done(vec![Outcome::Integer(8)]);
     assert_eq!(writer.apply(&entry, true), Ok(done));
-    assert_eq!(store.overlaid(), 1);
-    assert!(store.undrained(&bytes).0.is_empty());
-    assert!(store.undrained(&bytes[..3]).0.is_empty(), "half a command names no key");
+    assert_eq!(store.slots.overlaid(), 1);
+    assert!(store.overlays().undrained(&bytes).0.is_empty());
+    assert!(store.overlays().undrained(&bytes[..3]).0.is_empty(), "half a command names no key");
 }
 
 #[test]
@@ -184,8 +184,8 @@ fn listings_in_scripts_and_transactions_see_undrained_writes() {
     let store = writer.store();
     apply(&mut writer, set(b"gone", b"base"));
     let at = writer.latest().version.0 + 1;
-    store.put_overlay(&[write(b"a", Some(b"1"), at), write(b"b", Some(b"1"), at)]);
-    store.put_overlay(&[write(b"gone", None, at)]);
+    store.overlays().put(&[write(b"a", Some(b"1"), at), write(b"b", Some(b"1"), at)]);
+    store.overlays().put(&[write(b"gone", None, at)]);
     for (is_newest, request, expected) in [
         (false, "GET a", "gone"),
         (true, "GET a", "a b"),
@@ -206,7 +206,7 @@ fn listings_in_scripts_and_transactions_see_undrained_writes() {
         assert_eq!(size, Outcome::Integer(names.len() as i64), "{request}");
     }
     let multi = requests::encoded("INCR n; DBSIZE");
-    let commands = [store.undrained(&multi).0, multi].concat();
+    let commands = [store.overlays().undrained(&multi).0, multi].concat();
     let outcome = requests::apply(&mut writer, commands, MemoryLimit::NONE);
     assert_eq!(outcome, Outcome::All(vec![Outcome::Integer(1), Outcome::Integer(3)]));
 }
@@ -219,16 +219,16 @@ fn only_an_eventual_write_after_an_eventual_watch_is_a_change() {
         let store = writer.store();
         apply(&mut writer, set(b"k", b"base"));
         let at = writer.latest().version.0 + 1;
-        store.put_overlay(&[write(b"k", value, at)]);
+        store.overlays().put(&[write(b"k", value, at)]);
         let watch = Command::Watch(Watch { keys: vec![&b"k"[..]], id: None });
         let Outcome::States(states) = store.read_newest(&watch) else { panic!("no states") };
         if is_changed {
-            store.put_overlay(&[write(b"k", value, at + 1)]);
+            store.overlays().put(&[write(b"k", value, at + 1)]);
         }
         let mut script = OptimisticTransaction::new(writer.store(), UnixTime(0), true);
         assert_eq!(script.watch(&Key::from(&b"k"[..]), states[0], Level::NEWEST), !is_changed);
         let exec = Command::Exec(Exec { watched: vec![(b"k", states[0])], commands: &[] }).to_vec();
-        let commands = [store.undrained(&exec).0, exec].concat();
+        let commands = [store.overlays().undrained(&exec).0, exec].concat();
         let outcome = requests::apply(&mut writer, commands, MemoryLimit::NONE);
         assert_eq!(outcome == Outcome::Nil, is_changed, "{value:?}");
     }
@@ -238,9 +238,9 @@ fn only_an_eventual_write_after_an_eventual_watch_is_a_change() {
 fn a_logged_eventual_dbsize_counts_the_overlay_and_the_writes_before_it() {
     let mut writer = Writer::new();
     let store = writer.store();
-    store.put_overlay(&[write(b"a", Some(b"1"), 1), write(b"b", Some(b"1"), 1)]);
+    store.overlays().put(&[write(b"a", Some(b"1"), 1), write(b"b", Some(b"1"), 1)]);
     let size = || Command::from(InDatabase::eventual_size(Database::ZERO));
-    assert!(store.undrained(&size().to_vec()).0.is_empty());
+    assert!(store.overlays().undrained(&size().to_vec()).0.is_empty());
     let flush = Command::FlushAll(FlushAll::default());
     let commands = [size(), set(b"a", b""), size(), set(b"c", b""), size(), flush, size()];
     let entry = entry(&writer, &commands);
@@ -317,7 +317,7 @@ impl Model {
                     let put = (*value, Version(*version));
                     let one = writes(&[(*key, put)].into());
                     let existed = self.newest(*key).is_some();
-                    assert_eq!(writer.store().put_overlay(&one), [existed]);
+                    assert_eq!(writer.store().overlays().put(&one), [existed]);
                     let known = self.over.get(key).map_or(self.known(*key), |(_, at)| *at);
                     if put.1 > known {
                         self.over.insert(*key, put);
@@ -372,7 +372,7 @@ proptest! {
         let store = writer.store();
         for action in &actions {
             model.run(&mut writer, action);
-            prop_assert!(store.overlaid() >= model.over.len() as u64);
+            prop_assert!(store.slots.overlaid() >= model.over.len() as u64);
             let names: Vec<_> = (0..6).map(name).collect();
             let keys: Vec<&[u8]> = names.iter().map(Vec::as_slice).collect();
             let expected: Vec<_> = (0..6).map(|key| model.newest(key)).collect();

@@ -69,7 +69,7 @@ fn assert_waits(fill: &str, request: &str, alone: Waits) {
     let (store, has_waited) =
         (filled(fill, LITTLE_BYTES).store(), Arc::new(AtomicBool::new(false)));
     let flag = Arc::clone(&has_waited);
-    store.wait_for_snapshots_by(Box::new(move || flag.store(true, Ordering::Relaxed)));
+    store.memory.set_snapshot_wait(Box::new(move || flag.store(true, Ordering::Relaxed)));
     OptimisticTransaction::new(store, UnixTime(1), false).run(command()).unwrap();
     assert_eq!(has_waited.load(Ordering::Relaxed), alone != Waits::Never, "{request:.30}");
 }

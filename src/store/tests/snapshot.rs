@@ -4,11 +4,11 @@ use std::io::{self, Read};
 
 use nodesync_base::types::{Founding, SnapshotMeta};
 use nodesync_commands::{Append, Del, FlushAll, Get, IncrBy};
-use parking_lot::RwLock;
 use proptest::prelude::*;
 
 use super::*;
-use crate::records::slot::{Slot, slot_of};
+use crate::records::slot::slot_of;
+use crate::records::slots::SlotLock;
 use crate::{Snapshot, SnapshotError, Store, Summary};
 
 /// The length of a snapshot's head, in bytes.
@@ -247,7 +247,7 @@ fn a_snapshot_keeps_versions_tombstones_floor_and_digest() {
     restored.restore(read(&bytes).unwrap());
     assert_eq!(restored.digest(), writer.digest());
     assert_eq!(restored.latest().version, Version(901 << 8));
-    assert_eq!(restored.store().floor(), Version(77));
+    assert_eq!(restored.store().published.floor_of(Database::ZERO), Version(77));
     assert_eq!(restored.store().stats(), writer.store().stats());
     assert_eq!(restored.store().stats().tombstones, 1);
     assert_eq!(merge(&mut restored, &[write(b"gone", Some(b""), 899 << 8)]), (0, 0));
@@ -347,7 +347,7 @@ struct Shared<'a> {
 
 impl io::Write for Shared<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let is_shared = |slot: &&RwLock<Slot>| slot.read().base.is_shared();
+        let is_shared = |slot: &&SlotLock| slot.read().base.is_shared();
         self.counts.push(self.store.slots.iter().filter(is_shared).count());
         Ok(bytes.len())
     }
@@ -363,7 +363,7 @@ fn a_slot_that_is_written_is_not_shared_any_more() {
     let pairs: Vec<_> =
         (0..2_000_u32).map(|i| (i.to_le_bytes().to_vec(), value.to_vec())).collect();
     let writer = filled(&pairs);
-    let is_used = |slot: &&RwLock<Slot>| !slot.read().base.is_empty();
+    let is_used = |slot: &&SlotLock| !slot.read().base.is_empty();
     let store = writer.store();
     let used = store.slots.iter().filter(is_used).count();
     let mut shared = Shared { store: &store, counts: Vec::new() };
@@ -383,10 +383,13 @@ fn what_was_replaced_during_a_snapshot_is_freed_after_it_without_another_write()
     let (old, snapshot) = (record(), writer.snapshot());
     apply(&mut writer, set(b"k", b"new"));
     let has_delta = || store.slots[slot_of(b"k")].read().base.maps().1.is_some();
-    assert!(store.fold_deltas().is_empty() && has_delta(), "the snapshot's map is not copied");
+    assert!(
+        store.slots.fold_deltas().is_empty() && has_delta(),
+        "the snapshot's map is not copied"
+    );
     drop(snapshot);
     assert!(old.is_shared());
-    assert!(store.fold_deltas().is_empty() && !has_delta() && !old.is_shared());
+    assert!(store.slots.fold_deltas().is_empty() && !has_delta() && !old.is_shared());
     assert_eq!(record().value(), Some(&b"new"[..]));
 }
 

@@ -114,7 +114,10 @@ fn a_prepared_value_in_a_backup_is_published_or_dropped_as_its_decider_says() {
         assert_eq!(step(&mut single, finish), Outcome::Done);
         for writer in [resolved, single] {
             let store = writer.store();
-            assert_eq!((store.reserved_bytes(), store.hold_locks().staged_bytes()), (0, 0));
+            assert_eq!(
+                (store.groups.locks.reserved_bytes(), store.groups.locks.read().staged_bytes()),
+                (0, 0)
+            );
             let found = store.read(&Command::Get(Get { key: b"key" }));
             assert!(found == expected, "committed: {is_committed}");
         }

@@ -55,13 +55,13 @@ fn the_lost_keys_of_two_databases_are_deleted_one_by_one_also_across_a_restart()
         assert!(matches!(run(&mut writer, request), Outcome::Elsewhere(_)), "{request}");
     }
     assert_eq!(run(&mut writer, "DEL a b c"), Outcome::Integer(2));
-    assert_eq!(writer.store().lost_keys(id(1)).len(), 4);
+    assert_eq!(writer.store().groups.locks.lost_keys(id(1)).len(), 4);
     let delete_copy = Command::from(Del { keys: vec![&copy], by: None });
     assert_eq!(apply(&mut writer, delete_copy.clone()), Outcome::Integer(1));
     // This step was proposed before the last DEL.
     stall(&mut writer);
-    assert!(writer.store().lost_keys(id(1)).is_empty());
-    let (effects, _) = writer.store().hold_locks().prepared_effects(id(1)).unwrap();
+    assert!(writer.store().groups.locks.lost_keys(id(1)).is_empty());
+    let (effects, _) = writer.store().groups.locks.read().prepared_effects(id(1)).unwrap();
     assert_eq!(effects, encoded("INCR n"));
     finish(&mut writer);
     assert_eq!(run(&mut writer, "EXISTS a b c free"), Outcome::Integer(0));

@@ -148,7 +148,7 @@ fn write_eventually(
     let version = clock.fetch_add(1, Ordering::Relaxed);
     let text = version.to_string();
     let write = write(key, Some(text.as_bytes()), version);
-    store.put_overlay(std::slice::from_ref(&write));
+    store.overlays().put(std::slice::from_ref(&write));
     let found = store.read_newest(&Command::Get(Get { key }));
     let Outcome::Value(found) = found else { panic!("{found:?} after {version}") };
     assert!(number(Some(&found)) >= version, "{found:?} after {version}");
@@ -215,7 +215,7 @@ fn eventual_writes_of_hundreds_of_threads_never_vanish_and_all_leave_the_overlay
         merge(&mut writer, &batch);
         drop(end);
     });
-    assert_eq!((store.overlaid(), store.counters.late()), (0, 0));
+    assert_eq!((store.slots.overlaid(), store.counters.late()), (0, 0));
     for (key, version) in highest.into_inner() {
         assert_eq!(store.version(&key), version);
         let expected = Outcome::Value(version.0.to_string().as_bytes().into());

@@ -70,7 +70,7 @@ impl Node {
     pub fn cold(requests: &str) -> Node {
         let mut node = Node::new();
         node.run(requests);
-        node.writer.store().base_records().iter().for_each(|record| node.demote(record));
+        node.writer.store().slots.base_records().iter().for_each(|record| node.demote(record));
         node
     }
 
@@ -171,9 +171,12 @@ fn residency_changes_no_outcome_no_change_and_no_digest() {
     assert_eq!(snapshot_bytes(&tiered.writer), snapshot_bytes(&plain.writer));
     let (store, mut recounted) = (tiered.writer.store(), Writer::new());
     drop(recounted.restore(tiered.writer.snapshot()));
-    assert_eq!(store.residency(), recounted.store().residency());
+    assert_eq!(store.published.residency.counts(), recounted.store().published.residency.counts());
     tiered.run("FLUSHALL");
-    assert_eq!((store.residency(), store.resident_bytes()), (Residency::default(), 0));
+    assert_eq!(
+        (store.published.residency.counts(), store.published.residency.resident_bytes()),
+        (Residency::default(), 0)
+    );
     assert_eq!(store.loaded.bytes(), 0);
 }
 
@@ -188,7 +191,7 @@ fn a_stub_and_a_clean_record_have_the_metadata_of_the_plain_one() {
         let times = (it.version(), it.deadline(), it.first_deadline(), lives);
         format!("{:?}", (it.key(), it.key_type(), it.code(), it.digest(), sizes, times))
     };
-    for plain in node.writer.store().base_records() {
+    for plain in node.writer.store().slots.base_records() {
         let stub = node.stub_of(&plain);
         let (clean, mut bytes) = (stub.with_resident(plain.clone()), Vec::new());
         clean.encode_stub(&mut bytes);
@@ -233,7 +236,10 @@ fn a_damaged_key_can_be_replaced_and_deleted_and_it_expires() {
         Ok(Applied::Done(vec![Outcome::Integer(2)]))
     );
     node.run("SET a new; DEL b; FLUSHDB");
-    assert_eq!((node.take_reads(), node.writer.store().residency()), (0, Residency::default()));
+    assert_eq!(
+        (node.take_reads(), node.writer.store().published.residency.counts()),
+        (0, Residency::default())
+    );
 }
 
 #[test]
@@ -312,7 +318,10 @@ fn consumers_stop_before_known_damage_and_producers_go_on() {
     };
     assert!(node.writer.rearrange(b"q", &mut |list| list.spill(&mut put).unwrap()));
     let store = node.writer.store();
-    assert_eq!(store.residency().cold_bytes, node.stored(b"q").cold_bytes() as u64);
+    assert_eq!(
+        store.published.residency.counts().cold_bytes,
+        node.stored(b"q").cold_bytes() as u64
+    );
     let loads = |it| store.plan_loads(&encoded(it)).unwrap_or_default().run(&store).is_ok();
     assert!(loads("LPOP q"));
     store.damage.set_damaged(true);
@@ -417,15 +426,18 @@ fn a_damaged_key_takes_edits_after_its_deletion_in_the_same_request() {
 fn a_promised_entry_never_runs_and_leaves_the_node_only_as_a_void_one() {
     let (mut node, mut replay) = (Node::cold("SET k value"), Node::cold("SET k value"));
     let (store, entry) = (node.writer.store(), node.entry(&encoded("INCR n; APPEND k !")));
-    let release = || store.release_entries(vec![entry.clone()]).unwrap();
-    assert!(!store.try_promise(entry.index, Some(1)), "the writer has not tried it");
+    let release = || store.damage.release(vec![entry.clone()], &store.published).unwrap();
+    assert!(
+        !store.damage.try_promise(entry.index, Some(1), &store.published),
+        "the writer has not tried it"
+    );
     node.device.is_broken.store(true, Relaxed);
     assert!(node.writer.apply(&entry, true).is_err() && release().is_empty());
-    assert!(store.try_promise(entry.index, Some(1)));
+    assert!(store.damage.try_promise(entry.index, Some(1), &store.published));
     node.device.is_broken.store(false, Relaxed);
     assert!(node.writer.apply(&entry, true).is_err());
 
-    let mut promises = store.promises();
+    let mut promises = store.damage.promises();
     assert!(promises.amend(vec![entry.clone()], entry.index).is_err());
     promises.set_void(entry.index, 0);
     store.damage.set_promises(promises);
@@ -433,7 +445,7 @@ fn a_promised_entry_never_runs_and_leaves_the_node_only_as_a_void_one() {
     replay.writer.apply(&release()[0], false).unwrap();
     assert_eq!((node.writer.digest(), store.stored(b"n")), (replay.writer.digest(), None));
     let Payload::Batch { proposal, .. } = &entry.payload else { unreachable!() };
-    assert_eq!(store.version_of(proposal.id), None, "no successor may run");
+    assert_eq!(store.completions.version_of(proposal.id), None, "no successor may run");
     let copy = Entry { index: entry.index + 1, ..entry.clone() };
     assert_eq!(node.writer.apply(&copy, true), Ok(Applied::Duplicate));
 }

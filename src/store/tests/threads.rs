@@ -212,7 +212,7 @@ fn a_thread_reads_its_own_write_while_it_moves_from_the_overlay_to_the_base() {
                     if round % 2 == 0 {
                         drain.send(write.clone()).unwrap();
                     }
-                    let existed = store.put_overlay(slice::from_ref(&write))[0];
+                    let existed = store.overlays().put(slice::from_ref(&write))[0];
                     assert!(existed || round % 7 <= 1 || round % 2 == 0, "{round}");
                     let found = store.read_newest(&Command::Get(Get { key }));
                     let expected = value.map_or(Outcome::Nil, |v| Outcome::Value(v.into()));
@@ -244,7 +244,7 @@ fn a_thread_reads_its_own_write_while_it_moves_from_the_overlay_to_the_base() {
             merge(&mut writer, &[write]);
         }
     });
-    assert_eq!((store.overlaid(), store.counters.late()), (0, 0));
+    assert_eq!((store.slots.overlaid(), store.counters.late()), (0, 0));
     assert_eq!(
         store.read(&Command::Get(Get { key: b"{t}1" })),
         value(rounds.to_string().as_bytes())
@@ -267,8 +267,8 @@ fn prefetching_many_keys_changes_nothing_and_blocks_no_other_thread() {
     let store = writer.store();
     let passes = AtomicU64::new(0);
     let prefetch = || {
-        store.prefetch_commands([&commands[..]]);
-        store.prefetch_commands([]);
+        store.prefetcher().prefetch_commands([&commands[..]]);
+        store.prefetcher().prefetch_commands([]);
         passes.fetch_add(1, Ordering::Relaxed);
     };
     with_reader(prefetch, || {

@@ -117,7 +117,7 @@ fn a_tombstone_moves_to_another_group_once_its_key_has_changed() {
         for request in requests {
             run(&mut writer, request);
         }
-        stream.renew(writer.store().copy_slots(slots), UnixTime(0), Level(9));
+        stream.renew(writer.store().slots.copy_slots(slots), UnixTime(0), Level(9));
         stream.take(1 << 10).unwrap()
     };
     assert!(next_pass(&["DEL k"]).is_empty());

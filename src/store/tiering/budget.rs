@@ -16,7 +16,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use nodesync_base::types::TierMemory;
 
-use crate::Store;
+use super::state::ValueCache;
 
 /// The cache has at least `maxmemory` divided by this, however many keys there are.
 const CACHE_MIN_PART: u64 = 32;
@@ -42,7 +42,7 @@ const UNLIMITED_BYTES: u64 = 1 << 60;
 
 /// The memory of the data at one moment, in bytes.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Budget {
+pub(crate) struct Budget {
     /// The data that cannot leave.
     pub fixed: u64,
     /// The values that can leave, at once or after a snapshot.
@@ -75,16 +75,16 @@ fn data_share(max: u64) -> u64 {
     (max / 8 * 7).saturating_sub(PROGRAM_BYTES).max(KEPT_BYTES).min(max / 4 * 3)
 }
 
-impl Store {
-    /// It takes no lock.
-    pub(super) fn budget(&self) -> Budget {
-        let max = if self.memory_max() == 0 { u64::MAX } else { self.memory_max() };
+impl ValueCache<'_> {
+    /// The present shares. It takes no lock.
+    pub(crate) fn budget(&self) -> Budget {
+        let max = if self.memory.max() == 0 { u64::MAX } else { self.memory.max() };
         let max = max.min(UNLIMITED_BYTES);
         let state = &self.tiering;
-        let long = self.movable_bytes();
+        let long = self.published.residency.movable_bytes();
         let stuck = state.stuck_bytes.load(Relaxed).min(long);
         let movable = long - stuck;
-        let fixed = self.unmovable_bytes() + stuck;
+        let fixed = self.published.residency.unmovable_bytes() + stuck;
         let taken = fixed + state.beside_bytes.load(Relaxed);
         let share = data_share(max).saturating_sub(taken).max(max / CACHE_MIN_PART);
         // The cause may be another one, such as a program that embeds the node.
@@ -106,14 +106,14 @@ impl Store {
 
     /// The size of the process from which freed pages go back at once, and the cache yields.
     pub fn process_mark(&self) -> Option<u64> {
-        let max = self.memory_max();
+        let max = self.memory.max();
         let is_watched = (1..UNLIMITED_BYTES).contains(&max);
-        (is_watched && self.tiering.disk_max() > 0).then(|| max + max / 10)
+        (is_watched && self.memory.disk_max() > 0).then(|| max + max / 10)
     }
 
     /// At each heartbeat: takes the bytes by which the process exceeds that mark.
     pub fn note_process_excess(&self, bytes: u64) {
-        let max = self.memory_max().min(UNLIMITED_BYTES);
+        let max = self.memory.max().min(UNLIMITED_BYTES);
         let before = self.budget().yielded;
         let least = before.saturating_sub(max / REGROW_PART);
         let most = before + max / SHRINK_PART;
@@ -122,42 +122,13 @@ impl Store {
         self.tiering.yielded_bytes.store(self.process_mark().map_or(0, |_| yielded), Relaxed);
     }
 
-    /// The resident bytes of all values that are long enough to go cold.
-    pub(super) fn movable_bytes(&self) -> u64 {
-        let residency = self.residency();
-        residency.clean_bytes + residency.dirty_bytes + residency.paged_bytes
-    }
-
     /// About the memory of the records, with the cold pages that commands have loaded.
     pub fn data_memory(&self) -> u64 {
-        self.resident_bytes() + self.tiering.loaded_page_bytes.load(Relaxed)
+        self.published.residency.resident_bytes() + self.tiering.loaded_page_bytes.load(Relaxed)
     }
 
-    /// The memory of the records that counts against `maxmemory`: with `maxdisk`, only the part
-    /// that cannot leave.
-    pub fn fixed_memory(&self) -> u64 {
-        match self.tiering.disk_max() {
-            0 => self.stats().memory(),
-            // The search for victims finds the documents only once the cache is full.
-            _ => self.budget().fixed.max(self.indexes().document_bytes()),
-        }
-    }
-
-    /// Measures the data for the replica, if the node has a `maxdisk`. The cache makes way for the
-    /// bytes `beside` the records: indexes, metadata and the latest changes.
-    pub fn measure_tier(&self, beside: u64) -> Option<TierMemory> {
-        let disk_max = Some(self.tiering.disk_max()).filter(|max| *max > 0)?;
-        let derived = self.key_orders.memory() + self.tombstone_memory().bytes;
-        let reserved = self.reserved_memory();
-        self.tiering.beside_bytes.store(beside + derived + reserved, Relaxed);
-        let Budget { cached, cache_max, write_buffer, .. } = self.budget();
-        let arriving = self.arrived_cold_bytes();
-        Some(TierMemory {
-            disk_max: disk_max.saturating_sub(arriving).max(1),
-            arriving,
-            resident: self.data_memory() + reserved,
-            fixed: self.fixed_memory() + reserved,
-            write_room: (cache_max + write_buffer).saturating_sub(cached),
-        })
+    /// Sets the memory of the store beside its records. The cache shrinks by that much.
+    pub(crate) fn set_beside_bytes(&self, bytes: u64) {
+        self.tiering.beside_bytes.store(bytes, Relaxed);
     }
 }

@@ -46,14 +46,14 @@ impl ReplaySpill {
 
     /// Call it after each entry, on the thread that has applied it.
     pub fn step(&mut self, writer: &mut Writer) -> io::Result<()> {
-        let resident = writer.store.resident_bytes();
+        let resident = writer.store.published.residency.resident_bytes();
         self.resident_min = self.resident_min.min(resident);
         // A write also loads pages that it leaves unchanged, and no record counts those.
         let loaded = cold::charged_bytes().saturating_sub(self.charged_bytes);
         if resident - self.resident_min + loaded < SPILL_STEP_BYTES.max(self.resident_min / 4) {
             return Ok(());
         }
-        for slot in writer.store().occupied_slots() {
+        for slot in writer.store().slots.occupied() {
             let mut offered = Vec::new();
             writer.store.slots.visit(slot, &mut |record| {
                 if record.may_go_cold() && !record.is_stub() {
@@ -67,7 +67,7 @@ impl ReplaySpill {
                 }
             }
         }
-        self.resident_min = writer.store.resident_bytes();
+        self.resident_min = writer.store.published.residency.resident_bytes();
         self.charged_bytes = cold::charged_bytes();
         Ok(())
     }
@@ -88,9 +88,9 @@ impl Writer {
     /// snapshot and no reader holds the value.
     pub fn demote(&mut self, key: &[u8]) -> u64 {
         let Some(held) = self.store.stored(key).filter(Record::is_clean) else { return 0 };
-        let block = held
-            .block()
-            .filter(|it| !it.is_in_damaged_file() && !self.store.must_stay_resident(&held));
+        let block = held.block().filter(|it| {
+            !it.is_in_damaged_file() && !self.store.indexes().documents.must_stay_resident(&held)
+        });
         let Some(stub) = block.map(|block| held.to_stub(block.clone())) else { return 0 };
         let freed = (held.value_weight() + held.stub_bytes()).saturating_sub(stub.stub_bytes());
         self.exchange(held, stub);
@@ -107,7 +107,7 @@ impl Writer {
 
     /// Promotes the documents that the builders of indexes have loaded.
     pub fn promote_documents(&mut self) {
-        self.store().drain_loaded_documents(&mut |document| {
+        self.store().indexes.documents.drain_loaded(&mut |document| {
             // A large hash has no stub, and a client's read may have promoted a second copy.
             if !self.promote(document.clone()) {
                 self.heal(document);
@@ -123,7 +123,8 @@ impl Writer {
         let mut new = held.clone();
         let is_collection = new.change_object(|it| it.collection_mut().map(change)).is_some();
         let is_demotion = new.cold_bytes() > held.cold_bytes();
-        if !is_collection || is_demotion && self.store.must_stay_resident(&held) {
+        if !is_collection || is_demotion && self.store.indexes().documents.must_stay_resident(&held)
+        {
             return false;
         }
         self.exchange(held, new);
@@ -162,7 +163,7 @@ impl Writer {
         huge_loads::hand_over(&old, &new);
         self.accounting.exchange(&old, &new);
         // Before a reader can find the record: see `Store::has_cold`.
-        self.store.publish_residency(&self.accounting);
+        self.store.published.set_residency(&self.accounting);
         let mut freed = Vec::new();
         // Bypass `Slot::put`: no write has happened, so the overlay stays as it is.
         drop(self.store.slots[slot_of(old.key())].write().base.put(new, &mut freed));

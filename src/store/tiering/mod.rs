@@ -18,4 +18,4 @@ mod state;
 mod victims;
 
 pub use policy::{Advice, PolicyInput, ResidencyPolicy};
-pub use state::TieringState;
+pub use state::{TieringState, ValueCache};

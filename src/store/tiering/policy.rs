@@ -94,30 +94,30 @@ impl ResidencyPolicy {
         writer.promote_documents();
         let Some(mode) = mode_of(writer) else { return Advice::Rest };
         self.follow_settings(&store, mode);
-        self.growth += store.movable_bytes().saturating_sub(self.movable);
+        self.growth += store.published.residency.movable_bytes().saturating_sub(self.movable);
         // After a flush, new values must not be taken for the stuck ones.
-        store.tiering.stuck_bytes.fetch_min(store.movable_bytes(), Relaxed);
+        store.tiering.stuck_bytes.fetch_min(store.published.residency.movable_bytes(), Relaxed);
         writer.promote_offered();
         let advice = match mode {
             TieringMode::Off => self.promote_all(writer),
             TieringMode::On => {
-                store.grant_notes(input.clock.max(store.time()));
+                store.value_cache().grant_notes(input.clock.max(store.time()));
                 self.keep_within_budget(writer, input)
             }
             TieringMode::Always => self.demote_all(writer, input),
         };
-        self.movable = store.movable_bytes();
-        self.excess_least = self.excess_least.min(store.budget().excess());
+        self.movable = store.published.residency.movable_bytes();
+        self.excess_least = self.excess_least.min(store.value_cache().budget().excess());
         if advice == Advice::Snapshot && self.has_failed { Advice::Rest } else { advice }
     }
 
     fn follow_settings(&mut self, store: &Store, mode: TieringMode) {
-        let settings = (mode, store.memory_max());
+        let settings = (mode, store.memory.max());
         if self.settings.0 != mode {
             self.forget_state(store);
         }
         if mem::replace(&mut self.settings, settings) != settings {
-            self.excess_least = store.budget().excess();
+            self.excess_least = store.value_cache().budget().excess();
         }
     }
 
@@ -126,7 +126,7 @@ impl ResidencyPolicy {
         // The running snapshots are of the former state, or make no stubs.
         let running = self.running.iter().map(|_| Version::default()).collect();
         let settings = self.settings;
-        let movable = store.movable_bytes();
+        let movable = store.published.residency.movable_bytes();
         *self = ResidencyPolicy { running, settings, movable, ..ResidencyPolicy::default() };
         store.tiering.stuck_bytes.store(0, Relaxed);
     }
@@ -146,7 +146,7 @@ impl ResidencyPolicy {
             self.surveyed_at = input.clock;
             self.turn_hand(writer, input, &|_| Some(0));
         }
-        let budget = writer.store.budget();
+        let budget = writer.store.value_cache().budget();
         let is_starved = budget.excess() > 0 && self.may_have_dirty(writer);
         // The log would be too short for a snapshot if its commands load or build long values.
         let is_due = self.growth > budget.write_buffer / 2 && budget.cached > budget.cache_max / 2;
@@ -159,15 +159,15 @@ impl ResidencyPolicy {
 
     /// Demotes values for one step, if the cache is too full. True if further steps would help.
     fn free_memory(&mut self, writer: &mut Writer, input: &PolicyInput<'_>) -> bool {
-        let budget = writer.store.budget();
+        let budget = writer.store.value_cache().budget();
         // Reads may have brought values that can leave again.
         self.exhausted_at.take_if(|cached| budget.cached > *cached + budget.promotion_buffer() / 2);
         if self.exhausted_at.is_none() {
             self.turn_hand(writer, input, &|store| {
-                Some(store.budget().excess()).filter(|it| *it > 0)
+                Some(store.value_cache().budget().excess()).filter(|it| *it > 0)
             });
         }
-        self.exhausted_at.is_none() && writer.store.budget().excess() > 0
+        self.exhausted_at.is_none() && writer.store.value_cache().budget().excess() > 0
     }
 
     /// Visits slots for one step, as long as `wanted` names the bytes to demote.
@@ -193,7 +193,7 @@ impl ResidencyPolicy {
                 let end = self.hand.end_lap(&store, missing.unwrap_or(0));
                 let is_stale = mem::take(&mut self.is_lap_stale);
                 let is_exhausted = (end.is_exhausted || bytes == u64::MAX) && !is_stale;
-                self.exhausted_at = is_exhausted.then(|| store.budget().cached);
+                self.exhausted_at = is_exhausted.then(|| store.value_cache().budget().cached);
                 self.has_dirty = end.has_dirty;
                 self.surveyed_index = mem::replace(&mut self.lap_index, writer.applied().index);
                 return;
@@ -208,7 +208,8 @@ impl ResidencyPolicy {
         }
         // Reads have loaded pages.
         let has_pages = (input.loaded_page_bytes)() > 0;
-        self.exhausted_at.take_if(|cached| has_pages && writer.store.budget().cached != *cached);
+        self.exhausted_at
+            .take_if(|cached| has_pages && writer.store.value_cache().budget().cached != *cached);
         while self.exhausted_at.is_none() {
             self.turn_hand(writer, input, &|_| Some(u64::MAX));
         }
@@ -218,7 +219,8 @@ impl ResidencyPolicy {
 
     /// Loads the cold values of the next slot that has any.
     fn promote_all(&mut self, writer: &mut Writer) -> Advice {
-        while self.exhausted_at.is_none() && writer.store.residency().cold_keys > 0 {
+        while self.exhausted_at.is_none() && writer.store.published.residency.counts().cold_keys > 0
+        {
             let has_read = writer.promote_slot(self.hand.slot);
             if self.hand.advance(&writer.store) {
                 self.exhausted_at = Some(0);
@@ -257,21 +259,21 @@ impl ResidencyPolicy {
 
     /// True if no further entry should be applied before steps and snapshots have freed memory.
     pub fn must_wait(&self, store: &Store) -> bool {
-        let budget = store.budget();
+        let budget = store.value_cache().budget();
         // An operator who lowers `maxmemory` must not stop all reads until the excess is on disk.
         let allowed = budget.write_buffer.max(self.excess_least) + budget.write_buffer / 4;
         // Nor must each step by which the cache yields.
         let allowed = allowed + budget.yielded.min(budget.write_buffer / 2);
         // A running snapshot keeps each page that the consumers of a queue load and pop.
         let pinned = if self.running.is_empty() { 0 } else { budget.overflow };
-        self.settings == (store.tiering.mode(), store.memory_max())
-            && store.tiering.disk_max() > 0
+        self.settings == (store.tiering.mode(), store.memory.max())
+            && store.memory.disk_max() > 0
             && budget.excess() + pinned > allowed
     }
 
     /// True if the running snapshots should not rest, because writes may soon wait for them.
     pub fn is_urgent(&self, store: &Store) -> bool {
-        let budget = store.budget();
+        let budget = store.value_cache().budget();
         match self.settings.0 {
             TieringMode::Off => false,
             TieringMode::On => budget.excess() > budget.write_buffer / 8,
@@ -284,7 +286,7 @@ impl ResidencyPolicy {
         if self.warming.as_ref().is_some_and(|running| !running.is_ready()) {
             return None;
         }
-        let (job, pending) = store.warming_job()?;
+        let (job, pending) = store.value_cache().warming_job()?;
         self.warming = Some(pending);
         Some(job)
     }

@@ -1,14 +1,15 @@
 //! Brings a cold value back into memory at its second read, so that a scan displaces nothing.
 //!
-//! A hint of another node counts as a read (`removal/access.rs`). So each member loads the values
+//! A hint of another node counts as a read (`access.rs`). So each member loads the values
 //! that are hot anywhere, and a new leader is warm.
 
 use std::mem;
 use std::sync::atomic::Ordering::Relaxed;
 
-use nodesync_base::types::{CHUNKED_LEN_MIN, Record, TieringMode};
+use nodesync_base::types::{CHUNKED_LEN_MIN, Record};
 use nodesync_base::values::cold;
 
+use super::state::ValueCache;
 use crate::Store;
 use crate::read::reader_job::{Pending, ReaderJob};
 use crate::writer::Writer;
@@ -30,14 +31,11 @@ fn reallocated(loaded: Record) -> Record {
     Record::with_value_of(&loaded, loaded.version(), loaded.key(), loaded.deadline())
 }
 
-impl Store {
-    /// Notes that a client's read has loaded the value of a stub.
-    pub fn note_cold_read(&self, stub: &Record, loaded: &Record) {
-        if self.tiering.mode() == TieringMode::On && stub.is_stub() {
-            self.note_loaded(stub, self.tiering.clock());
-            if self.is_second_read(stub) {
-                self.offer_promotion(loaded.clone());
-            }
+impl ValueCache<'_> {
+    /// Notes that a client has loaded the value of a stub. The second read promotes it.
+    pub(crate) fn note_load(&self, stub: &Record, loaded: &Record) {
+        if self.is_second_read(stub) {
+            self.offer_promotion(loaded.clone());
         }
     }
 
@@ -54,11 +52,13 @@ impl Store {
     }
 
     fn is_second_read(&self, record: &Record) -> bool {
-        let residency = self.residency();
+        let residency = self.published.residency.counts();
         let cache_max = self.budget().cache_max;
         let mean_bytes = residency.cold_bytes / residency.cold_keys.max(1);
         let ghosts = &mut self.tiering.candidates.lock().ghosts;
-        ghosts.fit((cache_max / mean_bytes.max(1)).min(self.stats().keys.saturating_mul(4)));
+        ghosts.fit(
+            (cache_max / mean_bytes.max(1)).min(self.published.stats().keys.saturating_mul(4)),
+        );
         // A longer value would displace most others, and leave again at once.
         record.value_weight() as u64 <= cache_max / 2 && ghosts.is_second_read(record.key())
     }
@@ -89,7 +89,10 @@ impl Store {
         }
         let (mut job, pending) = ReaderJob::new(move |store: &Store| {
             // An earlier job may have promoted a value since its hint.
-            records.iter().filter_map(|it| store.stored(it.key())).for_each(|it| store.warm(&it));
+            records
+                .iter()
+                .filter_map(|it| store.stored(it.key()))
+                .for_each(|it| store.value_cache().warm(&it));
         });
         job.is_long = true;
         Some((job, pending))
@@ -117,7 +120,7 @@ impl Writer {
         candidates.loaded_bytes = 0;
         drop(candidates);
         for record in loaded {
-            let budget = store.budget();
+            let budget = store.value_cache().budget();
             if budget.excess() <= budget.promotion_buffer() && self.promote(reallocated(record)) {
                 store.tiering.promotions.fetch_add(1, Relaxed);
             }

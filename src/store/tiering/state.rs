@@ -3,11 +3,12 @@
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64};
 
-use nodesync_base::types::{Record, TieringMode, UnixTime};
+use nodesync_base::types::{Record, SharedPolicies, TieringMode, UnixTime};
 use parking_lot::Mutex;
 
 use super::ghosts::Ghosts;
-use crate::Store;
+use crate::accounting::published::Published;
+use crate::node_memory::NodeMemory;
 
 /// Tiering notes this many commands a millisecond. A note costs a look-up and may send a hint, so a
 /// busier node takes samples: a hot key is among them soon enough.
@@ -32,7 +33,6 @@ pub struct TieringState {
     pub demotions: AtomicU64,
     /// The values that have come back.
     pub promotions: AtomicU64,
-    disk_max: AtomicU64,
     is_on: AtomicBool,
     is_forced: AtomicBool,
     /// The bytes of long values that the latest search could not demote, such as indexed documents.
@@ -75,27 +75,43 @@ impl TieringState {
         }
     }
 
-    /// `maxdisk`; 0 for none.
-    pub fn disk_max(&self) -> u64 {
-        self.disk_max.load(Relaxed)
-    }
-
     /// The node's clock, about as of the policy's latest step.
-    pub(super) fn clock(&self) -> UnixTime {
+    pub(crate) fn clock(&self) -> UnixTime {
         UnixTime(self.granted_at.load(Relaxed))
     }
 }
 
-impl Store {
+/// The values in memory that tiering may demote, and the figures that bound them.
+///
+/// Invariant: it only advises. No method changes a record, so any thread may call it.
+#[derive(Clone, Copy)]
+pub struct ValueCache<'a> {
+    pub(super) tiering: &'a TieringState,
+    pub(super) memory: &'a NodeMemory,
+    pub(super) published: &'a Published,
+    policies: &'a SharedPolicies,
+}
+
+impl<'a> ValueCache<'a> {
+    #[inline]
+    pub(crate) fn new(
+        tiering: &'a TieringState,
+        memory: &'a NodeMemory,
+        published: &'a Published,
+        policies: &'a SharedPolicies,
+    ) -> ValueCache<'a> {
+        ValueCache { tiering, memory, published, policies }
+    }
+
     /// Turns tiering on or off, and sets `maxdisk`.
     pub fn set_tiering(&self, mode: TieringMode, disk_max: u64) {
         if mode != TieringMode::Off {
-            self.expect_cold();
+            self.published.residency.expect_cold();
         }
-        self.tiering.disk_max.store(disk_max, Relaxed);
+        self.memory.set_disk_max(disk_max);
         self.tiering.is_on.store(mode == TieringMode::On, Relaxed);
         self.tiering.is_forced.store(mode == TieringMode::Always, Relaxed);
-        self.policies().set_tiered(mode == TieringMode::On);
+        self.policies.set_tiered(mode == TieringMode::On);
     }
 
     /// Allows the notes for the time that has passed.
@@ -109,7 +125,7 @@ impl Store {
             let per_ms = if is_calm { CALM_NOTES_PER_MS } else { NOTES_PER_MS };
             let notes = notes_left.load(Relaxed).max(0).cast_unsigned() + passed_ms * per_ms;
             notes_left.store(notes.min(NOTES_SAVED_MS * per_ms).cast_signed(), Relaxed);
-            self.policies().set_sampling(true);
+            self.policies.set_sampling(true);
         }
     }
 
@@ -120,21 +136,21 @@ impl Store {
         let is_for_peers = has_tiered_peer && mode == TieringMode::Off;
         // This also corrects a call that has raced with a change of the mode.
         let is_tiered = is_for_peers || mode == TieringMode::On;
-        if is_tiered != self.policies().is_tiered() {
-            self.policies().set_tiered(is_tiered);
+        if is_tiered != self.policies.is_tiered() {
+            self.policies.set_tiered(is_tiered);
         }
         if is_for_peers {
-            self.grant_notes(clock.max(self.time()));
+            self.grant_notes(clock.max(self.published.time()));
         }
     }
 
     /// True if tiering wants a note of the present command.
     pub(crate) fn take_note(&self) -> bool {
-        if !self.policies().is_sampling() {
+        if !self.policies.is_sampling() {
             return false;
         }
         if self.tiering.notes_left.fetch_sub(1, Relaxed) <= 1 {
-            self.policies().set_sampling(false);
+            self.policies.set_sampling(false);
         }
         true
     }

@@ -114,7 +114,11 @@ fn demotable_bytes(store: &Store, record: &Record, pages: &dyn StoredPages) -> u
     } else {
         0
     };
-    if bytes == 0 || store.must_stay_resident(record) { 0 } else { bytes as u64 }
+    if bytes == 0 || store.indexes().documents.must_stay_resident(record) {
+        0
+    } else {
+        bytes as u64
+    }
 }
 
 impl Hand {
@@ -143,7 +147,10 @@ impl Hand {
         let is_forced = store.tiering.mode() == TieringMode::Always;
         let bytes = demotable_bytes(store, record, search.pages);
         let rest = movable_bytes_of(record).saturating_sub(bytes);
-        if rest > 0 && record.version() > search.settled && !store.must_stay_resident(record) {
+        if rest > 0
+            && record.version() > search.settled
+            && !store.indexes().documents.must_stay_resident(record)
+        {
             self.lap.dirty += rest;
         } else {
             self.lap.stuck += rest;
@@ -151,7 +158,8 @@ impl Hand {
         let spares_hot = !is_forced && self.fruitless_laps < PATIENT_LAPS;
         // Pages stay from their first read on, so a scan of a collection must displace its own.
         let is_flooding = record.is_partly_cold()
-            && store.tiering.loaded_page_bytes.load(Relaxed) > store.budget().cache_max / 4;
+            && store.tiering.loaded_page_bytes.load(Relaxed)
+                > store.value_cache().budget().cache_max / 4;
         // The reply to a stalled client must not go on to keep the pages that others load.
         if is_flooding && record.collection().is_some_and(|held| held.shares_cold_pages()) {
             writer.rearrange(record.key(), &mut |held| held.detach_cold());
@@ -198,8 +206,9 @@ impl Hand {
         }
         if self.slot.is_multiple_of(SLOTS) {
             let mut used = store.slots.used_databases().into_iter();
-            let next =
-                used.find(|it| slots_of(*it).start >= self.slot && store.stats_of(*it).keys > 0);
+            let next = used.find(|it| {
+                slots_of(*it).start >= self.slot && store.published.stats_of(*it).keys > 0
+            });
             self.slot = next.map_or(0, |database| slots_of(database).start);
         }
         self.slot == 0

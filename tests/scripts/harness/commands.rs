@@ -331,7 +331,7 @@ impl Cluster {
         let arriving = args.key("arriving", 0)?;
         let tier = TierMemory { disk_max, resident: fixed, fixed, write_room, arriving };
         let tier = (disk_max > 0).then_some(tier);
-        let evictable = self.process(id).writer.store().evictable();
+        let evictable = self.process(id).writer.store().eviction().evictable();
         self.step(
             id,
             Input::StoreMeasured {

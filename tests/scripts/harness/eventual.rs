@@ -3,7 +3,9 @@
 
 use nodesync::service::{Request, RequestHandle};
 use nodesync::store::Writer;
-use nodesync::types::{Entry, NodeId, Payload, Record, RequestId, SnapshotMeta, Version, Write};
+use nodesync::types::{
+    Database, Entry, NodeId, Payload, Record, RequestId, SnapshotMeta, Version, Write,
+};
 
 use super::Cluster;
 use super::commands::{Args, Outcome};
@@ -38,7 +40,7 @@ impl Cluster {
             }
             "get" => {
                 while let Some(key) = args.0.next_pos() {
-                    let newest = self.process(id).writer.store().newest(key.as_bytes());
+                    let newest = self.process(id).writer.store().overlays().newest(key.as_bytes());
                     let seen = newest.map_or(format!("nothing of {key}"), |held| show::held(&held));
                     self.say(id, format!("sees {seen}"));
                 }
@@ -62,7 +64,7 @@ impl Cluster {
             let value = if is_hit { Some(value.as_bytes()) } else { record.value() };
             Write::new(record.version(), record.key(), value)
         };
-        let altered = writer.store().base_records().iter().map(alter).collect();
+        let altered = writer.store().slots.base_records().iter().map(alter).collect();
         let mut other = Writer::new();
         for index in 1..index {
             other.apply(&Entry { index, term, payload: Payload::Noop }, false)?;
@@ -79,10 +81,13 @@ impl Cluster {
             records.sort_by(|a, b| a.key().cmp(b.key()));
             show::list(records.iter().map(show::held))
         };
-        let (floor, base) = (show::version(store.floor()), all(store.base_records()));
+        let (floor, base) = (
+            show::version(store.published.floor_of(Database::ZERO)),
+            all(store.slots.base_records()),
+        );
         let mut line = format!("applied={} floor={floor} {base}", store.applied());
-        if store.overlaid() > 0 {
-            line += &format!(" over {}", all(store.overlay_records()));
+        if store.slots.overlaid() > 0 {
+            line += &format!(" over {}", all(store.slots.overlay_records()));
         }
         if store.counters.late() > 0 {
             line += &format!(" late={}", store.counters.late());

@@ -41,7 +41,7 @@ impl Process {
     /// A process that begins at `now` with the content of its disk. `writer` holds the snapshot
     /// that the log on the disk follows.
     pub fn new(now: Now, settings: Settings, mut recovered: Recovered, writer: Writer) -> Process {
-        writer.store().put_overlay(&recovered.held);
+        writer.store().overlays().put(&recovered.held);
         recovered.clock = recovered.clock.max(writer.latest().version);
         let detector = FailureDetector::new(now, settings.election_timeout, settings.peers());
         let rng = Rng::new(u64::from(settings.id.0));

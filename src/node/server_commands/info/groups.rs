@@ -133,7 +133,7 @@ fn state(ownership: &Ownership, leader: Option<NodeId>) -> &'static str {
 /// The decider of each transaction that is in doubt in this node's group.
 pub fn doubts(shared: &Shared) -> Vec<GroupId> {
     let now = shared.store.time().max(shared.core.time());
-    shared.store.deciders_awaited_since(UnixTime(now.0.saturating_sub(DOUBT_MS)))
+    shared.store.groups.locks.deciders_awaited_since(UnixTime(now.0.saturating_sub(DOUBT_MS)))
 }
 
 /// SLOTS LIST
@@ -179,7 +179,7 @@ pub fn section(shared: &Shared, _: &Status, out: &mut String) {
     let figure = |figure: Option<u64>| figure.map_or("none".into(), |figure| figure.to_string());
     // Clients split such a line at each `,` and `=`. So no value has one, and lists have blanks.
     let ranges = |slots: &SlotSet| slots.ranges().map(|it| it.to_string()).collect::<Vec<_>>();
-    let empty = shared.store.restored_empty();
+    let empty = shared.store.groups.restored_empty();
     line(out, "slots_restored_empty", empty.len());
     line(out, "slots_restored_empty_ranges", ranges(&empty).join(" "));
     for group in groups {
@@ -210,7 +210,7 @@ fn transactions(shared: &Shared, out: &mut String) {
     line(out, "transaction_conflicts", sums.conflicts);
     line(out, "transaction_usec", sums.micros);
     line(out, "lock_waits", sums.lock_waits);
-    line(out, "locked_keys", shared.store.locked_keys());
+    line(out, "locked_keys", shared.store.groups.locks.locked_keys());
     let doubts = doubts(shared);
     line(out, "transactions_in_doubt", doubts.len());
     let deciders = BTreeSet::from_iter(doubts).into_iter().map(|group| group.to_string());

@@ -23,12 +23,12 @@ pub(super) fn section(shared: &Shared, status: &Status, out: &mut String) {
 pub fn figures(shared: &Shared, status: &Status) -> Vec<(&'static str, u64)> {
     let (store, disk, repair) =
         (&shared.store, shared.snapshots.counters(), &shared.repair.counters);
-    let residency = store.residency();
+    let residency = store.published.residency.counts();
     vec![
         ("tiering_enabled", (store.tiering.mode() != TieringMode::Off).into()),
-        ("maxdisk", store.tiering.disk_max()),
+        ("maxdisk", store.memory.disk_max()),
         ("maxdisk_used_bytes", store.stats().memory()),
-        ("resident_bytes", store.data_memory()),
+        ("resident_bytes", store.value_cache().data_memory()),
         ("cold_bytes", residency.cold_bytes),
         ("cold_keys", residency.cold_keys),
         ("value_file_bytes", count(&disk.value_file_bytes)),

@@ -137,7 +137,7 @@ impl Member {
         if !cx.node.facts().level.rules().has_cluster_backups {
             return Some(Body::Unserved(Rejected::Loading.into()));
         }
-        if cx.node.store().is_copying() {
+        if cx.node.store().following.is_copying() {
             return Some(Body::Unserved(Rejected::Copying.into()));
         }
         let (now, lease) = (cx.node.now(), cx.timeout(cx.settings.hold_lease));
@@ -169,9 +169,12 @@ impl Member {
         let store = cx.node.store();
         let reply = match (answer, &part.stage, store.layout()) {
             // A source's full copy may have begun just before the hold.
-            (&Answer::Outcomes(_, index), Stage::Claiming, Some(layout)) if !store.is_copying() => {
+            (&Answer::Outcomes(_, index), Stage::Claiming, Some(layout))
+                if !store.following.is_copying() =>
+            {
                 // The store may be past the hold by now. Then the release is not its next entry.
-                let committed = store.decisions().into_iter().map(|(id, _)| id).collect();
+                let committed =
+                    store.groups.locks.decisions().into_iter().map(|(id, _)| id).collect();
                 let (node, layout) = (cx.settings.id, (*layout).clone());
                 cx.node.take_snapshot(id);
                 part.stage = Stage::Held(index);

@@ -209,7 +209,7 @@ impl Gateway {
         // Gossip brings a tick often enough.
         if now >= self.forget_at {
             self.forget_at = now + cx.settings.request_timeout;
-            cx.node.store().forget_cold_outcomes();
+            cx.node.store().groups.forget_cold_outcomes();
         }
         for mut call in mem::take(&mut self.reader_calls) {
             if call.retry_at.is_some_and(|at| at <= now) {

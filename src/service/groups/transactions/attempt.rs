@@ -264,7 +264,7 @@ impl Attempt {
 
     /// Brings this node's eventual writes to these keys into the log. A session may have seen them.
     fn merge(&mut self, cx: &mut Context<'_>, keys: &[Key], is_before_run: bool) -> Progress {
-        let (merges, newest) = cx.node.store().undrained(&exists(keys));
+        let (merges, newest) = cx.node.store().overlays().undrained(&exists(keys));
         if !merges.is_empty() {
             let admitted = cx.node.admit_merges(newest, merges.len());
             admitted.map_err(|rejected| StopReason::of(rejected.into()))?;
@@ -360,7 +360,7 @@ impl Attempt {
         }
         let own = cx.hints.own();
         if !is_complete || branches.needs_work_check() {
-            let has_overlay = cx.node.store().overlaid() > 0;
+            let has_overlay = cx.node.store().slots.overlaid() > 0;
             let keys = if has_overlay { branches.unread_keys(own) } else { Vec::new() };
             return self.merge(cx, &keys, false);
         }

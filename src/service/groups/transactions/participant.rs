@@ -27,10 +27,10 @@ pub(in crate::groups) fn ahead_of(
     Command::decode_all(commands)
         .flatten()
         .for_each(|it| it.for_each_key(&mut |key| keys.push(key)));
-    if !keys.iter().all(|key| store.serves_key(key)) {
+    if !keys.iter().all(|key| store.groups.serves_key(key)) {
         return Err(StopReason::Elsewhere);
     }
-    let (locks, mut ahead) = (store.hold_locks(), Vec::new());
+    let (locks, mut ahead) = (store.groups.locks.read(), Vec::new());
     for key in keys {
         let others = locks.ahead_of(*holder, key);
         // It may hold locks that these transactions wait for, so it must not wait out of order.
@@ -77,7 +77,7 @@ pub(in crate::groups) fn finishing_step<'c>(
 /// The encoded `stall` for a `finish` whose writes meet a damaged block. It reads the disk.
 pub(in crate::groups) fn stall_for(store: &Arc<Store>, command: &Command<'_>) -> Option<Bytes> {
     let &TransactionStep { id, floor, .. } = finishing_step(command)?;
-    let (effects, time) = store.hold_locks().prepared_effects(id)?;
+    let (effects, time) = store.groups.locks.read().prepared_effects(id)?;
     // A stage refuses messages.
     let on_keys = with_bytes(&effects).filter(|(it, _)| matches!(it.scope(), Scope::NamedKeys));
     let commands = Vec::from_iter(on_keys.map(|(_, bytes)| bytes)).concat().into();
@@ -86,8 +86,12 @@ pub(in crate::groups) fn stall_for(store: &Arc<Store>, command: &Command<'_>) ->
     if !matches!(execute(store, time, &writes), Err(StopReason::Failed(Failure::Unreadable))) {
         return None;
     }
-    let known = store.lost_keys(id);
-    let damaged = if known.is_empty() { store.unreadable_keys_of(id) } else { known };
+    let known = store.groups.locks.lost_keys(id);
+    let damaged = if known.is_empty() {
+        store.groups.locks.unreadable_keys_of(id, &store.slots)
+    } else {
+        known
+    };
     let step = TransactionStep { id, floor, action: Action::Stall { damaged } };
     Some(GroupStep::Transaction(Box::new(step)).command())
 }
@@ -118,11 +122,11 @@ pub(in crate::groups) fn validate(
     read_set: &[(Key, KeyState)],
 ) -> Result<(), StopReason> {
     // The locks first: a key that is unlocked later has got its new version before.
-    let locks = store.hold_locks();
+    let locks = store.groups.locks.read();
     let is_free = read_set.iter().all(|(key, _)| locks.ahead_of(holder, key).is_empty());
     drop(locks);
     let holds = |(key, state): &(Key, KeyState)| {
-        store.is_unchanged(key, *state) && !store.has_returned(key, *state)
+        store.is_unchanged(key, *state) && !store.groups.has_returned(key, *state)
     };
     (is_free && read_set.iter().all(holds)).then_some(()).ok_or(StopReason::Changed)
 }

@@ -63,10 +63,11 @@ impl Recovery {
     pub fn tick(&mut self, cx: &mut Context<'_>, steps: &mut Steps) {
         let (now, store) = (cx.node.now(), cx.node.store());
         let has_news =
-            std::mem::replace(&mut self.revision, store.locks_revision()) != self.revision;
+            std::mem::replace(&mut self.revision, store.groups.locks.revision()) != self.revision;
         let is_due = self.look_at.map_or(has_news, |at| at <= now);
         let Some(layout) = cx.hints.layout().filter(|_| is_due) else { return };
-        let (open, decisions) = (store.open_transactions(), store.decisions());
+        let (open, decisions) =
+            (store.groups.locks.open_transactions(), store.groups.locks.decisions());
         let current = open.iter().map(|it| (it.id, Some(it.renewals)));
         let current = current.chain(decisions.iter().map(|(id, _)| (*id, None)));
         let since =
@@ -107,7 +108,7 @@ impl Recovery {
 
     /// Tells the operator once which keys hold up a committed transaction.
     fn report_stalled(&mut self, node: &mut dyn GroupNode, open: &[OpenTransaction]) {
-        let lost = open.iter().map(|it| (it.id, node.store().lost_keys(it.id)));
+        let lost = open.iter().map(|it| (it.id, node.store().groups.locks.lost_keys(it.id)));
         let stalled: BTreeMap<_, _> = lost.filter(|(_, keys)| !keys.is_empty()).collect();
         for (id, keys) in stalled.iter().filter(|(id, keys)| self.reported.get(id) != Some(keys)) {
             let (origin, seq) = (id.request.node, id.request.seq);

@@ -152,8 +152,9 @@ impl Delegator {
     fn admits(&self, now: Now, store: &Store, step: &Step) -> bool {
         let mut is_served = true;
         if store.layout_revision() > 0 {
-            let mut check =
-                |key: &[u8]| is_served &= store.serves_key(key) && !store.is_locked(key);
+            let mut check = |key: &[u8]| {
+                is_served &= store.groups.serves_key(key) && !store.groups.locks.is_locked(key)
+            };
             step.for_each_declared_key(&mut Vec::new(), &mut check);
         }
         match step {
@@ -219,7 +220,7 @@ impl<L> Scripts<L> {
         let needs_overlay = match job.consistency {
             ReadConsistency::Strong => false,
             // Only a member that is still draining has eventual writes.
-            ReadConsistency::Update => !node.is_standby() || store.overlaid() > 0,
+            ReadConsistency::Update => !node.is_standby() || store.slots.overlaid() > 0,
             ReadConsistency::Local => true,
         };
         // These need this node's eventual writes, its versions, or the keys and calls of the run.

@@ -250,7 +250,7 @@ impl<L> Scripts<L> {
             let id = RequestId { seq: before.seq, ..delegated.id };
             match self.requests.all.iter().find(|request| request.id() == Some(id)) {
                 Some(request) => request.staged.is_none(),
-                None => store.version_of(id).is_none(),
+                None => store.completions.version_of(id).is_none(),
             }
         })
     }

@@ -380,7 +380,7 @@ fn the_plain_commands_of_an_eventual_client_see_its_undrained_writes() {
     let mut bench = bench();
     let version = Version::new(Version::at(UnixTime(1_000_100)).tick(), 1);
     let writes = [b"a", b"b"].map(|key| Write::new(version, key, Some(b"5")));
-    bench.node.store().put_overlay(&writes);
+    bench.node.store().overlays().put(&writes);
     let requests = "!INCR a; INCR b; GET a; !INCR a";
     bench.submit_with(requests, &|job| job.consistency = ReadConsistency::Update);
     expect(&mut bench, 1, "6 6 6 7");

@@ -12,8 +12,8 @@ use nodesync_commands::{
     LabelPartial, LabelQuery, LabelResponse, LabelScope, SeriesShard, decode_query_part,
 };
 use nodesync_protocol::{Reply, SearchCall, SearchQuery};
-use nodesync_store::Lag;
 use nodesync_store::slot::slot_number;
+use nodesync_store::{Lag, SeriesSnapshot};
 
 use super::{Run, SearchEnd, Stop, slices};
 use crate::search::key_filter::KeyFilter;
@@ -72,7 +72,7 @@ impl Run<'_, '_> {
         // A prepared transaction may make a series of any key.
         let covers = |key: &[u8]| Database::of(key) == database;
         self.readiness.position(store, &covers, query.is_strong).map_err(Stop::Wait)?;
-        let snapshot = store.series_snapshot(database, &request.filter, request.is_latest());
+        let snapshot = SeriesSnapshot::new(store, database, &request.filter, request.is_latest());
         let mut snapshot = snapshot.map_err(|lag| match lag {
             Lag::Building(_) => Stop::Wait(Obstacle::UnreadLabels),
             Lag::Failed(_) => unreadable(),

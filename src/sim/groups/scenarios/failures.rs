@@ -191,7 +191,9 @@ impl Federation {
         (0..=LEADER).for_each(|node| self.kill(Address { group: B, node }));
         self.revive(B);
         let processes = self.worlds[B].nodes.iter().filter_map(|node| node.process.as_ref());
-        let locked = processes.filter(|process| process.writer.store().is_locked(b"k{b}")).count();
+        let locked = processes
+            .filter(|process| process.writer.store().groups.locks.is_locked(b"k{b}"))
+            .count();
         self.demand(HOLDS, "all members have the lock", locked == LEADER + 1);
         self.end_doubt();
         self.expect(B, "GET k{b}", r#""1""#);

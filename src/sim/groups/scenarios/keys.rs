@@ -152,7 +152,7 @@ impl Federation {
         let (mut bytes, mut restored) = (Vec::new(), Writer::new());
         self.ownership.states[B].snapshot().write(&mut bytes).expect("a list takes all bytes");
         drop(restored.restore(Snapshot::read(&mut &bytes[..]).expect("it was just written")));
-        let is_kept = restored.store().reserved_bytes() >= 700_000;
+        let is_kept = restored.store().groups.locks.reserved_bytes() >= 700_000;
         self.demand(HOLDS, "a snapshot keeps the reservation", is_kept);
         self.end_doubt();
         self.expect(B, "DEL k{b}; SETRANGE other{b} 699999 x; DEL other{b}", "1");

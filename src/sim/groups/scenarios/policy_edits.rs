@@ -67,7 +67,7 @@ impl Federation {
     /// The policies at a node, once it knows of the declaration.
     fn policies_after(&self, at: Address, declared: &DeclarePolicy) -> Option<String> {
         let store = self.worlds[at.group].nodes[at.node].process.as_ref()?.writer.store();
-        let (all, policies) = (store.declared_policies(), store.policies().get());
+        let (all, policies) = (store.metadata().declared_policies(), store.policies().get());
         let is_due = all.is_due(declared.node, declared.setting.as_ref(), &policies);
         (!is_due && !all.is_default()).then(|| policies.to_string())
     }

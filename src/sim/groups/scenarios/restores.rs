@@ -57,7 +57,7 @@ impl Federation {
     pub(super) fn restore_own_locks(&mut self) {
         let locking_decider = |cluster: &Federation| {
             [A, B, C].into_iter().find(|&place| {
-                let open = cluster.ownership.states[place].store().open_transactions();
+                let open = cluster.ownership.states[place].store().groups.locks.open_transactions();
                 open.iter().any(|it| cluster.place_of(it.decider) == Some(place))
             })
         };

@@ -96,7 +96,7 @@ impl OwnershipHistory {
 
     /// The keys of these slots that exist at `time`.
     pub fn records(&self, place: usize, slots: SlotRange, time: UnixTime) -> Records {
-        let copy = self.states[place].store().copy_slots(slots);
+        let copy = self.states[place].store().slots.copy_slots(slots);
         let mut records = Records::new();
         for record in copy.changes_since(&SlotCopy::default(), time) {
             let mut value = vec![record.code()];

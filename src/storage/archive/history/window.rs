@@ -71,7 +71,7 @@ impl Window {
         replay.writer.want_filled(true);
         let (store, start) = (replay.writer.store(), replay.index());
         let (dependencies, prepared, committed, flushes, layouts) = Default::default();
-        let earlier = Locks::clone(&store.hold_locks());
+        let earlier = Locks::clone(&store.groups.locks.read());
         let latest = Position { index: start, time: store.time() };
         let mut window =
             Window { start, dependencies, prepared, committed, flushes, layouts, earlier, latest };
@@ -84,11 +84,11 @@ impl Window {
     pub fn extend(&mut self, replay: &mut Replay<'_>, limit: Limit) -> io::Result<()> {
         let store = replay.writer.store();
         loop {
-            let (locks, layout) = (store.locks_revision(), store.layout_revision());
+            let (locks, layout) = (store.groups.locks.revision(), store.layout_revision());
             let Some((entry, _)) = replay.step(limit)? else { return Ok(()) };
             let time = self.latest.time.max(entry_time(&entry).unwrap_or_default());
             self.latest = Position { index: entry.index, time };
-            if store.locks_revision() != locks {
+            if store.groups.locks.revision() != locks {
                 self.note_finishes(&entry);
                 self.note_locks(&store);
             }
@@ -154,10 +154,12 @@ impl Window {
     }
 
     fn note_locks(&mut self, store: &Store) {
-        for open in store.open_transactions().into_iter().filter(|open| open.is_prepared) {
+        for open in
+            store.groups.locks.open_transactions().into_iter().filter(|open| open.is_prepared)
+        {
             self.prepared.entry(open.id).or_insert((self.latest.index, open.decider));
         }
-        let mut decisions = store.decisions();
+        let mut decisions = store.groups.locks.decisions();
         decisions.retain(|(id, _)| !self.committed.contains_key(id));
         for (id, participants) in decisions {
             self.committed.insert(id, self.latest);

@@ -11,9 +11,10 @@ use nodesync_base::types::{Record, Write};
 use nodesync_base::values::{self, PrefetchHint};
 use nodesync_commands::Command;
 
-use super::map::Map;
-use super::slot::slot_of;
-use crate::Store;
+use crate::accounting::published::Published;
+use crate::records::map::Map;
+use crate::records::slot::slot_of;
+use crate::records::slots::Slots;
 
 /// The number of keys that take their steps together: more than a processor waits for at once.
 pub(crate) const GROUP: usize = 16;
@@ -24,10 +25,22 @@ const KEYS_MIN: usize = 4;
 /// A key, and the entries that a command needs of its collection.
 type Target<'a> = (&'a [u8], PrefetchHint<'a>);
 
-impl Store {
+/// Brings records into the cache of the processor. It waits for no lock, and changes nothing.
+#[derive(Clone, Copy)]
+pub struct Prefetcher<'a> {
+    slots: &'a Slots,
+    published: &'a Published,
+}
+
+impl<'a> Prefetcher<'a> {
+    #[inline]
+    pub(crate) fn new(slots: &'a Slots, published: &'a Published) -> Prefetcher<'a> {
+        Prefetcher { slots, published }
+    }
+
     /// Visits the writes, each once it and the record that it may replace are in the cache.
-    pub(crate) fn prefetched<'a>(&self, writes: &'a [Write]) -> impl Iterator<Item = &'a Write> {
-        writes.chunks(GROUP).flat_map(|group| {
+    pub(crate) fn prefetched<'k>(self, writes: &'k [Write]) -> impl Iterator<Item = &'k Write> {
+        writes.chunks(GROUP).flat_map(move |group| {
             let writes: [_; GROUP] = array::from_fn(|at| group.get(at));
             // Another thread has made them.
             read(&writes, Write::touch);
@@ -40,13 +53,13 @@ impl Store {
     }
 
     /// Brings the records that these runs of encoded commands are about to touch into the cache.
-    pub fn prefetch_commands<'a>(&self, runs: impl IntoIterator<Item = &'a [u8]>) {
+    pub fn prefetch_commands<'k>(self, runs: impl IntoIterator<Item = &'k [u8]>) {
         let commands = runs.into_iter().flat_map(Command::decode_all);
         self.prefetch_keys_of(commands.map_while(Result::ok));
     }
 
     /// Brings the records that these commands are about to touch into the cache.
-    pub(crate) fn prefetch_keys_of<'a>(&self, commands: impl Iterator<Item: Borrow<Command<'a>>>) {
+    pub(crate) fn prefetch_keys_of<'k>(self, commands: impl Iterator<Item: Borrow<Command<'k>>>) {
         let mut targets = [Target::default(); GROUP];
         let mut len = 0;
         for command in commands {
@@ -64,7 +77,7 @@ impl Store {
     }
 
     /// Brings the records of these keys into the cache.
-    pub fn prefetch_keys(&self, keys: &[&[u8]]) {
+    pub fn prefetch_keys(self, keys: &[&[u8]]) {
         for group in keys.chunks(GROUP) {
             let targets: [Target<'_>; GROUP] = array::from_fn(|at| {
                 (group.get(at).copied().unwrap_or_default(), PrefetchHint::Nothing)
@@ -74,7 +87,7 @@ impl Store {
     }
 
     /// Looks up at most [`GROUP`] keys, step by step.
-    fn prefetch(&self, targets: &[Target<'_>]) {
+    fn prefetch(self, targets: &[Target<'_>]) {
         if targets.len() < KEYS_MIN {
             return;
         }
@@ -83,7 +96,11 @@ impl Store {
         // No lock is waited for, so they need no order. A key whose slot is busy is left out.
         let slots = locks.map(|lock| lock?.try_read());
         let slots = slots.each_ref().map(Option::as_deref);
-        prefetch_in(slots.map(|slot| Some(slot?.base.maps().0)), targets, self.has_cold());
+        prefetch_in(
+            slots.map(|slot| Some(slot?.base.maps().0)),
+            targets,
+            self.published.residency.has_cold(),
+        );
         prefetch_in(slots.map(|slot| slot?.base.maps().1), targets, false);
         prefetch_in(slots.map(|slot| slot?.overlay.map()), targets, false);
         read(&slots.map(|slot| slot?.overlay.only()), Record::touch);

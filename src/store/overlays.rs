@@ -3,21 +3,19 @@
 
 use std::collections::{BTreeMap, HashSet};
 
-use nodesync_base::types::{Database, Record, Rejected, Version, Write};
+use nodesync_base::types::{Database, Record, Version, Write};
 use nodesync_base::values::cold;
 use nodesync_commands::{Command, Exec, KeyPattern, Merge};
 
-use super::slot::{slot_of, slots_of};
-use crate::Store;
+use crate::accounting::published::Published;
+use crate::following::Following;
+use crate::read::prefetch::Prefetcher;
+use crate::records::slot::{slot_of, slots_of};
+use crate::records::slots::Slots;
+use crate::slot_writer::SlotWriter;
 
 /// The most patterns of SORT with which the keys of the overlay are compared.
 const PATTERNS_MAX: usize = 64;
-
-/// Merges may take the working memory divided by this, …
-const MERGES_PARTS: usize = 8;
-
-/// … and this many bytes in any case.
-const MERGES_LEN_MIN: usize = 4 << 20;
 
 /// Adds the patterns of a SORT, or of those in a transaction, to those of their databases. A
 /// listing, such as KEYS or DBSIZE, counts as the pattern `*`.
@@ -39,41 +37,72 @@ fn add_patterns<'a>(command: &Command<'a>, all: &mut BTreeMap<Database, Vec<KeyP
     }
 }
 
-impl Store {
+/// The eventual writes of this node that the log has not applied yet.
+///
+/// Invariant: a write enters an overlay only if it is newer than its key's record, or than the
+/// floor if the key has none.
+#[derive(Clone, Copy)]
+pub struct Overlays<'a> {
+    slots: &'a Slots,
+    published: &'a Published,
+    following: &'a Following,
+}
+
+impl<'a> Overlays<'a> {
+    #[inline]
+    pub(crate) fn new(
+        slots: &'a Slots,
+        published: &'a Published,
+        following: &'a Following,
+    ) -> Overlays<'a> {
+        Overlays { slots, published, following }
+    }
+
     /// Puts stamped writes into the overlay, one after the other, each only if it is newer than its
     /// key's newest record: a copy of a write that the log has applied leaves nothing behind.
     /// Returns for each write whether its key existed just before it, as eventual readers see it.
     ///
     /// Each write becomes visible by itself, also where several came from one command.
-    pub fn put_overlay(&self, writes: &[Write]) -> Vec<bool> {
+    pub fn put(&self, writes: &[Write]) -> Vec<bool> {
         let mut existed = Vec::with_capacity(writes.len());
-        existed.extend(self.prefetched(writes).map(|write| self.put_overlay_one(write)));
+        let prefetcher = Prefetcher::new(self.slots, self.published);
+        existed.extend(prefetcher.prefetched(writes).map(|write| self.put_one(write)));
         existed
     }
 
-    fn put_overlay_one(&self, write: &Write) -> bool {
+    fn put_one(&self, write: &Write) -> bool {
         let record = write.clone();
         let mut slot = self.slots[slot_of(write.key())].write();
-        let floor = self.floor_of(Database::of(write.key()));
+        let floor = self.published.floor_of(Database::of(write.key()));
         let newest = slot.newest(write.key(), floor);
-        let existed = newest.is_some_and(|record| record.is_live(self.time()));
+        let existed = newest.is_some_and(|record| record.is_live(self.published.time()));
         // Last writer wins; for a key without a record the floor decides. An equal version is the
         // same write: it came before, or the log has applied it already.
         // While the cluster follows a source the log drops the write, and may have done so already.
-        if record.version() <= newest.map_or(floor, Record::version) || self.is_following() {
-            self.overlay_count.note_superseded(self.applied() + 1);
+        if record.version() <= newest.map_or(floor, Record::version)
+            || self.following.is_following()
+        {
+            self.slots.overlay_count().note_superseded(self.published.applied() + 1);
             return existed;
         }
         let replaced = slot.overlay.put(record);
-        if self.key_orders.are_used() && existed != write.has_value() {
-            self.note_name(&slot, write.key());
+        if self.slots.key_orders().are_used() && existed != write.has_value() {
+            SlotWriter::new(self.slots, self.published).note_name(&slot, write.key());
         }
         if replaced.is_none() {
-            self.overlay_count.add_one();
+            self.slots.overlay_count().add_one();
         }
         drop(slot);
         drop(replaced);
         existed
+    }
+
+    /// The record that an eventual read of a key finds, a tombstone too.
+    pub fn newest(&self, key: &[u8]) -> Option<Record> {
+        self.slots[slot_of(key)]
+            .read()
+            .newest(key, self.published.floor_of(Database::of(key)))
+            .cloned()
     }
 
     /// Encoded merges to be put in front of encoded commands that go through the log, so that these
@@ -85,7 +114,7 @@ impl Store {
         let mut newest = Version::default();
         // A session's own writes are counted before their answer, so a session that looks for its
         // own writes never stops here by mistake.
-        if self.overlaid() == 0 {
+        if self.slots.overlaid() == 0 {
             return (merges, newest);
         }
         let mut met = HashSet::new();
@@ -99,7 +128,9 @@ impl Store {
             });
             add_patterns(&command, &mut patterns);
             command.for_each_linking(&mut |linking| {
-                let Some(linked) = cold::without_reads(|| self.linked_keys(linking)) else {
+                let Some(linked) =
+                    cold::without_reads(|| self.slots.linked_keys(linking, self.published.time()))
+                else {
                     // The links of a stub may lead to any key.
                     return linking.for_each_key(&mut |key| {
                         patterns.entry(Database::of(key)).or_default().extend(KeyPattern::of(b"*"));
@@ -135,19 +166,10 @@ impl Store {
         writes
     }
 
-    /// Checks the length of a proposal's merges. No limit refuses them in the log, which gets them
-    /// again at each election.
-    ///
-    /// # Errors
-    /// `Busy`: once the writes have drained, no merges are needed.
-    pub fn admit_merges(&self, len: usize) -> Result<(), Rejected> {
-        let fits = len <= MERGES_LEN_MIN.max(self.working_memory().max() / MERGES_PARTS);
-        if fits { Ok(()) } else { Err(Rejected::Busy) }
-    }
-
     fn push_undrained(&self, key: &[u8], merges: &mut Vec<u8>) -> Version {
         let slot = self.slots[slot_of(key)].read();
-        let Some(record) = slot.undrained(key, self.floor_of(Database::of(key))).cloned() else {
+        let Some(record) = slot.undrained(key, self.published.floor_of(Database::of(key))).cloned()
+        else {
             return Version::default();
         };
         drop(slot);
@@ -156,22 +178,21 @@ impl Store {
         version
     }
 
-    /// Counts `count` records that have left the overlays.
-    pub(crate) fn count_forgotten(&self, count: usize) {
-        if count > 0 {
-            self.overlay_count.subtract(count as u64, self.applied() + 1);
-        }
-    }
-
     /// The number of keys in a database. With `is_newest`, those that eventual readers find.
     pub(crate) fn count_keys(&self, database: Database, is_newest: bool) -> u64 {
-        if !is_newest || self.overlay_count.drained_by().is_some_and(|it| it <= self.applied()) {
-            return self.stats_of(database).keys;
+        if !is_newest
+            || self
+                .slots
+                .overlay_count()
+                .drained_by()
+                .is_some_and(|it| it <= self.published.applied())
+        {
+            return self.published.stats_of(database).keys;
         }
         // The published size lags behind the slots until an entry ends, so only the slots count.
         // All are locked, in ascending order: a RENAME must not move a key past the count.
         let slots: Vec<_> = slots_of(database).map(|slot| self.slots[slot].read()).collect();
-        let floor = self.floor_of(database);
+        let floor = self.published.floor_of(database);
         slots.into_iter().map(|slot| slot.newest_keys(floor)).sum()
     }
 }

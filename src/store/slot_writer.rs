@@ -1,0 +1,140 @@
+//! Puts the records of an entry or a snapshot into their slots.
+
+use std::mem;
+
+use nodesync_base::types::{Database, Record};
+
+use crate::accounting::keyspace::Accounting;
+use crate::accounting::published::Published;
+use crate::records::base::Base;
+use crate::records::slot::{LockOrder, Maps, Replaced, SLOTS, Slot, slot_of, slots_of};
+use crate::records::slots::Slots;
+
+/// Changes the applied records, and with them the orders of keys and the count of eventual writes.
+///
+/// Invariant: a write of several keys holds the locks of all their slots before it changes the
+/// first one, and takes those locks in ascending order.
+#[derive(Clone, Copy)]
+pub(crate) struct SlotWriter<'a> {
+    slots: &'a Slots,
+    published: &'a Published,
+}
+
+impl<'a> SlotWriter<'a> {
+    #[inline]
+    pub(crate) fn new(slots: &'a Slots, published: &'a Published) -> SlotWriter<'a> {
+        SlotWriter { slots, published }
+    }
+
+    /// Puts a record into the base of its slot, which has the number `place`.
+    #[inline]
+    pub(crate) fn put_into(self, place: usize, slot: &mut Slot, record: &Record) -> Replaced {
+        let replaced = self.slots.put(place, slot, record.clone());
+        if self.slots.key_orders().are_used() {
+            let had_value = replaced.base.as_ref().is_some_and(Record::has_value);
+            if !(had_value && record.has_value()) {
+                self.note_name(slot, record.key());
+            }
+        }
+        replaced
+    }
+
+    /// Notes that a key may have come to a locked slot, or left it.
+    #[cold]
+    pub(crate) fn note_name(self, slot: &Slot, key: &[u8]) {
+        self.slots.key_orders().note_name(slot, key, || self.published.applied());
+    }
+
+    /// Puts records into their slots atomically; returns what they have replaced.
+    pub(crate) fn put_all(self, records: &[Record]) -> Vec<Replaced> {
+        let order = LockOrder::of(records.iter().map(Record::key));
+        let mut replaced = Vec::with_capacity(records.len());
+        // One moment for every reader: all locks are held before the first slot changes.
+        let mut slots: Vec<_> = order.slots.iter().map(|&slot| self.slots[slot].write()).collect();
+        for (record, &place) in records.iter().zip(&order.places) {
+            replaced.push(self.put_into(order.slots[place], &mut slots[place], record));
+        }
+        drop(slots);
+        replaced
+    }
+
+    /// Like [`SlotWriter::put_all`], for records that come with their slots, in the order of those.
+    pub(crate) fn put_sorted(self, records: &[(usize, Record)]) -> Vec<Replaced> {
+        let by_slot = || records.chunk_by(|one, other| one.0 == other.0);
+        let mut replaced = Vec::with_capacity(records.len());
+        let mut slots = Vec::with_capacity(records.len().min(SLOTS));
+        // Lock order: ascending, and each slot once.
+        slots.extend(by_slot().map(|same| self.slots[same[0].0].write()));
+        for (same, slot) in by_slot().zip(&mut slots) {
+            for (place, record) in same {
+                replaced.push(self.put_into(*place, slot, record));
+            }
+        }
+        drop(slots);
+        replaced
+    }
+
+    /// Replaces the bases of `databases` by `maps`, supersedes all writes up to the accounting's
+    /// floors, and puts `records`. Returns the old bases of each database, and what the records
+    /// have replaced.
+    ///
+    /// To all readers but KEYS and SCAN it is atomic: every lock is held from before the first
+    /// slot changes until `publish` has run. A lock over the whole store would do as well, but
+    /// every reader would pay for it all the time.
+    pub(crate) fn replace_all(
+        self,
+        databases: &[Database],
+        maps: Maps,
+        accounting: &Accounting,
+        records: &[Record],
+        publish: impl FnOnce(),
+    ) -> (Vec<Vec<Base>>, Vec<Replaced>) {
+        let mut old = Vec::new();
+        let mut forgotten = Vec::new();
+        let mut order = Vec::with_capacity(databases.len() * SLOTS + records.len());
+        databases.iter().for_each(|database| order.extend(slots_of(*database)));
+        order.extend(records.iter().map(|record| slot_of(record.key())));
+        // Lock order: ascending, and each slot once.
+        order.sort_unstable();
+        order.dedup();
+        let place = |slot| order.binary_search(&slot).expect("every slot was put in above");
+        // Before the locks, because a new base counts its keys.
+        let mut bases: Vec<_> = maps.into_iter().map(|(at, map)| (at, Base::from(map))).collect();
+        let mut slots: Vec<_> = order.iter().map(|&slot| self.slots[slot].write()).collect();
+        self.published.set_floors(accounting);
+        for &database in databases {
+            self.slots.key_orders().end(database);
+            let range = slots_of(database);
+            let slots = &mut slots[place(range.start)..][..SLOTS];
+            old.push(self.slots.take_bases(database, slots));
+            let first = bases.partition_point(|(at, _)| *at < range.start);
+            for (at, base) in bases[first..].iter_mut().take_while(|(at, _)| *at < range.end) {
+                self.slots.set_base(*at, &mut slots[*at % SLOTS], mem::take(base));
+            }
+            // A write is counted under the lock of its slot, so the count misses none of these.
+            if self.slots.overlaid() > 0 {
+                let floor = accounting.floor_of(database);
+                for slot in slots {
+                    let slot = &mut **slot;
+                    slot.overlay.prune(&slot.base, floor, &mut forgotten);
+                }
+            }
+        }
+        let put = |record: &Record| {
+            let at = slot_of(record.key());
+            self.put_into(at, &mut slots[place(at)], record)
+        };
+        let replaced = records.iter().map(put).collect();
+        publish();
+        drop(slots);
+        self.count_forgotten(forgotten.len());
+        (old, replaced)
+    }
+
+    /// Counts `count` records that have left the overlays.
+    pub(crate) fn count_forgotten(self, count: usize) {
+        if count > 0 {
+            self.slots.overlay_count().subtract(count as u64, self.published.applied() + 1);
+        }
+    }
+}
