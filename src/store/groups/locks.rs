@@ -7,6 +7,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ops::Deref;
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
@@ -19,7 +20,7 @@ use parking_lot::RwLock;
 use super::foreign::ForeignRequests;
 use super::read_guard::{Guarded, ReadGuard};
 use super::staged::StagedValues;
-use crate::records::slot::slot_number;
+use crate::records::slot::{SLOTS, slot_number};
 
 /// About the memory of a locked key beside its name.
 const KEY_BYTES: usize = 128;
@@ -45,6 +46,8 @@ pub struct Locks {
     queues: HashMap<Key, Vec<TransactionId>>,
     /// About the memory of `holders` and `queues`.
     bytes: usize,
+    /// The slots of the keys that the running [`SharedLocks::change`] has locked. Not replicated.
+    newly_locked: Vec<u16>,
 }
 
 /// A transaction that holds locks, or waits for them.
@@ -206,6 +209,7 @@ impl Locks {
             let queue = self.queues.entry(key.clone()).or_default();
             if !queue.contains(&id) {
                 queue.push(id);
+                self.newly_locked.push(slot_number(key));
             }
         }
         self.bytes += holder.bytes();
@@ -352,6 +356,8 @@ pub struct SharedLocks {
     /// The bytes of staged values that are only on disk.
     spilled: AtomicU64,
     revision: AtomicU64,
+    /// For each slot, the revision at which a transaction has last locked one of its keys.
+    locked_at: OnceLock<Box<[AtomicU64]>>,
 }
 
 impl SharedLocks {
@@ -381,8 +387,21 @@ impl SharedLocks {
         self.bytes.store(table.bytes.max(table.holders.len()) as u64, Ordering::SeqCst);
         self.reserved.store(table.reserved, Ordering::Relaxed);
         self.spilled.store(table.staged.cold_bytes(), Ordering::Relaxed);
-        self.revision.fetch_add(1, Ordering::SeqCst);
+        let revision = self.revision.fetch_add(1, Ordering::SeqCst) + 1;
+        for slot in std::mem::take(&mut table.newly_locked) {
+            let all =
+                self.locked_at.get_or_init(|| (0..SLOTS).map(|_| AtomicU64::new(0)).collect());
+            // Relaxed: a reader that has seen a later write has taken the lock of its slot.
+            all[usize::from(slot)].store(revision, Ordering::Relaxed);
+        }
         result
+    }
+
+    /// True if a transaction has locked a key of this slot after this revision, even if it has
+    /// ended since.
+    pub(crate) fn was_slot_locked_since(&self, slot: u16, revision: u64) -> bool {
+        let all = self.locked_at.get();
+        all.is_some_and(|all| all[usize::from(slot)].load(Ordering::Relaxed) > revision)
     }
 
     /// Grows with each step of a transaction in this process.

@@ -206,9 +206,19 @@ impl ReadTask {
 
         // A transaction may have locked one key and committed elsewhere, before another key was
         // written. The read must not show that write without the transaction.
-        let are_locks_unchanged =
-            self.locks_revision.is_none_or(|it| it == store.groups.locks.revision());
-        has_stayed && (are_locks_unchanged || self.captured.is_current(view))
+        let locks = &store.groups.locks;
+        let Some(began_at) = self.locks_revision.filter(|it| *it != locks.revision()) else {
+            return has_stayed;
+        };
+        let has_passed_no_lock = match command {
+            // Its patterns may name any key in the slot of the sorted one, and none is captured.
+            Command::Sort(sort) => {
+                !command.concerns_all_keys()
+                    && !locks.was_slot_locked_since(slot_number(sort.key), began_at)
+            }
+            _ => self.captured.is_current(view),
+        };
+        has_stayed && has_passed_no_lock
     }
 
     /// Appends the jobs that run the task. `reserved` is the memory of its loads.

@@ -2,8 +2,11 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
-use nodesync_base::types::{Failure, Reserved};
+use nodesync_base::types::groups::{Action, Branch};
+use nodesync_base::types::{Failure, Key, KeyState, Reserved};
 
+use super::catalog::step;
+use super::staged::{DECIDER, destination, id, step_of};
 use super::stubs::Node;
 use super::*;
 use crate::testing::requests::encoded;
@@ -78,4 +81,33 @@ fn each_key_is_loaded_once_and_a_batch_wakes_once() {
         assert_eq!(Vec::from_iter(jobs.into_iter().map(|it| it.run(&node.writer.store()))), wakes);
         assert_eq!(node.take_reads(), 2, "{request}");
     }
+}
+
+/// True if a SORT with patterns counts, although a transaction locks `key` after it has begun.
+fn sort_counts_beside_lock_of(key: &str) -> bool {
+    let mut writer = destination();
+    for request in ["RPUSH {t}list a b", "MSET {t}weight_a 1 {t}weight_b 2 other 3"] {
+        apply(&mut writer, decoded(&encoded(request)));
+    }
+    let store = writer.store();
+    let layout = store.layout();
+    let position = ReadPosition { layout: layout.as_ref(), obeys_locks: true };
+    let sort = encoded("SORT {t}list BY {t}weight_*");
+    let mut task = store.applied_view(CLOCK).read_task(&decoded(&sort), position);
+
+    let state = KeyState::Present(store.version(key.as_bytes()));
+    let read_set = vec![(Key::from(key.as_bytes()), state)];
+    let effects = encoded(&format!("SET {key} 9")).into();
+    let branch = Branch { read_set, effects, allows_oom: false };
+    let prepare = Action::Prepare { decider: DECIDER, peers: Vec::new(), branch };
+    assert_eq!(step(&mut writer, step_of(id(1), prepare)), Outcome::Done);
+    // Its client may know by now that the transaction has committed.
+    apply(&mut writer, set(b"{t}weight_b", b"5"));
+    task.run(&store).is_some()
+}
+
+#[test]
+fn a_sort_begins_anew_if_a_key_of_its_patterns_is_locked_meanwhile() {
+    assert!(!sort_counts_beside_lock_of("{t}weight_a"));
+    assert!(sort_counts_beside_lock_of("other"), "other slots must not starve it");
 }
