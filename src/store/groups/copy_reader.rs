@@ -173,9 +173,11 @@ mod tests {
         record.encode_head(&mut stream);
         record.stream_value(&mut |piece: &[u8]| stream.extend_from_slice(piece));
         for cut in [0, 3, LENGTH_LEN, 11, 50_000, stream.len() - 1] {
-            let ((first, mut rest), mut reader) = (stream.split_at(cut), CopyReader::default());
+            let (first, mut rest) = stream.split_at(cut);
+            let mut reader = CopyReader::default();
             assert!(reader.read(&mut &first[..]).unwrap().is_none());
-            let (mut snapshot, mut written) = (reader.clone(), Vec::new());
+            let mut snapshot = reader.clone();
+            let mut written = Vec::new();
             snapshot.encode(&mut |piece| {
                 written.extend_from_slice(piece);
                 // The record is complete when half of the snapshot is written.

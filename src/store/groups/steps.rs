@@ -177,7 +177,8 @@ impl Batch<'_> {
             GroupStep::Cancel(reason) => Some(cancel(&mut layout, reason)),
             GroupStep::Accept => {
                 let mut state = self.store.groups.state.lock();
-                (state.restored_empty, state.unsaved) = Default::default();
+                state.restored_empty = SlotSet::default();
+                state.unsaved = SlotSet::default();
                 Some(covered(&layout.held()))
             }
             GroupStep::Report(slots) => {

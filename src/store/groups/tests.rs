@@ -18,13 +18,15 @@ const CHUNK: usize = 4 << 10;
 const ENTRIES: u64 = 20_000;
 
 fn copy_of(collection: &Collection, deadline: Option<u64>) -> SlotCopy {
-    let (collection, deadline) = (collection.clone(), deadline.map(UnixTime));
+    let collection = collection.clone();
+    let deadline = deadline.map(UnixTime);
     let record = Record::of_collection(Version(1), b"key", collection, deadline);
     SlotCopy(BTreeMap::from([(slot_of(b"key"), [record].into_iter().collect())]))
 }
 
 fn add(collection: &mut Collection, number: u64, value: u64) {
-    let (name, count) = (format!("name-{number}").into_bytes(), collection.as_ref().count());
+    let name = format!("name-{number}").into_bytes();
+    let count = collection.as_ref().count();
     match collection.as_ref().kind() {
         Kind::List => collection.insert(if value.is_multiple_of(2) { 0 } else { count }, &name),
         Kind::Set => _ = collection.put(Entry::one(&name)),
@@ -46,7 +48,8 @@ fn add(collection: &mut Collection, number: u64, value: u64) {
 }
 
 fn remove(collection: &mut Collection, number: u64) {
-    let (name, count) = (format!("name-{number}").into_bytes(), collection.as_ref().count());
+    let name = format!("name-{number}").into_bytes();
+    let count = collection.as_ref().count();
     match collection.as_ref().kind() {
         Kind::List if number.is_multiple_of(2) => collection.remove_range(0..1),
         Kind::List => collection.remove_range(count - 1..count),
@@ -59,7 +62,8 @@ fn remove(collection: &mut Collection, number: u64) {
 
 /// Sends a pass at this time, and checks the result. Returns the number of its bytes.
 fn pass(stream: &mut CopyStream, arrived: &mut Arrived, copy: SlotCopy, time: u64) -> u64 {
-    let (time, before) = (UnixTime(time), stream.offset());
+    let time = UnixTime(time);
+    let before = stream.offset();
     stream.renew(copy.clone(), time, Level::NEWEST);
     for number in 0_u32.. {
         let chunk = stream.take(CHUNK).unwrap();
@@ -86,7 +90,8 @@ fn pass(stream: &mut CopyStream, arrived: &mut Arrived, copy: SlotCopy, time: u6
 #[test]
 fn a_large_collection_comes_in_parts_and_then_only_its_changes() {
     for kind in Kind::ALL {
-        let (mut rng, mut collection) = (Rng::new(1), Collection::new(kind));
+        let mut rng = Rng::new(1);
+        let mut collection = Collection::new(kind);
         (0..ENTRIES).for_each(|number| add(&mut collection, number, number));
         let (stream, arrived) = &mut (CopyStream::default(), Arrived::default());
         // A key that has expired comes as a tombstone, so no patch may build on it.
@@ -113,7 +118,8 @@ fn a_large_collection_comes_in_parts_and_then_only_its_changes() {
 fn a_destination_of_the_last_release_gets_a_stream_whole_and_never_holds_two_versions() {
     let mut collection = Collection::new(Kind::Stream);
     (0..ENTRIES).for_each(|number| add(&mut collection, number, number));
-    let (mut stream, mut arrived) = (CopyStream::default(), Arrived::default());
+    let mut stream = CopyStream::default();
+    let mut arrived = Arrived::default();
     for number in [ENTRIES, ENTRIES + 1] {
         add(&mut collection, number, number);
         stream.renew(copy_of(&collection, None), UnixTime(0), Level::BOUNDS);
@@ -145,9 +151,11 @@ fn a_cold_value_arrives_cold_and_its_digest_needs_no_read() {
         Record::of_collection(Version(1), b"key", collection, None)
     });
     for record in collections.iter().chain([&Record::new(Version(1), b"key", Some(&[7; 999]))]) {
-        let (time, what) = (UnixTime(0), record.key_type());
+        let time = UnixTime(0);
+        let what = record.key_type();
         let cold = SlotCopy::of_record(device.spill(record).unwrap());
-        let (mut stream, mut arrived) = (CopyStream::default(), Arrived::default());
+        let mut stream = CopyStream::default();
+        let mut arrived = Arrived::default();
         stream.renew(cold.clone(), time, Level::NEWEST);
         assert!(stream.needs_disk(), "{what:?}");
         while !stream.has_ended() {
@@ -172,7 +180,8 @@ fn a_cold_value_arrives_cold_and_its_digest_needs_no_read() {
 
 #[test]
 fn a_value_that_is_demoted_during_a_move_is_neither_sent_again_nor_read() {
-    let (device, time) = (DeviceSpill(Arc::default()), UnixTime(0));
+    let device = DeviceSpill(Arc::default());
+    let time = UnixTime(0);
     let record = Record::new(Version(1), b"key", Some(&[7; 999]));
     let (stream, arrived) = &mut (CopyStream::default(), Arrived::default());
     pass(stream, arrived, SlotCopy::of_record(record.clone()), 0);

@@ -101,7 +101,8 @@ proptest! {
     fn an_index_equals_the_records_and_its_versions_stay(
         steps in prop::collection::vec(step(), 20..50),
     ) {
-        let (mut writer, mut versions) = (writer(), Vec::new());
+        let mut writer = writer();
+        let mut versions = Vec::new();
         run(&mut writer, CREATE);
         for (time, step) in (1_000..).step_by(3).zip(steps.into_iter().chain([Step::Query])) {
             let store = writer.store();
@@ -130,12 +131,15 @@ proptest! {
 #[test]
 fn queries_equal_a_scan_through_writes_expiries_snapshots_and_restarts() {
     for source in [Source::Hash, Source::Json] {
-        let (mut writer, rng, mut matches) = (writer(), &mut Rng::new(source as u64), 0);
+        let mut writer = writer();
+        let rng = &mut Rng::new(source as u64);
+        let mut matches = 0;
         let words = sample::definition(source).words();
         let words = words.iter().map(Vec::as_slice).collect();
         let create = Command::from(ChangeCatalog::new(FtCreate { words }));
         for step in 1..=600 {
-            let (time, key) = (1_000 + step, sample::key(rng, 60));
+            let time = 1_000 + step;
+            let key = sample::key(rng, 60);
             let record = sample::record(rng, source, &key, UnixTime(time));
             let value = record.share_value().or_else(|| record.share_object());
             let put = Put::encoded(Event::Restore, &key, value.as_ref(), record.deadline());
@@ -163,7 +167,8 @@ fn a_query_gets_no_version_before_the_build_has_all_keys_and_all_later_writes() 
     let mut writer = writer();
     fill(&mut writer, 2_000, 1);
     run(&mut writer, CREATE);
-    let (store, mut fractions) = (writer.store(), Vec::new());
+    let store = writer.store();
+    let mut fractions = Vec::new();
     let version = loop {
         match catch_up(&store, store.applied(), 1) {
             Ok(version) => break version,
@@ -184,7 +189,8 @@ fn a_waiting_query_gets_a_version_although_the_index_never_rests() {
     run(&mut writer, CREATE);
     let store = writer.store();
     fill(&mut writer, 1_000, 1);
-    let (applied, wanted) = (store.applied(), scan(&store));
+    let applied = store.applied();
+    let wanted = scan(&store);
     assert!(catch_up(&store, applied, 1).is_err());
     fill(&mut writer, 1_000, 2);
     // These turns end the first thousand writes, and begin with the second.
@@ -213,7 +219,8 @@ fn a_dropped_index_is_freed_beside_the_writer_and_others_stay() {
     run(&mut writer, CREATE);
     let store = writer.store();
     while store.work_on_indexes() {}
-    let (first, memory) = (store.indexes().all().remove(0), store.indexes().memory());
+    let first = store.indexes().all().remove(0);
+    let memory = store.indexes().memory();
     run(&mut writer, "FT.CREATE more SCHEMA n TAG");
     while store.work_on_indexes() {}
     run(&mut writer, "FT.DROPINDEX more");
@@ -227,7 +234,8 @@ fn a_dropped_index_is_freed_beside_the_writer_and_others_stay() {
 fn synonyms_rebuild_no_index() {
     let mut writer = writer();
     run(&mut writer, "FT.CREATE words SCHEMA t TEXT");
-    let (store, built) = (writer.store(), writer.store().indexes().all().remove(0));
+    let store = writer.store();
+    let built = writer.store().indexes().all().remove(0);
     run(&mut writer, "FT.SYNUPDATE words group boy child");
     let definition = Arc::clone(store.catalog().get(b"words").unwrap());
     assert_eq!(definition.synonyms.len(), 2);
@@ -249,7 +257,8 @@ fn a_write_outside_of_all_indexes_leaves_no_work() {
 #[test]
 fn a_panic_fails_one_index_until_it_is_created_anew() {
     let mut writer = writer();
-    let (store, has_bug) = (writer.store(), AtomicBool::new(true));
+    let store = writer.store();
+    let has_bug = AtomicBool::new(true);
     run(&mut writer, &format!("{CREATE};FT.CREATE more SCHEMA n TAG"));
     while store.work_on_indexes() {}
     store.indexes().observe(Box::new(move |name, _| {
@@ -300,11 +309,16 @@ fn an_oversized_document_fails_its_index_until_there_is_more_memory() {
 
 #[test]
 fn a_lack_of_memory_delays_a_version_and_never_changes_it() {
-    let (mut writer, mut rng) = (writer_with_little_memory(), Rng::new(3));
-    let (store, mut counts, mut waits, mut failures) = (writer.store(), [0; 3], 0, 0);
+    let mut writer = writer_with_little_memory();
+    let mut rng = Rng::new(3);
+    let store = writer.store();
+    let mut counts = [0; 3];
+    let mut waits = 0;
+    let mut failures = 0;
     for step in 0..60 {
         // Two versions of 4,000 tags do not fit at once.
-        let (key, count) = (rng.below(3), [0, 1, 600, 4_000, 4_001, 9_000][rng.below(6) as usize]);
+        let key = rng.below(3);
+        let count = [0, 1, 600, 4_000, 4_001, 9_000][rng.below(6) as usize];
         counts[key as usize] = count;
         let request =
             if count == 0 { format!("DEL doc:{key}") } else { tagging(&key.to_string(), count) };
@@ -325,7 +339,8 @@ fn a_lack_of_memory_delays_a_version_and_never_changes_it() {
 
 #[test]
 fn an_index_without_a_long_block_fails_until_one_is_free() {
-    let (mut writer, tag) = (writer(), "x".repeat(Budget::LONG_BLOCK_BYTES));
+    let mut writer = writer();
+    let tag = "x".repeat(Budget::LONG_BLOCK_BYTES);
     let store = writer.store();
     run(&mut writer, "FT.CREATE docs PREFIX 1 doc: SCHEMA g TAG");
     for request in [format!("HSET doc:long g {tag}"), "DEL doc:long".into()] {

@@ -203,7 +203,8 @@ mod tests {
 
     #[test]
     fn long_texts_of_eval_give_way_sooner() {
-        let (mut scripts, text) = (Scripts::default(), vec![b' '; RECENT_BYTES_MAX / 2]);
+        let mut scripts = Scripts::default();
+        let text = vec![b' '; RECENT_BYTES_MAX / 2];
         (0..3).for_each(|number| scripts.load(&name(number), &text, false));
         assert_eq!([1, 2].map(|number| scripts.get(&name(number)).is_some()), [false, true]);
     }

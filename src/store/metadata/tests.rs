@@ -19,7 +19,8 @@ fn combinations() -> impl Iterator<Item = Writer> {
             shared.users.change(|it| it.change("u", [&b"on"[..]])).unwrap();
         }
         if bits & 2 != 0 {
-            let (code, sha) = (Bytes::from("code"), Bytes::from("sha"));
+            let code = Bytes::from("code");
+            let sha = Bytes::from("sha");
             let library = Library { name: "l".into(), code, sha, functions: Vec::new() };
             shared.libraries.change(|it| it.change(&LibraryChange::Put(library)));
         }
@@ -73,7 +74,8 @@ fn a_copy_has_the_released_layout_at_each_level() {
 
 #[test]
 fn a_snapshot_replaces_every_kind_and_each_kind_counts_in_the_digest() {
-    let (mut restored, mut digests) = (Writer::new(), BTreeSet::new());
+    let mut restored = Writer::new();
+    let mut digests = BTreeSet::new();
     for writer in combinations() {
         let mut bytes = Vec::new();
         writer.snapshot().write(&mut bytes).unwrap();

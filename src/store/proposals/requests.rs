@@ -324,7 +324,8 @@ mod tests {
         fn the_table_agrees_with_a_plain_set_in_any_order(
             steps in prop::collection::vec((0..3_u32, 0..3_u64, 0..24_u64, 0..20_u64), 0..80),
         ) {
-            let (mut requests, mut model) = (AppliedRequests::default(), Model::default());
+            let mut requests = AppliedRequests::default();
+            let mut model = Model::default();
             for (node, boot, seq, floor) in steps {
                 let id = id(node, boot, seq);
                 prop_assert_eq!(requests.admit(id, floor), model.admit(id, floor));

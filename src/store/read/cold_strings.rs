@@ -55,7 +55,8 @@ impl Store {
         }
         let records = strings.iter().flatten().map(Value::record);
         let longest = records.filter(|it| it.is_stub()).map(Record::value_weight).max();
-        let (store, latest) = (self.this.clone(), Mutex::default());
+        let store = self.this.clone();
+        let latest = Mutex::default();
         let all = ColdStrings { store, form, strings, len, longest: longest.unwrap_or(0), latest };
         if longest.is_none() {
             return all.outcome();
@@ -78,7 +79,8 @@ impl View<'_> {
     /// The deferred outcome of an MGET whose cold values are too many to load at once.
     pub(super) fn defer_long_mget(&self, command: &Command<'_>) -> Option<Outcome> {
         let Command::MGet(mget) = command else { return None };
-        let (mut strings, mut cold_bytes) = (Vec::with_capacity(mget.keys.len()), 0);
+        let mut strings = Vec::with_capacity(mget.keys.len());
+        let mut cold_bytes = 0;
         self.see_all_stored(&mget.keys, |held| {
             cold_bytes += held.filter(|it| it.is_stub()).map_or(0, Record::value_weight);
             strings.push(capture(held));
@@ -109,10 +111,12 @@ impl ColdStrings {
     }
 
     fn window(&self, first: usize) -> Range<usize> {
-        let (mut end, mut bytes) = (first, 0);
+        let mut end = first;
+        let mut bytes = 0;
         while end < self.strings.len() && bytes < WINDOW_BYTES {
             let len = self.strings[end].as_ref().map_or(0, |it| it.record().value_weight());
-            (end, bytes) = (end + 1, bytes + len + size_of::<Outcome>());
+            end += 1;
+            bytes += len + size_of::<Outcome>();
         }
         first..end
     }
@@ -124,7 +128,8 @@ fn or_nil(string: Option<Value>) -> Outcome {
 
 impl CapturedRead for ColdStrings {
     fn outcome(&self) -> Outcome {
-        let (mut loaded, mut strings) = (Map::default(), Vec::with_capacity(self.strings.len()));
+        let mut loaded = Map::default();
+        let mut strings = Vec::with_capacity(self.strings.len());
         for at in 0..self.strings.len() {
             match self.string(at, &mut loaded) {
                 Ok(string) => strings.push(string),
@@ -146,7 +151,8 @@ impl CapturedRead for ColdStrings {
     }
 
     fn items(&self, first: usize) -> Vec<Outcome> {
-        let (window, mut loaded) = (self.window(first), Map::default());
+        let window = self.window(first);
+        let mut loaded = Map::default();
         let latest = mem::take(&mut *self.latest.lock());
         for string in self.strings[window.clone()].iter().flatten() {
             if let Some(repeated) = latest.get(string.record().key()) {

@@ -21,7 +21,8 @@ const NAME_BYTES: usize = 64;
 impl View<'_> {
     /// `None` if the read is long, or if one of its keys has changed meanwhile.
     pub(crate) fn read_optimistically(&self, read: &dyn Fn(Find<'_>) -> Ran) -> Option<Ran> {
-        let (mut found, mut bytes) = (Vec::new(), 0);
+        let mut found = Vec::new();
+        let mut bytes = 0;
         let outcome = read(&mut |name, field| {
             bytes += name.len() + field.map_or(0, <[u8]>::len) + NAME_BYTES;
             if bytes > SHORT_BYTES_MAX {
@@ -36,7 +37,8 @@ impl View<'_> {
             return None;
         }
         let names: Vec<_> = found.iter().map(|(name, ..)| &name[..]).collect();
-        let (mut found, mut are_same) = (found.iter(), true);
+        let mut found = found.iter();
+        let mut are_same = true;
         self.see_all_stored(&names, |now| {
             are_same &= found.next().is_some_and(|(_, seen_at, then)| {
                 let time = self.time_of_fields();

@@ -38,8 +38,10 @@ impl PackedNames {
     /// # Errors
     /// It does not fit into memory: `Busy` if other requests hold some.
     pub fn push(&mut self, name: &[u8], memory: &WorkingMemory) -> Result<(), Rejected> {
-        let (list, reserved_bytes) = (self.list.as_ref(), self.reserved.bytes());
-        let (count, bytes) = (list.count(), list.weight() + name.len());
+        let list = self.list.as_ref();
+        let reserved_bytes = self.reserved.bytes();
+        let count = list.count();
+        let bytes = list.weight() + name.len();
         let begins_step = bytes / MEASURED_BYTES > reserved_bytes / MEASURED_BYTES;
         if begins_step && memory.free_in_process() < MEASURED_BYTES {
             let is_alone = memory.is_alone(reserved_bytes);

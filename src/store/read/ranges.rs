@@ -102,7 +102,8 @@ impl Page {
     pub fn new(database: Database, range: &KeyRange<'_>) -> Page {
         let mut encoded = Vec::new();
         range.encode(&mut encoded);
-        let (slots, best) = (slots_of_range(range), BinaryHeap::new());
+        let slots = slots_of_range(range);
+        let best = BinaryHeap::new();
         Page { range: encoded, database, slots, phase: Phase::Begin, best }
     }
 
@@ -146,7 +147,8 @@ impl Page {
     }
 
     fn begin(&self, view: View<'_>, may_build: bool) -> Phase {
-        let (store, now) = (view.store, view.clock.max(view.store.time()));
+        let store = view.store;
+        let now = view.clock.max(view.store.time());
         // The writes of a transaction are in no order yet.
         if view.stage.is_some() {
             return Phase::Scan(0);
@@ -223,7 +225,9 @@ impl Page {
             drop(own);
             return (Phase::Read(candidates, slot + 1), self.offer_all(view, &base, &over));
         }
-        let (cost, database, mut key) = (own.len() * LOOKUP_COST, self.database, Vec::new());
+        let cost = own.len() * LOOKUP_COST;
+        let database = self.database;
+        let mut key = Vec::new();
         let records = own.filter_map(|(_, name)| {
             key.clear();
             database.qualify_into(&name, &mut key);
@@ -235,7 +239,8 @@ impl Page {
 
     /// Ends the page, unless it may lack keys beyond the candidates. Then it begins anew.
     fn end_reading(&mut self, view: View<'_>, candidates: Candidates) -> Phase {
-        let (Candidates { order, count, last, .. }, range) = (candidates, decoded(&self.range));
+        let Candidates { order, count, last, .. } = candidates;
+        let range = decoded(&self.range);
         let is_current = view.store.slots.key_orders().get(self.database, view.clock);
         let is_current = is_current.is_some_and(|current| Arc::ptr_eq(&current, &order));
         let ends_before = |last: &[u8], worst: &Ranked| {

@@ -134,7 +134,8 @@ impl Records for View<'_> {
         };
         let seen = |key| deletion(key).map_or(latest, |it| it.max(latest));
         let mut states: Vec<_> = keys.iter().map(|key| KeyState::Absent(seen(key))).collect();
-        let (mut unseen, mut stubs) = (states.iter_mut(), Vec::new());
+        let mut unseen = states.iter_mut();
+        let mut stubs = Vec::new();
         // Also before the records: a field that expires meanwhile counts as a change.
         let time = self.store.time();
         self.see_all_stored(keys, |held| {
@@ -314,7 +315,8 @@ impl View<'_> {
     /// The first key that exists from a random slot on, among its neighbours a random one.
     pub(crate) fn random_key(&self, database: Database) -> Outcome {
         let random = random();
-        let (from, nth) = (random as usize % SLOTS, (random >> 32) as usize);
+        let from = random as usize % SLOTS;
+        let nth = (random >> 32) as usize;
         for slot in (from..SLOTS).chain(0..from) {
             let mut names = self.names(slots_of(database).start + slot);
             if !names.is_empty() {

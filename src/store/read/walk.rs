@@ -204,7 +204,8 @@ impl SlotWalk {
                     None => return false,
                 },
             };
-            (self.done, self.place) = (self.done + 1, Place::default());
+            self.done += 1;
+            self.place = Place::default();
             *steps = steps.saturating_sub(NAME_STEPS);
             if matches {
                 names.push(Database::client_key(record.share_key()));
@@ -291,7 +292,8 @@ impl View<'_> {
         // A transaction's own writes come after the eventual ones.
         if let Some(stage) = self.stage {
             if stage.has_cleared(database_of(place)) {
-                (base, over) = Default::default();
+                base = Map::default();
+                over = Map::default();
             }
             stage.slot(place).for_each(|record| drop(over.put(record.clone())));
         }

@@ -172,7 +172,8 @@ mod tests {
 
     #[test]
     fn a_shared_map_is_not_copied_for_a_write_and_takes_it_in_later() {
-        let (mut base, mut freed) = (Base::default(), Vec::new());
+        let mut base = Base::default();
+        let mut freed = Vec::new();
         for key in 0..9 {
             assert!(base.put(record(key, 1), &mut freed).is_none());
         }
@@ -217,8 +218,10 @@ mod tests {
     proptest! {
         #[test]
         fn it_is_a_map_and_what_was_shared_stays(steps in prop::collection::vec(step(), 0..60)) {
-            let (mut base, mut plain) = (Base::default(), BTreeMap::new());
-            let (mut shared, mut freed) = (Vec::new(), Vec::new());
+            let mut base = Base::default();
+            let mut plain = BTreeMap::new();
+            let mut shared = Vec::new();
+            let mut freed = Vec::new();
             for (version, step) in (1..).zip(steps) {
                 let (was, is) = match step {
                     Step::Put(key) => {

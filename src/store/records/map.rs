@@ -182,11 +182,14 @@ mod tests {
 
     #[test]
     fn it_holds_what_an_ordered_map_would_and_its_clones_stay_as_they_were() {
-        let (mut rng, mut map, mut plain) = (Rng::new(3), Map::default(), BTreeMap::new());
+        let mut rng = Rng::new(3);
+        let mut map = Map::default();
+        let mut plain = BTreeMap::new();
         let mut clone = (map.clone(), plain.clone());
         for version in 0..20_000 {
             // Long stretches in which it grows, and others in which it empties.
-            let (key, grows) = (rng.below(700), version / 5_000 % 2 == 0);
+            let key = rng.below(700);
+            let grows = version / 5_000 % 2 == 0;
             let name = key.to_le_bytes().to_vec();
             assert_eq!(map.get(&name), plain.get(&name));
             assert!(map.candidate(&name).is_some() || !plain.contains_key(&name));

@@ -76,7 +76,8 @@ mod tests {
 
     #[test]
     fn each_database_lists_its_own_marks_in_order() {
-        let (occupied, slots) = (Occupied::default(), [0, 1, 63, 64, 700, SLOTS - 1]);
+        let occupied = Occupied::default();
+        let slots = [0, 1, 63, 64, 700, SLOTS - 1];
         for slot in slots {
             occupied.mark(slot);
             occupied.mark(SLOTS + slot);

@@ -228,7 +228,9 @@ mod tests {
 
     #[test]
     fn it_is_a_map_also_after_a_database_was_cleared() {
-        let (mut rng, mut stage, mut plain) = (Rng::new(1), Stage::default(), BTreeMap::new());
+        let mut rng = Rng::new(1);
+        let mut stage = Stage::default();
+        let mut plain = BTreeMap::new();
         for version in 0..5_000 {
             let database = Database(rng.below(3) as u8);
             let key = database.qualify(&rng.below(20).to_le_bytes());

@@ -319,7 +319,8 @@ mod tests {
 
     #[test]
     fn the_history_is_bounded_and_the_same_in_any_order_and_after_decoding() {
-        let (mut deletions, mut bytes) = (history(1..=100_000), Vec::new());
+        let mut deletions = history(1..=100_000);
+        let mut bytes = Vec::new();
         assert!(deletions == history((1..=100_000).rev()));
         deletions.flushes.insert(Database(3), Version(7));
         deletions.encode(&mut bytes);

@@ -43,14 +43,16 @@ pub(super) fn group(id: u64) -> Group {
 /// What the first group tells one at this level.
 fn gossip_report(first: &Writer, level: Level) -> Box<GossipReport> {
     let store = first.store();
-    let (layout, applied) = (Arc::unwrap_or_clone(store.layout().unwrap()), store.applied());
+    let layout = Arc::unwrap_or_clone(store.layout().unwrap());
+    let applied = store.applied();
     let metadata = Some(store.metadata().snapshot().encode_copy(level));
     Box::new(GossipReport { layout, applied, group: group(1), metadata })
 }
 
 /// Two groups. The second one has entered with the metadata for this level.
 fn two_groups(names: &[&str], level: Level) -> [Writer; 2] {
-    let (mut first, mut second) = (writer_with(names), Writer::new());
+    let mut first = writer_with(names);
+    let mut second = Writer::new();
     step(&mut first, GroupStep::Admit { own: group(1), newcomer: group(2) });
     step(&mut second, GroupStep::Enter { id: 2, report: gossip_report(&first, level) });
     [first, second]
@@ -59,7 +61,8 @@ fn two_groups(names: &[&str], level: Level) -> [Writer; 2] {
 #[test]
 fn only_a_change_replaces_the_catalog_and_only_a_changed_definition_is_replaced() {
     let mut writer = writer_with(&["a"]);
-    let (store, before) = (writer.store(), writer.store().catalog());
+    let store = writer.store();
+    let before = writer.store().catalog();
     assert_eq!(apply(&mut writer, create("a")), error("Index already exists"));
     apply(&mut writer, FlushDb { database: Database(1), by: None }.into());
     apply(&mut writer, SwapDb { databases: [Database(0), Database(1)] }.into());
@@ -75,7 +78,8 @@ fn only_a_change_replaces_the_catalog_and_only_a_changed_definition_is_replaced(
 
 #[test]
 fn snapshot_digest_and_memory_have_the_catalog_and_no_trace_of_a_dropped_one() {
-    let (mut with, mut without) = (writer_with(&["a"]), Writer::new());
+    let mut with = writer_with(&["a"]);
+    let mut without = Writer::new();
     apply(&mut without, FtDropIndex::command(b"a"));
     assert_ne!(with.digest(), without.digest());
     assert!(with.store().memory() > without.store().memory());

@@ -19,8 +19,11 @@ fn decoded(bytes: &[u8]) -> Command<'_> {
 }
 
 fn begin(node: &Node, request: &str) -> (RunningRead, Vec<ReaderJob>) {
-    let (store, bytes, mut jobs) = (node.writer.store(), encoded(request), Vec::new());
-    let (view, command) = (store.applied_view(CLOCK), decoded(&bytes));
+    let store = node.writer.store();
+    let bytes = encoded(request);
+    let mut jobs = Vec::new();
+    let view = store.applied_view(CLOCK);
+    let command = decoded(&bytes);
     let task = view.read_task(&command, ReadPosition { layout: None, obeys_locks: false });
     (task.start(Reserved::default(), &mut jobs), jobs)
 }
@@ -28,7 +31,8 @@ fn begin(node: &Node, request: &str) -> (RunningRead, Vec<ReaderJob>) {
 /// Runs the jobs of a read, with a `write` after the first one.
 fn read_beside(request: &str, write: &str, is_in_order: bool) -> Option<Outcome> {
     let mut node = Node::cold("SET a 1;SET b 2");
-    let ((read, mut jobs), store) = (begin(&node, request), node.writer.store());
+    let (read, mut jobs) = begin(&node, request);
+    let store = node.writer.store();
     assert!(!read.is_ready());
     jobs.remove(0).run(&store);
     node.run(write);

@@ -26,7 +26,8 @@ fn call(transaction: &mut OptimisticTransaction, request: &str) -> Result<Outcom
 #[test]
 fn a_transaction_reads_a_value_once_and_only_if_a_command_needs_it() {
     let node = Node::cold("SET a 1;SET b 2;SET c 3;HSET hash f 1");
-    let (mut transaction, store) = (begin(&node), node.writer.store());
+    let mut transaction = begin(&node);
+    let store = node.writer.store();
     let mut prefetched = PrefetchedValues::default();
     prefetched.add(&store, b"c");
     let _prefetched = prefetched.load(&store);

@@ -29,7 +29,8 @@ fn end(rng: &mut Rng) -> End {
 pub(super) fn with_random<T>(rng: &mut Rng, run: impl FnOnce(Command<'_>) -> T) -> T {
     let mut key = || KEYS[rng.below(5) as usize];
     let (key, other) = (key(), key());
-    let (names, count) = (names(rng), rng.below(60) as i64 - 10);
+    let names = names(rng);
+    let count = rng.below(60) as i64 - 10;
     let names = bytes(&names);
     let edit = match rng.below(24) {
         0..3 => Edit::Push(Push { elements: names, end: end(rng), only_existing: false }),
@@ -56,7 +57,8 @@ pub(super) fn with_random<T>(rng: &mut Rng, run: impl FnOnce(Command<'_>) -> T) 
             Edit::Remove(Remove { kind, names })
         }
         20 => {
-            let (how, keys) = (SetOperator::Union, vec![key, other]);
+            let how = SetOperator::Union;
+            let keys = vec![key, other];
             return run(match rng.below(4) {
                 0 => Command::SetAlgebra(SetAlgebra { how, keys, to: Some(b"e") }),
                 1 => Command::SortedSetAlgebra(SortedSetAlgebra {
@@ -82,7 +84,8 @@ pub(super) fn with_random<T>(rng: &mut Rng, run: impl FnOnce(Command<'_>) -> T) 
             });
         }
         21 => {
-            let (from, to) = ((key, end(rng)), (other, end(rng)));
+            let from = (key, end(rng));
+            let to = (other, end(rng));
             return run(Command::LMove(LMove { from, to }));
         }
         22 => {
@@ -105,7 +108,8 @@ fn image(writer: &Writer) -> Vec<u8> {
 fn replicas_stay_equal_whether_they_change_share_or_restore_collections() {
     for seed in 0..rounds(6) {
         let mut rng = Rng::new(seed);
-        let (mut one, mut other) = (Writer::new(), Writer::new());
+        let mut one = Writer::new();
+        let mut other = Writer::new();
         // Snapshots and replies that hold earlier versions.
         let mut held: Vec<(Snapshot, u64)> = Vec::new();
         let mut shares = Vec::new();
@@ -116,7 +120,8 @@ fn replicas_stay_equal_whether_they_change_share_or_restore_collections() {
                     for _ in 0..4 {
                         with_random(&mut rng, |command| command.encode(&mut commands));
                     }
-                    let (watched, commands) = (Vec::new(), &commands[..]);
+                    let watched = Vec::new();
+                    let commands = &commands[..];
                     entry(&one, &[Command::Exec(Exec { watched, commands })])
                 }
                 _ => with_random(&mut rng, |command| entry(&one, &[command])),
@@ -127,7 +132,8 @@ fn replicas_stay_equal_whether_they_change_share_or_restore_collections() {
                 0 => held.push((other.snapshot(), other.digest())),
                 1 => held.truncate(1),
                 2 => {
-                    let (shown, key) = (ReplyFormat::Names, KEYS[rng.below(5) as usize]);
+                    let shown = ReplyFormat::Names;
+                    let key = KEYS[rng.below(5) as usize];
                     let query = Query::Range(Range { start: 0, end: -1, shown });
                     let kind = Kind::ALL[rng.below(4) as usize];
                     shares.push(other.store().read(&Command::QueryCollection(QueryCollection {
@@ -161,7 +167,8 @@ fn a_collection_longer_than_a_section_is_carried_in_parts() {
     let mut writer = Writer::new();
     let elements: Vec<String> = (0..60_000).map(|number| format!("element {number}")).collect();
     let push = |elements: &[String]| {
-        let (elements, end) = (bytes(elements), End::Right);
+        let elements = bytes(elements);
+        let end = End::Right;
         let edit = Edit::Push(Push { elements, end, only_existing: false });
         entry(&writer, &[Command::EditCollection(EditCollection { key: b"long", edit })])
     };

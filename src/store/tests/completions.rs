@@ -49,7 +49,8 @@ fn a_part_that_overtakes_its_predecessor_is_skipped_with_its_successors_alone() 
 
 #[test]
 fn a_conflict_of_scripts_skips_the_rest_of_its_part() {
-    let (mut writer, write) = (writer(), set(b"a", b"").to_vec());
+    let mut writer = writer();
+    let write = set(b"a", b"").to_vec();
     let effects = |watched| Scripted::Effects { watched, commands: &write, libraries: None }.into();
     let changed = vec![(&b"a"[..], KeyState::Present(Version(1)))];
     let (seq, outcomes) =
@@ -82,7 +83,8 @@ fn a_forgotten_predecessor_counts_as_incomplete() {
 fn a_logged_watch_notices_only_the_later_writes_of_its_entry() {
     let keys: [&[u8]; 4] = [b"kept", b"absent", b"changed", b"made"];
     let [kept, _, changed, made] = keys.map(|key| set(key, b""));
-    let (mut writer, watch) = (writer(), Watch { keys: keys.to_vec(), id: None }.into());
+    let mut writer = writer();
+    let watch = Watch { keys: keys.to_vec(), id: None }.into();
     let (_, outcomes) = propose(&mut writer, &[kept, changed.clone(), watch, changed, made]);
     let Outcome::States(states) = &outcomes[2] else { panic!("{outcomes:?}") };
     let is_discarded = [0, 1, 2, 3].map(|at| {
@@ -94,7 +96,8 @@ fn a_logged_watch_notices_only_the_later_writes_of_its_entry() {
 
 #[test]
 fn a_guess_at_a_watched_key_fails_once_that_is_locked() {
-    let (mut writer, key) = (writer(), &b"a"[..]);
+    let mut writer = writer();
+    let key = &b"a"[..];
     step(&mut writer, GroupStep::Admit { own: group(1), newcomer: group(2) });
     let watch = Command::Watch(Watch { keys: vec![key], id: None });
     let (_, outcomes) = propose(&mut writer, &[set(b"a", b""), watch]);

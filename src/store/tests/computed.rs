@@ -26,7 +26,8 @@ fn a_short_and_a_long_sort_see_one_moment() {
     for len in [50, 5_000] {
         let mut writer = Writer::new();
         apply(&mut writer, push(b"list", [&b"a"[..], b"b"].repeat(len)));
-        let (store, is_over) = (writer.store(), AtomicBool::new(false));
+        let store = writer.store();
+        let is_over = AtomicBool::new(false);
         std::thread::scope(|scope| {
             scope.spawn(|| {
                 for number in (0_u64..).take_while(|_| !is_over.load(Ordering::Relaxed)) {
@@ -65,7 +66,8 @@ fn a_transaction_depends_on_the_keys_that_patterns_name() {
 fn an_eventual_sort_sees_the_overlay_and_takes_it_to_the_log() {
     let mut writer = Writer::new();
     apply(&mut writer, push(b"list", vec![b"a"]));
-    let (store, weight) = (writer.store(), write(b"w:a", Some(b"1"), 1 << 40));
+    let store = writer.store();
+    let weight = write(b"w:a", Some(b"1"), 1 << 40);
     store.overlays().put(&[weight.clone(), write(b"other", Some(b"1"), 1 << 40)]);
     let sort = get_each(b"w:*", None);
     assert_eq!(store.read(&sort), Outcome::Values(vec![None]));
@@ -87,7 +89,8 @@ fn a_pattern_finds_no_field_that_has_expired() {
 
 #[test]
 fn no_pattern_reaches_another_database() {
-    let (mut writer, secret) = (Writer::new(), Database(1).qualify(b"secret"));
+    let mut writer = Writer::new();
+    let secret = Database(1).qualify(b"secret");
     apply(&mut writer, set(&secret, b"1"));
     apply(&mut writer, push(b"list", vec![&secret]));
     assert_eq!(writer.store().read(&get_each(b"*", None)), Outcome::Values(vec![None]));
@@ -116,7 +119,9 @@ fn pages_of_a_range_have_each_key_once_and_in_order() {
         if is_reversed {
             wanted.reverse();
         }
-        let (min, max, prefix) = (NameBound::Lowest, NameBound::Highest, prefix.as_bytes());
+        let min = NameBound::Lowest;
+        let max = NameBound::Highest;
+        let prefix = prefix.as_bytes();
         let mut range = KeyRange { min, max, prefix, limit: 20, is_reversed, with_values: false };
         for page in wanted.chunks(20).chain([&[][..]]) {
             let names = page.iter().map(|key| value(key)).collect();

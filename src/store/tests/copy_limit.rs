@@ -74,8 +74,8 @@ fn pops_are_refused_by_the_members_that_stay() {
 fn removals_are_refused_by_the_elements_that_they_find() {
     let cases = [("LREM k 0 x", true), ("LREM k -4000 x", false), ("LREM k 0 y", false)];
     assert_refusals(&repeated("RPUSH original", "~ x", COUNT), &cases);
-    let (some, most) =
-        (repeated("HGETDEL k FIELDS 9000", "#", 9_000), repeated("HDEL k", "#", 11_000));
+    let some = repeated("HGETDEL k FIELDS 9000", "#", 9_000);
+    let most = repeated("HDEL k", "#", 11_000);
     assert_refusals(&repeated("HSET original", "# ~", COUNT), &[(&some, true), (&most, false)]);
 }
 
@@ -90,7 +90,8 @@ fn many_deleted_fields_have_their_replies_in_the_order_of_the_request() {
 
 #[test]
 fn the_short_writes_of_a_script_may_copy_half_of_the_free_memory() {
-    let (mut writer, free) = (Writer::new(), Arc::new(AtomicUsize::new(20 << 20)));
+    let mut writer = Writer::new();
+    let free = Arc::new(AtomicUsize::new(20 << 20));
     requests::run(&mut writer, "SETRANGE k 30000000 x");
     let shown = Arc::clone(&free);
     let gauge = move || FreeMemory::exactly(shown.load(Ordering::Relaxed));

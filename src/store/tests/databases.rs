@@ -100,7 +100,8 @@ fn a_floor_is_a_part_of_the_digest_until_a_checkpoint_passes_it() {
 
 #[test]
 fn a_snapshot_empties_the_databases_that_it_lacks() {
-    let (mut behind, mut ahead) = (Writer::new(), Writer::new());
+    let mut behind = Writer::new();
+    let mut ahead = Writer::new();
     put(&mut behind, ONE, "k", "old");
     put(&mut ahead, LAST, "k", "new");
     drop(behind.restore(ahead.snapshot()));
@@ -112,12 +113,14 @@ fn a_snapshot_empties_the_databases_that_it_lacks() {
 #[test]
 fn swapdb_moves_deadlines_and_changes_the_watched_keys_of_either_database() {
     let mut writer = Writer::new();
-    let (moved, expiry) = (ONE.qualify(b"k"), Expiry::At(UnixTime(7)));
+    let moved = ONE.qualify(b"k");
+    let expiry = Expiry::At(UnixTime(7));
     apply(
         &mut writer,
         Command::Set(Set { key: b"k", value: b"v", when: When::Always, get: false, expiry }),
     );
-    let (store, keys) = (writer.store(), vec![&b"k"[..], &moved, b"absent"]);
+    let store = writer.store();
+    let keys = vec![&b"k"[..], &moved, b"absent"];
     let Outcome::States(states) =
         store.read(&Command::Watch(Watch { keys: keys.clone(), id: None }))
     else {
@@ -144,7 +147,9 @@ fn swapdb_moves_deadlines_and_changes_the_watched_keys_of_either_database() {
 #[test]
 fn the_search_for_due_keys_goes_on_through_all_databases() {
     let mut writer = Writer::new();
-    let (value, when, expiry) = (b"v", When::Always, Expiry::At(UnixTime(7)));
+    let value = b"v";
+    let when = When::Always;
+    let expiry = Expiry::At(UnixTime(7));
     apply(&mut writer, Command::Set(Set { key: b"k", value, when, get: false, expiry }));
     let names = [ZERO, ONE, LAST].map(|database| database.qualify(b"k"));
     for to in &names[1..] {
@@ -229,7 +234,8 @@ proptest! {
             6,
         ),
     ) {
-        let (mut writer, mut model) = (Writer::new(), Model::default());
+        let mut writer = Writer::new();
+        let mut model = Model::default();
         for steps in batches {
             let mut commands = Vec::new();
             steps.iter().for_each(|numbers| step(&mut model, *numbers, &mut commands));

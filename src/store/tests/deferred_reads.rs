@@ -15,7 +15,8 @@ use crate::testing::requests::{apply, encoded, raise_level, run};
 
 /// The outcome of a transaction on cold values, its node, and the outcome on resident values.
 fn cold_and_resident(set_up: &str, transaction: &str) -> (Outcome, Node, Outcome) {
-    let (mut node, mut plain) = (Node::cold(set_up), Writer::new());
+    let mut node = Node::cold(set_up);
+    let mut plain = Writer::new();
     raise_level(&mut plain, Level::NEWEST);
     run(&mut plain, set_up);
     (run(&mut node.writer, transaction), node, run(&mut plain, transaction))
@@ -64,7 +65,8 @@ fn a_damaged_value_is_an_error_until_the_same_value_is_healed() {
     let good = node.writer.store().stored(b"a").unwrap().load().unwrap();
     let deferred = run(&mut node.writer, "GET a;GETRANGE a 0 0;MGET b;GETRANGE b 0 0;SET b 3");
     node.device.is_broken.store(true, Relaxed);
-    let (failed, one) = (Outcome::Failed(Failure::Unreadable), Outcome::string(b"1"));
+    let failed = Outcome::Failed(Failure::Unreadable);
+    let one = Outcome::string(b"1");
     for of_a in [&failed, &one] {
         let mut outcome = deferred.clone();
         outcome.load_pages(usize::MAX).unwrap();
@@ -94,7 +96,8 @@ fn the_kept_outcome_for_another_group_takes_no_read_and_lets_go_of_its_file() {
     let mut node = Node::cold("SET a 1");
     let store = node.writer.store();
     let request = RequestId { node: NodeId(7), boot: 1, seq: 1 };
-    let (id, commands) = (ForeignId { group: 9, request, floor: 1 }, &encoded("GET a;DEL a"));
+    let id = ForeignId { group: 9, request, floor: 1 };
+    let commands = &encoded("GET a;DEL a");
     apply(&mut node.writer, Command::Foreign(Foreign { id, commands }).to_vec(), MemoryLimit::NONE);
     assert_eq!(node.take_reads(), 0);
     for is_kept in [true, false] {

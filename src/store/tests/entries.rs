@@ -108,10 +108,8 @@ fn a_transaction_finds_the_names_that_it_has_left_and_no_others() {
     let mut writer = Writer::new();
     apply(&mut writer, set(b"old", b"v"));
     let scan = Command::Scan(Scan { cursor: 0, pattern: None, count: u64::MAX, only: None });
-    let (delete, clear) = (
-        Command::Del(Del { keys: vec![b"new"], by: None }),
-        Command::FlushAll(FlushAll::default()),
-    );
+    let delete = Command::Del(Del { keys: vec![b"new"], by: None });
+    let clear = Command::FlushAll(FlushAll::default());
     let commands = [
         scan.clone(),
         clear,

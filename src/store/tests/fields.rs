@@ -64,7 +64,8 @@ fn many_fields_are_gone_at_once_and_are_removed_in_bounded_steps() {
     let names: Vec<&[u8]> = names.iter().map(|name| &name[..]).collect();
     let mut writer = Writer::new();
     apply_at(&mut writer, 1, &[set(&names, at(100)), set(&[b"stays"], Expiry::Never)]);
-    let (store, version) = (writer.store(), writer.store().version(b"h"));
+    let store = writer.store();
+    let version = writer.store().version(b"h");
     assert_eq!(store.due.earliest(), Some(UnixTime(100)));
     assert_eq!(apply_at(&mut writer, 100, &[ask(Query::Len(Len))]), Outcome::Integer(9_001));
     assert_eq!(apply_at(&mut writer, 101, &[ask(Query::Len(Len))]), Outcome::Integer(1));
@@ -185,14 +186,16 @@ fn bytes_of(hash: &Collection) -> Vec<u8> {
 fn only_a_hash_with_deadlines_has_a_new_form_and_needs_the_new_level() {
     let mut hash = Collection::new(Kind::Hash);
     hash.put(Entry::two(b"a", b"1"));
-    let (plain, digest) = (bytes_of(&hash), hash.as_ref().digest());
+    let plain = bytes_of(&hash);
+    let digest = hash.as_ref().digest();
     assert_eq!(plain, b"\0\x01a\x011");
     hash.set_deadline(b"a", Some(5));
     let timed = bytes_of(&hash);
     assert_eq!(timed, b"\x02\x05\0\0\0\0\0\0\0\0\x01a\x01\x0a\x01a\x011");
     assert_ne!(hash.as_ref().digest(), digest);
     let level = |value| {
-        let (kind, expiry) = (Kind::Hash.into(), Expiry::Never);
+        let kind = Kind::Hash.into();
+        let expiry = Expiry::Never;
         Command::Restore(Restore { key: b"h", kind, value, replace: false, expiry }).level()
     };
     assert_eq!([level(&plain), level(&timed)], [Level::COLLECTIONS, Level::STREAMS]);
@@ -209,7 +212,8 @@ fn only_a_hash_with_deadlines_has_a_new_form_and_needs_the_new_level() {
 
 #[test]
 fn a_long_value_that_is_named_many_times_is_copied_once() {
-    let (mut writer, long) = (Writer::new(), vec![7; 100_000]);
+    let mut writer = Writer::new();
+    let long = vec![7; 100_000];
     let edit = Edit::HSet(HSet { fields: vec![(b"f", &long)], only_new: false });
     apply(&mut writer, Command::EditCollection(EditCollection { key: b"h", edit }));
     let names = vec![&b"f"[..]; 100];
@@ -227,7 +231,8 @@ fn a_long_value_that_is_named_many_times_is_copied_once() {
 
 #[test]
 fn random_entries_do_not_repeat_a_long_one_without_a_bound() {
-    let (mut writer, long) = (Writer::new(), vec![7; 100_000]);
+    let mut writer = Writer::new();
+    let long = vec![7; 100_000];
     let edit = Edit::HSet(HSet { fields: vec![(b"f", &long)], only_new: false });
     apply(&mut writer, Command::EditCollection(EditCollection { key: b"h", edit }));
     let edit = Edit::SAdd(SAdd { members: vec![&long] });

@@ -140,8 +140,11 @@ fn compare(writer: &Writer, model: &Model, names: &[&[u8]], rng: &mut Rng) {
 }
 
 fn run(seed: u64, fields: u64) {
-    let (mut rng, mut model, mut now) = (Rng::new(seed), Model::new(), 100);
-    let (mut writer, mut copy) = (Writer::new(), Writer::new());
+    let mut rng = Rng::new(seed);
+    let mut model = Model::new();
+    let mut now = 100;
+    let mut writer = Writer::new();
+    let mut copy = Writer::new();
     writer.want_changes(true);
     let mut apply = |writer: &mut Writer, now, command| {
         let outcome = apply_at(writer, now, &[command]);

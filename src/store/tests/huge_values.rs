@@ -14,7 +14,8 @@ fn reserve_after(writer: &mut Writer, command: Command<'_>) -> usize {
 
 #[test]
 fn the_reserve_is_that_of_the_longest_string_or_element() {
-    let (writer, bytes) = (&mut Writer::new(), vec![7; 17 * MB]);
+    let writer = &mut Writer::new();
+    let bytes = vec![7; 17 * MB];
     writer.store().working_memory().set_max(20 * MB);
     assert_eq!(reserve_after(writer, set(b"s", &bytes[MB..])), 16);
     let elements = vec![&bytes[..MB], &bytes];

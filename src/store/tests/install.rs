@@ -117,9 +117,11 @@ fn random_round(rng: &mut Rng, mut transaction: OptimisticTransaction) -> ReadWr
 
 #[test]
 fn installed_results_equal_executed_effects() {
-    let (mut rng, mut nodes) = (Rng::new(1), Nodes::new());
+    let mut rng = Rng::new(1);
+    let mut nodes = Nodes::new();
     for time in (1_000..4_000).step_by(10) {
-        let (mut in_flight, mut sets) = (Vec::new(), Vec::new());
+        let mut in_flight = Vec::new();
+        let mut sets = Vec::new();
         for ahead in 0..=rng.below(3) {
             let transaction = nodes.begin(time - 20 + rng.below(40), &in_flight);
             let set = random_round(&mut rng, transaction);

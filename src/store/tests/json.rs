@@ -16,7 +16,8 @@ fn rows(count: usize) -> String {
 #[test]
 fn a_short_command_cannot_pass_the_memory_limit() {
     let limit = MemoryLimit::new(1 << 20, 2 << 20);
-    let (mut writer, long) = (Writer::new(), format!("\"{}\"", "x".repeat(3_000)));
+    let mut writer = Writer::new();
+    let long = format!("\"{}\"", "x".repeat(3_000));
     run(&mut writer, &format!("JSON.SET d $ {}", rows(1_000)));
     let before = values(&writer);
     for requests in [

@@ -55,7 +55,8 @@ fn name(rng: &mut Rng) -> Vec<u8> {
 
 /// Makes or deletes keys in one of the ways that reach a slot.
 fn change(writer: &mut Writer, rng: &mut Rng) {
-    let (key, version) = (name(rng), writer.latest().version.0 + 1 + rng.below(3));
+    let key = name(rng);
+    let version = writer.latest().version.0 + 1 + rng.below(3);
     let eventual = [write(&key, rng.chance(2, 3).then_some(b"v"), version)];
     let requests = [
         "SET x v",
@@ -91,7 +92,8 @@ fn check(store: &Store, rng: &mut Rng) {
             1 => NameBound::Highest,
             _ => NameBound::At(name, rng.chance(1, 2)),
         });
-        let (prefix, is_reversed) = (&prefix[..prefix.len() / 2], rng.chance(1, 2));
+        let prefix = &prefix[..prefix.len() / 2];
+        let is_reversed = rng.chance(1, 2);
         for range in
             [KeyRange { min, max, prefix, is_reversed, ..ALL }, KeyRange { limit: 99, ..ALL }]
         {
@@ -110,7 +112,8 @@ fn check(store: &Store, rng: &mut Rng) {
 
 #[test]
 fn an_order_follows_all_writes_also_during_its_build() {
-    let (mut writer, mut rng) = (Writer::new(), Rng::new(1));
+    let mut writer = Writer::new();
+    let mut rng = Rng::new(1);
     let store = writer.store();
     for round in 0..12 {
         build(&store, || change(&mut writer, &mut rng));
@@ -166,7 +169,8 @@ fn a_page_is_full_although_its_candidates_are_deleted() {
 #[test]
 fn a_page_beside_the_writer_has_a_renamed_key_once_and_an_eventual_write() {
     let mut writer = Writer::new();
-    let (store, is_over) = (writer.store(), AtomicBool::new(false));
+    let store = writer.store();
+    let is_over = AtomicBool::new(false);
     run(&mut writer, "SET a{tag} v");
     build(&store, || {});
     let (writes, to_merge) = crossbeam_channel::unbounded();
@@ -201,7 +205,8 @@ fn filled() -> Writer {
 #[test]
 fn an_order_counts_as_memory_and_ends_when_it_is_idle() {
     let mut writer = filled();
-    let (store, before) = (writer.store(), writer.store().memory());
+    let store = writer.store();
+    let before = writer.store().memory();
     build(&store, || {});
     assert!(store.memory() > before + 2_000 * 30);
     for (time, is_kept) in [(599_000, true), (601_000, false)] {

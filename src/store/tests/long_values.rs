@@ -50,7 +50,8 @@ fn change() -> impl Strategy<Value = Change> {
 
 impl Change {
     fn command(&self) -> Command<'_> {
-        let (key, len_max) = (b"k", u32::MAX);
+        let key = b"k";
+        let len_max = u32::MAX;
         match self {
             Change::Append(value) => Append { key, value, len_max }.into(),
             Change::Overwrite(at, value) => {
@@ -102,7 +103,8 @@ proptest! {
         changes in prop::collection::vec(change(), 1..12),
         len in prop_oneof![Just(0), Just(CHUNKED_LEN_MIN - 10), Just(LEN)],
     ) {
-        let (mut writer, mut plain) = (Writer::new(), bytes(len));
+        let mut writer = Writer::new();
+        let mut plain = bytes(len);
         apply(&mut writer, set(b"k", &plain));
         for change in changes {
             let before = record(&writer, b"k");
@@ -132,7 +134,8 @@ fn questions_about_a_value_in_chunks_are_answered_as_about_one_in_one_piece() {
     apply(&mut writer, set(b"k", &bytes(LEN)));
     apply(&mut writer, Command::SetBit(SetBit { key: b"k", offset: 7, bit: true }));
     assert!(record(&writer, b"k").is_chunked());
-    let (chunked, whole) = (writer.store(), restored(&writer).store());
+    let chunked = writer.store();
+    let whole = restored(&writer).store();
     let middle = LEN as i64 / 2;
     let spans =
         [(0, None), (3, Some(-4)), (middle, Some(middle + 1)), (-1, Some(-1)), (5, Some(4))]
@@ -199,7 +202,8 @@ fn copies_and_new_deadlines_share_the_value() {
 #[test]
 fn bitop_of_long_values_combines_all_of_them() {
     let mut writer = Writer::new();
-    let (a, b) = (bytes(LEN + 7), vec![0x55; LEN - 70_000]);
+    let a = bytes(LEN + 7);
+    let b = vec![0x55; LEN - 70_000];
     apply(&mut writer, set(b"a", &a));
     apply(&mut writer, set(b"b", &b));
     let combine = |how, a: u8, b: u8| match how {
@@ -255,9 +259,11 @@ fn a_snapshot_keeps_a_long_value_as_it_was() {
     apply(&mut writer, set(b"k", &bytes(LEN)));
     let bit = |offset| Command::SetBit(SetBit { key: b"k", offset, bit: true });
     apply(&mut writer, bit(0));
-    let (snapshot, digest) = (writer.snapshot(), writer.digest());
+    let snapshot = writer.snapshot();
+    let digest = writer.digest();
     apply(&mut writer, bit(1));
-    let (mut bytes, mut restored) = (Vec::new(), Writer::new());
+    let mut bytes = Vec::new();
+    let mut restored = Writer::new();
     // The same snapshot in memory and by its byte form.
     snapshot.clone().write(&mut bytes).unwrap();
     drop(restored.restore(snapshot));

@@ -39,17 +39,22 @@ fn filled() -> Writer {
         apply(&mut writer, edit(key, Edit::SAdd(SAdd { members: names() })));
     }
     let members = names().into_iter().map(|name| (Score::default(), name)).collect();
-    let (when, counts_changes, increments) = (ScoredWhen::default(), false, false);
+    let when = ScoredWhen::default();
+    let counts_changes = false;
+    let increments = false;
     let scores = Edit::ZAdd(ZAdd { members, when, counts_changes, increments });
     apply(&mut writer, edit(b"zset", scores));
     let push = Edit::Push(Push { elements: names(), end: End::Left, only_existing: false });
     apply(&mut writer, edit(b"list", push));
     for (name, seq) in names().into_iter().zip(1..) {
-        let (id, words) = (NewId::Exact(StreamId { ms: 1, seq }), vec![&b"field"[..], name]);
+        let id = NewId::Exact(StreamId { ms: 1, seq });
+        let words = vec![&b"field"[..], name];
         let add = XAdd { id, words, only_existing: false, trim: None, idmp: None };
         apply(&mut writer, on_stream(add));
     }
-    let (last, read, makes_stream) = (Some(StreamId::MIN), None, false);
+    let last = Some(StreamId::MIN);
+    let read = None;
+    let makes_stream = false;
     let group = XGroupCreate { group: b"group", last, read, makes_stream };
     apply(&mut writer, on_stream(group));
     writer.store().counters.take_work();
@@ -90,8 +95,12 @@ fn effects<'a>(writer: &Writer, commands: &'a [u8], allows_oom: bool) -> Command
 }
 
 fn zunionstore(to: &[u8]) -> Command<'_> {
-    let (keys, weights, aggregate) = (vec![&b"zset"[..]], Vec::new(), Aggregate::Sum);
-    let (how, to, shown) = (SetOperator::Union, Some(to), ReplyFormat::Names);
+    let keys = vec![&b"zset"[..]];
+    let weights = Vec::new();
+    let aggregate = Aggregate::Sum;
+    let how = SetOperator::Union;
+    let to = Some(to);
+    let shown = ReplyFormat::Names;
     Command::SortedSetAlgebra(SortedSetAlgebra {
         how,
         keys,
@@ -108,7 +117,8 @@ fn join_twins(how: SetOperator) -> Command<'static> {
 }
 
 fn zrangestore(last: i64) -> Command<'static> {
-    let (range, limit) = (MemberRange::Ranks(0, last), Limit::default());
+    let range = MemberRange::Ranks(0, last);
+    let limit = Limit::default();
     Command::ZRangeStore(ZRangeStore {
         from: b"zset",
         to: b"to",
@@ -129,7 +139,8 @@ fn xreadgroup() -> Command<'static> {
 /// Commands of a few bytes, each of which adds at least 20 kB to [`filled`].
 fn amplifiers() -> Vec<Command<'static>> {
     let area = Area::Circle { radius: Score::new(20_000.0).unwrap() };
-    let (centre, options) = (Centre::Member(&[b'0'; 100]), GeoOptions::default());
+    let centre = Centre::Member(&[b'0'; 100]);
+    let options = GeoOptions::default();
     let query = GeoQuery { centre, area, unit: Unit::Kilometres, options };
     let setrange = SetRange { key: b"to", offset: 50_000, value: b"x", len_max: u32::MAX };
     vec![
@@ -172,7 +183,8 @@ fn commands_of_one_entry_fill_the_memory_up_to_the_soft_limit() {
 
 #[test]
 fn a_result_beyond_the_hard_limit_is_refused_and_leaves_nothing() {
-    let (mut writer, mut twin) = (filled(), filled());
+    let mut writer = filled();
+    let mut twin = filled();
     for command in amplifiers() {
         let limit = above(&writer, 5_000, 10_000);
         let one = [command.clone()];
@@ -186,8 +198,10 @@ fn a_result_beyond_the_hard_limit_is_refused_and_leaves_nothing() {
 #[test]
 fn the_estimate_covers_the_growth_and_a_dry_run_changes_no_result() {
     for command in amplifiers() {
-        let (mut writer, mut twin) = (filled(), filled());
-        let (store, before) = (writer.store(), size(&writer));
+        let mut writer = filled();
+        let mut twin = filled();
+        let store = writer.store();
+        let before = size(&writer);
         let cost = Estimate::new(AppliedSizes(Some(&store))).next(&command);
         let one = [command.clone()];
         let outcomes = apply_within(&mut twin, MemoryLimit::NONE, &one);
@@ -223,7 +237,8 @@ fn a_transaction_and_the_effects_of_a_script_are_judged_whole() {
     let mut writer = filled();
     let delete = Command::Del(Del { keys: vec![b"string"], by: None });
     let commands = encoded(&[delete, zunionstore(b"a"), zunionstore(b"b"), zunionstore(b"c")]);
-    let (before, limit) = (writer.store().stats(), above(&writer, 1, 400_000));
+    let before = writer.store().stats();
+    let limit = above(&writer, 1, 400_000);
     for whole in [transaction(&commands), effects(&writer, &commands, true)] {
         assert_eq!(apply_within(&mut writer, limit, &[whole]), [REFUSED]);
         assert_eq!(writer.store().stats(), before);
@@ -258,7 +273,8 @@ fn scripts_that_allow_oom_and_their_texts_stop_at_the_hard_limit() {
 #[test]
 fn work_beyond_the_length_of_a_command_is_counted_for_the_next_snapshot() {
     let pop = |count| Edit::SPop(SPop { count, seed: 1 });
-    let (span, element) = (MemberRange::Ranks(0, -1).into(), &b"none"[..]);
+    let span = MemberRange::Ranks(0, -1).into();
+    let element = &b"none"[..];
     let mut long = amplifiers();
     // These share the pages or the zeros of their result.
     long.retain(|it| !matches!(it, Command::Move(_) | Command::SetRange(_) | Command::SetBit(_)));
@@ -284,7 +300,8 @@ fn work_beyond_the_length_of_a_command_is_counted_for_the_next_snapshot() {
 #[test]
 fn one_clients_long_replies_leave_another_client_its_own() {
     let mut writer = Writer::new();
-    let (long, medium) = (vec![0; 4 << 20], vec![0; 1 << 20]);
+    let long = vec![0; 4 << 20];
+    let medium = vec![0; 1 << 20];
     let fields = vec![(&b"long"[..], &long[..]), (b"medium", &medium)];
     apply(&mut writer, edit(b"hash", Edit::HSet(HSet { fields, only_new: false })));
     apply(&mut writer, set(b"short", b"v"));
@@ -311,7 +328,8 @@ fn one_clients_long_replies_leave_another_client_its_own() {
 
 #[test]
 fn the_values_that_a_transaction_replaces_count_until_its_end() {
-    let (mut writer, keys) = (filled(), [&b"a"[..], b"b", b"c"]);
+    let mut writer = filled();
+    let keys = [&b"a"[..], b"b", b"c"];
     for key in keys {
         apply(&mut writer, zunionstore(key));
     }
@@ -359,7 +377,8 @@ fn the_copies_of_a_transaction_count_against_the_hard_limit() {
     let appends: Vec<_> = keys.iter().map(|key| append(key)).collect();
     for commands in [expires, appends] {
         let mut is_refused = |count: usize, free| {
-            let (limit, commands) = (above(&writer, 1, free), encoded(&commands[..count]));
+            let limit = above(&writer, 1, free);
+            let commands = encoded(&commands[..count]);
             apply_within(&mut writer, limit, &[transaction(&commands)]) == [REFUSED]
         };
         // All values have 21 MB, and 500 of them less than the 16 MB that are always allowed.
@@ -398,7 +417,8 @@ fn a_long_string_shares_its_bytes_with_its_version_in_a_transaction() {
 
 #[test]
 fn the_caller_may_wait_before_each_write_of_a_transaction_and_of_its_dry_run() {
-    let (mut writer, calls) = (filled(), Cell::new(0));
+    let mut writer = filled();
+    let calls = Cell::new(0);
     let commands = encoded(&[expire(b"string"), expire(b"set"), expire(b"list")]);
     let mut entry = entry(&writer, &[transaction(&commands)]);
     let Payload::Batch { stamp, .. } = &mut entry.payload else { unreachable!() };
@@ -451,7 +471,8 @@ fn a_read_whose_result_the_node_has_no_memory_for_is_refused() {
 #[test]
 fn each_pending_entry_that_is_overwritten_counts_as_a_copy_from_its_level_on() {
     // More than the 16 MB of copies that a transaction may always hold.
-    let (mut writer, value) = (Writer::new(), "v".repeat(4_000));
+    let mut writer = Writer::new();
+    let value = "v".repeat(4_000);
     let ids: Vec<String> = (1..=4_500).map(|id| id.to_string()).collect();
     ids.iter().for_each(|id| _ = requests::run(&mut writer, &format!("XADD s {id} f {value}")));
     let group =

@@ -34,7 +34,8 @@ fn strong(number: u8) -> Vec<Command<'static>> {
 }
 
 fn same_state(one: &Writer, other: &Writer) -> bool {
-    let (one_snapshot, other_snapshot) = (one.snapshot(), other.snapshot());
+    let one_snapshot = one.snapshot();
+    let other_snapshot = other.snapshot();
     one_snapshot.sorted_records().eq(other_snapshot.sorted_records())
         && one_snapshot.totals == other_snapshot.totals
         && one.digest() == other.digest()
@@ -49,7 +50,8 @@ proptest! {
         again in prop::collection::vec(any::<Index>(), 0..12),
         group in 1..5_usize,
     ) {
-        let (mut plain, mut other) = (Writer::new(), Writer::new());
+        let mut plain = Writer::new();
+        let mut other = Writer::new();
         let mut past: Vec<Write> = Vec::new();
         for (writes, floor, number) in &windows {
             merge(&mut plain, writes);
@@ -62,7 +64,8 @@ proptest! {
             }
             for (from, to) in &swaps {
                 if !shuffled.is_empty() {
-                    let (from, to) = (from.index(shuffled.len()), to.index(shuffled.len()));
+                    let from = from.index(shuffled.len());
+                    let to = to.index(shuffled.len());
                     shuffled.swap(from, to);
                 }
             }
@@ -119,7 +122,8 @@ fn a_write_merged_in_front_of_a_batch_is_seen_by_it_and_stays_older_than_it() {
 #[test]
 fn a_deletion_is_remembered_also_of_a_key_that_was_not_there() {
     let mut writer = Writer::new();
-    let (early, late) = (write(b"a", Some(b"old"), 5 << 8), write(b"b", Some(b"old"), 5 << 8));
+    let early = write(b"a", Some(b"old"), 5 << 8);
+    let late = write(b"b", Some(b"old"), 5 << 8);
     merge(&mut writer, &[write(b"c", Some(b""), 5 << 8)]);
     apply(&mut writer, Command::Del(Del { keys: vec![b"a", b"a"], by: None }));
     assert_eq!(merge(&mut writer, &[early]), (0, 0));

@@ -263,7 +263,8 @@ fn entry_of(writer: &Writer, step: &Step) -> Entry {
 
 /// All pages of a SCAN, one after the other.
 fn scan_all(store: &Store, pattern: Option<&[u8]>, count: u64) -> Vec<Value> {
-    let (mut cursor, mut names) = (0, Vec::new());
+    let mut cursor = 0;
+    let mut names = Vec::new();
     loop {
         match store.read(&Command::Scan(Scan { cursor, pattern, count, only: None })) {
             Outcome::Page(next, page) => {
@@ -291,7 +292,9 @@ proptest! {
         steps in prop::collection::vec(step(), 0..40),
         snapshot_every in 3..20_usize,
     ) {
-        let (mut writer, mut quiet, mut model) = (Writer::new(), Writer::new(), Model::default());
+        let mut writer = Writer::new();
+        let mut quiet = Writer::new();
+        let mut model = Model::default();
         let store = writer.store();
         let mut snapshots = Vec::new();
         for (number, step) in steps.iter().enumerate() {
@@ -364,7 +367,8 @@ proptest! {
 
 #[test]
 fn an_empty_log_gives_a_batch_without_a_stamp_a_version() {
-    let (mut writer, mut model) = (Writer::new(), Model::default());
+    let mut writer = Writer::new();
+    let mut model = Model::default();
     let step = Step::Batch(0, 0, Vec::new());
     let entry = entry_of(&writer, &step);
     assert_eq!(writer.apply(&entry, true), Ok(model.step(&step)));

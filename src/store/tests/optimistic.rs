@@ -45,7 +45,8 @@ fn a_transaction_changes_nothing_until_its_entry_is_applied() {
     let mut writer = Writer::new();
     apply(&mut writer, set(b"a", b"1"));
     apply(&mut writer, set(b"b", b"1"));
-    let (store, before) = (writer.store(), snapshot_bytes(&writer));
+    let store = writer.store();
+    let before = snapshot_bytes(&writer);
     let mut transaction = transaction(&writer, 0);
     assert_eq!(transaction.run(increment(b"a")), Ok(Outcome::Integer(2)));
     assert_eq!(transaction.run(increment(b"new")), Ok(Outcome::Integer(1)));
@@ -95,7 +96,8 @@ fn the_clock_of_the_transaction_decides_nothing() {
         transaction.run(expiring(b"k", Expiry::At(UnixTime(1_200)))).unwrap();
         let Ok(Outcome::Integer(sum)) = transaction.run(increment(b"k")) else { panic!() };
         assert_eq!(sum, if clock < 1_200 { 6 } else { 1 });
-        let (expiry, when) = (Expiry::After(1_000), ExpireWhen::Later);
+        let expiry = Expiry::After(1_000);
+        let when = ExpireWhen::Later;
         let prolonged =
             transaction.run(Command::Expire(Expire { key: b"long", expiry, when, get: false }));
         assert!(commit(&mut writer, time, transaction));
@@ -136,7 +138,8 @@ fn a_transaction_of_an_eventual_session_takes_the_writes_that_it_sees_into_the_l
 
 #[test]
 fn the_texts_of_scripts_are_a_part_of_the_state() {
-    let (mut writer, mut other) = (Writer::new(), Writer::new());
+    let mut writer = Writer::new();
+    let mut other = Writer::new();
     let load = Scripted::Load { sha: b"name", text: b"return 1", is_kept: true };
     apply(&mut writer, Command::Scripted(load));
     apply(&mut other, Command::Scripted(Scripted::Flush));

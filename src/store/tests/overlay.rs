@@ -46,7 +46,9 @@ fn an_put_write_is_seen_by_eventual_readers_alone_until_it_is_drained() {
 
 /// The eventual DBSIZE before each SET of an entry. `late` comes to the overlay just before each.
 fn sizes_within(writer: &mut Writer, commands: &[Command<'_>], late: &[Write]) -> Vec<Outcome> {
-    let (store, sizes, entry) = (writer.store(), RefCell::new(Vec::new()), entry(writer, commands));
+    let store = writer.store();
+    let sizes = RefCell::new(Vec::new());
+    let entry = entry(writer, commands);
     let count = |_: WaitFor<'_>| {
         store.overlays().put(late);
         sizes.borrow_mut().push(store.read_newest(&Command::DbSize(DbSize)));
@@ -127,7 +129,8 @@ fn a_refused_late_write_leaves_the_overlay_and_so_does_what_a_snapshot_or_a_clea
     assert_eq!(merge(&mut writer, &[late]), (0, 1));
     assert_eq!(store.slots.overlaid(), 0);
 
-    let (old, new) = (write(b"old", Some(b""), 50), write(b"new", Some(b"n"), 900 << 8));
+    let old = write(b"old", Some(b""), 50);
+    let new = write(b"new", Some(b"n"), 900 << 8);
     store.overlays().put(&[old.clone(), new.clone(), write(b"other", Some(b""), 60)]);
     let mut ahead = Writer::new();
     merge(&mut ahead, &[old]);
@@ -335,7 +338,8 @@ impl Model {
             }
             Action::Strong(changes) => {
                 for (key, value) in changes {
-                    let (key_name, byte) = (name(*key), value.unwrap_or_default());
+                    let key_name = name(*key);
+                    let byte = value.unwrap_or_default();
                     apply(
                         writer,
                         match value {
@@ -368,7 +372,8 @@ proptest! {
     fn eventual_readers_see_the_newer_of_overlay_and_base(
         actions in prop::collection::vec(action(), 0..24),
     ) {
-        let (mut writer, mut model) = (Writer::new(), Model::default());
+        let mut writer = Writer::new();
+        let mut model = Model::default();
         let store = writer.store();
         for action in &actions {
             model.run(&mut writer, action);

@@ -37,7 +37,8 @@ enum Waits {
 }
 
 fn waits_of(mut writer: Writer, command: Command<'_>) -> Waits {
-    let (entry, waits) = (entry(&writer, &[command]), Cell::new(Waits::Never));
+    let entry = entry(&writer, &[command]);
+    let waits = Cell::new(Waits::Never);
     let throttle = |reason: WaitFor<'_>| match reason {
         WaitFor::Memory => {}
         WaitFor::Snapshots => waits.set(Waits::ForSnapshots),
@@ -66,8 +67,8 @@ fn assert_waits(fill: &str, request: &str, alone: Waits) {
         assert_eq!(waits_of(filled(fill, LITTLE_BYTES), envelope), staged, "{request:.30}");
     }
 
-    let (store, has_waited) =
-        (filled(fill, LITTLE_BYTES).store(), Arc::new(AtomicBool::new(false)));
+    let store = filled(fill, LITTLE_BYTES).store();
+    let has_waited = Arc::new(AtomicBool::new(false));
     let flag = Arc::clone(&has_waited);
     store.memory.set_snapshot_wait(Box::new(move || flag.store(true, Ordering::Relaxed)));
     OptimisticTransaction::new(store, UnixTime(1), false).run(command()).unwrap();
@@ -76,7 +77,8 @@ fn assert_waits(fill: &str, request: &str, alone: Waits) {
 
 #[test]
 fn edits_of_hashes_and_sets_wait_by_the_number_of_their_elements() {
-    let (hash, set) = (repeated("HSET k", "# v", 2_000), repeated("SADD k", "#", 2_000));
+    let hash = repeated("HSET k", "# v", 2_000);
+    let set = repeated("SADD k", "#", 2_000);
     for (count, waits) in
         [(3, Waits::Never), (200, Waits::ForSnapshots), (1_100, Waits::ForReadersToo)]
     {

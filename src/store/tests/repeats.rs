@@ -27,7 +27,8 @@ fn score(rng: &mut Rng) -> Score {
 
 fn edit<'w>(rng: &mut Rng, kind: Kind, words: &'w [Vec<u8>]) -> Edit<'w> {
     let names: Vec<&[u8]> = words.iter().map(Vec::as_slice).collect();
-    let (name, place) = (names[0], rng.below(9) as i64 - 4);
+    let name = names[0];
+    let place = rng.below(9) as i64 - 4;
     let end = if rng.chance(1, 2) { End::Left } else { End::Right };
     let count = (rng.below(2) > 0).then(|| rng.below(4));
     match (kind, rng.below(9)) {
@@ -73,7 +74,8 @@ fn edit<'w>(rng: &mut Rng, kind: Kind, words: &'w [Vec<u8>]) -> Edit<'w> {
 fn command<'w>(rng: &mut Rng, words: &'w [Vec<u8>]) -> Command<'w> {
     let number = rng.below(KEYS.len() as u64) as usize;
     let kind = Kind::ALL[number / 3];
-    let (key, to) = (KEYS[number], KEYS[number / 3 * 3 + rng.below(3) as usize]);
+    let key = KEYS[number];
+    let to = KEYS[number / 3 * 3 + rng.below(3) as usize];
     let of_any_type = KEYS[rng.below(KEYS.len() as u64) as usize];
     let how = [SetOperator::Union, SetOperator::Intersection, SetOperator::Difference]
         [rng.below(3) as usize];
@@ -97,7 +99,9 @@ fn command<'w>(rng: &mut Rng, words: &'w [Vec<u8>]) -> Command<'w> {
         (8..12, Kind::Set) => Command::SMove(SMove { from: key, to, member: &words[0] }),
         (12, Kind::Set) => Command::SetAlgebra(SetAlgebra { how, keys, to: Some(to) }),
         (12, Kind::SortedSet) => {
-            let (weights, aggregate, shown) = (Vec::new(), Aggregate::Sum, ReplyFormat::Pairs);
+            let weights = Vec::new();
+            let aggregate = Aggregate::Sum;
+            let shown = ReplyFormat::Pairs;
             let to = Some(to);
             Command::SortedSetAlgebra(SortedSetAlgebra {
                 how,
@@ -110,7 +114,8 @@ fn command<'w>(rng: &mut Rng, words: &'w [Vec<u8>]) -> Command<'w> {
             })
         }
         (13, Kind::SortedSet) => {
-            let (range, limit) = (MemberRange::Ranks(0, 200), Limit::default());
+            let range = MemberRange::Ranks(0, 200);
+            let limit = Limit::default();
             Command::ZRangeStore(ZRangeStore {
                 from: key,
                 to,
@@ -123,9 +128,12 @@ fn command<'w>(rng: &mut Rng, words: &'w [Vec<u8>]) -> Command<'w> {
 
 #[test]
 fn changes_that_are_repeated_make_equal_values() {
-    let (mut writer, mut copy, mut rng) = (Writer::new(), Writer::new(), Rng::new(7));
+    let mut writer = Writer::new();
+    let mut copy = Writer::new();
+    let mut rng = Rng::new(7);
     writer.want_changes(true);
-    let (mut largest, mut bytes_max) = (0, 0);
+    let mut largest = 0;
+    let mut bytes_max = 0;
     let steps = rounds(20_000);
     for step in 0..steps {
         let words = words(&mut rng);

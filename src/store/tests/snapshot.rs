@@ -32,7 +32,8 @@ fn bytes_of(snapshot: &Snapshot) -> Vec<u8> {
 
 /// Reads a snapshot. Verifying it without keeping it must have the same result.
 fn read(bytes: &[u8]) -> Result<Snapshot, SnapshotError> {
-    let (read, verified) = (Snapshot::read(&mut &bytes[..]), Snapshot::verify(&mut &bytes[..]));
+    let read = Snapshot::read(&mut &bytes[..]);
+    let verified = Snapshot::verify(&mut &bytes[..]);
     match (&read, &verified) {
         (Ok(snapshot), Ok(summary)) => {
             let Summary { meta, founding, stats, .. } = *summary;
@@ -265,7 +266,8 @@ fn what_the_checksums_cannot_find_the_digest_does() {
         let parts = [&bytes[..starts[1]], &section(2, records), &section(3, end)];
         Snapshot::read(&mut &parts.concat()[..]).map(drop)
     };
-    let (records, end) = (content(1), content(2));
+    let records = content(1);
+    let end = content(2);
     rebuilt(records, end).unwrap();
     for at in 24..48 {
         let mut end = end.to_vec();
@@ -380,7 +382,8 @@ fn what_was_replaced_during_a_snapshot_is_freed_after_it_without_another_write()
     let mut writer = filled(&[(b"k".to_vec(), b"old".to_vec())]);
     let store = writer.store();
     let record = || store.slots[slot_of(b"k")].read().base.get(b"k").cloned().unwrap();
-    let (old, snapshot) = (record(), writer.snapshot());
+    let old = record();
+    let snapshot = writer.snapshot();
     apply(&mut writer, set(b"k", b"new"));
     let has_delta = || store.slots[slot_of(b"k")].read().base.maps().1.is_some();
     assert!(

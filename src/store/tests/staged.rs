@@ -37,12 +37,15 @@ pub(super) fn step_of(id: TransactionId, action: Action) -> GroupStep {
 
 /// The steps that stage [`content`], and the length of their parts.
 fn staging_steps(id: TransactionId) -> (Vec<GroupStep>, u64) {
-    let (mut stream, mut steps) = (CopyStream::default(), Vec::new());
+    let mut stream = CopyStream::default();
+    let mut steps = Vec::new();
     let record = Record::new(Version(1), b"source", Some(&content()));
     stream.renew(SlotCopy::of_record(record), UnixTime(0), Level::STAGED_VALUES);
     while !stream.has_ended() {
-        let (offset, bytes) = (stream.offset(), stream.take(10_000).unwrap());
-        let (is_last, weight) = (stream.has_ended(), stream.offset().min(LEN));
+        let offset = stream.offset();
+        let bytes = stream.take(10_000).unwrap();
+        let is_last = stream.has_ended();
+        let weight = stream.offset().min(LEN);
         let part = ValuePart { offset, bytes, is_last, weight, total_weight: LEN };
         let stage = Action::Stage { decider: DECIDER, number: 0, part, allows_oom: false };
         steps.push(step_of(id, stage));
@@ -52,7 +55,8 @@ fn staging_steps(id: TransactionId) -> (Vec<GroupStep>, u64) {
 
 #[test]
 fn a_transfer_begins_only_if_the_earlier_ones_fit_with_their_log() {
-    let (mut writer, throttled) = (destination(), Cell::new(0));
+    let mut writer = destination();
+    let throttled = Cell::new(0);
     let are_refused = [1, 2, 3].map(|seq| {
         let command = staging_steps(id(seq)).0.remove(0).command();
         let mut entry = entry(&writer, &[Command::decode_all(&command).next().unwrap().unwrap()]);
@@ -68,8 +72,10 @@ fn a_transfer_begins_only_if_the_earlier_ones_fit_with_their_log() {
 
 #[test]
 fn the_chunk_of_a_move_may_wait_for_a_snapshot_too() {
-    let (mut writer, is_throttled) = (destination(), Cell::new(false));
-    let (from, bytes) = (DECIDER.group, Default::default());
+    let mut writer = destination();
+    let is_throttled = Cell::new(false);
+    let from = DECIDER.group;
+    let bytes = Default::default();
     let command = GroupStep::Arrive { from, attempt: 1, offset: 0, bytes }.command();
     let entry = entry(&writer, &[Command::decode_all(&command).next().unwrap().unwrap()]);
     writer.apply_throttled(&entry, true, Some(&|_| is_throttled.set(true))).unwrap();
@@ -78,7 +84,8 @@ fn the_chunk_of_a_move_may_wait_for_a_snapshot_too() {
 
 /// A group that has prepared the transaction 1, which gives `key` a staged value.
 fn prepared() -> Writer {
-    let (mut writer, (steps, len)) = (destination(), staging_steps(id(1)));
+    let mut writer = destination();
+    let (steps, len) = staging_steps(id(1));
     for part in steps {
         assert!(matches!(step(&mut writer, part), Outcome::Integer(_) | Outcome::Done));
     }
@@ -93,7 +100,8 @@ fn prepared() -> Writer {
 
 /// The state of a node that starts from the file of this snapshot.
 pub(super) fn restored(snapshot: Snapshot) -> Writer {
-    let (mut bytes, mut writer) = (Vec::new(), Writer::new());
+    let mut bytes = Vec::new();
+    let mut writer = Writer::new();
     snapshot.write(&mut bytes).unwrap();
     drop(writer.restore(Snapshot::read(&mut &bytes[..]).unwrap()));
     writer

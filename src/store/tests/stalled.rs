@@ -30,7 +30,8 @@ fn copy_of_a() -> Vec<u8> {
 
 /// A store whose transaction waits for `a`, which its writes connect with all keys but `n`.
 fn stalled() -> Writer {
-    let (mut writer, to) = (destination(), copy_of_a());
+    let mut writer = destination();
+    let to = copy_of_a();
     let copy = Command::from(Move { from: b"a", to: &to, replace: true, copy: true });
     run(&mut writer, "MSET a 1 b 1 c 1 n 1 free 1");
     assert_eq!(apply(&mut writer, copy.clone()), Outcome::Integer(1));
@@ -48,7 +49,8 @@ fn stalled() -> Writer {
 
 #[test]
 fn the_lost_keys_of_two_databases_are_deleted_one_by_one_also_across_a_restart() {
-    let (mut writer, copy) = (stalled(), copy_of_a());
+    let mut writer = stalled();
+    let copy = copy_of_a();
     assert_eq!(run(&mut writer, "DEL a a free"), Outcome::Integer(2));
     let mut writer = restored(writer.snapshot());
     for request in ["DEL n", "DEL a b c n", "SET a 2"] {

@@ -134,7 +134,9 @@ const REQUESTS: &str = "SET K V|SET K V PX 9|SET K V GET|SET K V KEEPTTL|APPEND 
 
 #[test]
 fn residency_changes_no_outcome_no_change_and_no_digest() {
-    let (mut rng, mut plain, mut tiered) = (Rng::new(1), Node::new(), Node::new());
+    let mut rng = Rng::new(1);
+    let mut plain = Node::new();
+    let mut tiered = Node::new();
     let requests = Vec::from_iter(REQUESTS.split('|'));
     for step in 1..=1_500 {
         let (one, other) = [("a", "b"), ("b", "c"), ("c", "a")][rng.below(3) as usize];
@@ -169,7 +171,8 @@ fn residency_changes_no_outcome_no_change_and_no_digest() {
         assert_eq!(tiered.writer.digest(), plain.writer.digest(), "{step}: {request}");
     }
     assert_eq!(snapshot_bytes(&tiered.writer), snapshot_bytes(&plain.writer));
-    let (store, mut recounted) = (tiered.writer.store(), Writer::new());
+    let store = tiered.writer.store();
+    let mut recounted = Writer::new();
     drop(recounted.restore(tiered.writer.snapshot()));
     assert_eq!(store.published.residency.counts(), recounted.store().published.residency.counts());
     tiered.run("FLUSHALL");
@@ -193,7 +196,8 @@ fn a_stub_and_a_clean_record_have_the_metadata_of_the_plain_one() {
     };
     for plain in node.writer.store().slots.base_records() {
         let stub = node.stub_of(&plain);
-        let (clean, mut bytes) = (stub.with_resident(plain.clone()), Vec::new());
+        let clean = stub.with_resident(plain.clone());
+        let mut bytes = Vec::new();
         clean.encode_stub(&mut bytes);
         let decode = |code, bytes: &[u8]| {
             let block = stub.block().unwrap().clone();
@@ -245,12 +249,14 @@ fn a_damaged_key_can_be_replaced_and_deleted_and_it_expires() {
 #[test]
 fn a_write_to_a_damaged_key_changes_nothing_until_the_key_is_healed() {
     let mut node = Node::cold("SET k value");
-    let (store, good) = (node.writer.store(), node.stored(b"k").load().unwrap());
+    let store = node.writer.store();
+    let good = node.stored(b"k").load().unwrap();
     node.device.is_broken.store(true, Relaxed);
     let failed_read = vec![Outcome::Failed(Failure::Unreadable), Outcome::Integer(1)];
     assert_eq!(node.run("GET k; INCR n"), Applied::Done(failed_read));
 
-    let (commands, digest) = (encoded("INCR n; APPEND k !"), node.writer.digest());
+    let commands = encoded("INCR n; APPEND k !");
+    let digest = node.writer.digest();
     assert!(store.plan_loads(&commands).unwrap().run(&store).is_err());
     let index = store.applied() + 1;
     assert_eq!(node.apply(&commands), Err(ApplyError::Unreadable { index }));
@@ -286,7 +292,8 @@ fn a_rehearsal_finds_the_damage_that_no_plan_names() {
 #[test]
 fn the_client_the_readers_and_the_writer_share_one_read() {
     let mut node = Node::cold("MSET a 1 b 2; BF.ADD c x");
-    let (store, mut look_ahead) = (node.writer.store(), LookAhead::default());
+    let store = node.writer.store();
+    let mut look_ahead = LookAhead::default();
     assert!(store.plan_loads(&encoded("SET a 2; DEL b")).is_none());
     let of_client = store.plan_loads(&encoded("INCR a")).unwrap().run(&store).unwrap();
     let entries = [node.entry(&encoded("INCR a; INCR b; BF.ADD c y"))];
@@ -309,7 +316,8 @@ fn the_sweeper_learns_of_a_damaged_hash_before_it_proposes() {
 
 #[test]
 fn consumers_stop_before_known_damage_and_producers_go_on() {
-    let (mut node, mut blocks) = (Node::new(), 0);
+    let mut node = Node::new();
+    let mut blocks = 0;
     node.run(&format!("RPUSH q {}", vec!["e".repeat(500); 1_000].join(" ")));
     let broken = Arc::new(Device { is_broken: true.into(), ..Device::default() });
     let mut put = |content: &[u8]| {
@@ -340,7 +348,8 @@ fn a_write_that_changes_nothing_leaves_the_value_its_block() {
 
 #[test]
 fn a_damaged_collection_refuses_the_writes_that_could_wander_to_its_damage() {
-    let (mut node, mut addresses) = (Node::new(), Vec::new());
+    let mut node = Node::new();
+    let mut addresses = Vec::new();
     let members = Vec::from_iter((0..500).map(|it| format!("{it} {it:0100}")));
     node.run(&format!("ZADD z {}", members.join(" ")));
     let device = Arc::new(Device::default());
@@ -364,7 +373,8 @@ fn a_damaged_collection_refuses_the_writes_that_could_wander_to_its_damage() {
 
 /// A node whose collection `q` is cold, and the device of its one broken block.
 fn with_broken_page(requests: &str) -> (Node, Arc<Device>) {
-    let (mut node, mut blocks) = (Node::new(), 0);
+    let mut node = Node::new();
+    let mut blocks = 0;
     node.run(requests);
     let broken = Arc::new(Device { is_broken: true.into(), ..Device::default() });
     let mut put = |content: &[u8]| {
@@ -383,7 +393,8 @@ fn numbered(request: &str) -> String {
 
 #[test]
 fn no_chain_of_edits_tears_the_state() {
-    let (list, set) = (numbered("RPUSH q %"), numbered("SADD q %"));
+    let list = numbered("RPUSH q %");
+    let set = numbered("SADD q %");
     let stream = numbered("XADD q 1-# f %") + "; xgroup|create create q g 0";
     let cases = [
         (&list, numbered("LPOP q"), true),
@@ -400,7 +411,8 @@ fn no_chain_of_edits_tears_the_state() {
         let transaction = Command::Exec(Exec { watched: Vec::new(), commands: &pipeline }).to_vec();
         for commands in [&pipeline, &transaction] {
             let (mut node, broken) = with_broken_page(fill);
-            let (store, digest) = (node.writer.store(), node.writer.digest());
+            let store = node.writer.store();
+            let digest = node.writer.digest();
             let is_met = || store.plan_loads(commands).unwrap().run(&store).is_err();
             assert!(!is_planned || is_met(), "{edits:.40}");
             assert!(node.apply(commands).is_err() && !node.writer.is_torn(), "{edits:.40}");
@@ -424,8 +436,10 @@ fn a_damaged_key_takes_edits_after_its_deletion_in_the_same_request() {
 
 #[test]
 fn a_promised_entry_never_runs_and_leaves_the_node_only_as_a_void_one() {
-    let (mut node, mut replay) = (Node::cold("SET k value"), Node::cold("SET k value"));
-    let (store, entry) = (node.writer.store(), node.entry(&encoded("INCR n; APPEND k !")));
+    let mut node = Node::cold("SET k value");
+    let mut replay = Node::cold("SET k value");
+    let store = node.writer.store();
+    let entry = node.entry(&encoded("INCR n; APPEND k !"));
     let release = || store.damage.release(vec![entry.clone()], &store.published).unwrap();
     assert!(
         !store.damage.try_promise(entry.index, Some(1), &store.published),
@@ -454,7 +468,8 @@ fn a_promised_entry_never_runs_and_leaves_the_node_only_as_a_void_one() {
 fn the_plan_of_a_delivery_reads_no_page_to_find_its_group() {
     let (node, _) =
         with_broken_page(&(numbered("XADD q 1-# f %") + "; xgroup|create create q g 1-200"));
-    let (store, commands) = (node.writer.store(), encoded("XREADGROUP GROUP g c STREAMS q >"));
+    let store = node.writer.store();
+    let commands = encoded("XREADGROUP GROUP g c STREAMS q >");
     node.take_reads();
     for has_damage in [false, true] {
         store.damage.set_damaged(has_damage);

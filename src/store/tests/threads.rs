@@ -103,7 +103,8 @@ fn a_transaction_is_one_moment_for_every_reader() {
                 if i % 500 == 499 {
                     transact(&mut writer, &begin);
                 }
-                let (from, to) = (accounts[i % 5], accounts[(i + 1 + i % 4) % 5]);
+                let from = accounts[i % 5];
+                let to = accounts[(i + 1 + i % 4) % 5];
                 let add = |key, by| Command::IncrBy(IncrBy { key, by });
                 let leave = Command::Del(Del { keys: seats.into(), by: None });
                 let sit = set(seats[i % 3], b"");
@@ -201,7 +202,9 @@ fn a_thread_reads_its_own_write_while_it_moves_from_the_overlay_to_the_base() {
     thread::scope(|scope| {
         // Keys of one slot, each of which one thread writes.
         for key in [b"{t}1", b"{t}2"] {
-            let (store, clock, drain) = (&store, &clock, drain.clone());
+            let store = &store;
+            let clock = &clock;
+            let drain = drain.clone();
             scope.spawn(move || {
                 for round in 1..=rounds {
                     let version = clock.fetch_add(1, Ordering::Relaxed);
@@ -263,7 +266,8 @@ fn prefetching_many_keys_changes_nothing_and_blocks_no_other_thread() {
     Command::Get(Get { key: keys[0] }).encode(&mut commands);
     Command::MGet(MGet { keys: keys[..3].to_vec() }).encode(&mut commands);
     commands.extend([255; 3]);
-    let (mut writer, mut twin) = (Writer::new(), Writer::new());
+    let mut writer = Writer::new();
+    let mut twin = Writer::new();
     let store = writer.store();
     let passes = AtomicU64::new(0);
     let prefetch = || {
@@ -272,7 +276,8 @@ fn prefetching_many_keys_changes_nothing_and_blocks_no_other_thread() {
         passes.fetch_add(1, Ordering::Relaxed);
     };
     with_reader(prefetch, || {
-        let (mut i, end) = (0, rounds(2_000));
+        let mut i = 0;
+        let end = rounds(2_000);
         while i < end || passes.load(Ordering::Relaxed) < end {
             i += 1;
             let value = i.to_string();

@@ -56,14 +56,17 @@ fn a_refused_or_ignored_sample_changes_nothing() {
 
 #[test]
 fn appends_in_place_leave_the_same_store_as_a_transaction() {
-    let (mut plain, mut staged) = (Writer::new(), Writer::new());
+    let mut plain = Writer::new();
+    let mut staged = Writer::new();
     for writer in [&mut plain, &mut staged] {
         run(writer, "TS.CREATE {a}1 UNCOMPRESSED; TS.CREATE {a}2 RETENTION 90; TS.CREATE b");
         run(writer, "PEXPIREAT b 1800000000000");
     }
     let mut snapshots = Vec::new();
     for round in 0..150 {
-        let (time, earlier, repeated) = (2 * round + 1, 2 * round, round / 2);
+        let time = 2 * round + 1;
+        let earlier = 2 * round;
+        let repeated = round / 2;
         let madd = format!(
             "TS.MADD {{a}}1 {time} 1 {{a}}2 {time} 2 {{a}}2 x 1 b {repeated} 3 {{a}}1 {earlier} 4"
         );
@@ -79,7 +82,8 @@ fn appends_in_place_leave_the_same_store_as_a_transaction() {
 
 #[test]
 fn a_full_store_takes_deletions_but_no_samples() {
-    let (mut writer, full) = (Writer::new(), MemoryLimit::new(1, 1));
+    let mut writer = Writer::new();
+    let full = MemoryLimit::new(1, 1);
     run(&mut writer, "TS.ADD a 1 1; TS.ADD b 1 1");
     for request in ["TS.ADD a 2 1", "TS.MADD a 2 1 b 2 1", "TS.INCRBY c 1", "TS.CREATE c"] {
         assert_eq!(apply(&mut writer, encoded(request), full), Outcome::OUT_OF_MEMORY, "{request}");

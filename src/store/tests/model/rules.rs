@@ -170,7 +170,8 @@ impl Model {
             }
             Op::Lifetime(key) => self.held(key).map_or(Outcome::Nil, |held| {
                 let written = UnixTime(held.version.tick() / HybridClock::TICKS / 1000);
-                let (deadline, now) = (held.deadline.map(UnixTime), UnixTime(self.time));
+                let deadline = held.deadline.map(UnixTime);
+                let now = UnixTime(self.time);
                 Outcome::Lifetime(Lifetime { written, deadline, now })
             }),
             Op::Count => Outcome::Integer(self.stats().keys as i64),
@@ -193,7 +194,8 @@ impl Model {
     fn write(&mut self, op: &Op) -> Outcome {
         match op {
             Op::Set(key, value, when, get, expiry) => {
-                let (old, is_allowed) = (self.get(key).cloned(), self.is_allowed(key, when));
+                let old = self.get(key).cloned();
+                let is_allowed = self.is_allowed(key, when);
                 if is_allowed {
                     let deadline = self.expiry(key, *expiry);
                     self.set_until(key, Some(value.clone()), deadline);
