@@ -92,7 +92,7 @@ pub struct ReadWriteSet {
     pub sources: Vec<RequestId>,
     /// The encoded commands of its entry. Empty if it needs none, …
     pub effects: Vec<u8>,
-    /// … and then these are for [`Store::outcomes_without_entry`].
+    /// … and then these are for [`crate::Store::outcomes_without_entry`].
     pub reads: Vec<u8>,
     /// The highest version of the eventual writes in its entry.
     pub newest: Option<Version>,
