@@ -178,7 +178,7 @@ impl<'a> View<'a> {
     pub fn all_drained(&self) -> bool {
         self.nodes.iter().filter_map(|node| node.process.as_ref()).all(|process| {
             let backlog = process.shell.replica().status().backlog;
-            backlog.0 == 0 && process.writer.store().overlaid() == 0
+            backlog.0 == 0 && process.writer.store().slots.overlaid() == 0
         })
     }
 
@@ -190,7 +190,8 @@ impl<'a> View<'a> {
 
     /// True if no node holds a field with a deadline any more.
     pub fn all_fields_are_swept(&self) -> bool {
-        let has_timed = |store: &Store| store.base_records().iter().any(Record::has_field_expiries);
+        let has_timed =
+            |store: &Store| store.slots.base_records().iter().any(Record::has_field_expiries);
         let mut processes = self.nodes.iter().filter_map(|node| node.process.as_ref());
         !self.plan.has(Feature::FieldExpiry) || !processes.any(|it| has_timed(&it.writer.store()))
     }
@@ -235,7 +236,8 @@ impl<'a> View<'a> {
     pub fn all_have_caught_up(&self) -> bool {
         let end = self.source.map(SourceModel::offset);
         self.nodes.iter().all(|node| {
-            let source = node.process.as_ref().and_then(|process| process.writer.store().source());
+            let source =
+                node.process.as_ref().and_then(|process| process.writer.store().following.source());
             source.is_some_and(|source| match source.progress {
                 Progress::Streaming { offset, .. } => {
                     Some(offset) == end && source.behind_since.is_none()

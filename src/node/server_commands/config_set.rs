@@ -54,11 +54,11 @@ fn change_limits(shared: &Shared, changes: &Changes) -> Option<Reply> {
     let memory_max = setting::MAXMEMORY.changed(changes);
     let disk_max = setting::MAXDISK.changed(changes);
     memory_max.or(disk_max)?;
-    let memory_max = memory_max.unwrap_or(store.memory_max());
-    let disk_max = disk_max.unwrap_or(store.tiering.disk_max());
+    let memory_max = memory_max.unwrap_or(store.memory.max());
+    let disk_max = disk_max.unwrap_or(store.memory.disk_max());
     let (data, process) = (store.stats().memory(), shared.memory.process);
     let data_max = if memory_max == 0 { process } else { memory_max.min(process) };
-    let was_tiered = store.tiering.disk_max() > 0;
+    let was_tiered = store.memory.disk_max() > 0;
     if was_tiered && disk_max == 0 && data > data_max {
         return Some(Reply::error(format!(
             "ERR CONFIG SET failed (possibly related to argument 'maxdisk') - the data takes \

@@ -144,11 +144,12 @@ impl RunContext {
         node.is_level_pending = is_level_awaited(view);
         node.level = view.level();
         if !node.level.rules().has_databases {
-            node.has_restored_databases = view.store().is_some_and(Store::has_other_databases);
+            node.has_restored_databases =
+                view.store().is_some_and(|store| store.published.has_other_databases());
         }
         let has_groups = layout_revision(view) > 0;
         node.has_groups = has_groups;
-        node.is_following = view.store().is_some_and(Store::is_following);
+        node.is_following = view.store().is_some_and(|store| store.following.is_following());
         node.is_at_standby = view.is_standby();
         node.clock = view.clock();
         node.is_monitored = view.is_monitored();

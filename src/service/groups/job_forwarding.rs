@@ -186,7 +186,7 @@ impl JobForwarding {
         }
         let is_own = self.asked == cx.hints.own();
         // The script may have been loaded in this group alone.
-        let job = self.job.forward(is_own, &|sha| cx.node.store().script(sha));
+        let job = self.job.forward(is_own, &|sha| cx.node.store().scripts.get(sha));
         let id = self.job.forwarded_may_write().then(|| cx.next_id());
         Ok(Call::Job { id, job })
     }

@@ -58,7 +58,7 @@ fn crash_during_the_ballot(stage: &mut impl Stage, client: usize) {
     let awaits_decision = stage.chance(1, 2);
     let limit = stage.now() + SERVICE_MAX;
     while let Some(process) = stage.nodes()[node].process.as_ref().filter(|_| stage.now() < limit) {
-        let promises = process.writer.store().promises();
+        let promises = process.writer.store().damage.promises();
         let promises = if awaits_decision { promises.decided() } else { promises };
         if promises.last_index() > 0 || stage.has_failed() {
             break;

@@ -75,7 +75,7 @@ fn pass_a_deletion(stage: &mut impl Stage, leader: usize) {
     stage.call(client, "DEL passed").ok();
     let deleted = store.version(b"passed");
     for _ in 0..CHECKPOINTS_MAX {
-        if stage.has_failed() || store.floor_of(Database::of(b"passed")) >= deleted {
+        if stage.has_failed() || store.published.floor_of(Database::of(b"passed")) >= deleted {
             return;
         }
         // An idle log gets no checkpoint.

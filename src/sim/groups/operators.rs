@@ -157,7 +157,7 @@ impl Federation {
         alone.restore(backup.clone().alone());
         let store = alone.store();
         let keys = values(&alone);
-        let serves_all = TAGS.iter().all(|tag| store.serves_key(tag.as_bytes()));
+        let serves_all = TAGS.iter().all(|tag| store.groups.serves_key(tag.as_bytes()));
         let are_own = keys.keys().all(|key| held.get(slot_number(key)));
         if !serves_all || !are_own || keys != values(&in_place) {
             let how = format!("{:?}, {:?}", store.layout(), keys.keys());

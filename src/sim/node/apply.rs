@@ -160,7 +160,7 @@ impl Node<'_> {
             victims: allowed_victims(&store, entry),
             versions: versions_before(entry, &store),
             size: bounded_size(&store),
-            arrived_bytes: store.arrived_bytes(),
+            arrived_bytes: store.groups.arrived_bytes(),
         };
         let applied = match process.writer.apply(spoilt.as_ref().unwrap_or(entry), true) {
             Ok(applied) => applied,
@@ -375,7 +375,11 @@ impl Threads<'_> {
         }
         let store = process.writer.store();
         for change in process.writer.changes() {
-            if store.newest(&change.key).is_some_and(|record| record.has_field_expiries()) {
+            if store
+                .overlays()
+                .newest(&change.key)
+                .is_some_and(|record| record.has_field_expiries())
+            {
                 self.coverage.exercise(Feature::FieldExpiry);
             }
         }

@@ -123,7 +123,7 @@ impl Node<'_> {
         }
         self.threads().open_index_cache(&writer.store());
         self.threads().resume_promises(&writer, log.last_index());
-        writer.store().put_overlay(&log.held);
+        writer.store().overlays().put(&log.held);
         log.logged = writer.latest();
         if let Some(salvaged) = &self.machine.disk.salvaged {
             writer.block_until_restore(log.snapshot.index + 1);
@@ -338,7 +338,7 @@ impl Threads<'_> {
     /// Gives a new writer the promises on the disk of a node whose log ends at `last`.
     pub fn resume_promises(&mut self, writer: &Writer, last: Index) {
         match read_promises(&*self.machine.disk.files) {
-            Ok(promises) => writer.store().resume_promises(promises, last),
+            Ok(promises) => writer.store().damage.resume(promises, last, &writer.store().published),
             Err(error) => self.journal.fail("every node recovers from its disk", error.to_string()),
         }
     }

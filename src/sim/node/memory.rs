@@ -10,7 +10,7 @@ use crate::state::node::Duty;
 
 /// The memory that a store would take if all its values were resident.
 pub fn logical_memory(store: &Store) -> u64 {
-    store.memory() - store.data_memory() + store.stats().memory()
+    store.memory() - store.value_cache().data_memory() + store.stats().memory()
 }
 
 impl Node<'_> {
@@ -24,12 +24,12 @@ impl Node<'_> {
     /// Brings a node's access hints to the other nodes. Some get lost.
     pub(super) fn send_hints(&mut self) {
         let Some(process) = &self.machine.process else { return };
-        for batch in process.writer.store().take_hints() {
+        for batch in process.writer.store().hints.take() {
             let nodes = self.peers.with(self.machine);
             for peer in nodes.into_iter().filter(|it| it.id != self.machine.id) {
                 if let Some(process) = peer.process.as_ref().filter(|_| self.rng.chance(3, 4)) {
                     let clock = UnixTime(peer.clock.wall(self.scheduler.now()) / 1_000);
-                    process.writer.store().receive_hints(&batch, clock);
+                    process.writer.store().access_tracker().receive_hints(&batch, clock);
                 }
             }
         }

@@ -165,7 +165,7 @@ impl StoreReads for RecordingView<'_> {
         {
             self.incremented.set(Some(key.into()));
         }
-        self.store.undrained(commands)
+        self.store.overlays().undrained(commands)
     }
 
     fn changes(&self, since: Option<Index>, count: usize) -> Option<Result<Page, Compacted>> {
@@ -279,7 +279,8 @@ pub fn accept(
     let timeout = if is_uploader { upload_timeout } else { plan.request_timeout };
     let mut info = server_info(machine.id, limits);
     let store = process.writer.store();
-    Arc::make_mut(&mut info).access = Access::new(store.users().clone(), store.shared_catalog());
+    Arc::make_mut(&mut info).access =
+        Access::new(store.users().clone(), store.metadata().shared_catalog());
     let info = with_notifications(info, plan.notifying_node == Some(node));
     let session = Session::new(number as u64, info);
     let driver = SessionDriver::new(session, timeout);

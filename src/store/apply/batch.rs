@@ -93,7 +93,7 @@ impl<'a> Batch<'a> {
             let outcome = self.unexecuted(command, refusal);
             return Ok(self.keys.replies.are_wanted().then_some(outcome));
         }
-        if self.store.is_following()
+        if self.store.following.is_following()
             && let Some(refusal) = self.refusal_while_following(command)
         {
             // Refused effects end their part, like those that have met a changed key.
@@ -108,8 +108,8 @@ impl<'a> Batch<'a> {
             self.keys.replies.begin_command(|| count_with_foreign(self.commands));
         }
         // Before the command: a record that it replaces passes its frequency on.
-        if self.store.tracks_access() && self.keys.replies.are_wanted() {
-            self.store.note_access(command, self.keys.now());
+        if self.store.policies().wants_notes() && self.keys.replies.are_wanted() {
+            self.store.access_tracker().note(command, self.keys.now());
         }
         if !command.is_write() {
             if let Command::Watch(watch) = command
@@ -136,7 +136,7 @@ impl<'a> Batch<'a> {
             }
             // A pipelined proposal must not overtake one that the log has lost or sent back.
             Command::After(after) => {
-                let may_follow = |own| self.store.is_complete(own, after.predecessor);
+                let may_follow = |own| self.store.completions.is_complete(own, after.predecessor);
                 if !self.proposal.is_some_and(may_follow) {
                     self.parts.interrupt();
                 }

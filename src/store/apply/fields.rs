@@ -33,7 +33,7 @@ impl BatchKeyspace<'_> {
         let mut removed = 0;
         // A prepared transaction must find its keys as they were.
         let store = self.store;
-        for key in keys.iter().filter(|key| !store.is_locked(key)) {
+        for key in keys.iter().filter(|key| !store.groups.locks.is_locked(key)) {
             let is_over = |record: &Record| record.has_value() && !record.is_live(self.now());
             if let Some(record) = self.raw(key).filter(is_over) {
                 self.put(Event::Delete, Record::new(record.version(), key, None));

@@ -3,15 +3,14 @@
 
 use std::collections::BTreeMap;
 
+use nodesync_base::types::Outcome;
 use nodesync_base::types::groups::{Layout, SlotSet};
-use nodesync_base::types::{Outcome, Record};
 use nodesync_commands::{
     Appends, Command, Edit, Keyspace, Need, Records, SMALL_LEN_MAX, may_have_links,
 };
 
 use super::entry_limits::EntryLimits;
 use super::keyspace::BatchKeyspace;
-use crate::Store;
 use crate::records::slot::slot_number;
 
 /// This many samples stay within the budget of a transaction, even if each rewrites a full chunk.
@@ -105,7 +104,9 @@ impl BatchKeyspace<'_> {
 
     #[inline(never)]
     fn finds_unusable_link(&self, layout: &Layout, command: &Command<'_>) -> bool {
-        let lacks = |key: &Vec<u8>| !layout.serves(slot_number(key)) || self.store.is_locked(key);
+        let lacks = |key: &Vec<u8>| {
+            !layout.serves(slot_number(key)) || self.store.groups.locks.is_locked(key)
+        };
         let Command::Exec(exec) = command else {
             return self.linked_keys(command).iter().any(lacks);
         };
@@ -118,7 +119,7 @@ impl BatchKeyspace<'_> {
                 let has_all_keys = || {
                     layout.held() == SlotSet::new(true)
                         && layout.frozen().is_none()
-                        && self.store.locked_keys() == 0
+                        && self.store.groups.locks.locked_keys() == 0
                 };
                 if has_unknown_links && !has_all_keys() {
                     return true;
@@ -129,15 +130,6 @@ impl BatchKeyspace<'_> {
             }
             has_unknown_links |= inner.imports_links(has_series);
             self.linked_keys(&inner).iter().any(lacks)
-        })
-    }
-}
-
-impl Store {
-    /// The keys that a command may reach by links now. It loads the stubs of the named series.
-    pub fn linked_keys(&self, command: &Command<'_>) -> Vec<Vec<u8>> {
-        command.linked_keys(self.time(), &mut |key| {
-            self.stored(key).filter(may_have_links).map(Record::loaded)
         })
     }
 }

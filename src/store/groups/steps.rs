@@ -112,7 +112,7 @@ impl Batch<'_> {
         for attempt in &mut self.pop_attempts()[earlier..] {
             attempt.caller = Some((id.group, id.request.node));
         }
-        self.store.groups.state.lock().outcomes.keep(id, outcome.clone(), self.store.memory_max());
+        self.store.groups.state.lock().outcomes.keep(id, outcome.clone(), self.store.memory.max());
         Ok(outcome)
     }
 
@@ -135,7 +135,7 @@ impl Batch<'_> {
     }
 
     fn scripts(&mut self, receipts: &[Receipt], effects: &[u8]) -> Result<Outcome, Malformed> {
-        if receipts.iter().any(|receipt| self.store.foreign_outcome(receipt.id).is_some()) {
+        if receipts.iter().any(|receipt| self.store.groups.foreign_outcome(receipt.id).is_some()) {
             if self.keys.level.rules().has_pipelines {
                 self.parts.interrupt();
             }
@@ -145,7 +145,7 @@ impl Batch<'_> {
         let mut state = self.store.groups.state.lock();
         for Receipt { id, response } in receipts.iter().filter(|_| outcome == Outcome::Done) {
             state.requests.admit(*id);
-            state.outcomes.keep(*id, Outcome::Value(response[..].into()), self.store.memory_max());
+            state.outcomes.keep(*id, Outcome::Value(response[..].into()), self.store.memory.max());
         }
         Ok(outcome)
     }
@@ -172,7 +172,7 @@ impl BatchKeyspace<'_> {
     pub(crate) fn is_misrouted(&self, write: &Record) -> bool {
         self.layout.as_ref().is_some_and(|layout| {
             !layout.holds(slot_number(write.key()))
-                || write.version() <= self.store.arrival(write.key()).since
+                || write.version() <= self.store.groups.arrival(write.key()).since
         })
     }
 }
@@ -270,8 +270,8 @@ impl LayoutSteps<'_, '_> {
     /// no move and no transaction, so it never decides anything again.
     fn leave(&self, layout: &mut Layout) -> Outcome {
         let own = layout.own;
-        let has_transactions =
-            !self.store.open_transactions().is_empty() || !self.store.decisions().is_empty();
+        let has_transactions = !self.store.groups.locks.open_transactions().is_empty()
+            || !self.store.groups.locks.decisions().is_empty();
         let refusal = match layout.ownership {
             Ownership::Removed => return Outcome::Done,
             Ownership::Unconfirmed(_) | Ownership::Replaced => {
@@ -317,7 +317,7 @@ impl LayoutSteps<'_, '_> {
                 return Some(Outcome::Integer(index.cast_signed()));
             }
             // The copy lacks the writes of a transaction that is not finished.
-            (GroupStep::Give(_), _) if self.store.hold_locks().any_in(leaving.slots) => {
+            (GroupStep::Give(_), _) if self.store.groups.locks.read().any_in(leaving.slots) => {
                 return None;
             }
             // Of `give` and `keep` the first one counts: each leaves a stage the other refuses.
@@ -342,7 +342,11 @@ impl LayoutSteps<'_, '_> {
             self.keys.wait_for_memory();
         }
         let version = self.keys.accounting.version;
-        let rule = self.store.spill_rule().filter(|_| self.keys.level.rules().has_key_files);
+        let rule = self
+            .store
+            .groups
+            .spill_rule(self.store.tiering.mode(), self.store.memory.max())
+            .filter(|_| self.keys.level.rules().has_key_files);
         let arrived = &mut self.store.groups.state.lock().arrived;
         let is_open = |arriving: &&mut Arriving, from, attempt| {
             (arriving.from, arriving.attempt, arriving.ready) == (from, attempt, None)
@@ -449,7 +453,7 @@ impl LayoutSteps<'_, '_> {
 
     fn drop_slots(&mut self, slots: SlotRange) {
         let mut dropped = Vec::new();
-        for place in self.store.places_of(slots) {
+        for place in self.store.slots.places_of(slots) {
             let base = mem::take(&mut self.store.slots[place].write().base);
             for record in base.iter() {
                 self.keys.accounting.remove(record);
@@ -478,7 +482,11 @@ impl LayoutSteps<'_, '_> {
     }
 
     fn end_key_orders(&self) {
-        self.store.slots.used_databases().into_iter().for_each(|it| self.store.key_orders.end(it));
+        self.store
+            .slots
+            .used_databases()
+            .into_iter()
+            .for_each(|it| self.store.slots.key_orders().end(it));
     }
 }
 

@@ -71,7 +71,7 @@ impl Rehearsal<'_> {
             // Hide the stage: `refusal` skips its checks for the commands of a transaction.
             let stage = self.batch.keys.stage.take();
             let is_refused = self.batch.refusal(&command).is_some()
-                || self.store.is_following()
+                || self.store.following.is_following()
                     && self.batch.refusal_while_following(&command).is_some();
             self.batch.keys.stage = stage;
             if !is_refused && command.is_write() && depth <= DEPTH_MAX {
@@ -92,7 +92,7 @@ impl Rehearsal<'_> {
         match (command, command.scope()) {
             (Command::Boundary(_), _) => batch.parts.end(),
             (Command::After(after), _) => {
-                let may_follow = |own| self.store.is_complete(own, after.predecessor);
+                let may_follow = |own| self.store.completions.is_complete(own, after.predecessor);
                 if !batch.proposal.is_some_and(may_follow) {
                     batch.parts.interrupt();
                 }
@@ -116,7 +116,9 @@ impl Rehearsal<'_> {
                     batch.parts.interrupt();
                 }
             }
-            (Command::Foreign(foreign), _) if self.store.foreign_outcome(foreign.id).is_none() => {
+            (Command::Foreign(foreign), _)
+                if self.store.groups.foreign_outcome(foreign.id).is_none() =>
+            {
                 self.rehearse_each(foreign.commands, depth + 1);
             }
             (Command::Group(group), _) => self.rehearse_step(&group.step, depth),
@@ -147,7 +149,7 @@ impl Rehearsal<'_> {
                 self.rehearse_writes(&branch.effects, self.batch.keys.accounting.time());
             }
             Action::Finish { is_committed: true } | Action::Salvage => {
-                let prepared = self.store.hold_locks().prepared_effects(step.id);
+                let prepared = self.store.groups.locks.read().prepared_effects(step.id);
                 if let Some((effects, time)) = prepared {
                     self.rehearse_writes(&effects, time);
                 }

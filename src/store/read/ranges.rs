@@ -102,7 +102,8 @@ impl Page {
     pub fn new(database: Database, range: &KeyRange<'_>) -> Page {
         let mut encoded = Vec::new();
         range.encode(&mut encoded);
-        let (slots, best) = (slots_of_range(range), BinaryHeap::new());
+        let slots = slots_of_range(range);
+        let best = BinaryHeap::new();
         Page { range: encoded, database, slots, phase: Phase::Begin, best }
     }
 
@@ -123,7 +124,10 @@ impl Page {
             Phase::Build { order, slot, mut names, end } => {
                 let count = names.len().min(STEP_NAMES_MAX);
                 names.drain(names.len() - count..).for_each(|name| order.insert(name));
-                let phase = if count > 0 && !view.store.keep_key_order(self.database) {
+                let orders = view.store.slots.key_orders();
+                let is_ended =
+                    count > 0 && !orders.keep(self.database, view.store.has_spare_memory(0));
+                let phase = if is_ended {
                     Phase::Scan(0)
                 } else if names.is_empty() {
                     order.finish_slot(slot);
@@ -143,7 +147,8 @@ impl Page {
     }
 
     fn begin(&self, view: View<'_>, may_build: bool) -> Phase {
-        let (store, now) = (view.store, view.clock.max(view.store.time()));
+        let store = view.store;
+        let now = view.clock.max(view.store.time());
         // The writes of a transaction are in no order yet.
         if view.stage.is_some() {
             return Phase::Scan(0);
@@ -154,9 +159,13 @@ impl Page {
             return Phase::Scan(0);
         }
         let order = if may_build {
-            store.begin_key_order(self.database, now)
+            let keys = store.published.stats_of(self.database).keys;
+            store
+                .slots
+                .key_orders()
+                .begin(self.database, now, keys, |it| store.has_spare_memory(it))
         } else {
-            store.key_orders.get(self.database, now)
+            store.slots.key_orders().get(self.database, now)
         };
         let Some(order) = order else { return Phase::Scan(0) };
         let end = order.next_slot() + if may_build { SLOTS_BUILT_MAX } else { 0 };
@@ -178,7 +187,7 @@ impl Page {
         } else if slot >= end {
             return Phase::Scan(0);
         }
-        let names = view.store.names_in(self.place(slot));
+        let names = view.store.slots.names_in(self.place(slot));
         Phase::Build { order, slot, names, end }
     }
 
@@ -216,7 +225,9 @@ impl Page {
             drop(own);
             return (Phase::Read(candidates, slot + 1), self.offer_all(view, &base, &over));
         }
-        let (cost, database, mut key) = (own.len() * LOOKUP_COST, self.database, Vec::new());
+        let cost = own.len() * LOOKUP_COST;
+        let database = self.database;
+        let mut key = Vec::new();
         let records = own.filter_map(|(_, name)| {
             key.clear();
             database.qualify_into(&name, &mut key);
@@ -228,8 +239,9 @@ impl Page {
 
     /// Ends the page, unless it may lack keys beyond the candidates. Then it begins anew.
     fn end_reading(&mut self, view: View<'_>, candidates: Candidates) -> Phase {
-        let (Candidates { order, count, last, .. }, range) = (candidates, decoded(&self.range));
-        let is_current = view.store.key_orders.get(self.database, view.clock);
+        let Candidates { order, count, last, .. } = candidates;
+        let range = decoded(&self.range);
+        let is_current = view.store.slots.key_orders().get(self.database, view.clock);
         let is_current = is_current.is_some_and(|current| Arc::ptr_eq(&current, &order));
         let ends_before = |last: &[u8], worst: &Ranked| {
             let key = Database::split(worst.record.key()).1;

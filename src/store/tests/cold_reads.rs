@@ -2,8 +2,11 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
-use nodesync_base::types::{Failure, Reserved};
+use nodesync_base::types::groups::{Action, Branch};
+use nodesync_base::types::{Failure, Key, KeyState, Reserved};
 
+use super::catalog::step;
+use super::staged::{DECIDER, destination, id, step_of};
 use super::stubs::Node;
 use super::*;
 use crate::testing::requests::encoded;
@@ -16,8 +19,11 @@ fn decoded(bytes: &[u8]) -> Command<'_> {
 }
 
 fn begin(node: &Node, request: &str) -> (RunningRead, Vec<ReaderJob>) {
-    let (store, bytes, mut jobs) = (node.writer.store(), encoded(request), Vec::new());
-    let (view, command) = (store.applied_view(CLOCK), decoded(&bytes));
+    let store = node.writer.store();
+    let bytes = encoded(request);
+    let mut jobs = Vec::new();
+    let view = store.applied_view(CLOCK);
+    let command = decoded(&bytes);
     let task = view.read_task(&command, ReadPosition { layout: None, obeys_locks: false });
     (task.start(Reserved::default(), &mut jobs), jobs)
 }
@@ -25,7 +31,8 @@ fn begin(node: &Node, request: &str) -> (RunningRead, Vec<ReaderJob>) {
 /// Runs the jobs of a read, with a `write` after the first one.
 fn read_beside(request: &str, write: &str, is_in_order: bool) -> Option<Outcome> {
     let mut node = Node::cold("SET a 1;SET b 2");
-    let ((read, mut jobs), store) = (begin(&node, request), node.writer.store());
+    let (read, mut jobs) = begin(&node, request);
+    let store = node.writer.store();
     assert!(!read.is_ready());
     jobs.remove(0).run(&store);
     node.run(write);
@@ -80,17 +87,31 @@ fn each_key_is_loaded_once_and_a_batch_wakes_once() {
     }
 }
 
+/// True if a SORT with patterns counts, although a transaction locks `key` after it has begun.
+fn sort_counts_beside_lock_of(key: &str) -> bool {
+    let mut writer = destination();
+    for request in ["RPUSH {t}list a b", "MSET {t}weight_a 1 {t}weight_b 2 other 3"] {
+        apply(&mut writer, decoded(&encoded(request)));
+    }
+    let store = writer.store();
+    let layout = store.layout();
+    let position = ReadPosition { layout: layout.as_ref(), obeys_locks: true };
+    let sort = encoded("SORT {t}list BY {t}weight_*");
+    let mut task = store.applied_view(CLOCK).read_task(&decoded(&sort), position);
+
+    let state = KeyState::Present(store.version(key.as_bytes()));
+    let read_set = vec![(Key::from(key.as_bytes()), state)];
+    let effects = encoded(&format!("SET {key} 9")).into();
+    let branch = Branch { read_set, effects, allows_oom: false };
+    let prepare = Action::Prepare { decider: DECIDER, peers: Vec::new(), branch };
+    assert_eq!(step(&mut writer, step_of(id(1), prepare)), Outcome::Done);
+    // Its client may know by now that the transaction has committed.
+    apply(&mut writer, set(b"{t}weight_b", b"5"));
+    task.run(&store).is_some()
+}
+
 #[test]
-fn loads_keep_their_share_beside_stalled_memory() {
-    let store = Node::cold("SET a 1").writer.store();
-    store.bound_memory(64 << 20);
-    let load = || store.admit_load(6 << 20, true).ok();
-    let stalled = load().unwrap();
-    store.note_stalled_memory();
-    assert!(load().is_none(), "the first load has only just begun");
-    store.note_stalled_memory();
-    let admitted = || [load(), load()].map(|it| it.is_some());
-    assert_eq!(admitted(), [true, false]);
-    drop(stalled);
-    assert_eq!(admitted(), [true, false]);
+fn a_sort_begins_anew_if_a_key_of_its_patterns_is_locked_meanwhile() {
+    assert!(!sort_counts_beside_lock_of("{t}weight_a"));
+    assert!(sort_counts_beside_lock_of("other"), "other slots must not starve it");
 }

@@ -26,7 +26,8 @@ fn call(transaction: &mut OptimisticTransaction, request: &str) -> Result<Outcom
 #[test]
 fn a_transaction_reads_a_value_once_and_only_if_a_command_needs_it() {
     let node = Node::cold("SET a 1;SET b 2;SET c 3;HSET hash f 1");
-    let (mut transaction, store) = (begin(&node), node.writer.store());
+    let mut transaction = begin(&node);
+    let store = node.writer.store();
     let mut prefetched = PrefetchedValues::default();
     prefetched.add(&store, b"c");
     let _prefetched = prefetched.load(&store);
@@ -63,7 +64,10 @@ fn indexes_wait_for_a_damaged_document_and_then_share_it_with_the_store() {
         assert_eq!(store.indexes().failures().len(), failures);
     }
     node.writer.promote_documents();
-    assert_eq!((node.writer.demote(b"doc:1"), store.residency().cold_keys), (0, 3));
+    assert_eq!(
+        (node.writer.demote(b"doc:1"), store.published.residency.counts().cold_keys),
+        (0, 3)
+    );
     let stored = store.stored(b"doc:1").unwrap();
     assert_eq!(store.indexes().document_bytes(), stored.value_weight() as u64);
     for index in store.indexes().all() {
@@ -78,7 +82,7 @@ fn an_index_does_not_count_a_cold_document_against_maxmemory_twice() {
     let store = node.writer.store();
     node.writer.derive_indexes();
     node.run("FT.CREATE index SCHEMA n NUMERIC");
-    store.bound_memory(store.stats().memory());
+    store.memory.set_max(store.stats().memory());
     store.working_memory().set_max(200_000);
     (0..99).for_each(|_| _ = store.work_on_indexes());
     assert!(store.indexes().failures().is_empty());

@@ -67,10 +67,10 @@ fn flushdb_supersedes_the_older_writes_of_its_database_only() {
         let mut writer = Writer::new();
         let old = |database: Database, key| write(&database.qualify(key), Some(b"v"), 5);
         let store = writer.store();
-        store.put_overlay(&[old(cleared, b"shown"), old(other, b"shown")]);
+        store.overlays().put(&[old(cleared, b"shown"), old(other, b"shown")]);
         apply(&mut writer, clear(cleared));
         let counts = [cleared, other].map(|database| store.read_newest(&count(database)));
-        assert_eq!((counts, store.overlaid()), ([0, 1].map(Outcome::Integer), 1));
+        assert_eq!((counts, store.slots.overlaid()), ([0, 1].map(Outcome::Integer), 1));
         // Also on a node that has the state from a snapshot.
         for mut writer in [restored(&snapshot_bytes(&writer)), writer] {
             assert_eq!(merge(&mut writer, &[old(cleared, b"late")]), (0, 1));
@@ -100,7 +100,8 @@ fn a_floor_is_a_part_of_the_digest_until_a_checkpoint_passes_it() {
 
 #[test]
 fn a_snapshot_empties_the_databases_that_it_lacks() {
-    let (mut behind, mut ahead) = (Writer::new(), Writer::new());
+    let mut behind = Writer::new();
+    let mut ahead = Writer::new();
     put(&mut behind, ONE, "k", "old");
     put(&mut ahead, LAST, "k", "new");
     drop(behind.restore(ahead.snapshot()));
@@ -112,12 +113,14 @@ fn a_snapshot_empties_the_databases_that_it_lacks() {
 #[test]
 fn swapdb_moves_deadlines_and_changes_the_watched_keys_of_either_database() {
     let mut writer = Writer::new();
-    let (moved, expiry) = (ONE.qualify(b"k"), Expiry::At(UnixTime(7)));
+    let moved = ONE.qualify(b"k");
+    let expiry = Expiry::At(UnixTime(7));
     apply(
         &mut writer,
         Command::Set(Set { key: b"k", value: b"v", when: When::Always, get: false, expiry }),
     );
-    let (store, keys) = (writer.store(), vec![&b"k"[..], &moved, b"absent"]);
+    let store = writer.store();
+    let keys = vec![&b"k"[..], &moved, b"absent"];
     let Outcome::States(states) =
         store.read(&Command::Watch(Watch { keys: keys.clone(), id: None }))
     else {
@@ -130,7 +133,10 @@ fn swapdb_moves_deadlines_and_changes_the_watched_keys_of_either_database() {
     );
     let events: Vec<_> = writer.changes().iter().map(|it| (it.event, it.key.to_vec())).collect();
     assert_eq!(events, [(Event::SwapFrom, b"k".to_vec()), (Event::SwapTo, moved.clone())]);
-    assert_eq!(store.search_due(UnixTime(8), &mut 0, (9, 9)), [Value::from(&moved[..])]);
+    assert_eq!(
+        store.due.search(&store.slots, &store.groups.locks, UnixTime(8), &mut 0, (9, 9)),
+        [Value::from(&moved[..])]
+    );
     let runs = |watched: (&[u8], KeyState)| {
         let transaction = Command::Exec(Exec { watched: vec![watched], commands: &[] });
         apply(&mut writer, transaction) != Outcome::Nil
@@ -141,7 +147,9 @@ fn swapdb_moves_deadlines_and_changes_the_watched_keys_of_either_database() {
 #[test]
 fn the_search_for_due_keys_goes_on_through_all_databases() {
     let mut writer = Writer::new();
-    let (value, when, expiry) = (b"v", When::Always, Expiry::At(UnixTime(7)));
+    let value = b"v";
+    let when = When::Always;
+    let expiry = Expiry::At(UnixTime(7));
     apply(&mut writer, Command::Set(Set { key: b"k", value, when, get: false, expiry }));
     let names = [ZERO, ONE, LAST].map(|database| database.qualify(b"k"));
     for to in &names[1..] {
@@ -149,7 +157,13 @@ fn the_search_for_due_keys_goes_on_through_all_databases() {
     }
     let mut cursor = 0;
     for name in names {
-        let due = writer.store().search_due(UnixTime(8), &mut cursor, (1, 9));
+        let due = writer.store().due.search(
+            &writer.store().slots,
+            &writer.store().groups.locks,
+            UnixTime(8),
+            &mut cursor,
+            (1, 9),
+        );
         assert_eq!(due, [Value::from(name)]);
     }
 }
@@ -220,7 +234,8 @@ proptest! {
             6,
         ),
     ) {
-        let (mut writer, mut model) = (Writer::new(), Model::default());
+        let mut writer = Writer::new();
+        let mut model = Model::default();
         for steps in batches {
             let mut commands = Vec::new();
             steps.iter().for_each(|numbers| step(&mut model, *numbers, &mut commands));

@@ -140,8 +140,11 @@ fn compare(writer: &Writer, model: &Model, names: &[&[u8]], rng: &mut Rng) {
 }
 
 fn run(seed: u64, fields: u64) {
-    let (mut rng, mut model, mut now) = (Rng::new(seed), Model::new(), 100);
-    let (mut writer, mut copy) = (Writer::new(), Writer::new());
+    let mut rng = Rng::new(seed);
+    let mut model = Model::new();
+    let mut now = 100;
+    let mut writer = Writer::new();
+    let mut copy = Writer::new();
     writer.want_changes(true);
     let mut apply = |writer: &mut Writer, now, command| {
         let outcome = apply_at(writer, now, &[command]);
@@ -174,11 +177,10 @@ fn run(seed: u64, fields: u64) {
     drop(restored.restore(Snapshot::read(&mut &snapshot_bytes(&writer)[..]).unwrap()));
     assert_eq!(restored.digest(), writer.digest());
     compare(&restored, &model, &[b"0"], &mut rng);
-    let first = writer.store().newest(b"h").and_then(|record| record.first_deadline());
-    assert_eq!(restored.store().earliest_deadline(), first);
+    let first = writer.store().overlays().newest(b"h").and_then(|record| record.first_deadline());
+    assert_eq!(restored.store().due.earliest(), first);
     assert!(
-        first
-            .is_none_or(|_| writer.store().earliest_deadline().is_some_and(|it| Some(it) <= first))
+        first.is_none_or(|_| writer.store().due.earliest().is_some_and(|it| Some(it) <= first))
     );
 }
 

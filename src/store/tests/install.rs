@@ -73,7 +73,8 @@ impl Nodes {
         let [installed, executed] = self.0.each_ref().map(|writer| {
             let store = writer.store();
             // A key that is empty again can wake no client.
-            let has_elements = |key: &&Key| store.newest(key).is_some_and(|it| it.has_value());
+            let has_elements =
+                |key: &&Key| store.overlays().newest(key).is_some_and(|it| it.has_value());
             let filled: BTreeSet<_> =
                 writer.filled().iter().filter(has_elements).cloned().collect();
             let events = (
@@ -84,7 +85,7 @@ impl Nodes {
             );
             // A walk over all slots is slow, and the digest covers each entry.
             let mut records =
-                if time.is_multiple_of(100) { store.base_records() } else { Vec::new() };
+                if time.is_multiple_of(100) { store.slots.base_records() } else { Vec::new() };
             records.sort_by(|a, b| a.key().cmp(b.key()));
             (records, store.stats(), writer.digest(), events)
         });
@@ -116,9 +117,11 @@ fn random_round(rng: &mut Rng, mut transaction: OptimisticTransaction) -> ReadWr
 
 #[test]
 fn installed_results_equal_executed_effects() {
-    let (mut rng, mut nodes) = (Rng::new(1), Nodes::new());
+    let mut rng = Rng::new(1);
+    let mut nodes = Nodes::new();
     for time in (1_000..4_000).step_by(10) {
-        let (mut in_flight, mut sets) = (Vec::new(), Vec::new());
+        let mut in_flight = Vec::new();
+        let mut sets = Vec::new();
         for ahead in 0..=rng.below(3) {
             let transaction = nodes.begin(time - 20 + rng.below(40), &in_flight);
             let set = random_round(&mut rng, transaction);

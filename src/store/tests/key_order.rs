@@ -28,7 +28,7 @@ fn page(
 ) -> (Outcome, usize) {
     let mut walk = Walk::new(&Command::KeyRange(range), is_newest, UnixTime(0)).unwrap();
     for turns in 1.. {
-        match store.walk(&mut walk, Walk::TURN_WORK / 8) {
+        match walk.advance(store, Walk::TURN_WORK / 8) {
             Some(outcome) => return (outcome, turns),
             None => between(),
         }
@@ -38,7 +38,12 @@ fn page(
 
 /// Asks for pages until database 0 has a complete order.
 fn build(store: &Store, mut between: impl FnMut()) {
-    while !store.key_orders.get(Database::ZERO, UnixTime(0)).is_some_and(|it| it.is_complete()) {
+    while !store
+        .slots
+        .key_orders()
+        .get(Database::ZERO, UnixTime(0))
+        .is_some_and(|it| it.is_complete())
+    {
         page(store, ALL, false, &mut between);
     }
 }
@@ -50,7 +55,8 @@ fn name(rng: &mut Rng) -> Vec<u8> {
 
 /// Makes or deletes keys in one of the ways that reach a slot.
 fn change(writer: &mut Writer, rng: &mut Rng) {
-    let (key, version) = (name(rng), writer.latest().version.0 + 1 + rng.below(3));
+    let key = name(rng);
+    let version = writer.latest().version.0 + 1 + rng.below(3);
     let eventual = [write(&key, rng.chance(2, 3).then_some(b"v"), version)];
     let requests = [
         "SET x v",
@@ -64,7 +70,7 @@ fn change(writer: &mut Writer, rng: &mut Rng) {
     ];
     match rng.below(6) {
         0 => _ = apply(writer, set(&key, b"v")),
-        1 => _ = writer.store().put_overlay(&eventual),
+        1 => _ = writer.store().overlays().put(&eventual),
         2 => _ = merge(writer, &eventual),
         _ => {
             let [x, y] = [(); 2].map(|()| ["a", "ab", "b", "ca"][rng.below(4) as usize]);
@@ -86,7 +92,8 @@ fn check(store: &Store, rng: &mut Rng) {
             1 => NameBound::Highest,
             _ => NameBound::At(name, rng.chance(1, 2)),
         });
-        let (prefix, is_reversed) = (&prefix[..prefix.len() / 2], rng.chance(1, 2));
+        let prefix = &prefix[..prefix.len() / 2];
+        let is_reversed = rng.chance(1, 2);
         for range in
             [KeyRange { min, max, prefix, is_reversed, ..ALL }, KeyRange { limit: 99, ..ALL }]
         {
@@ -105,7 +112,8 @@ fn check(store: &Store, rng: &mut Rng) {
 
 #[test]
 fn an_order_follows_all_writes_also_during_its_build() {
-    let (mut writer, mut rng) = (Writer::new(), Rng::new(1));
+    let mut writer = Writer::new();
+    let mut rng = Rng::new(1);
     let store = writer.store();
     for round in 0..12 {
         build(&store, || change(&mut writer, &mut rng));
@@ -125,7 +133,7 @@ fn an_order_follows_all_writes_also_during_its_build() {
 fn page_in_steps(store: &Store, limit: u32, mut between: impl FnMut(usize)) -> Vec<Outcome> {
     let mut walk = Walk::new(&KeyRange { limit, ..ALL }.into(), false, UnixTime(0)).unwrap();
     for step in 0.. {
-        match store.walk(&mut walk, 1) {
+        match walk.advance(store, 1) {
             Some(Outcome::All(page)) => return page,
             _ => between(step),
         }
@@ -161,7 +169,8 @@ fn a_page_is_full_although_its_candidates_are_deleted() {
 #[test]
 fn a_page_beside_the_writer_has_a_renamed_key_once_and_an_eventual_write() {
     let mut writer = Writer::new();
-    let (store, is_over) = (writer.store(), AtomicBool::new(false));
+    let store = writer.store();
+    let is_over = AtomicBool::new(false);
     run(&mut writer, "SET a{tag} v");
     build(&store, || {});
     let (writes, to_merge) = crossbeam_channel::unbounded();
@@ -175,7 +184,7 @@ fn a_page_beside_the_writer_has_a_renamed_key_once_and_an_eventual_write() {
         });
         let count_after_write = |round: u64| {
             let eventual = write(format!("m{round}").as_bytes(), Some(b"v"), (1 << 40) + round);
-            store.put_overlay(std::slice::from_ref(&eventual));
+            store.overlays().put(std::slice::from_ref(&eventual));
             writes.send(eventual).unwrap();
             let (page, _) = page(&store, KeyRange { limit: 1_000, ..ALL }, true, || {});
             if let Outcome::All(keys) = page { keys.len() } else { 0 }
@@ -196,7 +205,8 @@ fn filled() -> Writer {
 #[test]
 fn an_order_counts_as_memory_and_ends_when_it_is_idle() {
     let mut writer = filled();
-    let (store, before) = (writer.store(), writer.store().memory());
+    let store = writer.store();
+    let before = writer.store().memory();
     build(&store, || {});
     assert!(store.memory() > before + 2_000 * 30);
     for (time, is_kept) in [(599_000, true), (601_000, false)] {
@@ -204,7 +214,10 @@ fn an_order_counts_as_memory_and_ends_when_it_is_idle() {
         let Payload::Batch { stamp, .. } = &mut entry.payload else { unreachable!() };
         stamp.time = UnixTime(time);
         writer.apply(&entry, false).unwrap();
-        assert_eq!((store.key_orders.are_used(), store.memory() > before), (is_kept, is_kept));
+        assert_eq!(
+            (store.slots.key_orders().are_used(), store.memory() > before),
+            (is_kept, is_kept)
+        );
     }
 }
 
@@ -214,10 +227,10 @@ fn an_order_gives_way_to_data_near_maxmemory() {
     let store = writer.store();
     build(&store, || {});
     let (ordered, _) = page(&store, ALL, false, || {});
-    store.bound_memory(store.memory());
+    store.memory.set_max(store.memory());
     run(&mut writer, "SET other v");
     assert_eq!(page(&store, ALL, false, || {}).0, ordered);
-    assert!(!store.key_orders.are_used());
+    assert!(!store.slots.key_orders().are_used());
 }
 
 #[test]
@@ -226,12 +239,12 @@ fn a_build_of_long_names_stops_at_the_bound_and_does_not_begin_again() {
     (0..1_000).for_each(|n| _ = apply(&mut writer, set(format!("{n:01000}").as_bytes(), b"v")));
     let store = writer.store();
     let bound = 2 * store.memory();
-    store.bound_memory(bound);
+    store.memory.set_max(bound);
     for _ in 0..10 {
         page(&store, ALL, false, || assert!(store.memory() < bound * 3 / 4));
     }
-    assert_eq!(store.key_orders.memory(), 0);
-    page(&store, ALL, false, || assert_eq!(store.key_orders.memory(), 0));
+    assert_eq!(store.slots.key_orders().memory(), 0);
+    page(&store, ALL, false, || assert_eq!(store.slots.key_orders().memory(), 0));
 }
 
 #[test]
@@ -242,7 +255,7 @@ fn an_eventual_deletion_hides_no_key_from_a_build() {
     let _snapshot = writer.snapshot();
     run(&mut writer, "SET {tag}new v");
     let store = writer.store();
-    store.put_overlay(&[write(b"{tag}new", None, u64::MAX >> 1)]);
+    store.overlays().put(&[write(b"{tag}new", None, u64::MAX >> 1)]);
     build(&store, || {});
     let both = vec![value(b"{tag}new"), value(b"{tag}old")];
     assert_eq!(page(&store, ALL, false, || {}).0, Outcome::All(both));

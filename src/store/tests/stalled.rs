@@ -30,7 +30,8 @@ fn copy_of_a() -> Vec<u8> {
 
 /// A store whose transaction waits for `a`, which its writes connect with all keys but `n`.
 fn stalled() -> Writer {
-    let (mut writer, to) = (destination(), copy_of_a());
+    let mut writer = destination();
+    let to = copy_of_a();
     let copy = Command::from(Move { from: b"a", to: &to, replace: true, copy: true });
     run(&mut writer, "MSET a 1 b 1 c 1 n 1 free 1");
     assert_eq!(apply(&mut writer, copy.clone()), Outcome::Integer(1));
@@ -48,20 +49,21 @@ fn stalled() -> Writer {
 
 #[test]
 fn the_lost_keys_of_two_databases_are_deleted_one_by_one_also_across_a_restart() {
-    let (mut writer, copy) = (stalled(), copy_of_a());
+    let mut writer = stalled();
+    let copy = copy_of_a();
     assert_eq!(run(&mut writer, "DEL a a free"), Outcome::Integer(2));
     let mut writer = restored(writer.snapshot());
     for request in ["DEL n", "DEL a b c n", "SET a 2"] {
         assert!(matches!(run(&mut writer, request), Outcome::Elsewhere(_)), "{request}");
     }
     assert_eq!(run(&mut writer, "DEL a b c"), Outcome::Integer(2));
-    assert_eq!(writer.store().lost_keys(id(1)).len(), 4);
+    assert_eq!(writer.store().groups.locks.lost_keys(id(1)).len(), 4);
     let delete_copy = Command::from(Del { keys: vec![&copy], by: None });
     assert_eq!(apply(&mut writer, delete_copy.clone()), Outcome::Integer(1));
     // This step was proposed before the last DEL.
     stall(&mut writer);
-    assert!(writer.store().lost_keys(id(1)).is_empty());
-    let (effects, _) = writer.store().hold_locks().prepared_effects(id(1)).unwrap();
+    assert!(writer.store().groups.locks.lost_keys(id(1)).is_empty());
+    let (effects, _) = writer.store().groups.locks.read().prepared_effects(id(1)).unwrap();
     assert_eq!(effects, encoded("INCR n"));
     finish(&mut writer);
     assert_eq!(run(&mut writer, "EXISTS a b c free"), Outcome::Integer(0));

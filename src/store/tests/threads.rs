@@ -103,7 +103,8 @@ fn a_transaction_is_one_moment_for_every_reader() {
                 if i % 500 == 499 {
                     transact(&mut writer, &begin);
                 }
-                let (from, to) = (accounts[i % 5], accounts[(i + 1 + i % 4) % 5]);
+                let from = accounts[i % 5];
+                let to = accounts[(i + 1 + i % 4) % 5];
                 let add = |key, by| Command::IncrBy(IncrBy { key, by });
                 let leave = Command::Del(Del { keys: seats.into(), by: None });
                 let sit = set(seats[i % 3], b"");
@@ -201,7 +202,9 @@ fn a_thread_reads_its_own_write_while_it_moves_from_the_overlay_to_the_base() {
     thread::scope(|scope| {
         // Keys of one slot, each of which one thread writes.
         for key in [b"{t}1", b"{t}2"] {
-            let (store, clock, drain) = (&store, &clock, drain.clone());
+            let store = &store;
+            let clock = &clock;
+            let drain = drain.clone();
             scope.spawn(move || {
                 for round in 1..=rounds {
                     let version = clock.fetch_add(1, Ordering::Relaxed);
@@ -212,7 +215,7 @@ fn a_thread_reads_its_own_write_while_it_moves_from_the_overlay_to_the_base() {
                     if round % 2 == 0 {
                         drain.send(write.clone()).unwrap();
                     }
-                    let existed = store.put_overlay(slice::from_ref(&write))[0];
+                    let existed = store.overlays().put(slice::from_ref(&write))[0];
                     assert!(existed || round % 7 <= 1 || round % 2 == 0, "{round}");
                     let found = store.read_newest(&Command::Get(Get { key }));
                     let expected = value.map_or(Outcome::Nil, |v| Outcome::Value(v.into()));
@@ -244,7 +247,7 @@ fn a_thread_reads_its_own_write_while_it_moves_from_the_overlay_to_the_base() {
             merge(&mut writer, &[write]);
         }
     });
-    assert_eq!((store.overlaid(), store.counters.late()), (0, 0));
+    assert_eq!((store.slots.overlaid(), store.counters.late()), (0, 0));
     assert_eq!(
         store.read(&Command::Get(Get { key: b"{t}1" })),
         value(rounds.to_string().as_bytes())
@@ -263,16 +266,18 @@ fn prefetching_many_keys_changes_nothing_and_blocks_no_other_thread() {
     Command::Get(Get { key: keys[0] }).encode(&mut commands);
     Command::MGet(MGet { keys: keys[..3].to_vec() }).encode(&mut commands);
     commands.extend([255; 3]);
-    let (mut writer, mut twin) = (Writer::new(), Writer::new());
+    let mut writer = Writer::new();
+    let mut twin = Writer::new();
     let store = writer.store();
     let passes = AtomicU64::new(0);
     let prefetch = || {
-        store.prefetch_commands([&commands[..]]);
-        store.prefetch_commands([]);
+        store.prefetcher().prefetch_commands([&commands[..]]);
+        store.prefetcher().prefetch_commands([]);
         passes.fetch_add(1, Ordering::Relaxed);
     };
     with_reader(prefetch, || {
-        let (mut i, end) = (0, rounds(2_000));
+        let mut i = 0;
+        let end = rounds(2_000);
         while i < end || passes.load(Ordering::Relaxed) < end {
             i += 1;
             let value = i.to_string();
