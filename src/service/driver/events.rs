@@ -19,14 +19,14 @@ use crate::wait::{SyncWait, Wait};
 /// The most times that MEMBER repeats its change without an event, within the request time-out.
 const MEMBER_RETRIES: u32 = 20;
 
-/// No event tells that an eventual write has reached this node's disk outside of the log, or that
-/// the backlog has only later ones. So WAITAOF looks again after this time.
+/// WAITAOF polls at this interval while the client's eventual writes have not reached the log. No
+/// event reports that they have left this node's backlog, or are synced beside the log.
 const BACKLOG_PAUSE: Duration = Duration::from_millis(20);
 
 /// The time between two looks at a SAVE.
 const SAVE_PAUSE: Duration = Duration::from_millis(10);
 
-/// The event that a command waits for. Such a command makes no request.
+/// The event that a command waits for. Unlike a read or a write, it has no answer in flight.
 pub(super) enum AwaitedEvent {
     /// WAIT: enough other nodes hold the writes.
     Replicas(Wait),
@@ -40,7 +40,8 @@ pub(super) enum AwaitedEvent {
     Members(MemberChange, Now),
     /// MIGRATE: the transfer has ended.
     Migration(Arc<Migration>),
-    /// SAVE: the attempt with this number has ended. With false it has its snapshot.
+    /// SAVE: the attempt with this number has ended. If the flag is false, the attempt only needs
+    /// to have taken its snapshot.
     Save(i64, bool),
 }
 
@@ -90,6 +91,7 @@ fn await_syncs(cx: &mut RunContext, view: &impl NodeView, sync: &mut SyncWait) -
         view.wake_at(&Signal::Change);
         return Polled::sleep_until(sync.wait.deadline.min(view.now() + BACKLOG_PAUSE));
     }
+    // If enough replicas have synced, only this node's own sync is missing.
     let replicas = if has_holders { 0 } else { sync.wait.replicas };
     view.wake_at(&Signal::Replicas(Wait { replicas, ..sync.wait }));
     // The event may have come just before the client has registered.

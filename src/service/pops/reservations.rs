@@ -11,10 +11,11 @@ use nodesync_base::types::Key;
 /// for a lock on only one of them, or for a group that is down.
 const RESERVATION_MAX: Duration = Duration::from_millis(250);
 
-/// The keys of forwarded pops, and the looks at keys that are put off.
+/// The keys of forwarded pops, and the keys whose blocked clients are served later.
 #[derive(Debug, Default)]
 pub(super) struct Reservations {
-    /// For each key: the number of its pops under way, and the end of their precedence.
+    /// For each key: the number of its pops under way, and the end of its reservation. Further pops
+    /// do not extend it, so they cannot starve other clients.
     reserved: BTreeMap<Key, (usize, Now)>,
     deferred: BTreeSet<Key>,
     due_at: Option<Now>,
@@ -45,13 +46,14 @@ impl Reservations {
         self.reserved.get(key).map(|(_, until)| *until).filter(|until| now < *until)
     }
 
-    /// Puts off the look at a key, until this time at the latest.
+    /// Postpones serving the blocked clients of a key, until `until` at the latest. `None` sets no
+    /// timer: the next [`take_deferred`](Self::take_deferred) returns the key.
     pub fn defer(&mut self, key: Key, until: Option<Now>) {
         self.deferred.insert(key);
         self.due_at = self.due_at.into_iter().chain(until).min();
     }
 
-    /// True if the look at a key is put off.
+    /// True if serving the blocked clients of a key is postponed.
     pub fn is_deferred(&self, key: &Key) -> bool {
         self.deferred.contains(key)
     }

@@ -7,12 +7,13 @@ use nodesync_commands::{Command, Edit, EditCollection, PopFirst, Push, ScoredWhe
 use nodesync_protocol::BlockingPop;
 
 /// The command that puts the elements of an outcome back where they came from. `None` if the pop
-/// has moved its element: that stays where it is.
+/// has moved its element to another list, where it stays, or if the elements cannot be read.
 pub(super) fn put_back(pop: &BlockingPop, outcome: &Outcome) -> Option<Bytes> {
     let Outcome::All(parts) = outcome else { return None };
     let [Outcome::Value(key), Outcome::Elements(popped)] = &parts[..] else { return None };
     let Command::PopFirst(PopFirst { kind, end, .. }) = pop.decoded() else { return None };
-    // A long pop shares cold pages. No peer has them any more, so damage there loses the elements.
+    // The outcome of a large pop may still point to pages on the disk. No peer has them any more,
+    // so damage there loses the elements.
     let entries: Vec<Entry<'_>> = cold::catch(|| popped.entries().collect()).ok()?;
     let edit = match kind {
         Kind::SortedSet => Edit::ZAdd(ZAdd {
@@ -27,7 +28,7 @@ pub(super) fn put_back(pop: &BlockingPop, outcome: &Outcome) -> Option<Bytes> {
             Edit::Push(Push { elements, end, only_existing: false })
         }
     };
-    // The outcome has the client's key, and all keys of a pop are of one database.
+    // The outcome names the key without its database. All keys of a pop are in the same one.
     let key = &Database::of(pop.keys.first()?).qualify(key);
     let mut command = Vec::new();
     Command::EditCollection(EditCollection { key, edit }).encode(&mut command);

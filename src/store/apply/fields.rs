@@ -1,6 +1,6 @@
 //! The removal of expired keys and fields, by the one writer.
 //!
-//! As for keys, the log's time decides. A field whose expiry has passed is gone for every command
+//! Fields expire by the log's time, like keys. An expired field is gone for every command
 //! of that index, whether or not its entry is still there, and so is a hash that has no other
 //! fields ([`Record::is_live`](nodesync_base::types::Record::is_live)). A million fields may expire
 //! at one moment, so no command removes them all: a write removes those that it names, and the
@@ -18,7 +18,7 @@ use crate::records::slot::slot_number;
 /// milliseconds for them.
 const FIELDS_MAX: usize = 4_000;
 
-/// The most bytes of the names that are removed at once, beside one name of any length.
+/// A sweep of one hash takes no further field once the names have this many bytes.
 const BYTES_MAX: usize = 1 << 20;
 
 /// The most fields that a sweep of this many keys removes from each.
@@ -28,7 +28,7 @@ pub(crate) fn fields_per_key(keys: usize) -> usize {
 
 impl BatchKeyspace<'_> {
     /// Makes tombstones of records whose expiries have passed. They keep their versions: a write
-    /// that was newer than such a record still is. Of a hash that stays, expired fields go.
+    /// that was newer than such a record still is. A live hash loses its expired fields.
     pub(super) fn sweep(&mut self, keys: &[&[u8]]) -> Outcome {
         let mut removed = 0;
         // A prepared transaction must find its keys as they were.
@@ -57,7 +57,7 @@ impl BatchKeyspace<'_> {
     /// Removes the expired fields that a change names, so that it does not find them.
     pub(crate) fn sweep_before(&mut self, key: &[u8], edit: &Edit<'_>) {
         let named = edit.fields();
-        // Clients may set deadlines faster than the sweeper works, so they do its work too.
+        // Clients may set expiries faster than the sweeper works, so they do its work too.
         let others = if matches!(edit, Edit::FieldEdit(_)) { 2 * named.len() } else { 0 };
         // A script's own removals would never reach the log.
         let others = if self.purpose.is_apply() { others } else { 0 };

@@ -1,8 +1,8 @@
 //! A committed transaction whose writes need a damaged value.
 //!
 //! It can neither abort nor finish, so it keeps its locks until the value is repaired or deleted.
-//! A write such as LMOVE or COPY connects its keys: without it none of them has its result. So they
-//! are *lost* together.
+//! A write such as LMOVE or COPY connects its keys: if it cannot run, none of them gets its final
+//! value. So they are *lost* together.
 //!
 //! A DEL of a lost key passes the lock. Like an eventual write, it is deferred to the end of the
 //! transaction, because connected keys in other databases need further DELs. Once all connected
@@ -38,7 +38,7 @@ impl SharedLocks {
 impl Batch<'_> {
     /// Performs a DEL that no lock has refused.
     pub(crate) fn delete_among_groups(&mut self, command: &Command<'_>, del: &Del<'_>) -> Outcome {
-        // On a stage, the only locks on its keys are those of its own transaction.
+        // Within a transaction, the only locks on the keys are those of that transaction itself.
         if self.keys.stage.is_some()
             || !del.keys.iter().any(|key| self.store.groups.locks.is_locked(key))
         {
@@ -87,10 +87,10 @@ impl Locks {
         let holder = &self.holders[&id];
         let prepared = holder.prepared.as_ref().expect("only a prepared transaction stalls");
         let lost = prepared.lost_keys.iter().map(|key| &key[..]);
-        let stays = |key: &&[u8]| {
+        let is_not_overwritten = |key: &&[u8]| {
             holder.deferred.get(*key).is_none_or(|it| it.version() <= prepared.version)
         };
-        let needed = prepared.connected_keys(lost.clone().filter(stays).collect());
+        let needed = prepared.connected_keys(lost.clone().filter(is_not_overwritten).collect());
         let unneeded: BTreeSet<&[u8]> = lost.filter(|key| !needed.contains(key)).collect();
         // A SORT may read an unneeded key by a pattern, and store a needed one.
         if unneeded.is_empty() || prepared.connected_keys(unneeded.clone()) != unneeded {

@@ -25,11 +25,11 @@ const WINDOW: u64 = 256;
 /// The number of WATCHes that are kept of each node. It is a part of the format too.
 const WATCHES: usize = 128;
 
-/// The ends of the latest proposals of all nodes.
+/// How the latest proposals of all nodes have ended.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Completions(BTreeMap<NodeId, NodeCompletions>);
 
-/// The ends of the proposals of one node's latest start.
+/// How the proposals of one node have ended since its latest boot.
 #[derive(Clone, Debug, Default)]
 struct NodeCompletions {
     boot: u64,
@@ -63,7 +63,7 @@ impl Completions {
         self.0.is_empty()
     }
 
-    /// The most bytes of the byte form. No item is longer there than in memory.
+    /// The most bytes of the byte form. No item takes more bytes encoded than in memory.
     pub fn encoded_len_max(&self) -> u64 {
         let mut bytes = 0;
         for node in self.0.values() {
@@ -141,7 +141,7 @@ impl SharedCompletions {
         self.read().get(id).filter(|it| it.incomplete == 0).map(|it| it.version)
     }
 
-    /// Replaces the proposal in a state by its version, if all of that proposal is applied.
+    /// Turns [`KeyState::WrittenBy`] a proposal into a version, once that proposal is complete.
     pub(crate) fn resolved(&self, state: KeyState) -> KeyState {
         let KeyState::WrittenBy(id, exists) = state else { return state };
         match self.version_of(id) {

@@ -2,7 +2,7 @@
 //! without promising anything.
 //!
 //! - A leader hands over to a node whose disk has space. It refuses new writes at once; so does a
-//!   leader that knows a majority of disks to be full. Only a flush may pass.
+//!   leader that knows a majority of disks to be full. Only FLUSHDB and FLUSHALL may pass.
 //! - A follower takes entries into its memory and says so
 //!   ([`AppendAck::Received`](crate::replica::AppendAck::Received)). They count for nothing at the
 //!   leader, because only durable entries do (Raft figure 2). But the follower may apply the
@@ -90,7 +90,7 @@ impl DiskWatch {
     /// Takes in that the disk has no space for another log segment, or has space again.
     pub fn set_log_full(&mut self, is_full: bool, raft: &Raft, peers: &Peers) {
         self.log_is_full = is_full;
-        // Before the next heartbeat asks: the first write after the disk is full must not wait.
+        // Count now, not at the next heartbeat: the very next write must be refused at once.
         self.count_full_disks(raft, peers);
     }
 
@@ -111,7 +111,8 @@ impl DiskWatch {
 
     /// Decides whether the group bypasses this node, whose log may be growing without a snapshot.
     pub fn decide_bypass(&mut self, log_is_growing: bool, raft: &Raft, peers: &Peers) {
-        // A bypassed member is not fit, so two members do not rely on each other for long.
+        // A peer that is bypassed itself reports that it is not fit to lead. It does not count, so
+        // two members cannot keep relying on each other's disks.
         let is_peer_with_space = |id| {
             peers.is_fit(id) && peers.heartbeat(id).is_some_and(|it| it.disk_headroom != Some(0))
         };

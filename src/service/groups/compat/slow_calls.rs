@@ -1,9 +1,10 @@
-//! Slow calls to a group that reports no progress. The caller can only guess from the kind of a
-//! call that it is slow.
+//! Slow calls to a group below feature level 10, which reports no progress. The caller can only
+//! guess from the kind of a call that it is slow.
 
 use crate::groups::message::Call;
 
-/// The further time before the next member gets a copy. Each copy of a query runs to its end.
+/// The time that a caller adds to its usual wait before it sends a copy to the next member. Each
+/// copy of a query runs to its end, so a query gets half of its time-out.
 pub fn further_wait_ms(call: &Call) -> u64 {
     match call {
         Call::Search { millis, .. } | Call::CheckedSearch { millis, .. } => millis / 2,
@@ -11,8 +12,8 @@ pub fn further_wait_ms(call: &Call) -> u64 {
     }
 }
 
-/// True if a member that has not answered gets no second copy. A second walk over all keys would
-/// take the time and the working memory of the first.
+/// True if a member that has not answered gets no second copy. These calls, such as that of KEYS,
+/// visit all keys of the group, and a second copy would double their time and memory.
 pub fn goes_once_to_each_member(call: &Call) -> bool {
     matches!(call, Call::Survey { .. } | Call::ScatterReadPastLocks { .. })
 }

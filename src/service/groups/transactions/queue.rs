@@ -43,18 +43,18 @@ pub(super) struct Batch {
     pub reserved: Vec<Key>,
     /// The length of the requests.
     pub bytes: usize,
-    /// True after a failure whose cause may be any of its former company.
+    /// True if it must run alone: a batch with it has failed, and any request may be the cause.
     pub is_alone: bool,
     /// True once an attempt has needed the transfer of a long value.
     pub has_long_value: bool,
-    /// Its former company, which waits for the end of its next attempt.
+    /// The requests that were split off from it. They wait for the end of its next attempt.
     pub successors: Vec<Batch>,
     pub conflicts: u32,
     attempts: u32,
     /// The number of those that have staged a part of a long value.
     pub staging_attempts: u32,
     since: Now,
-    /// It begins no attempt before this time, and waits for none after [`WAIT_MAX`] more.
+    /// It begins no attempt before this time. [`WAIT_MAX`] later it stops waiting for other ones.
     due_at: Now,
 }
 
@@ -82,7 +82,7 @@ impl Batch {
         Batch { requests, works, keys, bytes, since: now, due_at: now, ..Batch::default() }
     }
 
-    /// True if it may write a key of database 0 with one of these prefixes.
+    /// True if it may write a key with one of these prefixes, each of which names its database.
     pub fn may_write(&self, prefixes: &[Bytes]) -> bool {
         let is_covered = |key: &Key| {
             prefixes.iter().any(|it| Database::of(it) == Database::of(key) && key.starts_with(it))

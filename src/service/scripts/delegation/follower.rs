@@ -1,4 +1,8 @@
-//! The follower's part: it chooses the units to delegate, and settles them by the leader's entry.
+//! The follower's part of delegation: it chooses the scripts that the leader runs in its place, and
+//! takes their results from the leader's entry.
+//!
+//! A *unit* is one script or one MULTI. A *lane* has the jobs of one client, in order. The units
+//! that travel in one proposal are a *round*.
 
 use std::collections::BTreeMap;
 use std::mem;
@@ -23,7 +27,7 @@ use crate::shell::Request;
 /// A proposal takes no further script after this many, because the leader runs them in one go, …
 const SCRIPTS_MAX: usize = 32;
 
-/// … or after this many bytes. No longer script call is delegated.
+/// … or after this many bytes. A script call above this size is never delegated.
 const BYTES_MAX: usize = 256 << 10;
 
 /// A script is delegated if it has ended at its own node within this time, …
@@ -180,8 +184,9 @@ impl<L> Scripts<L> {
         sizes.clone().count() >= rounds_max && sizes.sum::<usize>() >= LOADED_UNITS
     }
 
-    /// Lets a lane wait if the leader still has calls that a failed round has taken back. Its
-    /// report spares them the isolated interpreter. Returns whether the lane waits.
+    /// Lets a lane wait if the leader still has calls that a failed round has taken back. Until
+    /// its report they are suspected of a crash, and would run in an isolated interpreter. Returns
+    /// whether the lane waits.
     pub(in crate::scripts) fn awaits_report(&mut self, id: LaneId) -> bool {
         let lane = &self.lanes[id];
         let has_call = |suspicion: &Suspicion| {
@@ -453,8 +458,8 @@ impl<L> Scripts<L> {
     }
 }
 
-/// True for an EXEC that only its own node can run on the stage: that counts the listeners of its
-/// messages, and knows whether it has guessed its watched keys before.
+/// True for an EXEC that cannot be delegated. Only the client's node can count the subscribers for
+/// a PUBLISH, and only it knows whether an earlier run has assumed the watched keys unchanged.
 fn needs_own_node(encoded: &[u8]) -> bool {
     let Some(Ok(Command::Exec(exec))) = Command::decode_all(encoded).next() else { return false };
     let has_any = |are_messages| {
