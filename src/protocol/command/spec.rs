@@ -59,7 +59,7 @@ pub const WITH_WORDS: usize = 2;
 
 /// A request without its prefixes `WITH mode`.
 pub fn without_mode(mut request: Args<'_>) -> Args<'_> {
-    while request.is(0, "with") && request.count() > WITH_WORDS {
+    while request.count() > WITH_WORDS && request.is(0, "with") {
         request = request.behind(WITH_WORDS);
     }
     request
