@@ -11,12 +11,12 @@ use nodesync_commands::{ChangeUser, Command, Foreign, LoadUsers, Records, Script
 use super::admission::{Fit, Refusal, WriteAdmission};
 use super::entry_limits::EntryLimits;
 use super::keyspace::BatchKeyspace;
+use super::policies::{declare_policy, set_policy};
 use super::purpose::{Origin, Purpose};
 use crate::Store;
 use crate::accounting::keyspace::Accounting;
 use crate::metadata::SharedMetadata;
 use crate::proposals::completions::EntryParts;
-use crate::removal::eviction::{declare_policy, set_policy};
 
 /// Runs commands in their order: those of one entry, or others on a stage that is thrown away. It
 /// opens the commands that hold others, and leaves each change of a record to its keyspace.

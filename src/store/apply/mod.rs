@@ -17,7 +17,7 @@
 //! | 2 | `dry_run`, `load_limit`, `work_budget`, `sizes` | the measures for those limits |
 //! | 3 | `keyspace`, `collections`, `fields` | the changes that commands make to records |
 //! | 3 | `linked_keys`, `series_appends`, `swap` | commands that write many keys |
-//! | 3 | `merge`, `catalog` | eventual writes, and the definitions of indexes |
+//! | 3 | `merge`, `catalog`, `policies` | eventual writes; indexes; the policies of eviction |
 //! | 3 | `copy_limit`, `page_copies`, `replies`, `throttle` | the memory of this node |
 //!
 //! The steps of groups are in `groups/steps.rs` and `groups/transactions.rs`.
@@ -40,6 +40,7 @@ mod linked_keys;
 mod load_limit;
 pub mod merge;
 mod page_copies;
+mod policies;
 pub mod purpose;
 mod replies;
 pub mod scratch;

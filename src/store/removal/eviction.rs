@@ -7,19 +7,15 @@
 //! databases. The floor also refuses an absent member's old eventual write to any other missing key
 //! of such a database, as if the key had been evicted at once.
 
-use std::sync::Arc;
-
 use nodesync_base::types::{
-    Database, Evictable, EvictionPolicies, EvictionPolicy, Metadata, Outcome, Record,
-    SharedPolicies, Version,
+    Database, Evictable, EvictionPolicy, Outcome, Record, SharedPolicies, Version,
 };
-use nodesync_commands::{DeclarePolicy, Event, Evict, Keyspace, SetEvictionPolicy};
+use nodesync_commands::{Event, Evict, Keyspace};
 
 use crate::Stats;
 use crate::accounting::published::Published;
 use crate::apply::keyspace::BatchKeyspace;
 use crate::following::Following;
-use crate::metadata::SharedMetadata;
 use crate::records::slot::slot_number;
 use crate::records::slots::Slots;
 
@@ -90,30 +86,6 @@ impl<'a> Eviction<'a> {
     }
 }
 
-/// Changes the policies.
-pub(crate) fn set_policy(metadata: &SharedMetadata, set: &SetEvictionPolicy) -> Outcome {
-    let policies = &metadata.policies;
-    if set.is_initial && !policies.get().is_default() {
-        return Outcome::Nil;
-    }
-    policies.change(|policies| policies.change(&set.change));
-    Outcome::Done
-}
-
-/// Records the setting of a node, and applies it if it is an edit.
-#[cold]
-pub(crate) fn declare_policy(metadata: &SharedMetadata, declared: &DeclarePolicy) -> Outcome {
-    let setting = declared.setting.as_ref();
-    // Under the lock: an evictor that sees the record must see the new policies.
-    metadata.declared_policies.change(|all| {
-        if !all.declare(declared.node, setting) {
-            return Outcome::Nil;
-        }
-        metadata.policies.set(Arc::new(EvictionPolicies::of(setting)));
-        Outcome::Done
-    })
-}
-
 impl BatchKeyspace<'_> {
     /// Evicts the victims that are still as the leader has found them, and forgets tombstones.
     pub(crate) fn evict(&mut self, evict: &Evict<'_>) -> Outcome {
@@ -139,9 +111,8 @@ impl BatchKeyspace<'_> {
         }
         self.store.counters.count_evicted(evicted);
         // Later strong writes must stay above the floor.
-        self.purge_evicting(
-            self.store.groups.locks.floor_up_to(evict.floor.min(self.accounting.version)),
-        );
+        let floor = evict.floor.min(self.accounting.version);
+        self.purge_evicting(self.store.groups.locks.floor_up_to(floor));
         Outcome::Integer(evicted.cast_signed())
     }
 
