@@ -85,7 +85,12 @@ impl Raft {
         let awaits_append = heartbeat.matched == 0 && lacks_commit && progress.matched == last;
         // In both cases, believe nothing that the follower acknowledged before.
         if has_lost_entries || awaits_append && now.since(progress.moved_at) > reply_timeout {
+            // The heartbeat may only be late: an acknowledgement from the follower's WAL thread can
+            // overtake it. That must not restart the takeover delay, or it never ends under load. A
+            // follower that does lack entries loses its readiness in `update_readiness`.
+            let ready_since = progress.ready_since;
             progress.link_is_new(now, last);
+            progress.ready_since = ready_since;
             effects.pull.insert(from);
         }
         (heartbeat.matched > progress.matched).then_some(AppendAck::Matched(heartbeat.matched))

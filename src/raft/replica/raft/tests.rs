@@ -3,7 +3,7 @@
 use nodesync_base::types::{Entry, Members, Payload, SnapshotMeta};
 
 use super::*;
-use crate::replica::{Append, AppendAck, ReadId, Standing, VoteReply};
+use crate::replica::{Append, AppendAck, Heartbeat, ReadId, Standing, VoteReply};
 
 pub const NOW: Now = Now(0);
 pub const OWN: NodeId = NodeId(1);
@@ -178,4 +178,28 @@ fn the_entries_after_a_snapshot_stay_only_if_the_log_matches_it() {
         assert_eq!((raft.commit(), raft.log().last_index()), (2, last));
         assert_eq!(raft.check(), Ok(()));
     }
+}
+
+#[test]
+fn a_late_heartbeat_does_not_restart_the_takeover_delay_but_a_lost_log_does() {
+    let mut raft = leader(&[1, 2]);
+    let last = raft.log().last_index();
+    let later = NOW + TIMEOUT;
+    let is_ready = |raft: &mut Raft| {
+        raft.update_readiness(later, |_| true);
+        raft.progress(TWO).unwrap().is_ready_for(later, TIMEOUT)
+    };
+    let hear_shorter_log = |raft: &mut Raft| {
+        let heartbeat = Heartbeat { last: last - 1, matched: last - 1, ..Heartbeat::default() };
+        let _ = raft.check_progress(later, TWO, &heartbeat, TIMEOUT, &mut Effects::default());
+    };
+    commit_after(&mut raft, AppendAck::Matched(last));
+    raft.update_readiness(NOW, |_| true);
+
+    hear_shorter_log(&mut raft);
+    commit_after(&mut raft, AppendAck::Matched(last));
+    assert!(is_ready(&mut raft), "the probe has found all entries");
+
+    hear_shorter_log(&mut raft);
+    assert!(!is_ready(&mut raft), "the probe has no answer");
 }
