@@ -251,9 +251,8 @@ pub(super) struct Workspace {
     pub may_publish: bool,
     /// True if the messages of the job must follow those that this node has sent beside the log.
     pub relays_messages: bool,
-    /// True for the job of another group's node, which sends the carried messages itself.
-    pub skips_messages: bool,
-    /// All messages of such a job in their order, if it returns them to that node.
+    pub carried_messages: CarriedMessages,
+    /// The messages of a forwarded job in their order, if it returns them to its client's node.
     pub returned_messages: Option<Vec<Publication>>,
     slice_end: Option<Now>,
     /// The keys that the job has read, if its client tracks them.
@@ -274,6 +273,17 @@ pub(super) struct Workspace {
     /// In a run of a transaction across groups.
     pub speculating: Option<Box<Speculating>>,
     job_begun: Now,
+}
+
+/// What a run does with the message of a PUBLISH that its job carries.
+#[derive(Clone, Copy)]
+pub(super) enum CarriedMessages {
+    /// The message goes into the run's entry.
+    Log,
+    /// The job is forwarded, and its client's node sends the message when its reply is due.
+    Skip,
+    /// The job is a forwarded MULTI, which returns the message among those of its scripts.
+    Return,
 }
 
 /// A transaction across groups while its scripts run.
@@ -318,7 +328,7 @@ impl Workspace {
             commands: 0,
             may_publish: true,
             relays_messages: false,
-            skips_messages: false,
+            carried_messages: CarriedMessages::Log,
             returned_messages: None,
             slice_end: None,
             read: None,
@@ -593,14 +603,18 @@ impl Workspace {
         channel: &[u8],
         message: &[u8],
     ) -> Result<Outcome, Interrupted> {
-        if self.skips_messages {
-            // Only the client's node can count its subscribers. It replaces this position.
-            if let Some(position) = self.return_message(is_sharded, channel, message) {
+        match self.carried_messages {
+            CarriedMessages::Log => {}
+            CarriedMessages::Skip => {
+                // The client's node sends it later, so no script may publish before then.
+                self.may_publish = false;
+                return Ok(Outcome::Nil);
+            }
+            CarriedMessages::Return => {
+                // Only the client's node can count its subscribers. It replaces this position.
+                let position = self.return_message(is_sharded, channel, message);
                 return self.check_size().map(|()| Outcome::count(position));
             }
-            // That node sends the message after its reply, so no script may publish before then.
-            self.may_publish = false;
-            return Ok(Outcome::Nil);
         }
         self.add_relay(Scripted::Relay { is_sharded, channel, message });
         let channel = channel.into();
@@ -613,17 +627,11 @@ impl Workspace {
     }
 
     /// Leaves a message to the client's node, and returns its position among the job's messages.
-    /// `None` if the job returns no messages.
-    fn return_message(
-        &mut self,
-        is_sharded: bool,
-        channel: &[u8],
-        message: &[u8],
-    ) -> Option<usize> {
-        let returned = self.returned_messages.as_mut()?;
+    fn return_message(&mut self, is_sharded: bool, channel: &[u8], message: &[u8]) -> usize {
+        let returned = self.returned_messages.get_or_insert_default();
         self.result_bytes += size_of::<Publication>() + channel.len() + message.len();
         returned.push(Publication { is_sharded, channel: channel.into(), message: message.into() });
-        Some(returned.len() - 1)
+        returned.len() - 1
     }
 
     /// Counts the result of a script, which waits for the entry of its round.

@@ -30,7 +30,8 @@ use nodesync_store::{OptimisticTransaction, ReadWriteSet, Savepoint, StagedWrite
 
 use self::invocation::Callee;
 use super::host::{
-    Busy, Interrupted, KILLED, MEMORY_LIMIT_MIN, ScriptHost, ScriptNode, Task, Workspace,
+    Busy, CarriedMessages, Interrupted, KILLED, MEMORY_LIMIT_MIN, ScriptHost, ScriptNode, Task,
+    Workspace,
 };
 use super::lane::LaneId;
 use super::requests::{LaunchedUnit, Tentative};
@@ -292,9 +293,14 @@ impl Round {
         let may_publish = !is_own || job.publish_barrier.is_none_or(|it| unit.end <= it);
         self.with(|it| it.may_publish = may_publish);
         self.with(|it| it.relays_messages = job.caller.relays_messages);
-        self.with(|it| it.skips_messages = job.forwarded.is_some());
         let returns_messages = job.forwarded.is_some() && job.returns_messages;
         self.with(|it| it.returned_messages = returns_messages.then(Vec::new));
+        let carried_messages = match job.forwarded {
+            None => CarriedMessages::Log,
+            Some(_) if returns_messages && job.is_transaction => CarriedMessages::Return,
+            Some(_) => CarriedMessages::Skip,
+        };
+        self.with(|it| it.carried_messages = carried_messages);
         let has_groups = job.forwarded.is_none() && self.node.store().layout_revision() > 0;
         if has_groups && !is_speculative {
             let needs_groups = |step| self.needs_groups(step, job.has_searched && at == 0);
