@@ -202,7 +202,15 @@ impl NodeCommands for FakeNode<'_> {
             }
         }
         let (rest, read, shown) = Default::default();
-        Some(JobEnd::Done { replies, outcomes, rest, read, shown, audited: Vec::new() })
+        Some(JobEnd::Done {
+            replies,
+            outcomes,
+            rest,
+            read,
+            shown,
+            audited: Vec::new(),
+            entry: None,
+        })
     }
 
     fn search(&self, _: SearchJob) {}

@@ -128,7 +128,7 @@ fn ragged(past: &mut Past) -> Rehearsal {
     // although they lack steps.
     let mut point = RestorePoint::Latest;
     let end = logs.iter().map(|log| log.outline().presumed_until(&logs)).min();
-    if let Some(time) = end.filter(|_| first % 2 == 0) {
+    if let Some(time) = end.filter(|_| first.is_multiple_of(2)) {
         point = RestorePoint::At(time);
         floor = past.commits[..floor]
             .iter()

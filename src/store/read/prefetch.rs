@@ -39,7 +39,7 @@ impl<'a> Prefetcher<'a> {
     }
 
     /// Visits the writes, each once it and the record that it may replace are in the cache.
-    pub(crate) fn prefetched<'k>(self, writes: &'k [Write]) -> impl Iterator<Item = &'k Write> {
+    pub(crate) fn prefetched(self, writes: &[Write]) -> impl Iterator<Item = &Write> {
         writes.chunks(GROUP).flat_map(move |group| {
             let writes: [_; GROUP] = array::from_fn(|at| group.get(at));
             // Another thread has made them.

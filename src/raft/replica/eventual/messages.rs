@@ -64,7 +64,9 @@ impl Eventual {
             // The sender keeps these writes until they are in the log.
             Message::Spread(_) if recipient.is_demoted => {}
             Message::Spread(writes) => {
-                if self.receive_spread(now, from, &writes, recipient.backlog_bytes_max, effects) {
+                let bytes_max = recipient.backlog_bytes_max;
+                let is_taken = self.receive_spread(now, from, &writes, bytes_max, effects);
+                if is_taken {
                     self.schedule_outbox(now, raft, peers, effects);
                 }
             }
