@@ -100,8 +100,15 @@ impl KeptReply {
         protocol: Protocol,
     ) -> Result<Window, NoWindow> {
         debug_assert!(self.writer.is_none() || self.loading.is_none(), "one window at a time");
+        let loaded = self.loading.take_if(|(it, _)| it.is_ready());
+        // The client waits for a slow read as long as it would at this node. A short one has no
+        // such excuse: its disk may hang.
+        if self.loading.is_some() && self.is_long {
+            return Err(self.keep_alive(cx.node.now()));
+        }
         self.read_at = cx.node.now();
-        if let Some((pending, reserved)) = self.loading.take_if(|(it, _)| it.is_ready()) {
+        if let Some((pending, reserved)) = loaded {
+            self.is_long = false;
             return self.take_window(pending.take().flatten(), reserved);
         }
         if self.loading.is_some() {
@@ -122,14 +129,14 @@ impl KeptReply {
             return self.take_window(write(cx.node.store()), reserved.unwrap_or_default());
         }
         let (mut job, pending) = ReaderJob::new(write);
-        job.is_long = mem::take(&mut self.is_long);
+        job.is_long = self.is_long;
         self.loading = Some((pending, reserved.unwrap_or_default()));
         cx.node.load(job);
         Err(NoWindow::Pending)
     }
 
-    /// An empty window for a call that has waited for memory. Its caller asks again, and so
-    /// outlasts a wait that is longer than its own `--request-timeout`.
+    /// An empty window for a call that waits for memory or for a slow read. Its caller asks again,
+    /// and so outlasts a wait that is longer than its own `--request-timeout`.
     fn keep_alive(&mut self, now: Now) -> NoWindow {
         if now.since(self.read_at) < SWEEP_INTERVAL / 2 {
             return NoWindow::Pending;
