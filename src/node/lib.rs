@@ -91,15 +91,16 @@
 //!
 //! # Lock order
 //!
-//! A thread that holds a lock takes only locks further down:
+//! CONFIG SET takes `settings_change` (`state/shared.rs`) before all other locks. A thread that
+//! holds one of the following takes only locks further down:
 //!
 //! 1. a link's output (`links/link.rs`): only the link's thread waits for it, all others try it;
 //!    or the announced master (`server_commands/sentinel.rs`);
 //! 2. the core's shell (`state/core.rs`);
 //! 3. a link's posted messages;
 //! 4. the numbers of publications, or the table of listeners or of cached keys with a client's
-//!    messages and a mailbox behind it (`state/pubsub.rs`, `clients/caches.rs`), or the clients
-//!    that wait for elements (`clients/pops.rs`);
+//!    messages and a mailbox behind it (`state/subscriptions.rs`, `clients/caches.rs`), or the
+//!    clients that wait for elements (`clients/pops.rs`);
 //! 5. the rest, each of them alone: inboxes, the store's slots (several in ascending order), the
 //!    tables of clients, strangers, contacts and pool threads, mailboxes, repeated warnings, lines
 //!    of the log (`process/logging.rs`), the log's spare segments (`wal/spare.rs`), and the cause,

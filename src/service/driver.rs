@@ -660,7 +660,7 @@ impl SessionDriver {
             || profile.takes_role_reminders()
     }
 
-    /// See [`Session::end_listening`].
+    /// Ends all subscriptions, because the client leaves.
     pub fn end_listening(&mut self) -> Listening {
         self.cx.session.conn_mut().end_listening()
     }
@@ -680,7 +680,7 @@ impl SessionDriver {
         self.cx.session.profile()
     }
 
-    /// See [`Session::is_authenticated`].
+    /// True if the client has authenticated, or needs no password.
     pub fn is_authenticated(&self) -> bool {
         self.cx.session.profile().is_authenticated
     }

@@ -35,6 +35,7 @@
 //! | `completion` | answers and where they go; why three tables keep a waiting request |
 //! | `request_tickets` | the tickets by which members take turns for long requests |
 //! | `parked_reads` | reads that wait until their index is applied |
+//! | `held_work` | the work that the apply thread holds back while its writer is blocked |
 //! | `pops` | the clients that wait for elements of keys: BLPOP and its relatives |
 //! | `wait_queues` | blocked clients by key, and the loop that hands out the elements of a key |
 //! | `turns` | which node pops next when clients of several nodes wait for one key |

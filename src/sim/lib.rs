@@ -37,6 +37,7 @@
 //! | | `scenario` | the rare cases that scripted runs play |
 //! | | `options`, `plan` | the choices of the caller; sizes, timings and limits that a seed draws |
 //! | state | `state/` | machines, clocks, processes, disks, links, requests, the nemesis |
+//! | | `decisions`, `search` | a turn's decisions; jobs of search without threads |
 //! | | `scheduler` | virtual time and the event queue |
 //! | results | `words`, `recording` | events as phrases, and as values for a diagram |
 //! | | `journal`, `report` | the record of a run; its result |

@@ -33,7 +33,7 @@
 //! that finds no key marks its tombstone, so that WATCH ignores it ([`Record::last_change`]).
 //!
 //! # Databases
-//! A key's stored name says its [`Database`]. Each database has slots of its own, made at its first
+//! A key's stored name says its database. Each database has slots of its own, made at its first
 //! use (`records/by_slot.rs`), its own totals, and its own floor, which FLUSHDB and eviction raise.
 //!
 //! # Time

@@ -147,7 +147,7 @@ impl Store {
         headroom.saturating_add(reserve).checked_sub(self.indexes.memory())
     }
 
-    /// True if the store keeps the record of a key that has this [address](Record::address).
+    /// True if the store keeps the record of a key that has this address.
     /// The largest loaded value counts as kept, so that clients can read a cold value of any size.
     pub fn has_record_at(&self, key: &[u8], address: usize) -> bool {
         if self.memory.is_replacing(address) {

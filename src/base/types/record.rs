@@ -201,7 +201,7 @@ const RECORD_HEAD_BYTES: usize = 32;
 
 impl Record {
     /// The memory of a record beside its key and its value: its head, the allocator's part, and its
-    /// share of a table. `store/mod.rs` has the measurement.
+    /// share of a table. `store/lib.rs` has the measurement.
     pub const OVERHEAD_BYTES: u64 = 69;
 
     /// Copies key and value into a new record; without a value it is a tombstone.

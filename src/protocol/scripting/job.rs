@@ -49,7 +49,7 @@ pub struct Job {
     /// From this step on, a script that publishes is not done, and the job ends before it. Its
     /// message would overtake that of a PUBLISH which the client has sent earlier.
     pub publish_barrier: Option<usize>,
-    /// True if the node that runs the forwarded job leaves its scripts' messages to the client's.
+    /// True if a forwarded job returns the messages of its scripts, and a MULTI also its own.
     pub returns_messages: bool,
     /// The number of its first steps that go to other groups together, unless it is a transaction.
     pub bundle_len: usize,

@@ -1,6 +1,6 @@
 //! Runs the commands of an entry, with the same result on every replica.
 //!
-//! There are three layers, and each one uses only those below it:
+//! There are three layers:
 //!
 //! 1. `Batch` takes the commands in their order, and opens those that hold others. Begin with
 //!    `Batch::run`.
