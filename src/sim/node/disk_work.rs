@@ -213,6 +213,7 @@ impl Node<'_> {
             *pause = fails.then(|| SnapshotPause::after(*pause, now, delay));
         }
         if fails {
+            self.note([7, meta.index, 1], || format!("fails to write {}", words::meta(&meta)));
             self.pass_stubs(false);
             return self.step(vec![Input::SnapshotFailed]);
         }

@@ -14,8 +14,8 @@ const PENDING_CLAIMS_MAX: usize = 34;
 /// Longer than any eventual write or eviction. An entry may be longer.
 const ITEM_BYTES: usize = 4_096;
 
-/// Longer than the average entry.
-const ENTRY_BYTES: u64 = 256;
+/// The least that an entry is assumed to take on the disk, with the records around it.
+const ENTRY_BYTES_MIN: u64 = 256;
 
 /// The largest sizes that a run has seen. The bounds on queues and disks follow from them.
 ///
@@ -24,12 +24,16 @@ const ENTRY_BYTES: u64 = 256;
 pub struct Bounds {
     /// The length of the longest entry in any log.
     entry_bytes_max: usize,
+    /// The number of entries that all logs have written, …
+    entries_written: u64,
+    /// … and their bytes.
+    entry_bytes_written: u64,
     /// The bytes of the longest append from a disk. A leader reads its evicted entries in runs.
     stored_append_max: usize,
     /// The most snapshots that a node has got between two syncs of its log.
     waiting_snapshots_max: u64,
-    /// The most entries that a log has held behind a snapshot that was being written.
-    behind_snapshot_max: u64,
+    /// About the most bytes that a log has gained while a snapshot was written or had to wait.
+    behind_snapshot_bytes_max: u64,
     /// The most bytes of entries that a log has retained before its snapshot.
     retained_bytes_max: u64,
     /// The most bytes of proposals that one node has had pending.
@@ -42,6 +46,8 @@ impl Bounds {
         for record in records {
             if let WalRecord::Entry(entry) = record {
                 self.entry_bytes_max = self.entry_bytes_max.max(entry.encoded_len());
+                self.entries_written += 1;
+                self.entry_bytes_written += entry.encoded_len() as u64;
             }
         }
     }
@@ -70,7 +76,10 @@ impl Bounds {
             process.storage.snapshots.front().map(|it| it.meta().index)
         };
         let behind = covered.map_or(0, |index| last.saturating_sub(index));
-        self.behind_snapshot_max = self.behind_snapshot_max.max(behind);
+        // The clients of caches write long values, so no fixed length fits all runs.
+        let mean_bytes = self.entry_bytes_written / self.entries_written.max(1);
+        let behind_bytes = behind * mean_bytes.max(ENTRY_BYTES_MIN);
+        self.behind_snapshot_bytes_max = self.behind_snapshot_bytes_max.max(behind_bytes);
         self.retained_bytes_max = self.retained_bytes_max.max(replica.retained_bytes());
         self.pending_bytes_max = self.pending_bytes_max.max(replica.queue_sizes().pending.1);
     }
@@ -96,7 +105,7 @@ impl Bounds {
         // Writes that have waited for eviction enter the log together.
         let proposed = settings.pending_bytes_max.min(self.pending_bytes_max.max(1 << 15));
         let uncommitted = (proposed * plan.nodes) as u64;
-        let meanwhile = ENTRY_BYTES * self.behind_snapshot_max + 16 * self.retained_bytes_max;
+        let meanwhile = self.behind_snapshot_bytes_max + 16 * self.retained_bytes_max;
         snapshots + segments + log + hard_states + waiting + uncommitted + meanwhile
     }
 
