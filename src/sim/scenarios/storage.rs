@@ -122,21 +122,24 @@ fn write_during_snapshot(stage: &mut impl Stage) {
     expect(stage, LEADER, "GET key", r#""new""#);
 }
 
-/// Two pipelined reads load side by side. The second one must not see an older state.
+/// Two pipelined reads load side by side. The later one must not see an older state than any read
+/// before it.
 fn write_between_loads(stage: &mut impl Stage, round: usize) {
     keep_values_cold(stage, true);
     expect(stage, LEADER, &format!("MSET one old{round} two old{round}"), "OK");
     let client = stage.new_client(LEADER);
     let Some(connection) = stage.clients().connect_client(client) else { return };
-    stage.clients().send_bytes(connection, &["GET one", "GET two"].map(encoded).concat(), false);
+    // An absent key needs no load, so its read runs only in its turn, after the first load.
+    let reads = ["GET one", &format!("GET absent{round}"), "GET two"];
+    stage.clients().send_bytes(connection, &reads.map(encoded).concat(), false);
     stage.pass(Duration::from_millis(2));
-    expect(stage, LEADER, "MSET one new two new", "OK");
+    expect(stage, LEADER, &format!("MSET one new absent{round} new two new"), "OK");
     let new = Ok(Seen::Value(b"new".into()));
-    if let [one, two] = &stage.await_replies(client, 2)[..]
-        && *one == new
+    if let [earlier @ .., two] = &stage.await_replies(client, reads.len())[..]
+        && earlier.contains(&new)
         && *two != new
     {
-        stage.fail(HOLDS, format!("the reply {two:?} follows {one:?}"));
+        stage.fail(HOLDS, format!("the reply {two:?} follows {earlier:?}"));
     }
 }
 
