@@ -83,7 +83,9 @@ pub use users::{
 pub use value::{KeyType, VALUE_LEN_MAX};
 pub use version::{Consistency, Stamp, UnixTime, Version};
 pub use wording::{counted, counted_keys, join_host_port, size};
-pub use working_memory::{REQUEST_COPIES, Reserved, Shortage, WorkingMemory};
+pub use working_memory::{
+    Available, Consumer, NoMemory, QueuePlace, REQUEST_COPIES, Reserved, Shortage, WorkingMemory,
+};
 
 use std::fmt;
 

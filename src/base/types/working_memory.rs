@@ -1,28 +1,37 @@
-//! One budget for the memory that a node needs beside its data while it serves requests.
+//! One pool for the memory that a node needs beside its data, like DataFusion's memory pool.
 //!
-//! | who | reserves | without free memory |
+//! | operation | for | without room |
 //! |---|---|---|
-//! | a read that computes, such as SUNION | before it runs | waits |
-//! | a long reply that is a copy, such as HGET's | until its client has it | waits |
-//! | such a reply beside writes | the same | [`ReplyBudget`](super::ReplyBudget) |
-//! | the names of KEYS | as they are found | exceeds the budget a little, then fails |
-//! | a replaced value that an unread reply keeps | until its clients have it | counts anyway |
-//! | RESTORE | while it decodes | fails |
-//! | a long response between groups | at both nodes, before it travels | waits |
-//! | a transaction across groups | as it grows | frees all, and begins again |
-//! | queries and indexes | as they grow | `search/budget.rs` |
+//! | [`WorkingMemory::acquire`] | work that holds nothing yet | waits in order of arrival |
+//! | [`Reserved::try_grow`] | running work | fails; the work frees all, and acquires more |
+//! | [`Reserved::force`] | bytes that exist already, and apply | counts them, so new work waits |
 //!
-//! A small request reserves nothing. No method blocks: the caller decides how to wait. The budget
-//! differs between nodes, so no write may depend on it where it is applied
-//! ([`MemoryLimit`](super::MemoryLimit)).
+//! A reservation fits if both of these hold:
+//!
+//! 1. The process has the bytes free, beside those that are reserved and not yet allocated. The
+//!    measurement includes the one margin, so a caller adds none.
+//! 2. All reservations stay within the budget and the spare memory, so the data can still grow.
+//!    Work that is alone may exceed that, by memory that is certainly free.
+//!
+//! A [small](WorkingMemory::small_bytes) reservation always fits and never waits. Below 64 KB it
+//! takes no lock. No method blocks. The pool differs between nodes, so no write may depend on it
+//! where it is applied ([`MemoryLimit`](super::MemoryLimit)).
+
+mod accounts;
+mod consumer;
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicU64, AtomicUsize};
 use std::sync::{Arc, OnceLock};
+use std::task::Waker;
 use std::time::Duration;
 use std::{fmt, mem};
 
+use parking_lot::{Mutex, MutexGuard};
+
 use super::free_memory::FreeMemory;
+use accounts::{Accounts, Holding, STEP_BYTES};
+pub use consumer::Consumer;
 
 /// A write takes this many times its length: as received, as a log entry, and in the store. The
 /// write-ahead log and the links share the entry.
@@ -37,9 +46,6 @@ const SHARE_PARTS: usize = 8;
 /// The names of all listings may exceed the budget by the budget divided by this.
 const LISTING_PARTS: usize = 8;
 
-/// Reservations count in whole steps of this size, so most growth touches no shared counter.
-const STEP_BYTES: usize = 64 << 10;
-
 /// A client that reads quickly may get more replies at once than it could leave unread.
 const BATCH_REPLIES_BYTES_MIN: usize = 64 << 20;
 
@@ -49,31 +55,219 @@ const PILE_STEP_BYTES: usize = 2 << 20;
 /// … which must find this many free.
 const PILE_MARGIN_BYTES: usize = 12 << 20;
 
-/// The budget of a node. The default has no bound.
+/// The pool of a node. The default has no bound.
 pub struct WorkingMemory {
     max: AtomicUsize,
     spare: AtomicUsize,
+    accounts: Mutex<Accounts>,
+    /// A copy of `Accounts::used`, for readers without the lock.
     used: AtomicUsize,
-    peak: AtomicUsize,
     shortages: AtomicU64,
     batch_replies_max: AtomicUsize,
     gauge: OnceLock<Box<dyn Fn() -> FreeMemory + Send + Sync>>,
+    reclaim: OnceLock<Box<dyn Fn() + Send + Sync>>,
 }
+
+/// Why the pool has refused a reservation.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum NoMemory {
+    /// It fits once other work has ended: wait, or answer `TRYAGAIN`. This consumer holds most.
+    Busy(Consumer),
+    /// It would not fit even alone: answer `OOM`.
+    TooLarge,
+}
+
+/// The bytes by which a reservation can grow.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Available {
+    /// Beside the other reservations.
+    pub now: usize,
+    /// After all other reservations have ended.
+    pub alone: usize,
+    /// The longest single allocation. It is lower than the others only under `ulimit`.
+    pub block: usize,
+}
+
+/// A request's place in the queue of [`WorkingMemory::acquire`]. The default is not in the queue.
+///
+/// The first place holds up all others. So drop it as soon as its request ends, times out or
+/// begins to wait for something else.
+#[derive(Debug, Default)]
+pub struct QueuePlace(Option<(Arc<WorkingMemory>, u64)>);
 
 /// Other requests hold the memory. Another attempt makes sense once this many bytes are free.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Shortage(pub usize);
 
-/// Bytes of a budget, until it is dropped. The default belongs to no budget, and grows freely.
+/// Bytes of a pool, until it is dropped. The default belongs to no pool, and grows freely.
+///
+/// Bytes from `acquire` and `try_grow` count as not yet allocated, so the pool subtracts them from
+/// the measured free memory. Call [`Reserved::set_unallocated`] once they exist, or they count
+/// twice. Free the bytes before their reservation, because its end wakes the next request.
 #[derive(Debug, Default)]
 pub struct Reserved {
     memory: Option<Arc<WorkingMemory>>,
-    bytes: usize,
+    holding: Holding,
 }
 
 impl WorkingMemory {
     /// The pause between two looks of a request that waits. No event tells that a reply has left.
     pub const PAUSE: Duration = Duration::from_millis(5);
+
+    /// Reserves bytes for work that holds no reservation and no key's lock.
+    ///
+    /// # Errors
+    /// After `Busy` the request has a place in the queue. Call again with the same place when
+    /// `waker` is woken. It is woken on any thread that releases memory, under that thread's
+    /// locks: so it must only set a flag or send a note. After any other result the place is empty.
+    pub fn acquire(
+        self: &Arc<Self>,
+        consumer: Consumer,
+        bytes: usize,
+        place: &mut QueuePlace,
+        waker: &Waker,
+    ) -> Result<Reserved, NoMemory> {
+        let mut reserved = self.empty(consumer);
+        if bytes <= self.small_bytes() {
+            *place = QueuePlace::default();
+            return reserved.try_grow(bytes).map(|()| reserved);
+        }
+        let ticket = place.ticket();
+        let (mut accounts, mut verdict) = self.judge(reserved.holding, bytes);
+        let busy = Err(NoMemory::Busy(accounts.largest_beside(reserved.holding)));
+        // The work that it has waited for may still be freeing its memory.
+        let is_early = verdict.is_err() && ticket.is_some() && bytes <= self.max();
+        if is_early || verdict.is_ok() && !accounts.is_next(ticket) {
+            verdict = busy;
+        }
+        match verdict {
+            Ok(()) => {
+                reserved.holding = Holding { consumer, bytes, unallocated: bytes };
+                self.replace(accounts, &[], reserved.holding);
+            }
+            // Under the lock of the verdict, so that no release is missed.
+            Err(busy @ NoMemory::Busy(_)) => {
+                place.0 = Some((Arc::clone(self), accounts.enqueue(ticket, waker)));
+                self.shortages.fetch_add(u64::from(ticket.is_none()), Relaxed);
+                return Err(busy);
+            }
+            Err(NoMemory::TooLarge) => {
+                drop(accounts);
+                self.shortages.fetch_add(1, Relaxed);
+            }
+        }
+        *place = QueuePlace::default();
+        verdict.map(|()| reserved)
+    }
+
+    /// Reserves bytes for new work that does not wait. It overtakes no request in the queue.
+    pub fn try_acquire(
+        self: &Arc<Self>,
+        consumer: Consumer,
+        bytes: usize,
+    ) -> Result<Reserved, NoMemory> {
+        self.acquire(consumer, bytes, &mut QueuePlace::default(), Waker::noop())
+    }
+
+    /// Counts bytes that exist already, whether they fit or not.
+    pub fn force(self: &Arc<Self>, consumer: Consumer, bytes: usize) -> Reserved {
+        let mut reserved = self.empty(consumer);
+        reserved.force(bytes);
+        reserved
+    }
+
+    /// A reservation without bytes, for running work that will grow it.
+    pub fn empty(self: &Arc<Self>, consumer: Consumer) -> Reserved {
+        Reserved {
+            memory: Some(Arc::clone(self)),
+            holding: Holding { consumer, ..Holding::default() },
+        }
+    }
+
+    /// The bytes that new work could reserve. It measures the process, which takes microseconds.
+    pub fn available(&self) -> Available {
+        self.available_to(Holding::default())
+    }
+
+    fn available_to(&self, own: Holding) -> Available {
+        let free = self.measure();
+        self.capacity(&self.accounts.lock(), own, free)
+    }
+
+    /// Applies the two rules of the module's comment.
+    fn capacity(&self, accounts: &Accounts, own: Holding, free: FreeMemory) -> Available {
+        let counted = own.counted();
+        let others = accounts.used - counted.bytes;
+        let others_allocated = others - (accounts.unallocated - counted.unallocated);
+        let budget = self.max_with_spare().saturating_sub(own.bytes);
+        let if_alone = |freed: usize, promised: usize| {
+            let left = |free: usize| free.saturating_add(freed).saturating_sub(promised);
+            // Without a measurement nothing is certain, and the budget decides.
+            let certain = if free.at_least == 0 { 0 } else { left(free.at_least) };
+            left(free.at_most).min(budget.max(certain))
+        };
+        let mut now = if_alone(0, accounts.unallocated);
+        if others > self.negligible_bytes() {
+            now = now.min(budget.saturating_sub(others));
+        }
+        let small = self.small_bytes().saturating_sub(own.bytes);
+        let alone = if_alone(others_allocated, counted.unallocated);
+        Available { now: now.max(small), alone: alone.max(small), block: free.block }
+    }
+
+    /// Decides whether a reservation may grow. The verdict holds as long as the returned lock.
+    fn judge(
+        &self,
+        own: Holding,
+        bytes: usize,
+    ) -> (MutexGuard<'_, Accounts>, Result<(), NoMemory>) {
+        let mut free = self.measure();
+        let promised = self.accounts.lock().unallocated;
+        // Freed pages stay resident for some seconds, and must not cause a refusal.
+        if let Some(reclaim) = self.reclaim.get()
+            && free.at_most < bytes.saturating_add(promised)
+        {
+            reclaim();
+            free = self.measure();
+        }
+        let accounts = self.accounts.lock();
+        let available = self.capacity(&accounts, own, free);
+        let verdict = if bytes <= available.now {
+            Ok(())
+        } else if bytes <= available.alone {
+            Err(NoMemory::Busy(accounts.largest_beside(own)))
+        } else {
+            Err(NoMemory::TooLarge)
+        };
+        (accounts, verdict)
+    }
+
+    /// Replaces holdings in one step, and wakes the first request if that has released memory.
+    fn replace(&self, mut accounts: MutexGuard<'_, Accounts>, old: &[Holding], new: Holding) {
+        let before = (accounts.used, accounts.unallocated);
+        old.iter().for_each(|&holding| accounts.remove(holding));
+        accounts.add(new);
+        self.used.store(accounts.used, Relaxed);
+        if accounts.used < before.0 || accounts.unallocated < before.1 {
+            wake_first(accounts);
+        }
+    }
+
+    /// The number of requests in the queue.
+    pub fn waiting(&self) -> usize {
+        self.accounts.lock().waiting()
+    }
+
+    /// The bytes that one consumer has reserved.
+    pub fn used_by(&self, consumer: Consumer) -> usize {
+        self.accounts.lock().used_by(consumer)
+    }
+
+    /// Sets the function that returns freed memory to the system, and renews the measurement. The
+    /// pool calls it before a refusal. Only the first call counts.
+    pub fn set_reclaim(&self, reclaim: Box<dyn Fn() + Send + Sync>) {
+        let _ = self.reclaim.set(reclaim);
+    }
 
     /// Sets the bound, in bytes.
     pub fn set_max(&self, bytes: usize) {
@@ -98,8 +292,11 @@ impl WorkingMemory {
     }
 
     /// Sets the memory that is meant for data, and that the data leaves unused.
+    ///
+    /// Call it regularly. It wakes the first request, because no release tells of deleted data.
     pub fn set_spare(&self, bytes: usize) {
         self.spare.store(bytes, Relaxed);
+        wake_first(self.accounts.lock());
     }
 
     /// The bytes by which a payload or a response between groups may exceed the budget.
@@ -192,7 +389,7 @@ impl WorkingMemory {
 
     /// The most bytes that were ever reserved at once.
     pub fn peak(&self) -> usize {
-        self.peak.load(Relaxed)
+        self.accounts.lock().peak
     }
 
     /// The number of times that a request has found no free memory.
@@ -202,14 +399,13 @@ impl WorkingMemory {
 
     /// Reserves bytes before they are allocated. `None` if they do not fit now.
     pub fn reserve(self: &Arc<Self>, bytes: usize) -> Option<Reserved> {
-        let mut reserved = Reserved { memory: Some(Arc::clone(self)), bytes: 0 };
+        let mut reserved = self.empty(Consumer::Reply);
         reserved.grow(bytes).then_some(reserved)
     }
 
     /// Counts bytes, whether they fit or not.
     pub fn count(self: &Arc<Self>, bytes: usize) -> Reserved {
-        self.add(in_steps(bytes));
-        Reserved { memory: Some(Arc::clone(self)), bytes }
+        self.force(Consumer::Reply, bytes)
     }
 
     /// Runs a computation of unknown size that is not small. `fits` gets the bytes that are
@@ -222,7 +418,7 @@ impl WorkingMemory {
             return Ok(());
         }
         let more = (self.free() + in_steps(share)).saturating_sub(share);
-        if more > 0 && reserved.grow(more) && (fits(reserved.bytes) || reserved.bytes >= most) {
+        if more > 0 && reserved.grow(more) && (fits(reserved.bytes()) || reserved.bytes() >= most) {
             return Ok(());
         }
         Err(self.shortage(most))
@@ -240,25 +436,9 @@ impl WorkingMemory {
             return Ok(Reserved::default());
         }
         let left_free = if may_wait { self.max() / 16 * 9 } else { 0 };
-        self.add_if_free(in_steps(bytes), bytes.saturating_add(left_free).min(self.nearly_all()))?;
-        Ok(Reserved { memory: Some(Arc::clone(self)), bytes })
-    }
-
-    fn add(&self, bytes: usize) {
-        if bytes > 0 {
-            self.peak.fetch_max(self.used.fetch_add(bytes, Relaxed) + bytes, Relaxed);
-        }
-    }
-
-    /// Adds `bytes` if `wanted` bytes are free, in one step.
-    fn add_if_free(&self, bytes: usize, wanted: usize) -> Result<(), Shortage> {
-        let add = |used: usize| {
-            used.checked_add(bytes).filter(|_| wanted <= self.max().saturating_sub(used))
-        };
-        let before =
-            self.used.fetch_update(Relaxed, Relaxed, add).map_err(|_| self.shortage(wanted))?;
-        self.peak.fetch_max(before + bytes, Relaxed);
-        Ok(())
+        let wanted = bytes.saturating_add(left_free).min(self.nearly_all());
+        let mut reserved = self.empty(Consumer::Reply);
+        reserved.grow_if_free(bytes, wanted).then_some(reserved).ok_or(Shortage(wanted))
     }
 
     fn shortage(&self, wanted: usize) -> Shortage {
@@ -269,9 +449,9 @@ impl WorkingMemory {
 
 impl Default for WorkingMemory {
     fn default() -> WorkingMemory {
-        let (spare, used, peak, shortages, gauge) = Default::default();
+        let (spare, accounts, used, shortages, gauge, reclaim) = Default::default();
         let [max, batch_replies_max] = [usize::MAX; 2].map(AtomicUsize::new);
-        WorkingMemory { max, spare, used, peak, shortages, batch_replies_max, gauge }
+        WorkingMemory { max, spare, accounts, used, shortages, batch_replies_max, gauge, reclaim }
     }
 }
 
@@ -281,41 +461,124 @@ impl fmt::Debug for WorkingMemory {
     }
 }
 
+/// Wakes the first request of the queue, outside the lock.
+fn wake_first(accounts: MutexGuard<'_, Accounts>) {
+    let waker = accounts.first_waker();
+    drop(accounts);
+    if let Some(waker) = waker {
+        waker.wake();
+    }
+}
+
+impl QueuePlace {
+    /// True if its request waits in the queue.
+    pub fn is_waiting(&self) -> bool {
+        self.0.is_some()
+    }
+
+    fn ticket(&self) -> Option<u64> {
+        self.0.as_ref().map(|(_, ticket)| *ticket)
+    }
+}
+
+impl Drop for QueuePlace {
+    fn drop(&mut self) {
+        let Some((memory, ticket)) = &self.0 else { return };
+        let next = memory.accounts.lock().dequeue(*ticket);
+        if let Some(next) = next {
+            next.wake();
+        }
+    }
+}
+
 impl Reserved {
     /// Its size.
     pub fn bytes(&self) -> usize {
-        self.bytes
+        self.holding.bytes
+    }
+
+    /// Reserves more bytes for running work, before they are allocated. It ignores the queue,
+    /// because the waiting requests need this work to end.
+    ///
+    /// # Errors
+    /// The reservation keeps its size. Never wait with it: drop it, and acquire the sum.
+    #[inline]
+    pub fn try_grow(&mut self, bytes: usize) -> Result<(), NoMemory> {
+        let old = self.holding;
+        let new = Holding {
+            bytes: old.bytes.saturating_add(bytes),
+            unallocated: old.unallocated.saturating_add(bytes),
+            ..old
+        };
+        let adds_step = new.counted().bytes > old.counted().bytes;
+        match &self.memory {
+            Some(memory) if adds_step && new.bytes > memory.small_bytes() => {
+                let (accounts, verdict) = memory.judge(old, bytes);
+                if verdict.is_err() {
+                    memory.shortages.fetch_add(1, Relaxed);
+                    return verdict;
+                }
+                memory.replace(accounts, &[old], new);
+                self.holding = new;
+            }
+            _ => self.set(new),
+        }
+        Ok(())
+    }
+
+    /// Adds bytes that exist already, whether they fit or not.
+    #[inline]
+    pub fn force(&mut self, bytes: usize) {
+        self.resize(self.bytes() + bytes);
+    }
+
+    /// States how many of its bytes are still to be allocated. The process shows the others.
+    #[inline]
+    pub fn set_unallocated(&mut self, bytes: usize) {
+        self.set(Holding { unallocated: bytes.min(self.bytes()), ..self.holding });
+    }
+
+    /// The bytes by which it could grow. It measures the process, which takes microseconds.
+    pub fn available(&self) -> Available {
+        let unbounded = Available { now: usize::MAX, alone: usize::MAX, block: usize::MAX };
+        self.memory.as_ref().map_or(unbounded, |memory| memory.available_to(self.holding))
     }
 
     /// Reserves more bytes. False if they do not fit now: then it keeps its size.
     #[inline]
     pub fn grow(&mut self, bytes: usize) -> bool {
-        let sum = self.bytes.saturating_add(bytes);
-        let more = in_steps(sum) - in_steps(self.bytes);
-        let fits =
-            more == 0 || self.memory.as_ref().is_none_or(|it| it.add_if_free(more, more).is_ok());
-        if fits {
-            self.bytes = sum;
+        let more = in_steps(self.bytes().saturating_add(bytes)) - in_steps(self.bytes());
+        if more == 0 {
+            self.force(bytes);
         }
-        fits
+        more == 0 || self.grow_if_free(bytes, more)
+    }
+
+    fn grow_if_free(&mut self, bytes: usize, wanted: usize) -> bool {
+        let new = Holding { bytes: self.bytes().saturating_add(bytes), ..self.holding };
+        if let Some(memory) = &self.memory {
+            let accounts = memory.accounts.lock();
+            if wanted > memory.free() {
+                memory.shortage(wanted);
+                return false;
+            }
+            memory.replace(accounts, &[self.holding], new);
+        }
+        self.holding = new;
+        true
     }
 
     /// Gives bytes back.
+    #[inline]
     pub fn shrink(&mut self, bytes: usize) {
-        let before = in_steps(self.bytes);
-        self.bytes = self.bytes.saturating_sub(bytes);
-        if let (Some(memory), less @ 1..) = (&self.memory, before - in_steps(self.bytes)) {
-            memory.used.fetch_sub(less, Relaxed);
-        }
+        self.resize(self.bytes().saturating_sub(bytes));
     }
 
-    /// Takes this size, whether it fits or not.
+    /// Shrinks to this size, or [forces](Reserved::force) the growth to it.
+    #[inline]
     pub fn resize(&mut self, bytes: usize) {
-        self.shrink(self.bytes.saturating_sub(bytes));
-        if let Some(memory) = &self.memory {
-            memory.add(in_steps(bytes) - in_steps(self.bytes));
-        }
-        self.bytes = bytes;
+        let unallocated = self.holding.unallocated.min(bytes);
+        self.set(Holding { bytes, unallocated, ..self.holding });
     }
 
     /// Takes over the bytes of another reservation. They count all the time.
@@ -323,18 +586,36 @@ impl Reserved {
         if self.memory.is_none() {
             mem::swap(self, &mut other);
         }
-        // The whole steps of the other one count already.
-        if other.memory.is_some() {
-            self.bytes += in_steps(other.bytes);
-            other.bytes %= STEP_BYTES;
+        let (own, added) = (self.holding, mem::take(&mut other.holding));
+        let sum = Holding {
+            bytes: own.bytes + added.bytes,
+            unallocated: own.unallocated + added.unallocated,
+            ..own
+        };
+        match &other.memory {
+            Some(memory) if added.bytes >= STEP_BYTES => {
+                memory.replace(memory.accounts.lock(), &[own, added], sum);
+                self.holding = sum;
+            }
+            _ => self.set(sum),
         }
-        self.resize(self.bytes + other.bytes);
+    }
+
+    #[inline]
+    fn set(&mut self, new: Holding) {
+        let old = mem::replace(&mut self.holding, new);
+        if let Some(memory) = &self.memory
+            && new.counted() != old.counted()
+        {
+            memory.replace(memory.accounts.lock(), &[old], new);
+        }
     }
 }
 
 impl Drop for Reserved {
+    #[inline]
     fn drop(&mut self) {
-        self.shrink(self.bytes);
+        self.resize(0);
     }
 }
 
