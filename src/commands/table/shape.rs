@@ -99,11 +99,21 @@ impl Keyless {
 
 impl ReplyShape {
     /// The reply for `outcome`, or an error if it would have more than `bytes_max`.
+    #[inline]
     pub fn reply(self, outcome: Outcome, bytes_max: usize) -> Reply {
-        // The most frequent outcomes are spared the call, which is recursive and so not inlined.
+        // The most frequent outcomes are spared the general code, which is recursive and so not
+        // inlined.
+        let is_plain = matches!(self, ReplyShape::Plain | ReplyShape::Lookup | ReplyShape::Stored);
+        match outcome {
+            Outcome::Value(value) if is_plain && value.len() <= bytes_max => Reply::Bulk(value),
+            Outcome::Done if is_plain => Reply::OK,
+            Outcome::Integer(number) if is_plain => Reply::Integer(number),
+            outcome => self.reply_to_any(outcome, bytes_max),
+        }
+    }
+
+    fn reply_to_any(self, outcome: Outcome, bytes_max: usize) -> Reply {
         let bytes = match &outcome {
-            Outcome::Value(value) => value.len(),
-            Outcome::Done | Outcome::Nil | Outcome::Integer(_) => 0,
             Outcome::Deferred(read) if read.known_len() <= bytes_max => {
                 return self.defer(read, bytes_max);
             }

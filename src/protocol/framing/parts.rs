@@ -24,6 +24,9 @@ use crate::framing::{Protocol, line, resp, scalars};
 /// longer text, because it would have to read all of it to find blanks.
 const TEXT_BYTES: usize = 64 << 10;
 
+/// A list of at most this many numbers is written at once, even into a full output.
+const SHORT_LIST_LEN: usize = 16;
+
 /// A reader thread writes this many bytes of a cold reply at a time.
 const COLD_WINDOW_BYTES: usize = 256 << 10;
 
@@ -329,9 +332,7 @@ impl Parts {
     ) {
         debug_assert!(self.is_empty(), "one reply after the other");
         // Most replies are these. They need not pay for the code of all others.
-        if let Reply::Bulk(_) | Reply::Simple(_) | Reply::Integer(_) | Reply::Null = reply
-            && protocol != Protocol::Line
-        {
+        if has_one_part(&reply) && protocol != Protocol::Line {
             return resp::write(out, &reply, protocol == Protocol::Resp3);
         }
         self.begin_any(out, protocol, (shape, reply), bytes_max);
@@ -571,6 +572,18 @@ fn in_pairs(reply: Reply) -> Reply {
     let Reply::Keyed(items) = reply else { return reply };
     let mut items = items.into_iter();
     Reply::Array(iter::from_fn(|| Some(Reply::Array(vec![items.next()?, items.next()?]))).collect())
+}
+
+/// True if RESP writes a reply without parts: a scalar, or a short list of numbers. The output
+/// shares a long string.
+#[inline]
+fn has_one_part(reply: &Reply) -> bool {
+    let is_number = |item: &Reply| matches!(item, Reply::Integer(_) | Reply::Double(_));
+    match reply {
+        Reply::Bulk(_) | Reply::Simple(_) | Reply::Integer(_) | Reply::Null => true,
+        Reply::Array(items) => items.len() <= SHORT_LIST_LEN && items.iter().all(is_number),
+        _ => false,
+    }
 }
 
 /// True for a list of keys. It is written at once, because copies of the keys are smaller than the
