@@ -1,6 +1,7 @@
 //! The world of a running script: its commands go to a transaction, and its bounds are watched
 //! here.
 
+mod messages;
 mod protection;
 
 use std::collections::BTreeSet;
@@ -12,7 +13,7 @@ use bytes::Bytes;
 use nodesync_base::clock::Now;
 use nodesync_base::types::groups::SlotSet;
 use nodesync_base::types::{
-    Failure, Key, KeyState, Level, Outcome, Publication, Rejected, UnixTime, Unserved, Version,
+    Failure, Key, KeyState, Level, Outcome, Rejected, UnixTime, Unserved, Version,
 };
 use nodesync_commands::{Command, Scripted};
 use nodesync_protocol::{
@@ -25,6 +26,7 @@ use nodesync_store::{
     Abort, ColdMiss, OptimisticTransaction, ReaderJob, Savepoint, Store, WorkBudget,
 };
 
+pub(super) use self::messages::JobMessages;
 use super::memory::{RoundMemory, SMALL_BYTES};
 use crate::completion::Ticket;
 use crate::speculation::{Branches, RUNS_BEFORE_SUSPENSION};
@@ -247,13 +249,7 @@ pub(super) struct Workspace {
     pub may_await_disk: bool,
     /// … and then the number of its commands so far.
     commands: u32,
-    /// False while a message of the job would overtake an earlier one of its client.
-    pub may_publish: bool,
-    /// True if the messages of the job must follow those that this node has sent beside the log.
-    pub relays_messages: bool,
-    pub carried_messages: CarriedMessages,
-    /// The messages of a forwarded job in their order, if it returns them to its client's node.
-    pub returned_messages: Option<Vec<Publication>>,
+    pub messages: JobMessages,
     slice_end: Option<Now>,
     /// The keys that the job has read, if its client tracks them.
     read: Option<BTreeSet<Key>>,
@@ -273,17 +269,6 @@ pub(super) struct Workspace {
     /// In a run of a transaction across groups.
     pub speculating: Option<Box<Speculating>>,
     job_begun: Now,
-}
-
-/// What a run does with the message of a PUBLISH that its job carries.
-#[derive(Clone, Copy)]
-pub(super) enum CarriedMessages {
-    /// The message goes into the run's entry.
-    Log,
-    /// The job is forwarded, and its client's node sends the message when its reply is due.
-    Skip,
-    /// The job is a forwarded MULTI, which returns the message among those of its scripts.
-    Return,
 }
 
 /// A transaction across groups while its scripts run.
@@ -326,10 +311,7 @@ impl Workspace {
             may_await_repair: false,
             may_await_disk: false,
             commands: 0,
-            may_publish: true,
-            relays_messages: false,
-            carried_messages: CarriedMessages::Log,
-            returned_messages: None,
+            messages: JobMessages::default(),
             slice_end: None,
             read: None,
             shown: Vec::new(),
@@ -506,7 +488,7 @@ impl Workspace {
             self.check_fresh()?;
         }
         if let Command::Scripted(Scripted::Relay { is_sharded, channel, message }) = command {
-            return self.relay(is_sharded, channel, message);
+            return self.publish_carried(is_sharded, channel, message);
         }
         self.has_called_write |= command.is_write();
         if let Some(Speculating { branches, is_suspendable, .. }) = self.speculating.as_deref_mut()
@@ -586,52 +568,6 @@ impl Workspace {
                 Interrupted::Elsewhere(lacking.unwrap_or(0))
             }
         }
-    }
-
-    /// Adds a message that the client's node sends, at its place among the writes.
-    fn add_relay(&mut self, relay: Scripted<'_>) {
-        let Some(branches) = self.branches() else { return self.transaction.add(relay) };
-        let bytes = branches.add_message(&relay.into());
-        self.result_bytes += bytes;
-    }
-
-    /// Adds the PUBLISH of a transaction that runs on the stage.
-    #[cold]
-    fn relay(
-        &mut self,
-        is_sharded: bool,
-        channel: &[u8],
-        message: &[u8],
-    ) -> Result<Outcome, Interrupted> {
-        match self.carried_messages {
-            CarriedMessages::Log => {}
-            CarriedMessages::Skip => {
-                // The client's node sends it later, so no script may publish before then.
-                self.may_publish = false;
-                return Ok(Outcome::Nil);
-            }
-            CarriedMessages::Return => {
-                // Only the client's node can count its subscribers. It replaces this position.
-                let position = self.return_message(is_sharded, channel, message);
-                return self.check_size().map(|()| Outcome::count(position));
-            }
-        }
-        self.add_relay(Scripted::Relay { is_sharded, channel, message });
-        let channel = channel.into();
-        let message = message.into();
-        let question = Question::Publish(Publication { is_sharded, channel, message });
-        match self.node.answer(&question) {
-            Some(Reply::Integer(count)) => self.check_size().map(|()| Outcome::Integer(count)),
-            _ => Err(Interrupted::Returned),
-        }
-    }
-
-    /// Leaves a message to the client's node, and returns its position among the job's messages.
-    fn return_message(&mut self, is_sharded: bool, channel: &[u8], message: &[u8]) -> usize {
-        let returned = self.returned_messages.get_or_insert_default();
-        self.result_bytes += size_of::<Publication>() + channel.len() + message.len();
-        returned.push(Publication { is_sharded, channel: channel.into(), message: message.into() });
-        returned.len() - 1
     }
 
     /// Counts the result of a script, which waits for the entry of its round.
@@ -790,20 +726,8 @@ impl Target for Workspace {
                 self.time = self.node.answer(question);
                 return Ok(self.time.clone());
             }
-            Question::Publish(_) if !self.may_publish => {
-                return Err(self.stop(Interrupted::Returned));
-            }
-            // Nobody may hear of a run that is not done.
             Question::Publish(publication) => {
-                let Publication { is_sharded, ref channel, ref message } = *publication;
-                if self.returned_messages.is_some() {
-                    self.return_message(is_sharded, channel, message);
-                } else if self.relays_messages {
-                    self.add_relay(Scripted::Relay { is_sharded, channel, message });
-                } else {
-                    self.transaction.add(Scripted::Publish { is_sharded, channel, message });
-                }
-                self.check_size().map_err(|interrupted| self.stop(interrupted))?;
+                self.publish_for_script(publication).map_err(|why| self.stop(why))?;
             }
             _ => {}
         }

@@ -30,7 +30,7 @@ use nodesync_store::{OptimisticTransaction, ReadWriteSet, Savepoint, StagedWrite
 
 use self::invocation::Callee;
 use super::host::{
-    Busy, CarriedMessages, Interrupted, KILLED, MEMORY_LIMIT_MIN, ScriptHost, ScriptNode, Task,
+    Busy, Interrupted, JobMessages, KILLED, MEMORY_LIMIT_MIN, ScriptHost, ScriptNode, Task,
     Workspace,
 };
 use super::lane::LaneId;
@@ -262,10 +262,11 @@ impl Round {
     /// The result of another node's job that has run.
     fn forwarded(&self, end: JobEnd) -> ForwardedEnd {
         let JobEnd::Done { replies, .. } = end else { return ForwardedEnd::Discarded };
-        match self.with(|it| it.returned_messages.take()) {
-            Some(messages) if !messages.is_empty() => ForwardedEnd::WithMessages(replies, messages),
-            _ => ForwardedEnd::Done(replies),
+        let messages = self.with(|it| it.messages.take_returned());
+        if messages.is_empty() {
+            return ForwardedEnd::Done(replies);
         }
+        ForwardedEnd::WithMessages(replies, messages)
     }
 
     /// The end of another node's job.
@@ -290,17 +291,11 @@ impl Round {
         let unit = if is_speculative { 0..job.steps.len() } else { job.unit_at(at) };
         let steps = &job.steps[unit.clone()];
         let is_own = !is_speculative && job.forwarded.is_none();
-        let may_publish = !is_own || job.publish_barrier.is_none_or(|it| unit.end <= it);
-        self.with(|it| it.may_publish = may_publish);
-        self.with(|it| it.relays_messages = job.caller.relays_messages);
-        let returns_messages = job.forwarded.is_some() && job.returns_messages;
-        self.with(|it| it.returned_messages = returns_messages.then(Vec::new));
-        let carried_messages = match job.forwarded {
-            None => CarriedMessages::Log,
-            Some(_) if returns_messages && job.is_transaction => CarriedMessages::Return,
-            Some(_) => CarriedMessages::Skip,
-        };
-        self.with(|it| it.carried_messages = carried_messages);
+        let mut messages = JobMessages::of(job);
+        if is_own && job.publish_barrier.is_some_and(|barrier| unit.end > barrier) {
+            messages.hold();
+        }
+        self.with(|it| it.messages = messages);
         let has_groups = job.forwarded.is_none() && self.node.store().layout_revision() > 0;
         if has_groups && !is_speculative {
             let needs_groups = |step| self.needs_groups(step, job.has_searched && at == 0);

@@ -38,7 +38,7 @@ impl Round {
         let follows_message = job.barrier_in_bundle().is_some_and(|barrier| at >= barrier)
             && (job.forwarded.is_some() || self.with(|it| it.speculating.is_some()));
         if follows_message {
-            self.with(|it| it.may_publish = false);
+            self.with(|it| it.messages.hold());
         }
         follows_message
     }

@@ -11,7 +11,7 @@ use nodesync_protocol::{Job, JobEnd, Step};
 use nodesync_store::Abort;
 
 use super::Round;
-use crate::scripts::host::{CarriedMessages, Interrupted, Workspace};
+use crate::scripts::host::{Interrupted, JobMessages, Workspace};
 use crate::scripts::requests::Tentative;
 
 /// A round looks this many steps ahead for the keys of scripts.
@@ -152,7 +152,7 @@ fn prepare_stage(workspace: &mut Workspace, command: &Command<'_>) -> Result<boo
 /// Runs a command on the stage.
 fn run_staged(workspace: &mut Workspace, command: Command<'_>) -> Result<Outcome, Interrupted> {
     workspace.begin_job(false, false, None);
-    workspace.carried_messages = CarriedMessages::Log;
+    workspace.messages = JobMessages::default();
     let mut run = |command: Command<'_>| {
         workspace.begin_queued();
         let outcome = workspace.run(command)?;
