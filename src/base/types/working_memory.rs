@@ -84,6 +84,8 @@ pub struct Available {
     pub now: usize,
     /// After all other reservations have ended.
     pub alone: usize,
+    /// In the process, whatever the budget.
+    pub in_process: usize,
     /// The longest single allocation. It is lower than the others only under `ulimit`.
     pub block: usize,
 }
@@ -169,6 +171,31 @@ impl WorkingMemory {
         self.acquire(consumer, bytes, &mut QueuePlace::default(), Waker::noop())
     }
 
+    /// Reserves bytes for running work. Like [`Reserved::try_grow`], it ignores the queue.
+    pub fn try_reserve(
+        self: &Arc<Self>,
+        consumer: Consumer,
+        bytes: usize,
+    ) -> Result<Reserved, NoMemory> {
+        let mut reserved = self.empty(consumer);
+        reserved.try_grow(bytes).map(|()| reserved)
+    }
+
+    /// Queues work whose attempt has failed, and that has freed its memory. Such work cannot
+    /// [acquire](WorkingMemory::acquire), because only another attempt shows its need. `waker` is
+    /// woken when the shortage is over and no earlier request can go on.
+    pub fn wait(self: &Arc<Self>, shortage: Shortage, place: &mut QueuePlace, waker: &Waker) {
+        let mut accounts = self.accounts.lock();
+        let first = accounts.first_ticket();
+        let ticket = accounts.enqueue(place.ticket(), waker);
+        accounts.defer(ticket, self.max().saturating_sub(shortage.0), place.is_waiting());
+        place.0 = Some((Arc::clone(self), ticket));
+        // The turn may pass on. Or it is this request's, if the memory came just after its attempt.
+        if accounts.first_ticket() != first {
+            wake_first(accounts);
+        }
+    }
+
     /// Counts bytes that exist already, whether they fit or not.
     pub fn force(self: &Arc<Self>, consumer: Consumer, bytes: usize) -> Reserved {
         let mut reserved = self.empty(consumer);
@@ -212,7 +239,8 @@ impl WorkingMemory {
         }
         let small = self.small_bytes().saturating_sub(own.bytes);
         let alone = if_alone(others_allocated, counted.unallocated);
-        Available { now: now.max(small), alone: alone.max(small), block: free.block }
+        let in_process = free.at_most.saturating_sub(accounts.unallocated).max(small);
+        Available { now: now.max(small), alone: alone.max(small), in_process, block: free.block }
     }
 
     /// Decides whether a reservation may grow. The verdict holds as long as the returned lock.
@@ -245,10 +273,12 @@ impl WorkingMemory {
     /// Replaces holdings in one step, and wakes the first request if that has released memory.
     fn replace(&self, mut accounts: MutexGuard<'_, Accounts>, old: &[Holding], new: Holding) {
         let before = (accounts.used, accounts.unallocated);
+        let first = accounts.first_ticket();
         old.iter().for_each(|&holding| accounts.remove(holding));
         accounts.add(new);
         self.used.store(accounts.used, Relaxed);
-        if accounts.used < before.0 || accounts.unallocated < before.1 {
+        let has_released = accounts.used < before.0 || accounts.unallocated < before.1;
+        if has_released || accounts.first_ticket() != first {
             wake_first(accounts);
         }
     }
@@ -296,7 +326,9 @@ impl WorkingMemory {
     /// Call it regularly. It wakes the first request, because no release tells of deleted data.
     pub fn set_spare(&self, bytes: usize) {
         self.spare.store(bytes, Relaxed);
-        wake_first(self.accounts.lock());
+        let mut accounts = self.accounts.lock();
+        accounts.forget_failures();
+        wake_first(accounts);
     }
 
     /// The bytes by which a payload or a response between groups may exceed the budget.
@@ -476,6 +508,12 @@ impl QueuePlace {
         self.0.is_some()
     }
 
+    /// True if its request may make an attempt: it does not wait, or its turn has come.
+    pub fn has_turn(&self) -> bool {
+        let Some((memory, ticket)) = &self.0 else { return true };
+        memory.accounts.lock().has_turn(*ticket)
+    }
+
     fn ticket(&self) -> Option<u64> {
         self.0.as_ref().map(|(_, ticket)| *ticket)
     }
@@ -540,7 +578,8 @@ impl Reserved {
 
     /// The bytes by which it could grow. It measures the process, which takes microseconds.
     pub fn available(&self) -> Available {
-        let unbounded = Available { now: usize::MAX, alone: usize::MAX, block: usize::MAX };
+        let [now, alone, in_process, block] = [usize::MAX; 4];
+        let unbounded = Available { now, alone, in_process, block };
         self.memory.as_ref().map_or(unbounded, |memory| memory.available_to(self.holding))
     }
 
@@ -646,6 +685,26 @@ mod tests {
         assert_eq!(memory.used(), 2 * MB);
         drop(first);
         assert_eq!((memory.used(), memory.peak(), memory.shortages()), (0, 8 * MB, 2));
+    }
+
+    #[test]
+    fn a_failed_attempt_holds_up_no_other_request_and_is_not_woken_by_its_own_release() {
+        let (memory, waker) = (budget(), Waker::noop());
+        let [mut large, mut medium] = [(); 2].map(|()| QueuePlace::default());
+        let mut held = memory.force(Consumer::Reply, 6 * MB);
+        memory.wait(Shortage(7 * MB), &mut large, waker);
+        memory.wait(Shortage(4 * MB), &mut medium, waker);
+        assert!(!large.has_turn() && !medium.has_turn());
+        assert!(memory.try_acquire(Consumer::Read, MB).is_ok());
+        held.resize(3 * MB);
+        assert!(!large.has_turn() && medium.has_turn());
+        memory.wait(Shortage(4 * MB), &mut medium, waker);
+        drop(memory.force(Consumer::Read, MB));
+        assert!(!medium.has_turn());
+        memory.set_spare(0);
+        assert!(medium.has_turn());
+        drop(held);
+        assert!(large.has_turn() && !medium.has_turn());
     }
 
     #[test]

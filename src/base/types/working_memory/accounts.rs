@@ -26,6 +26,17 @@ impl Holding {
     }
 }
 
+/// A request in the queue.
+#[derive(Debug)]
+struct Waiter {
+    ticket: u64,
+    waker: Waker,
+    /// Later requests pass it while more than this many bytes are reserved.
+    used_max: usize,
+    /// The reserved bytes after an attempt that failed in its turn. The next one needs fewer.
+    failed_at: Option<usize>,
+}
+
 /// The sums of all reservations, and the queue.
 #[derive(Debug, Default)]
 pub(super) struct Accounts {
@@ -33,8 +44,8 @@ pub(super) struct Accounts {
     pub unallocated: usize,
     pub peak: usize,
     by_consumer: [usize; Consumer::ALL.len()],
-    /// The tickets of the waiting requests, in order of arrival.
-    queue: VecDeque<(u64, Waker)>,
+    /// In order of arrival.
+    queue: VecDeque<Waiter>,
     next_ticket: u64,
 }
 
@@ -69,36 +80,68 @@ impl Accounts {
         self.queue.len()
     }
 
+    /// The oldest request whose shortage is over.
+    fn first(&self) -> Option<&Waiter> {
+        self.queue.iter().find(|waiter| self.used <= waiter.used_max)
+    }
+
+    pub fn first_ticket(&self) -> Option<u64> {
+        self.first().map(|waiter| waiter.ticket)
+    }
+
+    /// The first request, unless its next attempt would fail like its latest one.
+    fn ready(&self) -> Option<&Waiter> {
+        self.first().filter(|waiter| waiter.failed_at.is_none_or(|used| self.used < used))
+    }
+
+    pub fn has_turn(&self, ticket: u64) -> bool {
+        self.ready().is_some_and(|waiter| waiter.ticket == ticket)
+    }
+
+    pub fn first_waker(&self) -> Option<Waker> {
+        self.ready().map(|waiter| waiter.waker.clone())
+    }
+
     /// True if no request waits before this one. A request without a ticket is the last.
     pub fn is_next(&self, ticket: Option<u64>) -> bool {
-        self.queue.front().is_none_or(|(first, _)| Some(*first) == ticket)
+        self.first_ticket().is_none_or(|first| Some(first) == ticket)
     }
 
     /// Appends a request to the queue, or replaces the waker of one that waits already.
     pub fn enqueue(&mut self, ticket: Option<u64>, waker: &Waker) -> u64 {
         if let Some(ticket) = ticket {
             let position = self.position(ticket);
-            self.queue[position].1.clone_from(waker);
+            self.queue[position].waker.clone_from(waker);
             return ticket;
         }
         self.next_ticket += 1;
-        self.queue.push_back((self.next_ticket, waker.clone()));
-        self.next_ticket
+        let (ticket, waker) = (self.next_ticket, waker.clone());
+        self.queue.push_back(Waiter { ticket, waker, used_max: usize::MAX, failed_at: None });
+        ticket
+    }
+
+    /// Lets later requests pass this one until at most `used_max` bytes are reserved. After a
+    /// repeated failure it also needs a release, or its own attempts would wake it for ever.
+    pub fn defer(&mut self, ticket: u64, used_max: usize, is_repeated: bool) {
+        let position = self.position(ticket);
+        self.queue[position].used_max = used_max;
+        self.queue[position].failed_at = is_repeated.then_some(self.used);
+    }
+
+    /// Allows each request another attempt, because the process may have more memory by now.
+    pub fn forget_failures(&mut self) {
+        self.queue.iter_mut().for_each(|waiter| waiter.failed_at = None);
     }
 
     /// Removes a request from the queue. Returns the waker of the request whose turn begins.
     pub fn dequeue(&mut self, ticket: u64) -> Option<Waker> {
-        let position = self.position(ticket);
-        self.queue.remove(position);
-        self.first_waker().filter(|_| position == 0)
-    }
-
-    pub fn first_waker(&self) -> Option<Waker> {
-        self.queue.front().map(|(_, waker)| waker.clone())
+        let was_first = self.first_ticket() == Some(ticket);
+        self.queue.remove(self.position(ticket));
+        self.first_waker().filter(|_| was_first)
     }
 
     fn position(&self, ticket: u64) -> usize {
-        let found = self.queue.binary_search_by_key(&ticket, |(ticket, _)| *ticket);
+        let found = self.queue.binary_search_by_key(&ticket, |waiter| waiter.ticket);
         found.expect("only its place removes a ticket")
     }
 }
