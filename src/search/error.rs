@@ -31,6 +31,8 @@ impl Error {
 pub enum IndexFailure {
     /// The node has discarded its copy for this reason, and builds a new one at its next start.
     Discarded(String),
+    /// The node has discarded its copy, because its documents would not fit into the memory.
+    DocumentsDoNotFit,
     /// The node has too little memory to index the document with this key. Leaving it out would
     /// make nodes answer differently, so the index waits until the key or the memory changes.
     DocumentTooLarge(Bytes),
@@ -39,12 +41,20 @@ pub enum IndexFailure {
 }
 
 impl IndexFailure {
+    /// True if the node has given up its copy of the index until its next start.
+    pub fn is_discarded(&self) -> bool {
+        matches!(self, IndexFailure::Discarded(_) | IndexFailure::DocumentsDoNotFit)
+    }
+
     /// The error for its queries. It names no key, since the user may lack the right to read it.
     pub fn error(&self) -> Error {
         match self {
             IndexFailure::Discarded(reason) => {
                 Error::new(format!("ERR the index has failed: {reason}"))
             }
+            IndexFailure::DocumentsDoNotFit => Error::new(
+                "OOM the documents of the index do not fit into 'maxmemory': see FT.INFO",
+            ),
             IndexFailure::DocumentDamaged(_) => {
                 Error::new("IOERR a document is damaged on this node's disk: see FT.INFO")
             }
@@ -59,6 +69,10 @@ impl fmt::Display for IndexFailure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             IndexFailure::Discarded(reason) => f.write_str(reason),
+            IndexFailure::DocumentsDoNotFit => f.write_str(
+                "its documents must stay in memory, and do not fit; raise maxmemory or narrow its \
+                 prefixes, and create the index anew",
+            ),
             IndexFailure::DocumentDamaged(key) => write!(
                 f,
                 "the document {} is damaged on disk; wait for its repair, or delete it",

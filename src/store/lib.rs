@@ -208,7 +208,7 @@ pub use groups::{
 };
 pub use indexes::{
     CacheFiles, CacheSaver, CacheStats, DerivedIndex, FillFile, IndexVersion, Indexes, Lag,
-    LogPosition, ResidentDocuments, SaveContext, SeriesSnapshot,
+    LogPosition, ResidentDocuments, SaveContext, SeriesSnapshot, WriteWindow,
 };
 pub use loading::damage::{Blocked, Damage, DamagedPage};
 pub use loading::look_ahead::LookAhead;

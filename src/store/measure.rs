@@ -4,6 +4,7 @@ use nodesync_base::types::{Database, Evictable, Index, MemoryLimit, TierMemory, 
 use nodesync_raft::replica::TombstoneMemory;
 
 use crate::Store;
+use crate::indexes::WriteWindow;
 use crate::records::slot::slot_of;
 
 /// The result of [`Store::measure`], in bytes.
@@ -145,6 +146,24 @@ impl Store {
         let headroom = max.saturating_sub(self.fixed_memory());
         let reserve = MemoryLimit::reserve(max, MemoryLimit::RESERVE_MIN);
         headroom.saturating_add(reserve).checked_sub(self.indexes.memory())
+    }
+
+    /// How far writes may run ahead of the indexes. `None` if they need not wait for any.
+    pub fn index_write_window(&self) -> Option<WriteWindow> {
+        // Indexes without memory have stopped, so a wait for them would never end.
+        let headroom = self.index_headroom().filter(|_| self.memory.max() > 0)?;
+        self.indexes.write_window(headroom)
+    }
+
+    /// The most memory for the indexes and their documents, if these may be cold.
+    pub(crate) fn resident_documents_max(&self) -> Option<u64> {
+        let max = self.memory.max();
+        if max == 0 || self.memory.disk_max() == 0 {
+            return None;
+        }
+        let other_data = self.fixed_memory().saturating_sub(self.indexes.document_bytes());
+        let reserve = MemoryLimit::reserve(max, MemoryLimit::RESERVE_MIN);
+        Some(max.saturating_sub(other_data).saturating_add(reserve))
     }
 
     /// True if the store keeps the record of a key that has this address.

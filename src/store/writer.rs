@@ -196,6 +196,12 @@ impl Writer {
         self.feed_indexes();
     }
 
+    /// True if it keeps an index of search.
+    #[inline]
+    pub fn has_indexes(&self) -> bool {
+        self.changes.indexes.is_active()
+    }
+
     #[inline]
     fn feed_indexes(&mut self) {
         self.changes.indexes.end_entry(&self.store, self.applied.index, &self.accounting);

@@ -78,5 +78,11 @@ fn work(shared: &Shared) -> bool {
     if indexes.awaits_replay() && store.applied() >= shared.core.status().awaited {
         indexes.end_replay();
     }
-    store.work_on_indexes()
+    let was_narrowed = store.index_write_window().is_some_and(|window| window.is_narrowed);
+    let has_worked = store.work_on_indexes();
+    // Writes may wait for this progress, and the next heartbeat would be late.
+    if was_narrowed {
+        shared.core.step([shared.measure_store()]);
+    }
+    has_worked
 }

@@ -386,6 +386,7 @@ impl Shared {
             bytes,
             data,
             indexes,
+            index_window: self.store.index_write_window().map(|window| window.bytes),
             tombstones,
             copy_reserve,
             tier,

@@ -70,6 +70,7 @@ pub fn run(
         residency: ResidencyDriver::new(shared),
         layout_news: LayoutNews::default(),
         evictable: Evictable::Off,
+        unmeasured_bytes: 0,
     };
     shared.store.memory.set_snapshot_wait(applier.snapshots.waiter());
     applier.note_evictable();
@@ -140,6 +141,8 @@ struct Applier<'a> {
     layout_news: LayoutNews,
     /// The latest state that the replica was told.
     evictable: Evictable,
+    /// The bytes of the entries since it has last renewed the window of the indexes.
+    unmeasured_bytes: u64,
 }
 
 /// Who wanted the changes when an entry began. For a later subscriber its changes are unknown.
@@ -207,6 +210,7 @@ impl Applier<'_> {
                     core.stages.apply.note(took);
                     // Before the answers: a client's write after CONFIG SET must not get OOM.
                     self.note_evictable();
+                    self.renew_index_window(&entries);
                     core.applied(&mut self.done);
                     self.shared.sweep.applied(&self.shared.store);
                     core.waits.changed();
@@ -271,6 +275,20 @@ impl Applier<'_> {
     fn note_evictable(&mut self) {
         let evictable = self.shared.store.eviction().evictable();
         if std::mem::replace(&mut self.evictable, evictable) != evictable {
+            self.shared.core.step([self.shared.measure_store()]);
+        }
+    }
+
+    /// Measures the store before the entries have used up the window of the indexes. Otherwise
+    /// writes would wait for the next heartbeat, however fast the indexes are.
+    fn renew_index_window(&mut self, entries: &[Entry]) {
+        if !self.writer.has_indexes() {
+            return;
+        }
+        self.unmeasured_bytes += entries.iter().map(|it| it.encoded_len() as u64).sum::<u64>();
+        let window = self.shared.store.index_write_window();
+        if window.is_some_and(|window| self.unmeasured_bytes >= window.bytes / 4) {
+            self.unmeasured_bytes = 0;
             self.shared.core.step([self.shared.measure_store()]);
         }
     }

@@ -180,6 +180,9 @@ pub enum Input {
         data: u64,
         /// The part that is indexes of search. It shrinks with the data.
         indexes: u64,
+        /// The bytes of later entries for whose documents the indexes have memory, if that is
+        /// limited. Further writes wait for the next measurement.
+        index_window: Option<u64>,
         /// The tombstones, which are no part of `bytes`.
         tombstones: TombstoneMemory,
         /// Further bytes that must stay free for a copy of a huge value.

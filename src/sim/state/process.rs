@@ -235,6 +235,7 @@ impl Process {
             bytes,
             data,
             indexes,
+            index_window: self.writer.store().index_write_window().map(|window| window.bytes),
             tombstones,
             copy_reserve,
             tier,

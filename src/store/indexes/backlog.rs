@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use nodesync_base::types::groups::{Layout, SlotSet};
-use nodesync_base::types::{Index, UnixTime};
+use nodesync_base::types::{Index, Record, UnixTime};
 
 use crate::records::base::Base;
 use crate::records::map::Map;
@@ -51,9 +51,31 @@ pub(super) struct Backlog {
     pub changed: Map,
     /// The latest crossing among these changes, or 0: see `IndexVersion::crossed_at`.
     pub crossed_at: Index,
+    /// At least the weight of the values in `changed`.
+    changed_bytes: u64,
+    /// The bytes by which the entries with these changes have enlarged the data.
+    pub data_growth: u64,
 }
 
 impl Backlog {
+    /// The backlog of a new index.
+    pub fn of_reloads(reloads: Vec<Arc<Reload>>, crossed_at: Index) -> Backlog {
+        Backlog { reloads, crossed_at, ..Backlog::default() }
+    }
+
+    /// Adds the latest record of a key.
+    pub fn put(&mut self, record: Record) {
+        self.changed_bytes += record.value_weight() as u64;
+        let replaced = self.changed.put(record).map_or(0, |it| it.value_weight() as u64);
+        self.changed_bytes = self.changed_bytes.saturating_sub(replaced);
+    }
+
+    /// About the bytes by which it enlarges the documents of its index. Each figure alone is too
+    /// high: for a short change of a long document, or for an entry that writes other keys too.
+    pub fn added_bytes(&self) -> u64 {
+        self.changed_bytes.min(self.data_growth)
+    }
+
     pub fn is_empty(&self) -> bool {
         self.reloads.is_empty() && self.changed.is_empty()
     }

@@ -13,6 +13,7 @@ use super::cache::IndexCache;
 use super::cache_load::{BuildRecords, CacheLoad, LoadProgress};
 use super::documents::is_document_of;
 use super::stack::RecordStack;
+use super::survey::Survey;
 use crate::Store;
 use crate::records::base::Base;
 use crate::records::map::Map;
@@ -110,6 +111,10 @@ pub(super) struct Builder {
     reading: RecordStack,
     unread: Vec<(u16, Base)>,
     changed: Map,
+    /// About the bytes by which the changes that it has yet to put in enlarge the documents.
+    added_bytes: u64,
+    /// `None` once the build may load documents.
+    survey: Option<Survey>,
     /// The most slots that were unread during this build; 0 if there is no build.
     slots_to_read: usize,
     /// True if the latest turn has ended to wait: for working memory, or for the end of a replay.
@@ -139,6 +144,8 @@ impl Builder {
             reading: RecordStack::default(),
             unread: Vec::new(),
             changed: Map::default(),
+            added_bytes: 0,
+            survey: None,
             slots_to_read: 0,
             is_starved: false,
             stuck: None,
@@ -174,6 +181,16 @@ impl Builder {
 
     pub fn document_bytes(&self) -> usize {
         self.growing_index().document_bytes()
+    }
+
+    /// About the bytes by which its remaining changes enlarge the documents. A build does not count.
+    pub fn added_bytes(&self) -> u64 {
+        self.added_bytes
+    }
+
+    /// The memory of the cold documents that its build has found, until it begins to load them.
+    pub fn surveyed_bytes(&self) -> u64 {
+        self.survey.as_ref().map_or(0, |survey| survey.cold_bytes)
     }
 
     fn growing_index(&self) -> &Index {
@@ -287,7 +304,9 @@ impl Builder {
             Arc::make_mut(&mut self.index).begin_numbering();
         }
         self.crossed_at = self.crossed_at.max(backlog.crossed_at);
+        self.added_bytes += backlog.added_bytes();
         for reload in backlog.reloads {
+            self.survey = Some(Survey::default());
             self.drop_slots(&reload.slots);
             self.unread.extend(reload.bases.iter().cloned());
             self.slots_to_read = self.slots_to_read.max(self.unread.len());
@@ -325,13 +344,37 @@ impl Builder {
 
     /// Works for one turn.
     pub fn work(&mut self, limits: &TurnLimits<'_>) {
-        let time = self.position.time;
-        let mut bytes = 0;
         self.is_starved = false;
         self.stuck = None;
-        if self.load(limits) {
+        if self.survey(limits.store) || self.load(limits) {
             return;
         }
+        let waiting = |builder: &Builder| (builder.reading.len() + builder.changed.len()) as u128;
+        let before = waiting(self);
+        self.index_records(limits);
+        // The changes follow the slots of a build.
+        if self.unread.is_empty() {
+            let left = u128::from(self.added_bytes) * waiting(self).min(before) / before.max(1);
+            self.added_bytes = left as u64;
+        }
+    }
+
+    /// Surveys the build for one turn. False if the turn is left to the rest of the build.
+    fn survey(&mut self, store: &Store) -> bool {
+        let Some(survey) = &mut self.survey else { return false };
+        let before = survey.cold_bytes;
+        // The caller must see a new sum before the first load.
+        if survey.work(store, self.index.definition(), &self.unread) || survey.cold_bytes > before {
+            return true;
+        }
+        self.survey = None;
+        false
+    }
+
+    /// Brings records into the index for one turn.
+    fn index_records(&mut self, limits: &TurnLimits<'_>) {
+        let time = self.position.time;
+        let mut bytes = 0;
         let is_loaded = matches!(self.cache_use, CacheUse::Loaded);
         while bytes < if limits.is_short { RECORD_BYTES } else { TURN_BYTES } {
             if let Some(record) = self.leaving.pop() {

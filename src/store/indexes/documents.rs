@@ -3,16 +3,18 @@
 //! A builder meets cold documents after FT.CREATE, a start or a move of slots. It loads them, and
 //! the writer then promotes those very records. So the store and all indexes share one copy.
 
+use std::collections::BTreeSet;
 use std::mem;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
+use bytes::Bytes;
 use nodesync_base::types::{Database, KeyType, Record, Replicated, WorkingMemory};
 use nodesync_base::values::cold::{self, Unreadable};
 use nodesync_base::values::{Kind, ObjectType};
 use nodesync_search::schema::Source;
 use nodesync_search::{Budget, Catalog, Definition, Index};
-use parking_lot::Mutex;
+use parking_lot::{Mutex, RwLock};
 
 use crate::records::map::Map;
 use crate::records::slots::Slots;
@@ -36,6 +38,10 @@ pub struct ResidentDocuments {
     catalog: Arc<Replicated<Catalog>>,
     /// The cold documents that builders have loaded. This lock comes before those of slots.
     loaded: Mutex<Map>,
+    /// The names of the discarded indexes. No other lock is taken under this one.
+    released: RwLock<BTreeSet<Bytes>>,
+    /// True if that set has grown since [`ResidentDocuments::take_release`].
+    has_release: AtomicBool,
     /// The size of the documents that builders have asked for since a measurement admitted one.
     unmeasured_bytes: AtomicUsize,
 }
@@ -47,11 +53,33 @@ impl ResidentDocuments {
 
     /// True if an index may share the value of this record, so that a demotion would free nothing.
     pub fn must_stay_resident(&self, record: &Record) -> bool {
-        let holds = |it: &Definition| is_document_of(it, record) && !Index::filters_out(it, record);
+        let holds = |it: &Definition| {
+            is_document_of(it, record)
+                && !self.released.read().contains(&it.name)
+                && !Index::filters_out(it, record)
+        };
         !record.is_text()
             && !record.is_cold()
             && Database::of(record.key()) == Database::ZERO
             && self.catalog.get().definitions().any(|it| holds(it))
+    }
+
+    /// Lets the documents of a discarded index go cold. Call it under the lock of the backlogs.
+    pub(super) fn release(&self, index: &Bytes) {
+        if self.released.write().insert(index.clone()) {
+            self.has_release.store(true, Ordering::Release);
+        }
+    }
+
+    /// Ends the release of a dropped index, because a new one may get its name.
+    pub(super) fn forget_release(&self, index: &[u8]) {
+        self.released.write().remove(index);
+    }
+
+    /// True if documents were released since the latest call. Only the writer's thread may ask.
+    #[inline]
+    pub(crate) fn take_release(&self) -> bool {
+        self.has_release.load(Ordering::Relaxed) && self.has_release.swap(false, Ordering::Acquire)
     }
 
     /// The resident record of a cold document. `None` if the process has no memory for it now.

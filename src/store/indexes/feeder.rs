@@ -117,8 +117,10 @@ impl Feeder {
 
         let mut backlogs = store.indexes.backlogs.lock();
         let applied = position.applied;
+        let data_growth = position.data_bytes.saturating_sub(backlogs.position.data_bytes);
         backlogs.position = position;
         let Backlogs { indexes, dropped: to_free, .. } = &mut *backlogs;
+        dropped.iter().for_each(|it| store.indexes.documents.forget_release(&it.name));
         to_free.extend(dropped.iter().filter_map(|definition| indexes.remove(&definition.name)));
         if let Some(reload) = &reload {
             for (_, backlog) in indexes.values_mut() {
@@ -134,13 +136,13 @@ impl Feeder {
             if has_crossing {
                 backlog.crossed_at = applied;
             }
+            backlog.data_growth += data_growth;
             for record in records.into_records().filter(|record| !is_reloaded(record.key())) {
-                backlog.changed.put(record);
+                backlog.put(record);
             }
         }
         for definition in created {
-            let reloads = Vec::from_iter(for_created.clone());
-            let backlog = Backlog { reloads, changed: Map::default(), crossed_at: applied };
+            let backlog = Backlog::of_reloads(Vec::from_iter(for_created.clone()), applied);
             let name = definition.name.clone();
             indexes
                 .insert(name, (Arc::new(DerivedIndex::new(definition, &store.indexes)), backlog));

@@ -12,6 +12,8 @@
 //! | `backlog` | the changes that an index does not have yet |
 //! | `builder` | brings these changes into an index, turn by turn |
 //! | `documents` | loads cold documents, and keeps them resident |
+//! | `survey` | adds up the cold documents of a build before it loads any |
+//! | `growth` | predicts the memory for the documents that an index does not have yet |
 //! | `stack` | the records that wait for a builder |
 //! | `shared` | the indexes as all threads see them |
 //! | `cache`, `cache_load`, `saver` | the files of indexes; their use; when they are written |
@@ -37,8 +39,12 @@
 //! **Memory never changes an answer.** A document reserves working memory before it goes in. If it
 //! gets none, the index waits at that document, and hands out no later version.
 //!
-//! **An index fails alone.** After a panic the node discards its copy of that index, and its
-//! queries get an error. The records, the other indexes and the other nodes are not affected.
+//! **Writes do not outrun the memory.** The documents in a backlog count with the memory that their
+//! index is expected to need. A leader holds back writes while twice that may not fit.
+//!
+//! **An index fails alone.** After a panic, or if its cold documents do not fit into the memory,
+//! the node discards its copy of that index, and its queries get an error. The records, the other
+//! indexes and the other nodes are not affected.
 
 mod backlog;
 mod builder;
@@ -46,11 +52,13 @@ mod cache;
 mod cache_load;
 mod documents;
 mod feeder;
+mod growth;
 mod labels;
 mod saver;
 mod series_snapshot;
 mod shared;
 mod stack;
+mod survey;
 #[cfg(test)]
 mod tests;
 
@@ -62,4 +70,4 @@ pub(super) use feeder::Feeder;
 pub(super) use labels::LabelFeeder;
 pub use saver::{CacheSaver, SaveContext};
 pub use series_snapshot::SeriesSnapshot;
-pub use shared::{DerivedIndex, Indexes};
+pub use shared::{DerivedIndex, Indexes, WriteWindow};

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use nodesync_base::clock::Now;
-use nodesync_search::{Index, IndexFailure};
+use nodesync_search::Index;
 
 use super::cache::IndexCache;
 use super::shared::DerivedIndex;
@@ -108,7 +108,7 @@ fn survey(store: &Store, cache: &IndexCache, refreshes: bool) -> Vec<Due> {
     let mut due = Vec::new();
     for derived in store.indexes.all() {
         // Its file may be the cause of the panic.
-        if matches!(derived.failure(), Some(IndexFailure::Discarded(_))) {
+        if derived.failure().is_some_and(|it| it.is_discarded()) {
             continue;
         }
         let mut builder = derived.builder.lock();

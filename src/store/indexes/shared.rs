@@ -20,6 +20,7 @@ use super::backlog::{Backlog, LogPosition};
 use super::builder::{Builder, IndexVersion, Lag, TurnLimits};
 use super::cache::{CacheFiles, CacheStats, IndexCache};
 use super::documents::ResidentDocuments;
+use super::growth::GrowthRate;
 use super::labels::SharedLabels;
 use crate::Store;
 
@@ -52,6 +53,15 @@ pub struct Indexes {
     pub documents: ResidentDocuments,
 }
 
+/// How far writes may run ahead of the indexes.
+#[derive(Clone, Copy, Debug)]
+pub struct WriteWindow {
+    /// The bytes of entries that may be applied beyond the present state.
+    pub bytes: u64,
+    /// True if it at least doubles once the indexes have caught up.
+    pub is_narrowed: bool,
+}
+
 /// What the writer hands to the builders.
 #[derive(Default)]
 pub(super) struct Backlogs {
@@ -73,6 +83,10 @@ pub struct DerivedIndex {
     document_bytes: AtomicU64,
     /// The memory of the records that this memory stems from.
     data_bytes: AtomicU64,
+    /// The builder's `added_bytes`; 0 while it waits for working memory, which writers may hold.
+    added_bytes: AtomicU64,
+    /// No other lock is taken under this one.
+    growth: Mutex<GrowthRate>,
     /// True if the builder has changes that are not in the index yet.
     is_behind: AtomicBool,
     /// False only if the builder is complete, and no document has an expiry.
@@ -97,6 +111,8 @@ impl DerivedIndex {
             memory,
             document_bytes: AtomicU64::new(0),
             data_bytes,
+            added_bytes: AtomicU64::new(0),
+            growth: Mutex::default(),
             is_behind,
             may_have_expiries: AtomicBool::new(true),
             is_building,
@@ -199,8 +215,14 @@ impl DerivedIndex {
         let has_news = taken.as_ref().is_some_and(|(backlog, _)| !backlog.is_empty());
         self.may_have_expiries.fetch_or(has_news, Ordering::Relaxed);
         self.is_building.fetch_or(has_reload, Ordering::Relaxed);
+        let added_bytes = taken.as_ref().map_or(0, |(backlog, _)| backlog.added_bytes());
+        self.added_bytes.fetch_add(added_bytes, Ordering::Relaxed);
+        let is_discarded = self.failure().is_some_and(|it| it.is_discarded());
+        if is_discarded {
+            store.indexes.documents.release(&self.definition.name);
+        }
         drop(backlogs);
-        if matches!(self.failure(), Some(IndexFailure::Discarded(_))) {
+        if is_discarded {
             // Its empty builder is complete and has taken the backlog, which must not pin records.
             self.is_behind.store(false, Ordering::Relaxed);
             return false;
@@ -218,8 +240,19 @@ impl DerivedIndex {
                 TurnLimits { store, cache: store.indexes.cache.get(), document_bytes, is_short };
             self.change(store, builder, &|builder| builder.work(&limits));
         }
+        if self.outgrows_memory(store, builder) {
+            self.discard(builder, IndexFailure::DocumentsDoNotFit);
+            // The next turn releases its documents.
+            return true;
+        }
+        self.publish(builder, has_reload || !may_grow);
+        has_news || has_work && may_grow && !builder.is_starved()
+    }
+
+    /// Shows the builder's progress to the threads that do not take its lock.
+    fn publish(&self, builder: &Builder, has_new_base: bool) {
         let is_complete = builder.is_complete();
-        if is_complete || has_reload || !may_grow {
+        if is_complete || has_new_base {
             self.data_bytes.store(builder.data_bytes(), Ordering::Relaxed);
         }
         if is_complete {
@@ -228,7 +261,39 @@ impl DerivedIndex {
             self.completed.store(builder.applied(), Ordering::Relaxed);
         }
         self.is_behind.store(!is_complete, Ordering::Relaxed);
-        has_news || has_work && may_grow && !builder.is_starved()
+        let added_bytes = if builder.is_starved() { 0 } else { builder.added_bytes() };
+        self.added_bytes.store(added_bytes, Ordering::Relaxed);
+    }
+
+    /// True if its build would keep more in the memory of a node with tiering than that may hold.
+    /// Admission has counted the documents as cold, so no refusal of a write has prevented that.
+    fn outgrows_memory(&self, store: &Store, builder: &Builder) -> bool {
+        if !self.is_building.load(Ordering::Relaxed) {
+            return false;
+        }
+        let Some(max) = store.resident_documents_max() else { return false };
+        // Of several builds only the largest gives way.
+        let is_larger = |other: &Arc<DerivedIndex>| {
+            other.is_building.load(Ordering::Relaxed) && other.footprint() > self.footprint()
+        };
+        builder.surveyed_bytes() > max
+            || store.indexes.document_bytes() + store.indexes.memory() > max
+                && self.footprint() > 0
+                && !store.indexes.all().iter().any(is_larger)
+    }
+
+    /// Its memory, with that of its documents.
+    fn footprint(&self) -> u64 {
+        self.memory.0.load(Ordering::Relaxed) + self.document_bytes.load(Ordering::Relaxed)
+    }
+
+    /// About the bytes by which the changes that it lacks enlarge its documents.
+    fn unindexed_bytes(&self, backlog: &Backlog) -> u64 {
+        // A failed index takes no documents, so it must hold up no write.
+        if self.failure.lock().is_some() {
+            return 0;
+        }
+        self.added_bytes.load(Ordering::Relaxed) + backlog.added_bytes()
     }
 
     /// Runs work that changes the index. A panic in it fails this index, and not the node.
@@ -243,15 +308,30 @@ impl DerivedIndex {
             work(builder);
         }));
         if result.is_err() {
-            // The index may be half changed. Running queries keep their own versions of it.
-            *builder = Builder::new(Arc::clone(&self.definition));
-            self.set_failure(Some(IndexFailure::Discarded(PANICKED.into())));
+            // The index may be half changed.
+            self.discard(builder, IndexFailure::Discarded(PANICKED.into()));
         } else {
             self.set_failure(builder.failure());
+            self.note_size(builder);
         }
         observe(false);
-        self.note_memory(builder.memory() as u64);
-        self.document_bytes.store(builder.document_bytes() as u64, Ordering::Relaxed);
+    }
+
+    /// Frees the index for good. Running queries keep their own versions of it.
+    fn discard(&self, builder: &mut Builder, failure: IndexFailure) {
+        *builder = Builder::new(Arc::clone(&self.definition));
+        self.set_failure(Some(failure));
+        self.note_size(builder);
+    }
+
+    fn note_size(&self, builder: &Builder) {
+        let (bytes, document_bytes) = (builder.memory() as u64, builder.document_bytes() as u64);
+        let former_document_bytes = self.document_bytes.swap(document_bytes, Ordering::Relaxed);
+        if document_bytes > former_document_bytes {
+            let growth = bytes.saturating_sub(self.memory.0.load(Ordering::Relaxed));
+            self.growth.lock().note(document_bytes - former_document_bytes, growth);
+        }
+        self.note_memory(bytes);
     }
 
     fn set_failure(&self, failure: Option<IndexFailure>) {
@@ -359,19 +439,41 @@ impl Indexes {
     }
 
     /// About their memory once they have followed the records, which take `data_bytes` now. Without
-    /// this estimate, eviction would go on until the indexes have caught up with it.
+    /// this estimate, eviction would go on until the indexes have caught up with it, and a member
+    /// whose indexes lag would report too late that it is full.
     pub(crate) fn memory_for(&self, data_bytes: u64) -> u64 {
         let estimate = |(index, backlog): &(Arc<DerivedIndex>, Backlog)| {
             let bytes = index.memory.0.load(Ordering::Relaxed);
             let former = index.data_bytes.load(Ordering::Relaxed);
             let lags = !backlog.is_empty() || index.is_behind.load(Ordering::Relaxed);
             if lags && data_bytes < former {
-                (u128::from(bytes) * u128::from(data_bytes) / u128::from(former)) as u64
-            } else {
-                bytes
+                return (u128::from(bytes) * u128::from(data_bytes) / u128::from(former)) as u64;
             }
+            let added = index.unindexed_bytes(backlog).min(data_bytes.saturating_sub(former));
+            // An index that is too small to predict its growth must cause no OOM and no eviction.
+            bytes + index.growth.lock().index_bytes_for(added).min(bytes)
         };
         self.backlogs.lock().indexes.values().map(estimate).sum::<u64>() + self.labels.memory()
+    }
+
+    /// The bytes of further documents that fit into this memory with their parts of the indexes,
+    /// after the documents that these lack already. `None` if no index takes documents.
+    pub(crate) fn write_window(&self, memory: u64) -> Option<WriteWindow> {
+        let backlogs = self.backlogs.lock();
+        let working = backlogs.indexes.values().filter(|(index, _)| index.failure.lock().is_none());
+        let mut rate = 0;
+        let mut owed = 0_u64;
+        for (index, backlog) in working {
+            let growth = *index.growth.lock();
+            // A document may go into all indexes.
+            rate += growth.ceiling();
+            owed = owed.saturating_add(growth.index_bytes_for(index.unindexed_bytes(backlog)));
+        }
+        // The other half is for a wrong prediction.
+        let planned = memory / 2;
+        // Indexes that lack nothing cannot catch up, so then one write may always pass.
+        let bytes = (planned.saturating_sub(owed) / (1 + rate)).max(u64::from(owed == 0));
+        (rate > 0).then_some(WriteWindow { bytes, is_narrowed: owed > planned / 2 })
     }
 
     /// Lets each turn take one document, so that the few of a simulated node make a long build.

@@ -14,6 +14,10 @@ impl RecordStack {
         self.0.is_empty()
     }
 
+    pub fn len(&self) -> usize {
+        self.0.iter().map(Vec::len).sum()
+    }
+
     pub fn push(&mut self, record: Record) {
         match self.0.last_mut() {
             Some(page) if page.len() < PAGE_LEN => page.push(record),

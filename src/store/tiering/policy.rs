@@ -94,6 +94,12 @@ impl ResidencyPolicy {
         writer.promote_documents();
         let Some(mode) = mode_of(writer) else { return Advice::Rest };
         self.follow_settings(&store, mode);
+        // Those documents count as stuck, and a full node applies no entry that would start a lap.
+        if store.indexes().documents.take_release() {
+            self.hand = Hand::default();
+            self.exhausted_at = None;
+            store.tiering.stuck_bytes.store(0, Relaxed);
+        }
         self.growth += store.published.residency.movable_bytes().saturating_sub(self.movable);
         // After a flush, new values must not be taken for the stuck ones.
         store.tiering.stuck_bytes.fetch_min(store.published.residency.movable_bytes(), Relaxed);

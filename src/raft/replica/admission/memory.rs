@@ -62,6 +62,8 @@ pub(in crate::replica) struct MemoryMeter {
     data: u64,
     /// The part that is indexes of search.
     indexes: u64,
+    /// The bytes of unmeasured entries for whose documents the indexes have memory.
+    index_window: Option<u64>,
     /// Further bytes that stay free for a copy of a huge value.
     copy_reserve: u64,
     /// The bytes that the tombstones take in a snapshot.
@@ -123,6 +125,16 @@ impl MemoryMeter {
         self.evictable = evictable;
         self.copy_reserve = copy_reserve;
         self.tombstones_on_disk = tombstones.snapshot_bytes;
+    }
+
+    pub fn note_index_window(&mut self, bytes: Option<u64>) {
+        self.index_window = bytes;
+    }
+
+    /// True if the indexes may have no memory for the documents of further entries.
+    #[inline]
+    pub fn is_index_window_full(&self, log: &Log) -> bool {
+        self.index_window.is_some_and(|window| self.unmeasured(log) >= window)
     }
 
     /// Takes in the size of the store.

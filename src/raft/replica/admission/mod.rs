@@ -130,6 +130,15 @@ impl<'a> Admission<'a> {
         // Without a majority no snapshot would end the wait.
         meter.is_write_buffer_full(raft.log()) && !node.quorum_is_lost
     }
+
+    /// True if writes that add data must wait until the indexes have caught up. The memory of an
+    /// index is known only then, and an acknowledged document must fit into it.
+    #[inline]
+    pub fn awaits_indexes(&self) -> bool {
+        let MemoryBudget { meter, raft, node, .. } = self.budget;
+        // Without a majority no entry is applied, so nothing would end the wait.
+        meter.is_index_window_full(raft.log()) && !node.quorum_is_lost
+    }
 }
 
 // A follower's entries.

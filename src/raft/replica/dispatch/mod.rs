@@ -233,12 +233,14 @@ impl Replica {
                 bytes,
                 data,
                 indexes,
+                index_window,
                 tombstones,
                 copy_reserve,
                 tier,
                 evictable,
                 applied,
             } => {
+                self.memory.note_index_window(index_window);
                 self.memory.note_contents(evictable, copy_reserve, tombstones);
                 let snapshots_fail = self.compaction.schedule().has_failed();
                 self.memory.note_tier(tier, data, self.raft.level(), snapshots_fail);

@@ -149,7 +149,8 @@ impl Replica {
         // Small writes must not overtake a large one for ever.
         let is_short = !self.eviction.is_empty()
             || self.awaits_eviction(commands.len())
-            || self.admission().awaits_tiering();
+            || self.admission().awaits_tiering()
+            || self.admission().awaits_indexes();
         // An eviction waits for a claim of everything, so the end of that claim must not wait.
         is_short && self.classifier.grows(commands) && control::long_claim_in(commands).is_none()
     }
@@ -159,11 +160,14 @@ impl Replica {
     pub(super) fn release_for_eviction(&mut self, now: Now, effects: &mut Effects) {
         while let Some(len) = self.eviction.first_len() {
             let lacks_memory = self.admission().may_append() && self.awaits_eviction(len);
-            let must_wait =
-                lacks_memory || !self.admission().may_append() || self.admission().awaits_tiering();
+            let awaits_indexes = self.admission().awaits_indexes();
+            let must_wait = lacks_memory
+                || awaits_indexes
+                || !self.admission().may_append()
+                || self.admission().awaits_tiering();
             let Some(proposal) = self.eviction.pop(now, must_wait) else { return };
-            if must_wait && !lacks_memory && self.memory.tier().is_some() {
-                // The disk is only slow, so a later attempt may succeed.
+            if must_wait && !lacks_memory && (awaits_indexes || self.memory.tier().is_some()) {
+                // The index or the disk is only slow, so a later attempt may succeed.
                 self.refuse_accepted(proposal.id, Rejected::Busy, effects);
             } else if must_wait || self.admission().lacks_memory_for(&proposal.commands) {
                 self.refuse_accepted(proposal.id, self.oom_reason(), effects);
