@@ -14,7 +14,7 @@ fn sample(name: &str) -> &'static str {
         "latency-tracking" => "no",
         "latency-tracking-info-percentiles" => "25 75",
         "loglevel" => "warning",
-        "maxdisk" | "maxmemory" => "500000000",
+        "maxdisk" | "maxmemory" | "process-memory" => "500000000",
         "maxmemory-clients" => "10%",
         "notify-keyspace-events" => "$E",
         "search-default-dialect" => "2",

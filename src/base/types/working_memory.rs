@@ -249,15 +249,8 @@ impl WorkingMemory {
         own: Holding,
         bytes: usize,
     ) -> (MutexGuard<'_, Accounts>, Result<(), NoMemory>) {
-        let mut free = self.measure();
         let promised = self.accounts.lock().unallocated;
-        // Freed pages stay resident for some seconds, and must not cause a refusal.
-        if let Some(reclaim) = self.reclaim.get()
-            && free.at_most < bytes.saturating_add(promised)
-        {
-            reclaim();
-            free = self.measure();
-        }
+        let free = self.measure_for(bytes.saturating_add(promised));
         let accounts = self.accounts.lock();
         let available = self.capacity(&accounts, own, free);
         let verdict = if bytes <= available.now {
@@ -397,7 +390,22 @@ impl WorkingMemory {
     /// Measures the process, which takes some microseconds. A small, full one may have less memory
     /// than the budget, and an empty one has more.
     pub fn measure(&self) -> FreeMemory {
-        self.gauge.get().map_or_else(FreeMemory::default, |gauge| gauge())
+        // The need is unknown. Twice the budget is half of the process.
+        self.measure_for(self.max().saturating_mul(2))
+    }
+
+    /// Measures the process for work that needs this many bytes.
+    fn measure_for(&self, needed: usize) -> FreeMemory {
+        let Some(gauge) = self.gauge.get() else { return FreeMemory::default() };
+        let free = gauge();
+        match self.reclaim.get() {
+            // Freed pages stay resident for some seconds, and must not cause a refusal.
+            Some(reclaim) if free.at_most < needed => {
+                reclaim();
+                gauge()
+            }
+            _ => free,
+        }
     }
 
     /// The most bytes that the process can still get.

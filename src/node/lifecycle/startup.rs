@@ -43,7 +43,7 @@ use crate::monitoring::statistics::Statistics;
 use crate::peers::detector;
 use crate::peers::roster::{self, Roster};
 use crate::process::files::FileWal;
-use crate::process::gauge;
+use crate::process::gauge::Gauge;
 use crate::process::log_limiter::LogLimiter;
 use crate::process::memory::MemoryLimits;
 use crate::process::supervisor::Supervisor;
@@ -130,6 +130,8 @@ pub fn start_on(
     let Recovery { founders, data_dir, log, snapshots, writer, last, took, trace, .. } = recovery;
     let ((signs, sign_queue), (snapshot_work, snapshot_queue)) = (unbounded(), unbounded());
     let ((sweep, sweep_sooner), (heartbeat, heartbeat_stop)) = (bounded(1), bounded(1));
+    let gauge = Gauge::new(memory.process);
+    gauge.supply(writer.store().working_memory());
     let mut server_info = server_info(&config, port, &memory, &writer);
     server_info.access.audit = audit_file.is_some().then(|| Arc::new(AuditLog::new(config.id)));
     renames.register();
@@ -183,7 +185,7 @@ pub fn start_on(
         strangers: Strangers::new(connection_limits.strangers)
             .with_open_discovery(config.has_open_discovery),
         visitors: Strangers::new(WAITING_MAX.min(connection_limits.strangers)),
-        memory,
+        gauge,
         settings_change: Mutex::default(),
         saves: Mutex::new(Saves::new()),
         settings_fields: Mutex::default(),
@@ -568,7 +570,6 @@ fn io_loops(config: &Config) -> usize {
 fn server_info(config: &Config, port: u16, memory: &MemoryLimits, writer: &Writer) -> ServerInfo {
     let working_memory = Arc::clone(writer.store().working_memory());
     working_memory.set_max(memory.working_bytes());
-    working_memory.set_gauge(gauge::with_limit(memory.process));
     let limits = Limits {
         databases: config.databases,
         key_bytes_max: config.key_bytes_max,

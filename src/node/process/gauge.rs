@@ -1,59 +1,125 @@
-//! Measures the memory that the process can still get.
+//! Measures the process against its limit. No other code of a node does.
 //!
-//! The budgets count bytes as they are asked for, and the allocator adds up to a quarter. So large
-//! work also looks at the process itself.
+//! The budgets count bytes as they are asked for. The kernel counts pages, which include the
+//! allocator's rounding and its gaps. So the pool of working memory and the replica's admission of
+//! writes also take this measurement as an input.
 
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 use nodesync_base::platform::own_process::{data_bytes, resident_bytes};
-use nodesync_base::types::FreeMemory;
+use nodesync_base::types::{FreeMemory, WorkingMemory};
 use parking_lot::Mutex;
 
+use super::memory::process_bytes;
 use super::{address_space, heap};
 
-/// This much is left for the other threads, which allocate meanwhile.
-const MARGIN_BYTES: usize = 8 << 20;
+/// Work leaves the limit divided by this to the threads that allocate without asking, …
+const MARGIN_PARTS: u64 = 16;
+
+/// … but at least this much, …
+const MARGIN_BYTES_MIN: u64 = 8 << 20;
+
+/// … and at most this much.
+const MARGIN_BYTES_MAX: u64 = 256 << 20;
 
 /// A measurement is reused for this long, because a full node asks for many short reads.
 const MEASURE_INTERVAL: Duration = Duration::from_millis(1);
 
-/// The gauge of a process that may use `limit` bytes.
-pub fn with_limit(limit: u64) -> Box<dyn Fn() -> FreeMemory + Send + Sync> {
-    // Under `ulimit` an old figure could admit an allocation that fails.
-    if address_space::is_limited() {
-        return Box::new(move || measure(limit));
-    }
-    let latest = Mutex::new((Instant::now(), measure(limit)));
-    Box::new(move || {
-        let (measured_at, free) = &mut *latest.lock();
-        if measured_at.elapsed() >= MEASURE_INTERVAL {
-            (*free, *measured_at) = (measure(limit), Instant::now());
-        }
-        *free
-    })
+/// The limit of this process, and its size.
+#[derive(Debug)]
+pub struct Gauge {
+    limit: AtomicU64,
+    system_limit: AtomicU64,
+    latest: Mutex<Option<(Instant, FreeMemory)>>,
 }
 
-fn measure(limit: u64) -> FreeMemory {
-    let left = |used: u64| usize::try_from(limit.saturating_sub(used)).unwrap_or(usize::MAX);
-    if heap::is_exact() {
-        return FreeMemory::exactly(left(data_bytes()).saturating_sub(MARGIN_BYTES));
+impl Gauge {
+    /// The gauge of a process that may use `limit` bytes.
+    pub fn new(limit: u64) -> Arc<Gauge> {
+        let [limit, system_limit] = [limit, process_bytes()].map(AtomicU64::new);
+        Arc::new(Gauge { limit, system_limit, latest: Mutex::default() })
     }
-    let mut resident = resident_bytes();
-    // Freed pages stay resident for some seconds, and must not cause a refusal.
-    if resident > limit / 2 {
+
+    /// Makes this gauge the measurement of a pool.
+    pub fn supply(self: &Arc<Self>, memory: &WorkingMemory) {
+        let (measuring, reclaiming) = (Arc::clone(self), Arc::clone(self));
+        memory.set_gauge(Box::new(move || measuring.free()));
+        memory.set_reclaim(Box::new(move || reclaiming.reclaim()));
+    }
+
+    /// The bytes that the process may use now: the lowest of `--process-memory`, its control
+    /// groups, `ulimit` and the machine.
+    pub fn limit(&self) -> u64 {
+        self.limit.load(Relaxed)
+    }
+
+    pub fn set_limit(&self, bytes: u64) {
+        self.limit.store(bytes, Relaxed);
+        *self.latest.lock() = None;
+    }
+
+    /// That limit without `--process-memory`.
+    pub fn system_limit(&self) -> u64 {
+        self.system_limit.load(Relaxed)
+    }
+
+    pub fn set_system_limit(&self, bytes: u64) {
+        self.system_limit.store(bytes, Relaxed);
+    }
+
+    /// The resident memory of the process. 0 if the system does not report it.
+    pub fn resident(&self) -> u64 {
+        resident_bytes()
+    }
+
+    /// Returns freed pages to the kernel, and forgets the latest measurement.
+    pub fn reclaim(&self) {
         heap::purge();
-        resident = resident_bytes();
+        *self.latest.lock() = None;
     }
-    // The program's own pages serve as the margin: they are resident, and the kernel can drop them.
-    let at_most = left(resident);
-    if !address_space::is_limited() {
-        let at_least = at_most.saturating_sub(MARGIN_BYTES);
-        return FreeMemory { at_least, at_most, block: usize::MAX };
+
+    /// The memory that work can still get.
+    fn free(&self) -> FreeMemory {
+        // Under `ulimit` an old figure could admit an allocation that fails.
+        if address_space::is_limited() {
+            return self.measure();
+        }
+        let mut latest = self.latest.lock();
+        latest.take_if(|(measured_at, _)| measured_at.elapsed() >= MEASURE_INTERVAL);
+        latest.get_or_insert_with(|| (Instant::now(), self.measure())).1
     }
-    let addresses = left(data_bytes());
-    // The allocator rounds a long block up.
-    let block = addresses / 4 * 3;
-    FreeMemory { at_least: addresses.saturating_sub(MARGIN_BYTES), at_most, block }
+
+    fn measure(&self) -> FreeMemory {
+        let usable = self.limit().saturating_sub(self.margin());
+        let left = |used: u64| usize::try_from(usable.saturating_sub(used)).unwrap_or(usize::MAX);
+        let at_most = left(self.live_bytes());
+        if heap::is_exact() {
+            return FreeMemory::exactly(at_most);
+        }
+        if !address_space::is_limited() {
+            return FreeMemory { at_least: at_most, at_most, block: usize::MAX };
+        }
+        // Freed addresses still count. The allocator may reuse them, but not for a long block,
+        // which it also rounds up.
+        let addresses = left(data_bytes());
+        FreeMemory { at_least: addresses.min(at_most), at_most, block: addresses / 4 * 3 }
+    }
+
+    /// The size of the process, without the addresses that the allocator keeps for reuse.
+    fn live_bytes(&self) -> u64 {
+        if heap::is_exact() { data_bytes() } else { self.resident() }
+    }
+
+    fn margin(&self) -> u64 {
+        // Addresses count before they are written, so the measurement is ahead of the threads.
+        if address_space::is_limited() {
+            return MARGIN_BYTES_MIN;
+        }
+        (self.limit() / MARGIN_PARTS).clamp(MARGIN_BYTES_MIN, MARGIN_BYTES_MAX)
+    }
 }
 
 #[cfg(test)]
@@ -61,9 +127,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_resident_memory_counts_against_any_limit() {
-        assert_eq!(with_limit(1 << 20)().at_most, 0);
-        let FreeMemory { at_least, at_most, .. } = with_limit(1 << 40)();
+    fn the_resident_memory_counts_against_the_present_limit() {
+        let gauge = Gauge::new(1 << 20);
+        assert_eq!(gauge.free().at_most, 0);
+        gauge.set_limit(1 << 40);
+        let FreeMemory { at_least, at_most, .. } = gauge.free();
         assert!(1 << 39 < at_least && at_least <= at_most && at_most < 1 << 40);
     }
 }

@@ -58,20 +58,26 @@ impl MemoryLimits {
     ///
     /// # Errors
     /// The latest changes alone would fill the memory for data: in the end the node would refuse
-    /// all writes, whatever its clients delete.
+    /// all writes, whatever its clients delete. Or `--process-memory` is too low for any data.
     pub fn new(config: &Config) -> Result<MemoryLimits, String> {
-        MemoryLimits::within(process_bytes(), config)
+        check_process_memory(config.process_bytes_max)?;
+        MemoryLimits::within(process_limit(process_bytes(), config.process_bytes_max), config)
     }
 
     fn within(process: u64, config: &Config) -> Result<MemoryLimits, String> {
-        let share = |wanted: Option<usize>, part| wanted.map_or(process / part, |max| max as u64);
+        let shares = MemoryLimits::shares_of(process);
         let limits = MemoryLimits {
             process,
-            data: share(config.memory_max, DATA_SHARE),
-            clients: share(config.client_memory_max, CLIENT_SHARE),
+            data: config.memory_max.map_or(shares.data, |max| max as u64),
+            clients: config.client_memory_max.map_or(shares.clients, |max| max as u64),
         };
         check_maxmemory(limits.data, config.feed_bytes_max as u64)?;
         Ok(limits)
+    }
+
+    /// The default bounds of a process that may use this many bytes.
+    pub(crate) fn shares_of(process: u64) -> MemoryLimits {
+        MemoryLimits { process, data: process / DATA_SHARE, clients: process / CLIENT_SHARE }
     }
 
     /// True if `ulimit` could not hold the stacks beside data up to the usual hard limit. The
@@ -127,11 +133,36 @@ fn bound(bytes: u64) -> usize {
     if bytes == 0 { usize::MAX } else { usize::try_from(bytes).unwrap_or(usize::MAX) }
 }
 
+/// The lower one of the system's limit and `--process-memory`, for which 0 means none.
+pub fn process_limit(system: u64, stated: u64) -> u64 {
+    if stated == 0 { system } else { system.min(stated) }
+}
+
+/// Checks a value of `--process-memory`.
+///
+/// # Errors
+/// The program alone would fill it, so the node would refuse every write.
+pub fn check_process_memory(bytes: u64) -> Result<(), String> {
+    if (1..EMPTY_BYTES).contains(&bytes) {
+        return Err(format!("--process-memory must be 0, or at least {}mb", EMPTY_BYTES >> 20));
+    }
+    Ok(())
+}
+
 /// The memory that this process may use: that of the machine, or less if a control group or a
 /// process limit says so.
 pub fn process_bytes() -> u64 {
-    let limits = [address_space::limit(), address_space::usable_bytes(), machine::memory_bytes()];
-    limits.into_iter().flatten().min().unwrap_or(u64::MAX)
+    within_ulimit(machine::memory_bytes().unwrap_or(u64::MAX))
+}
+
+/// That memory, or `None` if the system does not report its limits now.
+pub fn readable_process_bytes() -> Option<u64> {
+    machine::memory_bytes().map(within_ulimit)
+}
+
+fn within_ulimit(bytes: u64) -> u64 {
+    let limits = [address_space::limit(), address_space::usable_bytes()];
+    limits.into_iter().flatten().fold(bytes, u64::min)
 }
 
 /// The bytes of this process that count against its limit: addresses under `ulimit -v` and `-d`,

@@ -52,7 +52,7 @@ pub fn submit(shared: &Shared, owner: JobOwner, job: SearchJob) {
 
 /// Starts a thread if the idle ones are too few for this many jobs, and another one may start.
 fn add_thread_for(shared: &Shared, queue: &mut SearchQueue, jobs: usize) {
-    let slow = queue.slow.min((shared.memory.process / SLOW_THREAD_BYTES).max(1) as usize);
+    let slow = queue.slow.min((shared.gauge.limit() / SLOW_THREAD_BYTES).max(1) as usize);
     let threads_max = THREADS_MAX.min(*FAST_THREADS_MAX + slow);
     if queue.is_closed || queue.idle >= jobs || queue.searchers >= threads_max {
         return;
@@ -92,7 +92,7 @@ fn run(shared: &Shared) {
         now: &now,
         wait_max: shared.config.request_timeout,
         query_time: shared.config.request_timeout,
-        bytes_max: shared.memory.query_bytes(),
+        bytes_max: shared.memory_limits().query_bytes(),
         batch_len_max: usize::MAX,
     };
     let mut queue = search.queue.lock();

@@ -222,8 +222,7 @@ fn encode(
 }
 
 fn growth_max(shared: &Shared) -> u64 {
-    let data =
-        Some(shared.store.memory.max()).filter(|it| *it > 0).unwrap_or(shared.memory.process);
+    let data = Some(shared.store.memory.max()).filter(|it| *it > 0).unwrap_or(shared.gauge.limit());
     (data / GROWTH_PART).max(GROWTH_BYTES_MIN)
 }
 

@@ -1,10 +1,10 @@
 //! CONFIG SET: the parameters that a running node can change.
 
-use nodesync_protocol::{Changes, Reply, setting};
+use nodesync_protocol::{Changes, Reply, check_maxmemory, setting};
 use nodesync_raft::replica::Input;
 
 use crate::config::redis_log_level;
-use crate::process::memory::MemoryLimits;
+use crate::process::memory::{MemoryLimits, check_process_memory, process_limit};
 use crate::process::tiering::set_limits;
 use crate::state::pubsub::announce_zone;
 use crate::state::queues::SnapshotWork;
@@ -35,6 +35,8 @@ pub fn restore_settings(shared: &Shared) {
             log::warn!(target: "NodeSync", "The restart has lost the value of CONFIG SET {name}");
         }
     }
+    // The system's limit may have changed during a long recovery.
+    resize(shared);
 }
 
 /// The `maxdisk` among those changes. The start needs it before it loads the data.
@@ -56,7 +58,7 @@ fn change_limits(shared: &Shared, changes: &Changes) -> Option<Reply> {
     memory_max.or(disk_max)?;
     let memory_max = memory_max.unwrap_or(store.memory.max());
     let disk_max = disk_max.unwrap_or(store.memory.disk_max());
-    let (data, process) = (store.stats().memory(), shared.memory.process);
+    let (data, process) = (store.stats().memory(), shared.gauge.limit());
     let data_max = if memory_max == 0 { process } else { memory_max.min(process) };
     let was_tiered = store.memory.disk_max() > 0;
     if was_tiered && disk_max == 0 && data > data_max {
@@ -69,7 +71,8 @@ fn change_limits(shared: &Shared, changes: &Changes) -> Option<Reply> {
     // The client's next write must be judged by the new limits.
     let measured = (was_tiered || disk_max > 0).then(|| shared.measure_store());
     let inputs = [Input::DiskBound(disk_max)].into_iter().chain(measured);
-    let buffers = MemoryLimits { data: memory_max, ..shared.memory }.buffers(config, disk_max);
+    let buffers =
+        MemoryLimits { data: memory_max, ..shared.memory_limits() }.buffers(config, disk_max);
     core.step(inputs.chain([Input::MemoryBound(memory_max), Input::BufferBounds(buffers)]));
     None
 }
@@ -90,6 +93,12 @@ pub fn configure(shared: &Shared, changes: &Changes) -> Reply {
             shared.connection_limits.clients
         ));
     }
+    let stated = setting::PROCESS_MEMORY.changed(changes);
+    if let Some(Err(why)) = stated.map(check_process_memory) {
+        return Reply::error(format!(
+            "ERR CONFIG SET failed (possibly related to argument 'process-memory') - {why}"
+        ));
+    }
     if let Some(refusal) = change_limits(shared, changes) {
         return refusal;
     }
@@ -97,7 +106,50 @@ pub fn configure(shared: &Shared, changes: &Changes) -> Reply {
         shared.stop.settings.set(name, value);
     }
     apply(shared, changes);
+    if stated.is_some() {
+        resize(shared);
+    }
     Reply::OK
+}
+
+/// Takes in the memory that the system allows now. A container can be resized while it runs.
+pub fn follow_system_limit(shared: &Shared, system_bytes: u64) {
+    let _one_at_a_time = shared.settings_change.lock();
+    shared.gauge.set_system_limit(system_bytes);
+    resize(shared);
+}
+
+/// Sets the limit of the process, and each of its shares that the operator has not chosen.
+fn resize(shared: &Shared) {
+    let Shared { config, gauge, .. } = shared;
+    let stated = shared.server_info.config.read(setting::PROCESS_MEMORY);
+    let limit = process_limit(gauge.system_limit(), stated);
+    if limit == gauge.limit() {
+        return;
+    }
+    log::info!(target: "NodeSync", "The process may now use {} MB", limit >> 20);
+    let shares = MemoryLimits::shares_of(limit);
+    gauge.set_limit(limit);
+    shared.store.working_memory().set_max(shares.working_bytes());
+
+    let set_later = shared.stop.settings.list();
+    let is_set = |name: &str| {
+        config.parameters.iter().any(|(it, _)| *it == name)
+            || set_later.iter().any(|(it, _)| it == name)
+    };
+    let mut changes = Changes::new();
+    if config.memory_max.is_none() && !is_set(setting::MAXMEMORY.name()) {
+        match check_maxmemory(shares.data, config.feed_bytes_max as u64) {
+            Ok(()) => changes.push((setting::MAXMEMORY.name(), shares.data.to_string())),
+            Err(why) => log::warn!(target: "NodeSync", "maxmemory keeps its value: {why}"),
+        }
+    }
+    if config.client_memory_max.is_none() && !is_set(setting::MAXMEMORY_CLIENTS.name()) {
+        changes.push((setting::MAXMEMORY_CLIENTS.name(), shares.clients.to_string()));
+    }
+    let refusal = change_limits(shared, &changes);
+    debug_assert!(refusal.is_none(), "only a change of maxdisk is refused");
+    apply(shared, &changes);
 }
 
 /// Passes accepted changes on to the parts of the node that they concern.
@@ -131,6 +183,28 @@ fn apply(shared: &Shared, changes: &Changes) {
 mod tests {
     use super::*;
     use crate::tests::harness::start;
+
+    #[test]
+    fn only_the_default_shares_follow_a_resized_limit() {
+        const MB: u64 = 1 << 20;
+        let scratch = tempfile::tempdir().unwrap();
+        let node = start(scratch.path(), &["--process-memory", "1600mb"]);
+        let shared = &node.shared;
+        let set = |name, bytes: u64| configure(shared, &vec![(name, bytes.to_string())]);
+        follow_system_limit(shared, 800 * MB);
+        assert_eq!(shared.memory_limits(), MemoryLimits::shares_of(800 * MB));
+        assert_eq!(shared.store.working_memory().max() as u64, 200 * MB);
+        assert_eq!(shared.server_info.config.read(setting::MAXMEMORY), 400 * MB);
+
+        assert_eq!(set("maxmemory", 300 * MB), Reply::OK);
+        follow_system_limit(shared, 3_200 * MB);
+        let stated = MemoryLimits { process: 1_600 * MB, data: 300 * MB, clients: 200 * MB };
+        assert_eq!(shared.memory_limits(), stated);
+        assert_ne!(set("process-memory", MB), Reply::OK);
+        assert_eq!(set("process-memory", 400 * MB), Reply::OK);
+        assert_eq!(shared.memory_limits().clients, 50 * MB);
+        node.stop().unwrap();
+    }
 
     #[test]
     fn each_way_to_limit_the_clients_derives_the_same_limits() {

@@ -295,7 +295,7 @@ fn clients(shared: &Shared, status: &Status, out: &mut String) {
 
 fn memory(shared: &Shared, status: &Status, out: &mut String) {
     let parts = shared.memory_parts(status);
-    let (used, limits, clients) = (parts.total(), &shared.memory, &shared.clients.memory);
+    let (used, limits, clients) = (parts.total(), shared.memory_limits(), &shared.clients.memory);
     let peak = shared.samples.memory_peak.note(used);
     line(out, "used_memory", used);
     line(out, "used_memory_human", human(used));

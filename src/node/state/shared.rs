@@ -49,6 +49,7 @@ use crate::monitoring::executions::Executions;
 use crate::monitoring::samples::{Moment, Samples};
 use crate::monitoring::statistics::Statistics;
 use crate::process::files::{FileLogReader, FileSnapshots};
+use crate::process::gauge::Gauge;
 use crate::process::log_limiter::LogLimiter;
 use crate::process::memory::{MemoryLimits, MemoryParts};
 use crate::process::supervisor::Supervisor;
@@ -123,7 +124,8 @@ pub(crate) struct Shared {
     pub statistics: Statistics,
     /// The execution times of commands, and SLOWLOG.
     pub executions: Arc<Executions>,
-    pub memory: MemoryLimits,
+    /// The limit of the process, and its size.
+    pub gauge: Arc<Gauge>,
     /// Held while CONFIG SET changes settings. It comes before all other locks.
     pub settings_change: Mutex<()>,
     /// No other lock is taken under this one.
@@ -392,6 +394,16 @@ impl Shared {
             tier,
             evictable,
             applied,
+        }
+    }
+
+    /// The present bounds on memory.
+    pub fn memory_limits(&self) -> MemoryLimits {
+        let clients = self.clients.memory.max();
+        MemoryLimits {
+            process: self.gauge.limit(),
+            data: self.store.memory.max(),
+            clients: if clients == usize::MAX { 0 } else { clients as u64 },
         }
     }
 

@@ -83,7 +83,7 @@ fn schedule(shared: &Shared, archive: &Archive) -> Schedule {
         round: ROUND,
         snapshot_every: archive.plan.snapshot_every,
         keep: archive.plan.keep,
-        object_bytes: (shared.memory.process / 256).clamp(OBJECT_BYTES.0, OBJECT_BYTES.1) as usize,
+        object_bytes: (shared.gauge.limit() / 256).clamp(OBJECT_BYTES.0, OBJECT_BYTES.1) as usize,
     }
 }
 

@@ -127,14 +127,14 @@ impl Host<FileDisk> for NodeHost<'_> {
     }
 
     fn difference_bytes_max(&self) -> u64 {
-        let Shared { store, snapshots, memory, core, .. } = self.shared;
+        let Shared { store, snapshots, gauge, core, .. } = self.shared;
         // Beyond this, a whole snapshot costs less than the temporary files at both ends.
         let half = store.stats().memory() / 2;
         if snapshots.tiering().is_some() {
             return half;
         }
         let held = self.shared.memory_parts(&core.status()).total();
-        let free = (memory.process / 4 * 3).saturating_sub(held);
+        let free = (gauge.limit() / 4 * 3).saturating_sub(held);
         half.min(free).min(DIFFERENCE_BYTES_MIN.max(half / 2))
     }
 

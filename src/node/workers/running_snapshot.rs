@@ -133,7 +133,7 @@ impl RunningSnapshots {
         self.measured_at.set(Some(Instant::now()));
         let used = process_used_bytes();
         for running in self.all().filter(|running| !running.has_ended()) {
-            if is_short(used, running.used_at_start, shared.memory.process) {
+            if is_short(used, running.used_at_start, shared.gauge.limit()) {
                 running.wait(shared);
             }
         }

@@ -86,7 +86,7 @@ fn outline_unless_it_fits(
     part: &SnapshotFile,
 ) -> Result<Option<Snapshot>, SnapshotError> {
     let (held, process) =
-        (shared.memory_parts(&shared.core.status()).total(), shared.memory.process);
+        (shared.memory_parts(&shared.core.status()).total(), shared.gauge.limit());
     let stats = Snapshot::read_stats(&mut part.read_last(Snapshot::END_LEN)?);
     let stats = stats.filter(|stats| stats.keys > 0).unwrap_or_default();
     // With tiering the values go straight into files. A key keeps a stub, or a short value.

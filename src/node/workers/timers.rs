@@ -13,8 +13,10 @@ use nodesync_service::{RoleReminders, exchange_request_tickets};
 
 use crate::clients::strangers::LOGIN_TIMEOUT;
 use crate::peers::roster::{self, Roster};
+use crate::process::memory::readable_process_bytes;
 use crate::process::supervisor::StatusLine;
 use crate::process::{address_space, heap};
+use crate::server_commands::config_set::follow_system_limit;
 use crate::server_commands::eviction::PolicyWatch;
 use crate::server_commands::sentinel::watch_master;
 use crate::server_commands::users::UserWatch;
@@ -40,13 +42,14 @@ pub fn run_heartbeat(shared: &Arc<Shared>, mut roster: Roster, stopped: &Receive
     let (mut users, mut status_line) = (UserWatch::default(), StatusLine::default());
     let (mut policies, mut reminders) = (PolicyWatch::default(), RoleReminders::default());
     let (mut serves_queries, mut ticket) = (false, None);
+    let mut system_bytes = shared.gauge.system_limit();
     while !shared.stop.is_set() {
         // A note ends the node; otherwise the deadline has passed. Both need no check here, because
         // an early heartbeat does no harm.
         sleep_until(shared.core.watch(Alarm::Heartbeat), stopped);
         shared.core.step_with_clock([shared.measure_store(), Input::Alarm(Alarm::Heartbeat)]);
         let stored = shared.store.memory() + huge_loads::bytes();
-        shared.store.working_memory().set_spare(shared.memory.spare_bytes(stored));
+        shared.store.working_memory().set_spare(shared.memory_limits().spare_bytes(stored));
         shared.clients.check_retained();
         shared.core.send_hints();
         tend_tiering(shared);
@@ -74,6 +77,12 @@ pub fn run_heartbeat(shared: &Arc<Shared>, mut roster: Roster, stopped: &Receive
         if looked_at.elapsed() >= IDLE_STEP {
             looked_at = Instant::now();
             close_idle(shared);
+            // A failed read, as without a free descriptor, must not lift the limit.
+            if let Some(bytes) = readable_process_bytes()
+                && std::mem::replace(&mut system_bytes, bytes) != bytes
+            {
+                follow_system_limit(shared, bytes);
+            }
             shared.server_info.limits.long_requests.drop_stalled();
             shared.store.memory.note_stalled_memory();
         }

@@ -129,6 +129,8 @@ settings! {
         MAXDISK: u64 = ("maxdisk", Bytes, "0");
         /// The limit on the data in memory; 0 for none. A node begins with half of its memory.
         MAXMEMORY: u64 = ("maxmemory", Bytes, "0");
+        /// The memory of the process, if that is less than the system allows; 0 for no such limit.
+        PROCESS_MEMORY: u64 = ("process-memory", Bytes, "0");
         /// True if the link to the source of REPLICAOF uses TLS.
         TLS_REPLICATION: bool = ("tls-replication", YesNo, "no");
     }

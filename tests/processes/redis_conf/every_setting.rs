@@ -82,6 +82,7 @@ const EDITS: &[(&str, &str, &str, Proof)] = &[
     ("preload", "old.rdb", "", Log("old.rdb is not loaded")),
     ("max-retained-log", "9000000", "", Value),
     ("max-key-size", "1000", "", Value),
+    ("process-memory", "2000000000", "", Value),
     ("maxdisk", "900000000", "", Value),
     ("maxmemory-policy", "allkeys-lru", "", Value),
     ("consistency", "eventual", "", Value),

@@ -1,14 +1,33 @@
 //! The machine: its memory, its processor and its kernel.
 
+use std::cell::Cell;
 use std::fs::read_to_string;
+use std::io;
 use std::path::Path;
 
-/// The machine's memory in bytes, or less if a control group of this process has a limit.
+use rustix::io::Errno;
+
+/// The machine's memory in bytes, or less if a control group of this process has a limit. `None`
+/// if it is unknown now.
 pub fn memory_bytes() -> Option<u64> {
-    let meminfo = read_to_string("/proc/meminfo").unwrap_or_default();
-    let groups = read_to_string("/proc/self/cgroup").unwrap_or_default();
-    let group = group_bytes(&groups, |path| read_to_string(path).ok());
-    [machine_bytes(&meminfo), group].into_iter().flatten().min()
+    memory_bytes_in(|path| read_to_string(path))
+}
+
+fn memory_bytes_in(read_file: impl Fn(&Path) -> io::Result<String>) -> Option<u64> {
+    let has_failed = Cell::new(false);
+    let read = |path: &Path| {
+        let text = read_file(path);
+        // A file that cannot be opened for now may hold the lowest limit.
+        let errno = text.as_ref().err().and_then(Errno::from_io_error);
+        if matches!(errno, Some(Errno::MFILE | Errno::NFILE | Errno::NOMEM)) {
+            has_failed.set(true);
+        }
+        text.ok()
+    };
+    let meminfo = read(Path::new("/proc/meminfo")).unwrap_or_default();
+    let groups = read(Path::new("/proc/self/cgroup")).unwrap_or_default();
+    let limits = [machine_bytes(&meminfo), group_bytes(&groups, read)];
+    limits.into_iter().flatten().min().filter(|_| !has_failed.get())
 }
 
 /// The model of the processor.
@@ -90,6 +109,22 @@ mod tests {
         assert_eq!(group_bytes("0::/\n", files), None);
         assert_eq!(group_bytes("3:cpu,memory:/docker/x\n2:pids:/y\n", files), Some(200 * MIB));
         assert_eq!(group_bytes("", files), None);
+    }
+
+    #[test]
+    fn a_limit_is_read_anew_and_is_unknown_without_a_descriptor() {
+        let limit = Cell::new(Ok(300 * MIB));
+        let files = |path: &Path| match path.to_str().unwrap() {
+            "/proc/meminfo" => Ok("MemTotal: 24689508 kB\n".to_string()),
+            "/proc/self/cgroup" => Ok("0::/\n".to_string()),
+            "/sys/fs/cgroup/memory.max" => Ok(limit.get()?.to_string()),
+            _ => Err(io::Error::from(Errno::NOENT)),
+        };
+        assert_eq!(memory_bytes_in(files), Some(300 * MIB));
+        limit.set(Ok(200 * MIB));
+        assert_eq!(memory_bytes_in(files), Some(200 * MIB));
+        limit.set(Err(Errno::MFILE));
+        assert_eq!(memory_bytes_in(files), None);
     }
 
     #[test]
