@@ -1,6 +1,6 @@
 //! HEXPIRE, HPEXPIRE, HEXPIREAT, HPEXPIREAT, HPERSIST, HGETDEL, HGETEX and HSETEX.
 
-use nodesync_base::types::ExpireWhen;
+use nodesync_base::types::{ExpireWhen, ReplyBudget};
 use nodesync_base::values::{DEADLINE_MAX, page_order};
 
 use super::field_options::{
@@ -10,6 +10,7 @@ use super::field_options::{
 use super::hset::HSet;
 use crate::collections::*;
 use crate::prelude::*;
+use crate::table::REPLY_LEN_MAX;
 
 #[rustfmt::skip]
 pub(super) const ROWS: &[Row] = &[
@@ -319,6 +320,15 @@ impl<'a> FieldEdit<'a> {
                     *value = copies.of(name, former.as_ref().value(name).unwrap_or_default());
                 }
             }
+        }
+        // One field may be named many times. The ERR for an overlong reply would deny the change.
+        if outcome.weight() > REPLY_LEN_MAX
+            && let Outcome::All(values) = &mut outcome
+        {
+            values
+                .iter_mut()
+                .filter(|it| **it != Outcome::Nil)
+                .for_each(|it| *it = ReplyBudget::DROPPED);
         }
         outcome
     }

@@ -6,10 +6,13 @@ use std::sync::Arc;
 
 use nodesync_base::codec::byte_form;
 use nodesync_base::types::{
-    Consistency, DeferredRead, Failure, Outcome, Rejected, UnixTime, Value,
+    Consistency, DeferredRead, Failure, Outcome, Rejected, ReplyBudget, UnixTime, Unknown, Value,
 };
 
 use super::reply::{DeferredReply, Reply};
+
+/// The longest reply by default: one value of the greatest length, with its framing.
+pub const REPLY_LEN_MAX: usize = 513 << 20;
 
 /// How the outcome of a command becomes its reply. A family brings its own replies as a `Format`.
 /// The other shapes matter to the session or to the line protocol.
@@ -117,7 +120,12 @@ impl ReplyShape {
             Outcome::Deferred(read) if read.known_len() <= bytes_max => {
                 return self.defer(read, bytes_max);
             }
-            other => weight(other),
+            other => match weight(other) {
+                Some(bytes) => bytes,
+                // The command has taken effect. Clients take an array for a success, so errors
+                // among its values would hide the loss.
+                None => return Reply::Unserved(Unknown::Dropped.into()),
+            },
         };
         if bytes > bytes_max {
             let text = format!("ERR the reply would take {bytes} bytes of at most {bytes_max}");
@@ -230,9 +238,9 @@ fn kind(outcome: &Outcome) -> Option<Reply> {
     })
 }
 
-/// The total bytes of values and names in `outcome`.
-fn weight(outcome: &Outcome) -> usize {
-    match outcome {
+/// The total bytes of values and names in `outcome`. `None` if a part of it was dropped.
+fn weight(outcome: &Outcome) -> Option<usize> {
+    Some(match outcome {
         Outcome::Values(values) => values.iter().flatten().map(|value| value.len()).sum(),
         Outcome::Names(names) | Outcome::Page(_, names) => {
             names.iter().map(|name| name.len()).sum()
@@ -241,7 +249,8 @@ fn weight(outcome: &Outcome) -> usize {
         Outcome::Deferred(read) => read.known_len(),
         // They are written from the store's own memory.
         Outcome::Object(_) | Outcome::Streamed(_) | Outcome::Elements(_) | Outcome::Score(_) => 0,
-        Outcome::All(outcomes) => outcomes.iter().map(weight).sum(),
+        Outcome::All(outcomes) => return outcomes.iter().map(weight).sum(),
+        Outcome::Failed(_) if *outcome == ReplyBudget::DROPPED => return None,
         Outcome::Done
         | Outcome::Nil
         | Outcome::Integer(_)
@@ -251,5 +260,5 @@ fn weight(outcome: &Outcome) -> usize {
         | Outcome::Error(_)
         | Outcome::Remote(_)
         | Outcome::Elsewhere(_) => 0,
-    }
+    })
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use nodesync_base::types::{
     Consistency, Endpoints, NodeId, Outcome, RedisVersion, VALUE_LEN_MAX, WorkingMemory,
 };
-use nodesync_commands::table::{Reply, ReplyShape};
+use nodesync_commands::table::{REPLY_LEN_MAX, Reply, ReplyShape};
 use parking_lot::Mutex;
 use sha2::{Digest, Sha256};
 
@@ -155,7 +155,7 @@ impl Default for Limits {
             arguments_max: 1_048_576,
             line_bytes_max: 64 * KIB,
             request_bytes_max: 513 * MIB,
-            reply_bytes_max: 513 * MIB,
+            reply_bytes_max: REPLY_LEN_MAX,
             working_memory: Arc::default(),
             long_requests: Arc::default(),
             output_bytes_max: MIB,

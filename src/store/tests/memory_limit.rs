@@ -327,6 +327,33 @@ fn one_clients_long_replies_leave_another_client_its_own() {
 }
 
 #[test]
+fn a_write_whose_values_find_no_memory_is_answered_unknown_as_a_whole() {
+    use nodesync_commands::table::{Reply, ReplyShape};
+    let value = "v".repeat(700_000);
+    for (write, shape) in [
+        ("HGETEX h EX 999 FIELDS 2 a b", ReplyShape::Plain),
+        ("HGETDEL h FIELDS 2 a b", ReplyShape::Plain),
+        ("XREADGROUP GROUP new c STREAMS s >", ReplyShape::Keyed),
+        ("XREADGROUP GROUP new c STREAMS t u > >", ReplyShape::Keyed),
+        ("XCLAIM s old c 0 1 2", ReplyShape::Plain),
+        ("XAUTOCLAIM s old c 0 0", ReplyShape::Plain),
+    ] {
+        let mut writer = Writer::new();
+        requests::run(&mut writer, &format!("HSET h a {value} b {value}"));
+        for entry in ["s 1", "s 2", "t 1", "u 1"] {
+            requests::run(&mut writer, &format!("XADD {entry} f {value}"));
+        }
+        for group in ["s old", "s new", "t new", "u new"] {
+            requests::run(&mut writer, &format!("XGROUP CREATE {group} 0"));
+        }
+        requests::run(&mut writer, "XREADGROUP GROUP old former STREAMS s >");
+        writer.store().working_memory().set_gauge(Box::new(|| FreeMemory::exactly(0)));
+        let reply = shape.reply(requests::run(&mut writer, write), usize::MAX);
+        assert!(reply == Reply::of(ReplyBudget::DROPPED), "{write}");
+    }
+}
+
+#[test]
 fn the_values_that_a_transaction_replaces_count_until_its_end() {
     let mut writer = filled();
     let keys = [&b"a"[..], b"b", b"c"];
