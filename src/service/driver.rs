@@ -60,7 +60,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use nodesync_base::clock::Now;
 use nodesync_base::types::{Index, Rejected, Reserved, Value};
-use nodesync_protocol::{Listening, MoveNotice, Output, Profile, Push, Session, Work};
+use nodesync_protocol::{Listening, MoveNotice, Output, Profile, Push, Session, Upload, Work};
 use nodesync_store::Store;
 
 use self::context::{Polled, RunContext, layout_revision};
@@ -618,6 +618,16 @@ impl SessionDriver {
     /// The number of received bytes that no request has consumed yet.
     pub fn input_len(&self) -> usize {
         self.cx.session.input_len()
+    }
+
+    /// The incomplete request, if it needs more than one read and has no working memory.
+    pub fn upload(&self) -> Option<Upload> {
+        self.cx.session.upload()
+    }
+
+    /// Frees the spare capacity of a client that has all its replies.
+    pub fn trim_buffers(&mut self) {
+        self.cx.session.trim_buffers();
     }
 
     /// Frees the received bytes of a client that is closed once its request is answered.

@@ -16,6 +16,7 @@ mod caches;
 mod changes;
 mod cli;
 mod client;
+mod client_memory;
 mod cluster;
 mod cluster_script;
 mod command_line;

@@ -5,19 +5,25 @@
 //! not, except large ones that the store holds too. Clients with CLIENT NO-EVICT stay, unless the
 //! process would run out of memory for the replaced values that they keep.
 //!
+//! Closing is the last step. Once the memory is [tight](ClientMemory::is_tight), idle clients free
+//! their buffers, and writers take turns (`read_turns.rs`).
+//!
 //! A client is charged when it waits for its next bytes or for space in its socket, and in a loop
 //! also after a long read. So a short request that is answered at once costs only a comparison.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Instant;
 
 use nodesync_base::types::{Reserved, Value};
+use nodesync_protocol::READ_BYTES;
 use nodesync_service::SessionDriver;
 
 use super::large_values::LargeValue;
 use super::memory::ClientMemory;
-use super::registry::{Clients, ConnectedClient};
+use super::read_turns::{TurnState, TurnTicket};
+use super::registry::{Clients, ConnectedClient, SharedReadTurns};
 use crate::process::heap;
 
 /// A smaller record is counted for each client that shares it, because looking it up would cost too
@@ -44,6 +50,9 @@ pub struct Charge {
     reserved: Reserved,
     /// The revision of the session for which `values` were found; 0 if all replies are written.
     revision: u64,
+    read_turns: Arc<SharedReadTurns>,
+    /// Its place in `read_turns`, with the number of its commands before that request.
+    turn: Option<(TurnTicket, u64)>,
 }
 
 /// The values in the waiting replies of a client.
@@ -60,7 +69,8 @@ struct HeldValues {
 
 impl Charge {
     /// A client without memory yet.
-    pub fn new(memory: &Arc<ClientMemory>, client: &Arc<ConnectedClient>) -> Charge {
+    pub fn new(clients: &Clients, client: &Arc<ConnectedClient>) -> Charge {
+        let memory = &clients.memory;
         Charge {
             memory: Arc::clone(memory),
             client: Arc::clone(client),
@@ -68,6 +78,8 @@ impl Charge {
             values: HeldValues::default(),
             reserved: memory.working.count(0),
             revision: 0,
+            read_turns: Arc::clone(&clients.read_turns),
+            turn: None,
         }
     }
 
@@ -90,7 +102,58 @@ impl Charge {
             self.client.set_memory(self.own + shared.sum::<usize>());
             self.memory.note_peak();
         }
+        // A transaction is one request: it would keep its memory while it waits for another turn.
+        if let Some((_, commands)) = self.turn
+            && driver.profile().commands != commands
+            && driver.profile().queued.is_none()
+        {
+            self.end_turn();
+        }
         self.memory.is_over()
+    }
+
+    /// Like [`Charge::update`], for a client that has all its replies and waits for bytes.
+    pub fn rest(&mut self, driver: &mut SessionDriver) -> bool {
+        if self.memory.is_tight() {
+            driver.trim_buffers();
+        }
+        self.update(driver, false)
+    }
+
+    /// The most bytes to read from a client that rests. `None` if it must wait for its turn, whose
+    /// beginning wakes it.
+    #[inline]
+    pub fn read_len_max(&mut self, driver: &SessionDriver) -> Option<usize> {
+        if self.turn.is_none() && !self.memory.is_tight() {
+            return Some(usize::MAX);
+        }
+        self.read_len_in_turn(driver)
+    }
+
+    #[cold]
+    fn read_len_in_turn(&mut self, driver: &SessionDriver) -> Option<usize> {
+        let Some(upload) = driver.upload() else { return Some(usize::MAX) };
+        let state = self.turn.map(|(ticket, _)| self.read_turns.lock().state(ticket));
+        let state = match state {
+            None | Some(TurnState::Ended) => self.ask_for_turn(upload.len, driver),
+            Some(state) => state,
+        };
+        // The next request of a pipeline stays in the socket until its own turn.
+        (state != TurnState::Waiting).then_some(upload.missing_len + READ_BYTES)
+    }
+
+    fn ask_for_turn(&mut self, len: usize, driver: &SessionDriver) -> TurnState {
+        let ticket = self.read_turns.lock().join(Arc::clone(&self.client), len, self.memory.max());
+        self.turn = Some((ticket, driver.profile().commands));
+        begin_turns(&self.read_turns, &self.memory);
+        self.read_turns.lock().state(ticket)
+    }
+
+    fn end_turn(&mut self) {
+        if let Some((ticket, _)) = self.turn.take() {
+            self.read_turns.lock().leave(ticket);
+            begin_turns(&self.read_turns, &self.memory);
+        }
     }
 
     fn update_replies(&mut self, driver: &mut SessionDriver, is_blocked: bool) {
@@ -141,7 +204,14 @@ impl Drop for Charge {
         self.set_own(0);
         self.set_values(HeldValues::default());
         self.client.set_memory(0);
+        self.end_turn();
     }
+}
+
+/// Begins the turns that fit, and wakes their clients.
+fn begin_turns(read_turns: &SharedReadTurns, memory: &ClientMemory) {
+    let clients = read_turns.lock().begin_next(Instant::now(), memory.max());
+    ConnectedClient::wake_all(clients.into_iter());
 }
 
 fn held(driver: &SessionDriver) -> HeldValues {
@@ -172,6 +242,13 @@ fn held(driver: &SessionDriver) -> HeldValues {
 }
 
 impl Clients {
+    /// Passes on the turns of clients that take too long. Call it at each heartbeat.
+    pub fn end_overdue_turns(&self) {
+        let is_awaited = |client: &Arc<ConnectedClient>| client.rests.load(Ordering::Relaxed);
+        self.read_turns.lock().end_overdue(Instant::now(), is_awaited);
+        begin_turns(&self.read_turns, &self.memory);
+    }
+
     /// If the clients exceed the limit, closes those with the most memory until the others are
     /// below it. Their memory is freed only when their front ends close them. It counts as freed at
     /// once, so that no more clients are closed than necessary.
@@ -310,7 +387,7 @@ mod tests {
 
     fn client(clients: &Clients) -> (Arc<ConnectedClient>, Charge) {
         let client = clients.enter(([127, 0, 0, 1], 1).into(), usize::MAX).unwrap();
-        let charge = Charge::new(&clients.memory, &client);
+        let charge = Charge::new(clients, &client);
         (client, charge)
     }
 

@@ -70,20 +70,24 @@ pub struct LoopMail {
     pub moved: Vec<MovedClient>,
     /// The answers that their threads have got since, each with the client's id.
     pub relayed: Vec<(u64, RequestTag, Answer)>,
+    /// True if idle clients must free their buffers.
+    pub must_trim: bool,
 }
 
 impl Mail for LoopMail {
     const OWNER: &str = "a loop that serves clients";
 
     fn has_work(&self) -> bool {
-        let LoopMail { connections, answers, evicted, evictions, told, moved, relayed } = self;
+        let LoopMail { connections, answers, evicted, evictions, told, moved, relayed, must_trim } =
+            self;
         !(connections.is_empty()
             && answers.is_empty()
             && evicted.is_empty()
             && evictions.is_empty()
             && told.is_empty()
             && moved.is_empty()
-            && relayed.is_empty())
+            && relayed.is_empty()
+            && !must_trim)
     }
 
     fn add_answer(&mut self, ticket: Ticket, answer: Answer) {
@@ -119,6 +123,11 @@ impl Loops {
     fn next(&self) -> &Arc<LoopMailbox> {
         let turn = self.next.fetch_add(1, Ordering::Relaxed);
         &self.mailboxes[turn % self.mailboxes.len()]
+    }
+
+    /// Lets the idle clients of all loops free their buffers.
+    pub fn trim_idle(&self) {
+        self.mailboxes.iter().for_each(|mailbox| mailbox.post(|mail| mail.must_trim = true));
     }
 
     /// Wakes all loops, so that they see that the node has stopped.

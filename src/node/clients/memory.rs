@@ -27,6 +27,9 @@ const UNREAD_SHARE: usize = 4;
 /// The upper limit of that share: enough for a million short replies.
 const UNREAD_BYTES_MAX: usize = 128 << 20;
 
+/// The memory of the clients is tight above their limit divided by this.
+const TIGHT_PARTS: usize = 4;
+
 /// The interval between two log lines about closed clients.
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -116,6 +119,12 @@ impl ClientMemory {
     /// True if all clients together exceed the limit.
     pub fn is_over(&self) -> bool {
         self.bytes() > self.max()
+    }
+
+    /// True if idle clients must free their buffers, and writers must take turns. The rest of the
+    /// limit is for those turns, for the first bytes of the waiting requests, and for replies.
+    pub fn is_tight(&self) -> bool {
+        self.bytes() > self.max() / TIGHT_PARTS
     }
 
     /// True if a client with `own` bytes may take requests beside those in flight. Its memory may

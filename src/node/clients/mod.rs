@@ -15,6 +15,7 @@
 //! | `caches` | the keys that clients cache, and their invalidation |
 //! | `memory` | the memory of all clients, and its limit |
 //! | `large_values` | the large stored values that unread replies share |
+//! | `read_turns` | the order in which clients may send while their memory is tight |
 //! | `eviction` | the memory of each client, and which clients are closed above the limit |
 //! | `descriptors` | how many connections the system allows |
 //! | `counted` | a guard that counts connections |
@@ -36,6 +37,7 @@ pub mod memory;
 mod pause;
 pub mod pops;
 pub mod pushes;
+mod read_turns;
 pub mod registry;
 pub mod strangers;
 mod traffic;

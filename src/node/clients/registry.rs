@@ -23,15 +23,19 @@ use super::mailbox::LoopMailbox;
 use super::memory::ClientMemory;
 use super::pause::Pause;
 use super::pushes::{Added, Pushes, Said};
+use super::read_turns::ReadTurns;
 use super::traffic::{NetBytes, Traffic};
 
 /// Stands for the address of a client of `--unixsocket`. No client of TCP has port 0.
 pub const UNIX_PEER: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 0);
 
+pub(super) type SharedReadTurns = Mutex<ReadTurns<Arc<ConnectedClient>>>;
+
 /// The clients of a node, and its counters for INFO.
 pub struct Clients {
     /// The memory of the clients.
     pub memory: Arc<ClientMemory>,
+    pub(super) read_turns: Arc<SharedReadTurns>,
     /// The number of open connections, including those of peers.
     connections: Arc<AtomicUsize>,
     /// The number of clients that wait for a reply.
@@ -345,6 +349,7 @@ impl Clients {
     pub fn new(memory_max: usize, store: Arc<Store>) -> Clients {
         Clients {
             memory: Arc::new(ClientMemory::new(memory_max, store)),
+            read_turns: Arc::new(Mutex::new(ReadTurns::new())),
             connections: Arc::default(),
             busy: Arc::default(),
             backups: Arc::default(),

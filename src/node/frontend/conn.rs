@@ -22,7 +22,7 @@ use crate::clients::eviction::Charge;
 use crate::clients::lingering::{Lingering, Lingers};
 use crate::clients::mailbox::NewConnection;
 use crate::clients::memory::ClientMemory;
-use crate::clients::registry::ConnectedClient;
+use crate::clients::registry::{Clients, ConnectedClient};
 use crate::clients::strangers::Stranger;
 use crate::state::shared::Shared;
 
@@ -230,11 +230,11 @@ impl Conn {
 impl ConnClient {
     /// A client that has just been admitted.
     pub fn new(
-        memory: &Arc<ClientMemory>,
+        clients: &Clients,
         client: Arc<ConnectedClient>,
         driver: SessionDriver,
     ) -> ConnClient {
-        let charge = Charge::new(memory, &client);
+        let charge = Charge::new(clients, &client);
         let lingering = Lingering::begin();
         let (awaits, unread) = (Awaits::Bytes, Unread::Block);
         ConnClient {
@@ -261,10 +261,11 @@ impl ConnClient {
         }
     }
 
-    /// True if the loop may read from the client now. Otherwise its socket gives back pressure.
-    pub fn may_read(&self, memory: &ClientMemory) -> bool {
-        match self.awaits {
-            Awaits::Bytes | Awaits::BytesUntil(_) | Awaits::BytesOrWritable { .. } => true,
+    /// The most bytes that the loop may read now. With `None` the socket gives back pressure.
+    pub fn read_len_max(&mut self, memory: &ClientMemory) -> Option<usize> {
+        let may_read = match self.awaits {
+            Awaits::Bytes => return self.charge.read_len_max(&self.driver),
+            Awaits::BytesUntil(_) | Awaits::BytesOrWritable { .. } => true,
             Awaits::Runs => {
                 !self.has_input_ended
                     && self.driver.wants_input()
@@ -272,7 +273,8 @@ impl ConnClient {
             }
             Awaits::Turn | Awaits::Phase | Awaits::Answer | Awaits::Event(_) => false,
             Awaits::Delay(_) | Awaits::Element(_) | Awaits::Writable { .. } => false,
-        }
+        };
+        may_read.then_some(usize::MAX)
     }
 
     /// Adds messages to the output, after the replies, as far as they fit.

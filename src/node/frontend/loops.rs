@@ -180,6 +180,9 @@ impl ServingLoop<'_> {
         self.mailbox.take(&mut self.mail);
         let evicted = mem::take(&mut self.mail.evicted);
         self.close_evicted(evicted);
+        if mem::take(&mut self.mail.must_trim) {
+            self.trim_idle();
+        }
         for connection in mem::take(&mut self.mail.connections) {
             self.take(registry, connection);
         }
@@ -206,6 +209,17 @@ impl ServingLoop<'_> {
             }
         }
         self.mail.answers = answers; // Reuse the memory for the next mail.
+    }
+
+    /// Frees the buffers that clients have kept because they came to rest before memory was tight.
+    fn trim_idle(&mut self) {
+        for (_, conn) in &mut self.conns {
+            if let Stage::Client(client) = &mut conn.stage
+                && matches!(client.awaits, Awaits::Bytes)
+            {
+                client.charge.rest(&mut client.driver);
+            }
+        }
     }
 
     /// Takes the answer to the request with which a client has left its thread.
@@ -341,12 +355,11 @@ impl ServingLoop<'_> {
     fn read(&mut self, registry: &Registry, key: usize) {
         let Some(conn) = self.conns.get_mut(key) else { return };
         let Stage::Client(client) = &mut conn.stage else { return };
-        if !client.may_read(&self.shared.clients.memory) {
-            return;
-        }
+        let Some(len_max) = client.read_len_max(&self.shared.clients.memory) else { return };
         let awaits_runs = matches!(client.awaits, Awaits::Runs);
         let space = client.driver.space();
-        match Wire::new(&conn.stream, &mut conn.tls).read_arrived(space) {
+        let len_max = len_max.min(space.len());
+        match Wire::new(&conn.stream, &mut conn.tls).read_arrived(&mut space[..len_max]) {
             // The next read, after their replies, finds the end again.
             Ok((0, _)) if awaits_runs => client.has_input_ended = true,
             Ok((0, _)) if client.driver.end_input() => {

@@ -90,7 +90,7 @@ pub fn serve(shared: &Shared, stream: TcpStream, mut tls: Option<Tls>, address: 
         _ => stranger = None,
     }
     client.set_thread(Arc::downgrade(&socket));
-    let charge = Charge::new(&shared.clients.memory, &client);
+    let charge = Charge::new(&shared.clients, &client);
     let (client, waiter) = (&client, Arc::<Waiter>::default());
     let inbox = Arc::new(SharedInbox(Arc::clone(&waiter) as Arc<dyn Inbox>));
     let mut thread =
@@ -175,7 +175,10 @@ struct ClientThread<'a> {
 impl ClientThread<'_> {
     fn run(&mut self, wire: &mut Wire<'_, TcpStream>) -> io::Result<Ended> {
         loop {
-            let len = match wire.read(self.driver.space()) {
+            let Some(len_max) = self.await_turn() else { return Ok(Ended::Closed) };
+            let space = self.driver.space();
+            let len_max = len_max.min(space.len());
+            let len = match wire.read(&mut space[..len_max]) {
                 Ok(0) if self.driver.end_input() => 0,
                 Ok(0) => return Ok(Ended::Closed),
                 Ok(len) => len,
@@ -196,10 +199,22 @@ impl ClientThread<'_> {
                 return Ok(ended);
             }
             self.client.rests.store(true, Ordering::Relaxed);
-            self.charge(false);
+            if self.charge.rest(&mut self.driver) {
+                self.shared.clients.evict_excess();
+            }
             // Messages may also wait because another client redirects its own to this one.
             if self.driver.listens() || self.client.pushes.are_waiting() {
                 return Ok(Ended::NeedsLoop);
+            }
+        }
+    }
+
+    /// Waits until the client may send more. Returns the most bytes to read, unless it is evicted.
+    fn await_turn(&mut self) -> Option<usize> {
+        loop {
+            match self.charge.read_len_max(&self.driver) {
+                None if !self.client.is_evicted() => thread::park(),
+                len_max => return len_max,
             }
         }
     }
@@ -349,17 +364,10 @@ impl ClientThread<'_> {
         !(may_overlap && view.now() >= start + LONG_WAIT && is_readable(socket))
     }
 
-    /// Updates the memory of the client before it waits.
-    fn charge(&mut self, is_blocked: bool) {
-        if self.charge.update(&mut self.driver, is_blocked) {
-            self.shared.clients.evict_excess();
-        }
-    }
-
     fn flush(&mut self, wire: &mut Wire<'_, TcpStream>) -> io::Result<()> {
         // The write may wait for the client.
-        if !self.driver.output().is_empty() {
-            self.charge(true);
+        if !self.driver.output().is_empty() && self.charge.update(&mut self.driver, true) {
+            self.shared.clients.evict_excess();
         }
         let output = self.driver.output();
         while !output.is_empty() {

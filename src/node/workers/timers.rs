@@ -51,6 +51,7 @@ pub fn run_heartbeat(shared: &Arc<Shared>, mut roster: Roster, stopped: &Receive
         let stored = shared.store.memory() + huge_loads::bytes();
         shared.store.working_memory().set_spare(shared.memory_limits().spare_bytes(stored));
         shared.clients.check_retained();
+        shared.clients.end_overdue_turns();
         shared.core.send_hints();
         tend_tiering(shared);
         let worked = shared.store.counters.take_work();
@@ -82,6 +83,9 @@ pub fn run_heartbeat(shared: &Arc<Shared>, mut roster: Roster, stopped: &Receive
                 && std::mem::replace(&mut system_bytes, bytes) != bytes
             {
                 follow_system_limit(shared, bytes);
+            }
+            if shared.clients.memory.is_tight() {
+                shared.loops.trim_idle();
             }
             shared.server_info.limits.long_requests.drop_stalled();
             shared.store.memory.note_stalled_memory();

@@ -260,6 +260,15 @@ impl Calls {
         Some((took, self.bytes))
     }
 
+    /// Frees the spare capacity that a long pipeline has left.
+    pub fn trim(&mut self) {
+        self.answered.calls.shrink_to(GATHERED_MAX);
+        self.answered.uses.shrink_to_fit();
+        self.run.counts.shrink_to(GATHERED_MAX);
+        self.run.requests.shrink_to_fit();
+        self.reply_lens.shrink_to_fit();
+    }
+
     pub fn own_bytes(&self) -> usize {
         let counts = self.answered.calls.capacity() * size_of::<CallCount>() + self.run.own_bytes();
         let uses = self.answered.uses.capacity() * size_of::<KeyUse>();

@@ -11,6 +11,10 @@ pub const READ_BYTES: usize = 4 << 10;
 /// The largest size that a buffer keeps between requests.
 pub const KEEP_BYTES: usize = 256 << 10;
 
+/// The size that the other buffers of an idle client keep while memory is tight: enough for a short
+/// request and its reply.
+pub const IDLE_BYTES: usize = 256;
+
 /// A buffer larger than this shrinks at once, not only at the next read.
 const RELEASE_BYTES: usize = 4 << 20;
 
@@ -75,6 +79,17 @@ impl InputBuffer {
     /// Keeps only the memory for the unread bytes and one read.
     pub fn trim(&mut self) {
         self.resize(self.bytes.len().min(self.end - self.start + READ_BYTES));
+    }
+
+    /// Frees the memory of a client that may stay silent, except for a request that is arriving.
+    pub fn trim_idle(&mut self) {
+        let unread = self.end - self.start;
+        if unread == 0 {
+            *self = InputBuffer::default();
+        } else if unread <= self.bytes.len() / 4 {
+            // A buffer that has just doubled stays. Otherwise each read would copy the request.
+            self.trim();
+        }
     }
 
     /// True if the buffer has grown as far as a pipeline of short requests makes it grow.

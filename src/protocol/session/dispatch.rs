@@ -149,6 +149,11 @@ impl Session {
                     let response = timeout.map(|it| Response::Ask(ask(it), parsed.shape));
                     return self.reply_now(len, Some(spec), response);
                 }
+                if self.runs.current().would_log_many_reads(&parsed.command)
+                    && self.runs.expects_long_replies()
+                {
+                    return Taken::NotYet;
+                }
                 let Choice { route, own_route } =
                     self.router.choose(&mut parsed.command, mode, len, &self.runs, &self.conn);
                 let run = self.runs.current_mut();

@@ -10,6 +10,7 @@ use super::transaction::Transaction;
 use super::work::Work;
 use crate::command::calls;
 use crate::connection::state::ConnState;
+use crate::framing::input::READ_BYTES;
 use crate::server::info::Limits;
 use crate::server::long_requests::RequestPermit;
 
@@ -45,6 +46,15 @@ pub(super) struct LongRequest {
     /// The known length of the request when it last got memory, and the bytes that had arrived.
     admitted_len: usize,
     arrived_len: usize,
+}
+
+/// A request that has begun to arrive, together with its open transaction.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Upload {
+    /// Its expected length.
+    pub len: usize,
+    /// The part of that length that has not arrived.
+    pub missing_len: usize,
 }
 
 /// The size of a request so far.
@@ -204,6 +214,14 @@ fn lacks_memory_for_copies(missing: usize, reader: &RequestReader, conn: &ConnSt
 }
 
 impl Session {
+    /// The incomplete request of a client that has all its replies. `None` if one read can hold it,
+    /// or if the node has reserved working memory for it.
+    pub fn upload(&self) -> Option<Upload> {
+        let missing_len = self.reader.expected_len().saturating_sub(self.reader.len());
+        let len = self.transaction.queued_len() + self.reader.len() + missing_len;
+        (len > READ_BYTES && !self.long.has_permit()).then_some(Upload { len, missing_len })
+    }
+
     /// Reserves the memory for a [`Work::AwaitMemory`]. False if the request must wait.
     pub fn reserve_request(&mut self) -> bool {
         let size = RequestSize::of(&self.reader, &self.transaction);

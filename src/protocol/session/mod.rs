@@ -83,6 +83,7 @@ mod watched;
 pub(super) mod work;
 
 pub use launched_run::LaunchedRun;
+pub use long_request::Upload;
 pub use reply_sizes::ValueSize;
 pub use responder::Responder;
 pub use run::LONG_BATCH_BYTES;
@@ -95,7 +96,7 @@ use crate::admission::too_long;
 use crate::command::Question;
 use crate::connection::state::{ConnState, Profile};
 use crate::framing::Protocol;
-use crate::framing::input::KEEP_BYTES;
+use crate::framing::input::{IDLE_BYTES, KEEP_BYTES};
 use crate::framing::output::Output;
 use crate::framing::resp::{Rest, TooLong};
 use crate::server::info::{Limits, ServerInfo};
@@ -232,6 +233,15 @@ impl Session {
     /// The number of received bytes that no request has consumed yet.
     pub fn input_len(&self) -> usize {
         self.reader.len()
+    }
+
+    /// Frees the spare capacity of the buffers. Call it only while no request waits for a reply.
+    pub fn trim_buffers(&mut self) {
+        save_requests(&mut self.conn, &self.reader);
+        self.reader.trim_idle();
+        self.runs.current_mut().trim();
+        self.conn.calls.trim();
+        self.responder.output().shrink_to(IDLE_BYTES);
     }
 
     /// Frees the received bytes. The session closes after the runs that are under way.

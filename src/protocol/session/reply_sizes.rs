@@ -1,16 +1,26 @@
 //! The bound on the replies in flight. Reads that travel with a write or a script build all their
-//! replies at once, however slowly the client reads. So a mixed run ends, and no later run begins,
-//! once the values to be read are long. A plain batch stays whole, and pays for no estimate.
+//! replies at once, however slowly the client reads. So such a run ends, and no later run begins,
+//! once the values to be read are long. A batch of only reads or only writes stays whole, and pays
+//! for no estimate.
 
 use std::sync::Arc;
 
-use nodesync_commands::{Command, Query, Size};
+use nodesync_commands::{Command, Expire, Query, Size};
 
 /// The most bytes that the replies in flight should have, beside those of the last command.
 pub(super) const REPLY_BYTES_MAX: u64 = 4 << 20;
 
+/// A plain batch of up to this many commands pays for no estimate either.
+pub(super) const UNESTIMATED_COMMANDS_MAX: usize = 16;
+
 /// Finds the size of the value with a stored name.
 pub type ValueSize = Arc<dyn Fn(&[u8]) -> Size + Send + Sync>;
+
+/// True for the writes that reply as GET does: GETDEL and GETEX.
+#[inline]
+pub(super) fn returns_string(write: &Command<'_>) -> bool {
+    matches!(write, Command::GetDel(_) | Command::Expire(Expire { get: true, .. }))
+}
 
 /// About the length of the replies to these encoded commands.
 pub(super) fn reply_bytes(commands: &[u8], value_size: &ValueSize) -> u64 {
@@ -20,7 +30,7 @@ pub(super) fn reply_bytes(commands: &[u8], value_size: &ValueSize) -> u64 {
         match &command {
             Exec(exec) => bytes += reply_bytes(exec.commands, value_size),
             BitCount(_) | Exists(_) | GetBit(_) | StrLen(_) | Ttl(_) | Watch(_) => {}
-            write if write.is_write() => {}
+            write if write.is_write() && !returns_string(write) => {}
             read => {
                 // Other reads take few elements, or share a range of them with the store.
                 let is_whole = read.is_timed()

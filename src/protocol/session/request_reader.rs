@@ -9,7 +9,7 @@ use crate::command;
 use crate::connection::state::ConnState;
 use crate::framing::Protocol;
 use crate::framing::inline::Inline;
-use crate::framing::input::{InputBuffer, KEEP_BYTES};
+use crate::framing::input::{IDLE_BYTES, InputBuffer, KEEP_BYTES};
 use crate::framing::line::{BadLine, Lines};
 use crate::framing::resp::{BadRequest, Parser, Rest, TooLong};
 
@@ -258,6 +258,14 @@ impl RequestReader {
     pub fn trim(&mut self) {
         self.input.trim();
         self.words.shrink_to_fit();
+    }
+
+    /// Frees the memory of a client that may stay silent, except for a request that is arriving.
+    pub fn trim_idle(&mut self) {
+        self.input.trim_idle();
+        if self.words.is_empty() {
+            self.words.shrink_to(IDLE_BYTES / size_of::<Span>());
+        }
     }
 
     /// Drops the unconsumed bytes of a connection that closes. No request may be framed later.

@@ -23,9 +23,10 @@ use crate::command::{ScriptCall, Step};
 use crate::connection::calls::RunCalls;
 use crate::connection::state::ConnState;
 use crate::connection::tracking::RunKeys;
-use crate::framing::input::KEEP_BYTES;
+use crate::framing::input::{IDLE_BYTES, KEEP_BYTES};
 use crate::session::deferred::Deferred;
 use crate::session::exec_reply::ExecReply;
+use crate::session::reply_sizes::{UNESTIMATED_COMMANDS_MAX, returns_string};
 use crate::session::watched::PendingWatch;
 use crate::session::work::Work;
 
@@ -110,6 +111,8 @@ pub(super) struct Run {
     answered: usize,
     /// The position after the last command that may write; 0 if there is none.
     writes_end: usize,
+    /// True if one of them reads, or returns a string.
+    has_reads: bool,
     /// True if one of them may have to read a long value.
     may_take_long: bool,
     /// True if no further request may join.
@@ -286,6 +289,14 @@ impl Run {
         self.extra_bytes > 0 || self.has_scripts()
     }
 
+    /// True if the log would build the replies of many reads at once, should this command join.
+    #[inline]
+    pub(super) fn would_log_many_reads(&self, next: &Command<'_>) -> bool {
+        self.has_reads
+            && self.len() >= UNESTIMATED_COMMANDS_MAX
+            && (self.writes_end > 0 || next.is_write())
+    }
+
     /// The encoded commands that have joined since the previous call.
     pub(super) fn take_unestimated(&mut self) -> &[u8] {
         let start = std::mem::replace(&mut self.estimated, self.encoded.len());
@@ -341,6 +352,9 @@ impl Run {
                 command.encode(&mut self.encoded);
                 if command.is_write() {
                     self.writes_end = self.shapes.len() + 1;
+                    self.has_reads |= returns_string(command);
+                } else {
+                    self.has_reads = true;
                 }
                 self.may_take_long |= command.may_take_long();
             }
@@ -649,6 +663,7 @@ impl Run {
         self.answered = 0;
         self.section = None;
         self.writes_end = 0;
+        self.has_reads = false;
         self.may_take_long = false;
         self.unlogged = None;
         if !self.blind.commands.is_empty() {
@@ -659,6 +674,12 @@ impl Run {
         self.reply_bytes = 0;
         self.estimated = 0;
         true
+    }
+
+    /// Frees the spare capacity of its buffers.
+    pub(super) fn trim(&mut self) {
+        self.encoded.shrink_to(IDLE_BYTES);
+        self.shapes.shrink_to(IDLE_BYTES / size_of::<ReplyShape>());
     }
 
     /// Keeps only the buffers that each run needs.

@@ -54,7 +54,7 @@ impl ServingLoop<'_> {
         let mut stream = TcpStream::from_std(stream);
         let entry = self.conns.vacant_entry();
         let (key, both) = (entry.key(), Interest::READABLE | Interest::WRITABLE);
-        let mut client = ConnClient::new(&self.shared.clients.memory, client, driver);
+        let mut client = ConnClient::new(&self.shared.clients, client, driver);
         if let Err(error) = registry.register(&mut stream, Token(key), both) {
             self.shared.log_limiter.warn(&format!("Cannot serve {}: {error}", address.ip()));
             return leave(self.shared, &client.client, &mut client.driver);
@@ -128,8 +128,8 @@ impl ServingLoop<'_> {
                     Some(stranger) if !driver.is_authenticated() => stranger.set_is_client(true),
                     _ => conn.stranger = None,
                 }
-                let memory = &self.shared.clients.memory;
-                conn.stage = Stage::Client(Box::new(ConnClient::new(memory, client, driver)));
+                let clients = &self.shared.clients;
+                conn.stage = Stage::Client(Box::new(ConnClient::new(clients, client, driver)));
                 self.ready.push(key);
             }
             None => self.linger(key),

@@ -103,7 +103,7 @@ impl ServingLoop<'_> {
                 client.rest();
                 // Bytes may have come while the client waited for its reply: the system has
                 // reported them then.
-                let is_over = client.charge.update(&mut client.driver, false);
+                let is_over = client.charge.rest(&mut client.driver);
                 if conn.is_readable {
                     self.ready.push(key);
                 }
