@@ -439,8 +439,7 @@ impl SessionDriver {
         count: usize,
     ) -> Option<Next> {
         let store = view.store().expect("only a store has cold values");
-        let Some(loads) = WriteLoads::begin(store, &commands, &mut |job| view.submit_read(job))
-        else {
+        let Some(loads) = WriteLoads::plan(store, &commands) else {
             return Some(Next::Ask(self.ask(view, Request::Write(commands), count)));
         };
         self.loads = Some((loads, count));
@@ -453,13 +452,15 @@ impl SessionDriver {
         let (store, (loads, count)) = view.store().zip(self.loads.as_mut())?;
         let count = *count;
         let now = view.now();
-        let until = match loads.poll(now, store, &mut |job| view.submit_read(job)) {
-            Loading::Running => loads.waits_since(now) + self.cx.request_timeout,
-            Loading::Paused(until) => until,
-            Loading::Ready(commands) => {
-                return Some(Next::Ask(self.ask(view, Request::Write(commands), count)));
-            }
-        };
+        let place = &mut self.cx.memory_place;
+        let until =
+            match loads.poll(now, store, place, &view.waker(), &mut |job| view.submit_read(job)) {
+                Loading::Running => loads.waits_since(now) + self.cx.request_timeout,
+                Loading::Paused(until) => until,
+                Loading::Ready(commands) => {
+                    return Some(Next::Ask(self.ask(view, Request::Write(commands), count)));
+                }
+            };
         // The disk hangs.
         if until <= now {
             let polled = self.take(view, ClientAnswer::Unserved(Rejected::Busy.into()));
@@ -510,8 +511,13 @@ impl SessionDriver {
     }
 
     /// Lets the client get its earlier replies before it waits.
-    fn after_flush(&self, wait: Next) -> Next {
-        if self.cx.session.responder().new_output() > 0 { Next::Flush } else { wait }
+    fn after_flush(&mut self, wait: Next) -> Next {
+        if self.cx.session.responder().new_output() == 0 {
+            return wait;
+        }
+        // A client that does not read would miss its turn, and hold up the queue.
+        self.cx.leave_memory_queue();
+        Next::Flush
     }
 
     /// Tells the node that the client has no more requests. Call it after [`Next::Read`], before
@@ -657,6 +663,8 @@ impl SessionDriver {
 
     /// See [`Session::push`].
     pub fn push(&mut self, push: &Push) -> bool {
+        // The front end writes the message first: see `after_flush`.
+        self.cx.leave_memory_queue();
         self.cx.session.push(push)
     }
 

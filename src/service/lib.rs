@@ -23,7 +23,7 @@
 //! | file | idea |
 //! |---|---|
 //! | `driver` | one client: its session's work becomes requests, answers become replies |
-//! | `load_gate` | the wait of a cold reply for the memory of its values |
+//! | `load_wait` | the wait of a write or a cold reply for the memory of its values |
 //! | `node_view` | the node as the driver sees it, one trait for each job |
 //! | `chunks`, `write_chunks` | long runs, a long DEL and many eventual writes, chunk by chunk |
 //! | `write_loads` | loads the cold values of a write before it is proposed |
@@ -75,7 +75,7 @@ mod forwarded;
 mod gathering;
 pub mod groups;
 mod held_work;
-mod load_gate;
+mod load_wait;
 mod message_order;
 mod node_view;
 mod notifications;

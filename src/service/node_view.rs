@@ -5,6 +5,7 @@
 
 use std::fmt;
 use std::sync::Arc;
+use std::task::Waker;
 
 use nodesync_base::clock::Now;
 use nodesync_base::types::{
@@ -206,6 +207,9 @@ pub trait WakeUps {
     /// Lets the next such event wake the client. Call it before each look at the state that the
     /// client waits for: an event after the look must not be missed.
     fn wake_at(&self, signal: &Signal);
+
+    /// Wakes the client, for its place in the queue of the working memory.
+    fn waker(&self) -> Waker;
 
     /// The client no longer waits for an event.
     fn end_wait(&self);

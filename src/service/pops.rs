@@ -29,11 +29,14 @@ mod returns;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::mem;
 use std::sync::Arc;
+use std::task::Waker;
 use std::time::Duration;
 
 use bytes::Bytes;
 use nodesync_base::clock::Now;
-use nodesync_base::types::{Awaited, Failure, Key, NodeId, Outcome, UnixTime, Unserved};
+use nodesync_base::types::{
+    Awaited, Failure, Key, NodeId, Outcome, QueuePlace, UnixTime, Unserved,
+};
 use nodesync_base::values::cold;
 use nodesync_commands::Command;
 use nodesync_protocol::BlockingPop;
@@ -117,6 +120,8 @@ pub struct WaitingPops<L> {
     loading: Option<Box<WriteLoads>>,
     /// … and then until its answer.
     loaded: Option<Box<WriteLoads>>,
+    /// The place of those loads in the queue of the working memory.
+    memory_place: QueuePlace,
     reservations: Reservations,
     /// The clients that have joined without a pop, each with the time of its first one.
     first_pops: VecDeque<(Now, BlockedId)>,
@@ -198,6 +203,7 @@ struct Look<'a> {
     now: Now,
     store: &'a Store,
     clock: UnixTime,
+    waker: &'a Waker,
 }
 
 impl Look<'_> {
@@ -268,6 +274,7 @@ impl<L> Default for WaitingPops<L> {
             cold_counts: Vec::new(),
             loading: None,
             loaded: None,
+            memory_place: QueuePlace::default(),
             reservations: Reservations::default(),
             first_pops: VecDeque::new(),
             has_groups: false,
@@ -424,8 +431,15 @@ impl<L> WaitingPops<L> {
     }
 
     /// The work that is due, at a node with this store and this time on its wall clock.
-    pub fn next_work(&mut self, now: Now, store: &Store, clock: UnixTime) -> PopWork {
-        let (mut work, look) = (PopWork::default(), Look { now, store, clock });
+    /// `waker` must cause another call.
+    pub fn next_work(
+        &mut self,
+        now: Now,
+        store: &Store,
+        clock: UnixTime,
+        waker: &Waker,
+    ) -> PopWork {
+        let (mut work, look) = (PopWork::default(), Look { now, store, clock, waker });
         self.propose_loaded(look, &mut work);
         if self.next_at().is_none_or(|at| now < at) {
             return work;
@@ -663,19 +677,21 @@ impl<L> WaitingPops<L> {
 
     /// Proposes the batch, or first hands its cold values to the readers.
     fn load_batch(&mut self, look: Look<'_>, commands: Bytes, work: &mut PopWork) {
-        let mut submit = |job: ReaderJob| work.reads.push((None, job));
-        self.loading = WriteLoads::begin(look.store, &commands, &mut submit);
+        self.loading = WriteLoads::plan(look.store, &commands);
         match &mut self.loading {
             Some(loads) => loads.skip_repair_wait(),
             None => work.requests.push((BATCH, Request::Write(commands))),
         }
+        self.propose_loaded(look, work);
     }
 
     /// Proposes the batch once its cold values are loaded. A damaged one would block the log.
     fn propose_loaded(&mut self, look: Look<'_>, work: &mut PopWork) {
         let Some(loads) = &mut self.loading else { return };
         let mut submit = |job: ReaderJob| work.reads.push((None, job));
-        if let Loading::Ready(commands) = loads.poll(look.now, look.store, &mut submit) {
+        let polled =
+            loads.poll(look.now, look.store, &mut self.memory_place, look.waker, &mut submit);
+        if let Loading::Ready(commands) = polled {
             work.requests.push((BATCH, Request::Write(commands)));
             self.loaded = self.loading.take();
         }
@@ -1016,7 +1032,12 @@ mod tests {
 
         fn request(&mut self) -> Option<Bytes> {
             let store = self.writer.store();
-            match self.pops.next_work(self.now, &store, UnixTime(1_000)).requests.pop()? {
+            match self
+                .pops
+                .next_work(self.now, &store, UnixTime(1_000), Waker::noop())
+                .requests
+                .pop()?
+            {
                 (BATCH, Request::Write(commands)) => Some(commands),
                 other => panic!("one group forwards nothing: {other:?}"),
             }
@@ -1091,7 +1112,8 @@ mod tests {
         node.ids.insert("c2", node.pops.join(node.now, "c2", Arc::clone(&pop), true));
         for (client, element) in [("c1", "1"), ("c2", "2")] {
             node.now += FIRST_POP_AFTER;
-            let work = node.pops.next_work(node.now, &node.writer.store(), UnixTime(1_000));
+            let work =
+                node.pops.next_work(node.now, &node.writer.store(), UnixTime(1_000), Waker::noop());
             let [(ticket, Request::Forwarded(_))] = work.requests[..] else { panic!("{work:?}") };
             node.push("a", element);
             let answer = Answer::Outcomes(node.apply(pop.command.clone()), 1);

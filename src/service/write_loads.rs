@@ -4,21 +4,23 @@
 //! is damaged. Before the proposal only one client waits, and that client can get an error.
 
 use std::ops::Range;
+use std::task::Waker;
 use std::time::Duration;
 
 use bytes::Bytes;
 use nodesync_base::clock::Now;
-use nodesync_base::types::{Failure, KeyState, Outcome, Reserved, Version, WorkingMemory};
+use nodesync_base::types::{Consumer, Failure, KeyState, Outcome, QueuePlace, Reserved, Version};
 use nodesync_commands::{Command, Exec};
 use nodesync_store::{Loads, Pending, ReaderJob, Store};
 
 use super::forwarded::with_bytes;
+use super::load_wait::{LoadAdmission, LoadWait};
 
 /// The most readers that share the commands of one request.
 const JOBS_MAX: usize = 8;
 
-/// After this many pauses for working memory, a write loads its values without a reservation.
-const MEMORY_PAUSES_MAX: u32 = 400;
+/// The longest wait of a write for working memory.
+const MEMORY_WAIT_MAX: Duration = Duration::from_secs(4);
 
 /// Lets a request that has met a damaged block wait for a peer's copy.
 #[derive(Debug, Default)]
@@ -43,12 +45,15 @@ impl RepairWait {
 #[derive(Debug, Default)]
 pub(super) struct WriteLoads {
     commands: Bytes,
+    /// The loads of the first attempt, until that begins.
+    first_plan: Option<Loads>,
     /// Each job returns its values, or the numbers of the commands that it could not load.
     jobs: Vec<Pending<Result<Loads, Vec<Range<usize>>>>>,
     /// The working memory of the jobs.
     reserved: Reserved,
-    /// The number of pauses for that memory.
-    memory_pauses: u32,
+    memory_wait: LoadWait,
+    /// True while the next attempt waits for that memory, and may come before `retry_at`.
+    awaits_memory: bool,
     /// The writer finds these values, for as long as they are kept.
     loaded: Vec<Loads>,
     retry_at: Option<Now>,
@@ -64,23 +69,22 @@ pub(super) struct WriteLoads {
 pub(super) enum Loading {
     /// The readers work, and wake the owner of their jobs.
     Running,
-    /// Poll again at this time.
+    /// Poll again when woken, at the latest at this time.
     Paused(Now),
     /// Propose these commands, and give their outcomes to [`WriteLoads::explain`].
     Ready(Bytes),
 }
 
 impl WriteLoads {
-    /// Submits the jobs for these encoded commands. `None` if their values are resident.
-    pub fn begin(
-        store: &Store,
-        commands: &Bytes,
-        submit: &mut dyn FnMut(ReaderJob),
-    ) -> Option<Box<WriteLoads>> {
-        let plan = store.plan_loads(commands)?;
-        let mut loads = WriteLoads { commands: commands.clone(), ..WriteLoads::default() };
-        loads.submit(Now(0), store, plan, submit);
-        Some(Box::new(loads))
+    /// The loads of these encoded commands, which the first poll begins. `None` if their values
+    /// are resident.
+    pub fn plan(store: &Store, commands: &Bytes) -> Option<Box<WriteLoads>> {
+        Some(Box::new(WriteLoads {
+            first_plan: Some(store.plan_loads(commands)?),
+            commands: commands.clone(),
+            retry_at: Some(Now(0)),
+            ..WriteLoads::default()
+        }))
     }
 
     /// Withholds a command with a damaged value at once, because other clients share the request.
@@ -88,15 +92,8 @@ impl WriteLoads {
         self.repair.until = Some(Now(0));
     }
 
-    fn submit(&mut self, now: Now, store: &Store, plan: Loads, submit: &mut dyn FnMut(ReaderJob)) {
-        match store.memory.admit_load(plan.bytes() as usize, true) {
-            Ok(reserved) => self.reserved = reserved,
-            Err(_) if self.memory_pauses == MEMORY_PAUSES_MAX => {}
-            Err(_) => {
-                self.memory_pauses += 1;
-                return self.retry_at = Some(now + WorkingMemory::PAUSE);
-            }
-        }
+    fn submit(&mut self, plan: Loads, reserved: Reserved, submit: &mut dyn FnMut(ReaderJob)) {
+        self.reserved = reserved;
         self.is_long |= plan.is_long();
         let mut jobs = Vec::new();
         for part in plan.split(JOBS_MAX) {
@@ -115,11 +112,33 @@ impl WriteLoads {
         self.retry_at.or_else(|| self.jobs.iter().all(Pending::is_ready).then_some(Now(0)))
     }
 
-    /// Continues until it is ready.
-    pub fn poll(&mut self, now: Now, store: &Store, submit: &mut dyn FnMut(ReaderJob)) -> Loading {
-        if self.retry_at.take_if(|at| *at <= now).is_some() {
-            // The records may have changed during the pause.
-            self.submit(now, store, store.plan_loads(&self.commands).unwrap_or_default(), submit);
+    /// Continues until it is ready. `place` and `waker` serve its wait for working memory.
+    pub fn poll(
+        &mut self,
+        now: Now,
+        store: &Store,
+        place: &mut QueuePlace,
+        waker: &Waker,
+        submit: &mut dyn FnMut(ReaderJob),
+    ) -> Loading {
+        if self
+            .retry_at
+            .take_if(|at| *at <= now || self.awaits_memory && place.has_turn())
+            .is_some()
+        {
+            // The records may have changed during a pause.
+            let plan = self.first_plan.take().or_else(|| store.plan_loads(&self.commands));
+            let plan = plan.unwrap_or_default();
+            let bytes = plan.bytes() as usize;
+            match self.memory_wait.poll(store, bytes, now, MEMORY_WAIT_MAX, place, waker) {
+                LoadAdmission::Granted(reserved) => self.submit(plan, reserved, submit),
+                LoadAdmission::Waiting(until) => self.retry_at = Some(until),
+                // No refusal, because this write may be the one that frees memory.
+                LoadAdmission::Overdue => {
+                    self.submit(plan, store.working_memory().force(Consumer::Load, bytes), submit);
+                }
+            }
+            self.awaits_memory = self.retry_at.is_some();
         }
         if let Some(at) = self.retry_at {
             return Loading::Paused(at);

@@ -15,6 +15,7 @@
 
 use std::cell::{Cell, RefCell};
 use std::sync::Arc;
+use std::task::Waker;
 use std::time::Duration;
 
 use super::limits::tight;
@@ -238,6 +239,10 @@ impl BlockingPops for FakeNode<'_> {
 
 impl WakeUps for FakeNode<'_> {
     fn wake_at(&self, _: &Signal) {}
+
+    fn waker(&self) -> Waker {
+        Waker::noop().clone()
+    }
 
     fn end_wait(&self) {}
 

@@ -3,6 +3,7 @@
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::task::Waker;
 use std::time::Duration;
 
 use nodesync::clock::Now;
@@ -426,6 +427,10 @@ impl WakeUps for FakeNode {
         if matches!(signal, Signal::Replicas(_)) {
             self.note(Action::WaitForReplicas);
         }
+    }
+
+    fn waker(&self) -> Waker {
+        Waker::noop().clone()
     }
 
     fn end_wait(&self) {}

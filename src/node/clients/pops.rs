@@ -16,8 +16,9 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::Waker;
 
-use crossbeam_channel::{Receiver, Sender, bounded};
+use crossbeam_channel::{Receiver, bounded};
 use nodesync_base::clock::{Clock, Now};
 use nodesync_base::types::{Key, NodeId, UnixTime};
 use nodesync_protocol::BlockingPop;
@@ -28,6 +29,7 @@ use nodesync_store::{Store, Writer};
 use parking_lot::Mutex;
 
 use super::registry::ConnectedClient;
+use crate::threading::waker::waker;
 
 /// The waiting clients of a node.
 pub struct Pops {
@@ -35,7 +37,9 @@ pub struct Pops {
     /// False if the table is unused. Then the apply thread need not report changes.
     are_there: AtomicBool,
     /// Wakes the thread. It holds one note.
-    news: (Sender<()>, Receiver<()>),
+    news: Receiver<()>,
+    /// Sends such a note.
+    waker: Waker,
     clock: Clock,
 }
 
@@ -65,7 +69,10 @@ impl Pops {
     /// Nobody waits yet.
     pub fn new(clock: Clock) -> Pops {
         let (table, are_there) = (Mutex::default(), AtomicBool::new(false));
-        Pops { table, are_there, news: bounded(1), clock }
+        let (sender, news) = bounded(1);
+        // If the queue is full, there is a note already.
+        let waker = waker(move || _ = sender.try_send(()));
+        Pops { table, are_there, news, waker, clock }
     }
 
     /// Uses the table, and wakes the thread if there is work for it afterwards.
@@ -83,16 +90,14 @@ impl Pops {
 
     /// Lets the thread look for work.
     pub fn wake_thread(&self) {
-        // If the queue is full, there is a note already.
-        let _ = self.news.0.try_send(());
+        self.waker.wake_by_ref();
     }
 
     /// Sleeps until there may be work, at most until `deadline`. Only the thread calls it.
     pub fn sleep(&self, deadline: Option<Now>) {
-        let news = &self.news.1;
         match deadline {
-            Some(at) => _ = news.recv_deadline(self.clock.instant(at)),
-            None => _ = news.recv(),
+            Some(at) => _ = self.news.recv_deadline(self.clock.instant(at)),
+            None => _ = self.news.recv(),
         }
     }
 
@@ -100,7 +105,7 @@ impl Pops {
     /// are settled. See [`WaitingPops::next_work`].
     pub fn next_work(&self, now: Now, store: &Store, clock: UnixTime) -> (PopWork, Option<Now>) {
         let mut table = self.table.lock();
-        let work = table.next_work(now, store, clock);
+        let work = table.next_work(now, store, clock, &self.waker);
         let (next_at, settled) = (table.next_at(), table.take_settled());
         drop(table);
         ConnectedClient::wake_all(settled.into_iter());

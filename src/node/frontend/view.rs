@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::task::Waker;
 use std::time::{Duration, Instant};
 
 use nodesync_base::clock::Now;
@@ -27,6 +28,7 @@ use crate::server_commands::{self, members, migrate, sentinel};
 use crate::state::pubsub;
 use crate::state::script_thread::JobOwner;
 use crate::state::shared::Shared;
+use crate::threading::waker::waker;
 
 /// The time on both clocks at the beginning of a loop's turn. All clients of the turn share it,
 /// because reading the clocks costs as much as looking up a key.
@@ -202,6 +204,11 @@ impl WakeUps for ClientView<'_> {
             self.client.block();
         }
         self.shared.core.waits.add(self.client, signal);
+    }
+
+    fn waker(&self) -> Waker {
+        let client = Arc::clone(self.client);
+        waker(move || client.wake())
     }
 
     fn end_wait(&self) {

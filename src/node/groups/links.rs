@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io::{self, ErrorKind, Read, Write};
 use std::sync::Arc;
+use std::task::Waker;
 use std::time::{Duration, Instant};
 
 use bytes::{Buf, Bytes, BytesMut};
@@ -245,9 +246,9 @@ impl Links {
     }
 
     /// Lets the links go on whose long calls have memory now.
-    pub fn admit_long_calls(&mut self, shared: &Shared) {
+    pub fn admit_long_calls(&mut self, shared: &Shared, waker: &Waker) {
         let memory = shared.store.working_memory();
-        while let Some(LongCall { way, len, .. }) = self.long_calls.admit(memory) {
+        while let Some(LongCall { way, len, .. }) = self.long_calls.admit(memory, waker) {
             let Some(link) = self.open.get_mut(&way) else { continue };
             // A buffer that grows by itself would double. The last turn reads beyond the frame.
             let mut input: Vec<u8> = Vec::new();

@@ -85,7 +85,8 @@ pub fn run(shared: &Arc<Shared>, poll: Poll) {
 
 fn serve(shared: &Arc<Shared>, mut poll: Poll, groups: &mut Groups) -> io::Result<()> {
     let (thread, mut events) = (&shared.groups, Events::with_capacity(EVENTS));
-    let mut node = Node { shared, links: Links::new(poll.registry().try_clone()?) };
+    let mut node =
+        Node { shared, links: Links::new(poll.registry().try_clone()?), waker: thread.waker() };
     while !shared.stop.is_set() {
         let mut mail = GroupsMail::default();
         thread.mailbox.take(&mut mail);
@@ -94,7 +95,7 @@ fn serve(shared: &Arc<Shared>, mut poll: Poll, groups: &mut Groups) -> io::Resul
         let inputs = std::mem::take(&mut node.links.inputs);
         let next_at = groups.work(&mut node, inputs.into_iter().chain(mail.inputs));
         node.links.write(shared);
-        node.links.admit_long_calls(shared);
+        node.links.admit_long_calls(shared, &node.waker);
         thread.links.store(node.links.count(), Ordering::Relaxed);
         shared.scripts.call();
         thread.wants_filled.store(groups.has_watchers(), Ordering::SeqCst);
@@ -134,6 +135,7 @@ pub fn facts(shared: &Shared) -> Facts {
 struct Node<'a> {
     shared: &'a Arc<Shared>,
     links: Links,
+    waker: std::task::Waker,
 }
 
 impl GroupNode for Node<'_> {
@@ -147,6 +149,10 @@ impl GroupNode for Node<'_> {
 
     fn store(&self) -> &Arc<Store> {
         &self.shared.store
+    }
+
+    fn waker(&self) -> std::task::Waker {
+        self.waker.clone()
     }
 
     fn is_standby(&self) -> bool {

@@ -14,6 +14,7 @@ use nodesync_service::{Answer, Answers, ForwardedRequest, Forwarder, ReplyTo, Ti
 use parking_lot::Mutex;
 
 use crate::threading::mailbox::{Mail, Mailbox};
+use crate::threading::waker::waker;
 
 /// A stream whose handshake is over, with its TLS if it uses any.
 pub type Linked = (TcpStream, Option<Tls>);
@@ -94,6 +95,12 @@ impl GroupsThread {
     /// Lets the thread look at the node's state.
     pub fn poke(&self) {
         self.mailbox.post(|mail| mail.is_poked = true);
+    }
+
+    /// A waker that pokes the thread.
+    pub fn waker(&self) -> std::task::Waker {
+        let mailbox = Arc::clone(&self.mailbox);
+        waker(move || mailbox.post(|mail| mail.is_poked = true))
     }
 
     /// Answers the requests that are left, and later ones, because the thread has ended.

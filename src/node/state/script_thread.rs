@@ -86,8 +86,8 @@ pub struct ScriptMail {
     pub delegated_rounds: Vec<(Now, Proposal)>,
     /// The transactions whose suspended scripts will not be resumed.
     pub abandoned: Vec<Ticket>,
-    /// True if a reader has loaded the cold values of a job.
-    pub has_loaded: bool,
+    /// True if a reader has loaded the cold values of a job, or a job may get working memory.
+    pub is_poked: bool,
     /// Jobs wake the thread once they have this many steps. `None` while it could run no job.
     pub wake_at_steps: Option<usize>,
 }
@@ -101,7 +101,7 @@ impl Mail for ScriptMail {
             || !speculations.is_empty()
             || !delegated_rounds.is_empty()
             || !abandoned.is_empty()
-            || self.has_loaded
+            || self.is_poked
             || (!jobs.is_empty() && self.wake_at_steps.is_some_and(|steps| self.steps >= steps))
     }
 

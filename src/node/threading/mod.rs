@@ -5,6 +5,7 @@
 //! | `pool` | the threads that serve connections |
 //! | `mailbox` | mail for a thread, which is woken only if it sleeps |
 //! | `waiter` | the inbox of a thread that waits for one answer |
+//! | `waker` | a function as the waker of a request that waits for memory |
 //! | `stop` | the end of a node: its flag, its cause, and the sockets to shut down |
 //! | `kept_settings` | the values of CONFIG SET that outlive a node's own restart |
 
@@ -13,3 +14,4 @@ pub mod mailbox;
 pub mod pool;
 pub mod stop;
 pub mod waiter;
+pub mod waker;

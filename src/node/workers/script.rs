@@ -7,6 +7,7 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::task::Waker;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -28,6 +29,7 @@ use crate::server_commands;
 use crate::state::pubsub;
 use crate::state::script_thread::{JobOwner, ScriptMail};
 use crate::state::shared::Shared;
+use crate::threading::waker::waker;
 
 /// The most bytes of a script's message in the node's log.
 const MESSAGE_BYTES_MAX: usize = 1 << 10;
@@ -55,7 +57,7 @@ pub fn run(shared: &Arc<Shared>) {
         }
         is_open = thread.mailbox.take(&mut taken);
         taken.jobs.drain(..).for_each(|(at, owner, job)| scripts.submit(at, owner, job));
-        (taken.steps, taken.has_loaded) = (0, false);
+        (taken.steps, taken.is_poked) = (0, false);
         taken.abandoned.drain(..).for_each(|ticket| scripts.abandon(ticket));
         taken.speculations.drain(..).for_each(|(ticket, it)| scripts.speculate(ticket, it));
         for (arrived, proposal) in taken.delegated_rounds.drain(..) {
@@ -141,6 +143,11 @@ impl ScriptNode for Node {
         self.0.server_info.config.read(setting::SCRIPT_TIME_LIMIT)
     }
 
+    fn waker(&self) -> Waker {
+        let mailbox = Arc::clone(&self.0.scripts.mailbox);
+        waker(move || mailbox.post(|mail| mail.is_poked = true))
+    }
+
     fn is_leader(&self) -> bool {
         self.0.core.leader() == Some(self.0.id)
     }
@@ -208,8 +215,8 @@ impl ScriptNode for Node {
     }
 
     fn load(&self, job: ReaderJob) {
-        let mailbox = Arc::clone(&self.0.scripts.mailbox);
-        self.0.readers.submit(job, Box::new(move || mailbox.post(|mail| mail.has_loaded = true)));
+        let waker = self.waker();
+        self.0.readers.submit(job, Box::new(move || waker.wake_by_ref()));
     }
 
     fn log(&self, level: u8, message: &[u8]) {

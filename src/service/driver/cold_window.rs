@@ -1,19 +1,20 @@
 //! The wait for the next window of a cold reply, which a reader thread writes.
 
 use nodesync_base::clock::Now;
-use nodesync_base::types::{Reserved, WorkingMemory};
+use nodesync_base::types::Reserved;
 use nodesync_protocol::ColdReply;
 use nodesync_store::{Pending, ReaderJob, Store};
 
 use super::context::{Polled, RunContext};
+use crate::load_wait::LoadAdmission;
 use crate::node_view::NodeView;
 use crate::write_loads::RepairWait;
 
 /// The wait of one window.
 pub(super) struct ColdWindow {
-    /// The reply while it waits for memory or for a repair, …
+    /// The reply while it waits for memory or for a repair.
     reply: Option<Box<ColdReply>>,
-    /// … which is at least until this time.
+    /// The end of its pause for a repair.
     retry_at: Now,
     /// The reader's job, with the memory of its values. It returns nothing after a failure.
     writing: Option<(Pending<Option<Box<ColdReply>>>, Reserved)>,
@@ -37,12 +38,18 @@ impl ColdWindow {
                 reply.end_repair_wait();
                 return self.take(cx, now, reply.write_window().then_some(reply));
             };
-            let admitted = cx.load_gate.admit(store, reply.load_bytes(), now, cx.request_timeout);
-            let Some(reserved) = admitted else {
-                if cx.load_gate.is_overdue(cx.request_timeout) {
+            let (bytes, timeout, place) =
+                (reply.load_bytes(), cx.request_timeout, &mut cx.memory_place);
+            let reserved = match cx.load_wait.poll(store, bytes, now, timeout, place, &view.waker())
+            {
+                LoadAdmission::Granted(reserved) => reserved,
+                LoadAdmission::Waiting(until) => {
+                    self.reply = Some(reply);
+                    return Polled::sleep_until(until);
+                }
+                LoadAdmission::Overdue => {
                     return self.take(cx, now, reply.give_up().then_some(reply));
                 }
-                return self.pause(reply, now + WorkingMemory::PAUSE);
             };
             let is_long = reply.is_long();
             let (mut job, pending) =

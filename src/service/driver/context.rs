@@ -7,13 +7,13 @@ use std::time::Duration;
 
 use nodesync_base::clock::Now;
 use nodesync_base::types::groups::SlotSet;
-use nodesync_base::types::{Consistency, Index, Key, Level, Rejected, Unserved};
+use nodesync_base::types::{Consistency, Index, Key, Level, QueuePlace, Rejected, Unserved};
 use nodesync_protocol::{JobHandle, Reply, RunKeys, Session, Unblocked, Work};
 use nodesync_store::Store;
 
 use super::Next;
 use super::read_tasks::ReadTasks;
-use crate::load_gate::LoadGate;
+use crate::load_wait::LoadWait;
 use crate::node_view::{AwaitedEntry, NodeView, Signal};
 use crate::shell::Request;
 use crate::tracking::ChangeSource;
@@ -81,8 +81,10 @@ pub(super) struct RunContext {
     pub has_stamped: bool,
     /// Set once a read of the run has needed the disk.
     pub read_tasks: Option<Box<ReadTasks>>,
+    /// The client's place in the queue of the working memory.
+    pub memory_place: QueuePlace,
     /// The wait of cold replies for memory, …
-    pub load_gate: LoadGate,
+    pub load_wait: LoadWait,
     /// … and for a repair, with the time at which they have last met damage.
     pub reply_repair: (Now, RepairWait),
     /// The keys that the client would cache, although it may hear of no change to them.
@@ -102,7 +104,8 @@ impl RunContext {
             has_read_index: false,
             has_stamped: false,
             read_tasks: None,
-            load_gate: LoadGate::default(),
+            memory_place: QueuePlace::default(),
+            load_wait: LoadWait::default(),
             reply_repair: Default::default(),
             uncached: Vec::new(),
             redirects_revision: 0,
@@ -219,6 +222,11 @@ impl RunContext {
     /// time only has to be far.
     pub fn sleep_until_woken(&self, view: &impl NodeView) -> Polled {
         Polled::sleep_until(view.now() + self.request_timeout)
+    }
+
+    /// Leaves the queue of the working memory.
+    pub fn leave_memory_queue(&mut self) {
+        self.memory_place = QueuePlace::default();
     }
 
     /// True if this refusal closes the connection instead. Only that makes a client of Sentinel ask

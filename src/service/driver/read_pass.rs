@@ -1,6 +1,6 @@
 //! Executes the reads of a run on the client's thread, up to the first one that must wait.
 
-use nodesync_base::types::{Outcome, Rejected, Reserved, Shortage, UnixTime};
+use nodesync_base::types::{Consumer, Outcome, Rejected, Reserved, Shortage, UnixTime};
 use nodesync_commands::Command;
 use nodesync_store::{ServedSizes, Store, Verdict, read_work};
 
@@ -147,7 +147,9 @@ impl ReadPass {
         let admitted = read.result.and_then(|outcome| {
             let reserved = match outcome.own_bytes() {
                 // Its loads were admitted, and a second attempt would repeat them.
-                bytes if read.was_cold && bytes > budget.small_bytes() => budget.count(bytes),
+                bytes if read.was_cold && bytes > budget.small_bytes() => {
+                    budget.force(Consumer::Reply, bytes)
+                }
                 bytes => budget.admit_reply(bytes, self.may_wait)?,
             };
             Ok((outcome, reserved))

@@ -87,9 +87,12 @@ impl ReadTasks {
 
         self.began = (!first.may_take_long()).then(|| view.now());
         let mut task = records.read_task(&first, position);
-        task.count_captured(store, may_wait)?;
         match store.memory.admit_load(task.load_bytes(store), may_wait) {
-            Ok(reserved) => self.first = Some(task.start(reserved, &mut jobs)),
+            Ok(reserved) => {
+                // A read that holds the memory for its loads must not wait for more.
+                task.count_captured(store, may_wait && reserved.bytes() == 0)?;
+                self.first = Some(task.start(reserved, &mut jobs));
+            }
             Err(shortage) if may_wait => return Err(shortage),
             Err(_) => self.outcome = Some(Rejected::Busy.into()),
         }

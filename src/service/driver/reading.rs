@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use nodesync_base::clock::Now;
-use nodesync_base::types::{Rejected, Shortage, WorkingMemory};
+use nodesync_base::types::{Rejected, Shortage};
 use nodesync_protocol::{Session, Work};
 use nodesync_store::{ReadPosition, ReaderJob, Store, Walk, serves_all};
 
@@ -54,8 +54,8 @@ impl ReadWait {
                 Polled::Ask(Request::Read, 0)
             }
             ReadWait::Tick => Polled::Ask(Request::ReadAfterTick, 0),
-            &mut ReadWait::Memory { shortage: Shortage(needed), is_local, until } => {
-                self.await_memory(cx, view, needed, is_local, until)
+            &mut ReadWait::Memory { shortage, is_local, until } => {
+                self.await_memory(cx, view, shortage, is_local, until)
             }
             ReadWait::Walk { walk, layout_revision, copy_revision } => {
                 walk_on(cx, view, walk, *layout_revision, *copy_revision)
@@ -176,6 +176,7 @@ impl ReadWait {
         let until =
             cx.read_tasks.as_mut().map_or(until, |it| *it.memory_until.get_or_insert(until));
         *self = ReadWait::Memory { shortage, is_local, until };
+        queue_for_memory(cx, view, shortage);
         Polled::Need(Next::Yield)
     }
 
@@ -190,46 +191,44 @@ impl ReadWait {
         may_wait: bool,
     ) -> (Polled, Vec<ReaderJob>) {
         let tasks = cx.read_tasks.get_or_insert_default();
-        let mut pause = tasks.take_pause();
+        let pause = tasks.take_pause();
         let mut jobs = Vec::new();
         if pause.is_none() {
             match tasks.begin(&cx.session, view, is_local, position, may_wait) {
                 Ok(begun) => jobs = begun,
-                Err(shortage) => {
-                    let until = *tasks.memory_until.get_or_insert(view.now() + cx.request_timeout);
-                    let is_free =
-                        view.store().is_some_and(|it| it.working_memory().free() >= shortage.0);
-                    if !is_free || waiting_time(view) >= until {
-                        return (self.lack_memory(cx, view, shortage, is_local), jobs);
-                    }
-                    // Loads have further limits. Only another attempt shows when these admit it.
-                    pause = Some(WorkingMemory::PAUSE);
-                }
+                Err(shortage) => return (self.lack_memory(cx, view, shortage, is_local), jobs),
             }
         }
         *self = ReadWait::Readers { is_local, retry_at: pause.map(|pause| view.now() + pause) };
         (Polled::Continue, jobs)
     }
 
-    /// Reads again once the `needed` bytes are free, or at `until`.
+    /// Reads again when its turn in the queue has come, or at `until`.
     #[cold]
     fn await_memory(
         &mut self,
         cx: &mut RunContext,
         view: &impl NodeView,
-        needed: usize,
+        shortage: Shortage,
         is_local: bool,
         until: Now,
     ) -> Polled {
         // The last attempt may use the whole budget. If clients that do not read hold the rest,
         // that takes them above `--max-client-memory`.
         let may_wait = waiting_time(view) < until;
-        if may_wait && view.store().is_some_and(|it| it.working_memory().free() < needed) {
-            return Polled::sleep_until(view.now() + WorkingMemory::PAUSE);
+        // It has left the queue to write its earlier replies.
+        if may_wait && !cx.memory_place.is_waiting() {
+            queue_for_memory(cx, view, shortage);
+        }
+        if may_wait && !cx.memory_place.has_turn() {
+            return Polled::sleep_until(until);
         }
         view.end_wait();
         let unanswered = cx.session.run().encoded().len();
         let polled = self.execute(cx, view, is_local, may_wait);
+        if !matches!(polled, Some(Polled::Need(Next::Yield))) {
+            cx.leave_memory_queue();
+        }
         // Another request was faster.
         if let ReadWait::Memory { until: next, .. } = self
             && cx.session.run().encoded().len() == unanswered
@@ -242,6 +241,11 @@ impl ReadWait {
             None => restart(cx, is_local),
         }
     }
+}
+
+fn queue_for_memory(cx: &mut RunContext, view: &impl NodeView, shortage: Shortage) {
+    let store = view.store().expect("only a store has working memory");
+    store.working_memory().wait(shortage, &mut cx.memory_place, &view.waker());
 }
 
 /// Waits for the readers, or refuses the rest of the run if the disk hangs.

@@ -19,8 +19,8 @@ use bytes::Bytes;
 use nodesync_base::codec::{ByteForm, Reader};
 use nodesync_base::types::groups::{GroupStep, SlotRange, SlotSet};
 use nodesync_base::types::{
-    Elements, Failure, GroupId, KeyState, Level, Outcome, Rejected, Reserved, SentBack, StopReason,
-    Unknown, Unserved, WorkingMemory,
+    Consumer, Elements, Failure, GroupId, KeyState, Level, NoMemory, Outcome, Rejected, Reserved,
+    SentBack, StopReason, Unknown, Unserved, WorkingMemory,
 };
 use nodesync_commands::{Command, Del, Exists, GroupStepExt, MGet, Watch};
 use nodesync_store::slot::slot_number;
@@ -83,7 +83,7 @@ pub(super) struct FanOut {
     /// True if one of them is long, and has stayed at its owner.
     pub has_remote_reply: bool,
     /// For the key names that wait for those of further groups.
-    reserved: Vec<Reserved>,
+    reserved: Reserved,
     order: Order,
     /// True once a transaction of several commands has failed, or would. Each goes by itself.
     is_cautious: bool,
@@ -538,7 +538,7 @@ impl FanOut {
 
     /// The working memory of the names that have come.
     pub fn listed_bytes(&self) -> usize {
-        self.reserved.iter().map(Reserved::bytes).sum()
+        self.reserved.bytes()
     }
 
     /// Reserves memory for one group's share of a listing. Returns that share, or the error that
@@ -557,18 +557,23 @@ impl FanOut {
             return Outcome::OUT_OF_MEMORY;
         }
         let bytes = share.copied_bytes();
-        let limit = memory.max_with_spare();
         let own = bytes + self.listed_bytes();
-        // Joining two shares copies both.
-        let is_long_join = own > bytes && own > memory.small_bytes();
-        if is_long_join && own > memory.free_in_process() {
-            return Outcome::OUT_OF_MEMORY;
-        }
-        if own <= memory.small_bytes() || own <= limit && bytes <= memory.free_for_listings() {
-            self.reserved.push(memory.count(bytes));
+        // The names exist already. The first share has had its admission, and few hold up nothing.
+        if own == bytes || own <= memory.negligible_bytes() {
+            self.reserved.merge(memory.force(Consumer::Read, bytes));
             return share;
         }
-        if own > limit { Outcome::OUT_OF_MEMORY } else { Rejected::Busy.into() }
+        // Joining two shares copies both.
+        if own > memory.available().in_process {
+            return Outcome::OUT_OF_MEMORY;
+        }
+        let grown = self.reserved.try_grow(bytes);
+        self.reserved.set_unallocated(0);
+        match grown {
+            Ok(()) => share,
+            Err(NoMemory::Busy(_)) => Rejected::Busy.into(),
+            Err(NoMemory::TooLarge) => Outcome::OUT_OF_MEMORY,
+        }
     }
 
     /// Takes the outcome of a command on all keys for some slots. True if it has got any further.
@@ -714,12 +719,15 @@ mod tests {
     #[test]
     fn the_names_of_several_groups_count_until_their_listing_ends() {
         let memory = Arc::<WorkingMemory>::default();
-        memory.set_max(3 << 20);
+        memory.set_max(5 << 20);
         let share = || Outcome::Names(vec![Value::from(vec![b'k'; 2 << 20])]);
         let mut first = FanOut::default();
         let mut second = FanOut::default();
         assert!(first.reserve_for(share(), false, &memory) == share());
+        assert!(second.reserve_for(share(), false, &memory) == share());
         assert!(second.reserve_for(share(), false, &memory) == Outcome::from(Rejected::Busy));
+        second = FanOut::default();
+        assert!(first.reserve_for(share(), false, &memory) == share());
         assert!(first.reserve_for(share(), false, &memory) == Outcome::OUT_OF_MEMORY);
         let busy = || Outcome::from(Rejected::Busy);
         assert!(first.reserve_for(busy(), true, &memory) == Outcome::OUT_OF_MEMORY);

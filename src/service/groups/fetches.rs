@@ -6,12 +6,15 @@
 
 use std::collections::BTreeMap;
 use std::mem;
+use std::sync::Arc;
 use std::time::Duration;
 
 use nodesync_base::clock::Now;
 use nodesync_base::codec::ByteForm;
 use nodesync_base::types::groups::SlotSet;
-use nodesync_base::types::{Outcome, Reserved, Unknown, Unserved, WorkingMemory};
+use nodesync_base::types::{
+    Consumer, Outcome, QueuePlace, Reserved, Shortage, Unknown, Unserved, WorkingMemory,
+};
 
 use super::calls::{BYTES_PER_MICRO, Context, Ended, Offered, Purpose};
 use super::message::{Addressed, Body, Call, Response};
@@ -21,12 +24,17 @@ use super::router::Router;
 /// use the whole budget, and `--max-client-memory` closes the clients that do not read.
 const WAIT_MAX: Duration = Duration::from_secs(2);
 
+/// The pause after the other node has had no memory to encode a response. It reports no release.
+const ENCODING_PAUSE: Duration = Duration::from_millis(5);
+
 /// The responses by the number of their call's copy.
 #[derive(Debug, Default)]
 pub(super) struct Fetches {
     waiting: BTreeMap<u64, Offered>,
     /// Since this moment no waiting response has got memory.
     stalled_at: Option<Now>,
+    /// The place of the first waiting response in the queue of the working memory.
+    memory_place: QueuePlace,
     running: BTreeMap<u64, Fetch>,
     next_at: Option<Now>,
 }
@@ -36,7 +44,7 @@ struct Fetch {
     offered: Offered,
     bytes: Vec<u8>,
     /// For the bytes, and for the decoded response.
-    _reserved: Reserved,
+    reserved: Reserved,
     /// The time of the call for the next piece; `None` while one is under way.
     due_at: Option<Now>,
 }
@@ -54,6 +62,7 @@ impl Fetches {
         self.running.retain(|number, fetch| is_wanted(cx, *number, &fetch.offered));
         while self.begin_first(cx, router).is_some() {
             self.stalled_at = None;
+            self.memory_place = QueuePlace::default();
         }
         for (&number, fetch) in &mut self.running {
             if fetch.due_at.take_if(|at| *at <= now).is_some() {
@@ -63,8 +72,9 @@ impl Fetches {
         }
         if self.waiting.is_empty() {
             self.stalled_at = None;
+            self.memory_place = QueuePlace::default();
         }
-        let look_at = self.stalled_at.map(|_| now + WorkingMemory::PAUSE);
+        let look_at = self.stalled_at.map(|at| at + WAIT_MAX).filter(|at| *at > now);
         self.next_at = self.running.values().filter_map(|it| it.due_at).chain(look_at).min();
     }
 
@@ -75,9 +85,9 @@ impl Fetches {
         let listing = first.get().purpose.and_then(|purpose| router.listed_bytes(purpose));
         let listed_bytes = listing.unwrap_or(0);
         // A full process may lack a part of the budget, even once all other requests have ended.
-        let free_if_alone = memory.free_in_process().saturating_add(memory.used());
+        let if_alone = memory.available().alone;
         let len_max =
-            memory.response_bytes_max().min(free_if_alone / 2).saturating_sub(listed_bytes / 2);
+            memory.response_bytes_max().min(if_alone / 2).saturating_sub(listed_bytes / 2);
         if len > len_max + cx.settings.piece_bytes {
             let (number, offered) = first.remove_entry();
             if listing.is_some() {
@@ -93,17 +103,21 @@ impl Fetches {
         // A running fetch is progress.
         self.stalled_at = self.stalled_at.filter(|_| self.running.is_empty());
         let may_wait = now.since(*self.stalled_at.get_or_insert(now)) < WAIT_MAX;
-        let bytes = len.saturating_mul(2).min(memory.nearly_all());
+        let bytes = len.saturating_mul(2).min(memory.nearly_all()).min(if_alone);
         // A listing must not wait for the memory of its own earlier shares.
-        let _reserved = if listed_bytes > 0 && memory.is_alone(listed_bytes) {
-            memory.count(bytes)
+        let reserved = if listed_bytes > 0 && memory.is_alone(listed_bytes) {
+            memory.force(Consumer::Call, bytes)
         } else {
-            memory.admit_reply(len, may_wait).ok()?;
-            memory.reserve(bytes)?
+            let wait = |&shortage: &Shortage| {
+                // A listing goes on once only its own shares are left.
+                let shortage = Shortage(shortage.0.saturating_sub(listed_bytes));
+                memory.wait(shortage, &mut self.memory_place, &cx.node.waker());
+            };
+            reserve(memory, len, bytes, may_wait).inspect_err(wait).ok()?
         };
         let (number, offered) = first.remove_entry();
         self.running
-            .insert(number, Fetch { offered, bytes: Vec::new(), _reserved, due_at: Some(now) });
+            .insert(number, Fetch { offered, bytes: Vec::new(), reserved, due_at: Some(now) });
         Some(())
     }
 
@@ -113,7 +127,7 @@ impl Fetches {
         let (now, deadline) = (cx.node.now(), cx.deadline());
         let response = match ended {
             // The other node has no memory to encode it yet.
-            Ok(Body::Done(_)) => return fetch.due_at = Some(now + WorkingMemory::PAUSE),
+            Ok(Body::Done(_)) => return fetch.due_at = Some(now + ENCODING_PAUSE),
             Ok(Body::Fetched { total, bytes }) if !bytes.is_empty() => {
                 // Progress for the responses that wait for this one too.
                 self.waiting.keys().chain([&number]).for_each(|it| cx.calls.prolong(*it, deadline));
@@ -122,6 +136,8 @@ impl Fetches {
                     return cx.calls.decline(number);
                 }
                 fetch.bytes.extend_from_slice(&bytes);
+                let unallocated = fetch.reserved.bytes().saturating_sub(fetch.bytes.len());
+                fetch.reserved.set_unallocated(unallocated);
                 if (fetch.bytes.len() as u64) < total {
                     return fetch.due_at = Some(now);
                 }
@@ -139,6 +155,17 @@ impl Fetches {
     pub fn next_at(&self) -> Option<Now> {
         self.next_at
     }
+}
+
+/// Reserves `bytes` for a response of this length, once its reply fits beside the unread ones.
+fn reserve(
+    memory: &Arc<WorkingMemory>,
+    len: usize,
+    bytes: usize,
+    may_wait: bool,
+) -> Result<Reserved, Shortage> {
+    memory.admit_reply(len, may_wait)?;
+    memory.try_reserve(Consumer::Call, bytes).map_err(|_| Shortage(bytes))
 }
 
 /// True if a call still waits for this response. Otherwise the other node is told to drop it.

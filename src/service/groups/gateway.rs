@@ -709,6 +709,7 @@ impl Gateway {
                 respond(cx, origin, body);
             }
         }
+        self.replies.admit_queued(cx);
         self.tick_reader_calls(cx);
         cx.offers.tick(now);
         self.replies.tick(cx, now);

@@ -4,13 +4,15 @@
 //! mostly shares its value with the store. The caller asks for one window of the reply at a time,
 //! and renews a lease while its client is slow.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::mem;
 use std::time::Duration;
 
 use bytes::Bytes;
 use nodesync_base::clock::Now;
-use nodesync_base::types::{Outcome, RemoteReply, ReplyId, RequestId, Reserved, Unknown, Value};
+use nodesync_base::types::{
+    Consumer, Outcome, QueuePlace, RemoteReply, ReplyId, RequestId, Reserved, Unknown, Value,
+};
 use nodesync_base::values::cold;
 use nodesync_protocol::{PortableShape, Protocol, Rendering, WindowWriter};
 use nodesync_store::{Pending, ReaderJob, Store};
@@ -18,7 +20,7 @@ use nodesync_store::{Pending, ReaderJob, Store};
 use super::calls::Context;
 use super::message::Body;
 use super::streams::{NoWindow, Streams, Window};
-use crate::load_gate::LoadGate;
+use crate::load_wait::{LoadAdmission, LoadWait};
 
 /// The interval between two looks for readers that are gone, and for replaced values.
 const SWEEP_INTERVAL: Duration = Duration::from_millis(100);
@@ -40,8 +42,11 @@ pub(super) struct KeptReplies {
     /// For the values that the store has replaced, and that only these replies keep.
     retained: Reserved,
     sweep_at: Now,
+    /// The replies that wait for the memory of their values, in order of arrival.
+    unadmitted: VecDeque<ReplyId>,
     /// One for all, or each of a transaction's replies would wait out the same shortage.
-    gate: LoadGate,
+    load_wait: LoadWait,
+    memory_place: QueuePlace,
 }
 
 /// A window, and the writer of the next one. `None` if a page is damaged.
@@ -57,8 +62,8 @@ struct KeptReply {
     is_long: bool,
     /// Until the first window of a deferred read: the memory of its values.
     unreserved: Option<usize>,
-    /// The time at which it has first asked for that memory.
-    waiting_since: Option<Now>,
+    /// True once it has begun to wait for that memory.
+    is_queued: bool,
     /// The window that a reader writes, with its memory.
     loading: Option<(Pending<LoadedWindow>, Reserved)>,
     /// For the part of the reply that is a copy.
@@ -70,26 +75,10 @@ struct KeptReply {
 }
 
 impl KeptReply {
-    /// Reserves the memory for the values of a deferred read, before its first window.
-    fn admit_loads(&mut self, cx: &Context<'_>, gate: &mut LoadGate) -> Result<(), NoWindow> {
-        let Some(bytes) = self.unreserved else { return Ok(()) };
-        let now = cx.node.now();
-        let timeout = cx.settings.request_timeout;
-        // Each reply that gets memory ends the gate's wait, which must not starve this one.
-        match self.waiting_since {
-            Some(since) => gate.count_wait_from(since),
-            None => self.waiting_since = Some(now),
-        }
-        let Some(reserved) = gate.admit(cx.node.store(), bytes, now, timeout) else {
-            return Err(if gate.is_overdue(timeout) {
-                NoWindow::Gone
-            } else {
-                self.keep_alive(now)
-            });
-        };
+    /// Takes the memory for the values of a deferred read.
+    fn admit(&mut self, reserved: Reserved) {
         self.reserved.merge(reserved);
         self.unreserved = None;
-        Ok(())
     }
 
     /// Writes the next window, begins a reader's job for it, or takes the result of that job.
@@ -119,7 +108,9 @@ impl KeptReply {
         // Windows double, so a client that does not read gets only short ones.
         let len = (offset as usize).max(streaming.bytes_min / 8);
         let len = len.min(streaming.window_bytes_max);
-        let reserved = cx.node.store().working_memory().reserve(len);
+        // A window is small, so the pool would refuse none. But a node may have thousands.
+        let memory = cx.node.store().working_memory();
+        let reserved = (len <= memory.free()).then(|| memory.force(Consumer::Call, len));
         let len = if reserved.is_some() { len } else { len.min(WINDOW_BYTES_MIN) };
         let write = move |_: &Store| -> LoadedWindow {
             let window = cold::catch(|| writer.next_window(len, protocol)).ok()?;
@@ -152,6 +143,7 @@ impl KeptReply {
     ) -> Result<Window, NoWindow> {
         let (bytes, writer) = window.ok_or(NoWindow::Gone)?;
         let is_last = writer.is_complete();
+        self.reserved.set_unallocated(0);
         // The next reply of the same client may wait for this memory.
         if self.is_cold && is_last {
             self.reserved = Reserved::default();
@@ -227,8 +219,11 @@ impl KeptReplies {
         });
         let copied = outcome.copied_bytes().max(loaded.values().sum());
         let memory = store.working_memory();
-        let admitted =
-            if may_wait { memory.admit_reply(copied, true) } else { Ok(memory.count(copied)) };
+        let admitted = if may_wait {
+            memory.admit_reply(copied, true)
+        } else {
+            Ok(memory.force(Consumer::Reply, copied))
+        };
         let Ok(reserved) = admitted else { return false };
         self.last_seq += 1;
         let request =
@@ -254,7 +249,7 @@ impl KeptReplies {
             is_cold,
             is_long,
             unreserved,
-            waiting_since: None,
+            is_queued: false,
             loading: None,
             reserved,
             stored,
@@ -274,11 +269,45 @@ impl KeptReplies {
         protocol: Protocol,
     ) -> Option<Body> {
         self.replies.renew(id..=id, lease_end(cx));
+        self.begin_loads(cx, id);
         let read = self.replies.read(id, offset, |kept| {
-            kept.admit_loads(cx, &mut self.gate)?;
+            if kept.unreserved.is_some() {
+                return Err(kept.keep_alive(cx.node.now()));
+            }
             kept.next_window(cx, offset, protocol)
         });
         read.map_or_else(|none| none.response(Body::Refused("the reply is gone".into())), Some)
+    }
+
+    /// Reserves the memory for the values of a deferred read at its first call, or queues it.
+    fn begin_loads(&mut self, cx: &Context<'_>, id: ReplyId) {
+        let Some(kept) = self.replies.source_mut(id).filter(|kept| !kept.is_queued) else { return };
+        let Some(bytes) = kept.unreserved else { return };
+        if let Ok(reserved) = cx.node.store().memory.admit_load(bytes, true) {
+            return kept.admit(reserved);
+        }
+        kept.is_queued = true;
+        self.unadmitted.push_back(id);
+        self.admit_queued(cx);
+    }
+
+    /// Gives the queued replies their memory, and drops those that have waited in vain.
+    pub fn admit_queued(&mut self, cx: &Context<'_>) {
+        while let Some(&id) = self.unadmitted.front() {
+            if let Some(kept) = self.replies.source_mut(id) {
+                let bytes = kept.unreserved.expect("a reply leaves the queue with its admission");
+                let (now, timeout) = (cx.node.now(), cx.settings.request_timeout);
+                let (place, waker) = (&mut self.memory_place, &cx.node.waker());
+                match self.load_wait.poll(cx.node.store(), bytes, now, timeout, place, waker) {
+                    LoadAdmission::Granted(reserved) => kept.admit(reserved),
+                    // The sweeps bring a turn often enough for its deadline.
+                    LoadAdmission::Waiting(_) => return,
+                    LoadAdmission::Overdue => self.replies.close(id),
+                }
+            }
+            self.unadmitted.pop_front();
+        }
+        self.memory_place = QueuePlace::default();
     }
 
     /// Renews the lease of each reply that has its number of received bytes, and drops the others.
@@ -331,14 +360,16 @@ impl KeptReplies {
             }
             fits
         });
-        // The peak must not count the same values twice.
-        self.retained = Reserved::default();
-        self.retained = memory.count(retained);
+        if self.retained.bytes() == 0 {
+            self.retained = memory.empty(Consumer::Reply);
+        }
+        self.retained.resize(retained);
     }
 
     /// The time at which [`KeptReplies::tick`] has work.
     pub fn next_at(&self) -> Option<Now> {
-        (!self.replies.is_empty() || self.retained.bytes() > 0).then_some(self.sweep_at)
+        let holds_memory = self.retained.bytes() > 0 || self.memory_place.is_waiting();
+        (!self.replies.is_empty() || holds_memory).then_some(self.sweep_at)
     }
 }
 

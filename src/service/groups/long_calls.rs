@@ -3,8 +3,9 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
+use std::task::Waker;
 
-use nodesync_base::types::{REQUEST_COPIES, Reserved, WorkingMemory};
+use nodesync_base::types::{Consumer, QueuePlace, REQUEST_COPIES, Reserved, WorkingMemory};
 
 use super::node::Way;
 
@@ -24,6 +25,8 @@ pub struct LongCall {
 pub struct LongCalls {
     /// At most one of each link, in the order of their arrival.
     waiting: VecDeque<LongCall>,
+    /// The place of the first one in the queue of the working memory.
+    place: QueuePlace,
     admitted: BTreeMap<(Way, u64), Reserved>,
 }
 
@@ -40,13 +43,20 @@ impl LongCalls {
         self.waiting.iter().any(|call| call.way == way)
     }
 
-    /// Admits the first waiting call, if it has memory.
-    pub fn admit(&mut self, memory: &Arc<WorkingMemory>) -> Option<LongCall> {
+    /// Admits the first waiting call, if it has memory. Call it again after each other method, and
+    /// when `waker` is woken.
+    pub fn admit(&mut self, memory: &Arc<WorkingMemory>, waker: &Waker) -> Option<LongCall> {
         let &LongCall { way, number, len } = self.waiting.front()?;
         let bytes = len * REQUEST_COPIES;
         // One call always passes: those that would free the memory may follow it on its link.
-        let reserved =
-            if self.admitted.is_empty() { memory.count(bytes) } else { memory.reserve(bytes)? };
+        let mut reserved = if self.admitted.is_empty() {
+            self.place = QueuePlace::default();
+            memory.force(Consumer::Call, bytes)
+        } else {
+            memory.acquire(Consumer::Call, bytes, &mut self.place, waker).ok()?
+        };
+        // The link allocates the frame at once.
+        reserved.set_unallocated(bytes - len);
         self.admitted.insert((way, number), reserved);
         self.waiting.pop_front()
     }
@@ -58,6 +68,9 @@ impl LongCalls {
 
     /// Forgets the calls of a closed link.
     pub fn close(&mut self, way: Way) {
+        if self.waiting.front().is_some_and(|call| call.way == way) {
+            self.place = QueuePlace::default();
+        }
         self.waiting.retain(|call| call.way != way);
         self.admitted.retain(|(other, _), _| *other != way);
     }
@@ -72,13 +85,14 @@ mod tests {
         let (mut calls, memory) = (LongCalls::default(), Arc::<WorkingMemory>::default());
         memory.set_max(8 << 20);
         let call = |way| LongCall { way, number: 7, len: 4 << 20 };
+        let admit = |calls: &mut LongCalls| calls.admit(&memory, Waker::noop());
         (1..=3).for_each(|way| calls.announce(call(way)));
-        assert_eq!((calls.admit(&memory), calls.admit(&memory)), (Some(call(1)), None));
+        assert_eq!((admit(&mut calls), admit(&mut calls)), (Some(call(1)), None));
         calls.announce(call(1));
         assert!(!calls.holds_up(1) && calls.holds_up(2));
         calls.end(1, 7);
-        assert_eq!((calls.admit(&memory), calls.admit(&memory)), (Some(call(2)), None));
+        assert_eq!((admit(&mut calls), admit(&mut calls)), (Some(call(2)), None));
         calls.close(2);
-        assert_eq!((memory.used(), calls.admit(&memory)), (0, Some(call(3))));
+        assert_eq!((memory.used(), admit(&mut calls)), (0, Some(call(3))));
     }
 }

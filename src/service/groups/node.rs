@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::task::Waker;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -205,6 +206,9 @@ pub trait GroupNode {
 
     /// The store.
     fn store(&self) -> &Arc<Store>;
+
+    /// Causes a call of [`Groups::work`](super::Groups::work).
+    fn waker(&self) -> Waker;
 
     /// True if this node leads its group.
     fn is_leader(&self) -> bool;

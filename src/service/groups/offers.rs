@@ -7,7 +7,7 @@
 use bytes::Bytes;
 use nodesync_base::clock::Now;
 use nodesync_base::codec::ByteForm;
-use nodesync_base::types::{Failure, Outcome, Reserved, StopReason, Unknown};
+use nodesync_base::types::{Consumer, Failure, Outcome, Reserved, StopReason, Unknown};
 
 use super::message::{Body, Response};
 use super::node::{GroupNode, GroupSettings, Way};
@@ -49,14 +49,19 @@ impl Offer {
         let memory = node.store().working_memory();
         // One response may always leave: two nodes that have reserved their memory for each
         // other's responses must not wait for each other.
-        let reserved = if is_sending { memory.reserve(len) } else { Some(memory.count(len)) };
-        let reserved = reserved.ok_or(NoWindow::Answered(Body::Done(false)))?;
+        let reserved = if is_sending {
+            memory.try_reserve(Consumer::Call, len)
+        } else {
+            Ok(memory.force(Consumer::Call, len))
+        };
+        let mut reserved = reserved.map_err(|_| NoWindow::Answered(Body::Done(false)))?;
         let mut encoded = Vec::new();
         // Under `ulimit` a long block may find no place, although it fits the budget.
         if encoded.try_reserve_exact(len + settings.piece_bytes).is_err() {
             return Err(NoWindow::Answered(Body::Unserved(Unknown::Dropped.into())));
         }
         response.put(&mut encoded);
+        reserved.set_unallocated(0);
         let encoded = Bytes::from(encoded);
         *self = Offer { content: Content::Encoded(encoded.clone()), _reserved: reserved };
         Ok(encoded)
@@ -81,8 +86,11 @@ impl Offers {
             return response;
         }
         let copied = response.body.uncounted_bytes().min(len);
-        let admitted =
-            if may_wait { memory.admit_reply(copied, true) } else { Ok(memory.count(copied)) };
+        let admitted = if may_wait {
+            memory.admit_reply(copied, true)
+        } else {
+            Ok(memory.force(Consumer::Call, copied))
+        };
         let Ok(reserved) = admitted else {
             return Response { body: Body::Unserved(Unknown::Dropped.into()), owners: None };
         };

@@ -4,7 +4,9 @@
 //! (`src/store/read/task.rs`), so the thread `groups` neither computes for long nor reads the disk.
 
 use nodesync_base::types::groups::Layout;
-use nodesync_base::types::{Failure, Outcome, Rejected, StopReason, UnixTime, Unknown};
+use nodesync_base::types::{
+    Consumer, Failure, NoMemory, Outcome, Rejected, StopReason, UnixTime, Unknown,
+};
 use nodesync_base::values::cold;
 use nodesync_commands::Command;
 use nodesync_store::slot::slot_number;
@@ -189,9 +191,11 @@ fn run(store: &Store, mut task: ReadTask, clock: UnixTime, obeys_locks: bool) ->
         return Some(refusal);
     }
     let memory = store.working_memory();
-    let _reserved = match task.load_bytes(store) {
-        bytes if bytes <= memory.small_bytes() => None,
-        bytes => Some(memory.reserve(bytes.min(memory.nearly_all()))?),
+    let bytes = task.load_bytes(store).min(memory.nearly_all());
+    let _reserved = match memory.try_reserve(Consumer::Load, bytes) {
+        Ok(reserved) => reserved,
+        Err(NoMemory::Busy(_)) => return None,
+        Err(NoMemory::TooLarge) => return Some(Outcome::OUT_OF_MEMORY),
     };
     let outcome = task.run(store).unwrap_or(Ok(Outcome::Elsewhere([].into()))).ok()?;
     if store.policies().wants_notes() {

@@ -91,6 +91,10 @@ impl<Id: Ord + Copy, Source> Streams<Id, Source> {
         self.0.contains_key(&id)
     }
 
+    pub fn source_mut(&mut self, id: Id) -> Option<&mut Source> {
+        self.0.get_mut(&id).map(|stream| &mut stream.source)
+    }
+
     /// The response with the window at `offset`. It calls `next` only for a new window.
     pub fn read(
         &mut self,

@@ -7,13 +7,14 @@ mod protection;
 use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::task::Waker;
 use std::time::Duration;
 
 use bytes::Bytes;
 use nodesync_base::clock::Now;
 use nodesync_base::types::groups::SlotSet;
 use nodesync_base::types::{
-    Failure, Key, KeyState, Level, Outcome, Rejected, UnixTime, Unserved, Version,
+    Failure, Key, KeyState, Level, Outcome, Rejected, Shortage, UnixTime, Unserved, Version,
 };
 use nodesync_commands::{Command, Scripted};
 use nodesync_protocol::{
@@ -79,6 +80,11 @@ pub trait ScriptNode {
 
     /// The longest time of one script.
     fn time_limit(&self) -> Duration;
+
+    /// Causes a call of [`Scripts::work`](super::Scripts::work).
+    fn waker(&self) -> Waker {
+        Waker::noop().clone()
+    }
 
     /// True while this node leads, as far as it knows.
     fn is_leader(&self) -> bool {
@@ -176,8 +182,8 @@ pub(super) enum Interrupted {
     Conflict,
     /// It is too slow to share a round, and must run alone.
     Slow,
-    /// It lacks working memory, and waits until other requests hold at most this many bytes.
-    Shortage(usize),
+    /// It lacks working memory, which other requests hold.
+    Shortage(Shortage),
     /// Its command with this number needs the disk. A reader loads for it, while other jobs run.
     Cold(u32, Box<ColdMiss>),
     /// It needs a damaged value, which a peer may heal in a moment.
@@ -291,7 +297,7 @@ impl Workspace {
         let quarter = node.maxmemory().map_or(usize::MAX, |bytes| bytes / 4);
         let mut memory = RoundMemory::default();
         if node.has_address_limit() {
-            memory.note(transaction.store().working_memory().measure(), 0);
+            memory.look(transaction.store().working_memory());
         }
         Workspace {
             node,
@@ -648,12 +654,12 @@ impl Workspace {
 
     /// The end of a run that lacks working memory.
     fn shortage(&self) -> Interrupted {
-        match self.memory.retry_at(self.transaction.store().working_memory()) {
+        match self.memory.shortage(self.transaction.store().working_memory()) {
             // A transaction across groups may hold locks, so it must not wait.
             Some(_) if self.speculating.is_some() => {
                 Interrupted::Failed(Reply::error(MEMORY_IS_HELD))
             }
-            Some(used_max) => Interrupted::Shortage(used_max),
+            Some(shortage) => Interrupted::Shortage(shortage),
             None => Interrupted::Failed(Reply::error(format!(
                 "OOM the script needs more than the {} MB of working memory that it can get, or \
                  a longer block than is free: nothing of it was done",
@@ -808,7 +814,7 @@ impl Host for ScriptHost {
     }
 
     fn free_addresses(&self) -> usize {
-        self.workspace.memory.latest.block
+        self.workspace.memory.block()
     }
 
     fn try_call(&mut self, words: &CallWords) -> Result<Option<CallReply>, Stopped> {

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use nodesync_base::clock::Now;
 use nodesync_base::types::groups::ForeignId;
-use nodesync_base::types::{Database, Key, KeyState, Predecessor, RequestId};
+use nodesync_base::types::{Database, Key, KeyState, Predecessor, QueuePlace, RequestId};
 use nodesync_protocol::{JobEnd, ReadConsistency, Step};
 use nodesync_store::{ReadWriteSet, StagedWrites, Store};
 
@@ -21,6 +21,7 @@ use super::requests::{
 };
 use super::round::{Round, declared_keys};
 use crate::shell::Request;
+use crate::write_loads::RepairWait;
 
 /// A round prefetches keys if this many lanes wait, …
 const PREFETCHED_LANES_MIN: usize = 8;
@@ -224,7 +225,7 @@ impl<L> Scripts<L> {
                     self.await_delegation(id, triage);
                 }
                 Err(Interrupted::Cold(at, miss)) => self.take_miss(&**node, id, at, *miss),
-                Err(interrupted) => self.interrupt(now, id, interrupted, triage),
+                Err(interrupted) => self.interrupt(&**node, now, id, interrupted, triage),
             }
             if is_single {
                 break;
@@ -359,7 +360,14 @@ impl<L> Scripts<L> {
     }
 
     /// Lets a lane wait for whatever has interrupted its next unit.
-    fn interrupt(&mut self, now: Now, id: LaneId, why: Interrupted, triage: &mut Triage) {
+    fn interrupt(
+        &mut self,
+        node: &dyn ScriptNode,
+        now: Now,
+        id: LaneId,
+        why: Interrupted,
+        triage: &mut Triage,
+    ) {
         let lane = &mut self.lanes[id];
         let is_idle = lane.in_flight().is_none();
         lane.attempts.is_slow |= matches!(why, Interrupted::Slow);
@@ -399,11 +407,14 @@ impl<L> Scripts<L> {
                 triage.unsettled.push(id);
             }
             Interrupted::Stale => triage.stale.push(id),
-            Interrupted::Shortage(used_max) => self.await_memory(now, id, used_max),
+            Interrupted::Shortage(shortage) => {
+                let mut place = QueuePlace::default();
+                node.store().working_memory().wait(shortage, &mut place, &node.waker());
+                self.short_of_memory.push((id, place));
+            }
             Interrupted::Damaged => {
                 lane.attempts.is_repair_overdue = !lane.attempts.repair.goes_on(now);
-                // The same pause, after which any amount of memory will do.
-                self.await_memory(now, id, usize::MAX);
+                self.awaiting_repair.push((id, now + RepairWait::PAUSE));
             }
             Interrupted::Slow => self.lanes.resume(&[id]),
         }

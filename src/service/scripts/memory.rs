@@ -1,23 +1,18 @@
 //! The part of the node's [`WorkingMemory`] that a round of scripts holds.
 //!
-//! The need of a script is unknown until it ends, so its reservation grows while it runs. A script
-//! that finds no free memory is interrupted, and gives everything back before it waits.
-//!
-//! The budget is a plan. A round that is not small also measures the [`FreeMemory`] of the process:
-//! it may take what is certainly free, and never takes what certainly is not.
+//! The need of a script is unknown until it ends, so its reservation grows while it runs. Lua's
+//! allocator cannot ask before each block, so the round keeps the pool's latest answer as a bound.
+//! A script that passes it is interrupted, and gives everything back before it waits.
 
 use std::sync::Arc;
 
-use nodesync_base::types::{FreeMemory, REQUEST_COPIES, Reserved, WorkingMemory};
+use nodesync_base::types::{Consumer, Reserved, Shortage, WorkingMemory};
 
 /// A round always gets this much, and reserves nothing for it. One round runs at a time.
 pub(super) const SMALL_BYTES: usize = 2 << 20;
 
-/// The memory divided by this is left for the allocator's gaps, which Lua does not count.
-const GAP_PARTS: usize = 8;
-
-/// The process is measured again when the need has changed by this much.
-const MEASURE_STEP_BYTES: usize = 256 << 10;
+/// The pool is asked again when the need has changed by this much.
+const LOOK_STEP_BYTES: usize = 256 << 10;
 
 /// The reservation of a round.
 #[derive(Default)]
@@ -26,57 +21,76 @@ pub(super) struct RoundMemory {
     pub reserved: Option<Reserved>,
     /// The bytes that the request of the current job holds. The job must not wait for them.
     pub request_bytes: usize,
-    /// The bytes that the round needed at the latest look, …
+    /// The bytes that the round has last asked for, …
     needed: usize,
     /// … the most that it could have had, …
     pub granted: usize,
-    /// … and the bytes that other requests held.
+    /// … and the bytes that other requests held, with its own request.
     held_by_others: usize,
-    /// The round's first measurement, …
-    first: Option<FreeMemory>,
-    /// … its latest one, …
-    pub latest: FreeMemory,
-    /// … and its need at that time.
-    measured_need: usize,
+    look: Option<Look>,
+}
+
+/// The pool's answer to a round.
+#[derive(Clone, Copy)]
+struct Look {
+    /// The reservation of the round at that time.
+    own: usize,
+    /// The most that the round could hold alone, …
+    capacity: usize,
+    /// … and that figure at its first look. Later ones are too high: the round reserves for copies
+    /// that it makes only at its end.
+    first_capacity: usize,
+    block: usize,
 }
 
 impl RoundMemory {
-    /// Takes a measurement from the time when the round has `needed` bytes.
-    pub fn note(&mut self, free: FreeMemory, needed: usize) {
-        // The round may have allocated those bytes already.
-        let at_most = free.at_most.saturating_add(needed);
-        self.first.get_or_insert(FreeMemory { at_most, ..free });
-        (self.latest, self.measured_need) = (free, needed);
+    /// Asks the pool how far the round can grow.
+    pub fn look(&mut self, memory: &WorkingMemory) {
+        let own = self.own();
+        let available =
+            self.reserved.as_ref().map_or_else(|| memory.available(), Reserved::available);
+        let capacity = own.saturating_add(available.alone);
+        let first_capacity = self.look.map_or(capacity, |look| look.first_capacity);
+        self.look = Some(Look { own, capacity, first_capacity, block: available.block });
     }
 
     /// Sets the reservation to `needed` bytes. If they do not fit, it keeps its size.
     pub fn resize(&mut self, memory: &Arc<WorkingMemory>, needed: usize) {
-        if needed.max(self.measured_need) > SMALL_BYTES
-            && needed.abs_diff(self.measured_need) >= MEASURE_STEP_BYTES
-        {
-            self.note(memory.measure(), needed);
+        self.needed = needed;
+        let looked_at = self.look.map_or(0, |look| look.own);
+        if needed.max(looked_at) > SMALL_BYTES && needed.abs_diff(looked_at) >= LOOK_STEP_BYTES {
+            // The interpreter may have allocated its grant already, which must not count twice.
+            if self.look.is_some() {
+                self.hold_if_granted(memory);
+            }
+            self.look(memory);
         }
-        let own = self.reserved.as_ref().map_or(0, Reserved::bytes);
-        self.held_by_others = memory.used().saturating_sub(own + self.request_bytes);
-        // The round counts the request's copy in the log itself.
-        let taken = self.held_by_others + self.request_bytes - self.request_bytes / REQUEST_COPIES;
-        let budget = without_gaps(memory.max()).saturating_add(memory.spare());
-        let mut free = budget.saturating_sub(taken);
-        if let Some(first) = self.first {
-            let certain = without_gaps(first.at_least).saturating_sub(self.held_by_others);
-            // Other threads may have taken memory since the first measurement.
-            let left = match self.latest.at_most {
-                0 => 0,
-                bytes => self.measured_need.saturating_add(bytes),
-            };
-            free = free.max(certain).min(without_gaps(first.at_most)).min(left);
-        }
-        (self.needed, self.granted) = (needed, free.max(own).max(SMALL_BYTES));
-        if needed <= SMALL_BYTES {
+        let own = self.own();
+        self.held_by_others = memory.used().saturating_sub(own);
+        let capacity = match self.look {
+            Some(look) => look.capacity.min(look.first_capacity),
+            // A short script costs no measurement.
+            None => memory.max_with_spare(),
+        };
+        self.granted = capacity.saturating_sub(self.held_by_others).max(own).max(SMALL_BYTES);
+        self.hold_if_granted(memory);
+    }
+
+    fn hold_if_granted(&mut self, memory: &Arc<WorkingMemory>) {
+        if self.needed <= SMALL_BYTES {
             self.reserved = None;
-        } else if needed <= self.granted {
-            self.reserved.get_or_insert_with(|| memory.count(0)).resize(needed);
+        } else if !self.is_refused() {
+            self.reserved.get_or_insert_with(|| memory.empty(Consumer::Script)).resize(self.needed);
         }
+    }
+
+    fn own(&self) -> usize {
+        self.reserved.as_ref().map_or(0, Reserved::bytes)
+    }
+
+    /// The longest new block at the latest look.
+    pub fn block(&self) -> usize {
+        self.look.map_or(usize::MAX, |look| look.block)
     }
 
     /// True if the latest size did not fit.
@@ -84,53 +98,71 @@ impl RoundMemory {
         self.needed > self.granted
     }
 
-    /// The further bytes that fitted at the latest look.
+    /// The further bytes that fitted beside the latest size.
     pub fn headroom(&self) -> usize {
         self.granted.saturating_sub(self.needed)
     }
 
-    /// After a shortage: another run makes sense once other requests hold at most this many bytes.
-    /// `None` if the round was alone. Halving keeps the runs of a script few.
-    pub fn retry_at(&self, memory: &WorkingMemory) -> Option<usize> {
+    /// The shortage that a refused round must wait out. `None` if it was alone.
+    pub fn shortage(&self, memory: &WorkingMemory) -> Option<Shortage> {
+        let others = self.held_by_others.saturating_sub(self.request_bytes);
         let negligible = memory.negligible_bytes();
-        (self.held_by_others > negligible).then_some(negligible.max(self.held_by_others / 2))
+        // Halving keeps the runs of a script few.
+        let used_max = self.request_bytes + negligible.max(others / 2);
+        (others > negligible).then(|| Shortage(memory.max().saturating_sub(used_max)))
     }
-}
-
-fn without_gaps(bytes: usize) -> usize {
-    bytes - bytes / GAP_PARTS
 }
 
 #[cfg(test)]
 mod tests {
+    use std::sync::atomic::AtomicUsize;
+    use std::sync::atomic::Ordering::Relaxed;
+
+    use nodesync_base::types::FreeMemory;
+
     use super::*;
 
     const MB: usize = 1 << 20;
 
-    #[test]
-    fn the_measured_memory_overrules_the_budget_where_it_is_certain() {
-        let memory = Arc::<WorkingMemory>::default();
+    /// A budget of 80 MB, and the free megabytes of its process.
+    fn pool(free_mb: usize) -> (Arc<WorkingMemory>, Arc<AtomicUsize>) {
+        let (memory, free) = (Arc::<WorkingMemory>::default(), Arc::new(AtomicUsize::new(free_mb)));
+        let measured = Arc::clone(&free);
         memory.set_max(80 * MB);
-        let exactly = |mb| FreeMemory::exactly(mb * MB);
-        let at_least = |mb| FreeMemory { at_least: mb * MB, ..FreeMemory::default() };
-        let granted = |first, latest| {
-            let mut round = RoundMemory::default();
-            round.note(first, 0);
-            round.note(latest, 10 * MB);
-            round.resize(&memory, 10 * MB);
-            round.granted / MB
-        };
-        assert_eq!(granted(at_least(16), at_least(0)), 70);
-        assert_eq!(granted(at_least(160), at_least(150)), 140);
-        assert_eq!(granted(exactly(16), exactly(6)), 14);
-        assert_eq!(granted(exactly(160), exactly(5)), 15);
-        assert_eq!(granted(exactly(160), exactly(0)), SMALL_BYTES / MB);
-        let mut measured_late = RoundMemory::default();
-        measured_late.note(exactly(24), 40 * MB);
-        measured_late.resize(&memory, 40 * MB);
-        assert!(!measured_late.is_refused());
-        drop(measured_late);
-        let _other = memory.count(40 * MB);
-        assert_eq!(granted(exactly(160), exactly(150)), 100);
+        memory.set_gauge(Box::new(move || FreeMemory::exactly(measured.load(Relaxed) * MB)));
+        (memory, free)
+    }
+
+    #[test]
+    fn a_round_gets_the_free_memory_once_although_its_copies_come_later() {
+        let ((memory, free), mut round) = (pool(160), RoundMemory::default());
+        round.resize(&memory, 100 * MB);
+        assert_eq!((round.granted, memory.used()), (160 * MB, 100 * MB));
+        free.store(135, Relaxed);
+        round.resize(&memory, 170 * MB);
+        assert!(round.is_refused() && round.shortage(&memory).is_none());
+        // The data has grown meanwhile.
+        free.store(5, Relaxed);
+        round.resize(&memory, 110 * MB);
+        assert_eq!(round.granted, 115 * MB);
+    }
+
+    #[test]
+    fn a_first_block_that_fits_only_the_budget_is_refused() {
+        let ((memory, _), mut round) = (pool(20), RoundMemory::default());
+        round.resize(&memory, 0);
+        round.resize(&memory, 40 * MB);
+        assert!(round.is_refused() && memory.used() == 0);
+    }
+
+    #[test]
+    fn a_round_waits_for_other_requests_and_not_for_its_own() {
+        let ((memory, _), mut round) = (pool(20), RoundMemory::default());
+        let _held = memory.force(Consumer::Request, 40 * MB);
+        round.resize(&memory, 30 * MB);
+        assert!(round.is_refused());
+        assert_eq!(round.shortage(&memory), Some(Shortage(60 * MB)));
+        round.request_bytes = 40 * MB;
+        assert_eq!(round.shortage(&memory), None);
     }
 }

@@ -96,7 +96,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use nodesync_base::clock::Now;
-use nodesync_base::types::{Outcome, Rejected, Unknown, WorkingMemory};
+use nodesync_base::types::{Outcome, QueuePlace, Rejected, Unknown};
 use nodesync_protocol::{Job, JobEnd, MonitorLine, ReadConsistency, Reply, ScriptConn, Step};
 use nodesync_script::Engine;
 use nodesync_store::Savepoint;
@@ -124,10 +124,10 @@ pub struct Scripts<L> {
     engine: Engine,
     timeout: Duration,
     lanes: Lanes<L>,
-    /// The lanes that wait until at most this much working memory is in use, …
-    short_of_memory: Vec<(LaneId, usize)>,
-    /// … and the time of the next look at that memory, while there are any.
-    memory_look: Option<Now>,
+    /// The lanes that wait in the queue of the working memory.
+    short_of_memory: Vec<(LaneId, QueuePlace)>,
+    /// The lanes that have met a damaged value, and the times of their next runs.
+    awaiting_repair: Vec<(LaneId, Now)>,
     /// The lanes that wait for their cold values.
     loading: Vec<LaneId>,
     /// Before this time no run ends at a cold value.
@@ -163,7 +163,7 @@ impl<L> Scripts<L> {
             timeout,
             lanes: Lanes::new(),
             short_of_memory: Vec::new(),
-            memory_look: None,
+            awaiting_repair: Vec::new(),
             loading: Vec::new(),
             awaits_disk_from: Now(0),
             requests: Requests::new(timeout),
@@ -267,13 +267,16 @@ impl<L> Scripts<L> {
         if self.lanes.front().is_none() { self.claim.is_some() } else { self.admits_round() }
     }
 
-    /// The time at which the oldest request is overdue, a job looks for memory again, or the next
-    /// round stops waiting for more jobs.
+    /// The time at which a request or a wait for memory is overdue, a pause ends, or the next round
+    /// stops waiting for more jobs.
     pub fn deadline(&self) -> Option<Now> {
         let unanswered = self.requests.all.iter().filter(|request| request.answer.is_none());
         let deadlines = unanswered.map(|request| request.deadline);
         let delay_end = self.requests.delayed_until().or(self.linger.until(self.lanes.open_jobs));
-        deadlines.chain(self.memory_look).chain(delay_end).min()
+        let of_memory =
+            self.short_of_memory.iter().map(|(id, _)| self.lanes[*id].attempts.deadline);
+        let of_repairs = self.awaiting_repair.iter().map(|(_, at)| *at);
+        deadlines.chain(of_memory).chain(of_repairs).chain(delay_end).min()
     }
 
     /// Cancels overdue requests, and runs one round if there is one.
@@ -289,8 +292,9 @@ impl<L> Scripts<L> {
             let answer = shell.cancel(request.handle);
             answer.into_iter().for_each(|it| self.answered(now, &node.store(), ticket, it));
         }
-        if self.memory_look.is_some_and(|at| at <= now) {
-            self.look_for_memory(now, node.store().working_memory());
+        self.end_memory_waits(now);
+        for (id, _) in self.awaiting_repair.extract_if(.., |(_, at)| *at <= now) {
+            self.lanes.resume(&[id]);
         }
         self.resume_loaded();
         // They may hold locks, so they come first. All that one turn takes return together.
@@ -340,17 +344,11 @@ impl<L> Scripts<L> {
         true
     }
 
-    /// Lets a lane wait until at most `used_max` bytes of the working memory are in use.
-    fn await_memory(&mut self, now: Now, id: LaneId, used_max: usize) {
-        self.short_of_memory.push((id, used_max));
-        self.memory_look.get_or_insert(now + WorkingMemory::PAUSE);
-    }
-
-    /// Fails the overdue jobs that wait for memory, and lets one run again if it may fit now.
-    fn look_for_memory(&mut self, now: Now, memory: &WorkingMemory) {
+    /// Fails the overdue jobs that wait for memory, and lets one run again if its turn has come.
+    fn end_memory_waits(&mut self, now: Now) {
         self.short_of_memory.retain(|&(id, _)| {
             let lane = &mut self.lanes[id];
-            if now <= lane.attempts.deadline {
+            if now < lane.attempts.deadline {
                 return true;
             }
             // The errors pass a round, because the end of a forwarded job needs an entry.
@@ -363,11 +361,9 @@ impl<L> Scripts<L> {
             false
         });
         // One at a time: its result may take the memory that the next one waits for.
-        let used = memory.used();
-        if let Some(at) = self.short_of_memory.iter().position(|(_, used_max)| used <= *used_max) {
+        if let Some(at) = self.short_of_memory.iter().position(|(_, place)| place.has_turn()) {
             self.lanes.resume(&[self.short_of_memory.remove(at).0]);
         }
-        self.memory_look = (!self.short_of_memory.is_empty()).then_some(now + WorkingMemory::PAUSE);
     }
 
     /// Asks for the long claim that the next lane needs. No other request is under way.
@@ -432,6 +428,7 @@ impl<L> Scripts<L> {
         }
         self.requests.all.clear();
         self.short_of_memory.clear();
+        self.awaiting_repair.clear();
         self.loading.clear();
     }
 }

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use nodesync_base::types::{Metadata, Reserved};
+use nodesync_base::types::{Consumer, Metadata, Reserved};
 use nodesync_protocol::{Reply, Step};
 use nodesync_script::Engine;
 
@@ -73,7 +73,10 @@ impl Speculator {
         let mut speculation = run.advance(engine, speculation);
         if engine.is_suspended() {
             let bytes = engine.used_bytes() + run.bytes();
-            if let Some(reserved) = node.store().working_memory().reserve(bytes) {
+            if let Ok(mut reserved) =
+                node.store().working_memory().try_reserve(Consumer::Script, bytes)
+            {
+                reserved.set_unallocated(0);
                 self.suspended.insert(ticket, (suspendable, reserved));
                 return speculation;
             }

@@ -213,7 +213,7 @@ impl Branches {
     /// The outcome of a command whose keys are all in this group, or a guess.
     pub(super) fn call(&mut self, group: GroupId, command: &Command<'_>) -> Outcome {
         // The attempt ends after this run, which must not take more memory.
-        if self.memory.lack().is_some() {
+        if self.memory.refusal().is_some() {
             self.run.has_guessed = true;
             return Outcome::OUT_OF_MEMORY;
         }

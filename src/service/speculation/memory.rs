@@ -3,32 +3,23 @@
 
 use std::sync::Arc;
 
-use nodesync_base::types::{Outcome, REQUEST_COPIES, Reserved, WorkingMemory};
+use nodesync_base::types::{Consumer, NoMemory, Outcome, REQUEST_COPIES, Reserved, WorkingMemory};
 use nodesync_commands::Headroom;
 
-/// Why an attempt has no memory.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum MemoryLack {
-    /// Other requests hold it.
-    Passing,
-    /// The attempt would not fit even alone.
-    Lasting,
-}
-
-/// The commands, outcomes and values that an attempt holds.
+/// The reservation for the commands, outcomes and values that an attempt holds.
 pub struct AttemptMemory {
-    budget: Arc<WorkingMemory>,
+    pool: Arc<WorkingMemory>,
     bytes: usize,
     /// The part of them that the sessions have reserved with their requests.
     prepaid: usize,
     reserved: Reserved,
-    lack: Option<MemoryLack>,
+    refusal: Option<NoMemory>,
 }
 
 impl AttemptMemory {
-    pub(super) fn new(budget: &Arc<WorkingMemory>) -> AttemptMemory {
-        let reserved = budget.count(0);
-        AttemptMemory { budget: Arc::clone(budget), bytes: 0, prepaid: 0, reserved, lack: None }
+    pub(super) fn new(pool: &Arc<WorkingMemory>) -> AttemptMemory {
+        let reserved = pool.empty(Consumer::Transaction);
+        AttemptMemory { pool: Arc::clone(pool), bytes: 0, prepaid: 0, reserved, refusal: None }
     }
 
     /// Notes the length of the clients' requests.
@@ -37,60 +28,56 @@ impl AttemptMemory {
     }
 
     /// The reason why the attempt must end, if it has one.
-    pub fn lack(&self) -> Option<MemoryLack> {
-        self.lack
+    pub fn refusal(&self) -> Option<NoMemory> {
+        self.refusal
     }
 
     /// Ends the attempt after this run, so that its requests go again one by one.
     pub fn give_up(&mut self) {
-        self.lack.get_or_insert(MemoryLack::Passing);
+        self.refusal.get_or_insert(NoMemory::Busy(Consumer::Transaction));
     }
 
-    /// Reserves more bytes, unless the attempt must end for them.
-    pub(super) fn add(&mut self, bytes: usize) {
-        if self.admits(bytes) {
-            self.resize(self.bytes + bytes);
+    /// Reserves more bytes. False if the attempt must end instead.
+    pub(super) fn add(&mut self, bytes: usize) -> bool {
+        let more = (self.bytes + bytes).saturating_sub(self.prepaid + self.reserved.bytes());
+        self.refusal = self.refusal.or_else(|| self.reserved.try_grow(more).err());
+        // The caller has these bytes, or makes them at once.
+        self.reserved.set_unallocated(0);
+        if self.refusal.is_none() {
+            self.bytes += bytes;
         }
+        self.refusal.is_none()
     }
 
     pub(super) fn remove(&mut self, bytes: usize) {
-        self.resize(self.bytes.saturating_sub(bytes));
-    }
-
-    fn resize(&mut self, bytes: usize) {
-        self.bytes = bytes;
-        self.reserved.resize(bytes.saturating_sub(self.prepaid));
+        self.bytes = self.bytes.saturating_sub(bytes);
+        self.reserved.resize(self.bytes.saturating_sub(self.prepaid));
     }
 
     /// True if this many more bytes fit. Otherwise the attempt must end.
     pub(super) fn admits(&mut self, bytes: usize) -> bool {
-        let needed = (self.bytes + bytes).saturating_sub(self.prepaid);
-        if self.lack.is_none()
-            && needed > self.budget.small_bytes()
-            && needed - self.reserved.bytes() > self.budget.free_with_spare()
-        {
-            let fits_alone = needed <= self.free_if_alone() + self.reserved.bytes();
-            self.lack = Some(if fits_alone { MemoryLack::Passing } else { MemoryLack::Lasting });
+        let fits = self.add(bytes);
+        if fits {
+            self.remove(bytes);
         }
-        self.lack.is_none()
-    }
-
-    fn free_if_alone(&self) -> usize {
-        self.budget.max_with_spare().saturating_sub(self.reserved.bytes())
+        fits
     }
 
     /// Runs a command whose result has an unknown size: first as a small one, then with all memory
     /// that is free. A command that passes its headroom changes nothing.
     pub(super) fn compute(&mut self, run: &mut dyn FnMut(Headroom) -> Outcome) -> Outcome {
-        let outcome = run(Headroom(self.budget.small_bytes() as u64));
+        let outcome = run(Headroom(self.pool.small_bytes() as u64));
         if outcome != Outcome::OUT_OF_MEMORY {
             return outcome;
         }
-        let reserved = self.budget.count(self.budget.free_with_spare().min(self.budget.max()));
-        let outcome = run(Headroom(reserved.bytes().min(self.budget.result_bytes_max(0)) as u64));
-        let may_fit_later = reserved.bytes() < self.free_if_alone().min(self.budget.nearly_all());
+        let available = self.reserved.available();
+        let bytes = available.now.min(self.pool.max());
+        let _computing = self.pool.force(Consumer::Transaction, bytes);
+        // A command counts its result once, and the attempt then copies it.
+        let outcome = run(Headroom(bytes.min(available.in_process / 2) as u64));
+        let may_fit_later = bytes < available.alone.min(self.pool.nearly_all());
         if outcome == Outcome::OUT_OF_MEMORY && may_fit_later {
-            self.lack.get_or_insert(MemoryLack::Passing);
+            self.give_up();
         }
         outcome
     }

@@ -33,7 +33,6 @@ use nodesync_commands::Command;
 use nodesync_protocol::{Job, JobEnd, Step};
 
 pub use self::branches::{Branches, Executed, LongValue, ValueSource};
-pub use self::memory::MemoryLack;
 pub use self::stage::{BranchStage, StageError};
 
 /// From this run on the guesses are made with copies of the keys, as for a loop that pops until its

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use nodesync_base::codec::byte_form;
 use nodesync_base::types::{
-    Failure, Key, KeyState, Level, Outcome, Reserved, UnixTime, WorkingMemory,
+    Consumer, Failure, Key, KeyState, Level, NoMemory, Outcome, Rejected, Reserved, UnixTime,
 };
 use nodesync_commands::{Command, Exec, Exists, Scope};
 use nodesync_store::{Abort, OptimisticTransaction, Store, WorkBudget};
@@ -37,7 +37,6 @@ pub enum StageError {
 pub struct BranchStage {
     transaction: OptimisticTransaction,
     budget: WorkBudget,
-    memory: Arc<WorkingMemory>,
     reserved: Reserved,
 }
 
@@ -45,13 +44,8 @@ impl BranchStage {
     /// An empty stage. The same commands at the same `time` have the same outcomes.
     pub fn at(store: &Arc<Store>, time: UnixTime) -> BranchStage {
         let transaction = OptimisticTransaction::at(Arc::clone(store), time);
-        let memory = Arc::clone(store.working_memory());
-        BranchStage {
-            transaction,
-            budget: WorkBudget::default(),
-            reserved: memory.count(0),
-            memory,
-        }
+        let reserved = store.working_memory().empty(Consumer::Transaction);
+        BranchStage { transaction, budget: WorkBudget::default(), reserved }
     }
 
     /// Executes a command, whose byte form is `encoded`.
@@ -89,10 +83,12 @@ impl BranchStage {
         let bytes = self.transaction.bytes().saturating_sub(2 * self.transaction.written().len());
         let bytes = bytes + self.transaction.loaded_bytes();
         let more = bytes.saturating_sub(self.reserved.bytes());
-        if bytes > self.memory.small_bytes() && more > self.memory.free_with_spare() {
-            return Err(StageError::Failed(Failure::OUT_OF_MEMORY));
-        }
+        self.reserved.try_grow(more).map_err(|refusal| match refusal {
+            NoMemory::Busy(_) => StageError::Failed(Failure::Unserved(Rejected::Busy.into())),
+            NoMemory::TooLarge => StageError::Failed(Failure::OUT_OF_MEMORY),
+        })?;
         self.reserved.resize(bytes);
+        self.reserved.set_unallocated(0);
         Ok(())
     }
 

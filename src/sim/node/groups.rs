@@ -3,6 +3,7 @@
 //! `groups/links.rs` carries them.
 
 use std::sync::Arc;
+use std::task::Waker;
 use std::time::Duration;
 use std::{io, mem};
 
@@ -32,6 +33,7 @@ use super::threads::Threads;
 use crate::mutant::Mutant;
 use crate::state::ids::position_of;
 use crate::state::search::SearchThreads;
+use crate::state::sleepers::{Sleeper, Woken};
 use crate::state::{
     Address, FORWARDED, GroupInbox, GroupThread, Process, ReadOwner, Sent, SimEvent,
 };
@@ -48,6 +50,7 @@ struct Turn<'a> {
     feed: &'a Feed,
     wanted_events: EventClasses,
     inbox: &'a Arc<GroupInbox>,
+    woken: &'a Woken,
     server_info: &'a dyn Fn() -> Arc<ServerInfo>,
     address_of: &'a dyn Fn(NodeId) -> String,
     now: Now,
@@ -93,6 +96,10 @@ impl GroupNode for Turn<'_> {
 
     fn store(&self) -> &Arc<Store> {
         self.store
+    }
+
+    fn waker(&self) -> Waker {
+        self.woken.waker(Sleeper::Groups)
     }
 
     fn is_standby(&self) -> bool {
@@ -316,7 +323,7 @@ impl Node<'_> {
         self.turn(|process, now| {
             let seen = revisions(process);
             let store = &process.writer.store();
-            let Process { shell, scripts, search, pops, groups, writer, feed, .. } = process;
+            let Process { shell, scripts, search, pops, groups, writer, feed, woken, .. } = process;
             let GroupThread {
                 groups,
                 inbox,
@@ -348,6 +355,7 @@ impl Node<'_> {
                 feed,
                 wanted_events: *wanted_events,
                 inbox,
+                woken,
                 server_info,
                 address_of,
                 now,

@@ -6,6 +6,7 @@
 //! `clients/pubsub.rs` delivers each at once.
 
 use std::sync::Arc;
+use std::task::Waker;
 
 use nodesync_base::clock::Now;
 use nodesync_base::types::{Key, MemberChange, Rejected};
@@ -16,16 +17,25 @@ use nodesync_service::{
 };
 
 use super::sessions::RecordingView;
+use crate::state::sleepers::Sleeper;
 
-/// Only the node's progress wakes a client. Readers of CHANGES look again at random times
-/// (`workloads/feed_readers.rs`), no client calls WAIT or CLIENT UNBLOCK, and a permit is always
-/// free.
+/// Of the signals, only the node's progress wakes a client. Readers of CHANGES look again at random
+/// times (`workloads/feed_readers.rs`), no client calls WAIT or CLIENT UNBLOCK, and a permit is
+/// always free.
 /// Clients that wait for an element or a script are woken by `pops` and `scripts`.
 impl WakeUps for RecordingView<'_> {
     fn wake_at(&self, signal: &Signal) {
         // Talkers and readers of changes have no connection to wake: they ask again by themselves.
         if matches!(signal, Signal::Progress) && self.has_connection() {
             self.process.awaiting_progress.borrow_mut().insert(self.connection);
+        }
+    }
+
+    fn waker(&self) -> Waker {
+        if self.has_connection() {
+            self.process.woken.waker(Sleeper::Connection(self.connection))
+        } else {
+            Waker::noop().clone()
         }
     }
 

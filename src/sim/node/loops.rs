@@ -10,12 +10,14 @@ use std::time::Duration;
 
 use nodesync_base::clock::Now;
 use nodesync_base::types::{Index, Write};
+use nodesync_service::groups::GroupInput;
 use nodesync_service::{Answer, ClientAnswer, Inbox as _, ReplyTo, Request, SharedAnswer, Ticket};
 
 use super::handle::Node;
 use super::threads::Threads;
 use crate::features::Feature;
 use crate::mutant::Mutant;
+use crate::state::sleepers::Sleeper;
 use crate::state::{ClientLoop, Process, SimConnection, SimEvent};
 
 impl Node<'_> {
@@ -222,6 +224,23 @@ impl Threads<'_> {
         for place in woken {
             let late = Duration::from_micros(self.rng.below(self.plan.wake_micros));
             self.schedule_loop(place, self.scheduler.now() + late);
+        }
+    }
+
+    /// Gives a turn to the threads and connections that the working memory has woken.
+    pub fn wake_sleepers(&mut self) {
+        let Some(process) = &self.machine.process else { return };
+        let (node, life) = (self.position, process.life);
+        for sleeper in process.woken.take() {
+            match sleeper {
+                Sleeper::Connection(connection) => self.has_turn_soon(connection),
+                Sleeper::Scripts => self.schedule_scripts(self.scheduler.now()),
+                Sleeper::Pops => self.scheduler.at_once(SimEvent::Pop { node, life }),
+                Sleeper::Groups => {
+                    self.machine.tell_groups(GroupInput::Loaded);
+                    self.wake_groups();
+                }
+            }
         }
     }
 

@@ -13,6 +13,7 @@ use nodesync_service::{PopWork, ReplyTo, Served, SharedInbox, other_proposer, ow
 use super::handle::Node;
 use super::threads::Threads;
 use crate::scheduler::short_delay;
+use crate::state::sleepers::Sleeper;
 use crate::state::{ReadOwner, SimClient, SimEvent};
 
 impl Node<'_> {
@@ -22,8 +23,9 @@ impl Node<'_> {
         let mut jobs = Vec::new();
         let has_asked = self.turn(|process, now| {
             process.pops_at = None;
+            let waker = process.woken.waker(Sleeper::Pops);
             let PopWork { requests, wants, reads } =
-                process.pops.borrow_mut().next_work(now, &process.writer.store(), wall);
+                process.pops.borrow_mut().next_work(now, &process.writer.store(), wall, &waker);
             jobs = reads;
             if let Some(thread) = process.groups.as_ref().filter(|_| !wants.is_empty()) {
                 thread.inbox.push(GroupInput::Wants(wants));

@@ -11,6 +11,7 @@
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::sync::Arc;
+use std::task::Waker;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -30,6 +31,7 @@ use super::handle::Node;
 use super::sessions::server_info;
 use super::threads::Threads;
 use crate::features::Feature;
+use crate::state::sleepers::Sleeper;
 use crate::state::{FORWARDED, Process, SimEvent, SlowRound};
 
 /// A slow script takes this long, or up to twice as long. A plain claim is too short for it.
@@ -49,6 +51,7 @@ struct Moment {
     has_leader: bool,
     is_standby: bool,
     interpreter: Rc<Interpreter>,
+    waker: Waker,
 }
 
 /// A script that calls TIME kills its interpreter, and with it the node unless it is isolated.
@@ -80,6 +83,10 @@ impl ScriptNode for Moment {
 
     fn clock(&self) -> UnixTime {
         self.clock
+    }
+
+    fn waker(&self) -> Waker {
+        self.waker.clone()
     }
 
     fn time_limit(&self) -> Duration {
@@ -182,7 +189,7 @@ fn take_turn(
     script_time: Duration,
     suspends_early: bool,
 ) -> bool {
-    let Process { shell, writer, scripts, script_inbox, .. } = process;
+    let Process { shell, writer, scripts, script_inbox, woken, .. } = process;
     if slow.until > now {
         return false;
     }
@@ -211,6 +218,7 @@ fn take_turn(
         has_leader,
         is_standby: shell.is_standby(),
         interpreter: Rc::default(),
+        waker: woken.waker(Sleeper::Scripts),
     });
     let node = Rc::clone(&moment) as Rc<dyn ScriptNode>;
     let inbox = Arc::clone(script_inbox) as _;
@@ -306,16 +314,23 @@ impl Threads<'_> {
         let overdue =
             scripts.deadline().map(|at| self.machine.clock.true_time(at).max(self.scheduler.now()));
         let mut at = has_work.then_some(self.scheduler.now()).or(overdue);
-        let life = process.life;
         if process.slow_round.until > Now(0) {
             at = Some(
                 self.machine.clock.true_time(process.slow_round.until).max(self.scheduler.now()),
             );
         }
         drop(scripts);
-        if let (Some(at), Some(process)) = (at, &mut self.machine.process)
+        if let Some(at) = at {
+            self.schedule_scripts(at);
+        }
+    }
+
+    /// Gives that thread a turn at `at`, unless it has an earlier one.
+    pub(super) fn schedule_scripts(&mut self, at: Now) {
+        if let Some(process) = &mut self.machine.process
             && process.scripts_at.is_none_or(|scripts_at| at < scripts_at)
         {
+            let life = process.life;
             process.scripts_at = Some(at);
             let late = Duration::from_micros(1 + self.rng.below(self.plan.wake_micros));
             self.scheduler.at(at + late, SimEvent::Script { node: self.position, life });

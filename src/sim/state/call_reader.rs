@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
+use std::task::Waker;
 
 use nodesync_base::types::{REQUEST_COPIES, WorkingMemory};
 use nodesync_service::groups::{GroupInput, LongCall, LongCalls, Way};
@@ -65,7 +66,8 @@ impl CallReader {
                 }
             }
             self.unread.retain(|_, calls| !calls.is_empty());
-            if self.long_calls.admit(&self.memory).is_none() {
+            // Only calls use this memory, and each end of one is followed by a read.
+            if self.long_calls.admit(&self.memory, Waker::noop()).is_none() {
                 return inputs;
             }
         }

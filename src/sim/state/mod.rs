@@ -24,6 +24,7 @@ pub mod requested_members;
 pub mod residency;
 pub mod samplers;
 pub mod search;
+pub mod sleepers;
 pub mod source;
 pub mod source_objects;
 mod storage;

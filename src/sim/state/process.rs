@@ -24,6 +24,7 @@ use super::membership::GroupThread;
 use super::message_paths::Published;
 use super::residency::ColdWork;
 use super::search::SearchThreads;
+use super::sleepers::Woken;
 use super::source::FollowThread;
 use super::storage::Storage;
 use super::uploads::UploadQueue;
@@ -78,6 +79,7 @@ pub struct Process {
     pub loops: Vec<ClientLoop>,
     /// The connections that wait for [`Signal::Progress`](nodesync_service::Signal::Progress).
     pub awaiting_progress: RefCell<BTreeSet<usize>>,
+    pub woken: Woken,
     /// The connections that wait for elements.
     pub pops: RefCell<WaitingPops<usize>>,
     /// The answers for them.
@@ -187,6 +189,7 @@ impl Process {
             cold: ColdWork::default(),
             parked_reads: ParkedReads::default(),
             awaiting_progress: RefCell::default(),
+            woken: Woken::default(),
             pops: RefCell::default(),
             pop_inbox: Arc::default(),
             pops_at: None,

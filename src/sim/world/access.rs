@@ -139,6 +139,7 @@ impl Stage for World {
             && let Some(event) = self.env.scheduler.pop(until)
         {
             self.happen(event);
+            (0..self.group.nodes.len()).for_each(|node| self.threads(node).wake_sleepers());
             self.check_event();
         }
     }

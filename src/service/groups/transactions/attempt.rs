@@ -22,7 +22,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use nodesync_base::clock::Now;
 use nodesync_base::types::groups::{Action, Branch, Participant, TransactionId};
-use nodesync_base::types::{Failure, GroupId, Key, Outcome, StopReason, Unknown, Unserved};
+use nodesync_base::types::{
+    Failure, GroupId, Key, NoMemory, Outcome, StopReason, Unknown, Unserved,
+};
 use nodesync_commands::{Command, Exists};
 use nodesync_protocol::JobEnd;
 use nodesync_store::OptimisticTransaction;
@@ -34,7 +36,7 @@ use crate::groups::calls::{Context, Ended, Purpose, TransactionCall};
 use crate::groups::message::{Body, Call, Execute};
 use crate::groups::node::TransactionEnd;
 use crate::plan;
-use crate::speculation::{Branches, MemoryLack, RUNS_BEFORE_COPIES, Speculation, Work, WorkEnd};
+use crate::speculation::{Branches, RUNS_BEFORE_COPIES, Speculation, Work, WorkEnd};
 
 /// The time between two signs of life to the groups that hold locks.
 pub(super) const RENEWAL: Duration = Duration::from_millis(120);
@@ -349,12 +351,12 @@ impl Attempt {
                 None => StopReason::Elsewhere,
             });
         }
-        match branches.memory.lack() {
+        match branches.memory.refusal() {
             _ if branches.is_too_large() => {
                 return Err(StopReason::Failed(Failure::TransactionTooLarge));
             }
-            Some(MemoryLack::Lasting) => return Err(StopReason::Failed(Failure::OUT_OF_MEMORY)),
-            Some(MemoryLack::Passing) => return Err(StopReason::NoMemory),
+            Some(NoMemory::TooLarge) => return Err(StopReason::Failed(Failure::OUT_OF_MEMORY)),
+            Some(NoMemory::Busy(_)) => return Err(StopReason::NoMemory),
             None => {}
         }
         if let Some(value) = branches.take_long_value() {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use nodesync_base::clock::Now;
 use nodesync_base::types::groups::{StagedId, ValuePart};
 use nodesync_base::types::{
-    Failure, Key, KeyState, Level, Outcome, Record, Reserved, StopReason, UnixTime,
+    Consumer, Failure, Key, KeyState, Level, Outcome, Record, Reserved, StopReason, UnixTime,
 };
 use nodesync_store::{CopyError, CopyStream, SlotCopy};
 
@@ -24,8 +24,7 @@ const PART_COPIES: usize = 4;
 pub(super) fn reserve_for_parts(cx: &Context<'_>) -> Result<Reserved, StopReason> {
     let memory = cx.node.store().working_memory();
     let bytes = (PART_COPIES * cx.settings.chunk_bytes).min(memory.max() / 2);
-    let fits = bytes <= memory.small_bytes() || bytes <= memory.free_with_spare();
-    fits.then(|| memory.count(bytes)).ok_or(StopReason::NoMemory)
+    memory.try_reserve(Consumer::Transaction, bytes).map_err(|_| StopReason::NoMemory)
 }
 
 /// A value on its way into parts.

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use nodesync_base::types::TieringMode;
+use nodesync_base::types::{Consumer, TieringMode};
 
 use super::stage::{A, B, HOLDS, follower};
 use crate::groups::federation::Federation;
@@ -46,7 +46,9 @@ impl Federation {
         let processes = self.worlds[B].nodes().iter().filter_map(|node| node.process.as_ref());
         let taken: Vec<_> = processes
             .map(|process| process.writer.store())
-            .map(|store| store.working_memory().count(store.working_memory().max()))
+            .map(|store| {
+                store.working_memory().force(Consumer::Reply, store.working_memory().max())
+            })
             .collect();
         let reader = self.send_lines(follower(A), "MULTI; GET long0{b}; DEL none{b}; EXEC");
         self.pass(SHORTAGE);
