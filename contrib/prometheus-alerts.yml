@@ -146,6 +146,12 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} uses more than 85 % of its memory for data"
+      - alert: NodeSyncResidentMemoryHigh
+        expr: nodesync_condition{kind="resident_memory_high"} == 1
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has over 90 % of its process's memory resident"
       - alert: NodeSyncClock
         expr: nodesync_clock_trusted == 0
         for: 1m
@@ -221,7 +227,7 @@ groups:
           nodesync_condition{severity="warning",
           kind!~"archive_failing|archive_incomplete|archive_gap|disk_reserve_reached|disk_low",
           kind!~"flush_undoable|certificate_expiring|password_waived|indexes_building|frequent_elections",
-          kind!~"maintenance"} == 1
+          kind!~"maintenance|resident_memory_high"} == 1
         for: 15m
         labels: {severity: warning}
         annotations:

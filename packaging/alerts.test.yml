@@ -230,7 +230,13 @@ tests:
       - {series: 'nodesync_condition{instance="a", kind="disk_damage", severity="warning"}', values: "1x20"}
       - {series: 'nodesync_condition{instance="a", kind="maxdisk_low", severity="warning"}', values: "1x20"}
       - {series: 'nodesync_condition{instance="a", kind="maintenance", severity="warning"}', values: "1x20"}
+      - {series: 'nodesync_condition{instance="a", kind="resident_memory_high", severity="warning"}', values: "1x20"}
     alert_rule_test:
+      - alertname: NodeSyncResidentMemoryHigh
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: a, kind: resident_memory_high}
+            exp_annotations: {summary: "a has over 90 % of its process's memory resident"}
       - alertname: NodeSyncCriticalCondition
         eval_time: 16m
         exp_alerts:

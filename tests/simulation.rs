@@ -138,7 +138,7 @@ type Path = (&'static str, fn(&Coverage) -> u64);
 
 /// Paths that a later change must not lose unnoticed: without them the simulator would still pass,
 /// and try less.
-const PATHS: [Path; 14] = [
+const PATHS: [Path; 15] = [
     ("a node has woken a client", |c| c.wake_ups),
     ("a read has waited for a tick", |c| c.reads_after_ticks),
     ("a leader has broadcast its commit index", |c| c.commit_broadcasts),
@@ -153,6 +153,7 @@ const PATHS: [Path; 14] = [
     ("a loop has answered its clients", |c| c.answered_by_loops),
     ("a thread has answered its client", |c| c.answered_by_threads),
     ("eventual writes were stamped in parts", |c| c.stamped_in_parts),
+    ("defragmentation has moved a key", |c| c.defragmented_keys),
 ];
 
 /// Makes short runs with these features, until each has taken effect and all paths were taken.

@@ -137,7 +137,7 @@ pub use scripting::values::{result_bytes, script_reply};
 pub use server::access::{Access, Reason};
 pub use server::audit::{AuditEvent, AuditKind, AuditLog, AuditedClient};
 pub use server::event_classes::EventClasses;
-pub use server::info::{Awaited, Limits, Password, REDIS_VERSION, ServerInfo};
+pub use server::info::{Awaited, Limits, Password, PurgeRequest, REDIS_VERSION, ServerInfo};
 pub use server::parameters::{BesidePolicy, Changes, Parameters, check_maxmemory};
 pub use server::renames::Renames;
 pub use server::sentinel::{SentinelQuestion, SentinelSettings, SentinelView};

@@ -149,6 +149,8 @@ pub struct Coverage {
     pub void_entries: u64,
     /// Damaged values that a peer's record has replaced.
     pub healed_keys: u64,
+    /// Keys that active defragmentation has moved.
+    pub defragmented_keys: u64,
     /// Directories that came back as older copies.
     pub rolled_back: u64,
     /// Directories of another cluster.

@@ -13,6 +13,7 @@
 //! | `changes`, `indexes` | report what an entry has changed, and keep the search indexes |
 //! | `removal` | expires keys, evicts keys and purges tombstones |
 //! | `tiering`, `loading` | move values to the disk, and load them before an entry |
+//! | `defrag` | moves values out of the allocator's sparse pages |
 //! | `metadata`, `proposals`, `groups` | hold the replicated state that belongs to no key |
 //! | `snapshot` | writes and reads the whole state |
 //!
@@ -149,6 +150,7 @@ mod accounting;
 mod apply;
 mod changes;
 mod counters;
+mod defrag;
 mod following;
 mod groups;
 mod indexes;
@@ -201,6 +203,9 @@ pub use changes::hook::{Change, Handover};
 pub use changes::mass_deletion::{DeletionScope, MassDeletion};
 pub use changes::pop_attempts::{Found, PopAttempt};
 pub use counters::{Counters, ReadCounts};
+pub use defrag::cursor::{DefragCounts, DefragCursor, DefragStep};
+pub use defrag::occupancy::Occupancy;
+pub use defrag::schedule::{DefragSchedule, HeapUse};
 pub use following::Following;
 pub use groups::{
     CopyError, CopyStream, Groups, Locks, OpenTransaction, SharedLocks, SlotCopy, Verdict,

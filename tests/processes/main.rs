@@ -26,6 +26,7 @@ mod copying_writes;
 mod crash_loop;
 mod damage;
 mod databases;
+mod defrag;
 mod encryption;
 mod eviction;
 mod examples;

@@ -11,7 +11,7 @@ use crate::common::shared;
 /// A value that is not the default. A new setting that takes no number needs an arm here.
 fn sample(name: &str) -> &'static str {
     match name {
-        "latency-tracking" => "no",
+        "activedefrag" | "latency-tracking" => "no",
         "latency-tracking-info-percentiles" => "25 75",
         "loglevel" => "warning",
         "maxdisk" | "maxmemory" | "process-memory" => "500000000",

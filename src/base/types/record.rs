@@ -16,6 +16,7 @@ mod access;
 mod codec;
 mod digest;
 pub mod huge_loads;
+mod relocate;
 mod shared;
 mod stub;
 mod tombstone;

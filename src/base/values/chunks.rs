@@ -11,6 +11,7 @@ use std::iter;
 use bytes::BufMut;
 
 use super::paging::{BAD_PARTS, PageSink, PageSource, Part, Tracked};
+use super::relocation::Relocation;
 use super::steps;
 use crate::codec::{Malformed, StreamReader};
 
@@ -94,6 +95,24 @@ impl<const CHUNK: usize, const GROUP: usize> Chunks<CHUNK, GROUP> {
             groups.push(Tracked::loaded(block, group));
         }
         Ok(Chunks { len, groups })
+    }
+
+    /// Shows its allocations. Each chunk counts as an entry.
+    pub(crate) fn relocate(&mut self, relocation: &mut Relocation<'_>) {
+        relocation.vec(&mut self.groups);
+        for group in &mut self.groups {
+            relocation.part(GROUP, |relocation| {
+                let Some(chunks) = Tracked::relocate(group, relocation) else { return };
+                relocation.vec(chunks);
+                for chunk in chunks {
+                    relocation.part(1, |relocation| {
+                        if let Some(bytes) = Tracked::relocate(chunk, relocation) {
+                            relocation.vec(bytes);
+                        }
+                    });
+                }
+            });
+        }
     }
 
     /// The number of bytes.

@@ -41,7 +41,7 @@ pub use print::{Format, Printer, TextPieces, print_string};
 
 use std::borrow::Cow;
 
-use super::{CommandWords, PageSink, PageSource, ValueType};
+use super::{CommandWords, PageSink, PageSource, Relocation, ValueType};
 use crate::codec::pieces::Pieces;
 use crate::codec::{Malformed, StreamReader};
 use node::Node;
@@ -137,6 +137,10 @@ impl ValueType for Json {
     fn load_pages(source: &mut dyn PageSource) -> Result<Json, Malformed> {
         let root = read::load_node(source, DEPTH_MAX)?;
         Ok(Json { digest: root.as_ref().digest(), root })
+    }
+
+    fn relocate(&mut self, relocation: &mut Relocation<'_>) {
+        self.root.relocate(relocation);
     }
 
     fn digest(&self) -> u64 {

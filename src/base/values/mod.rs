@@ -26,6 +26,7 @@
 //! | `table`, `stream` | rows that are ordered by their keys; streams |
 //! | `time_series` | time series |
 //! | `touch`, `prefetch` | bytes into the cache; the pages of several collections |
+//! | `relocation` | values to new addresses, for active defragmentation |
 //! | `form`, `builder` | the byte form; a collection from entries in any order |
 //! | `geo`, `hyperloglog` | places as scores; counts of distinct elements as texts |
 //! | `half` | floats of 16 bits, for vectors and documents |
@@ -73,6 +74,7 @@ mod page;
 mod pages;
 mod paging;
 mod prefetch;
+mod relocation;
 mod residency;
 mod score;
 pub mod sketch;
@@ -105,6 +107,7 @@ pub use page::Entry;
 pub use pages::{Backward, Forward};
 pub use paging::{BlockCell, BlockId, PageSink, PageSource, Part, ResidentPage, StoredPages};
 pub use prefetch::{PrefetchHint, prefetch};
+pub use relocation::{Allocation, Placement, Relocation};
 pub use residency::QueueBurst;
 pub use score::{PackedScore, Score};
 pub use stream::{
@@ -283,6 +286,17 @@ impl Collection {
             entries,
             members: members.as_ref(),
             deadlines: Deadlines::of(deadlines.as_deref()),
+        }
+    }
+
+    /// Shows its allocations.
+    fn relocate(&mut self, relocation: &mut Relocation<'_>) {
+        self.entries.relocate(relocation, self.members.as_mut());
+        if let Some(members) = &mut self.members {
+            members.relocate(relocation, None);
+        }
+        if let Some(expiries) = self.deadlines.take() {
+            self.deadlines.insert(relocation.boxed(expiries)).relocate(relocation);
         }
     }
 

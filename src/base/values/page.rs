@@ -8,6 +8,7 @@
 
 use std::ops::Range;
 
+use super::relocation::Relocation;
 use super::steps;
 use crate::codec::Malformed;
 
@@ -265,6 +266,11 @@ impl Page {
         let mut bytes = Vec::with_capacity(page.bytes.len() + CAPACITY_STEP);
         bytes.extend_from_slice(page.bytes);
         Page { bytes, count: page.count }
+    }
+
+    /// Shows its allocation.
+    pub fn relocate(&mut self, relocation: &mut Relocation<'_>) {
+        relocation.vec(&mut self.bytes);
     }
 
     /// The entries, to read them.

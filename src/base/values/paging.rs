@@ -12,6 +12,7 @@
 //! like that of a leaf.
 
 use std::borrow::Cow;
+use std::mem;
 use std::ops::Deref;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -19,6 +20,7 @@ use triomphe::Arc;
 
 use super::cold::BlockRef;
 use super::cold_page::{ColdPage, Summary};
+use super::relocation::{Allocation, Relocation};
 use crate::codec::Malformed;
 
 /// The error for parts that no value of the type has.
@@ -78,6 +80,29 @@ impl<T: Clone> Tracked<T> {
         let (cell, content) = Arc::make_mut(&mut this.0);
         *cell = BlockCell::default();
         content
+    }
+
+    /// The content, unless another version shares it. It keeps its block, so the caller may change
+    /// only addresses.
+    pub(super) fn unshared(this: &mut Tracked<T>) -> Option<&mut T> {
+        Arc::get_mut(&mut this.0).map(|(_, content)| content)
+    }
+
+    /// Shows its own allocation, and returns the [unshared](Tracked::unshared) content.
+    pub(super) fn relocate<'t>(
+        this: &'t mut Tracked<T>,
+        relocation: &mut Relocation<'_>,
+    ) -> Option<&'t mut T>
+    where
+        T: Default,
+    {
+        // Not a clone, which would forget the block.
+        relocation.arc(&mut this.0, |both| Arc::new(mem::take(both))).map(|(_, content)| content)
+    }
+
+    /// Its own allocation.
+    pub(super) fn allocation(this: &Tracked<T>) -> Allocation {
+        Allocation::of_arc(&this.0)
     }
 
     /// The number of its owners.
@@ -195,5 +220,30 @@ pub trait PageSource {
     /// The next part, which must be an end.
     fn leave(&mut self) -> Result<(), Malformed> {
         if let Part::End = self.next_part()? { Ok(()) } else { Err(BAD_PARTS) }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::values::relocation::Placement;
+
+    struct MoveAll;
+
+    impl Placement for MoveAll {
+        fn should_move(&mut self, _: Allocation) -> bool {
+            true
+        }
+
+        fn note_move(&mut self, _: Allocation, _: Allocation) {}
+    }
+
+    #[test]
+    fn a_moved_page_keeps_its_block_so_that_no_snapshot_writes_it_again() {
+        let mut page = Tracked::loaded(BlockId(7), vec![1_u8]);
+        let before = Tracked::allocation(&page);
+        Tracked::relocate(&mut page, &mut Relocation::new(&mut MoveAll));
+        assert_ne!(Tracked::allocation(&page), before);
+        assert_eq!((page.cell().get(), page.as_slice()), (BlockId(7), &[1][..]));
     }
 }

@@ -16,7 +16,7 @@
 //!
 //! `cold` has the children that are on disk. `demote` makes them, `load` reads several at once, and
 //! `totals` works with their summaries. `search` finds an element of a list among them.
-//! `mend` replaces one that is damaged.
+//! `mend` replaces one that is damaged. `relocate` moves nodes to new addresses.
 
 mod build;
 mod cold;
@@ -25,6 +25,7 @@ mod load;
 mod mend;
 mod paged;
 mod picks;
+mod relocate;
 mod search;
 mod single;
 mod slice;

@@ -4,6 +4,7 @@ use std::borrow::Cow;
 use std::fmt::Debug;
 
 use super::paging::{PageSink, PageSource};
+use super::relocation::Relocation;
 use crate::codec::pieces::Pieces;
 use crate::codec::{Malformed, StreamReader};
 
@@ -65,6 +66,9 @@ pub trait ValueType: Clone + Debug + Eq {
     fn load_pages(source: &mut dyn PageSource) -> Result<Self, Malformed> {
         Self::decode(&source.bytes()?)
     }
+
+    /// Shows its allocations to active defragmentation. With the default they stay where they are.
+    fn relocate(&mut self, _relocation: &mut Relocation<'_>) {}
 
     /// A hash of all that it holds.
     fn digest(&self) -> u64;
@@ -135,6 +139,14 @@ macro_rules! value_types {
                 match self {
                     Object::Collection(it) => ObjectRef::Collection(it.as_ref()),
                     $(Object::$name(it) => ObjectRef::$name(it),)*
+                }
+            }
+
+            /// Shows its allocations.
+            pub(crate) fn relocate(&mut self, relocation: &mut Relocation<'_>) {
+                match self {
+                    Object::Collection(it) => it.relocate(relocation),
+                    $(Object::$name(it) => it.relocate(relocation),)*
                 }
             }
         }

@@ -122,6 +122,8 @@ kinds! {
     ArchiveGap: "archive_gap", Warning;
     /// A member has answered `OOM` within five minutes, but no memory is full now.
     MemoryWasFull: "memory_was_full", Warning;
+    /// A member's resident memory exceeds 90 % of what its process may use.
+    ResidentMemoryHigh: "resident_memory_high", Warning;
     /// A member's disk has no headroom for new data.
     DiskReserveReached: "disk_reserve_reached", Warning;
     /// A disk's headroom is less than half the size of the data directory.

@@ -18,6 +18,9 @@ const ARCHIVE_LAG_SECONDS_MAX: u64 = 10;
 /// The share of `maxdisk` from which the data raises a warning.
 const MAXDISK_WARNING_PERCENT: u64 = 85;
 
+/// The share of the process's memory from which the resident memory raises a warning.
+const RESIDENT_WARNING_PERCENT: u64 = 90;
+
 const DAY_SECONDS: u64 = 86_400;
 
 /// The warning before a certificate expires. Automatic renewals usually come earlier.
@@ -53,6 +56,7 @@ pub fn of_itself(report: &Report, may_catch_up: bool) -> Vec<Condition> {
         blocked_apply,
         damage,
         memory,
+        resident_memory,
         index_memory,
         index_failures,
         index_builds,
@@ -342,6 +346,18 @@ fn memory(id: u32, report: &Report) -> Option<Condition> {
         // A node of an older release does not say whose memory it is.
         _ => Some(full_memory(id, "memory is full, here or at another member", FREE_MEMORY)),
     }
+}
+
+/// Only a warning: a restart frees memory, so this must not hold up a rolling one.
+fn resident_memory(id: u32, report: &Report) -> Option<Condition> {
+    let resident = report.number("used_memory_rss")?;
+    let limit = report.number("total_system_memory")?;
+    (resident > limit / 100 * RESIDENT_WARNING_PERCENT).then(|| {
+        let (resident, limit) = (size(resident), size(limit));
+        let text = format!("has {resident} resident, and may use {limit} ({})", memory_use(report));
+        let remedy = "give it more memory, or lower maxmemory; MEMORY DOCTOR shows fragmentation";
+        Condition::at(id, Kind::ResidentMemoryHigh, &text, remedy)
+    })
 }
 
 /// The limit and the parts of the memory, the largest first.

@@ -30,6 +30,8 @@ fn fields_raise_their_conditions_and_only_some_block_readiness() {
         ("last_oom_seconds_ago:299", "memory_was_full", true),
         ("last_oom_seconds_ago:300", "", true),
         ("last_oom_seconds_ago:-1", "", true),
+        ("used_memory_rss:900 total_system_memory:1000", "", true),
+        ("used_memory_rss:901 total_system_memory:1000", "resident_memory_high", true),
         ("damaged_blocks:0 damaged_keys:0 blocked_entry:0", "", true),
         ("damaged_blocks:1", "disk_damage", true),
         ("damaged_blocks:1 damaged_keys:1", "damaged_keys", true),

@@ -14,8 +14,8 @@ use nodesync_base::rng::Rng;
 use nodesync_base::types::{AclFile, Index, Members};
 use nodesync_client::tls::Certificates;
 use nodesync_protocol::{
-    Access, AuditLog, Awaited, Limits, Parameters, Password, SentinelSettings, ServerInfo,
-    parse_renames,
+    Access, AuditLog, Awaited, Limits, Parameters, Password, PurgeRequest, SentinelSettings,
+    ServerInfo, parse_renames,
 };
 use nodesync_raft::replica::detector::FailureDetector;
 use nodesync_raft::replica::{Alarm, Input, RepairInput, Replica, RoleName, Settings, Standing};
@@ -189,6 +189,7 @@ pub fn start_on(
         settings_change: Mutex::default(),
         saves: Mutex::new(Saves::new()),
         settings_fields: Mutex::default(),
+        defrag: Mutex::default(),
         samples: Samples::new(started),
         server_info: Arc::new(server_info),
         pool: Pool::default(),
@@ -599,6 +600,7 @@ fn server_info(config: &Config, port: u16, memory: &MemoryLimits, writer: &Write
         consistency: config.consistency,
         config: Parameters::new(described).with_policies(writer.store().policies()),
         awaited: Awaited::default(),
+        purge_request: PurgeRequest::default(),
         access: Access::new(
             writer.store().users().clone(),
             writer.store().metadata().shared_catalog(),

@@ -343,6 +343,7 @@ fn memory(shared: &Shared, status: &Status, out: &mut String) {
     line(out, "mem_fragmentation_ratio", format!("{fragmentation:.2}"));
     line(out, "mem_fragmentation_bytes", resident as i64 - used as i64);
     line(out, "mem_allocator", "mimalloc");
+    line(out, "active_defrag_running", shared.defrag.lock().share_percent());
     line(out, "lazyfree_pending_objects", 0);
 }
 
@@ -432,12 +433,24 @@ fn persistence(shared: &Shared, status: &Status, out: &mut String) {
     line(out, "crash_loop_entry", crashes.and_then(|crashes| crashes.fatal_entry()).unwrap_or(0));
 }
 
+/// Redis's counters of active defragmentation.
+fn defrag(shared: &Shared, out: &mut String) {
+    let state = shared.defrag.lock();
+    line(out, "active_defrag_hits", state.counts.hits);
+    line(out, "active_defrag_misses", state.counts.misses);
+    line(out, "active_defrag_key_hits", state.counts.key_hits);
+    line(out, "active_defrag_key_misses", state.counts.key_misses);
+    line(out, "total_active_defrag_time", (state.ended_time + state.running_time()).as_millis());
+    line(out, "current_active_defrag_time", state.running_time().as_millis());
+}
+
 fn stats(shared: &Shared, _: &Status, out: &mut String) {
     let clients = &shared.clients;
     let errors: u64 = shared.statistics.errors().values().sum();
     line(out, "total_connections_received", clients.accepted.load(Ordering::Relaxed));
     line(out, "rejected_connections", clients.refused.load(Ordering::Relaxed));
     line(out, "oom_refused_commands", clients.refused_for_memory.load(Ordering::Relaxed));
+    defrag(shared, out);
     line(out, "expired_keys", shared.store.counters.expired());
     line(out, "expired_subkeys", shared.store.counters.expired_fields());
     line(out, "evicted_clients", clients.memory.evicted.load(Ordering::Relaxed));

@@ -105,6 +105,7 @@ pub fn answer(shared: &Shared, client: &Arc<ConnectedClient>, question: &Questio
             statistics.reset();
             shared.executions.reset_sums();
             clients.reset_counters();
+            shared.defrag.lock().reset_counters();
             Reply::OK
         }
         Question::SlowLog { count, stages } => shared.executions.slow(*count, *stages),

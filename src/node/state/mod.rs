@@ -15,6 +15,7 @@
 //! | `subscriptions` | the table of subscribers |
 //! | `pubsub` | sends a message to the subscribers on all nodes |
 //! | `admission` | whether there is a place for a new client |
+//! | `defrag` | the progress of active defragmentation |
 //! | `saves` | the progress of SAVE and BGSAVE |
 //! | `backups` | the progress of `--backup-every` |
 //! | `archive` | the object store of `--archive`, and its progress |
@@ -23,6 +24,7 @@ pub mod admission;
 pub mod archive;
 pub mod backups;
 pub mod core;
+pub mod defrag;
 pub mod groups_thread;
 pub mod member_changes;
 pub mod pubsub;

@@ -66,6 +66,8 @@ pub enum ApplyJob {
     WriteSnapshot(Box<BackupSnapshot>),
     /// Take a step of tiering, as after any other job.
     Tend,
+    /// Take up the cycle of defragmentation that has begun.
+    Defragment,
     /// Take a snapshot, because it would free or replace value files.
     CollectGarbage,
     /// The node is about to stop: refuse all parked reads, and every read from now on.
@@ -101,6 +103,8 @@ impl SnapshotHold {
 
 /// Work for the snapshot thread.
 pub enum SnapshotWork {
+    /// Return the free pages of the heap to the kernel.
+    Purge,
     /// Write this snapshot, and send the stubs of the values that it has written.
     Write(Box<Snapshot>, SnapshotHold, Sender<Vec<Record>>),
     /// Verify a snapshot of which all chunks have arrived.

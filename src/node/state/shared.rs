@@ -22,12 +22,13 @@ use nodesync_service::Feed;
 use nodesync_storage::archive::Recipients;
 use nodesync_storage::archive::flushed::KeptFlushes;
 use nodesync_storage::archive::upload::Location;
-use nodesync_store::{Store, StoreMemory};
+use nodesync_store::{HeapUse, Store, StoreMemory};
 use parking_lot::{Mutex, RwLock};
 
 use super::archive::Archive;
 use super::backups::BackupProgress;
 use super::core::Core;
+use super::defrag::DefragState;
 use super::groups_thread::GroupsThread;
 use super::member_changes::PendingMemberChanges;
 use super::queues::SnapshotWork;
@@ -135,6 +136,7 @@ pub(crate) struct Shared {
     pub settings_fields: Mutex<Vec<(String, String)>>,
     /// The incarnation of the data directory, by which the cluster knows the node's declarations.
     pub directory: u64,
+    pub defrag: Mutex<DefragState>,
     /// Figures of INFO that need regular samples.
     pub samples: Samples,
     /// The number of connections that the system's limits allow.
@@ -417,6 +419,17 @@ impl Shared {
             clients: self.clients.memory.bytes() as u64,
             feed: self.feed.read().bytes() as u64,
             tracking: self.core.caches.counts().bytes as u64,
+        }
+    }
+
+    /// The counted memory beside the resident memory and its limit.
+    pub fn heap_use(&self, status: &Status) -> HeapUse {
+        let parts = self.memory_parts(status);
+        HeapUse {
+            resident: self.gauge.resident(),
+            limit: self.gauge.limit(),
+            used: parts.total(),
+            data: parts.dataset,
         }
     }
 

@@ -10,7 +10,7 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
-use crossbeam_channel::{Receiver, Sender};
+use crossbeam_channel::{Receiver, Select, Sender};
 use nodesync_base::types::{Entry, Evictable, Index, Level, Members, NodeId, Rejected, RequestId};
 use nodesync_raft::replica::Input;
 use nodesync_service::groups::GroupInput;
@@ -22,6 +22,7 @@ use nodesync_store::{
     Applied, ApplyError, Change, GoodCopy, LookAhead, Snapshot, StateDigest, WaitFor, Writer,
 };
 
+use super::defrag::DefragDriver;
 use super::flushes;
 use super::residency::ResidencyDriver;
 use super::running_snapshot::RunningSnapshots;
@@ -68,6 +69,7 @@ pub fn run(
         digest: Weak::new(),
         snapshots: RunningSnapshots::default(),
         residency: ResidencyDriver::new(shared),
+        defrag: DefragDriver::new(shared),
         layout_news: LayoutNews::default(),
         evictable: Evictable::Off,
         unmeasured_bytes: 0,
@@ -87,6 +89,7 @@ pub fn run(
             ApplyJob::BackUp(reply_to) => _ = reply_to.send(applier.snapshot_for_backup()),
             ApplyJob::Appended(entries) => applier.load_ahead(&entries),
             ApplyJob::Tend => {}
+            ApplyJob::Defragment => applier.defrag.begin(),
             ApplyJob::CollectGarbage => applier.collect_garbage(),
             ApplyJob::Heal(copies) => applier.heal(copies),
             ApplyJob::Barrier(reply_to) => _ = reply_to.send(()),
@@ -113,6 +116,7 @@ pub fn run(
         reads.wake(applier.writer.applied().index, &mut answers);
         answers.deliver();
         while applier.tend() && jobs.is_empty() {}
+        applier.defragment_until_next(jobs);
     }
     // Otherwise their clients would wait until their time-out.
     let mut answers = Answers::default();
@@ -138,6 +142,7 @@ struct Applier<'a> {
     digest: Weak<StateDigest>,
     snapshots: RunningSnapshots,
     residency: ResidencyDriver<'a>,
+    defrag: DefragDriver<'a>,
     layout_news: LayoutNews,
     /// The latest state that the replica was told.
     evictable: Evictable,
@@ -165,6 +170,18 @@ impl Applier<'_> {
     /// Takes a step of tiering. True if there is further work.
     fn tend(&mut self) -> bool {
         !self.failed && self.residency.tend(&mut self.writer, &mut self.snapshots)
+    }
+
+    /// Takes the turns of a running cycle of defragmentation, until a job waits.
+    #[inline]
+    fn defragment_until_next(&mut self, jobs: &Receiver<ApplyJob>) {
+        while let Some(next_turn) = self.defrag.tend(&mut self.writer, &self.snapshots) {
+            let mut select = Select::new();
+            select.recv(jobs);
+            if select.ready_deadline(next_turn).is_ok() {
+                return;
+            }
+        }
     }
 
     fn collect_garbage(&mut self) {
@@ -252,6 +269,7 @@ impl Applier<'_> {
             }
             ApplyWork::Snapshot(meta) => {
                 debug_assert_eq!(meta, self.writer.applied());
+                self.defrag.take_turn(&mut self.writer, &self.snapshots);
                 self.residency.begin_snapshot(&mut self.writer, &mut self.snapshots);
             }
             ApplyWork::Read(..) | ApplyWork::RefuseReads(_) => {

@@ -6,6 +6,7 @@
 //! | `wal` | writes records, syncs, releases the messages that wait for the sync |
 //! | `apply` | applies committed entries to the store, answers clients |
 //! | `residency` | for `apply`: begins snapshots, and moves values out of memory and back |
+//! | `defrag` | for `timers` and `apply`: begins cycles of defragmentation, and takes their steps |
 //! | `running_snapshot` | makes `apply` wait for a snapshot if memory is short |
 //! | `snapshot` | writes and verifies snapshots, makes spare log segments |
 //! | `repair` | scrubs, heals damaged keys, catches up by digests |
@@ -26,6 +27,7 @@ pub mod archive;
 pub mod audit;
 mod backup_series;
 pub mod backups;
+mod defrag;
 mod flushes;
 mod follow;
 mod index_expiry;

@@ -95,6 +95,11 @@ impl RunningSnapshots {
         self.backups.retain(|backup| !backup.has_ended());
     }
 
+    /// True if a snapshot or a backup may share the slots.
+    pub fn is_any_running(&self) -> bool {
+        self.all().any(|running| !running.has_ended())
+    }
+
     /// Blocks the apply thread within an entry, as long as the reason requires.
     pub fn throttle(&self, shared: &Shared, reason: &WaitFor<'_>) {
         match reason {

@@ -145,6 +145,7 @@ pub fn run(shared: &Shared, work: &Receiver<SnapshotWork>) {
                     report_free_disk_space(shared);
                 }
             }
+            Ok(SnapshotWork::Purge) => mimalloc::collect(true),
             Ok(SnapshotWork::TrimFlushes) => flushes::trim(shared),
             Ok(SnapshotWork::Stop) | Err(RecvTimeoutError::Disconnected) => return,
             Err(RecvTimeoutError::Timeout) => {}

@@ -11,6 +11,7 @@ use nodesync_protocol::setting;
 use nodesync_raft::replica::{Alarm, Input, Status};
 use nodesync_service::{RoleReminders, exchange_request_tickets};
 
+use super::defrag;
 use crate::clients::strangers::LOGIN_TIMEOUT;
 use crate::peers::roster::{self, Roster};
 use crate::process::memory::readable_process_bytes;
@@ -63,6 +64,7 @@ pub fn run_heartbeat(shared: &Arc<Shared>, mut roster: Roster, stopped: &Receive
         }
         let status = shared.core.status();
         shared.take_samples(&status);
+        defrag::begin_if_due(shared, &status);
         shared.store.value_cache().sample_for_peers(status.has_tiered_peer, shared.core.time());
         exchange_tickets(shared, &status, &mut ticket);
         if serves_queries != shared.serves_queries(&status) {

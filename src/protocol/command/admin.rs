@@ -313,8 +313,9 @@ pub fn memory_doctor(_: Args<'_>, _: &mut ConnState) -> Handled {
     ask(Question::MemoryDoctor)
 }
 
-/// `MEMORY PURGE`: nothing to do, because the allocator returns memory to the system by itself.
-pub fn memory_purge(_: Args<'_>, _: &mut ConnState) -> Handled {
+/// `MEMORY PURGE`. A cycle of defragmentation may take minutes, so the reply does not wait for it.
+pub fn memory_purge(_: Args<'_>, conn: &mut ConnState) -> Handled {
+    conn.server_info.purge_request.set();
     now(Reply::OK)
 }
 

@@ -42,6 +42,23 @@ pub struct ServerInfo {
     pub endpoints: Endpoints,
     /// The settings for clients of Redis Sentinel.
     pub sentinel: SentinelSettings,
+    /// The wish of MEMORY PURGE.
+    pub purge_request: PurgeRequest,
+}
+
+/// Set by MEMORY PURGE, until the node begins a cycle of defragmentation.
+#[derive(Clone, Debug, Default)]
+pub struct PurgeRequest(Arc<Mutex<bool>>);
+
+impl PurgeRequest {
+    pub(crate) fn set(&self) {
+        *self.0.lock() = true;
+    }
+
+    /// True if it was set since the previous call.
+    pub fn take(&self) -> bool {
+        std::mem::take(&mut self.0.lock())
+    }
 }
 
 /// The founders that a node with an empty directory has not heard from yet. The node sets them, and
@@ -184,6 +201,7 @@ impl ServerInfo {
             access: Access::default(),
             endpoints: Endpoints::default(),
             sentinel: SentinelSettings::default(),
+            purge_request: PurgeRequest::default(),
         }
     }
 

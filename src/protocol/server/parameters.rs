@@ -27,7 +27,6 @@ pub(crate) const POLICY: &str = "maxmemory-policy";
 #[rustfmt::skip]
 static WITHOUT_EFFECT: &[Declaration] = &[
     ("active-expire-effort", Number(1, 10), "1"),
-    ("activedefrag", OneOf(&["no"]), "no"),
     ("activerehashing", YesNo, "yes"),
     ("aof-rewrite-incremental-fsync", YesNo, "yes"),
     ("aof-use-rdb-preamble", YesNo, "yes"),
@@ -444,7 +443,11 @@ mod tests {
             ("maxmemory-clients", "x", "argument must be a memory or percent value"),
             ("hz", "x", "argument couldn't be parsed into an integer"),
             ("hz", "501", "argument must be between 1 and 500 inclusive"),
-            ("activedefrag", "yes", "argument(s) must be one of the following: no"),
+            (
+                "sanitize-dump-payload",
+                "1",
+                "argument(s) must be one of the following: no, yes, clients",
+            ),
             ("appendonly", "no", "can't set immutable config"),
             ("daemonize", "yes", "can't set immutable config"),
         ] {

@@ -63,6 +63,8 @@ macro_rules! settings {
 
 settings! {
     RowFlag {
+        /// True if the node defragments its memory by itself.
+        ACTIVEDEFRAG: bool = ("activedefrag", YesNo, "yes");
         /// The commands that COMMANDLOG keeps for their large replies.
         COMMANDLOG_LARGE_REPLY_MAX_LEN: u64 =
             ("commandlog-large-reply-max-len", Number(0, 1_000_000), "128");

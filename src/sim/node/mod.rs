@@ -5,6 +5,7 @@
 
 mod apply;
 mod archive;
+mod defrag;
 mod directory;
 mod disk_work;
 mod faults;

@@ -15,7 +15,7 @@ use nodesync_service::{
     ApplyWork, CommandClassifier, Delegate, Evictor, Feed, Heard, ParkedReads, ReplyTo, Request,
     RequestHandle, Scripts, Shell, Subscriptions, Sweeper, Ticket, WaitingPops,
 };
-use nodesync_store::{StoreMemory, Writer};
+use nodesync_store::{DefragCursor, DefragSchedule, StoreMemory, Writer};
 
 use super::archive::ArchiveThreads;
 use super::call_reader::CallReader;
@@ -74,6 +74,9 @@ pub struct Process {
     pub apply_queue: VecDeque<ApplyWork>,
     pub apply_is_busy: bool,
     pub cold: ColdWork,
+    pub defrag_schedule: DefragSchedule,
+    /// The position of the cycle of defragmentation that runs.
+    pub defrag_cursor: Option<DefragCursor>,
     pub parked_reads: ParkedReads,
     /// The loops that serve its clients. If each client has a thread, one loop for each client.
     pub loops: Vec<ClientLoop>,
@@ -187,6 +190,8 @@ impl Process {
             apply_queue: VecDeque::new(),
             apply_is_busy: false,
             cold: ColdWork::default(),
+            defrag_schedule: DefragSchedule::default(),
+            defrag_cursor: None,
             parked_reads: ParkedReads::default(),
             awaiting_progress: RefCell::default(),
             woken: Woken::default(),

@@ -132,6 +132,7 @@ impl World {
         }
         self.threads(node).trim_flushes();
         self.node(node).tend_at_heartbeat();
+        self.node(node).defragment();
         self.node(node).measure_space();
     }
 

@@ -16,5 +16,5 @@ mod huge_values;
 pub mod keyspace;
 pub mod published;
 pub mod residency;
-mod tombstones;
+pub mod tombstones;
 pub mod totals;

@@ -57,6 +57,11 @@ impl Base {
         self.map.is_shared()
     }
 
+    /// The map, if it has all records and is not shared. The caller may change only addresses.
+    pub fn unshared_map(&mut self) -> Option<&mut Map> {
+        (self.delta.is_none() && !self.is_shared()).then_some(&mut self.map)
+    }
+
     /// The record of every key.
     pub fn iter(&self) -> impl Iterator<Item = &Record> {
         let delta = self.delta.as_deref();

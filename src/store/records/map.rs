@@ -1,14 +1,14 @@
-//! The records of one slot by their keys: a `HashMap` of pointers, so that it is cheap to copy and
-//! its empty places cost little. It is the standard library's table under its own crate's name,
-//! which also lets a look-up stop short of the record, for `prefetch.rs`.
+//! The records of one slot by their keys: a hash table of pointers, so that it is cheap to copy and
+//! its empty places cost little. It is the table inside the standard library's `HashMap`, which
+//! also lets a look-up stop short of the record, for `prefetch.rs`, and a walk go on at a bucket.
 
-use std::hash::{Hash, Hasher};
+use std::hash::BuildHasher;
 use std::hint::black_box;
+use std::{mem, ptr};
 
-use hashbrown::hash_map::RawEntryMut;
-use hashbrown::{Equivalent, HashMap};
+use hashbrown::HashTable;
 use nodesync_base::types::Record;
-use nodesync_base::values::steps;
+use nodesync_base::values::{Allocation, Relocation, steps};
 use triomphe::Arc;
 
 use super::entropy::RandomHash;
@@ -16,49 +16,39 @@ use super::entropy::RandomHash;
 /// A table with a capacity of fewer keys than this is not worth shrinking.
 const SHRINK_CAPACITY_MIN: usize = 64;
 
-type Table = HashMap<ByKey, (), RandomHash>;
-
 /// Records by their keys. A clone shares the table, and the first change copies it.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Map(Option<Arc<Table>>);
 
-/// A record that stands for its key.
-#[derive(Clone, Debug)]
-struct ByKey(Record);
-
-impl Hash for ByKey {
-    fn hash<H: Hasher>(&self, state: &mut H) {
-        self.0.key().hash(state);
-    }
+#[derive(Clone, Debug, Default)]
+struct Table {
+    records: HashTable<Record>,
+    hash: RandomHash,
 }
 
-impl PartialEq for ByKey {
-    fn eq(&self, other: &ByKey) -> bool {
-        self.0.key() == other.0.key()
+impl Table {
+    #[inline]
+    fn put(&mut self, record: Record) -> Option<Record> {
+        let key = record.key();
+        let hash = self.hash.hash_one(key);
+        // Not `entry`, which would grow a full table even to replace a record.
+        if let Some(held) = self.records.find_mut(hash, |held| held.key() == key) {
+            return Some(mem::replace(held, record));
+        }
+        self.records.insert_unique(hash, record, |held| self.hash.hash_one(held.key()));
+        None
     }
-}
 
-impl Eq for ByKey {}
-
-impl Equivalent<ByKey> for [u8] {
-    fn equivalent(&self, ByKey(record): &ByKey) -> bool {
-        self == record.key()
-    }
-}
-
-/// A key that finds the first record whose hash looks like its own.
-#[derive(Hash)]
-struct Alike<'a>(&'a [u8]);
-
-impl Equivalent<ByKey> for Alike<'_> {
-    fn equivalent(&self, _: &ByKey) -> bool {
-        true
+    /// The allocation of its buckets, if it has a record.
+    fn allocation(&self) -> Option<Allocation> {
+        let address = ptr::from_ref(self.records.iter().next()?).addr();
+        Some(Allocation { address, len: self.records.allocation_size() })
     }
 }
 
 impl Map {
     pub fn get(&self, key: &[u8]) -> Option<&Record> {
-        self.find(key)
+        self.find(key, |held| held.key() == key)
     }
 
     pub fn contains(&self, key: &[u8]) -> bool {
@@ -67,45 +57,42 @@ impl Map {
 
     /// The record that most likely has this key. Neither it nor the pointer to it is read.
     pub fn candidate(&self, key: &[u8]) -> Option<&Record> {
-        self.find(&Alike(key))
+        self.find(key, |_| true)
     }
 
     /// Puts a record in; returns the record of its key that it replaces.
     pub fn put(&mut self, record: Record) -> Option<Record> {
-        put_in(self.table_mut(), record)
+        self.table_mut().put(record)
     }
 
     /// Like [`Map::put`], but gives the record back if the table must be made or copied first.
     #[inline]
     pub fn put_in_place(&mut self, record: Record) -> Result<Option<Record>, Record> {
         match self.0.as_mut().and_then(Arc::get_mut) {
-            Some(table) => Ok(put_in(table, record)),
+            Some(table) => Ok(table.put(record)),
             None => Err(record),
         }
     }
 
     pub fn remove(&mut self, key: &[u8]) -> Option<Record> {
-        let table = self.table_mut();
-        let (ByKey(removed), ()) = table.remove_entry(key)?;
+        let Table { records, hash } = self.table_mut();
+        let found = records.find_entry(hash.hash_one(key), |held| held.key() == key).ok()?;
+        let (removed, _) = found.remove();
         // A table does not give memory back by itself. An eighth full, it is shrunk to half full:
         // at least an eighth of the capacity must be filled or emptied before the next move.
-        if table.capacity() > SHRINK_CAPACITY_MIN && table.len() < table.capacity() / 8 {
-            table.shrink_to(table.len() * 2);
+        if records.capacity() > SHRINK_CAPACITY_MIN && records.len() < records.capacity() / 8 {
+            records.shrink_to(records.len() * 2, |held| hash.hash_one(held.key()));
         }
         Some(removed)
     }
 
     /// Removes the records for which `is_removed` is true, and returns them.
     pub fn remove_if(&mut self, is_removed: impl Fn(&Record) -> bool) -> Vec<Record> {
-        let removed = self.table_mut().extract_if(|ByKey(record), ()| is_removed(record));
-        removed.map(|(ByKey(record), ())| record).collect()
+        self.table_mut().records.extract_if(|record| is_removed(record)).collect()
     }
 
     pub fn iter(&self) -> impl Iterator<Item = &Record> {
-        self.0.iter().flat_map(|table| table.keys()).map(|ByKey(record)| {
-            steps::count(1);
-            record
-        })
+        self.0.iter().flat_map(|table| table.records.iter()).inspect(|_| steps::count(1))
     }
 
     /// Reads every record once, to bring it into the cache. Work that compares or changes records
@@ -116,11 +103,11 @@ impl Map {
 
     pub fn into_records(self) -> impl Iterator<Item = Record> {
         let table = self.0.map(Arc::unwrap_or_clone);
-        table.into_iter().flat_map(Table::into_keys).map(|ByKey(record)| record)
+        table.into_iter().flat_map(|table| table.records)
     }
 
     pub fn len(&self) -> usize {
-        self.0.as_ref().map_or(0, |table| table.len())
+        self.0.as_ref().map_or(0, |table| table.records.len())
     }
 
     pub fn is_empty(&self) -> bool {
@@ -132,8 +119,38 @@ impl Map {
         self.0.as_ref().is_some_and(|table| !table.is_unique())
     }
 
-    fn find(&self, key: &(impl Hash + Equivalent<ByKey> + ?Sized)) -> Option<&Record> {
-        self.0.as_ref()?.get_key_value(key).map(|(ByKey(record), ())| record)
+    /// The number of places in its table.
+    pub fn buckets(&self) -> usize {
+        self.0.as_ref().map_or(0, |table| table.records.num_buckets())
+    }
+
+    /// The record at a place of a table that is not shared. It must keep its key.
+    pub fn bucket_mut(&mut self, bucket: usize) -> Option<&mut Record> {
+        Arc::get_mut(self.0.as_mut()?)?.records.get_bucket_mut(bucket)
+    }
+
+    /// Shows the allocations of a table that is not shared. Each record stays in its bucket.
+    pub fn relocate_table(&mut self, relocation: &mut Relocation<'_>) {
+        // An empty table has no address to show, but keeps its page.
+        self.0.take_if(|table| table.records.is_empty());
+        let Some(table) = &mut self.0 else { return };
+        let copy = |Table { records, hash }: &mut Table| {
+            Arc::new(Table { records: mem::take(records), hash: hash.clone() })
+        };
+        if let Some(table) = relocation.arc(table, copy)
+            && let Some(from) = table.allocation()
+            && relocation.should_move(from)
+        {
+            table.records = table.records.clone();
+            relocation.note_move(from, table.allocation().expect("the copy has the same records"));
+        }
+    }
+
+    /// The first record with the hash of `key`, or with a similar one, that `is_wanted`.
+    #[inline]
+    fn find(&self, key: &[u8], is_wanted: impl Fn(&Record) -> bool) -> Option<&Record> {
+        let table = self.0.as_ref().filter(|table| !table.records.is_empty())?;
+        table.records.find(table.hash.hash_one(key), is_wanted)
     }
 
     fn table_mut(&mut self) -> &mut Table {
@@ -145,20 +162,13 @@ impl Map {
     }
 }
 
-fn put_in(table: &mut Table, record: Record) -> Option<Record> {
-    match table.raw_entry_mut().from_key(record.key()) {
-        RawEntryMut::Occupied(mut entry) => Some(entry.insert_key(ByKey(record)).0),
-        RawEntryMut::Vacant(entry) => {
-            entry.insert(ByKey(record), ());
-            None
-        }
-    }
-}
-
 impl FromIterator<Record> for Map {
     fn from_iter<I: IntoIterator<Item = Record>>(records: I) -> Map {
-        let table: Table = records.into_iter().map(|record| (ByKey(record), ())).collect();
-        Map((!table.is_empty()).then(|| Arc::new(table)))
+        let records = records.into_iter();
+        let (capacity, _) = records.size_hint();
+        let mut table = Table { records: HashTable::with_capacity(capacity), ..Table::default() };
+        records.for_each(|record| _ = table.put(record));
+        Map((!table.records.is_empty()).then(|| Arc::new(table)))
     }
 }
 
@@ -211,6 +221,6 @@ mod tests {
         let mut map: Map = (0..10_000).map(|key| record(key, 1)).collect();
         assert_eq!(map.len(), 10_000);
         (0..10_000_u64).for_each(|key| assert!(map.remove(&key.to_le_bytes()).is_some()));
-        assert!(map.is_empty() && map.table_mut().capacity() <= SHRINK_CAPACITY_MIN);
+        assert!(map.is_empty() && map.table_mut().records.capacity() <= SHRINK_CAPACITY_MIN);
     }
 }

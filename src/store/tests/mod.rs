@@ -13,6 +13,7 @@ mod computed;
 mod copy_limit;
 mod databases;
 mod deferred_reads;
+mod defrag;
 mod entries;
 mod fields;
 mod fields_model;

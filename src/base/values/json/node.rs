@@ -17,7 +17,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::flat::{self, Flat, FlatChildren, JsonType, Scalar};
 use super::limits::{Limit, StepBudget};
 use crate::codec::pieces::{self, Pieces};
-use crate::values::{Content, PageSink, steps};
+use crate::values::{Content, PageSink, Relocation, steps};
 use container::ContainerChildren;
 
 pub use container::{Container, ContainerBuilder};
@@ -62,6 +62,19 @@ impl Node {
                 string.chunks().show_pages(sink);
             }
             Node::Container(container) => container.show_pages(sink),
+        }
+    }
+
+    /// Shows its allocations, but not those of long strings and of large children.
+    pub fn relocate(&mut self, relocation: &mut Relocation<'_>) {
+        match self {
+            Node::Flat(bytes) => _ = relocation.arc(bytes, |bytes| Arc::from(&*bytes)),
+            Node::String(_) => {}
+            Node::Container(container) => {
+                if let Some(container) = relocation.arc(container, |it| Arc::new(it.clone())) {
+                    container.relocate(relocation);
+                }
+            }
         }
     }
 

@@ -8,6 +8,13 @@ use super::{human, line};
 use crate::clients::registry::ConnectedClient;
 use crate::state::shared::Shared;
 
+/// MEMORY DOCTOR reports fragmentation if the resident memory exceeds the counted memory by that
+/// divided by this, …
+const FRAGMENTED_PART: u64 = 2;
+
+/// … and by this many bytes, which is more than an empty node takes.
+const FRAGMENTED_BYTES_MIN: u64 = 48 << 20;
+
 /// A line of CLIENT LIST, with all fields of Redis 7. `tot-mem` includes all buffers. Fields for
 /// buffers that do not exist here are 0.
 pub fn client_line(client: &ConnectedClient, asking: &ConnectedClient) -> String {
@@ -126,12 +133,32 @@ pub fn memory_stats(shared: &Shared) -> Reply {
     Reply::fields(integers.into_iter().chain(ratios))
 }
 
+/// MEMORY DOCTOR: one line for each finding.
 pub fn memory_doctor(shared: &Shared) -> Reply {
     let status = shared.core.status();
-    let used = human(shared.memory_parts(&status).total());
-    Reply::Verbatim(if status.memory_full {
-        format!("Memory is full at {used}: writes that add data are refused. See INFO memory.\n")
-    } else {
-        format!("Nothing is wrong: data, log and clients take {used}. See INFO memory.\n")
-    })
+    let heap = shared.heap_use(&status);
+    let [used, resident, limit] = [heap.used, heap.resident, heap.limit].map(human);
+    let mut findings = Vec::new();
+    if status.memory_full {
+        findings.push(format!("Memory is full at {used}: writes that add data are refused."));
+    }
+    if heap.is_near_limit() {
+        findings
+            .push(format!("The process is near its limit: {resident} of {limit} are resident."));
+    }
+    let accounted = heap.used + shared.store.working_memory().used() as u64;
+    if heap.resident > accounted + (accounted / FRAGMENTED_PART).max(FRAGMENTED_BYTES_MIN) {
+        let advice = if shared.defrag.lock().running_since.is_some() {
+            "Defragmentation is running."
+        } else if shared.server_info.config.read(setting::ACTIVEDEFRAG) {
+            "Active defragmentation is on, but does not move indexes or shared values."
+        } else {
+            "Run MEMORY PURGE, or CONFIG SET activedefrag yes."
+        };
+        findings.push(format!("High fragmentation: {used} of data take {resident}. {advice}"));
+    }
+    if findings.is_empty() {
+        findings.push(format!("Nothing is wrong: data, log and clients take {used}."));
+    }
+    Reply::Verbatim(findings.join("\n") + " See INFO memory.\n")
 }

@@ -95,7 +95,7 @@ pub static MEMORY: &[CommandSpec] = &[
     spec("memory|malloc-stats", 2, "", NO_KEY, Session(admin::memory_malloc_stats), "server",
         "Returns the allocator's statistics: there are none."),
     spec("memory|purge", 2, "", NO_KEY, Session(admin::memory_purge), "server",
-        "Has no effect: the allocator gives memory back by itself."),
+        "Defragments in the background, and returns free memory to the system."),
     spec("memory|stats", 2, "", NO_KEY, Session(admin::memory_stats), "server",
         "Returns details about memory usage."),
 ];

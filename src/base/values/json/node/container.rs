@@ -24,7 +24,7 @@ use crate::values::json::flat::{self, Flat, JsonType, UNUSED_TAG};
 use crate::values::page::{Entries, Entry, Page, Width, put_field, take_field};
 use crate::values::pages::{Forward, Pages};
 use crate::values::tree::{Found, HashSorter, Order, Tree, TreeBuilder};
-use crate::values::{PageSink, names, steps};
+use crate::values::{PageSink, Relocation, names, steps};
 
 /// The memory of a container beside its children: its fields, its roots and its list of slots.
 const OVERHEAD_BYTES: usize = 384;
@@ -219,6 +219,14 @@ impl ContainerBuilder {
 }
 
 impl Container {
+    /// Shows the allocations of its trees.
+    pub fn relocate(&mut self, relocation: &mut Relocation<'_>) {
+        self.entries.relocate(relocation, None);
+        if let Some(index) = &mut self.index {
+            index.relocate(relocation, None);
+        }
+    }
+
     /// The container with this encoding.
     pub fn of(value: Flat<'_>) -> Arc<Container> {
         let is_object = value.json_type() == JsonType::Object;
