@@ -453,14 +453,14 @@ impl SessionDriver {
         let count = *count;
         let now = view.now();
         let place = &mut self.cx.memory_place;
-        let until =
-            match loads.poll(now, store, place, &view.waker(), &mut |job| view.submit_read(job)) {
-                Loading::Running => loads.waits_since(now) + self.cx.request_timeout,
-                Loading::Paused(until) => until,
-                Loading::Ready(commands) => {
-                    return Some(Next::Ask(self.ask(view, Request::Write(commands), count)));
-                }
-            };
+        let mut submit = |job| view.submit_read(job);
+        let until = match loads.poll(now, store, place, &view.waker(), &mut submit) {
+            Loading::Running => loads.waits_since(now) + self.cx.request_timeout,
+            Loading::Paused(until) => until,
+            Loading::Ready(commands) => {
+                return Some(Next::Ask(self.ask(view, Request::Write(commands), count)));
+            }
+        };
         // The disk hangs.
         if until <= now {
             let polled = self.take(view, ClientAnswer::Unserved(Rejected::Busy.into()));
@@ -663,8 +663,6 @@ impl SessionDriver {
 
     /// See [`Session::push`].
     pub fn push(&mut self, push: &Push) -> bool {
-        // The front end writes the message first: see `after_flush`.
-        self.cx.leave_memory_queue();
         self.cx.session.push(push)
     }
 

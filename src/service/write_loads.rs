@@ -121,11 +121,8 @@ impl WriteLoads {
         waker: &Waker,
         submit: &mut dyn FnMut(ReaderJob),
     ) -> Loading {
-        if self
-            .retry_at
-            .take_if(|at| *at <= now || self.awaits_memory && place.has_turn())
-            .is_some()
-        {
+        let has_turn = self.awaits_memory && place.has_turn();
+        if self.retry_at.take_if(|at| *at <= now || has_turn).is_some() {
             // The records may have changed during a pause.
             let plan = self.first_plan.take().or_else(|| store.plan_loads(&self.commands));
             let plan = plan.unwrap_or_default();

@@ -320,7 +320,7 @@ impl WorkingMemory {
     pub fn set_spare(&self, bytes: usize) {
         self.spare.store(bytes, Relaxed);
         let mut accounts = self.accounts.lock();
-        accounts.forget_failures();
+        accounts.tick();
         wake_first(accounts);
     }
 
@@ -530,7 +530,7 @@ impl QueuePlace {
 impl Drop for QueuePlace {
     fn drop(&mut self) {
         let Some((memory, ticket)) = &self.0 else { return };
-        let next = memory.accounts.lock().dequeue(*ticket);
+        let (_own, next) = memory.accounts.lock().dequeue(*ticket);
         if let Some(next) = next {
             next.wake();
         }
@@ -713,6 +713,16 @@ mod tests {
         assert!(medium.has_turn());
         drop(held);
         assert!(large.has_turn() && !medium.has_turn());
+    }
+
+    #[test]
+    fn a_request_that_misses_its_turn_is_passed_until_it_comes_back() {
+        let (memory, mut absent) = (budget(), QueuePlace::default());
+        memory.wait(Shortage(MB), &mut absent, Waker::noop());
+        assert!(memory.try_acquire(Consumer::Read, MB).is_err());
+        (0..3).for_each(|_| memory.set_spare(0));
+        assert!(memory.try_acquire(Consumer::Read, MB).is_ok());
+        assert!(absent.has_turn() && memory.try_acquire(Consumer::Read, MB).is_err());
     }
 
     #[test]

@@ -38,8 +38,8 @@ impl ColdWindow {
                 reply.end_repair_wait();
                 return self.take(cx, now, reply.write_window().then_some(reply));
             };
-            let (bytes, timeout, place) =
-                (reply.load_bytes(), cx.request_timeout, &mut cx.memory_place);
+            let (bytes, timeout) = (reply.load_bytes(), cx.request_timeout);
+            let place = &mut cx.memory_place;
             let reserved = match cx.load_wait.poll(store, bytes, now, timeout, place, &view.waker())
             {
                 LoadAdmission::Granted(reserved) => reserved,

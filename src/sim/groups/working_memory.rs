@@ -67,10 +67,11 @@ impl Federation {
         self.replies_so_far(&client).is_some_and(|replies| replies.iter().all(Result::is_ok))
     }
 
-    /// True if no node has a reservation, keeps a reply, or holds up a link.
+    /// True if no node has a reservation or waits for one, keeps a reply, or holds up a link.
     pub fn is_working_memory_free(&self) -> bool {
         let is_free = |process: &Process| {
             process.writer.store().working_memory().used() == 0
+                && process.writer.store().working_memory().waiting() == 0
                 && process.call_reader.is_idle()
                 && process.groups.as_ref().is_none_or(|it| !it.groups.has_streamed_replies())
         };

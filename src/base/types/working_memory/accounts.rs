@@ -8,6 +8,10 @@ use super::consumer::Consumer;
 /// Reservations count in whole steps of this size, so most growth touches no shared counter.
 pub(super) const STEP_BYTES: usize = 64 << 10;
 
+/// Later requests pass one that has not used its turn for this many ticks. Its thread may run a
+/// long script, or wait for a client that does not read.
+const MISSED_TICKS_MAX: u32 = 2;
+
 /// The size of one reservation.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Holding {
@@ -35,6 +39,7 @@ struct Waiter {
     used_max: usize,
     /// The reserved bytes after an attempt that failed in its turn. The next one needs fewer.
     failed_at: Option<usize>,
+    missed_ticks: u32,
 }
 
 /// The sums of all reservations, and the queue.
@@ -80,9 +85,9 @@ impl Accounts {
         self.queue.len()
     }
 
-    /// The oldest request whose shortage is over.
+    /// The oldest request whose shortage is over, and that answers its wake-ups.
     fn first(&self) -> Option<&Waiter> {
-        self.queue.iter().find(|waiter| self.used <= waiter.used_max)
+        self.queue.iter().find(|it| self.used <= it.used_max && it.missed_ticks <= MISSED_TICKS_MAX)
     }
 
     pub fn first_ticket(&self) -> Option<u64> {
@@ -94,7 +99,9 @@ impl Accounts {
         self.first().filter(|waiter| waiter.failed_at.is_none_or(|used| self.used < used))
     }
 
-    pub fn has_turn(&self, ticket: u64) -> bool {
+    pub fn has_turn(&mut self, ticket: u64) -> bool {
+        let position = self.position(ticket);
+        self.queue[position].missed_ticks = 0;
         self.ready().is_some_and(|waiter| waiter.ticket == ticket)
     }
 
@@ -112,11 +119,18 @@ impl Accounts {
         if let Some(ticket) = ticket {
             let position = self.position(ticket);
             self.queue[position].waker.clone_from(waker);
+            self.queue[position].missed_ticks = 0;
             return ticket;
         }
         self.next_ticket += 1;
         let (ticket, waker) = (self.next_ticket, waker.clone());
-        self.queue.push_back(Waiter { ticket, waker, used_max: usize::MAX, failed_at: None });
+        self.queue.push_back(Waiter {
+            ticket,
+            waker,
+            used_max: usize::MAX,
+            failed_at: None,
+            missed_ticks: 0,
+        });
         ticket
     }
 
@@ -129,15 +143,19 @@ impl Accounts {
     }
 
     /// Allows each request another attempt, because the process may have more memory by now.
-    pub fn forget_failures(&mut self) {
+    pub fn tick(&mut self) {
+        if let Some(position) = self.first_ticket().map(|ticket| self.position(ticket)) {
+            self.queue[position].missed_ticks += 1;
+        }
         self.queue.iter_mut().for_each(|waiter| waiter.failed_at = None);
     }
 
-    /// Removes a request from the queue. Returns the waker of the request whose turn begins.
-    pub fn dequeue(&mut self, ticket: u64) -> Option<Waker> {
+    /// Removes a request from the queue. Returns its waker, and that of the request whose turn
+    /// begins. Drop both outside the lock: a waker may own a reservation.
+    pub fn dequeue(&mut self, ticket: u64) -> (Waker, Option<Waker>) {
         let was_first = self.first_ticket() == Some(ticket);
-        self.queue.remove(self.position(ticket));
-        self.first_waker().filter(|_| was_first)
+        let removed = self.queue.remove(self.position(ticket)).expect("it has a position");
+        (removed.waker, self.first_waker().filter(|_| was_first))
     }
 
     fn position(&self, ticket: u64) -> usize {

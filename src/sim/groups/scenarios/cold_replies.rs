@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use nodesync_base::types::{Consumer, TieringMode};
+use nodesync_base::types::{Consumer, Reserved, TieringMode};
 
 use super::stage::{A, B, HOLDS, follower};
 use crate::groups::federation::Federation;
@@ -16,6 +16,9 @@ const VALUE_LEN: usize = 70_000;
 
 /// Longer than the request time-out of A, and shorter than half of that of B.
 const SHORTAGE: Duration = Duration::from_secs(2);
+
+/// Enough for a read, and far less than the rest of its time-out.
+const AFTER_RELEASE: Duration = Duration::from_millis(500);
 
 impl Federation {
     pub(super) fn read_cold_values_of_other_group(&mut self) {
@@ -43,18 +46,37 @@ impl Federation {
         self.demand(HOLDS, "each reply is whole, or a refusal", whole + refused == replies.len());
         self.demand(HOLDS, "a reader gets the value", whole > 0);
 
-        let processes = self.worlds[B].nodes().iter().filter_map(|node| node.process.as_ref());
-        let taken: Vec<_> = processes
-            .map(|process| process.writer.store())
-            .map(|store| {
-                store.working_memory().force(Consumer::Reply, store.working_memory().max())
-            })
-            .collect();
+        let taken = self.take_memory_of_b();
         let reader = self.send_lines(follower(A), "MULTI; GET long0{b}; DEL none{b}; EXEC");
         self.pass(SHORTAGE);
         drop(taken);
         let reply = self.reply(&reader);
         self.demand(HOLDS, &format!("{reply:.80} has the whole value"), reply.contains(&value));
+
+        self.read_after_release(&value);
+    }
+
+    /// A client of B waits in the queue of the working memory, and a release wakes it.
+    fn read_after_release(&mut self, value: &str) {
+        let taken = self.take_memory_of_b();
+        let reader = self.send_lines(follower(B), "GETRANGE long1{b} 0 -1");
+        self.pass(SHORTAGE);
+        self.demand(HOLDS, "a read waits for memory", self.replies_so_far(&reader).is_none());
+        drop(taken);
+        self.pass(AFTER_RELEASE);
+        self.demand(HOLDS, "a release wakes the read", self.replies_so_far(&reader).is_some());
+        let reply = self.reply(&reader);
+        self.demand(HOLDS, &format!("{reply:.80} has the whole value"), reply.contains(value));
+    }
+
+    fn take_memory_of_b(&mut self) -> Vec<Reserved> {
+        let processes = self.worlds[B].nodes().iter().filter_map(|node| node.process.as_ref());
+        processes
+            .map(|process| process.writer.store())
+            .map(|store| {
+                store.working_memory().force(Consumer::Reply, store.working_memory().max())
+            })
+            .collect()
     }
 
     /// The read loads a copy. As a replaced value it would exceed the budget, and end its reply.
