@@ -2,10 +2,9 @@
 
 use std::borrow::Cow;
 use std::cmp::Ordering;
-use std::sync::Arc;
 
 use bytes::Bytes;
-use nodesync_base::types::{Reserved, WorkingMemory};
+use nodesync_base::types::{NoMemory, Reserved};
 
 use super::Error;
 use super::profile::{Profile, ProfileEntry, ProfileMark, Profiler};
@@ -27,8 +26,6 @@ pub struct Budget<'a> {
     backing: Option<Backing>,
     /// The bytes of working memory for each held byte.
     copies: usize,
-    /// The bytes that it needed when it last measured the process.
-    measured_at: usize,
     /// True if about half of the needed bytes are allocated at the end: in a reply or an index.
     allocates_later: bool,
     batch_len_max: usize,
@@ -39,11 +36,9 @@ pub struct Budget<'a> {
 
 /// The working memory of the node behind a budget. It stays at its peak until the budget ends.
 struct Backing {
-    memory: Arc<WorkingMemory>,
     reserved: Reserved,
-    /// The largest reservation. Only one budget at a time can have it, and so go beyond it.
-    reserved_max: usize,
-    bytes_max: usize,
+    /// The most bytes of it that have existed at once.
+    allocated: usize,
     refusal: Option<MemoryRefusal>,
 }
 
@@ -52,37 +47,22 @@ struct Backing {
 pub enum MemoryRefusal {
     /// Other work holds the memory now. The budget has needed this many bytes so far.
     Busy(usize),
-    /// The memory is reserved, but the process lacks it, or has no long block now.
+    /// The memory is reserved, but the allocator has no long block now.
     NoBlock,
-    /// All of it would be too little.
-    TooLarge,
+    /// This many bytes would not fit even alone.
+    TooLarge(usize),
 }
 
 impl Backing {
-    /// Makes sure that the process can get the `coming` ones of the `needed` bytes. Short
-    /// allocations cannot fail, so work must stop before the memory ends.
-    #[cold]
-    fn check_process(&mut self, needed: usize, coming: usize) -> Result<(), Error> {
-        let own = self.reserved.bytes();
-        // Other work has allocated about half of its reservation.
-        let promised = self.memory.used().saturating_sub(own) / 2;
-        if coming + promised <= self.memory.free_in_process() {
-            return Ok(());
-        }
-        let is_alone = self.memory.is_alone(own);
-        self.refusal =
-            Some(if is_alone { MemoryRefusal::NoBlock } else { MemoryRefusal::Busy(needed) });
-        Err(Budget::OUT_OF_MEMORY)
-    }
-
+    #[inline]
     fn grow_to(&mut self, bytes: usize) -> Result<(), Error> {
-        if bytes > self.bytes_max {
-            self.refusal = Some(MemoryRefusal::TooLarge);
-        } else if self.reserved.grow(bytes.min(self.reserved_max) - self.reserved.bytes()) {
+        let Err(reason) = self.reserved.try_grow(bytes - self.reserved.bytes()) else {
             return Ok(());
-        } else {
-            self.refusal = Some(MemoryRefusal::Busy(bytes));
-        }
+        };
+        self.refusal = Some(match reason {
+            NoMemory::Busy(_) => MemoryRefusal::Busy(bytes),
+            NoMemory::TooLarge => MemoryRefusal::TooLarge(bytes),
+        });
         Err(Budget::OUT_OF_MEMORY)
     }
 }
@@ -98,9 +78,6 @@ impl<'a> Budget<'a> {
     /// From this length on, a block may fit into none of the allocator's gaps.
     pub const LONG_BLOCK_BYTES: usize = 512 << 10;
 
-    /// Queries and indexes measure the process each time they have grown by this much.
-    pub const MEASURED_STEP_BYTES: usize = 1 << 20;
-
     /// A budget that ends once `is_over` is true, or after `bytes_max` bytes.
     pub fn new(is_over: &'a dyn Fn() -> bool, bytes_max: usize) -> Budget<'a> {
         Budget {
@@ -111,7 +88,6 @@ impl<'a> Budget<'a> {
             bytes_left: bytes_max,
             backing: None,
             copies: 1,
-            measured_at: 0,
             allocates_later: true,
             batch_len_max: usize::MAX,
             clock: &|| 0,
@@ -139,29 +115,17 @@ impl<'a> Budget<'a> {
         self.batch_len_max
     }
 
-    /// Lets it reserve the bytes that it holds from the node's working memory.
-    pub fn backed_by(self, memory: &Arc<WorkingMemory>) -> Budget<'a> {
-        let (reserved, reserved_max) = (memory.count(0), memory.nearly_all());
-        let memory = Arc::clone(memory);
-        let backing =
-            Backing { memory, reserved, reserved_max, bytes_max: reserved_max, refusal: None };
-        Budget { backing: Some(backing), ..self }
+    /// Lets it reserve the bytes that it holds by growing this reservation.
+    pub fn backed_by(self, reserved: Reserved) -> Budget<'a> {
+        Budget { backing: Some(Backing { reserved, allocated: 0, refusal: None }), ..self }
     }
 
-    /// Takes over a reservation from the working memory that backs it.
-    pub fn adopt(&mut self, reserved: Reserved) {
+    /// Counts bytes of earlier work, which exist already.
+    pub fn force(&mut self, bytes: usize) {
         if let Some(backing) = &mut self.backing {
-            backing.reserved.merge(reserved);
+            backing.reserved.force(bytes);
+            backing.allocated += bytes;
         }
-    }
-
-    /// Lets it reach its own limit also beyond the working memory. The caller must know that the
-    /// node has that much memory unused.
-    pub fn with_overdraft(mut self) -> Budget<'a> {
-        if let Some(backing) = &mut self.backing {
-            backing.bytes_max = backing.bytes_max.max(self.bytes_max);
-        }
-        self
     }
 
     /// Runs work within the limits of another budget, and with the working memory of this one.
@@ -222,28 +186,18 @@ impl<'a> Budget<'a> {
     /// The node has too little.
     #[inline]
     pub fn reserve(&mut self, bytes: usize) -> Result<(), Error> {
-        let needed = self.held() * self.copies + bytes;
+        let held = self.held() * self.copies;
         let Some(backing) = &mut self.backing else { return Ok(()) };
-        if needed > backing.reserved.bytes() {
-            backing.grow_to(needed)?;
+        if held + bytes > backing.reserved.bytes() {
+            backing.grow_to(held + bytes)?;
         }
-        if needed > self.measured_at + Budget::MEASURED_STEP_BYTES {
-            let later = if self.allocates_later { needed / 2 } else { 0 };
-            // A short-lived allocation is new as a whole. Its size is an upper bound.
-            let now = (needed - self.measured_at).max(bytes / 4 * 3);
-            backing.check_process(needed, now.max(later))?;
-            self.measured_at = needed;
+        // The process shows the allocated bytes, so the pool must not subtract them again.
+        let allocated = if self.allocates_later { held / 2 } else { held };
+        if allocated > backing.allocated {
+            backing.allocated = allocated;
+            backing.reserved.set_unallocated(backing.reserved.bytes() - allocated);
         }
         Ok(())
-    }
-
-    /// Reserves working memory for the budgets to which it lends. These measure the process.
-    ///
-    /// # Errors
-    /// The node has too little.
-    pub fn set_aside(&mut self, bytes: usize) -> Result<(), Error> {
-        self.measured_at = self.measured_at.max(bytes);
-        self.reserve(bytes)
     }
 
     /// Makes sure that it could hold these bytes. Call it before a copy that the caller will hold.
@@ -481,28 +435,40 @@ mod long_blocks {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+    use std::sync::atomic::AtomicUsize;
+    use std::sync::atomic::Ordering::Relaxed;
+
+    use nodesync_base::types::{Consumer, FreeMemory, WorkingMemory};
+
     use super::*;
 
+    const MB: usize = 1 << 20;
+
     #[test]
-    fn it_ends_before_the_memory_of_the_process_does() {
+    fn a_query_may_use_the_free_memory_of_the_process_and_no_more() {
+        static FREE: AtomicUsize = AtomicUsize::new(0);
         let memory = Arc::<WorkingMemory>::default();
-        memory.set_max(64 << 20);
-        memory.set_gauge(Box::new(|| nodesync_base::types::FreeMemory::exactly(4 << 20)));
-        let fill = |budget: Budget<'_>| {
-            let mut budget = budget.backed_by(&memory);
-            while budget.hold(2 << 20).is_ok() {}
-            (budget.held() >> 20, budget.refusal().unwrap())
+        memory.set_max(16 * MB);
+        memory.set_gauge(Box::new(|| FreeMemory::exactly(FREE.load(Relaxed))));
+        let fill = |free: usize| {
+            FREE.store(free, Relaxed);
+            let budget = Budget::unlimited().with_reply();
+            let mut budget = budget.backed_by(memory.empty(Consumer::Query));
+            while budget.hold(MB).is_ok() {
+                FREE.fetch_sub(MB, Relaxed);
+            }
+            budget.refusal().unwrap()
         };
-        assert_eq!(fill(Budget::unlimited()), (10, MemoryRefusal::NoBlock));
-        assert_eq!(fill(Budget::unlimited().without_result()), (62, MemoryRefusal::TooLarge));
-        assert_eq!(Budget::unlimited().backed_by(&memory).set_aside(32 << 20), Ok(()));
-        let _other = memory.count(6 << 20);
-        assert_eq!(fill(Budget::unlimited()), (2, MemoryRefusal::Busy(2 << 20)));
+        assert_eq!(fill(4 * MB), MemoryRefusal::TooLarge(6 * MB));
+        assert_eq!(fill(40 * MB), MemoryRefusal::TooLarge(42 * MB));
+        let _other = memory.force(Consumer::Reply, 6 * MB);
+        assert_eq!(fill(40 * MB), MemoryRefusal::Busy(12 * MB));
     }
 
     #[test]
     fn a_block_that_the_allocator_refuses_is_an_error() {
-        let mut budget = Budget::unlimited().backed_by(&Arc::default());
+        let mut budget = Budget::unlimited().backed_by(Reserved::default());
         assert_eq!(budget.allocate(&mut vec![0_u8], usize::MAX), Err(Budget::OUT_OF_MEMORY));
         assert_eq!(budget.refusal(), Some(MemoryRefusal::NoBlock));
     }

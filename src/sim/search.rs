@@ -1,12 +1,16 @@
 //! Jobs of search without threads, for nodes that are simulated or faked.
 
 use std::cell::RefCell;
+use std::task::Waker;
 use std::time::Duration;
 
 use nodesync_base::clock::Now;
 use nodesync_search::Cursors;
 use nodesync_service::{SearchContext, SearchEnd, SearchJob, SearchProgress};
 use nodesync_store::Store;
+
+/// The longest time between two runs of a job.
+const LOOK_PAUSE: Duration = Duration::from_millis(32);
 
 /// Brings all indexes up to date, and runs a job at the moment of its beginning.
 pub fn run_at_once(mut job: SearchJob, store: &Store, now: Now) -> SearchEnd {
@@ -34,7 +38,11 @@ pub fn run_once(
         now: &|| now,
         wait_max,
         query_time: Duration::from_secs(1),
-        bytes_max: 64 << 20,
+        cursor_bytes_max: 64 << 20,
     };
-    job.run(&context)
+    // No simulated thread is woken, so a job that waits for memory looks again.
+    match job.run(&context, Waker::noop()) {
+        SearchProgress::Later(at) => SearchProgress::Later(at.min(now + LOOK_PAUSE)),
+        done @ SearchProgress::Done(_) => done,
+    }
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use nodesync::search::{Budget, Definition, Index};
-use nodesync::types::{Record, UnixTime, Version, WorkingMemory};
+use nodesync::types::{Consumer, Record, UnixTime, Version, WorkingMemory};
 use nodesync::values::Object;
 use nodesync::values::json::Json;
 
@@ -23,7 +23,7 @@ fn check(field: &str, text: &str) {
     for (bytes_max, documents) in [(128 << 10, 0), (usize::MAX, 1)] {
         let memory = Arc::<WorkingMemory>::default();
         memory.set_max(bytes_max);
-        let budget = &mut Budget::unlimited().backed_by(&memory);
+        let budget = &mut Budget::unlimited().backed_by(memory.empty(Consumer::Index));
         let counts = allocation_counter::measure(|| {
             assert_eq!(
                 index.try_put(&record, UnixTime(1), budget).is_ok(),

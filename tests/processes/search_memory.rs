@@ -7,9 +7,11 @@ use crate::common::tool::limited;
 use crate::common::{SOON, eventually, shared};
 use crate::groups::{assert_error, expect};
 use crate::health::condition;
+use crate::key_files::await_level;
 use crate::search::{CREATE, found};
+use crate::tiering::helpers::send_all;
 
-/// The `ulimit -d` of a node. It has 64 MB of working memory, and a query may take 8 MB.
+/// The `ulimit -d` of a node. It has 64 MB of working memory, and a cursor may take 8 MB.
 const MEGABYTES: u64 = 256;
 
 /// On a busy machine a query waits long for its index.
@@ -37,6 +39,98 @@ fn write(client: &mut Resp, words: &[&str]) {
     eventually("it is written", SOON, || {
         client.call(words).unwrap().error().is_none().then_some(())
     });
+}
+
+#[test]
+fn the_documents_of_a_bulk_load_are_found_at_each_member_and_after_a_restart() {
+    let _shared = shared();
+    let mut cluster = Cluster::start(3, &["--maxmemory=16mb", "--request-timeout=60000"]);
+    let client = &mut patient_client(&cluster.nodes[0]);
+    // Each field has a copy of the vector, so the index takes far more than its documents.
+    let field = |n| format!(" v AS v{n} VECTOR FLAT 6 TYPE UINT8 DIM 4000 DISTANCE_METRIC L2");
+    let fields = String::from_iter((0..12).map(field));
+    expect(client, &format!("FT.CREATE docs SCHEMA{fields}"), "+OK");
+    let request = |n: usize| vec!["HSET".into(), n.to_string(), "v".into(), format!("{n:4000}")];
+    let mut acknowledged = 0;
+    for first in (0..).step_by(50) {
+        let replies = client.pipeline(&Vec::from_iter((first..first + 50).map(request))).unwrap();
+        acknowledged += replies.iter().filter(|it| it.error().is_none()).count();
+        if replies.iter().any(|it| it.error().is_some_and(|it| it.starts_with("OOM"))) {
+            break;
+        }
+    }
+    assert!(acknowledged >= 100, "{acknowledged} documents");
+    let check = |node: &Node| assert_eq!(found(&mut patient_client(node), "*").len(), acknowledged);
+    cluster.nodes.iter().for_each(check);
+    cluster.nodes.iter_mut().for_each(Node::kill);
+    cluster.start_all();
+    cluster.nodes.iter().for_each(Node::wait_until_ready);
+    cluster.nodes.iter().for_each(check);
+}
+
+#[test]
+fn an_index_of_too_many_cold_documents_fails_and_writes_go_on() {
+    let _shared = shared();
+    let mut cluster = Cluster::start(1, &["--maxmemory=8mb", "--maxdisk=1gb"]);
+    await_level(&cluster.nodes[0], 9);
+    let filler = "x".repeat(8_000);
+    send_all(&cluster.nodes[0], (0..4_000).map(|n| format!("HSET doc:{n} g a pad {filler}")));
+    let check = |node: &Node| {
+        let client = &mut patient_client(node);
+        let error = eventually("the index fails", SOON, || {
+            let reply = ask(client, "FT.SEARCH docs *");
+            reply.error().filter(|it| !it.starts_with("LOADING")).map(String::from)
+        });
+        assert!(error.starts_with("OOM the documents of the index"), "{error}");
+        write(client, &["HSET", "doc:new", "g", "b"]);
+        let is_cold = || (node.info_number("resident_bytes") < 8 << 20).then_some(());
+        eventually("the documents leave the memory", SOON, is_cold);
+    };
+    // With a FILTER the build has to load documents before it knows.
+    let client = &mut cluster.nodes[0].resp();
+    expect(client, "FT.CREATE docs FILTER exists(@g) SCHEMA g TAG", "+OK");
+    check(&cluster.nodes[0]);
+    expect(client, "FT.DROPINDEX docs", "+OK");
+    write(client, &["FT.CREATE", "docs", "SCHEMA", "g", "TAG"]);
+    check(&cluster.nodes[0]);
+    cluster.nodes[0].kill();
+    cluster.start_all();
+    cluster.wait_until_ready();
+    check(&cluster.nodes[0]);
+}
+
+#[test]
+fn a_query_of_many_series_uses_the_free_memory() {
+    let _shared = shared();
+    let cluster = Cluster::start(1, &["--process-memory=256mb", "--request-timeout=60000"]);
+    let line = |n| format!("TS.ADD sensor:{n} 1 1 LABELS kind sensor");
+    send_all(&cluster.nodes[0], (0..25_000).map(line));
+    let reply =
+        ask(&mut patient_client(&cluster.nodes[0]), "TS.MGET WITHLABELS FILTER kind=sensor");
+    assert_eq!(reply.error(), None);
+    assert_eq!(reply.items().len(), 25_000);
+}
+
+#[test]
+fn queries_that_wait_for_memory_go_on_when_it_is_released() {
+    let _shared = shared();
+    // Without a wake-up a query would sleep for half of this time, longer than its client waits.
+    let cluster = Cluster::start(1, &["--process-memory=256mb", "--request-timeout=600000"]);
+    let node = &cluster.nodes[0];
+    let client = &mut patient_client(node);
+    fill_index(client, 1_600);
+    let query = ["FT.AGGREGATE", "docs", "*", "LOAD", "1", "__key"];
+    client.send(&query).unwrap();
+    let is_held = || (node.info_number("working_memory") > 8 << 20).then_some(());
+    eventually("the unread reply holds memory", SOON, is_held);
+    let shortages = node.info_number("working_memory_shortages");
+    let waiting = &mut patient_client(node);
+    waiting.send(&query).unwrap();
+    let is_refused = || (node.info_number("working_memory_shortages") > shortages).then_some(());
+    eventually("the second query waits", SOON, is_refused);
+    for client in [client, waiting] {
+        assert_eq!(client.receive().unwrap().items().len(), 1 + 1_600);
+    }
 }
 
 #[test]
@@ -98,14 +192,14 @@ fn a_text_that_fails_its_index_ends_no_member_of_the_group() {
 }
 
 #[test]
-fn queries_for_large_documents_are_refused_before_they_copy_them() {
+fn queries_for_documents_beyond_the_free_memory_are_refused() {
     let _shared = shared();
     let groups = two_groups();
     let (client, text) = (&mut groups.node(2).resp(), "x".repeat(1 << 20));
     let (hash, json) = (groups.key_of(2, "doc"), groups.key_of(2, "json"));
     expect(client, CREATE, "+OK");
     expect(client, "FT.CREATE json ON JSON SCHEMA $.n NUMERIC", "+OK");
-    (0..50).for_each(|field| write(client, &["HSET", &hash, &field.to_string(), &text]));
+    (0..80).for_each(|field| write(client, &["HSET", &hash, &field.to_string(), &text]));
     write(client, &["JSON.SET", &json, "$", &format!("[\"{text}\"]")]);
     let repeated = format!("FT.SEARCH json * RETURN 1 $[0{}] DIALECT 3", ",0".repeat(120));
     let mut clients: Vec<_> = (0..12).map(|at| groups.node(1 + at % 2).resp()).collect();
@@ -190,9 +284,11 @@ fn a_full_node_splits_a_string_into_many_parts() {
 
 #[test]
 #[ignore = "long: .ci/release"]
-fn a_full_node_refuses_a_phrase_with_millions_of_positions() {
+fn a_full_node_survives_a_phrase_with_millions_of_positions() {
     let (text, query) = ("x ".repeat(7_500_000), "FT.SEARCH docs \"x,x\" NOCONTENT");
-    query_full_node("TEXT", &text, &[query], &|reply| assert_error(reply, &["OOM the query"]));
+    query_full_node("TEXT", &text, &[query], &|reply| {
+        assert!(reply.error().is_none_or(|it| it.starts_with("OOM the query")), "{reply:?}");
+    });
 }
 
 /// The first property of all rows of a cursor. It loads `n`, and then the key.
@@ -212,7 +308,7 @@ fn read_cursor(client: &mut Resp, query: &str, clauses: &str) -> Vec<usize> {
     }
 }
 
-/// Makes an index with this many keys of 10 KB, which are too many for one query. The vector of a
+/// Makes an index with this many keys of 10 KB, which are too many for a cursor. The vector of a
 /// document has the parity of its number.
 fn fill_index(client: &mut Resp, count: usize) {
     let vector = "VECTOR FLAT 6 TYPE UINT8 DIM 1 DISTANCE_METRIC L2";
@@ -233,7 +329,7 @@ fn read_groups_and_neighbours(node: &Node) {
     let client = &mut patient_client(node);
     fill_index(client, 1_000);
     let grouped = "GROUPBY 2 @n @__key REDUCE COUNT 0";
-    assert_error(&ask(client, &format!("FT.AGGREGATE docs * {grouped}")), &["OOM"]);
+    assert_eq!(ask(client, &format!("FT.AGGREGATE docs * {grouped}")).items().len(), 1 + 1_000);
     assert_eq!(read_cursor(client, "*", grouped), Vec::from_iter(0..1_000));
     assert_eq!(read_cursor(client, "*", &format!("{grouped} SORTBY 2 @n DESC MAX 2")), [999, 998]);
     let clauses = "SORTBY 1 @d MAX 999 APPLY @n AS d PARAMS 2 q 0 DIALECT 2";
@@ -263,7 +359,6 @@ fn groups_and_neighbours_of_two_groups_are_read_in_batches() {
 fn read_and_drop(node: &Node, count: usize) {
     let (client, user) = (&mut patient_client(node), &mut patient_client(node));
     fill_index(client, count);
-    assert_error(&ask(client, "FT.AGGREGATE docs * LOAD 2 n __key"), &["OOM"]);
     assert_eq!(read_cursor(client, "*", "FILTER @n>9"), Vec::from_iter(10..count));
     assert_eq!(read_cursor(client, "*", "SORTBY 1 @n LIMIT 300 500"), Vec::from_iter(300..800));
 

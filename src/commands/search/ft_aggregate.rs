@@ -78,6 +78,10 @@ impl IndexQuery for FtAggregate {
     fn timeout_ms(&self) -> Option<u64> {
         self.selection.timeout_ms
     }
+
+    fn has_cursor(&self) -> bool {
+        self.aggregation.cursor().is_some()
+    }
 }
 
 /// The reply with one page of a cursor, and the id for the next page.

@@ -120,6 +120,10 @@ impl IndexQuery for AggregateBatch {
         Ok(AggregateBatch { cursor, arguments, whole })
     }
 
+    fn has_cursor(&self) -> bool {
+        true
+    }
+
     fn run(&self, shard: &IndexShard<'_>, budget: &mut Budget<'_>) -> Result<Self::Partial, Error> {
         let Selection { query, options, .. } = &self.whole.selection;
         let source = BatchSource { index: shard.index, query, options, scope: shard.scope };

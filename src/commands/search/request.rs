@@ -193,6 +193,11 @@ pub trait IndexQuery: Sized + 'static {
         None
     }
 
+    /// True if a cursor keeps its rows.
+    fn has_cursor(&self) -> bool {
+        false
+    }
+
     /// The error if no index has this name. Redis has several texts, and libraries compare them.
     fn unknown_index(name: &[u8]) -> Error {
         let name = String::from_utf8_lossy(&name[..name.len().min(Catalog::NAME_LEN_MAX)]);
@@ -211,6 +216,9 @@ pub trait SearchRequest {
 
     /// False if the command can answer while the index is built.
     fn needs_documents(&self) -> bool;
+
+    /// True if a cursor keeps its rows.
+    fn has_cursor(&self) -> bool;
 
     /// Runs the query in a cluster of one group, where its partial need not be encoded.
     fn run_local(
@@ -238,6 +246,10 @@ impl<Q: IndexQuery> SearchRequest for Q {
 
     fn needs_documents(&self) -> bool {
         Q::NEEDS_DOCUMENTS
+    }
+
+    fn has_cursor(&self) -> bool {
+        IndexQuery::has_cursor(self)
     }
 
     fn run_local(

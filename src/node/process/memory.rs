@@ -29,8 +29,8 @@ const CLIENT_SHARE: u64 = 8;
 /// The working memory is the process's memory divided by this.
 const WORKING_SHARE: u64 = 4;
 
-/// A query may take that divided by this, because several run at a time.
-const QUERY_PARTS: usize = 8;
+/// Cursors may take that divided by this, because they keep their rows for minutes.
+const CURSOR_PARTS: usize = 8;
 
 /// About the memory of a node without data.
 const EMPTY_BYTES: u64 = 64 << 20;
@@ -112,9 +112,9 @@ impl MemoryLimits {
         (self.process / DATA_SHARE).saturating_sub(store_bytes + EMPTY_BYTES) as usize
     }
 
-    /// The bound on the memory of one query of search, and on that of all cursors.
-    pub fn query_bytes(&self) -> usize {
-        self.working_bytes() / QUERY_PARTS
+    /// The bound on the memory of all cursors, and so on that of one query with a cursor.
+    pub fn cursor_bytes(&self) -> usize {
+        self.working_bytes() / CURSOR_PARTS
     }
 
     /// The bytes of a reply that are made ahead of a client's reading, at the start.

@@ -1,9 +1,11 @@
 //! The threads `search-i`. There is one for each processor, and one more for each slow query, so
-//! that these hold up no fast one. A job that waits for its index takes no thread.
+//! that these hold up no fast one. A job that waits for its index or for memory takes no thread.
 
 use std::cell::Cell;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::LazyLock;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, LazyLock, OnceLock, Weak};
+use std::task::{Wake, Waker};
 use std::thread::available_parallelism;
 use std::time::Duration;
 
@@ -33,6 +35,46 @@ const FAST_MAX: Duration = Duration::from_millis(5);
 
 /// After this time without a job, a thread frees the cursors that nobody has read to their end.
 const IDLE_MAX: Duration = Duration::from_secs(10);
+
+/// Ends the wait of a job after one of its runs. Its fields change only under the queue's lock, so
+/// no thread may release working memory under that lock.
+struct JobWaker {
+    shared: Weak<Shared>,
+    /// The release may come before the job is parked.
+    is_woken: AtomicBool,
+    /// Its key among the parked jobs.
+    parked_at: OnceLock<(Now, u64)>,
+}
+
+impl JobWaker {
+    fn new(shared: &Shared) -> Arc<JobWaker> {
+        let (is_woken, parked_at) = Default::default();
+        Arc::new(JobWaker { shared: Weak::clone(&shared.itself), is_woken, parked_at })
+    }
+
+    /// Lets the job wait until this time, or until it is woken.
+    fn park(&self, queue: &mut SearchQueue, until: Now, job: (JobOwner, SearchJob)) {
+        if self.is_woken.load(Ordering::Relaxed) {
+            return queue.ready.push_back(job);
+        }
+        queue.last_number += 1;
+        let key = self.parked_at.get_or_init(|| (until, queue.last_number));
+        queue.parked.insert(*key, job);
+    }
+}
+
+impl Wake for JobWaker {
+    fn wake(self: Arc<Self>) {
+        let Some(shared) = self.shared.upgrade() else { return };
+        let mut queue = shared.search.queue.lock();
+        self.is_woken.store(true, Ordering::Relaxed);
+        if let Some(job) = self.parked_at.get().and_then(|key| queue.parked.remove(key)) {
+            // It is first in the pool's queue, where other requests wait for its attempt.
+            queue.ready.push_front(job);
+            shared.search.has_job.notify_one();
+        }
+    }
+}
 
 /// Takes a job. Its owner is told the end in any case.
 pub fn submit(shared: &Shared, owner: JobOwner, job: SearchJob) {
@@ -92,14 +134,17 @@ fn run(shared: &Shared) {
         now: &now,
         wait_max: shared.config.request_timeout,
         query_time: shared.config.request_timeout,
-        bytes_max: shared.memory_limits().query_bytes(),
+        cursor_bytes_max: shared.memory_limits().cursor_bytes(),
         batch_len_max: usize::MAX,
     };
     let mut queue = search.queue.lock();
     while let Some((owner, mut job)) = next_job(shared, &mut queue) {
         queue.idle -= 1;
         slow_at.set(Some(shared.clock.now() + FAST_MAX));
-        let waiting = MutexGuard::unlocked(&mut queue, || match run_guarded(&mut job, &context) {
+        let job_waker = JobWaker::new(shared);
+        let waker = Waker::from(Arc::clone(&job_waker));
+        let run = |job: &mut SearchJob| run_guarded(job, &context, &waker);
+        let waiting = MutexGuard::unlocked(&mut queue, || match run(&mut job) {
             _ if shared.stop.is_set() => {
                 search.tell(owner, SearchEnd::Reply(Reply::Unserved(Rejected::Stopping.into())));
                 None
@@ -113,9 +158,7 @@ fn run(shared: &Shared) {
         queue.idle += 1;
         queue.slow -= usize::from(slow_at.get().is_none());
         if let Some((at, job)) = waiting {
-            queue.last_number += 1;
-            let number = queue.last_number;
-            queue.parked.insert((at, number), job);
+            job_waker.park(&mut queue, at, job);
             // This thread may take a slow job next, and the others may sleep without a time-out.
             search.has_job.notify_one();
         }
@@ -124,8 +167,8 @@ fn run(shared: &Shared) {
 
 /// Runs a job once. A panic fails only this query, which reads a version of an index and changes
 /// none. The panic hook writes the log.
-fn run_guarded(job: &mut SearchJob, context: &SearchContext<'_>) -> SearchProgress {
-    catch_unwind(AssertUnwindSafe(|| job.run(context))).unwrap_or_else(|_| {
+fn run_guarded(job: &mut SearchJob, context: &SearchContext<'_>, waker: &Waker) -> SearchProgress {
+    catch_unwind(AssertUnwindSafe(|| job.run(context, waker))).unwrap_or_else(|_| {
         let reply = Reply::error("ERR a bug has ended the query: see the log of the node");
         SearchProgress::Done(SearchEnd::Reply(reply))
     })
@@ -176,12 +219,12 @@ mod tests {
             now: &|| panic!("a planted bug"),
             wait_max: Duration::ZERO,
             query_time: Duration::ZERO,
-            bytes_max: 0,
+            cursor_bytes_max: 0,
             batch_len_max: 0,
         };
         let query = SearchQuery { words: Vec::new(), readable: None, is_strong: true };
         let mut job = SearchJob::share(Now(0), query, Bytes::new(), SlotSet::new(true));
-        let end = run_guarded(&mut job, &context);
+        let end = run_guarded(&mut job, &context, Waker::noop());
         assert!(matches!(end, SearchProgress::Done(SearchEnd::Reply(Reply::Error(_)))), "{end:?}");
     }
 }

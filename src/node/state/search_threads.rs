@@ -29,7 +29,7 @@ pub struct SearchThreads {
 #[derive(Default)]
 pub struct SearchQueue {
     pub ready: VecDeque<(JobOwner, SearchJob)>,
-    /// The jobs that wait for an index, by the time of their next run and a number.
+    /// The jobs that wait for an index or for memory, by the time of their next run and a number.
     pub parked: BTreeMap<(Now, u64), (JobOwner, SearchJob)>,
     pub last_number: u64,
     /// The number of threads `search-i`, …

@@ -45,7 +45,7 @@ fn run(shared: &Shared) {
         now: &|| shared.clock.now(),
         wait_max: timeout,
         query_time: timeout,
-        bytes_max: shared.memory_limits().query_bytes(),
+        cursor_bytes_max: shared.memory_limits().cursor_bytes(),
         batch_len_max: usize::MAX,
     };
     let (mut expiry, waiter, mut answer) = (IndexExpiry::default(), Arc::default(), None);

@@ -6,6 +6,7 @@
 //! each one its whole time: no client could use it during an outage.
 
 use std::sync::Arc;
+use std::task::Waker;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -183,7 +184,7 @@ fn finish(cx: &SearchContext<'_>, call: Arc<SearchCall>, answer: Answer) -> Opti
         Answer::Shares(parts) => SearchJob::merge((cx.now)(), call, parts),
         _ => return None,
     };
-    match job.run(cx) {
+    match job.run(cx, Waker::noop()) {
         SearchProgress::Done(end) => Some(end),
         SearchProgress::Later(_) => None,
     }

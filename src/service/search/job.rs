@@ -3,15 +3,19 @@
 
 mod labels;
 
+use std::mem;
 use std::ops::DerefMut;
 use std::sync::Arc;
+use std::task::Waker;
 use std::time::Duration;
 
 use bytes::Bytes;
 use nodesync_base::clock::Now;
 use nodesync_base::codec::ByteForm;
 use nodesync_base::types::groups::{Ownership, SlotSet};
-use nodesync_base::types::{Rejected, Reserved, WorkingMemory};
+use nodesync_base::types::{
+    Consumer, NoMemory, QueuePlace, Rejected, Reserved, Shortage, WorkingMemory,
+};
 use nodesync_commands::{
     CatalogReader, IndexHandler, IndexShard, SearchCaller, SearchHandler, SearchRequest,
     SearchResponse, SearchTarget, decode_query_part, search_row,
@@ -31,13 +35,17 @@ use super::results::MERGE_COPIES;
 /// The longest time that TIMEOUT gives a query, and the meaning of `TIMEOUT 0`.
 const TIME_MAX: Duration = Duration::from_secs(60);
 
-/// The pauses of a job that waits grow from the first of these to the second.
+/// The pauses of a job that waits for anything but working memory grow from the first of these to
+/// the second.
 const PAUSE_MIN: Duration = Duration::from_millis(1);
 const PAUSE_MAX: Duration = Duration::from_millis(32);
 
 /// A job that has found too little memory starts again with this many times as much. Otherwise many
 /// jobs would each get a part of their memory again and again, and none would end.
 const RETRY_GROWTH: usize = 8;
+
+/// Beyond the budget divided by this, it only doubles its memory.
+const RETRY_PARTS: usize = 4;
 
 /// A node renews a temporary index at most this often.
 const RENEWAL_INTERVAL_MIN: Duration = Duration::from_millis(250);
@@ -54,8 +62,8 @@ pub struct SearchContext<'a> {
     pub wait_max: Duration,
     /// The time of a query without TIMEOUT.
     pub query_time: Duration,
-    /// The most memory of one query.
-    pub bytes_max: usize,
+    /// The most memory of a query with a cursor. Other queries may take all that the pool gives.
+    pub cursor_bytes_max: usize,
     /// The most rows or keys of a batch, the same at all nodes. Only the simulator sets a limit.
     pub batch_len_max: usize,
 }
@@ -69,7 +77,9 @@ pub struct SearchJob {
     renews: bool,
     began: Now,
     readiness: Readiness,
+    has_run: bool,
     pause: Duration,
+    place: QueuePlace,
     /// The working memory that its next run reserves at the start.
     start_bytes: usize,
     /// The node's used working memory at its latest run, and since when it has seen that figure.
@@ -92,7 +102,7 @@ enum Task {
 pub enum SearchProgress {
     /// The job has ended.
     Done(SearchEnd),
-    /// Run it again at this time.
+    /// Run it again at this time, or once its waker is woken.
     Later(Now),
 }
 
@@ -160,7 +170,9 @@ impl SearchJob {
             renews: false,
             began,
             readiness: Readiness::default(),
+            has_run: false,
             pause: PAUSE_MIN,
+            place: QueuePlace::default(),
             start_bytes: 0,
             used_bytes: 0,
             unchanged_since: began,
@@ -176,50 +188,25 @@ impl SearchJob {
         store.timer.report_words(&mut query.words.iter().map(|word| &word[..]), began);
     }
 
-    /// Does the job, unless its index is not ready.
-    pub fn run(&mut self, cx: &SearchContext<'_>) -> SearchProgress {
+    /// Does the job, unless its index is not ready or other work holds the memory. A release of
+    /// that memory wakes `waker`, as for [`WorkingMemory::wait`].
+    pub fn run(&mut self, cx: &SearchContext<'_>, waker: &Waker) -> SearchProgress {
         // Slow queries have had all threads. A backlog of them would keep these busy for minutes.
-        let is_first_run = self.pause == PAUSE_MIN;
-        if is_first_run && (cx.now)() > self.began + cx.wait_max {
+        let is_first_run = !mem::replace(&mut self.has_run, true);
+        let deadline = self.began + cx.wait_max;
+        if is_first_run && (cx.now)() > deadline {
             return SearchProgress::Done(SearchEnd::Reply(Reply::Unserved(Rejected::Busy.into())));
         }
-        let memory = Budget::unlimited().backed_by(cx.store.working_memory());
-        let used_bytes = cx.store.working_memory().used();
-        if used_bytes != self.used_bytes {
-            self.used_bytes = used_bytes;
+        let memory = cx.store.working_memory();
+        if mem::replace(&mut self.used_bytes, memory.used()) != self.used_bytes {
             self.unchanged_since = (cx.now)();
         }
         // Clients that do not read hold a query up for half of its timeout. While replies come and
         // go it waits on, or its reply would get a reading client closed. The partials of a merge
         // have waited already.
-        let awaits_readers = !matches!(self.task, Task::Merge(..))
-            && (cx.now)() < self.unchanged_since + cx.wait_max / 2;
-        let mut run = Run {
-            cx,
-            readiness: &mut self.readiness,
-            check: self.check,
-            renews: self.renews,
-            memory,
-            awaits_readers,
-        };
-        let began = cx.store.timer.now();
-        let result = run.reserve(self.start_bytes).and_then(|()| match &self.task {
-            Task::Whole(call) => run.whole(call),
-            Task::Share { query, definition, slots } if query.is_by_labels() => {
-                run.label_share(query, definition, slots)
-            }
-            Task::Share { query, definition, slots } => run.share(query, definition, slots),
-            Task::Merge(call, parts) if call.query.is_by_labels() => run.label_merge(call, parts),
-            Task::Merge(call, parts) => run.merge(call, parts),
-        });
-        self.report_time(cx.store, began);
-        if let Err(Stop::Wait(Obstacle::Memory(bytes))) = &result {
-            self.start_bytes = *bytes;
-        }
-        let reply = match result {
-            Ok(SearchEnd::Reply(reply)) => {
-                return SearchProgress::Done(counted(reply, cx.store.working_memory()));
-            }
+        let awaits_readers_until = Some(self.unchanged_since + cx.wait_max / 2)
+            .filter(|until| !matches!(self.task, Task::Merge(..)) && (cx.now)() < *until);
+        let reply = match self.attempt(cx, awaits_readers_until.is_some()) {
             Ok(end) => return SearchProgress::Done(end),
             Err(Stop::Checked(share)) => return SearchProgress::Done(SearchEnd::Share(share)),
             Err(Stop::Fail(reply)) => reply,
@@ -227,7 +214,15 @@ impl SearchJob {
             Err(Stop::Wait(lasting @ Obstacle::Index(Lag::OutOfMemory | Lag::Failed(_)))) => {
                 lasting.reply()
             }
-            Err(Stop::Wait(obstacle)) if (cx.now)() >= self.began + cx.wait_max => obstacle.reply(),
+            Err(Stop::Wait(obstacle)) if (cx.now)() >= deadline => obstacle.reply(),
+            // The attempt has given all its memory back, so jobs never wait for each other.
+            Err(Stop::Wait(Obstacle::Memory { start_bytes, shortage })) => {
+                self.start_bytes = start_bytes;
+                memory.wait(shortage, &mut self.place, waker);
+                return SearchProgress::Later(
+                    awaits_readers_until.unwrap_or(deadline).min(deadline),
+                );
+            }
             Err(Stop::Wait(_)) => {
                 let at = (cx.now)() + self.pause;
                 self.pause = (self.pause * 2).min(PAUSE_MAX);
@@ -236,6 +231,79 @@ impl SearchJob {
         };
         SearchProgress::Done(SearchEnd::Reply(reply))
     }
+
+    /// Runs the task once. Afterwards only a long reply holds working memory.
+    fn attempt(&mut self, cx: &SearchContext<'_>, awaits_readers: bool) -> Result<SearchEnd, Stop> {
+        let memory = cx.store.working_memory();
+        let reserved = reserve_for_start(self.start_bytes, awaits_readers, memory)?;
+        // A long query must not hold up the queue.
+        self.place = QueuePlace::default();
+        let mut run = Run {
+            cx,
+            readiness: &mut self.readiness,
+            check: self.check,
+            renews: self.renews,
+            memory: Budget::unlimited().backed_by(reserved),
+            awaits_readers,
+        };
+        let began = cx.store.timer.now();
+        let result = match &self.task {
+            Task::Whole(call) => run.whole(call),
+            Task::Share { query, definition, slots } if query.is_by_labels() => {
+                run.label_share(query, definition, slots)
+            }
+            Task::Share { query, definition, slots } => run.share(query, definition, slots),
+            Task::Merge(call, parts) if call.query.is_by_labels() => run.label_merge(call, parts),
+            Task::Merge(call, parts) => run.merge(call, parts),
+        };
+        let result = result.map(|end| match end {
+            SearchEnd::Reply(reply) => counted(reply, memory),
+            end => end,
+        });
+        drop(run);
+        self.report_time(cx.store, began);
+        result
+    }
+}
+
+/// Reserves the memory for the reply of a query that takes this many bytes with it.
+fn admit_reply(
+    bytes: usize,
+    awaits_readers: bool,
+    memory: &Arc<WorkingMemory>,
+) -> Result<Reserved, Stop> {
+    let mut reserved = memory.empty(Consumer::Query);
+    match memory.admit_reply(bytes / 2, awaits_readers) {
+        Ok(admitted) => reserved.merge(admitted),
+        Err(shortage) => return Err(Stop::Wait(Obstacle::Memory { start_bytes: bytes, shortage })),
+    }
+    Ok(reserved)
+}
+
+/// Reserves the bytes with which a job starts again.
+fn reserve_for_start(
+    bytes: usize,
+    awaits_readers: bool,
+    memory: &Arc<WorkingMemory>,
+) -> Result<Reserved, Stop> {
+    if bytes <= memory.small_bytes() {
+        return Ok(memory.empty(Consumer::Query));
+    }
+    let mut reserved = admit_reply(bytes, awaits_readers, memory)?;
+    match reserved.try_grow(bytes - reserved.bytes()) {
+        Err(NoMemory::Busy(_)) => Err(await_release(bytes, reserved.bytes(), memory)),
+        // These bytes are a guess. Only the run shows whether the query itself is too large.
+        Ok(()) | Err(NoMemory::TooLarge) => Ok(reserved),
+    }
+}
+
+/// The wait of a job that holds `own_bytes` now, and will start again with `start_bytes`.
+fn await_release(start_bytes: usize, own_bytes: usize, memory: &WorkingMemory) -> Stop {
+    // The process may lack the memory although the budget has it. Then the job still needs a
+    // release, or it would wake itself.
+    let free = memory.max().saturating_sub(memory.used().saturating_sub(own_bytes));
+    let wanted = start_bytes.min(memory.nearly_all()).max(free.saturating_add(1));
+    Stop::Wait(Obstacle::Memory { start_bytes, shortage: Shortage(wanted) })
 }
 
 /// One run of a job.
@@ -251,17 +319,19 @@ struct Run<'a, 'c> {
 }
 
 impl Run<'_, '_> {
-    /// Replaces its working memory by this many bytes, of which half may become a reply.
-    fn reserve(&mut self, bytes: usize) -> Result<(), Stop> {
-        let memory = self.cx.store.working_memory();
+    /// Admits the reply of a partial result, whose size is known only now. Half of the run's
+    /// working memory is for that reply.
+    fn admit_result(&mut self) -> Result<(), Stop> {
+        let (memory, bytes) = (self.cx.store.working_memory(), self.memory.reserved());
         if bytes <= memory.small_bytes() {
             return Ok(());
         }
-        self.memory = Budget::unlimited().backed_by(memory);
-        let wait = || Stop::Wait(Obstacle::Memory(bytes));
-        let admitted = memory.admit_reply(bytes / 2, self.awaits_readers).map_err(|_| wait())?;
-        self.memory.adopt(admitted);
-        self.memory.set_aside(bytes).map_err(|_| wait())
+        // Its own reservation must not count among the unread replies.
+        self.memory = Budget::unlimited();
+        self.memory =
+            Budget::unlimited().backed_by(admit_reply(bytes, self.awaits_readers, memory)?);
+        self.memory.force(bytes / 2);
+        Ok(())
     }
 
     fn whole(&mut self, call: &SearchCall) -> Result<SearchEnd, Stop> {
@@ -428,9 +498,8 @@ impl Run<'_, '_> {
             failure,
             cursors: &|| (cx.cursors)(),
         };
-        let partial = self.limited(request.time_limit_ms(), |budget| run(&shard, budget))?;
-        // Only now is the size of the result known.
-        self.reserve(self.memory.reserved())?;
+        let partial = self.limited(Some(request), |budget| run(&shard, budget))?;
+        self.admit_result()?;
         Ok((partial, slots))
     }
 
@@ -473,9 +542,8 @@ impl Run<'_, '_> {
             return Err(Error::new("ERR the index has changed during the transaction").into());
         }
         let cx = self.cx;
-        let response = cx.with_caller(call, |caller| {
-            self.limited(request.time_limit_ms(), |it| merge(caller, it))
-        })?;
+        let response =
+            cx.with_caller(call, |caller| self.limited(Some(request), |it| merge(caller, it)))?;
         end(call, &definition.name, response)
     }
 
@@ -483,24 +551,27 @@ impl Run<'_, '_> {
     /// query which has waited for a build still gets its time.
     fn limited<T>(
         &mut self,
-        time_limit_ms: Option<u64>,
+        request: Option<&dyn SearchRequest>,
         run: impl FnOnce(&mut Budget<'_>) -> Result<T, Error>,
     ) -> Result<T, Stop> {
+        let time_limit_ms = request.and_then(SearchRequest::time_limit_ms);
         let time = time_limit_ms.map_or(self.cx.query_time, query_time);
         let deadline = Now((self.cx.now)().0.saturating_add(time.as_micros() as u64));
         let is_over = || (self.cx.now)() >= deadline;
         let clock = || (self.cx.now)().0;
-        let budget = Budget::new(&is_over, self.cx.bytes_max).with_reply().with_clock(&clock);
+        // A cursor keeps its rows after the query. Beyond this limit it is computed in batches.
+        let has_cursor = request.is_some_and(SearchRequest::has_cursor);
+        let bytes_max = if has_cursor { self.cx.cursor_bytes_max } else { usize::MAX };
+        let budget = Budget::new(&is_over, bytes_max).with_reply().with_clock(&clock);
         let budget = &mut budget.with_batches_of(self.cx.batch_len_max);
-        self.memory.lend(budget, run).map_err(|error| {
-            let bytes = match self.memory.refusal() {
-                Some(MemoryRefusal::Busy(bytes)) => bytes,
-                Some(MemoryRefusal::NoBlock) => self.memory.reserved(),
-                Some(MemoryRefusal::TooLarge) | None => return error.into(),
-            };
-            // The job gives all its memory back while it waits, so jobs never wait for each other.
-            let grown = (RETRY_GROWTH * bytes).min(2 * self.cx.bytes_max);
-            Stop::Wait(Obstacle::Memory(grown.max(bytes)))
+        self.memory.lend(budget, run).map_err(|error| match self.memory.refusal() {
+            Some(MemoryRefusal::Busy(bytes)) => {
+                let memory = self.cx.store.working_memory();
+                let grown = bytes.saturating_mul(RETRY_GROWTH).min(memory.max() / RETRY_PARTS);
+                await_release(grown.max(bytes.saturating_mul(2)), self.memory.reserved(), memory)
+            }
+            Some(MemoryRefusal::NoBlock) => Stop::Wait(Obstacle::NoBlock),
+            Some(MemoryRefusal::TooLarge(_)) | None => error.into(),
         })
     }
 }
@@ -528,7 +599,7 @@ fn counted(reply: Reply, memory: &Arc<WorkingMemory>) -> SearchEnd {
     let mut bytes = 0;
     reply.for_each_share(&mut |value| bytes += size_of::<Reply>() + value.len());
     if bytes > memory.small_bytes() {
-        SearchEnd::LongReply(reply, memory.count(bytes))
+        SearchEnd::LongReply(reply, memory.force(Consumer::Reply, bytes))
     } else {
         SearchEnd::Reply(reply)
     }

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use nodesync_base::codec::byte_form;
-use nodesync_base::types::Rejected;
 use nodesync_base::types::groups::{SlotSet, TransactionId};
+use nodesync_base::types::{Rejected, Shortage};
 use nodesync_protocol::Reply;
 use nodesync_search::Definition;
 use nodesync_store::{IndexVersion, Lag, LogPosition, Store};
@@ -58,8 +58,13 @@ byte_form!(struct CutCheck { known, is_probe });
 pub(super) enum Obstacle {
     /// A prepared transaction holds one of the documents.
     Locked,
-    /// Other work holds the working memory. The next run reserves this many bytes at its start.
-    Memory(usize),
+    /// Other work holds the working memory. The next run begins with `start_bytes` of it.
+    Memory {
+        start_bytes: usize,
+        shortage: Shortage,
+    },
+    /// The allocator has no long block. No release tells when it has one.
+    NoBlock,
     Index(Lag),
     /// The index of labels lacks series that a snapshot or a move has brought.
     UnreadLabels,
@@ -70,7 +75,7 @@ impl Obstacle {
     pub fn reply(self) -> Reply {
         match self {
             Obstacle::Locked => Reply::Unserved(Rejected::Locked.into()),
-            Obstacle::Memory(_) => Reply::Unserved(Rejected::Busy.into()),
+            Obstacle::Memory { .. } | Obstacle::NoBlock => Reply::Unserved(Rejected::Busy.into()),
             Obstacle::Index(Lag::Building(done)) => Reply::error(format!(
                 "LOADING the index is being built, and has {:.0} % of the keys: see FT.INFO",
                 done * 100.0

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use nodesync_base::types::{Rejected, Reserved, WorkingMemory};
+use nodesync_base::types::{Consumer, NoMemory, Rejected, Reserved, WorkingMemory};
 use nodesync_protocol::Reply;
 use nodesync_search::Budget;
 
@@ -37,13 +37,22 @@ pub fn admit_partial(
         return Ok(bytes);
     }
     let total = bytes.len() + earlier.iter().map(Bytes::len).sum::<usize>();
-    if (1 + MERGE_COPIES) * total > memory.nearly_all() {
-        return Err(Reply::error(Budget::OUT_OF_MEMORY.0));
+    let mut reserved = memory.force(Consumer::Query, bytes.len());
+    if let Err(reason) = reserved.try_grow(MERGE_COPIES * total) {
+        drop(reserved);
+        // The pool takes the earlier partials for other work, whose end would help.
+        let is_too_large =
+            reason == NoMemory::TooLarge || (1 + MERGE_COPIES) * total > memory.available().alone;
+        return Err(if is_too_large {
+            Reply::error(Budget::OUT_OF_MEMORY.0)
+        } else {
+            Reply::Unserved(Rejected::Busy.into())
+        });
     }
-    if bytes.len() + MERGE_COPIES * total > memory.free() {
-        return Err(Reply::Unserved(Rejected::Busy.into()));
-    }
-    Ok(Bytes::from_owner(CountedPartial { _reserved: memory.count(bytes.len()), bytes }))
+    // The merge reserves its copies itself.
+    reserved.set_unallocated(0);
+    reserved.resize(bytes.len());
+    Ok(Bytes::from_owner(CountedPartial { bytes, _reserved: reserved }))
 }
 
 #[cfg(test)]
@@ -62,7 +71,7 @@ mod tests {
         };
         let first = [admit(&[]).unwrap()];
         assert_eq!(admit(&first).err().as_deref(), Some("OOM"));
-        let reply = memory.count(MB);
+        let reply = memory.force(Consumer::Reply, MB);
         assert_eq!(admit(&[]).err().as_deref(), Some("TRYAGAIN"));
         drop((first, reply));
         assert_eq!(memory.used(), 0);

@@ -44,7 +44,7 @@ impl Node<'_> {
                 now: &|| now,
                 wait_max: timeout,
                 query_time: timeout,
-                bytes_max: 64 << 20,
+                cursor_bytes_max: 64 << 20,
                 batch_len_max,
             };
             let request = thread.expiry.next(&context, answer);

@@ -5,13 +5,13 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use nodesync_base::types::groups::{SlotRange, SlotSet};
-use nodesync_base::types::{Record, UnixTime};
+use nodesync_base::types::{Consumer, NoMemory, Record, UnixTime};
 use nodesync_search::{Budget, Definition, Index, IndexFailure, MemoryRefusal};
 
 use super::backlog::{Backlog, LogPosition, remove_slots};
 use super::cache::IndexCache;
 use super::cache_load::{BuildRecords, CacheLoad, LoadProgress};
-use super::documents::is_document_of;
+use super::documents::{LoadError, is_document_of};
 use super::stack::RecordStack;
 use super::survey::Survey;
 use crate::Store;
@@ -34,8 +34,8 @@ const ADDRESSES_MAX: usize = 16 << 10;
 /// A step in a graph counts as this many bytes of work that the cache lacks.
 const GRAPH_STEP_BYTES: usize = 8 << 10;
 
-/// A document for which the allocator had no block is tried again after this many turns. No event
-/// tells that a block is free.
+/// A document for which the process had no memory or no block is tried again after this many turns.
+/// No event tells that the process has more.
 const BLOCK_RETRY_TURNS: usize = 16;
 
 /// An index with all changes up to the end of an entry. Later changes leave it alone.
@@ -75,7 +75,8 @@ pub(super) struct TurnLimits<'a> {
 
 impl TurnLimits<'_> {
     fn budget(&self, bytes_max: usize) -> Budget<'static> {
-        Budget::new(&|| false, bytes_max).backed_by(self.store.working_memory()).with_overdraft()
+        let reserved = self.store.working_memory().empty(Consumer::Index);
+        Budget::new(&|| false, bytes_max).backed_by(reserved)
     }
 }
 
@@ -119,7 +120,7 @@ pub(super) struct Builder {
     slots_to_read: usize,
     /// True if the latest turn has ended to wait: for working memory, or for the end of a replay.
     is_starved: bool,
-    /// A document for whose removal the latest turn has found no block.
+    /// A document for whose removal the latest turn has found no memory even alone.
     stuck: Option<Record>,
     /// True if a query has missed a version since the latest one was complete.
     is_awaited: bool,
@@ -485,16 +486,16 @@ impl Builder {
         if record.is_cold() {
             // Without `maxdisk`, a cold value counts against `maxmemory` already.
             let fits = limits.store.memory.disk_max() == 0 || record.cold_bytes() <= bytes_max;
-            let retry = match fits.then(|| {
-                limits.store.indexes.documents.load(
-                    record,
-                    &limits.store.slots,
-                    limits.store.working_memory(),
-                )
-            }) {
-                Some(Ok(Some(resident))) => return self.put(&resident, limits),
-                Some(Ok(None)) => Retry::AfterTurns(BLOCK_RETRY_TURNS),
-                Some(Err(_)) => Retry::AfterRepair(BLOCK_RETRY_TURNS),
+            let retry = match fits.then(|| limits.store.load_document(record)) {
+                Some(Ok(resident)) => return self.put(&resident, limits),
+                Some(Err(LoadError::NoMemory(NoMemory::Busy(_)))) => {
+                    self.is_starved = true;
+                    return false;
+                }
+                Some(Err(LoadError::NoMemory(NoMemory::TooLarge))) => {
+                    Retry::AfterTurns(BLOCK_RETRY_TURNS)
+                }
+                Some(Err(LoadError::Damaged)) => Retry::AfterRepair(BLOCK_RETRY_TURNS),
                 None => Retry::AboveBytes(bytes_max),
             };
             self.set_aside = Some((record.clone(), retry));
@@ -521,8 +522,13 @@ impl Builder {
                 self.is_starved = true;
                 return false;
             }
-            Some(MemoryRefusal::NoBlock) => Retry::AfterTurns(BLOCK_RETRY_TURNS),
-            Some(MemoryRefusal::TooLarge) | None => Retry::AboveBytes(bytes_max),
+            Some(MemoryRefusal::TooLarge(bytes)) if bytes > bytes_max => {
+                Retry::AboveBytes(bytes_max)
+            }
+            Some(MemoryRefusal::NoBlock | MemoryRefusal::TooLarge(_)) => {
+                Retry::AfterTurns(BLOCK_RETRY_TURNS)
+            }
+            None => Retry::AboveBytes(bytes_max),
         };
         self.set_aside = Some((record.clone(), retry));
         true
@@ -533,7 +539,7 @@ impl Builder {
         // The limit under which the document went in bounds its removal too.
         let budget = &mut limits.budget(usize::MAX).without_result();
         self.is_starved = Arc::make_mut(&mut self.index).remove(record.key(), budget).is_err();
-        if budget.refusal() == Some(MemoryRefusal::NoBlock) {
+        if matches!(budget.refusal(), Some(MemoryRefusal::NoBlock | MemoryRefusal::TooLarge(_))) {
             self.stuck = Some(record.clone());
         }
         !self.is_starved

@@ -79,14 +79,8 @@ impl CacheLoad {
             // The rest of the build deals with a document that is too large, or damaged.
             let fits = record.cold_bytes() <= budget.bytes_max();
             budget.spend(READ_WORK + record.cold_bytes() as u64).ok()?;
-            (fits && is_document_of(definition, record)).then(|| {
-                store
-                    .indexes
-                    .documents
-                    .load(record, &store.slots, store.working_memory())
-                    .ok()
-                    .flatten()
-            })?
+            (fits && is_document_of(definition, record))
+                .then(|| store.load_document(record).ok())?
         };
         let read = |offset: u64, bytes: &mut [u8]| cache.files.read(self.file_id, offset, bytes);
         let source = LoadSource { read: &read, find: &find, time: records.time };

@@ -6,18 +6,24 @@
 use std::collections::BTreeSet;
 use std::mem;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
-use nodesync_base::types::{Database, KeyType, Record, Replicated, WorkingMemory};
-use nodesync_base::values::cold::{self, Unreadable};
+use nodesync_base::types::{Consumer, Database, KeyType, NoMemory, Record, Replicated};
+use nodesync_base::values::cold;
 use nodesync_base::values::{Kind, ObjectType};
 use nodesync_search::schema::Source;
-use nodesync_search::{Budget, Catalog, Definition, Index};
+use nodesync_search::{Catalog, Definition, Index};
 use parking_lot::{Mutex, RwLock};
 
+use crate::Store;
 use crate::records::map::Map;
-use crate::records::slots::Slots;
+
+/// Why a cold document was not loaded.
+pub(super) enum LoadError {
+    NoMemory(NoMemory),
+    Damaged,
+}
 
 /// True if a record has the type and the prefix of an index's documents. It may be a stub.
 pub(super) fn is_document_of(definition: &Definition, record: &Record) -> bool {
@@ -42,8 +48,6 @@ pub struct ResidentDocuments {
     released: RwLock<BTreeSet<Bytes>>,
     /// True if that set has grown since [`ResidentDocuments::take_release`].
     has_release: AtomicBool,
-    /// The size of the documents that builders have asked for since a measurement admitted one.
-    unmeasured_bytes: AtomicUsize,
 }
 
 impl ResidentDocuments {
@@ -82,47 +86,6 @@ impl ResidentDocuments {
         self.has_release.load(Ordering::Relaxed) && self.has_release.swap(false, Ordering::Acquire)
     }
 
-    /// The resident record of a cold document. `None` if the process has no memory for it now.
-    pub(super) fn load(
-        &self,
-        document: &Record,
-        slots: &Slots,
-        memory: &WorkingMemory,
-    ) -> Result<Option<Record>, Unreadable> {
-        // Another builder may have loaded it, and a repair may have replaced its block.
-        let key = document.key();
-        let loaded = self.loaded.lock();
-        let mut known = [loaded.get(key).cloned(), slots.stored(key)].into_iter().flatten();
-        drop(loaded);
-        let best = known.find(|it| it.is_same(document)).unwrap_or_else(|| document.clone());
-        if !best.is_cold() {
-            return Ok(Some(best));
-        }
-        if !self.has_memory_to_load(best.cold_bytes(), memory) {
-            return Ok(None);
-        }
-        let resident = cold::catch(|| best.fully_loaded())?;
-        if self.must_stay_resident(&resident) {
-            self.loaded.lock().put(resident.clone());
-        }
-        Ok(Some(resident))
-    }
-
-    /// True if the process can get these bytes. `maxmemory` does not tell: other threads may have
-    /// taken the memory that cold values have left. Small documents share one measurement.
-    fn has_memory_to_load(&self, bytes: usize, memory: &WorkingMemory) -> bool {
-        let unmeasured = &self.unmeasured_bytes;
-        if unmeasured.fetch_add(bytes, Ordering::Relaxed) + bytes < Budget::MEASURED_STEP_BYTES {
-            return true;
-        }
-        // The allocator adds up to a quarter.
-        let fits = bytes + bytes / 4 <= memory.free_in_process();
-        if fits {
-            unmeasured.store(0, Ordering::Relaxed);
-        }
-        fits
-    }
-
     /// Hands over the documents that builders have loaded. `promote` puts them into the store.
     pub(crate) fn drain_loaded(&self, promote: &mut dyn FnMut(Record)) {
         // The lock lasts, so that a builder finds each document here or in the store.
@@ -130,5 +93,29 @@ impl ResidentDocuments {
         for document in mem::take(&mut *loaded).into_records() {
             promote(document);
         }
+    }
+}
+
+impl Store {
+    /// The resident record of a cold document.
+    pub(super) fn load_document(&self, document: &Record) -> Result<Record, LoadError> {
+        let documents = &self.indexes.documents;
+        // Another builder may have loaded it, and a repair may have replaced its block.
+        let key = document.key();
+        let loaded = documents.loaded.lock();
+        let mut known = [loaded.get(key).cloned(), self.slots.stored(key)].into_iter().flatten();
+        drop(loaded);
+        let best = known.find(|it| it.is_same(document)).unwrap_or_else(|| document.clone());
+        if !best.is_cold() {
+            return Ok(best);
+        }
+        // `maxmemory` does not tell: other work may have taken the memory that cold values left.
+        let reserved = self.working_memory().try_reserve(Consumer::Index, best.cold_bytes());
+        let _reserved = reserved.map_err(LoadError::NoMemory)?;
+        let resident = cold::catch(|| best.fully_loaded()).map_err(|_| LoadError::Damaged)?;
+        if documents.must_stay_resident(&resident) {
+            documents.loaded.lock().put(resident.clone());
+        }
+        Ok(resident)
     }
 }

@@ -32,9 +32,6 @@ const RETRY_PAUSE: Duration = Duration::from_secs(60);
 /// The files go when the disk takes less data than this.
 const HEADROOM_MIN: u64 = 64 << 20;
 
-/// A file is given up when the process has less memory left.
-const FREE_MEMORY_MIN: usize = 16 << 20;
-
 /// The state of a node, as far as its cache depends on it.
 pub struct SaveContext<'a> {
     /// The time.
@@ -172,7 +169,7 @@ impl Write for YieldingWriter<'_> {
             "the node is stopping"
         } else if (self.context.disk_headroom)() < HEADROOM_MIN {
             "the disk is nearly full"
-        } else if self.store.working_memory().free_in_process() < FREE_MEMORY_MIN {
+        } else if self.store.working_memory().is_short() {
             // The share keeps the pages and the records that writes replace meanwhile.
             "memory is short"
         } else {

@@ -13,7 +13,7 @@ use bytes::Bytes;
 use nodesync_base::clock::Now;
 use nodesync_base::types::{Replicated, WorkingMemory};
 use nodesync_search::schema::Source;
-use nodesync_search::{Budget, Catalog, Definition, IndexFailure};
+use nodesync_search::{Catalog, Definition, IndexFailure};
 use parking_lot::{Mutex, MutexGuard};
 
 use super::backlog::{Backlog, LogPosition};
@@ -39,8 +39,8 @@ pub struct Indexes {
     pub(super) has_news: AtomicBool,
     /// The sum of the memory of all indexes.
     memory: Arc<AtomicU64>,
-    /// That sum when the process was last found to have free memory.
-    measured_at: AtomicU64,
+    /// That sum when the pool last had memory for the process.
+    admitted_at: AtomicU64,
     pub(super) has_short_turns: AtomicBool,
     pub(crate) labels: Arc<SharedLabels>,
     /// The failure with which new indexes begin.
@@ -562,17 +562,17 @@ impl Indexes {
         indexes.filter(|index| !index.is_some_and(has_reached)).count()
     }
 
-    /// False if the process has no memory left. The budget of a small document never measures it.
+    /// False if the process is full. The pool refuses no small document, but many would end the
+    /// process. Small growth always passes, so that an index follows HDEL on a full node.
     pub(super) fn process_has_memory(&self, memory: &WorkingMemory) -> bool {
         let bytes = self.memory();
-        let measured_at = &self.measured_at;
-        let change = bytes.abs_diff(measured_at.load(Ordering::Relaxed));
-        if change < Budget::MEASURED_STEP_BYTES as u64 {
+        let admitted_at = self.admitted_at.fetch_min(bytes, Ordering::Relaxed);
+        if bytes.saturating_sub(admitted_at) <= memory.small_bytes() as u64 {
             return true;
         }
-        let has_memory = memory.free_in_process() > 0;
+        let has_memory = !memory.is_short();
         if has_memory {
-            measured_at.store(bytes, Ordering::Relaxed);
+            self.admitted_at.store(bytes, Ordering::Relaxed);
         }
         has_memory
     }

@@ -4,7 +4,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use nodesync_base::rng::Rng;
-use nodesync_base::types::{Entry, NodeId, Payload, Proposal, RequestId, Stamp, UnixTime};
+use nodesync_base::types::{
+    Consumer, Entry, NodeId, Payload, Proposal, RequestId, Stamp, UnixTime,
+};
 use nodesync_commands::{ChangeCatalog, Command, Event, FtCreate, Put};
 use nodesync_search::schema::Source;
 use nodesync_search::testing::{check_against_scan, sample};
@@ -281,10 +283,38 @@ fn a_panic_fails_one_index_until_it_is_created_anew() {
     assert_eq!(by_key(catch_up(&store, store.applied(), 9).unwrap().index.records()), scan(&store));
 }
 
+#[test]
+fn the_documents_of_a_backlog_count_before_they_are_indexed() {
+    let mut writer = writer();
+    let store = writer.store();
+    store.memory.set_max(8 << 20);
+    assert!(store.index_write_window().is_none());
+    run(&mut writer, "FT.CREATE docs PREFIX 1 doc: SCHEMA g TAG");
+    let window = || store.index_write_window().unwrap().bytes;
+    run(&mut writer, &format!("HSET other g {}", "x".repeat(1 << 20)));
+    assert!(window() > 0, "no index takes that key");
+    run(&mut writer, &tagging("first", 1_000));
+    while store.work_on_indexes() {}
+
+    let mut written = 0;
+    while window() > 0 {
+        written += 1;
+        assert!(written < 1_000, "the writes are never held back");
+        run(&mut writer, &tagging(&written.to_string(), 1_000));
+    }
+    assert!(store.measure().indexes > store.indexes().memory());
+    assert_eq!(
+        by_key(catch_up(&store, store.applied(), 999).unwrap().index.records()),
+        scan(&store)
+    );
+    assert!(window() > 0 && store.measure().indexes == store.indexes().memory());
+}
+
 /// A store with 1 MB for indexing a document, and an index of the tags in the field `g`.
 fn writer_with_little_memory() -> Writer {
     let mut writer = writer();
     writer.store().working_memory().set_max(512 << 10);
+    writer.store().working_memory().set_spare(512 << 10);
     run(&mut writer, "FT.CREATE docs PREFIX 1 doc: SCHEMA g TAG");
     writer
 }
@@ -326,7 +356,8 @@ fn a_lack_of_memory_delays_a_version_and_never_changes_it() {
         if step % 25 == 24 {
             drop(writer.restore(writer.snapshot()));
         }
-        let others = rng.chance(1, 2).then(|| store.working_memory().count(1 << 20));
+        let others =
+            rng.chance(1, 2).then(|| store.working_memory().force(Consumer::Reply, 1 << 20));
         match catch_up(&store, store.applied(), 99) {
             Ok(version) => assert!(by_key(version.index.records()) == scan(&store), "step {step}"),
             Err(Lag::Failed(_)) if counts.contains(&9_000) => failures += 1,

@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use nodesync_base::types::{FreeMemory, Outcome, UnixTime};
 use nodesync_commands::Command;
+use nodesync_search::IndexFailure;
 
 use super::stubs::Node;
 use crate::testing::requests::encoded;
@@ -84,6 +85,7 @@ fn an_index_does_not_count_a_cold_document_against_maxmemory_twice() {
     node.run("FT.CREATE index SCHEMA n NUMERIC");
     store.memory.set_max(store.stats().memory());
     store.working_memory().set_max(200_000);
+    store.working_memory().set_gauge(Box::new(|| FreeMemory::exactly(1 << 20)));
     (0..99).for_each(|_| _ = store.work_on_indexes());
     assert!(store.indexes().failures().is_empty());
     assert!(store.indexes().document_bytes() > 300_000);
@@ -97,6 +99,7 @@ fn an_index_loads_cold_documents_only_while_the_process_has_memory() {
     let store = node.writer.store();
     node.writer.derive_indexes();
     node.run("FT.CREATE index SCHEMA n NUMERIC");
+    store.working_memory().set_max(8 << 20);
     store.working_memory().set_gauge(Box::new(|| FreeMemory::exactly(FREE.load(Relaxed))));
     for (free, failures, loaded) in [(200_000, 1, 0..1 << 20), (1 << 30, 0, 3_000_000..u64::MAX)] {
         FREE.store(free, Relaxed);
@@ -104,6 +107,29 @@ fn an_index_loads_cold_documents_only_while_the_process_has_memory() {
         assert_eq!(store.indexes().failures().len(), failures);
         let bytes = store.indexes().document_bytes();
         assert!(loaded.contains(&bytes), "{bytes} bytes with {free} free");
+    }
+}
+
+#[test]
+fn an_index_whose_cold_documents_do_not_fit_fails_alone_and_releases_them() {
+    let write = |number| format!("HSET doc:{number} n 1 other {}", "x".repeat(1 << 20));
+    let mut node = Node::cold(&Vec::from_iter((0..24).map(write)).join(";"));
+    let store = node.writer.store();
+    store.memory.set_max(4 << 20);
+    store.memory.set_disk_max(1 << 30);
+    node.writer.derive_indexes();
+    node.run("FT.CREATE few PREFIX 1 doc:7 SCHEMA n NUMERIC");
+    // Without a FILTER the sizes of the stubs tell.
+    for (filter, reads) in [("", 1..2), ("FILTER @n>0 ", 10..23)] {
+        node.run(&format!("FT.CREATE all PREFIX 1 doc: {filter}SCHEMA n NUMERIC"));
+        while store.work_on_indexes() {}
+        assert!(reads.contains(&node.take_reads()), "{filter}");
+        let failures = Vec::from_iter(store.indexes().all().iter().map(|it| it.failure()));
+        assert_eq!(failures, [Some(IndexFailure::DocumentsDoNotFit), None]);
+        node.writer.promote_documents();
+        (0..24).for_each(|number| _ = node.writer.demote(format!("doc:{number}").as_bytes()));
+        assert_eq!(store.published.residency.counts().cold_keys, 23);
+        node.run("FT.DROPINDEX all");
     }
 }
 

@@ -105,7 +105,7 @@ fn a_refused_block_leaves_the_index_unchanged() {
     ] {
         let (record, before) = (record(&line), figures(&index));
         for blocks in 0.. {
-            let mut budget = Budget::unlimited().backed_by(&std::sync::Arc::default());
+            let mut budget = Budget::unlimited().backed_by(Default::default());
             Budget::limit_long_blocks(blocks);
             if index.try_put(&record, UnixTime(1), &mut budget).is_ok() {
                 assert!(blocks > 0 && figures(&index) != before, "{}", &line[..9]);

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use nodesync_base::codec::ByteForm;
 use nodesync_base::types::groups::SlotSet;
-use nodesync_base::types::{Database, Failure, Rejected};
+use nodesync_base::types::{Consumer, Database, Failure, Rejected};
 use nodesync_base::values::cold;
 use nodesync_commands::{
     LabelPartial, LabelQuery, LabelResponse, LabelScope, SeriesShard, decode_query_part,
@@ -94,8 +94,7 @@ impl Run<'_, '_> {
             };
             cold::catch(|| request.run(matches, &shard, budget)).ok().transpose()
         })?;
-        // Only now is the size of the result known.
-        self.reserve(self.memory.reserved())?;
+        self.admit_result()?;
         Ok((partial.ok_or_else(unreadable)?, slots))
     }
 
@@ -111,7 +110,7 @@ impl Run<'_, '_> {
         let memory = self.cx.store.working_memory();
         Ok(match response {
             LabelResponse::Reply(reply) if bytes > memory.small_bytes() => {
-                SearchEnd::LongReply(reply, memory.count(bytes))
+                SearchEnd::LongReply(reply, memory.force(Consumer::Reply, bytes))
             }
             LabelResponse::Reply(reply) => SearchEnd::Reply(reply),
             LabelResponse::Repeat(scope) => {
