@@ -125,6 +125,8 @@ pub enum Scenario {
     SlowReads,
     /// Reads and scripts at a lagging follower see an acknowledged write, also after OOM.
     LaggingReads,
+    /// Workers drain their queues while a follower with a lower `maxmemory` replays its log.
+    ReplayingFollower,
     /// A node that has missed a committed write wins no election.
     StaleCandidate,
     /// A node on an older copy of its directory does not vote for a node that lacks a write.

@@ -136,7 +136,7 @@ fn the_scripts_get_a_delegated_proposal_once() {
 #[test]
 fn a_write_must_fit_twice_and_into_each_live_member() {
     let raft = voter(&[]);
-    let mut meter = MemoryMeter::new(&Settings { memory_max: 1000, ..settings() }, 0);
+    let mut meter = MemoryMeter::new(&Settings { memory_max: 1000, ..settings() });
     meter.note_size(StoreSize { bytes: 700, data: 600, indexes: 0, applied: 0 }, raft.log(), 0);
     let node = NodeCondition { outbox_bytes: 100, ..NodeCondition::default() };
     let mut peers = peers_of(&raft, &Heartbeat { memory_full: true, ..Heartbeat::default() });
@@ -146,6 +146,20 @@ fn a_write_must_fit_twice_and_into_each_live_member() {
     let budget = MemoryBudget::new(&meter, &raft, &peers, node);
     assert!(!budget.lacks_memory_for(100));
     assert!(budget.lacks_memory_for(101));
+}
+
+#[test]
+fn a_member_is_full_only_of_the_data_that_its_replay_leaves() {
+    let raft = voter(&[1, 1, 1]);
+    let peers = peers_of(&raft, &Heartbeat::default());
+    let mut meter = MemoryMeter::new(&Settings { memory_max: 1000, ..settings() });
+    // The second leader lacks an entry of the first one, and the third has appended more.
+    for (leader_last, applied, is_full) in [(4, 1, false), (3, 2, false), (9, 3, true)] {
+        meter.note_leader_log(leader_last);
+        meter.note_size(StoreSize { bytes: 2000, data: 2000, indexes: 0, applied }, raft.log(), 0);
+        let budget = MemoryBudget::new(&meter, &raft, &peers, NodeCondition::default());
+        assert_eq!(budget.announces_full(), is_full, "at {applied}");
+    }
 }
 
 #[test]

@@ -18,7 +18,7 @@ use self::members::{
 };
 use self::requests::{
     delegate_to_dying_leader, increment_undrained_write, leave_during_pop, let_script_time_out,
-    read_at_lagging_follower, stamp_first_part_only,
+    read_at_lagging_follower, stamp_first_part_only, work_beside_a_replay,
 };
 use self::slowness::{fail_over_slowly, lose_the_lead_repeatedly, pause_again_and_again};
 use self::storage::{
@@ -35,6 +35,7 @@ pub fn play(stage: &mut impl Stage, scenario: Scenario, options: &Options) -> Re
     await_level(stage, stage.plan().initial_level());
     match scenario {
         Scenario::LaggingReads => read_at_lagging_follower(stage),
+        Scenario::ReplayingFollower => work_beside_a_replay(stage),
         Scenario::StaleCandidate => campaign_with_stale_log(stage),
         Scenario::OlderCopy => vote_from_older_copy(stage),
         Scenario::ForeignDirectory => campaign_with_foreign_log(stage),

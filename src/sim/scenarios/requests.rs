@@ -39,6 +39,30 @@ pub fn bound_memory(stage: &mut impl Stage, bytes: u64) {
     stage.pass(2 * MOMENT);
 }
 
+pub(super) fn work_beside_a_replay(stage: &mut impl Stage) {
+    const VALUE_LEN: u64 = 3_000;
+    // The entries reach the follower's log, but neither its store nor a snapshot.
+    stage.threads(FOLLOWER).stall_apply(true);
+    for job in 0..4 {
+        let write = format!("SETRANGE job-{job} {} x", VALUE_LEN - 1);
+        expect(stage, LEADER, &write, &VALUE_LEN.to_string());
+    }
+    stage.node(FOLLOWER).kill();
+    let former_max = std::mem::replace(&mut stage.plan_mut().settings.memory_max, VALUE_LEN);
+    stage.node(FOLLOWER).start();
+    stage.plan_mut().settings.memory_max = former_max;
+    stage.threads(FOLLOWER).stall_apply(true);
+    // The data exceed the follower's new bound, during its replay and after it.
+    for job in 0..2 {
+        stage.pass(ELECTIONS);
+        expect(stage, LEADER, "SET new-job 1", "OOM");
+        // The longer name needs memory below the hard limit.
+        expect(stage, LEADER, &format!("RENAME job-{job} finished-job-{job}"), "OK");
+        stage.threads(FOLLOWER).stall_apply(false);
+    }
+    bound_memory(stage, former_max);
+}
+
 pub(super) fn stamp_first_part_only(stage: &mut impl Stage) {
     stage.plan_mut().limits.stamp_writes_max = 1;
     // The first value fills the backlog, which cannot drain without a majority.

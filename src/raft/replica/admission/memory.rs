@@ -74,7 +74,8 @@ pub(in crate::replica) struct MemoryMeter {
     /// The least memory in use since the bound was last changed, or since data arrived that was
     /// written under a higher one.
     used_least: u64,
-    /// The last index of the log that the node has started with, until the store is measured there.
+    /// The index at which the store has all data from before this node's start, until the store is
+    /// measured there. It is unknown, and so `Index::MAX`, until the node has met a leader.
     replays_upto: Option<Index>,
     /// The total length of all entries that the log had taken when the store held them.
     applied_bytes: u64,
@@ -94,13 +95,13 @@ pub(in crate::replica) struct StoreSize {
 }
 
 impl MemoryMeter {
-    /// The meter of a node that starts with a log up to this index.
-    pub fn new(settings: &Settings, last_index: Index) -> MemoryMeter {
+    /// The meter of a node that has just started.
+    pub fn new(settings: &Settings) -> MemoryMeter {
         MemoryMeter {
             max: settings.memory_max,
             reserve_min: settings.memory_reserve_min,
             is_short_of_addresses: settings.is_short_of_addresses,
-            replays_upto: Some(last_index),
+            replays_upto: Some(Index::MAX),
             ..MemoryMeter::default()
         }
     }
@@ -137,6 +138,17 @@ impl MemoryMeter {
         self.index_window.is_some_and(|window| self.unmeasured(log) >= window)
     }
 
+    /// Takes in the last index of the leader's log. The replay ends at the lowest one: a rising
+    /// goal might never be reached under load, and the next leader may drop entries (Raft §5.3).
+    pub fn note_leader_log(&mut self, last_index: Index) {
+        self.replays_upto = self.replays_upto.map(|goal| goal.min(last_index));
+    }
+
+    /// True while the store holds a former state of the data, which says little about the present.
+    pub fn is_replaying(&self) -> bool {
+        self.replays_upto.is_some()
+    }
+
     /// Takes in the size of the store.
     pub fn note_size(&mut self, size: StoreSize, log: &Log, outbox_bytes: u64) {
         debug_assert!(size.applied >= self.applied);
@@ -147,7 +159,7 @@ impl MemoryMeter {
         self.applied_bytes = log.bytes_taken_upto(size.applied);
         // No command may pass the hard limit, so such data is older than this node's bound: it was
         // replayed, or came in a snapshot. Workers need memory above it to drain their queues.
-        let is_still_replaying = self.replays_upto.is_some() && self.used_least > 0;
+        let is_still_replaying = self.is_replaying() && self.used_least > 0;
         if self.max > 0 && (self.fixed_data() > self.hard_limit() || is_still_replaying) {
             self.used_least = u64::MAX;
         }

@@ -118,6 +118,11 @@ impl Replica {
         let readable_max = admission.readable_len_max();
         let archive_hold = self.compaction.retention().archive_hold();
         admission.cache_policy().evict(&mut self.raft, size.applied, readable_max, archive_hold);
+        if self.raft.is_leader() {
+            self.memory.note_leader_log(self.raft.log().last_index());
+        } else if let Some(heartbeat) = self.peers.leader_heartbeat(&self.raft) {
+            self.memory.note_leader_log(heartbeat.last);
+        }
         self.memory.note_size(size, self.raft.log(), self.eventual.backlog().1 as u64);
         // A full node takes no writes, so its log would never grow enough for the next snapshot.
         if self.budget().is_full_only_with_log() {

@@ -41,7 +41,7 @@ impl Replica {
             admitted,
             voter: self.raft.is_voter(),
             fit: self.is_fit(now),
-            memory_full: budget.is_own_full() && !self.disk_watch.is_bypassed(),
+            memory_full: budget.announces_full(),
             memory_limit: budget.announced_limit(),
             standby_memory_max: budget.announced_max(),
             standby_is_outgrown: if self.raft.is_leader() {

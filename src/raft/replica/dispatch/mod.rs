@@ -139,7 +139,7 @@ impl Replica {
             outage: OutageWatch::default(),
             accepted: AcceptedProposals::new(settings.id, classifier),
             eviction: EvictionQueue::default(),
-            memory: MemoryMeter::new(&settings, raft.log().last_index()),
+            memory: MemoryMeter::new(&settings),
             disk_meter: DiskMeter::new(),
             disk_watch: DiskWatch::default(),
             compaction: Compaction::new(&settings, raft.log()),

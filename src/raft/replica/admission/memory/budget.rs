@@ -12,6 +12,10 @@ use crate::replica::raft::Raft;
 /// the next snapshot: a slow one must not empty the cache.
 const EVICTING_LOG_PART: u64 = 4;
 
+/// The hard limit of a member that sets none. With `u64::MAX`, the limit of a leader that evicts
+/// would count as not set, and its bound on loads would not reach the log.
+const NO_HARD_LIMIT: u64 = 1 << 62;
+
 /// The facts about the rest of this node on which its limits depend.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct NodeCondition {
@@ -82,6 +86,27 @@ impl<'a> MemoryBudget<'a> {
             u128::from(for_both) * u128::from(data) / u128::from(data + indexes).max(1);
         let soft = for_both.saturating_sub(indexes).max(in_proportion as u64);
         MemoryLimit::new(soft, hard.saturating_sub(beside).max(soft))
+    }
+
+    /// The limit in this node's heartbeats.
+    pub fn announced_limit(&self) -> MemoryLimit {
+        if self.node.is_standby {
+            return self.capacity();
+        }
+        let limit = self.own_limit();
+        // The hard limit lies above the data even if those exceed the bound, so that workers can
+        // drain their queues. A store that knows only a part of the data would put it too low.
+        if self.meter.is_replaying() {
+            return MemoryLimit { hard: limit.hard.max(NO_HARD_LIMIT), ..limit };
+        }
+        limit
+    }
+
+    /// True if this node's heartbeats ask the group to refuse data.
+    pub fn announces_full(&self) -> bool {
+        // A replay passes through former states, and counts each entry ahead of it as new data. The
+        // soft limit still protects the node: the leader compares that with the present data.
+        self.is_own_full() && !self.node.is_bypassed && !self.meter.is_replaying()
     }
 
     /// The size of data that all live members have memory for.

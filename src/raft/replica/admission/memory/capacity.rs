@@ -6,20 +6,9 @@ use nodesync_base::types::{MemoryLimit, NodeId};
 use super::budget::MemoryBudget;
 
 impl MemoryBudget<'_> {
-    /// The limit in this node's heartbeats. That of a standby bounds no write: it only tells the
-    /// leader whether its state would fit.
-    pub fn announced_limit(&self) -> MemoryLimit {
-        if self.node.is_standby { self.capacity() } else { self.own_limit() }
-    }
-
-    /// The `maxmemory` of a standby whose announced limit is its `maxdisk`.
-    pub fn announced_max(&self) -> Option<u64> {
-        let max = self.meter.max;
-        (self.node.is_standby && self.meter.tier().is_some() && max > 0).then_some(max)
-    }
-
-    /// The limit on a state that replaces this node's store and log.
-    fn capacity(&self) -> MemoryLimit {
+    /// The limit in the heartbeats of a standby. It bounds no write: it only tells the leader
+    /// whether a state would fit that replaces this node's store and log.
+    pub(super) fn capacity(&self) -> MemoryLimit {
         let limit = self.tiered_limit().unwrap_or_else(|| match self.meter.max {
             0 => MemoryLimit::NONE,
             max => MemoryLimit::new(max, self.meter.hard_limit()),
@@ -29,6 +18,12 @@ impl MemoryBudget<'_> {
         let soft = tier.disk_max + tier.arriving;
         // A voter's hard limit rises with data that have passed it. It would never stop a standby.
         MemoryLimit { soft, hard: self.meter.with_reserve(soft), is_disk: true, ..limit }
+    }
+
+    /// The `maxmemory` of a standby whose announced limit is its `maxdisk`.
+    pub fn announced_max(&self) -> Option<u64> {
+        let max = self.meter.max;
+        (self.node.is_standby && self.meter.tier().is_some() && max > 0).then_some(max)
     }
 
     /// True if this standby takes no more entries, because the data have outgrown its memory.

@@ -63,6 +63,7 @@ impl MemoryMeter {
         }
         // No command may pass the hard limit, so such data is older than this node's bound.
         let is_new_bound = former.is_none_or(|former| former.disk_max != tier.disk_max)
+            || self.is_replaying()
             || data > self.hard_disk_limit(tier);
         self.tier.data_least = if is_new_bound { data } else { self.tier.data_least.min(data) };
         self.tier.memory = Some(tier);
