@@ -65,7 +65,7 @@ fn a_transaction_with_scripts_or_small_documents_is_refused_whole_too() {
 
 /// Makes an array whose matches take more working memory than a node with 2 MB has.
 fn set_wide_array(client: &mut Resp) {
-    expect(client, &format!("JSON.SET wide $ [true{}]", ",0".repeat(100_000)), "+OK");
+    expect(client, &format!("JSON.SET wide $ [true{}]", ",0".repeat(200_000)), "+OK");
 }
 
 #[test]

@@ -41,6 +41,7 @@
 //! | | a DEL that finds no key aborts no WATCH; members report their progress on slow calls |
 //! | | logged and direct messages keep their order; scripts may follow a query in a transaction |
 //! | | a group says why it sends commands back; its description has optional fields |
+//! | | JSON paths, SWAPDB and hashes with long values count less against the memory limit |
 //!
 //! **Levels up to [`Level::RELEASED`] are frozen:** their bytes and the results of their entries
 //! never change. All work for the coming release shares the next level. Each addition gets a few
@@ -404,6 +405,16 @@ rules! {
 
     /// A response says why the group has sent commands back.
     has_stop_reasons: Level(10),
+
+    /// The changes of a JSON path count at their packed size, not at a fixed one.
+    counts_packed_changes: Level(10),
+
+    /// SWAPDB frees each value as it moves it, if a copy of all values would not fit. In a
+    /// transaction that copy counts once.
+    swaps_in_place: Level(10),
+
+    /// The memory limit counts little free space for the long values of a hash.
+    discounts_long_fields: Level(10),
 }
 
 impl Rules {

@@ -9,6 +9,7 @@
 //! | `parse`, `print` | from text to the encoding; from a value to text |
 //! | `cbor` | from the binary form of Redis to the encoding |
 //! | `path` | both kinds of paths, and their matches |
+//! | `change` | the change of one value; many of them in little memory |
 //! | `plan`, `merge`, `apply` | the changes of one command; those of a merge patch; their effect |
 //!
 //! A command first plans its changes without touching the document, and checks them against the
@@ -16,6 +17,7 @@
 
 mod apply;
 mod cbor;
+mod change;
 mod flat;
 mod limits;
 mod merge;
@@ -30,13 +32,14 @@ mod read;
 mod tests;
 
 pub use cbor::CborError;
+pub use change::{Change, Encoded};
 pub use flat::{Flat, JsonType, Scalar};
 pub use limits::*;
 pub use node::{FLAT_LEN_MAX, JsonRef};
 pub use number::Number;
 pub use parse::{ParseError, parse, parse_each};
 pub use path::{Match, Path, PathError, Search, from_start};
-pub use plan::{Change, Changes, Encoded, Plan};
+pub use plan::{Changes, Plan};
 pub use print::{Format, Printer, TextPieces, print_string};
 
 use std::borrow::Cow;
@@ -44,6 +47,7 @@ use std::borrow::Cow;
 use super::{CommandWords, PageSink, PageSource, Relocation, ValueType};
 use crate::codec::pieces::Pieces;
 use crate::codec::{Malformed, StreamReader};
+use apply::ValueChanges;
 use node::Node;
 
 /// A document.
@@ -91,7 +95,7 @@ impl Json {
     pub fn apply(&mut self, changes: &Changes<'_>) -> u64 {
         let mut rebuilt_len = 0;
         if !changes.is_empty() {
-            apply::apply(&mut self.root, changes.as_slice(), 0, &mut rebuilt_len);
+            apply::apply(&mut self.root, ValueChanges::of_root(changes), &mut rebuilt_len);
             self.digest = self.root().digest();
         }
         rebuilt_len as u64 * BUILD_STEPS

@@ -2,7 +2,9 @@
 
 use std::iter::once_with;
 
-use nodesync_base::values::json::{FLAT_LEN_MAX, Json, Match, Path, Plan, Search, StepBudget};
+use nodesync_base::values::json::{
+    ChangeCost, FLAT_LEN_MAX, Json, LINK_BYTES, MATCH_BYTES, Match, Path, Plan, Search, StepBudget,
+};
 use nodesync_base::values::{CHUNKED_LEN_MIN, ValueType};
 
 use super::target::*;
@@ -11,6 +13,9 @@ use crate::prelude::*;
 /// The working memory for the reply to one match: its result, its outcome and its reply. It decides
 /// the results of entries, so it does not follow the sizes of these types.
 const REPLY_BYTES: usize = 128;
+
+/// The part of it that adds to the peak: the rest is allocated after the search has been freed.
+const PEAK_REPLY_BYTES: usize = REPLY_BYTES - MATCH_BYTES - LINK_BYTES;
 
 /// Notes the changes of a command in a plan, and returns the command's outcome.
 pub type Planner<'f, 'v> =
@@ -26,6 +31,7 @@ pub struct EditBudget {
     headroom: Headroom,
     /// The memory for the matches and the changes of each path.
     working_memory: Headroom,
+    change_cost: ChangeCost,
     /// The pages that each path may copy.
     copy_headroom: Headroom,
     /// The values that they have changed so far.
@@ -35,12 +41,15 @@ pub struct EditBudget {
 impl EditBudget {
     pub fn new(headroom: Headroom, working_memory: Headroom) -> EditBudget {
         let (steps, copy_headroom) = (StepBudget::default(), Headroom::UNLIMITED);
-        EditBudget { steps, headroom, working_memory, copy_headroom, matches: 0 }
+        let change_cost = ChangeCost::Packed;
+        EditBudget { steps, headroom, working_memory, change_cost, copy_headroom, matches: 0 }
     }
 
     /// The budget of a write.
     pub fn of(keys: &impl Keyspace) -> EditBudget {
-        EditBudget::new(keys.write_headroom(), keys.working_memory())
+        let is_packed = keys.level().rules().counts_packed_changes;
+        let change_cost = if is_packed { ChangeCost::Packed } else { ChangeCost::Fixed };
+        EditBudget { change_cost, ..EditBudget::new(keys.write_headroom(), keys.working_memory()) }
     }
 
     /// Call it before a path that may have many matches in the document at `key`.
@@ -62,7 +71,7 @@ impl EditBudget {
         planner: Planner<'_, 'v>,
     ) -> Result<(Outcome, usize), Refusal> {
         let search = Search::new(document.root(), std::mem::take(&mut self.steps));
-        let mut plan = Plan::new(search.within(self.working_memory.0));
+        let mut plan = Plan::with_cost(search.within(self.working_memory.0), self.change_cost);
         let planned = planner(&mut plan, path)
             .and_then(|outcome| Ok((outcome, plan.finish(document.encoded_len())?)));
         // A refused command has done its work too, and does it again at each replay.
@@ -135,10 +144,12 @@ impl<'v> DocumentEdit<'_, 'v> {
         keys: &mut impl Keyspace,
         planner: MatchPlanner<'_, 'v, T>,
     ) -> Result<Vec<Option<T>>, Refusal> {
+        let is_packed = keys.level().rules().counts_packed_changes;
+        let reply_bytes = if is_packed { PEAK_REPLY_BYTES } else { REPLY_BYTES };
         let mut replies = Vec::new();
         let result = self.run(keys, &mut |plan, path| {
             let matches = plan.search.find(path)?;
-            plan.search.reserve(matches.len() * REPLY_BYTES)?;
+            plan.search.reserve(matches.len() * reply_bytes)?;
             replies.reserve_exact(matches.len());
             for found in matches {
                 replies.push(planner(plan, found)?);

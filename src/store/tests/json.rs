@@ -70,6 +70,22 @@ fn each_match_counts_as_a_copy_in_a_transaction_from_its_level_on() {
 }
 
 #[test]
+fn the_changes_of_a_path_count_at_their_packed_size_from_their_level_on() {
+    let mut writer = Writer::new();
+    let digits: Vec<_> = (0..80_000).map(|at| (at % 10).to_string()).collect();
+    // It leaves the 16 MB of working memory that a write may always take.
+    let limit = MemoryLimit::new(1 << 20, 2 << 20);
+    for (level, is_packed) in [(Level::BUDGETS, false), (Level::NEWEST, true)] {
+        raise_level(&mut writer, level);
+        run(&mut writer, &format!("JSON.SET d $ [{}]", digits.join(",")));
+        for request in ["JSON.NUMINCRBY d $[*] 1", "JSON.SET d $[*] 1", "JSON.DEL d $[*]"] {
+            let is_refused = apply(&mut writer, encoded(request), limit) == Outcome::OUT_OF_MEMORY;
+            assert_eq!(is_refused, !is_packed, "{level}: {request}");
+        }
+    }
+}
+
+#[test]
 fn a_snapshot_keeps_its_documents_and_changes_repeat_them() {
     let members: Vec<_> = (0..865).map(|name| format!("\"{name:x}\":0")).collect();
     assert_snapshots_and_changes_agree(&[

@@ -35,9 +35,35 @@ pub const LINK_BYTES: usize = 16;
 /// The working memory for a match, in such a list.
 pub const MATCH_BYTES: usize = 64;
 
-/// The working memory for a change beside its location and its value: its place in such a list and
-/// in a sort, and its share of a container that is built anew.
-pub const CHANGE_BYTES: usize = 256;
+/// The working memory for a change beside its positions and its value, in such a list.
+pub const CHANGE_BYTES: usize = 32;
+
+/// The further memory for a change that neither is short nor repeats the one before it.
+pub const LISTED_CHANGE_BYTES: usize = 96;
+
+/// The copies of a container while it is built anew: its old encoding, its new one in a buffer that
+/// may double, and its pages.
+pub const REBUILD_COPIES: usize = 4;
+
+/// A container with a change for each this many bytes is built anew. A change in a page of short
+/// elements takes as long as building dozens of them.
+pub const DENSE_LEN: usize = 32;
+
+/// The working memory that feature level 9 counts for any change beside its positions.
+pub const FIXED_CHANGE_BYTES: usize = 256;
+
+// No write that fits at level 9 may be refused at a later one.
+const _: () =
+    assert!(CHANGE_BYTES + LISTED_CHANGE_BYTES + REBUILD_COPIES * DENSE_LEN <= FIXED_CHANGE_BYTES);
+
+/// How a plan counts the working memory of its changes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ChangeCost {
+    /// Each takes [`FIXED_CHANGE_BYTES`].
+    Fixed,
+    /// Each takes the bytes of its packed form.
+    Packed,
+}
 
 /// The limit that a command would pass.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]

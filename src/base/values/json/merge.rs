@@ -1,9 +1,10 @@
 //! Merge patches (RFC 7396), as the changes that they make. So a patch costs its own length.
 
+use super::change::{Change, Encoded};
 use super::flat::{Flat, JsonType, OpenContainer};
 use super::limits::Limit;
 use super::path::Match;
-use super::plan::{Change, Encoded, Plan};
+use super::plan::Plan;
 
 impl<'d, 'v> Plan<'d, 'v> {
     /// Notes the changes by which a patch is merged into a match.
