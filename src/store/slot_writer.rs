@@ -3,11 +3,14 @@
 use std::mem;
 
 use nodesync_base::types::{Database, Record};
+use parking_lot::RwLockWriteGuard;
 
 use crate::accounting::keyspace::Accounting;
 use crate::accounting::published::Published;
 use crate::records::base::Base;
-use crate::records::slot::{LockOrder, Maps, Replaced, SLOTS, Slot, slot_of, slots_of};
+use crate::records::slot::{
+    LockOrder, Maps, Replaced, SLOTS, Slot, database_of, slot_of, slots_of,
+};
 use crate::records::slots::Slots;
 
 /// Changes the applied records, and with them the orders of keys and the count of eventual writes.
@@ -74,6 +77,15 @@ impl<'a> SlotWriter<'a> {
         replaced
     }
 
+    /// Locks all slots of two databases, for writes that readers must see at once.
+    pub(crate) fn lock_databases(self, mut databases: [Database; 2]) -> LockedDatabases<'a> {
+        assert_ne!(databases[0], databases[1], "a slot is locked only once");
+        // Lock order: ascending.
+        databases.sort_unstable();
+        let lock = |database| slots_of(database).map(|slot| self.slots[slot].write()).collect();
+        LockedDatabases { writer: self, lower: databases[0], slots: databases.map(lock) }
+    }
+
     /// Replaces the bases of `databases` by `maps`, supersedes all writes up to the accounting's
     /// floors, and puts `records`. Returns the old bases of each database, and what the records
     /// have replaced.
@@ -136,5 +148,22 @@ impl<'a> SlotWriter<'a> {
         if count > 0 {
             self.slots.overlay_count().subtract(count as u64, self.published.applied() + 1);
         }
+    }
+}
+
+/// The locks of all slots of two databases.
+pub(crate) struct LockedDatabases<'a> {
+    writer: SlotWriter<'a>,
+    lower: Database,
+    /// The slots of the lower database, and those of the higher one.
+    slots: [Vec<RwLockWriteGuard<'a, Slot>>; 2],
+}
+
+impl LockedDatabases<'_> {
+    /// Puts a record of either database into its slot.
+    pub(crate) fn put(&mut self, record: &Record) -> Replaced {
+        let place = slot_of(record.key());
+        let slots = &mut self.slots[usize::from(database_of(place) != self.lower)];
+        self.writer.put_into(place, &mut slots[place % SLOTS], record)
     }
 }

@@ -117,16 +117,15 @@ fn long_elements_arrive_whole() {
 }
 
 #[test]
-fn a_swap_of_databases_needs_memory_for_its_copies() {
+fn a_swap_of_databases_needs_memory_for_its_copies_only_in_a_transaction() {
     let _shared = shared();
     let cluster = single_node(&["--maxmemory", "28mb"]);
     let client = &mut cluster.nodes[0].resp();
     (0..26).for_each(|key| write(client, &format!("SETRANGE {key} {MB} a")));
-    assert!(ask(client, "SWAPDB 0 1").error().is_some_and(|error| error.starts_with("OOM ")));
     let [.., exec] = ["MULTI", "SWAPDB 0 1", "EXEC"].map(|line| ask(client, line));
     assert!(exec.error().is_some_and(|error| error.contains("OOM ")), "{exec:?}");
-    (0..12).for_each(|key| assert_eq!(ask(client, &format!("DEL {key}")).number(), Some(1)));
     assert!(ask(client, "SWAPDB 0 1").is_ok());
+    assert_eq!(ask(client, "DBSIZE").number(), Some(0));
 }
 
 #[test]

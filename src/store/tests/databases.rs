@@ -1,13 +1,14 @@
 //! Databases: each has its own names, totals, floor and deadlines.
 
 use nodesync_base::types::{
-    Database, Failure, KeyState, Level, MemberChange, Members, NodeId, Value,
+    Database, Failure, KeyState, Level, MemberChange, Members, MemoryLimit, NodeId, Value,
 };
 use nodesync_commands::*;
 use proptest::prelude::*;
 
 use super::*;
 use crate::Snapshot;
+use crate::testing::requests;
 
 const ZERO: Database = Database::ZERO;
 const ONE: Database = Database(1);
@@ -182,6 +183,47 @@ fn swapdb_refuses_large_databases() {
     let mut swap = |databases| apply(&mut writer, Command::SwapDb(SwapDb { databases }));
     assert_eq!(swap([ONE, ZERO]), Outcome::Failed(Failure::TooLargeToSwap));
     assert_eq!(swap([ONE, LAST]), Outcome::Done);
+}
+
+/// A store with more bytes than a write may always copy. Some names are in both databases.
+fn with_long_strings(level: Level) -> Writer {
+    let mut writer = Writer::new();
+    requests::raise_level(&mut writer, level);
+    for number in 0..10 {
+        put(&mut writer, ZERO, &format!("k{number}"), &"0".repeat(1 << 20));
+        put(&mut writer, ONE, &format!("k{}", 2 * number + 1), &"1".repeat(1 << 20));
+    }
+    requests::run(&mut writer, "HSET hash f v; PEXPIREAT hash 1800000000000; RPUSH k19 a");
+    writer
+}
+
+#[test]
+fn a_swap_in_place_needs_its_level_and_ends_like_any_other() {
+    let swap = |writer: &mut Writer, limit| {
+        let command = Command::SwapDb(SwapDb { databases: [ONE, ZERO] });
+        writer.want_changes(true);
+        let outcome = requests::apply(writer, command.to_vec(), limit);
+        let changes = writer.changes().iter().map(|it| (it.key.to_vec(), it.event, it.is_new));
+        let mut changes: Vec<_> = changes.collect();
+        changes.sort_by(|one, other| one.0.cmp(&other.0));
+        (outcome, changes, writer.digest(), writer.store().stats())
+    };
+    let tight = MemoryLimit::new(21 << 20, 22 << 20);
+    let expected = swap(&mut with_long_strings(Level::NEWEST), MemoryLimit::NONE);
+    assert_eq!(expected.0, Outcome::Done);
+    assert_eq!(swap(&mut with_long_strings(Level::NEWEST), tight), expected);
+    assert_eq!(swap(&mut with_long_strings(Level::BUDGETS), tight).0, Outcome::OUT_OF_MEMORY);
+}
+
+#[test]
+fn the_copy_of_a_swap_in_a_transaction_counts_once_from_its_level_on() {
+    for (level, counts_twice) in [(Level::BUDGETS, true), (Level::NEWEST, false)] {
+        let commands = &Command::SwapDb(SwapDb { databases: [ZERO, ONE] }).to_vec();
+        let exec = Command::Exec(Exec { watched: Vec::new(), commands }).to_vec();
+        let limit = MemoryLimit::new(40 << 20, 50 << 20);
+        let outcome = requests::apply(&mut with_long_strings(level), exec, limit);
+        assert_eq!(outcome == Outcome::OUT_OF_MEMORY, counts_twice, "{level}");
+    }
 }
 
 /// The values of two keys in three databases.
