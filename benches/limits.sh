@@ -168,6 +168,8 @@ collections_part() {
     one=(--keys 1 --requests "$entries" --pipeline 100 --command)
     weigh 'a hash of 10 fields' "$keys" "${some[@]}" "$keys" \
         --preload "HSET {key}$(numbered 10 'field:%d value:%d')"
+    weigh 'a hash with a value of 10,000 bytes' $((keys / 50)) "${some[@]}" $((keys / 50)) \
+        --preload "HSET {key} id 1 text $(printf '%010000d' 0)"
     for size in 10 100; do
         weigh "a list of $size elements" $((keys * 10 / size)) "${some[@]}" $((keys * 10 / size)) \
             --preload "RPUSH {key}$(numbered "$size" 'element:%d')"

@@ -127,7 +127,7 @@ impl Evictor {
     fn evict(&mut self, pressure: MemoryPressure, store: &Store, is_idle: bool) -> Sweep {
         let headroom = (pressure.limit / HEADROOM_PART).min(HEADROOM_MAX);
         let mark = (pressure.limit - headroom).saturating_sub(store.groups.locks.reserved_bytes());
-        let data = store.stats().memory();
+        let data = store.data_bytes();
         let databases: Vec<EvictingDatabase> = store.eviction().databases().collect();
         if data <= mark || databases.is_empty() {
             return Sweep::Sleep(if is_idle || data < mark / 2 { IDLE } else { INTERVAL });

@@ -27,10 +27,17 @@ impl Store {
     /// staged or prepared.
     pub fn memory(&self) -> u64 {
         let derived = self.indexes.memory() + self.slots.key_orders().memory();
-        self.value_cache().data_memory()
+        // Both are upper bounds: the cache counts no discount, and the data may be partly cold.
+        self.value_cache().data_memory().min(self.data_bytes())
             + self.groups.locks.reserved_memory()
             + derived
             + self.memory_beside_data()
+    }
+
+    /// The size of all records, hot or cold, as the limit of an entry counts it.
+    pub fn data_bytes(&self) -> u64 {
+        // The two figures may be of different entries.
+        self.stats().memory().saturating_sub(self.published.discount())
     }
 
     /// Its memory as `maxmemory` counts it. The orders of keys give way, so no write is refused and
@@ -42,9 +49,10 @@ impl Store {
         // Data without the keys that it has to evict would refuse writes. An entry may bring the
         // first of these keys meanwhile, or evict the last.
         let had_victims = self.eviction().evictable() == Evictable::Keys;
-        let data = self.stats().memory() + self.groups.locks.reserved_bytes();
+        let data = self.data_bytes() + self.groups.locks.reserved_bytes();
         let evictable = if had_victims { Evictable::Keys } else { self.eviction().evictable() };
-        let indexes = self.indexes.memory_for(data);
+        // The indexes compare with an earlier size that had no discount.
+        let indexes = self.indexes.memory_for(data + self.published.discount());
         StoreMemory {
             bytes: data + indexes + self.memory_beside_data(),
             data,
@@ -64,7 +72,7 @@ impl Store {
     /// that cannot leave.
     pub fn fixed_memory(&self) -> u64 {
         match self.memory.disk_max() {
-            0 => self.stats().memory(),
+            0 => self.data_bytes(),
             // The search for victims finds the documents only once the cache is full.
             _ => self.value_cache().budget().fixed.max(self.indexes().document_bytes()),
         }

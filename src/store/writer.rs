@@ -479,7 +479,8 @@ impl Writer {
         self.applied = SnapshotMeta { index: entry.index, term: entry.term };
         // Before the index is published: a query that has seen it then need not wait for this.
         self.feed_indexes();
-        self.store.published.end_entry(&self.accounting, entry.index);
+        let level = self.members.as_ref().map(Members::level).unwrap_or_default();
+        self.store.published.end_entry(&self.accounting, entry.index, level);
         self.store.metadata.users.applied(entry.index);
         self.changes.labels.end_entry(lock, &self.store, &mut self.accounting.garbage);
         let key_orders = self.store.slots.key_orders();
@@ -679,7 +680,8 @@ impl Writer {
             *self.store.scripts.write() = scripts;
             self.store.metadata.restore(metadata);
             self.store.metadata.users.applied(meta.index);
-            self.store.published.end_entry(&self.accounting, meta.index);
+            let level = members.as_ref().map(Members::level).unwrap_or_default();
+            self.store.published.end_entry(&self.accounting, meta.index, level);
         };
         // Before the slots: the newer history covers the tombstones that they lose.
         self.store.deletions.change(|history| *history = deletions);

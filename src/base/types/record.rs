@@ -684,6 +684,24 @@ impl Record {
         }
     }
 
+    /// The part of [`Record::value_weight`] that a hash with long values does not need. It is the
+    /// same for a stub.
+    #[inline]
+    pub fn weight_discount(&self) -> usize {
+        // The entries of a small hash are too short for one.
+        if matches!(self.head(), Head::Flat { .. }) { 0 } else { self.boxed_discount() }
+    }
+
+    #[inline(never)]
+    fn boxed_discount(&self) -> usize {
+        if let Some(Object::Collection(held)) = self.apart_object() {
+            let held = held.as_ref();
+            return held.kind().weight_discount(held.len(), held.count());
+        }
+        let Some(KeyType::Object(of)) = self.key_type() else { return 0 };
+        of.kind().map_or(0, |kind| kind.weight_discount(self.elements_len(), self.element_count()))
+    }
+
     /// The last moment at which the value is there, if it has one.
     #[inline]
     pub fn deadline(&self) -> Option<UnixTime> {

@@ -129,6 +129,9 @@ use crate::codec::borrowed_form;
 /// A longer slice shares the pages of its collection.
 pub const COPIED_SLICE_LEN_MAX: usize = 256 << 10;
 
+/// About the memory of a leaf beside its page.
+const LEAF_BYTES: usize = 64;
+
 // A new type needs its file and its name here, and nowhere else.
 value_type::value_types!(
     bloom::Bloom,
@@ -191,6 +194,19 @@ impl Kind {
             Kind::Hash | Kind::Set => len.saturating_add(len.div_ceil(2)),
             Kind::SortedSet => len.saturating_mul(3),
         }
+    }
+
+    /// The bytes by which [`CollectionRef::weight`] is too high for `count` elements of this packed
+    /// length. It adds a half for the free space in pages, but a long entry fills its page. Such
+    /// entries need only an eighth for the allocator's size classes, and their leaves.
+    ///
+    /// It decides the results of entries from feature level 10 on.
+    #[inline]
+    pub fn weight_discount(self, len: usize, count: usize) -> usize {
+        if self != Kind::Hash {
+            return 0;
+        }
+        (len / 2).saturating_sub(len / 8 + count * LEAF_BYTES)
     }
 
     /// The part of [`CollectionRef::len`] that an entry takes.

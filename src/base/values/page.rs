@@ -307,8 +307,9 @@ impl Page {
         let len = old_len - place.len() + added;
         steps::count_bytes(added + tail);
         if len > self.bytes.capacity() {
-            // An eighth more, so that a long page is not moved for each entry.
-            let capacity = (len + len / 8).next_multiple_of(CAPACITY_STEP);
+            // An eighth more, so that a long page is not moved for each entry. Not of the new entry:
+            // a long one stays alone in its page, and the allocator ignores a trim of below a half.
+            let capacity = (len + old_len / 8).next_multiple_of(CAPACITY_STEP);
             self.bytes.reserve_exact(capacity - old_len);
         }
         let tail_at = place.start + added;
@@ -392,6 +393,11 @@ mod tests {
             assert_eq!(entry, Some(Entry::two(&field, b"next")));
             assert_eq!(Entries::check(&bytes, Width::One), Ok(2));
         }
+    }
+
+    #[test]
+    fn a_long_first_entry_gets_no_spare_capacity() {
+        assert!(packed(&[&[7; 4_000]]).capacity() < 4_000 + CAPACITY_STEP);
     }
 
     #[test]

@@ -58,7 +58,7 @@ fn change_limits(shared: &Shared, changes: &Changes) -> Option<Reply> {
     memory_max.or(disk_max)?;
     let memory_max = memory_max.unwrap_or(store.memory.max());
     let disk_max = disk_max.unwrap_or(store.memory.disk_max());
-    let (data, process) = (store.stats().memory(), shared.gauge.limit());
+    let (data, process) = (store.data_bytes(), shared.gauge.limit());
     let data_max = if memory_max == 0 { process } else { memory_max.min(process) };
     let was_tiered = store.memory.disk_max() > 0;
     if was_tiered && disk_max == 0 && data > data_max {

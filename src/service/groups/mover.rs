@@ -16,7 +16,7 @@ use nodesync_base::clock::Now;
 use nodesync_base::types::groups::{
     GroupStep, Layout, Leaving, Order, Ownership, SlotRange, Stage,
 };
-use nodesync_base::types::{Index, Level, Outcome, Rejected, UnixTime};
+use nodesync_base::types::{Index, Level, Outcome, Record, Rejected, UnixTime};
 use nodesync_commands::GroupStepExt;
 use nodesync_store::{CopyError, CopyStream, Store};
 
@@ -435,23 +435,26 @@ impl Mover {
             return self.give_up(cx, "the destination to answer");
         }
         let stats = store.stats();
-        let mean = stats.memory_with_tombstones() / (stats.keys + stats.tombstones).max(1);
+        let stored = store.data_bytes() + stats.tombstones * Record::OVERHEAD_BYTES;
+        let mean = stored / (stats.keys + stats.tombstones).max(1);
         let records_max = cx.settings.portion_records.min(cx.settings.portion_bytes / mean.max(1));
         let slots = portion(store, rest, records_max);
         // The mean hides a large key. Its slot moves alone, so that no other one is frozen with it.
-        let (slots, memory) =
-            store.slots.copy_slots(slots).first_slots(slots, cx.settings.portion_bytes);
+        let (slots, memory) = store.slots.copy_slots(slots).first_slots(
+            slots,
+            cx.settings.portion_bytes,
+            theirs.level,
+        );
         let records: u64 =
             layout.ordered().ranges().flat_map(|it| store.slots.records_in(it)).sum();
         // All groups have the same policies, so the destination may evict the keys of earlier
         // portions. But a portion that does not fit would be copied again for ever.
-        let lasting = stats.memory().saturating_sub(store.eviction().evictable_bytes());
+        let lasting = store.data_bytes().saturating_sub(store.eviction().evictable_bytes());
         let needed = (mean * records).min(lasting + memory).max(memory);
         // The later portions get their share of the memory that this one leaves.
         let own: u64 = store.slots.records_in(slots).sum();
         let others = (stats.keys + stats.tombstones).saturating_sub(own).max(1);
-        let later = stats.memory_with_tombstones().saturating_sub(memory) / others
-            * records.saturating_sub(own);
+        let later = stored.saturating_sub(memory) / others * records.saturating_sub(own);
         cx.hints.meter.begin_portion(memory, later);
         let offset = cx.settings.clock_offset_max.as_millis() as u64;
         // The destination has read its time between these two, however slow its answer was.

@@ -10,7 +10,7 @@ use crate::state::node::Duty;
 
 /// The memory that a store would take if all its values were resident.
 pub fn logical_memory(store: &Store) -> u64 {
-    store.memory() - store.value_cache().data_memory() + store.stats().memory()
+    store.memory() + store.data_bytes().saturating_sub(store.value_cache().data_memory())
 }
 
 impl Node<'_> {

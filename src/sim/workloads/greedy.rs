@@ -234,7 +234,7 @@ fn marks(tag: &str) -> [Vec<u8>; 2] {
 
 /// The size that the limit of an entry bounds: the data, and the growth of prepared transactions.
 pub fn bounded_size(store: &Store) -> u64 {
-    store.stats().memory() + store.groups.locks.reserved_bytes()
+    store.data_bytes() + store.groups.locks.reserved_bytes()
 }
 
 /// A value that no other write has.

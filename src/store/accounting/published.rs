@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 use std::sync::atomic::{AtomicBool, AtomicU64};
 
-use nodesync_base::types::{Database, Index, UnixTime, Version};
+use nodesync_base::types::{Database, Index, Level, UnixTime, Version};
 
 use super::keyspace::Accounting;
 use super::residency::PublishedResidency;
@@ -21,6 +21,7 @@ pub struct Published {
     latest: AtomicU64,
     time: AtomicU64,
     stats: AtomicStats,
+    discount: AtomicU64,
     databases: Box<[PublishedDatabase]>,
     tombstone_bytes: AtomicU64,
     is_purge_unfinished: AtomicBool,
@@ -73,6 +74,7 @@ impl Default for Published {
             latest: AtomicU64::new(0),
             time: AtomicU64::new(0),
             stats: AtomicStats::default(),
+            discount: AtomicU64::new(0),
             databases: Database::all().map(|_| PublishedDatabase::default()).collect(),
             tombstone_bytes: AtomicU64::new(0),
             is_purge_unfinished: AtomicBool::new(false),
@@ -102,6 +104,11 @@ impl Published {
     #[inline]
     pub(crate) fn stats(&self) -> Stats {
         self.stats.load()
+    }
+
+    /// The part of [`Stats::memory`] that the memory limit leaves out.
+    pub(crate) fn discount(&self) -> u64 {
+        self.discount.load(Relaxed)
     }
 
     /// The size of a database as of the last applied entry.
@@ -171,10 +178,11 @@ impl Published {
 
     /// Publishes the totals and the index of an entry or a snapshot, after its slots have changed.
     #[inline]
-    pub(crate) fn end_entry(&self, accounting: &Accounting, index: Index) {
+    pub(crate) fn end_entry(&self, accounting: &Accounting, index: Index, level: Level) {
         self.residency.update(&accounting.residency, accounting.totals.stats.memory());
         self.set_sizes(accounting);
         self.stats.store(accounting.totals.stats);
+        self.discount.store(accounting.totals.discount_at(level), Relaxed);
         self.tombstone_bytes.store(accounting.tombstones.bytes(), Relaxed);
         self.huge_copy_bytes.store(accounting.huge.copy_bytes, Relaxed);
         self.latest.store(accounting.totals.latest.0, Relaxed);
@@ -197,7 +205,7 @@ mod tests {
         accounting.raise_floor_of(Database(1), Version(3));
         let published = Published::default();
         published.set_floors(&accounting);
-        published.end_entry(&accounting, 7);
+        published.end_entry(&accounting, 7, Level::NEWEST);
         assert_eq!(published.applied(), 7);
         assert_eq!(published.stats().keys, 1);
         assert!(published.has_other_databases());

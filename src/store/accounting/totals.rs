@@ -1,6 +1,6 @@
 //! The totals of all records.
 
-use nodesync_base::types::{Record, UnixTime, Version};
+use nodesync_base::types::{Level, Record, UnixTime, Version};
 
 use super::digest::StateDigest;
 use crate::Stats;
@@ -10,6 +10,9 @@ use crate::Stats;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Totals {
     pub stats: Stats,
+    /// The sum of [`Record::weight_discount`], at any feature level. No snapshot holds it: a load
+    /// counts it anew, so it is right from the entry on that raises the level.
+    weight_discount: u64,
     /// The wrapping sum of the digests of the records, and of the floors of single databases.
     sum: u64,
     /// The version of every key that has no record, unless its database has a later floor.
@@ -52,6 +55,7 @@ impl Totals {
         if record.has_value() {
             self.stats.keys += 1;
             self.stats.bytes += len(record);
+            self.weight_discount += record.weight_discount() as u64;
             if let Some(deadline) = record.deadline() {
                 self.stats.expires += 1;
                 self.stats.deadlines = self.stats.deadlines.wrapping_add(deadline.0);
@@ -67,6 +71,7 @@ impl Totals {
         if record.has_value() {
             self.stats.keys -= 1;
             self.stats.bytes -= len(record);
+            self.weight_discount -= record.weight_discount() as u64;
             if let Some(deadline) = record.deadline() {
                 self.stats.expires -= 1;
                 self.stats.deadlines = self.stats.deadlines.wrapping_sub(deadline.0);
@@ -85,7 +90,14 @@ impl Totals {
         stats.tombstones -= less.tombstones;
         stats.expires -= less.expires;
         stats.deadlines = stats.deadlines.wrapping_sub(less.deadlines);
+        self.weight_discount -= part.weight_discount;
         self.sum = self.sum.wrapping_sub(part.sum);
+    }
+
+    /// The part of [`Stats::memory`] that the memory limit leaves out at this feature level.
+    #[inline]
+    pub fn discount_at(&self, level: Level) -> u64 {
+        if level.rules().discounts_long_fields { self.weight_discount } else { 0 }
     }
 
     /// Removes all records; writes to their keys up to `floor` are too late from now on.

@@ -54,11 +54,11 @@ const ESTIMATE_SLACK_BYTES: u64 = 4 << 10;
 impl BatchKeyspace<'_> {
     /// The size of the data.
     fn stored(&self) -> u64 {
-        let stats = &self.accounting.totals.stats;
+        let totals = &self.accounting.totals;
         if self.level.rules().has_deletion_history {
-            stats.memory()
+            totals.stats.memory() - totals.discount_at(self.level)
         } else {
-            stats.memory_with_tombstones()
+            totals.stats.memory_with_tombstones()
         }
     }
 
@@ -85,8 +85,9 @@ impl BatchKeyspace<'_> {
 
     /// True if a write may copy this many bytes of values that it does not name.
     pub fn admits_copies(&self, bytes: u64) -> bool {
-        // The stage may hold an earlier copy of them.
-        let bytes = if self.stage.is_some() { 2 * bytes } else { bytes };
+        // Level 9 assumes an earlier copy on the stage, although the dry run counts each one.
+        let counts_twice = self.stage.is_some() && !self.level.rules().swaps_in_place;
+        let bytes = if counts_twice { 2 * bytes } else { bytes };
         !self.level.rules().has_work_budgets
             || bytes <= self.working_bytes_max().min(self.capacity().copies_max())
     }

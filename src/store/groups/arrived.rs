@@ -45,6 +45,8 @@ pub(super) struct Arrived {
     copy_bytes: u64,
     /// The part of `copy_bytes` that is spilled.
     pub cold_bytes: u64,
+    /// The part of it that resident hashes with long values do not need.
+    weight_discount: u64,
     /// The keys that have changed since the latest spill, …
     unspilled: Vec<Key>,
     /// … and the memory of the records after that spill.
@@ -118,6 +120,7 @@ impl Arrived {
     fn put(&mut self, record: Record) {
         self.copy_bytes += weight(&record);
         self.cold_bytes += record.cold_bytes() as u64;
+        self.weight_discount += resident_discount(&record);
         if let Some(old) = self.copy.0.entry(slot_of(record.key())).or_default().put(record) {
             self.discount(&old);
         }
@@ -132,6 +135,7 @@ impl Arrived {
     fn discount(&mut self, old: &Record) {
         self.copy_bytes -= weight(old);
         self.cold_bytes -= old.cold_bytes() as u64;
+        self.weight_discount -= resident_discount(old);
     }
 
     /// True unless a record has come in part.
@@ -147,6 +151,11 @@ impl Arrived {
     /// About its memory if nothing were spilled.
     pub fn memory(&self) -> u64 {
         self.copy_bytes + self.reader.pending_len() as u64
+    }
+
+    /// About the memory that it takes now.
+    pub fn resident_bytes(&self) -> u64 {
+        self.memory() - self.cold_bytes - self.weight_discount
     }
 
     /// Calls `put` with a stream that brings the same state to a program of this feature level.
@@ -174,4 +183,9 @@ impl Arrived {
         let last = pieces::in_parts(encode, PIECE_LEN, &mut put)?;
         if last.is_empty() { Ok(()) } else { put(&last) }
     }
+}
+
+/// The discount of a record, unless its cold bytes may include that.
+fn resident_discount(record: &Record) -> u64 {
+    if record.cold_bytes() > 0 { 0 } else { record.weight_discount() as u64 }
 }

@@ -17,7 +17,7 @@ use std::sync::Arc;
 
 use nodesync_base::codec::ByteForm;
 use nodesync_base::types::groups::SlotRange;
-use nodesync_base::types::{Database, Record, UnixTime, Version};
+use nodesync_base::types::{Database, Level, Record, UnixTime, Version};
 use parking_lot::Mutex;
 
 use super::copy_reader::LENGTH_LEN;
@@ -85,12 +85,15 @@ impl SlotCopy {
     }
 
     /// The first of these slots that take no more memory than this together, or the first one.
-    /// Also returns about the bytes that they take at a destination.
-    pub fn first_slots(&self, slots: SlotRange, bytes_max: u64) -> (SlotRange, u64) {
+    /// Also returns about the bytes that they take at a destination of this feature level.
+    pub fn first_slots(&self, slots: SlotRange, bytes_max: u64, level: Level) -> (SlotRange, u64) {
+        let discounts = level.rules().discounts_long_fields;
+        let counted =
+            |it: &Record| weight(it) - if discounts { it.weight_discount() as u64 } else { 0 };
         let mut weights = BTreeMap::<u16, u64>::new();
         for (place, map) in &self.0 {
             *weights.entry((place % SLOTS) as u16).or_default() +=
-                map.iter().map(weight).sum::<u64>();
+                map.iter().map(counted).sum::<u64>();
         }
         let mut bytes = 0;
         let too_heavy = weights.iter().find(|(_, weight)| {

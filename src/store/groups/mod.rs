@@ -257,8 +257,7 @@ impl Groups {
     /// About the memory of the copy, the kept outcomes and the locks.
     pub(crate) fn memory(&self, memory_max: u64) -> u64 {
         let state = self.state.lock();
-        let arrived = state.arrived.memory() - state.arrived.cold_bytes;
-        arrived + state.outcomes.memory(memory_max) + self.locks.bytes()
+        state.arrived.resident_bytes() + state.outcomes.memory(memory_max) + self.locks.bytes()
     }
 
     /// Grows with each change of the layout; 0 while the cluster has one group.

@@ -14,7 +14,7 @@ use nodesync_commands::*;
 use super::{apply, entry, set};
 use crate::records::slot::slot_of;
 use crate::testing::requests;
-use crate::{Applied, AppliedSizes, Writer};
+use crate::{Applied, AppliedSizes, Snapshot, Writer};
 
 const REFUSED: Outcome = Outcome::OUT_OF_MEMORY;
 
@@ -532,5 +532,30 @@ fn the_writer_frees_flushed_data_itself_only_if_new_data_needs_the_memory() {
         let limit = above(&writer, 1 << 20, 2 << 20);
         apply_within(&mut writer, limit, &[FlushAll::default().into(), zunionstore(b"to")]);
         assert_eq!(writer.take_garbage().is_some_and(|it| it.is_large()), is_left);
+    }
+}
+
+#[test]
+fn a_long_field_counts_less_from_its_level_on_and_after_a_restart() {
+    const LEN: u64 = 100_000;
+    let mut writer = Writer::new();
+    requests::raise_level(&mut writer, Level::BUDGETS);
+    requests::run(&mut writer, &format!("HSET h id 1 text {}", "x".repeat(LEN as usize)));
+    let limit = MemoryLimit::new(LEN * 5 / 4, 2 * LEN);
+    assert_eq!(writer.store().measure().data, size(&writer));
+    assert_eq!(requests::apply(&mut writer, requests::encoded("SET k v"), limit), REFUSED);
+
+    requests::raise_level(&mut writer, Level::NEWEST);
+    let counted = writer.store().measure().data;
+    assert!((LEN..limit.soft).contains(&counted), "{counted}");
+    let mut bytes = Vec::new();
+    writer.snapshot().write(&mut bytes).unwrap();
+    let mut restarted = Writer::new();
+    drop(restarted.restore(Snapshot::read(&mut &bytes[..]).unwrap()));
+    for writer in [&mut writer, &mut restarted] {
+        assert_eq!(writer.store().measure().data, counted);
+        assert_eq!(requests::apply(writer, requests::encoded("SET k v"), limit), Outcome::Done);
+        requests::run(writer, "HDEL h text");
+        assert_eq!(writer.store().measure().data, size(writer));
     }
 }

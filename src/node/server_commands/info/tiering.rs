@@ -27,7 +27,7 @@ pub fn figures(shared: &Shared, status: &Status) -> Vec<(&'static str, u64)> {
     vec![
         ("tiering_enabled", (store.tiering.mode() != TieringMode::Off).into()),
         ("maxdisk", store.memory.disk_max()),
-        ("maxdisk_used_bytes", store.stats().memory()),
+        ("maxdisk_used_bytes", store.data_bytes()),
         ("resident_bytes", store.value_cache().data_memory()),
         ("cold_bytes", residency.cold_bytes),
         ("cold_keys", residency.cold_keys),

@@ -39,7 +39,8 @@ pub(super) struct ValueStream {
 impl ValueStream {
     pub fn new(record: Record) -> ValueStream {
         let len = record.encoded_len() as u64;
-        let total_weight = record.value_weight() as u64;
+        // The parts carry this figure into the log, so it needs no feature level.
+        let total_weight = (record.value_weight() - record.weight_discount()) as u64;
         let mut stream = CopyStream::default();
         // At time 0 nothing has expired: the transaction has decided that the key exists.
         stream.renew(SlotCopy::of_record(record), UnixTime(0), Level::STAGED_VALUES);
