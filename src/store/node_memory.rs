@@ -4,7 +4,9 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
 use std::sync::{Arc, OnceLock};
 
-use nodesync_base::types::{MemoryLimit, Rejected, Reserved, Shortage, WorkingMemory, huge_loads};
+use nodesync_base::types::{
+    Consumer, MemoryLimit, Rejected, Reserved, Shortage, WorkingMemory, huge_loads,
+};
 use nodesync_commands::Headroom;
 
 /// A shorter load reserves no memory.
@@ -91,7 +93,8 @@ impl NodeMemory {
         if memory.spare() > 0 {
             return self.headroom();
         }
-        Headroom(memory.max().min(memory.result_bytes_max(0)) as u64)
+        // A read counts its result once, and then copies it into a reply.
+        Headroom((memory.overdraft() / 2).clamp(memory.small_bytes(), memory.max()) as u64)
     }
 
     /// The most memory to keep free for the next version of a value that a reply shares. The log
@@ -153,15 +156,14 @@ impl NodeMemory {
     /// machine that budget may exceed `maxmemory`, so a request that `may_wait` gets less of it.
     pub fn admit_load(&self, bytes: usize, may_wait: bool) -> Result<Reserved, Shortage> {
         let memory = self.working();
+        let admit = || Ok(memory.admit_reply(bytes, may_wait)?.passed_to(Consumer::Load));
         // One huge value is in no budget, so only the process shows whether another one fits.
-        if bytes >= huge_loads::BYTES_MIN
-            && huge_loads::bytes() > 0
-            && memory.free_in_process() < bytes
+        if bytes >= huge_loads::BYTES_MIN && huge_loads::bytes() > 0 && !memory.may_overdraw(bytes)
         {
             return Err(Shortage(memory.nearly_all()));
         }
         if bytes < RESERVED_BYTES_MIN || !may_wait || self.max() == 0 {
-            return memory.admit_reply(bytes, may_wait);
+            return admit();
         }
         let share = self.load_max() as usize / LOADS_PART;
         // A value that fills the share passes once few others are left.
@@ -173,9 +175,9 @@ impl NodeMemory {
         }
         self.stalled.has_progress.store(true, Relaxed);
         if bytes <= memory.small_bytes() {
-            return Ok(memory.count(bytes));
+            return Ok(memory.force(Consumer::Load, bytes));
         }
-        memory.admit_reply(bytes, may_wait)
+        admit()
     }
 
     /// Call it each second. After one without a load, the memory in use no longer counts against

@@ -13,6 +13,9 @@
 //! 2. All reservations stay within the budget and the spare memory, so the data can still grow.
 //!    Work that is alone may exceed that, by memory that is certainly free.
 //!
+//! Apply can neither wait nor begin again. It may [overdraw](WorkingMemory::overdraft) the pool:
+//! only the measurement bounds its replies and copies, and other work then gives way.
+//!
 //! A [small](WorkingMemory::small_bytes) reservation always fits and never waits. Below 64 KB it
 //! takes no lock. No method blocks. The pool differs between nodes, so no write may depend on it
 //! where it is applied ([`MemoryLimit`](super::MemoryLimit)).
@@ -43,17 +46,20 @@ const SMALL_PARTS: usize = 128;
 /// A computation that is not small first tries the budget divided by this.
 const SHARE_PARTS: usize = 8;
 
-/// The names of all listings may exceed the budget by the budget divided by this.
+/// All listings together may take the budget divided by this, whatever others have reserved.
 const LISTING_PARTS: usize = 8;
 
 /// A client that reads quickly may get more replies at once than it could leave unread.
 const BATCH_REPLIES_BYTES_MIN: usize = 64 << 20;
 
-/// Values that pile up during an entry cause a measurement after each this many bytes, …
+/// Values that pile up during an entry cause a measurement after each this many bytes.
 const PILE_STEP_BYTES: usize = 2 << 20;
 
-/// … which must find this many free.
-const PILE_MARGIN_BYTES: usize = 12 << 20;
+/// The process is short of memory with less than this, which one more command may take, …
+const SHORT_BYTES_MAX: usize = 12 << 20;
+
+/// … or, if it is small, with less than the budget divided by this.
+const SHORT_PARTS: usize = 4;
 
 /// The pool of a node. The default has no bound.
 pub struct WorkingMemory {
@@ -226,7 +232,8 @@ impl WorkingMemory {
         let counted = own.counted();
         let others = accounts.used - counted.bytes;
         let others_allocated = others - (accounts.unallocated - counted.unallocated);
-        let budget = self.max_with_spare().saturating_sub(own.bytes);
+        // The sums of a pool without a bound must not overflow.
+        let budget = self.max_with_spare().min(usize::MAX / 2).saturating_sub(own.bytes);
         let if_alone = |freed: usize, promised: usize| {
             let left = |free: usize| free.saturating_add(freed).saturating_sub(promised);
             // Without a measurement nothing is certain, and the budget decides.
@@ -237,10 +244,21 @@ impl WorkingMemory {
         if others > self.negligible_bytes() {
             now = now.min(budget.saturating_sub(others));
         }
+        // A listing cannot wait, and one computation may reserve the whole budget.
+        if own.consumer == Consumer::Listing {
+            let listed = accounts.used_by(Consumer::Listing);
+            let share = (self.max() / LISTING_PARTS).saturating_sub(listed);
+            now = now.max(share.min(free.at_most));
+        }
         let small = self.small_bytes().saturating_sub(own.bytes);
         let alone = if_alone(others_allocated, counted.unallocated);
         let in_process = free.at_most.saturating_sub(accounts.unallocated).max(small);
-        Available { now: now.max(small), alone: alone.max(small), in_process, block: free.block }
+        Available {
+            now: now.max(small),
+            alone: alone.max(now).max(small),
+            in_process,
+            block: free.block,
+        }
     }
 
     /// Decides whether a reservation may grow. The verdict holds as long as the returned lock.
@@ -418,12 +436,32 @@ impl WorkingMemory {
         self.measure().at_most
     }
 
-    /// True if the process cannot keep more of the values that pile up during an entry. They took
-    /// `before` bytes, and `added` have come. Few values cost no measurement.
+    /// The bytes that work may take if it can neither wait nor begin again. It goes before all
+    /// reservations that are not yet allocated.
+    pub fn overdraft(&self) -> usize {
+        self.measure().at_most
+    }
+
+    /// True if these bytes are within the [overdraft](WorkingMemory::overdraft).
+    pub fn may_overdraw(&self, bytes: usize) -> bool {
+        bytes <= self.measure_for(bytes).at_most
+    }
+
+    /// True if the process is near its limit, so that work which can stop should do so.
+    pub fn is_short(&self) -> bool {
+        !self.may_overdraw(self.short_bytes())
+    }
+
+    /// True if `added` bytes make the process [short](WorkingMemory::is_short). They join values
+    /// that have piled up during an entry, and that took `before` bytes. Few cost no measurement.
     pub fn is_short_after(&self, before: usize, added: usize) -> bool {
         before >= PILE_STEP_BYTES
             && before % PILE_STEP_BYTES + added >= PILE_STEP_BYTES
-            && self.free_in_process() < PILE_MARGIN_BYTES + added
+            && !self.may_overdraw(self.short_bytes() + added)
+    }
+
+    fn short_bytes(&self) -> usize {
+        SHORT_BYTES_MAX.min(self.max() / SHORT_PARTS)
     }
 
     /// The largest result that the process has memory to compute, beside the bytes that other
@@ -457,16 +495,30 @@ impl WorkingMemory {
     /// reserved for it, and returns false if it needs more: first a share, then all that is free.
     /// After `Ok` its latest result is final.
     pub fn compute(self: &Arc<Self>, fits: &mut dyn FnMut(usize) -> bool) -> Result<(), Shortage> {
-        let (share, most) = (self.max() / SHARE_PARTS, self.nearly_all());
-        let mut reserved = self.reserve(share).ok_or(Shortage(share))?;
-        if fits(share) {
+        let share = self.max() / SHARE_PARTS;
+        let mut reserved = self.empty(Consumer::Read);
+        let is_alone = self.grow_up_to(&mut reserved, share);
+        let first = reserved.bytes();
+        if first < share && !is_alone {
+            return Err(self.shortage(share));
+        }
+        if fits(first) {
             return Ok(());
         }
-        let more = (self.free() + in_steps(share)).saturating_sub(share);
-        if more > 0 && reserved.grow(more) && (fits(reserved.bytes()) || reserved.bytes() >= most) {
-            return Ok(());
-        }
-        Err(self.shortage(most))
+        let is_alone = self.grow_up_to(&mut reserved, usize::MAX);
+        let has_fitted = reserved.bytes() > first && fits(reserved.bytes());
+        if has_fitted || is_alone { Ok(()) } else { Err(self.shortage(self.nearly_all())) }
+    }
+
+    /// Grows a reservation by as many of these bytes as fit now. True if it is alone.
+    fn grow_up_to(&self, reserved: &mut Reserved, bytes_max: usize) -> bool {
+        let free = self.measure_for(bytes_max);
+        let (accounts, old) = (self.accounts.lock(), reserved.holding);
+        let is_alone = self.is_alone(old.bytes);
+        reserved.holding =
+            old.with_unallocated(self.capacity(&accounts, old, free).now.min(bytes_max));
+        self.replace(accounts, &[old], reserved.holding);
+        is_alone
     }
 
     /// Reserves the memory for a reply with this many copied bytes. A reply that `may_wait`
@@ -556,11 +608,7 @@ impl Reserved {
     #[inline]
     pub fn try_grow(&mut self, bytes: usize) -> Result<(), NoMemory> {
         let old = self.holding;
-        let new = Holding {
-            bytes: old.bytes.saturating_add(bytes),
-            unallocated: old.unallocated.saturating_add(bytes),
-            ..old
-        };
+        let new = old.with_unallocated(bytes);
         let adds_step = new.counted().bytes > old.counted().bytes;
         match &self.memory {
             Some(memory) if adds_step && new.bytes > memory.small_bytes() => {
@@ -575,6 +623,22 @@ impl Reserved {
             _ => self.set(new),
         }
         Ok(())
+    }
+
+    /// Adds bytes of apply, unless they make the process [short](WorkingMemory::is_short_after).
+    #[inline]
+    pub fn try_overdraw(&mut self, bytes: usize) -> bool {
+        let fits = self.memory.as_ref().is_none_or(|it| !it.is_short_after(self.bytes(), bytes));
+        if fits {
+            self.force(bytes);
+        }
+        fits
+    }
+
+    /// The same bytes in the account of another consumer.
+    pub fn passed_to(mut self, consumer: Consumer) -> Reserved {
+        self.set(Holding { consumer, ..self.holding });
+        self
     }
 
     /// Adds bytes that exist already, whether they fit or not.
@@ -658,6 +722,7 @@ impl Reserved {
         let old = mem::replace(&mut self.holding, new);
         if let Some(memory) = &self.memory
             && new.counted() != old.counted()
+            && old.bytes.max(new.bytes) >= STEP_BYTES
         {
             memory.replace(memory.accounts.lock(), &[old], new);
         }

@@ -2,11 +2,11 @@
 
 use nodesync_base::types::{Failure, WorkingMemory};
 
-/// The process is measured once for this many bytes, so a shorter reply takes no measurement.
+/// The pool is asked once for this many bytes, so a shorter reply takes no measurement.
 const MEASURED_BYTES: usize = 1 << 20;
 
-/// Ends the copies of one command before the memory of the process ends. That differs between
-/// replicas, so only a reply may depend on it, and never a change.
+/// Keeps the copies of one command within the pool's [overdraft](WorkingMemory::overdraft). That
+/// differs between replicas, so only a reply may depend on it, and never a change.
 pub struct CopyMeter<'m> {
     memory: &'m WorkingMemory,
     taken: usize,
@@ -33,9 +33,9 @@ impl<'m> CopyMeter<'m> {
         let before = self.taken;
         self.taken += bytes;
         if self.taken / MEASURED_BYTES > before / MEASURED_BYTES && !self.is_exhausted {
-            // The reply must still be built and sent, and other requests go on.
-            let margin = self.taken.min(self.memory.max() / 2);
-            self.is_exhausted = self.memory.free_in_process() < unallocated + margin;
+            // The reply must still be built from the copies.
+            let reply_bytes = self.taken.min(self.memory.max() / 2);
+            self.is_exhausted = !self.memory.may_overdraw(unallocated + reply_bytes);
         }
         if self.is_exhausted { Err(Failure::OUT_OF_MEMORY) } else { Ok(()) }
     }

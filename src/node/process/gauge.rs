@@ -81,6 +81,17 @@ impl Gauge {
         *self.latest.lock() = None;
     }
 
+    /// The bytes by which data may still grow the process, once that is in its last quarter.
+    ///
+    /// Data may take half of the margin. So work that takes all its memory refuses no write.
+    pub fn free_for_data(&self) -> Option<u64> {
+        let limit = self.limit();
+        let resident_if_near = || Some(self.resident()).filter(|bytes| *bytes > limit / 4 * 3);
+        resident_if_near()?;
+        self.reclaim();
+        Some(limit.saturating_sub(self.margin() / 2).saturating_sub(resident_if_near()?))
+    }
+
     /// The memory that work can still get.
     fn free(&self) -> FreeMemory {
         // Under `ulimit` an old figure could admit an allocation that fails.

@@ -12,8 +12,7 @@ use std::io::{self, BufWriter, Write};
 use std::time::Duration;
 
 use crossbeam_channel::{SendTimeoutError, Sender, bounded};
-use nodesync_base::platform::own_process::resident_bytes;
-use nodesync_base::types::Reserved;
+use nodesync_base::types::{Consumer, Reserved};
 use nodesync_raft::replica::Input;
 use nodesync_service::SnapshotTarget;
 use nodesync_service::groups::{GroupInput, SnapshotBytes};
@@ -103,7 +102,8 @@ pub fn start_for_groups(shared: &Shared, part: Box<BackupSnapshot>, hold: Snapsh
     let started = spawn(shared, move |shared| {
         // It cannot wait for memory: until the snapshot is detached, writes may have to wait too.
         let bytes = working_bytes(shared, part.snapshot.stats());
-        let hold = BackupHold { snapshot: hold, maps: shared.store.working_memory().count(bytes) };
+        let maps = shared.store.working_memory().force(Consumer::Backup, bytes);
+        let hold = BackupHold { snapshot: hold, maps };
         let snapshot = match part.snapshot.resolved(&part.resolution) {
             Ok(resolved) => detach(shared, resolved),
             Err(error) => return ready(shared, Err(error)),
@@ -135,7 +135,7 @@ fn take_snapshot(
     shared: &Shared,
     format: &impl BackupFormat,
 ) -> io::Result<(Snapshot, BackupHold)> {
-    let maps = reserve_maps(shared)?;
+    let mut maps = reserve_maps(shared)?;
     let target = SnapshotTarget::new(&shared.store, shared.clock.now());
     wait_while(shared, || !target.is_reached(&shared.store, shared.clock.now()))?;
     // While another snapshot shares the maps, the apply thread would have to copy each changed one.
@@ -145,6 +145,7 @@ fn take_snapshot(
     let (snapshot, hold) = reply.recv().map_err(|_| stopping())?.map_err(io::Error::other)?;
     format.note_snapshot(shared);
     let snapshot = detach(shared, snapshot);
+    maps.set_unallocated(0);
     // Operators also use a backup to shorten the log that a start replays. The backup does not
     // depend on that snapshot, which may find no disk space.
     shared.core.step([Input::TakeSnapshot]);
@@ -157,7 +158,7 @@ fn reserve_maps(shared: &Shared) -> io::Result<Reserved> {
     let mut reserved = None;
     wait_while(shared, || {
         let bytes = working_bytes(shared, shared.store.stats());
-        reserved = shared.store.working_memory().reserve(bytes);
+        reserved = shared.store.working_memory().try_acquire(Consumer::Backup, bytes).ok();
         reserved.is_none()
     })?;
     reserved.ok_or_else(|| io::Error::other("other requests hold the working memory: try again"))
@@ -198,7 +199,7 @@ fn encode(
     ready: impl FnOnce(io::Result<BackupStream>),
 ) {
     // Resident bytes: the allocator keeps the addresses of an earlier peak, which hide growth.
-    let used_max = resident_bytes() + growth_max(shared);
+    let used_max = shared.gauge.resident() + growth_max(shared);
     let mut meter = Meter { len: 0, stop: &shared.stop };
     if let Err(error) = format.measure(&snapshot, &mut meter) {
         return ready(Err(error));
@@ -273,7 +274,7 @@ impl Outlet<'_> {
     fn must_free_snapshot(&self) -> bool {
         self.shared.stop.is_set()
             || self.hold.snapshot.is_awaited()
-            || resident_bytes() > self.used_max
+            || self.shared.gauge.resident() > self.used_max
     }
 
     fn spill(&mut self, piece: &[u8]) -> io::Result<usize> {

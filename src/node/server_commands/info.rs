@@ -12,9 +12,9 @@ use std::fmt::Write;
 use std::sync::atomic::Ordering;
 
 use nodesync_base::clock::wall_micros;
-use nodesync_base::platform::own_process::{processor_seconds, resident_bytes};
+use nodesync_base::platform::own_process::processor_seconds;
 use nodesync_base::types::{
-    Database, Index, Level, LinkStatus, NodeId, Progress, Source, join_host_port,
+    Consumer, Database, Index, Level, LinkStatus, NodeId, Progress, Source, join_host_port,
 };
 use nodesync_protocol::{MODULES, Reason, Reply, setting};
 use nodesync_raft::replica::{PeerStatus, RoleName, Status};
@@ -299,7 +299,7 @@ fn memory(shared: &Shared, status: &Status, out: &mut String) {
     let peak = shared.samples.memory_peak.note(used);
     line(out, "used_memory", used);
     line(out, "used_memory_human", human(used));
-    let resident = resident_bytes();
+    let resident = shared.gauge.resident();
     line(out, "used_memory_rss", resident);
     line(out, "used_memory_rss_human", human(resident));
     line(out, "used_memory_peak", peak);
@@ -327,6 +327,9 @@ fn memory(shared: &Shared, status: &Status, out: &mut String) {
     line(out, "working_memory_peak", working.peak());
     line(out, "working_memory_max", limits.working_bytes());
     line(out, "working_memory_shortages", working.shortages());
+    line(out, "working_memory_waiting", working.waiting());
+    let consumers = Consumer::ALL.map(|it| format!("{}={}", it.name(), working.used_by(it)));
+    line(out, "working_memory_consumers", consumers.join(","));
     line(out, "pending_bytes", status.pending.1);
     line(out, "total_system_memory", limits.process);
     line(out, "total_system_memory_human", human(limits.process));

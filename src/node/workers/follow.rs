@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use nodesync_base::types::{Index, LinkStatus, Progress, Reserved, Source};
+use nodesync_base::types::{Consumer, Index, LinkStatus, Progress, Reserved, Source};
 use nodesync_client::dial;
 use nodesync_client::tls::{Tls, Wire};
 use nodesync_commands::rdb::{self, Decoder, Item};
@@ -68,7 +68,8 @@ fn leads(shared: &Shared) -> bool {
 /// Follows until this node no longer leads, or the link ends.
 fn run(shared: &Shared) {
     let translator = Translator::new(Arc::clone(&shared.server_info), shared.core.level());
-    let (follower, reserved) = (Follower::new(translator), shared.store.working_memory().count(0));
+    let follower = Follower::new(translator);
+    let reserved = shared.store.working_memory().empty(Consumer::Request);
     let mut thread = Thread { shared, follower, waiter: Arc::default(), reserved };
     while let Need::Connect { from } = thread.next() {
         let Some(source) = shared.store.following.source() else { return };

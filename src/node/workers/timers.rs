@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, RecvTimeoutError, Select};
-use nodesync_base::platform::own_process::resident_bytes;
 use nodesync_base::types::huge_loads;
 use nodesync_protocol::setting;
 use nodesync_raft::replica::{Alarm, Input, Status};
@@ -14,9 +13,9 @@ use nodesync_service::{RoleReminders, exchange_request_tickets};
 use super::defrag;
 use crate::clients::strangers::LOGIN_TIMEOUT;
 use crate::peers::roster::{self, Roster};
+use crate::process::address_space;
 use crate::process::memory::readable_process_bytes;
 use crate::process::supervisor::StatusLine;
-use crate::process::{address_space, heap};
 use crate::server_commands::config_set::follow_system_limit;
 use crate::server_commands::eviction::PolicyWatch;
 use crate::server_commands::sentinel::watch_master;
@@ -48,9 +47,10 @@ pub fn run_heartbeat(shared: &Arc<Shared>, mut roster: Roster, stopped: &Receive
         // A note ends the node; otherwise the deadline has passed. Both need no check here, because
         // an early heartbeat does no harm.
         sleep_until(shared.core.watch(Alarm::Heartbeat), stopped);
-        shared.core.step_with_clock([shared.measure_store(), Input::Alarm(Alarm::Heartbeat)]);
-        let stored = shared.store.memory() + huge_loads::bytes();
-        shared.store.working_memory().set_spare(shared.memory_limits().spare_bytes(stored));
+        let free = shared.gauge.free_for_data();
+        let (store, process) = (shared.measure_store(), Input::ProcessMeasured(free));
+        shared.core.step_with_clock([store, process, Input::Alarm(Alarm::Heartbeat)]);
+        tend_memory(shared, free);
         shared.clients.check_retained();
         shared.clients.end_overdue_turns();
         shared.core.send_hints();
@@ -115,6 +115,20 @@ pub fn run_heartbeat(shared: &Arc<Shared>, mut roster: Roster, stopped: &Receive
     }
 }
 
+/// Gives the pool its spare memory. `free` is the measurement of a process near its limit.
+fn tend_memory(shared: &Shared, free: Option<u64>) {
+    let (limits, pool) = (shared.memory_limits(), shared.store.working_memory());
+    // The gaps between the values may have taken the memory that the data leaves unused.
+    let is_taken = free.is_some_and(|free| free as usize + pool.used() < pool.max());
+    let stored = shared.store.memory() + huge_loads::bytes();
+    pool.set_spare(if is_taken { 0 } else { limits.spare_bytes(stored) });
+    if free == Some(0) {
+        let limit_mb = limits.process >> 20;
+        let text = format!("The process is near its limit of {limit_mb} MB: it takes no more data");
+        shared.log_limiter.warn(&text);
+    }
+}
+
 /// Lets an idle node promote and demote too, and keeps the process near its `maxmemory`.
 fn tend_tiering(shared: &Shared) {
     if !shared.store.has_cold() {
@@ -124,10 +138,10 @@ fn tend_tiering(shared: &Shared) {
     // Requests and replies have limits of their own, and must not displace hot values.
     let others = (shared.clients.memory.bytes() + shared.store.working_memory().used()) as u64;
     let mark = shared.store.value_cache().process_mark();
-    let measure = || mark.map_or(0, |mark| resident_bytes().saturating_sub(mark + others));
+    let measure = || mark.map_or(0, |mark| shared.gauge.resident().saturating_sub(mark + others));
     // The allocator would keep the pages of demoted values for seconds.
     if measure() > 0 {
-        heap::purge();
+        shared.gauge.reclaim();
     }
     shared.store.value_cache().note_process_excess(measure());
 }

@@ -194,6 +194,9 @@ pub enum Input {
         /// The last index that it has applied.
         applied: Index,
     },
+    /// The bytes by which the process may still grow; `None` while it is far from its limit.
+    /// Reported at each heartbeat, after the store.
+    ProcessMeasured(Option<u64>),
     /// Since the last such report, writes have done this much work beyond their own length: see
     /// `commands::Cost`. Reported at each heartbeat if there was any.
     StoreWorked(u64),

@@ -98,7 +98,7 @@ impl BatchKeyspace<'_> {
         // Twice, because the allocator rounds values up.
         if self.accounting.garbage.is_large()
             && self.memory_limit.is_set()
-            && self.capacity().free() > self.store.working_memory().free_in_process() as u64 / 2
+            && self.capacity().free() > self.store.working_memory().overdraft() as u64 / 2
         {
             std::mem::take(&mut self.accounting.garbage).free(&mut self.accounting.garbage);
         }

@@ -44,7 +44,7 @@ impl OversizedCopy {
             None => (weight, OversizedCopy::Possible),
         };
         // Pages take more than their elements, and the allocator rounds them up.
-        let fits = bytes <= memory.small_bytes() || bytes + bytes / 4 <= memory.free_in_process();
+        let fits = bytes <= memory.small_bytes() || memory.may_overdraw(bytes + bytes / 4);
         (!fits).then_some(copy)
     }
 }

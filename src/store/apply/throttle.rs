@@ -34,9 +34,9 @@ impl<'a> ProcessMemory<'a> {
         ProcessMemory { memory, throttle }
     }
 
-    /// Measures the free memory.
+    /// The bytes that the pool allows a write.
     pub fn free_bytes(self) -> u64 {
-        self.memory.working().free_in_process() as u64
+        self.memory.working().overdraft() as u64
     }
 
     /// Waits until running snapshots have freed their old values. Call it while no slot is locked.

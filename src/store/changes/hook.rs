@@ -388,7 +388,7 @@ impl Changes {
     #[inline]
     pub fn expect_edits(&mut self, len: usize) {
         if len >= LONG_EDITS_LEN && self.are_wanted {
-            self.lacks_memory |= self.memory.free_in_process() < EDIT_COPIES * len;
+            self.lacks_memory |= !self.memory.may_overdraw(EDIT_COPIES * len);
         }
     }
 

@@ -57,8 +57,9 @@ impl View<'_> {
         if lacks_memory(&outcome) {
             let memory = self.store.working_memory();
             memory.compute(&mut |bytes| {
-                let reserved_by_others = memory.used().saturating_sub(bytes);
-                let reserved_bytes = bytes.min(memory.result_bytes_max(reserved_by_others));
+                // A read counts its result once, and then copies it into a reply.
+                let with_copy = bytes.saturating_add(memory.available().in_process);
+                let reserved_bytes = bytes.min(with_copy / 2);
                 outcome = View { reserved_bytes, ..*self }.within_headroom(read);
                 !lacks_memory(&outcome)
             })?;

@@ -3,7 +3,9 @@
 
 use std::sync::Arc;
 
-use nodesync_base::types::{Elements, Outcome, Rejected, Reserved, Value, WorkingMemory};
+use nodesync_base::types::{
+    Consumer, Elements, NoMemory, Outcome, Rejected, Reserved, Value, WorkingMemory,
+};
 use nodesync_base::values::{Collection, Kind};
 
 /// About the memory of an item of a reply, beside its bytes.
@@ -11,9 +13,6 @@ const ITEM_BYTES: usize = 64;
 
 /// Names that take less memory as items are not packed.
 const UNPACKED_BYTES_MAX: usize = 256 << 10;
-
-/// The process is measured after each step of this size. A full one may lack a part of the budget.
-const MEASURED_BYTES: usize = 512 << 10;
 
 /// Names in the order of their reply.
 #[derive(Debug)]
@@ -30,34 +29,23 @@ impl PackedNames {
 
     /// No names yet.
     pub fn new(memory: &Arc<WorkingMemory>) -> PackedNames {
-        PackedNames { list: Collection::new(Kind::List), reserved: memory.count(0) }
+        PackedNames { list: Collection::new(Kind::List), reserved: memory.empty(Consumer::Listing) }
     }
 
     /// Appends a name.
     ///
     /// # Errors
     /// It does not fit into memory: `Busy` if other requests hold some.
-    pub fn push(&mut self, name: &[u8], memory: &WorkingMemory) -> Result<(), Rejected> {
+    pub fn push(&mut self, name: &[u8]) -> Result<(), Rejected> {
         let list = self.list.as_ref();
-        let reserved_bytes = self.reserved.bytes();
         let count = list.count();
-        let bytes = list.weight() + name.len();
-        let begins_step = bytes / MEASURED_BYTES > reserved_bytes / MEASURED_BYTES;
-        if begins_step && memory.free_in_process() < MEASURED_BYTES {
-            let is_alone = memory.is_alone(reserved_bytes);
-            return Err(if is_alone { Rejected::OutOfMemory } else { Rejected::Busy });
-        }
-        let more = bytes.saturating_sub(reserved_bytes);
-        if bytes <= memory.max() && more < memory.free_for_listings() {
-            self.reserved.resize(reserved_bytes + more);
-        } else if !self.reserved.grow(more) {
-            return Err(if bytes < memory.nearly_all() {
-                Rejected::Busy
-            } else {
-                Rejected::OutOfMemory
-            });
-        }
+        let more = (list.weight() + name.len()).saturating_sub(self.reserved.bytes());
+        self.reserved.try_grow(more).map_err(|refusal| match refusal {
+            NoMemory::Busy(_) => Rejected::Busy,
+            NoMemory::TooLarge => Rejected::OutOfMemory,
+        })?;
         self.list.insert(count, name);
+        self.reserved.set_unallocated(0);
         Ok(())
     }
 
@@ -84,14 +72,14 @@ mod tests {
         memory.set_max(8 << 20);
         let list = |kilobytes: usize| {
             let mut names = PackedNames::new(&memory);
-            let pushed = (0..kilobytes).try_for_each(|_| names.push(&[b'k'; 1_000], &memory));
+            let pushed = (0..kilobytes).try_for_each(|_| names.push(&[b'k'; 1_000]));
             pushed.map(|()| names)
         };
         assert_eq!(list(8_500).err(), Some(Rejected::OutOfMemory));
-        let _computation = memory.reserve(8 << 20).unwrap();
+        let _computation = memory.force(Consumer::Read, 8 << 20);
         let _first = list(600).unwrap();
         assert_eq!(list(600).err(), Some(Rejected::Busy));
-        memory.set_spare(1 << 20);
+        memory.set_spare(2 << 20);
         assert_eq!(list(600).err(), None);
     }
 }

@@ -11,7 +11,9 @@
 use std::sync::Arc;
 
 use nodesync_base::types::groups::Layout;
-use nodesync_base::types::{Failure, Outcome, Record, Reserved, Shortage, UnixTime, Value};
+use nodesync_base::types::{
+    Consumer, Failure, Outcome, Record, Reserved, Shortage, UnixTime, Value,
+};
 use nodesync_base::values::cold;
 use nodesync_commands::{Command, Estimate, Records, Scope, Sizes};
 
@@ -157,8 +159,11 @@ impl ReadTask {
             let memory = store.working_memory();
             let bytes: usize = self.captured.shares().iter().map(Value::record_bytes).sum();
             let bytes = bytes.min(memory.max() / CAPTURED_PART);
-            self.queued =
-                if may_wait { memory.admit_reply(bytes, true)? } else { memory.count(bytes) };
+            self.queued = if may_wait {
+                memory.admit_reply(bytes, true)?.passed_to(Consumer::Read)
+            } else {
+                memory.force(Consumer::Read, bytes)
+            };
         }
         Ok(())
     }

@@ -133,7 +133,7 @@ impl Walk {
         let packed = self.packed.get_or_insert_with(|| PackedNames::new(memory));
         let sorted =
             self.under_way.as_mut().map_or(self.names.len(), |it| mem::take(&mut it.found_before));
-        self.names.drain(..sorted).try_for_each(|name| packed.push(&name, memory))
+        self.names.drain(..sorted).try_for_each(|name| packed.push(&name))
     }
 
     fn outcome(&mut self, store: &Store) -> Outcome {

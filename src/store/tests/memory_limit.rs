@@ -4,8 +4,8 @@ use std::cell::Cell;
 
 use nodesync_base::types::libraries::LibraryEffects;
 use nodesync_base::types::{
-    ExpireWhen, Expiry, FreeMemory, Level, MemoryLimit, Metadata, Outcome, Payload, ReplyBudget,
-    ReplyFormat,
+    Consumer, ExpireWhen, Expiry, FreeMemory, Level, MemoryLimit, Metadata, Outcome, Payload,
+    ReplyBudget, ReplyFormat,
 };
 use nodesync_base::values::geo::{Area, Unit};
 use nodesync_base::values::{Kind, Score, StreamId};
@@ -487,7 +487,7 @@ fn a_read_whose_result_the_node_has_no_memory_for_is_refused() {
         let run = || store.applied_view(store.time()).read_large(&read, store.read(&read));
         store.working_memory().set_max(1 << 20);
         assert!(!matches!(run().unwrap(), Outcome::Failed(_)), "{read:?}");
-        let others = store.working_memory().reserve(1 << 20).unwrap();
+        let others = store.working_memory().force(Consumer::Reply, 1 << 20);
         assert!(run().is_err(), "{read:?}");
         drop(others);
         store.working_memory().set_max(10_000);

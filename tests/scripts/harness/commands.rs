@@ -36,6 +36,7 @@
 //! | `store 1 5000 tombstones=900` | … and that its tombstones take 900 more |
 //! | `store 1 5000 reserve=900` | … and that a copy of a huge value would take 900 |
 //! | `worked 1 5000` | tells node 1 that its store has read 5000 bytes of long values for writes |
+//! | `process 1 500` | tells node 1 that its process may grow by only 500 bytes |
 //! | `bound 1 9000` | tells node 1 that its data may take 9000 bytes |
 //! | `stamp 1 x=1 y` | node 1's client sets x and deletes y in one eventual request |
 //! | `cancel-stamp 1 2` | node 1's client cancels its eventual request n1~2 |
@@ -395,6 +396,7 @@ impl Cluster {
             "stop" => self.step(id, Input::Stop),
             "store" => self.measure_store(id, args)?,
             "worked" => self.step(id, Input::StoreWorked(args.take()?)),
+            "process" => self.step(id, Input::ProcessMeasured(Some(args.take()?))),
             "bound" => self.step(id, Input::MemoryBound(args.take()?)),
             "space" => {
                 let free = args.take()?;

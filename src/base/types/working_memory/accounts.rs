@@ -22,6 +22,13 @@ pub(super) struct Holding {
 }
 
 impl Holding {
+    /// This holding with further bytes that are not allocated yet.
+    #[inline]
+    pub fn with_unallocated(self, bytes: usize) -> Holding {
+        let unallocated = self.unallocated.saturating_add(bytes);
+        Holding { bytes: self.bytes.saturating_add(bytes), unallocated, ..self }
+    }
+
     /// The part that the pool counts.
     #[inline]
     pub fn counted(self) -> Holding {

@@ -8,8 +8,10 @@ pub enum Consumer {
     /// A reply that is a copy, or that keeps a replaced value, until its client has read it.
     #[default]
     Reply,
-    /// A read that computes or lists, such as `ZUNION` or `KEYS`.
+    /// A read that computes, such as `ZUNION`.
     Read,
+    /// The names that `KEYS` or `SCAN` has found.
+    Listing,
     /// The copies that a write makes, such as the decoded payload of `RESTORE`.
     Write,
     /// Cold values that a request loads.
@@ -30,10 +32,11 @@ pub enum Consumer {
 
 impl Consumer {
     /// All consumers, in the order of their declaration.
-    pub const ALL: [Consumer; 11] = [
+    pub const ALL: [Consumer; 12] = [
         Consumer::Request,
         Consumer::Reply,
         Consumer::Read,
+        Consumer::Listing,
         Consumer::Write,
         Consumer::Load,
         Consumer::Script,
@@ -50,6 +53,7 @@ impl Consumer {
             Consumer::Request => "requests",
             Consumer::Reply => "replies",
             Consumer::Read => "reads",
+            Consumer::Listing => "listings",
             Consumer::Write => "writes",
             Consumer::Load => "loads",
             Consumer::Script => "scripts",

@@ -1,6 +1,5 @@
 //! The resources of clients and commands: CLIENT LIST, the statistics of commands in INFO, MEMORY.
 
-use nodesync_base::platform::own_process::resident_bytes;
 use nodesync_protocol::{Protocol, Reply, setting};
 use nodesync_raft::replica::Status;
 
@@ -105,7 +104,7 @@ pub fn stage_stats(shared: &Shared, _: &Status, out: &mut String) {
 pub fn memory_stats(shared: &Shared) -> Reply {
     let parts = shared.memory_parts(&shared.core.status());
     let (used, keys) = (parts.total(), shared.store.stats().keys);
-    let resident = resident_bytes();
+    let resident = shared.gauge.resident();
     let integer = |number| Reply::Integer(i64::try_from(number).unwrap_or(i64::MAX));
     let peak = shared.samples.memory_peak.note(used);
     let entries = [

@@ -15,11 +15,13 @@
 //! The memory in use is the store as it was measured last, the log in memory, the entries that the
 //! store had not applied then, and eventual writes that are not in the log yet. Tombstones have a
 //! budget of their own (`eventual/floor.rs`). With `--maxdisk` less counts (`memory/tiering.rs`).
+//! A process that nears its own limit lowers the bound (`memory/process.rs`).
 //!
 //! [`MemoryMeter`] holds the measurements, and [`MemoryBudget`] derives the verdicts from them.
 
 mod budget;
 mod capacity;
+mod process;
 mod tiering;
 
 use nodesync_base::types::{Evictable, Index, MemoryLimit, TierMemory};
@@ -27,6 +29,7 @@ use nodesync_base::types::{Evictable, Index, MemoryLimit, TierMemory};
 use crate::replica::log::Log;
 use crate::replica::{Settings, TombstoneMemory};
 pub(in crate::replica) use budget::{MemoryBudget, NodeCondition};
+use process::ProcessMeter;
 use tiering::TierMeter;
 
 /// Memory counts as full when less than the bound divided by this is left. So a session refuses
@@ -71,6 +74,7 @@ pub(in crate::replica) struct MemoryMeter {
     /// Whether eviction can free a part of the data.
     evictable: Evictable,
     tier: TierMeter,
+    process: ProcessMeter,
     /// The least memory in use since the bound was last changed, or since data arrived that was
     /// written under a higher one.
     used_least: u64,
@@ -165,6 +169,11 @@ impl MemoryMeter {
         }
         self.used_least = self.used_least.min(self.used(log, outbox_bytes));
         self.replays_upto.take_if(|last| size.applied >= *last);
+    }
+
+    /// Takes in the bytes by which a process near its limit may still grow.
+    pub fn note_process(&mut self, free: Option<u64>, log: &Log, outbox_bytes: u64) {
+        self.process.note(free, self.used(log, outbox_bytes));
     }
 
     /// Notes whether writes are refused. Returns true if that has changed, and needs a report.

@@ -248,6 +248,9 @@ impl Replica {
                 self.eventual.observe_tombstones(&self.floor);
                 self.store_measured(StoreSize { bytes, data, indexes, applied }, effects);
             }
+            Input::ProcessMeasured(free) => {
+                self.memory.note_process(free, self.raft.log(), self.eventual.backlog().1 as u64);
+            }
             Input::StoreWorked(bytes) => {
                 let pace = self.admission().snapshot_pace();
                 self.compaction.add_work(bytes, pace, &self.raft, effects);

@@ -72,11 +72,13 @@ impl<'a> MemoryBudget<'a> {
         let ignored = if self.node.is_bypassed { self.log_bytes() } else { 0 };
         let hard = self.meter.hard_limit();
         let beside = self.meter.beside_data(self.raft.log(), self.node.outbox_bytes) - ignored;
-        let mut soft = max;
+        let ceiling = self.meter.process.ceiling();
+        let mut soft = max.min(ceiling);
         if self.meter.evictable != Evictable::Off {
             // Eviction goes by this limit, so the node must not count as full below it.
             let log_max = (max / EVICTING_LOG_PART).max(self.meter.log_bytes_within_bound() as u64);
-            soft = self.meter.full_mark() + self.log_bytes().saturating_sub(log_max + ignored);
+            let full_mark = self.meter.full_mark().min(ceiling);
+            soft = full_mark + self.log_bytes().saturating_sub(log_max + ignored);
         }
         // An evicted document frees its part of the indexes too. If they counted as fixed, indexes
         // above the bound would leave the data no memory at all, and every key would be evicted.
@@ -158,7 +160,11 @@ impl<'a> MemoryBudget<'a> {
 
     /// True if this node has no memory for more data, or is at its `maxdisk`.
     pub fn is_own_full(&self) -> bool {
-        self.meter.is_full_at(self.used()) || self.meter.is_at_maxdisk()
+        self.is_full_at(self.used()) || self.meter.is_at_maxdisk()
+    }
+
+    fn is_full_at(&self, used: u64) -> bool {
+        self.meter.is_full_at(used) || self.meter.process.is_full_at(used)
     }
 
     /// True if this node is full, and has more log in memory than its bound allows.
@@ -173,7 +179,7 @@ impl<'a> MemoryBudget<'a> {
     /// True if this node is full, but would not be without its log.
     pub fn is_full_only_with_log(&self) -> bool {
         let used = self.used();
-        self.meter.is_full_at(used) && !self.meter.is_full_at(used - self.log_bytes())
+        self.is_full_at(used) && !self.is_full_at(used - self.log_bytes())
     }
 
     /// True if writes that add data are refused: a live member is full, and eviction cannot help.
