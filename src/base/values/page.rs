@@ -307,8 +307,8 @@ impl Page {
         let len = old_len - place.len() + added;
         steps::count_bytes(added + tail);
         if len > self.bytes.capacity() {
-            // An eighth more, so that a long page is not moved for each entry. Not of the new entry:
-            // a long one stays alone in its page, and the allocator ignores a trim of below a half.
+            // An eighth more, so that a long page is not moved for each entry. The new entry earns
+            // none: a long one stays alone in its page, and the allocator ignores a small trim.
             let capacity = (len + old_len / 8).next_multiple_of(CAPACITY_STEP);
             self.bytes.reserve_exact(capacity - old_len);
         }
