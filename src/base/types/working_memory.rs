@@ -412,11 +412,6 @@ impl WorkingMemory {
         self.measure_for(self.max().saturating_mul(2))
     }
 
-    /// True if the process has reached its limit, also after freed pages have gone back.
-    pub fn is_short(&self) -> bool {
-        self.measure_for(1).at_most == 0
-    }
-
     /// Measures the process for work that needs this many bytes.
     fn measure_for(&self, needed: usize) -> FreeMemory {
         let Some(gauge) = self.gauge.get() else { return FreeMemory::default() };
