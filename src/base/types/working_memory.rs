@@ -222,6 +222,11 @@ impl WorkingMemory {
         self.available_to(Holding::default())
     }
 
+    /// True if these bytes would fit once all reservations have ended.
+    pub fn fits_alone(&self, bytes: usize) -> bool {
+        self.judge(Holding::default(), bytes).1 != Err(NoMemory::TooLarge)
+    }
+
     fn available_to(&self, own: Holding) -> Available {
         let free = self.measure();
         self.capacity(&self.accounts.lock(), own, free)

@@ -16,7 +16,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Instant;
 
-use nodesync_base::types::{Reserved, Value};
+use nodesync_base::types::{Consumer, Reserved, Value};
 use nodesync_protocol::READ_BYTES;
 use nodesync_service::SessionDriver;
 
@@ -24,20 +24,10 @@ use super::large_values::LargeValue;
 use super::memory::ClientMemory;
 use super::read_turns::{TurnState, TurnTicket};
 use super::registry::{Clients, ConnectedClient, SharedReadTurns};
-use crate::process::heap;
 
 /// A smaller record is counted for each client that shares it, because looking it up would cost too
 /// much.
 const SMALL_BYTES: usize = 4 << 10;
-
-/// The process is short of memory if less than the working memory divided by this is free.
-const SHORTAGE_PARTS: usize = 8;
-
-/// The same for replaced values. They are counted only at each heartbeat, so the margin is wider.
-const RETAINED_SHORTAGE_PARTS: usize = 3;
-
-/// A shortage leaves the clients at least their limit divided by this.
-const KEPT_PARTS: usize = 8;
 
 /// The memory of one client. Dropping it frees the whole charge.
 pub struct Charge {
@@ -76,7 +66,7 @@ impl Charge {
             client: Arc::clone(client),
             own: 0,
             values: HeldValues::default(),
-            reserved: memory.working.count(0),
+            reserved: memory.working.empty(Consumer::Reply),
             revision: 0,
             read_turns: Arc::clone(&clients.read_turns),
             turn: None,
@@ -256,16 +246,13 @@ impl Clients {
         self.shrink_to(self.memory.max());
     }
 
-    /// Halves the memory of the clients if `ulimit -d` is nearly used up. The allocator
-    /// rounds blocks up, so data and clients may not fit although both keep to their limits.
+    /// Halves the memory of the clients if it is tight and the process is near its limit. Data and
+    /// clients may not fit although both keep to their limits, because the allocator leaves gaps.
     /// Returns true if it may have evicted clients.
     pub fn relieve_process(&self) -> bool {
-        let (kept, working) = (self.memory.max() / KEPT_PARTS, &self.memory.working);
-        let is_short = heap::is_exact()
-            && self.memory.bytes() > kept
-            && working.free_in_process() < working.max() / SHORTAGE_PARTS;
+        let is_short = self.memory.is_tight() && self.memory.working.is_short();
         if is_short {
-            self.shrink_to(kept.max(self.memory.bytes() / 2));
+            self.shrink_to(self.memory.tight_bytes().max(self.memory.bytes() / 2));
         }
         is_short
     }
@@ -278,7 +265,7 @@ impl Clients {
         let (working, large) = (&self.memory.working, &self.memory.large);
         let bytes_min = working.negligible_bytes();
         let is_kept = !large.lock().retainers(bytes_min).is_empty();
-        if is_kept && working.free_in_process() < working.max() / RETAINED_SHORTAGE_PARTS {
+        if is_kept && working.is_short() {
             self.evict_retainers(bytes_min);
         }
     }

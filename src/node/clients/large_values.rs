@@ -10,7 +10,7 @@
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
-use nodesync_base::types::{Reserved, Value};
+use nodesync_base::types::{Consumer, Reserved, Value};
 use nodesync_store::Store;
 
 /// A smaller value counts as if it were replaced. This bounds the number of values to look at.
@@ -49,7 +49,7 @@ impl Readers {
         if self.retained.is_some() || store.has_record_at(&value.key, value.address) {
             return 0;
         }
-        self.retained = Some(store.working_memory().count(value.bytes));
+        self.retained = Some(store.working_memory().force(Consumer::Reply, value.bytes));
         value.bytes
     }
 }

@@ -124,7 +124,11 @@ impl ClientMemory {
     /// True if idle clients must free their buffers, and writers must take turns. The rest of the
     /// limit is for those turns, for the first bytes of the waiting requests, and for replies.
     pub fn is_tight(&self) -> bool {
-        self.bytes() > self.max() / TIGHT_PARTS
+        self.bytes() > self.tight_bytes()
+    }
+
+    pub(super) fn tight_bytes(&self) -> usize {
+        self.max() / TIGHT_PARTS
     }
 
     /// True if a client with `own` bytes may take requests beside those in flight. Its memory may

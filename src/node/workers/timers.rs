@@ -52,6 +52,7 @@ pub fn run_heartbeat(shared: &Arc<Shared>, mut roster: Roster, stopped: &Receive
         shared.core.step_with_clock([store, process, Input::Alarm(Alarm::Heartbeat)]);
         tend_memory(shared, free);
         shared.clients.check_retained();
+        shared.clients.relieve_process();
         shared.clients.end_overdue_turns();
         shared.core.send_hints();
         tend_tiering(shared);

@@ -30,9 +30,7 @@ pub fn decoded<'a>(
     let mut result = None;
     // The payload may be compressed, so its own length does not tell the memory.
     let mut fits = |bytes: usize| {
-        let spare = if bytes >= memory.nearly_all() { memory.spare() } else { 0 };
-        let free = if bytes > memory.small_bytes() { memory.free_in_process() } else { usize::MAX };
-        let len_max = limits.value_bytes_max.min(bytes.saturating_add(spare).min(free) / COPIES);
+        let len_max = limits.value_bytes_max.min(bytes / COPIES);
         let is_cut_short =
             |error: &Error| matches!(error, Error::TooLong(_)) && len_max < limits.value_bytes_max;
         let converted = convert(args.at(3), len_max, key_len, buffer);

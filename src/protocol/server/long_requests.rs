@@ -8,11 +8,15 @@
 //! - No request overtakes one that waits.
 //! - A client that stops sending loses its place and its reservation. Its bytes still count against
 //!   `--max-client-memory`. When it sends again, it joins the end of the queue.
+//!
+//! A request that these rules admit acquires its memory from the pool, like any other work. Only
+//! the first waiting request can go on, so each change of the queue wakes that one.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::task::Waker;
 
-use nodesync_base::types::{NodeId, Reserved, WorkingMemory};
+use nodesync_base::types::{Consumer, NodeId, QueuePlace, Reserved, Shortage, WorkingMemory};
 use parking_lot::Mutex;
 
 use super::group_turn::GroupTurn;
@@ -44,7 +48,10 @@ struct Admission {
     /// The bytes that the request may use.
     granted: usize,
     reserved: Reserved,
-    is_waiting: bool,
+    /// Set while the request waits, …
+    waker: Option<Waker>,
+    /// … and its place in the pool's queue, while only the pool holds it up.
+    place: QueuePlace,
     /// True once it has not fitted into this node's part of the share.
     needs_turn: bool,
     /// True once the request waits for the node, and no longer for its client.
@@ -76,49 +83,107 @@ impl LongRequests {
         let Admissions { all, turn, .. } = &mut *self.0.lock();
         let oldest = all.iter().find(|(_, it)| it.needs_turn).map(|(number, _)| *number);
         turn.update(id, peers, oldest, is_behind);
+        if oldest.is_some() {
+            wake_first(all);
+        }
         turn.ticket
     }
 
     /// Takes the memory of clients that have stopped sending. Call it once a second.
     pub fn drop_stalled(&self) {
         self.0.lock().all.retain(|_, it| {
+            // A waiting request asks again, unless its client has stopped reading earlier replies.
+            it.waker.iter().for_each(Waker::wake_by_ref);
             it.idle_checks += u32::from(!it.is_launched);
             it.idle_checks <= IDLE_CHECKS_MAX
         });
     }
 }
 
+fn wake_first(all: &BTreeMap<u64, Admission>) {
+    if let Some(waker) = all.values().find_map(|it| it.waker.as_ref()) {
+        waker.wake_by_ref();
+    }
+}
+
+impl Admission {
+    /// Grows the reservation to `bytes`. False if the pool lacks them: then it wakes `waker`.
+    fn reserve(
+        &mut self,
+        bytes: usize,
+        is_oldest: bool,
+        memory: &Arc<WorkingMemory>,
+        waker: &Waker,
+    ) -> bool {
+        // `bytes` is an upper bound. The session refuses a request whose real need does not fit.
+        let more = bytes.saturating_sub(self.reserved.bytes()).min(self.reserved.available().alone);
+        if self.granted == 0 {
+            let acquired = memory.acquire(Consumer::Request, more, &mut self.place, waker);
+            return acquired.map(|reserved| self.reserved = reserved).is_ok();
+        }
+        if self.reserved.try_grow(more).is_err() {
+            // An upload cannot free its bytes and begin again. So the oldest one exceeds the
+            // budget, and the requests that wait for its memory get it soon.
+            if !is_oldest || !memory.may_overdraw(more) {
+                memory.wait(Shortage(more), &mut self.place, waker);
+                return false;
+            }
+            self.reserved.force(more);
+        }
+        self.place = QueuePlace::default();
+        true
+    }
+}
+
 impl RequestPermit {
-    /// Asks for `bytes` in all, and shows that the client is active. False if it must ask again.
-    pub fn grow_to(&mut self, bytes: usize, memory: &Arc<WorkingMemory>) -> bool {
+    /// Asks for `bytes` in all, and shows that the client is active. False if it must ask again
+    /// when `waker` is woken.
+    pub fn grow_to(&mut self, bytes: usize, memory: &Arc<WorkingMemory>, waker: &Waker) -> bool {
         let Admissions { all, latest, turn } = &mut *self.queue.0.lock();
         let mut own = all.remove(&self.number).unwrap_or_else(|| {
             *latest += 1;
             self.number = *latest;
-            Admission { reserved: memory.count(0), ..Admission::default() }
+            Admission { reserved: memory.empty(Consumer::Request), ..Admission::default() }
         });
         let (mut older, eighth) = (all.range(..self.number).peekable(), memory.max() / 8);
         let others: usize = all.values().map(|it| it.granted).sum();
         let share = SHARE_EIGHTHS * eighth;
-        let is_next = older.peek().is_none()
-            || others + bytes <= share && older.all(|(_, it)| !it.is_waiting);
+        let is_oldest = older.peek().is_none();
+        let is_next =
+            is_oldest || others + bytes <= share && older.all(|(_, it)| it.waker.is_none());
         let needs_turn = others + bytes > share / (turn.live_peers + 1);
         own.needs_turn |= needs_turn;
         if bytes > own.granted && is_next && (!needs_turn || turn.admits(self.number)) {
             let wanted = bytes.min((TOTAL_EIGHTHS * eighth).saturating_sub(others));
-            if own.reserved.grow(wanted.saturating_sub(own.reserved.bytes())) {
+            if own.reserve(wanted, is_oldest, memory, waker) {
                 own.granted = bytes;
             }
+        } else {
+            own.place = QueuePlace::default();
         }
         let is_granted = bytes <= own.granted;
-        all.insert(self.number, Admission { is_waiting: !is_granted, idle_checks: 0, ..own });
+        let ends_wait = is_granted && own.waker.is_some();
+        let waker = (!is_granted).then(|| waker.clone());
+        all.insert(self.number, Admission { waker, idle_checks: 0, ..own });
+        if ends_wait {
+            wake_first(all);
+        }
         is_granted
+    }
+
+    /// Notes that this many of its bytes exist, so that the pool does not count them twice.
+    pub fn note_allocated(&self, bytes: usize) {
+        if let Some(Admission { reserved, .. }) = self.queue.0.lock().all.get_mut(&self.number) {
+            reserved.set_unallocated(reserved.bytes().saturating_sub(bytes));
+        }
     }
 
     /// Notes that the request has arrived whole. It keeps its place however long its answer takes.
     pub fn launch(&self) {
         if let Some(own) = self.queue.0.lock().all.get_mut(&self.number) {
             own.is_launched = true;
+            // The copy in the store counts against `--maxmemory`, and the others exist.
+            own.reserved.set_unallocated(0);
         }
     }
 
@@ -137,17 +202,38 @@ impl RequestPermit {
 
 impl Drop for RequestPermit {
     fn drop(&mut self) {
-        self.queue.0.lock().all.remove(&self.number);
+        let all = &mut self.queue.0.lock().all;
+        all.remove(&self.number);
+        wake_first(all);
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::sync::atomic::{AtomicBool, Ordering};
+    use std::task::Wake;
+
     use nodesync_base::rng::Rng;
 
     use super::*;
 
     const MB: usize = 1 << 20;
+
+    /// True from a wake-up to the next look.
+    #[derive(Default)]
+    struct Woken(AtomicBool);
+
+    impl Wake for Woken {
+        fn wake(self: Arc<Self>) {
+            self.0.store(true, Ordering::Relaxed);
+        }
+    }
+
+    impl Woken {
+        fn take(&self) -> bool {
+            self.0.swap(false, Ordering::Relaxed)
+        }
+    }
 
     fn node() -> (Arc<LongRequests>, Arc<WorkingMemory>) {
         let memory = Arc::<WorkingMemory>::default();
@@ -159,14 +245,22 @@ mod tests {
     fn requests_that_grow_in_any_order_all_end_within_the_budget() {
         for seed in 0..20 {
             let ((queue, memory), mut rng) = (node(), Rng::new(seed));
-            let request = |_| (queue.permit(), 1..2 + rng.below(100) as usize);
+            let request = |_| {
+                let may_ask = Arc::new(Woken(AtomicBool::new(true)));
+                (queue.permit(), 1..2 + rng.below(100) as usize, may_ask)
+            };
             let mut requests: Vec<_> = (0..12).map(request).collect();
             for step in 0.. {
                 assert!(step < 100_000, "seed {seed} is stuck: {queue:?}");
                 let at = rng.below(requests.len() as u64) as usize;
-                let (permit, sizes) = &mut requests[at];
-                sizes.start += usize::from(permit.grow_to(sizes.start * MB, &memory));
-                requests.retain(|(_, sizes)| sizes.start < sizes.end);
+                let (permit, sizes, may_ask) = &mut requests[at];
+                let waker = Waker::from(Arc::clone(may_ask));
+                // A request that waits asks again only after a wake-up.
+                if may_ask.take() && permit.grow_to(sizes.start * MB, &memory, &waker) {
+                    sizes.start += 1;
+                    waker.wake();
+                }
+                requests.retain(|(_, sizes, _)| sizes.start < sizes.end);
                 if requests.is_empty() {
                     break;
                 }
@@ -176,16 +270,29 @@ mod tests {
     }
 
     #[test]
+    fn a_release_of_other_work_wakes_the_first_request() {
+        let ((queue, memory), woken) = (node(), Arc::<Woken>::default());
+        let (mut permit, waker) = (queue.permit(), Waker::from(Arc::clone(&woken)));
+        let read = memory.force(Consumer::Read, 75 * MB);
+        assert!(!permit.grow_to(10 * MB, &memory, &waker) && !woken.take());
+        drop(read);
+        assert!(woken.take() && permit.grow_to(10 * MB, &memory, &waker));
+
+        let _read = memory.force(Consumer::Read, 70 * MB);
+        assert!(permit.grow_to(20 * MB, &memory, &waker), "the oldest upload exceeds the budget");
+    }
+
+    #[test]
     fn nobody_overtakes_a_request_unless_its_client_stalls() {
-        let (queue, memory) = node();
+        let ((queue, memory), waker) = (node(), Waker::noop());
         let [mut stalled, mut long, mut short] = [(); 3].map(|()| queue.permit());
-        assert!(stalled.grow_to(10 * MB, &memory));
+        assert!(stalled.grow_to(10 * MB, &memory, waker));
         for _ in 0..=IDLE_CHECKS_MAX {
-            assert!(!long.grow_to(25 * MB, &memory) && !short.grow_to(MB, &memory));
+            assert!(!long.grow_to(25 * MB, &memory, waker) && !short.grow_to(MB, &memory, waker));
             queue.drop_stalled();
         }
-        assert!(long.grow_to(25 * MB, &memory) && short.grow_to(MB, &memory));
-        assert!(!stalled.grow_to(10 * MB, &memory));
+        assert!(long.grow_to(25 * MB, &memory, waker) && short.grow_to(MB, &memory, waker));
+        assert!(!stalled.grow_to(10 * MB, &memory, waker));
         long.launch();
         (0..=IDLE_CHECKS_MAX).for_each(|_| queue.drop_stalled());
         assert_eq!(memory.used(), 25 * MB);

@@ -1,6 +1,8 @@
 //! The working memory of a long request or transaction. The session reserves it before it reads
 //! on, and holds it until the answer comes. Meanwhile the socket holds the client back.
 
+use std::task::Waker;
+
 use nodesync_base::types::{Consistency, REQUEST_COPIES};
 use nodesync_commands::table::Reply;
 
@@ -125,16 +127,23 @@ impl LongRequest {
         }
     }
 
-    /// Reserves the memory for the request so far. False if it must wait.
-    fn reserve(&mut self, size: RequestSize, reader: &mut RequestReader, limits: &Limits) -> bool {
+    /// Reserves the memory for the request so far. False if it must wait for `waker`.
+    fn reserve(
+        &mut self,
+        size: RequestSize,
+        reader: &mut RequestReader,
+        limits: &Limits,
+        waker: &Waker,
+    ) -> bool {
         let needed = reader.announced_len();
         // An estimate may be far too high, so it is capped, and never leads to OOM.
         let estimate = reader.expected_len().min(limits.working_memory.max() / 2);
         let bytes = size.memory + REQUEST_COPIES * estimate.saturating_sub(needed);
         let permit = self.permit.get_or_insert_with(|| limits.long_requests.permit());
-        if !permit.grow_to(bytes, &limits.working_memory) {
+        if !permit.grow_to(bytes, &limits.working_memory, waker) {
             return false;
         }
+        permit.note_allocated(size.arrived_len);
         // RESTORE reserves its memory itself, and would wait for this reservation.
         if calls(reader.request(), "restore") {
             permit.release_memory();
@@ -172,7 +181,9 @@ impl LongRequest {
         let has_grown = size.known_len >= self.admitted_len + STEP_BYTES
             || size.arrived_len.abs_diff(self.arrived_len) >= STEP_BYTES;
         // The driver asks for the first permit: it may want the request to wait for the log too.
-        if self.permit.is_none() || has_grown && !self.reserve(size, reader, limits) {
+        // After a refusal here it asks again, with its client's waker.
+        if self.permit.is_none() || has_grown && !self.reserve(size, reader, limits, Waker::noop())
+        {
             return Admission::Delayed;
         }
         Admission::Granted
@@ -190,11 +201,11 @@ impl LongRequest {
         if is_admitted && lacks_memory_for_copies(missing, reader, conn) {
             return true;
         }
-        if peak > memory.max_with_spare() {
-            return missing > memory.measure().at_least;
-        }
-        // A full process may have less than the budget. Only the longest requests measure it.
-        is_admitted && peak > memory.max() / 2 && missing > memory.free_in_process()
+        // A shorter one is never refused, because it may be a deletion that frees the memory.
+        let bound = if is_admitted { memory.negligible_bytes() } else { memory.max_with_spare() };
+        // The pool takes the received bytes for those of another request, which would end.
+        let received = self.reserved_bytes().min(self.arrived_len);
+        peak > bound && !memory.fits_alone(missing + received)
     }
 }
 
@@ -210,7 +221,7 @@ fn lacks_memory_for_copies(missing: usize, reader: &RequestReader, conn: &ConnSt
         || reader.word_count() > 0 && reader.request().is(0, "with");
     let copies = if is_eventual { FURTHER_EVENTUAL_COPIES } else { FURTHER_COPIES };
     // The allocator rounds each copy up.
-    missing + copies * (len + len / 8) > memory.free_in_process()
+    !memory.may_overdraw(missing + copies * (len + len / 8))
 }
 
 impl Session {
@@ -222,10 +233,10 @@ impl Session {
         (len > READ_BYTES && !self.long.has_permit()).then_some(Upload { len, missing_len })
     }
 
-    /// Reserves the memory for a [`Work::AwaitMemory`]. False if the request must wait.
-    pub fn reserve_request(&mut self) -> bool {
+    /// Reserves the memory for a [`Work::AwaitMemory`]. False if the request must wait for `waker`.
+    pub fn reserve_request(&mut self, waker: &Waker) -> bool {
         let size = RequestSize::of(&self.reader, &self.transaction);
-        self.long.reserve(size, &mut self.reader, &self.conn.server_info.limits)
+        self.long.reserve(size, &mut self.reader, &self.conn.server_info.limits, waker)
     }
 
     /// Refuses the request of a [`Work::AwaitMemory`], because it has waited too long.

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use nodesync_base::clock::Now;
-use nodesync_base::types::{Founding, Index, Rejected, Unserved, WorkingMemory};
+use nodesync_base::types::{Founding, Index, Rejected, Unserved};
 use nodesync_protocol::{Question, Reply, ScriptCall, Work};
 use nodesync_store::Store;
 
@@ -21,6 +21,9 @@ const LOADING_WAIT_MAX: Duration = Duration::from_millis(100);
 
 /// The backlog of eventual writes is long above the working memory divided by this.
 const BACKLOG_PARTS: usize = 16;
+
+/// The interval at which a long request looks for the end of a snapshot or of the drain.
+const LOG_LOOK_INTERVAL: Duration = Duration::from_millis(10);
 
 /// A reason to hold work back.
 pub(super) struct Hold {
@@ -161,10 +164,12 @@ fn answer_level(cx: &mut RunContext, is_known: bool) -> Polled {
 /// Lets a long request wait for working memory before its bytes are read.
 #[cold]
 pub(super) fn await_memory(cx: &mut RunContext, view: &impl NodeView) -> Polled {
-    let is_reserved = cx.session.reserve_request();
+    let is_reserved = cx.session.reserve_request(&view.waker());
     let must_wait = !is_reserved || is_log_behind(cx, view);
-    if must_wait && waiting_time(view) < cx.launched + cx.request_timeout {
-        return Polled::hold(Work::AwaitMemory, view.now() + WorkingMemory::PAUSE);
+    let deadline = cx.launched + cx.request_timeout;
+    if must_wait && waiting_time(view) < deadline {
+        let until = if is_reserved { view.now() + LOG_LOOK_INTERVAL } else { deadline };
+        return Polled::hold(Work::AwaitMemory, until);
     }
     view.end_wait();
     if !is_reserved {

@@ -12,7 +12,7 @@
 use std::sync::Arc;
 
 use super::{Failure, Outcome};
-use crate::types::{Reserved, Unknown, Unserved, WorkingMemory};
+use crate::types::{Consumer, Reserved, Unknown, Unserved, WorkingMemory};
 
 /// An outcome of up to this size always stays. Other clients may have commands in the same batch.
 const SMALL_BYTES: usize = 256;
@@ -87,12 +87,13 @@ impl ReplyBudget {
         let fits = if self.is_shared_out { bytes <= self.left } else { !self.is_spent() };
         self.left = self.left.saturating_sub(bytes);
         if fits && self.is_limited() {
-            let reserved = self.reserved.get_or_insert_with(|| memory.count(0));
-            // A small, full process has less memory than the least reply budget.
-            if memory.is_short_after(reserved.bytes(), bytes) {
+            let reserved = self.reserved.get_or_insert_with(|| memory.empty(Consumer::Reply));
+            // A small, full process has less memory than the least reply budget. This outcome
+            // exists already, so it is the last one to stay.
+            if !reserved.try_overdraw(bytes) {
+                reserved.force(bytes);
                 (self.left, self.share) = (0, Some(0));
             }
-            reserved.resize(reserved.bytes() + bytes);
         }
         fits
     }
