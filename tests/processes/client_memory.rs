@@ -37,6 +37,16 @@ fn idle_connections_lose_their_buffers_and_stay_open() {
 }
 
 #[test]
+#[cfg(target_os = "linux")]
+fn a_small_process_gives_only_some_connections_a_thread() {
+    let _shared = shared();
+    let cluster = Cluster::start(1, &["--io", "threads", "--process-memory", "256mb"]);
+    let _clients = connect(&cluster.nodes[0], 400);
+    let threads = std::fs::read_dir(format!("/proc/{}/task", cluster.nodes[0].pid())).unwrap();
+    assert!((100..250).contains(&threads.count()));
+}
+
+#[test]
 fn writers_whose_requests_exceed_the_limit_together_take_turns() {
     with_each_front_end("32mb", |node| {
         let clients = connect(node, 200);

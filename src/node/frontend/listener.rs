@@ -122,11 +122,22 @@ pub fn hand_over(shared: &Arc<Shared>, stream: TcpStream, address: SocketAddr) -
     let counted = shared.clients.connect();
     let connection = NewConnection { stream, tls: None, address, counted };
     match shared.config.io {
-        Io::Threads if shared.clients.connections() <= shared.connection_limits.client_threads => {
+        Io::Threads if shared.clients.connections() <= client_threads_max(shared) => {
             by_the_pool(shared, connection, threads::serve)
         }
         Io::Threads | Io::Poll => shared.loops.take(connection),
     }
+}
+
+/// The most connections that get a thread each. A loop serves further ones.
+fn client_threads_max(shared: &Shared) -> usize {
+    // Its stack and its pages in the allocator keep about 200 KB resident, even while it is idle.
+    const PROCESS_BYTES_PER_THREAD: u64 = 2 << 20;
+    let within_memory = shared.gauge.limit() / PROCESS_BYTES_PER_THREAD;
+    shared
+        .connection_limits
+        .client_threads
+        .min(usize::try_from(within_memory).unwrap_or(usize::MAX))
 }
 
 /// Gives a new connection to a thread that speaks HTTP.
