@@ -56,24 +56,7 @@ pub fn run(
     writer.count_listeners_by(shared.pubsub.listener_count());
     indexer::note_backlogs(shared);
     let mut reads = ParkedReads::default();
-    let mut applier = Applier {
-        shared,
-        writer,
-        snapshot_work,
-        log: shared.log_reader.clone(),
-        done: Vec::new(),
-        failed: false,
-        held: HeldWork::default(),
-        look_ahead: LookAhead::default(),
-        noted: None,
-        digest: Weak::new(),
-        snapshots: RunningSnapshots::default(),
-        residency: ResidencyDriver::new(shared),
-        defrag: DefragDriver::new(shared),
-        layout_news: LayoutNews::default(),
-        evictable: Evictable::Off,
-        unmeasured_bytes: 0,
-    };
+    let mut applier = Applier::new(shared, writer, snapshot_work);
     shared.store.memory.set_snapshot_wait(applier.snapshots.waiter());
     applier.note_evictable();
     pubsub::note_applied(shared, applier.writer.applied().index);
@@ -159,7 +142,32 @@ struct Subscribers {
     blocked_clients: bool,
 }
 
-impl Applier<'_> {
+impl<'a> Applier<'a> {
+    fn new(
+        shared: &'a Shared,
+        writer: Writer,
+        snapshot_work: &'a Sender<SnapshotWork>,
+    ) -> Applier<'a> {
+        Applier {
+            shared,
+            writer,
+            snapshot_work,
+            log: shared.log_reader.clone(),
+            done: Vec::new(),
+            failed: false,
+            held: HeldWork::default(),
+            look_ahead: LookAhead::default(),
+            noted: None,
+            digest: Weak::new(),
+            snapshots: RunningSnapshots::default(),
+            residency: ResidencyDriver::new(shared),
+            defrag: DefragDriver::new(shared),
+            layout_news: LayoutNews::default(),
+            evictable: Evictable::Off,
+            unmeasured_bytes: 0,
+        }
+    }
+
     fn apply_or_hold(&mut self, work: ApplyWork) {
         if let Some(work) = self.held.admit(work, &self.writer) {
             self.apply(work);

@@ -184,7 +184,7 @@ impl Builder {
         self.growing_index().document_bytes()
     }
 
-    /// About the bytes by which its remaining changes enlarge the documents. A build does not count.
+    /// About the bytes by which its remaining changes enlarge the documents, without a build.
     pub fn added_bytes(&self) -> u64 {
         self.added_bytes
     }

@@ -570,7 +570,8 @@ impl Indexes {
         if bytes.saturating_sub(admitted_at) <= memory.small_bytes() as u64 {
             return true;
         }
-        let has_memory = !memory.is_short();
+        // Writers stop once the process is short. Their last documents must still go in.
+        let has_memory = memory.may_overdraw(memory.small_bytes());
         if has_memory {
             self.admitted_at.store(bytes, Ordering::Relaxed);
         }
