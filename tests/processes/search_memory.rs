@@ -112,6 +112,17 @@ fn a_query_of_many_series_uses_the_free_memory() {
 }
 
 #[test]
+fn a_reply_beyond_the_memory_of_clients_is_refused_and_its_client_stays() {
+    let _shared = shared();
+    let cluster = Cluster::start(1, &["--process-memory=256mb", "--max-client-memory=16mb"]);
+    let (client, filler) = (&mut patient_client(&cluster.nodes[0]), "x".repeat(1 << 20));
+    expect(client, CREATE, "+OK");
+    (0..20).for_each(|n| write(client, &["HSET", &format!("doc:{n}"), "pad", &filler]));
+    assert_error(&ask(client, "FT.SEARCH docs * LIMIT 0 20"), &["OOM the query"]);
+    assert_eq!(ask(client, "FT.SEARCH docs * LIMIT 0 10").items().len(), 1 + 2 * 10);
+}
+
+#[test]
 fn queries_that_wait_for_memory_go_on_when_it_is_released() {
     let _shared = shared();
     // Without a wake-up a query would sleep for half of this time, longer than its client waits.
@@ -121,8 +132,8 @@ fn queries_that_wait_for_memory_go_on_when_it_is_released() {
     fill_index(client, 1_600);
     let query = ["FT.AGGREGATE", "docs", "*", "LOAD", "1", "__key"];
     client.send(&query).unwrap();
-    let is_held = || (node.info_number("working_memory") > 8 << 20).then_some(());
-    eventually("the unread reply holds memory", SOON, is_held);
+    // From its first byte on, the unread reply holds the memory.
+    client.stream().peek(&mut [0]).unwrap();
     let shortages = node.info_number("working_memory_shortages");
     let waiting = &mut patient_client(node);
     waiting.send(&query).unwrap();

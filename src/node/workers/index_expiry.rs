@@ -46,6 +46,7 @@ fn run(shared: &Shared) {
         wait_max: timeout,
         query_time: timeout,
         cursor_bytes_max: shared.memory_limits().cursor_bytes(),
+        reply_bytes_max: &|| usize::MAX,
         batch_len_max: usize::MAX,
     };
     let (mut expiry, waiter, mut answer) = (IndexExpiry::default(), Arc::default(), None);

@@ -64,6 +64,8 @@ pub struct SearchContext<'a> {
     pub query_time: Duration,
     /// The most memory of a query with a cursor. Other queries may take all that the pool gives.
     pub cursor_bytes_max: usize,
+    /// The longest reply for which the node would not close its client.
+    pub reply_bytes_max: &'a dyn Fn() -> usize,
     /// The most rows or keys of a batch, the same at all nodes. Only the simulator sets a limit.
     pub batch_len_max: usize,
 }
@@ -262,7 +264,13 @@ impl SearchJob {
         });
         drop(run);
         self.report_time(cx.store, began);
-        result
+        match result? {
+            // An error tells the client what to change, and a closed connection does not.
+            SearchEnd::LongReply(_, reserved) if reserved.bytes() > (cx.reply_bytes_max)() => {
+                Err(Budget::OUT_OF_MEMORY.into())
+            }
+            end => Ok(end),
+        }
     }
 }
 

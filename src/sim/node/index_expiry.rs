@@ -45,6 +45,7 @@ impl Node<'_> {
                 wait_max: timeout,
                 query_time: timeout,
                 cursor_bytes_max: 64 << 20,
+                reply_bytes_max: &|| usize::MAX,
                 batch_len_max,
             };
             let request = thread.expiry.next(&context, answer);
