@@ -127,6 +127,8 @@ pub enum Scenario {
     LaggingReads,
     /// Workers drain their queues while a follower with a lower `maxmemory` replays its log.
     ReplayingFollower,
+    /// A follower whose process is full has data and computations refused, until it has shrunk.
+    FullProcess,
     /// A node that has missed a committed write wins no election.
     StaleCandidate,
     /// A node on an older copy of its directory does not vote for a node that lacks a write.

@@ -56,6 +56,7 @@ mod page_data;
 mod page_socket;
 mod permanent_settings;
 mod platform;
+mod process_memory;
 mod pubsub;
 mod queues;
 mod rdb;

@@ -147,6 +147,7 @@ impl Node<'_> {
             let bytes = if suspends { SUSPENDING_WORKING_BYTES } else { WORKING_BYTES };
             process.writer.store().working_memory().set_max(bytes);
         }
+        process.gauge.supply(process.writer.store().working_memory());
         process.is_hasty = self.mutant == Some(Mutant::ReadyAtOnce);
         let members = self.snapshot_members(&process.writer);
         self.machine.process = Some(process);

@@ -59,6 +59,14 @@ impl Node<'_> {
         self.step(vec![Input::MemoryBound(self.memory_max())]);
     }
 
+    /// Gives the process this budget of working memory, and leaves it `free` bytes; `None` for any
+    /// number.
+    pub fn limit_process(&mut self, working_bytes: usize, free: Option<u64>) {
+        let Some(process) = &self.machine.process else { return };
+        process.writer.store().working_memory().set_max(working_bytes);
+        process.gauge.set_free(free);
+    }
+
     /// Gives the replica the size of its store, and the peers its hints.
     pub fn measure_memory(&mut self) {
         let Some(process) = &self.machine.process else { return };

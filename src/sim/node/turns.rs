@@ -176,8 +176,9 @@ impl Node<'_> {
                 }
                 if alarm == Alarm::Heartbeat {
                     let ticket = process.uploads.heartbeat(now, &process.shell.replica().status());
+                    let (store, free) = (process.measure_store(), process.gauge.input());
                     // As in a server, a new ticket travels with the next heartbeat.
-                    vec![Input::Clock(wall), process.measure_store(), Input::Alarm(alarm), ticket]
+                    vec![Input::Clock(wall), store, free, Input::Alarm(alarm), ticket]
                 } else {
                     vec![Input::Alarm(alarm)]
                 }

@@ -17,8 +17,8 @@ use self::members::{
     upgrade_one_node_late,
 };
 use self::requests::{
-    delegate_to_dying_leader, increment_undrained_write, leave_during_pop, let_script_time_out,
-    read_at_lagging_follower, stamp_first_part_only, work_beside_a_replay,
+    delegate_to_dying_leader, fill_a_process, increment_undrained_write, leave_during_pop,
+    let_script_time_out, read_at_lagging_follower, stamp_first_part_only, work_beside_a_replay,
 };
 use self::slowness::{fail_over_slowly, lose_the_lead_repeatedly, pause_again_and_again};
 use self::storage::{
@@ -36,6 +36,7 @@ pub fn play(stage: &mut impl Stage, scenario: Scenario, options: &Options) -> Re
     match scenario {
         Scenario::LaggingReads => read_at_lagging_follower(stage),
         Scenario::ReplayingFollower => work_beside_a_replay(stage),
+        Scenario::FullProcess => fill_a_process(stage),
         Scenario::StaleCandidate => campaign_with_stale_log(stage),
         Scenario::OlderCopy => vote_from_older_copy(stage),
         Scenario::ForeignDirectory => campaign_with_foreign_log(stage),

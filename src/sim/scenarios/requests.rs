@@ -63,6 +63,31 @@ pub(super) fn work_beside_a_replay(stage: &mut impl Stage) {
     bound_memory(stage, former_max);
 }
 
+pub(super) fn fill_a_process(stage: &mut impl Stage) {
+    // The member is no small result for this budget.
+    const WORKING_BYTES: usize = 64 << 10;
+    expect(stage, LEADER, &format!("SADD set {}", "m".repeat(600)), "1");
+    expect(stage, LEADER, "SET old 1", "OK");
+    bound_memory(stage, 0);
+
+    stage.node(FOLLOWER).limit_process(WORKING_BYTES, Some(0));
+    stage.pass(5 * MOMENT);
+    expect(stage, LEADER, "SET new 1", "OOM");
+    expect(stage, FOLLOWER, "SUNION set set", "OOM");
+    expect(stage, FOLLOWER, "SCARD set", "1");
+    expect(stage, FOLLOWER, "DEL old", "1");
+
+    stage.node(FOLLOWER).limit_process(WORKING_BYTES, Some(1 << 20));
+    stage.pass(5 * MOMENT);
+    expect(stage, LEADER, "SET new 1", "OK");
+    let client = send_from_new_client(stage, FOLLOWER, "SUNION set set");
+    let reply = stage.await_replies(client, 1).pop();
+    if !matches!(&reply, Some(Ok(Seen::List(members))) if members.len() == 1) {
+        stage.fail(HOLDS, format!("the reply is {reply:?}, not the member"));
+    }
+    stage.node(FOLLOWER).limit_process(usize::MAX, None);
+}
+
 pub(super) fn stamp_first_part_only(stage: &mut impl Stage) {
     stage.plan_mut().limits.stamp_writes_max = 1;
     // The first value fills the backlog, which cannot drain without a majority.

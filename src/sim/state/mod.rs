@@ -12,6 +12,7 @@ mod disk;
 pub mod documents;
 mod events;
 pub mod feed_readers;
+pub mod gauge;
 pub mod ids;
 mod log_model;
 mod membership;

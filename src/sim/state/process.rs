@@ -20,6 +20,7 @@ use nodesync_store::{DefragCursor, DefragSchedule, StoreMemory, Writer};
 use super::archive::ArchiveThreads;
 use super::call_reader::CallReader;
 use super::client_loop::{ClientLoop, LoopInbox};
+use super::gauge::SimGauge;
 use super::membership::GroupThread;
 use super::message_paths::Published;
 use super::residency::ColdWork;
@@ -83,6 +84,7 @@ pub struct Process {
     /// The connections that wait for [`Signal::Progress`](nodesync_service::Signal::Progress).
     pub awaiting_progress: RefCell<BTreeSet<usize>>,
     pub woken: Woken,
+    pub gauge: SimGauge,
     /// The connections that wait for elements.
     pub pops: RefCell<WaitingPops<usize>>,
     /// The answers for them.
@@ -195,6 +197,7 @@ impl Process {
             parked_reads: ParkedReads::default(),
             awaiting_progress: RefCell::default(),
             woken: Woken::default(),
+            gauge: SimGauge::default(),
             pops: RefCell::default(),
             pop_inbox: Arc::default(),
             pops_at: None,

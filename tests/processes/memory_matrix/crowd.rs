@@ -104,6 +104,19 @@ pub fn write(node: &Node) {
         });
         insist(node, "DEL long");
     }
+    // Refusing every long write would pass so far.
+    let value = vec![b'v'; (cap_mb() << 20) as usize / 128];
+    let set = || patient_client(node).call(&[&b"SET"[..], b"long", &value]).unwrap();
+    eventually("a long write that fits is done", SOON, || set().is_ok().then_some(()));
+    insist(node, "DEL long");
+}
+
+/// Many clients at once send requests that need some working memory. All of them are served.
+pub fn fit(node: &Node) {
+    let copy = "EVAL return#string.rep('x',3000000) 0";
+    for line in ["SCAN 0 COUNT 1000", "GETRANGE padding 0 999999", copy] {
+        together(|_| read_in_turn(node, line, u64::MAX).map(drop));
+    }
 }
 
 /// Builds an index, which may not fit beside the data, and lets many clients ask for a document.

@@ -1,9 +1,10 @@
 //! Whatever a node has accepted, it can also load, replicate and hand out.
 //!
 //! Each type of value fills 90 % of `maxmemory`, as one huge key and as many small ones. Nodes and
-//! tools run under `ulimit -d`, with too little memory to hold the data twice. The data takes one
-//! path after the other, and must be the same at the end. A case goes on after a path has failed,
-//! and names all such paths.
+//! tools have too little memory to hold the data twice. Each case runs under `ulimit -d`, and under
+//! a stated limit that the peak of the resident memory must keep. The data takes one path after the
+//! other, and must be the same at the end. A case goes on after a path has failed, and names all
+//! such paths.
 //!
 //! With `NODESYNC_TIERING=always` the values take all paths cold.
 //!
@@ -24,6 +25,7 @@ use crate::common::cluster::{Cluster, Node};
 use crate::common::groups::{Groups, extension_of};
 use crate::common::{SOON, busy, eventually, is_forced_cold};
 use fill::{KEY, Shape, fill, index_definition, whole_read};
+use paths::Limit;
 
 /// True if a name has one of the texts in this variable, or if that is not set.
 fn is_wanted(variable: &str, name: &str) -> bool {
@@ -33,6 +35,7 @@ fn is_wanted(variable: &str, name: &str) -> bool {
 /// One type in one shape, on its way along the paths. At first only one node runs.
 struct Case {
     name: String,
+    limit: Limit,
     groups: Groups,
     failed_paths: Vec<String>,
 }
@@ -57,6 +60,12 @@ impl Case {
                 node.show_log();
                 paths::spawn(node);
                 crashed.push(node);
+            } else if node.runs() && !paths::has_kept_cap(node) {
+                // A container would have ended it. The next path begins with a new peak.
+                has_passed = false;
+                node.kill();
+                paths::spawn(node);
+                crashed.push(node);
             }
         }
         // One node may need the other for its quorum.
@@ -76,6 +85,7 @@ impl Case {
         paths::start_resident(&mut self.groups.first.nodes[0]);
         fill(&mut self.groups.node(1).resp(), key_type, shape);
         let digests = paths::back_up(self.groups.node(1), &file);
+        assert!(paths::has_kept_cap(self.groups.node(1)));
         if is_forced_cold() {
             paths::restart_cold(&mut self.groups.first.nodes[0]);
         }
@@ -83,6 +93,7 @@ impl Case {
         self.take("check and restart", |it| paths::restart(&mut it.first.nodes[0]));
         self.take("SYNC and BACKUP", |it| paths::download_together(it.node(1), key_type));
         self.take("local reads", |it| crowd::read(it.node(1), it.node(1), &read));
+        self.take("requests that fit", |it| crowd::fit(it.node(1)));
         self.take("local DUMPs", |it| crowd::read(it.node(1), it.node(1), &dump));
         self.take("MIGRATE and RESTORE", |it| paths::migrate_dump_and_restore(it.node(1)));
         self.take("local writes", |it| crowd::write(it.node(1)));
@@ -94,9 +105,11 @@ impl Case {
                 eventually("the index is complete", 4 * SOON, is_indexed);
             });
         }
+        let limit = self.limit;
         for form in paths::forms(key_type) {
             self.take(&format!("export and import {form}"), |_| {
-                assert!(paths::export_and_import(&file, form) == digests, "the data has changed");
+                let imported = paths::export_and_import(&file, form, limit);
+                assert!(imported == digests, "the data has changed");
             });
         }
         self.take("restore", |it| paths::restore(&mut it.first.nodes[0], &file));
@@ -118,10 +131,13 @@ impl Case {
 }
 
 /// Runs a case, and returns the paths that have failed.
-fn failed_paths(key_type: KeyType, shape: Shape) -> Vec<String> {
-    let first = Cluster::growing(2, &paths::FLAGS);
-    let groups = Groups { second: extension_of(&first, 1, &paths::FLAGS), first };
-    let mut case = Case { name: name(key_type, shape), groups, failed_paths: Vec::new() };
+fn failed_paths(key_type: KeyType, shape: Shape, limit: Limit) -> Vec<String> {
+    let groups = paths::with_flags(limit, |flags| {
+        let first = Cluster::growing(2, flags);
+        Groups { second: extension_of(&first, 1, flags), first }
+    });
+    let name = format!("{}/{limit:?}", name(key_type, shape)).to_lowercase();
+    let mut case = Case { name, limit, groups, failed_paths: Vec::new() };
     if catch_unwind(AssertUnwindSafe(|| case.run(key_type, shape))).is_err() {
         case.failed_paths.push(format!("{}: ended early", case.name));
     }
@@ -143,7 +159,12 @@ fn all_cases() -> impl Iterator<Item = (KeyType, Shape)> {
 fn assert_pass(cases: &[(KeyType, Shape)]) {
     let _busy = busy();
     assert!(!cases.is_empty(), "no case is chosen");
-    let failed = Vec::from_iter(cases.iter().flat_map(|&(it, shape)| failed_paths(it, shape)));
+    let mut failed = Vec::new();
+    for limit in [Limit::Resident, Limit::Ulimit] {
+        if is_wanted("NODESYNC_MATRIX_LIMIT", &format!("{limit:?}").to_lowercase()) {
+            failed.extend(cases.iter().flat_map(|&(it, shape)| failed_paths(it, shape, limit)));
+        }
+    }
     assert!(failed.is_empty(), "failed: {failed:#?}");
 }
 
@@ -162,9 +183,10 @@ fn one_seventh() {
 }
 
 /// `NODESYNC_MATRIX=zset/huge,/small` runs the cases with one of these texts in their names.
-/// `NODESYNC_MATRIX_PATHS=import,move` chooses paths in the same way.
+/// `NODESYNC_MATRIX_PATHS=import,move` chooses paths in the same way, and
+/// `NODESYNC_MATRIX_LIMIT=resident` or `ulimit` one kind of limit.
 #[test]
-#[ignore = "takes an hour: .ci/release"]
+#[ignore = "takes hours: .ci/release"]
 fn every_type() {
     let cases = all_cases().filter(|&(it, shape)| is_wanted("NODESYNC_MATRIX", &name(it, shape)));
     assert_pass(&Vec::from_iter(cases));

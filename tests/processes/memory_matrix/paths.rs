@@ -28,8 +28,43 @@ pub fn cap_mb() -> u64 {
     std::env::var("NODESYNC_MATRIX_MB").map_or(300, |text| text.parse().unwrap())
 }
 
-/// The flags of all nodes: a string may fill the memory too.
-pub const FLAGS: [&str; 4] = ["--max-value-size", "512mb", "--io", "poll"];
+/// The way in which the nodes get the cap. Tools always run under `ulimit`.
+#[derive(Clone, Copy, Debug)]
+pub enum Limit {
+    /// `ulimit -d`: a node that exceeds it ends.
+    Ulimit,
+    /// `--process-memory`: as in a container, the peak of the resident memory counts.
+    Resident,
+}
+
+const PROCESS_MEMORY: &str = "--process-memory";
+
+/// Calls `create` with the flags of all nodes. A string may fill the memory too.
+pub fn with_flags<T>(limit: Limit, create: impl FnOnce(&[&str]) -> T) -> T {
+    let cap = format!("{}mb", cap_mb());
+    let mut flags = vec!["--max-value-size", "512mb", "--io", "poll"];
+    if matches!(limit, Limit::Resident) {
+        flags.extend([PROCESS_MEMORY, &cap]);
+    }
+    create(&flags)
+}
+
+/// The command that starts a node under the cap.
+fn capped(node: &Node) -> Command {
+    let plain = node.command();
+    let has_limit = plain.get_args().any(|arg| arg == PROCESS_MEMORY);
+    if has_limit { plain } else { limited(&plain, "-d", cap_mb()) }
+}
+
+/// False if a running node has had more resident memory than the cap.
+pub fn has_kept_cap(node: &Node) -> bool {
+    let peak = node.peak_resident_bytes();
+    let has_kept = peak <= cap_mb() << 20;
+    if !has_kept {
+        println!("a node has had {} MB of resident memory", peak >> 20);
+    }
+    has_kept
+}
 
 pub const CLIENTS: usize = 32;
 
@@ -60,7 +95,7 @@ pub fn start(node: &mut Node) {
 
 /// Starts a node that is never forced cold, so that its memory shows the size of its data.
 pub fn start_resident(node: &mut Node) {
-    let mut command = limited(&node.command(), "-d", cap_mb());
+    let mut command = capped(node);
     command.env_remove("NODESYNC_TIERING");
     node.start_by(command);
     wait_until_ready(node);
@@ -76,7 +111,7 @@ pub fn restart_cold(node: &mut Node) {
 }
 
 pub fn spawn(node: &mut Node) {
-    node.start_by(limited(&node.command(), "-d", cap_mb()));
+    node.start_by(capped(node));
 }
 
 pub fn wait_until_ready(node: &mut Node) {
@@ -140,15 +175,17 @@ pub fn forms(key_type: KeyType) -> &'static [&'static str] {
 }
 
 /// Exports a backup, and imports that into a new node. Returns the digests of its values.
-pub fn export_and_import(backup: &Path, form: &str) -> Digests {
-    let mut cluster = Cluster::new(1, &FLAGS);
+pub fn export_and_import(backup: &Path, form: &str, limit: Limit) -> Digests {
+    let mut cluster = with_flags(limit, |flags| Cluster::new(1, flags));
     let (node, file) = (&mut cluster.nodes[0], cluster.scratch.path().join("export"));
     let flags = if form == "rdb" { "--rdb-json yes --rdb-time-series yes" } else { "" };
     run_tool(command(&format!("export --form {form} {flags} --backup")).arg(backup).arg(&file));
     start(node);
     run_tool(command(&format!("import --node {}", node.port)).arg(&file));
     fs::remove_file(&file).unwrap();
-    back_up(node, &file)
+    let digests = back_up(node, &file);
+    assert!(has_kept_cap(node));
+    digests
 }
 
 /// Many clients ask for all data at once. The node serves some, and tells the others to try again.

@@ -1,0 +1,30 @@
+//! The measurement of a simulated process, in place of `node/process/gauge.rs`.
+
+use std::sync::Arc;
+
+use nodesync_base::types::{FreeMemory, WorkingMemory};
+use nodesync_raft::replica::Input;
+use parking_lot::Mutex;
+
+/// The bytes by which a process may still grow. The default is far from any limit.
+#[derive(Clone, Debug, Default)]
+pub struct SimGauge(Arc<Mutex<Option<u64>>>);
+
+impl SimGauge {
+    /// Makes this gauge the measurement of a pool.
+    pub fn supply(&self, memory: &WorkingMemory) {
+        let free = Arc::clone(&self.0);
+        let exactly = |bytes: u64| FreeMemory::exactly(bytes as usize);
+        memory.set_gauge(Box::new(move || free.lock().map_or_else(FreeMemory::default, exactly)));
+    }
+
+    /// Brings the process this near to its limit; `None` for far from it.
+    pub fn set_free(&self, bytes: Option<u64>) {
+        *self.0.lock() = bytes;
+    }
+
+    /// The measurement for the replica.
+    pub fn input(&self) -> Input {
+        Input::ProcessMeasured(*self.0.lock())
+    }
+}
