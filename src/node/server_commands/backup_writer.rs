@@ -12,7 +12,7 @@ use std::io::{self, BufWriter, Write};
 use std::time::Duration;
 
 use crossbeam_channel::{SendTimeoutError, Sender, bounded};
-use nodesync_base::types::{Consumer, Reserved};
+use nodesync_base::types::{Consumer, NoMemory, Reserved};
 use nodesync_raft::replica::Input;
 use nodesync_service::SnapshotTarget;
 use nodesync_service::groups::{GroupInput, SnapshotBytes};
@@ -155,13 +155,22 @@ fn take_snapshot(
 
 /// Waits for the working memory of a backup.
 fn reserve_maps(shared: &Shared) -> io::Result<Reserved> {
-    let mut reserved = None;
-    wait_while(shared, || {
+    let try_acquire = || {
         let bytes = working_bytes(shared, shared.store.stats());
-        reserved = shared.store.working_memory().try_acquire(Consumer::Backup, bytes).ok();
-        reserved.is_none()
+        shared.store.working_memory().try_acquire(Consumer::Backup, bytes)
+    };
+    let mut reserved = Err(NoMemory::TooLarge);
+    wait_while(shared, || {
+        reserved = try_acquire();
+        reserved.is_err()
     })?;
-    reserved.ok_or_else(|| io::Error::other("other requests hold the working memory: try again"))
+    reserved.map_err(|refusal| {
+        let holders = match refusal {
+            NoMemory::Busy(consumer) => consumer.name(),
+            NoMemory::TooLarge => "the data",
+        };
+        io::Error::other(format!("the working memory is taken by {holders}: try again"))
+    })
 }
 
 /// The working memory for the maps of a backup. Its buffers are few, and do not grow with the data.
