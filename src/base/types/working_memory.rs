@@ -27,7 +27,6 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicU64, AtomicUsize};
 use std::sync::{Arc, OnceLock};
 use std::task::Waker;
-use std::time::Duration;
 use std::{fmt, mem};
 
 use parking_lot::{Mutex, MutexGuard};
@@ -119,9 +118,6 @@ pub struct Reserved {
 }
 
 impl WorkingMemory {
-    /// The pause between two looks of a request that waits. No event tells that a reply has left.
-    pub const PAUSE: Duration = Duration::from_millis(5);
-
     /// Reserves bytes for work that holds no reservation and no key's lock.
     ///
     /// # Errors
@@ -393,18 +389,6 @@ impl WorkingMemory {
         self.max().saturating_sub(self.used())
     }
 
-    /// The bytes that are not reserved, with the [spare](WorkingMemory::spare) memory.
-    pub fn free_with_spare(&self) -> usize {
-        self.max_with_spare().saturating_sub(self.used())
-    }
-
-    /// The bytes that the names of KEYS and SCAN may still take. A listing cannot wait, and one
-    /// [computation](WorkingMemory::compute) may reserve the whole budget, so they may exceed it.
-    pub fn free_for_listings(&self) -> usize {
-        let limit = self.max_with_spare().saturating_add(self.max() / LISTING_PARTS);
-        limit.saturating_sub(self.used())
-    }
-
     /// Sets the function that measures the free memory of the process. Only the first call counts.
     pub fn set_gauge(&self, gauge: Box<dyn Fn() -> FreeMemory + Send + Sync>) {
         let _ = self.gauge.set(gauge);
@@ -412,7 +396,7 @@ impl WorkingMemory {
 
     /// Measures the process, which takes some microseconds. A small, full one may have less memory
     /// than the budget, and an empty one has more.
-    pub fn measure(&self) -> FreeMemory {
+    fn measure(&self) -> FreeMemory {
         // The need is unknown. Twice the budget is half of the process.
         self.measure_for(self.max().saturating_mul(2))
     }
@@ -429,11 +413,6 @@ impl WorkingMemory {
             }
             _ => free,
         }
-    }
-
-    /// The most bytes that the process can still get.
-    pub fn free_in_process(&self) -> usize {
-        self.measure().at_most
     }
 
     /// The bytes that work may take if it can neither wait nor begin again. It goes before all
@@ -464,12 +443,6 @@ impl WorkingMemory {
         SHORT_BYTES_MAX.min(self.max() / SHORT_PARTS)
     }
 
-    /// The largest result that the process has memory to compute, beside the bytes that other
-    /// computations have reserved. A read counts its result once, and then copies it into a reply.
-    pub fn result_bytes_max(&self, reserved_by_others: usize) -> usize {
-        (self.free_in_process() / 2).saturating_sub(reserved_by_others).max(self.small_bytes())
-    }
-
     /// The most bytes that were ever reserved at once.
     pub fn peak(&self) -> usize {
         self.accounts.lock().peak
@@ -478,17 +451,6 @@ impl WorkingMemory {
     /// The number of times that a request has found no free memory.
     pub fn shortages(&self) -> u64 {
         self.shortages.load(Relaxed)
-    }
-
-    /// Reserves bytes before they are allocated. `None` if they do not fit now.
-    pub fn reserve(self: &Arc<Self>, bytes: usize) -> Option<Reserved> {
-        let mut reserved = self.empty(Consumer::Reply);
-        reserved.grow(bytes).then_some(reserved)
-    }
-
-    /// Counts bytes, whether they fit or not.
-    pub fn count(self: &Arc<Self>, bytes: usize) -> Reserved {
-        self.force(Consumer::Reply, bytes)
     }
 
     /// Runs a computation of unknown size that is not small. `fits` gets the bytes that are
@@ -535,7 +497,13 @@ impl WorkingMemory {
         let left_free = if may_wait { self.max() / 16 * 9 } else { 0 };
         let wanted = bytes.saturating_add(left_free).min(self.nearly_all());
         let mut reserved = self.empty(Consumer::Reply);
-        reserved.grow_if_free(bytes, wanted).then_some(reserved).ok_or(Shortage(wanted))
+        let accounts = self.accounts.lock();
+        if wanted > self.free() {
+            return Err(self.shortage(wanted));
+        }
+        reserved.holding.bytes = bytes;
+        self.replace(accounts, &[], reserved.holding);
+        Ok(reserved)
     }
 
     fn shortage(&self, wanted: usize) -> Shortage {
@@ -660,30 +628,6 @@ impl Reserved {
         self.memory.as_ref().map_or(unbounded, |memory| memory.available_to(self.holding))
     }
 
-    /// Reserves more bytes. False if they do not fit now: then it keeps its size.
-    #[inline]
-    pub fn grow(&mut self, bytes: usize) -> bool {
-        let more = in_steps(self.bytes().saturating_add(bytes)) - in_steps(self.bytes());
-        if more == 0 {
-            self.force(bytes);
-        }
-        more == 0 || self.grow_if_free(bytes, more)
-    }
-
-    fn grow_if_free(&mut self, bytes: usize, wanted: usize) -> bool {
-        let new = Holding { bytes: self.bytes().saturating_add(bytes), ..self.holding };
-        if let Some(memory) = &self.memory {
-            let accounts = memory.accounts.lock();
-            if wanted > memory.free() {
-                memory.shortage(wanted);
-                return false;
-            }
-            memory.replace(accounts, &[self.holding], new);
-        }
-        self.holding = new;
-        true
-    }
-
     /// Gives bytes back.
     #[inline]
     pub fn shrink(&mut self, bytes: usize) {
@@ -736,11 +680,6 @@ impl Drop for Reserved {
     }
 }
 
-/// The part of these bytes that counts.
-fn in_steps(bytes: usize) -> usize {
-    bytes - bytes % STEP_BYTES
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -756,13 +695,60 @@ mod tests {
     #[test]
     fn reservations_share_the_budget_and_small_ones_always_fit() {
         let memory = budget();
-        let mut first = memory.reserve(5 * MB).unwrap();
-        assert!(memory.reserve(4 * MB).is_none() && !first.grow(usize::MAX));
-        assert!(first.grow(3 * MB) && memory.reserve(1_000).is_some());
+        let reserve = |bytes| memory.try_acquire(Consumer::Query, bytes);
+        let mut first = memory.try_acquire(Consumer::Script, 5 * MB).unwrap();
+        assert_eq!(reserve(4 * MB).err(), Some(NoMemory::Busy(Consumer::Script)));
+        assert_eq!(first.try_grow(usize::MAX), Err(NoMemory::TooLarge));
+        assert!(first.try_grow(3 * MB).is_ok() && reserve(1_000).is_ok());
         first.shrink(6 * MB);
-        assert_eq!(memory.used(), 2 * MB);
+        assert_eq!(memory.used_by(Consumer::Script), 2 * MB);
         drop(first);
         assert_eq!((memory.used(), memory.peak(), memory.shortages()), (0, 8 * MB, 2));
+    }
+
+    #[test]
+    fn the_process_bounds_all_reservations_and_a_lone_one_may_exceed_the_budget() {
+        let (memory, free) = (budget(), Arc::new(AtomicUsize::new(20 * MB)));
+        let shown = Arc::clone(&free);
+        memory.set_gauge(Box::new(move || FreeMemory::exactly(shown.load(Relaxed))));
+        let refusal = |bytes| memory.try_acquire(Consumer::Query, bytes).err();
+        assert_eq!([refusal(20 * MB), refusal(21 * MB)], [None, Some(NoMemory::TooLarge)]);
+
+        free.store(5 * MB, Relaxed);
+        let mut first = memory.try_acquire(Consumer::Script, 3 * MB).unwrap();
+        let busy = Some(NoMemory::Busy(Consumer::Script));
+        assert_eq!([refusal(2 * MB), refusal(3 * MB)], [None, busy]);
+        // Allocated bytes count only once.
+        free.store(2 * MB, Relaxed);
+        first.set_unallocated(0);
+        assert_eq!([refusal(2 * MB), refusal(3 * MB)], [None, busy]);
+        assert_eq!(refusal(6 * MB), Some(NoMemory::TooLarge));
+    }
+
+    #[test]
+    fn requests_wait_in_order_and_a_release_wakes_the_first() {
+        struct Alarm(AtomicUsize);
+        impl std::task::Wake for Alarm {
+            fn wake(self: Arc<Self>) {
+                self.0.fetch_add(1, Relaxed);
+            }
+        }
+        let memory = budget();
+        let alarms = [(); 2].map(|()| Arc::new(Alarm(AtomicUsize::new(0))));
+        let mut places = [(); 2].map(|()| QueuePlace::default());
+        let mut acquire = |request: usize, bytes| {
+            let waker = Waker::from(Arc::clone(&alarms[request]));
+            memory.acquire(Consumer::Request, bytes, &mut places[request], &waker).ok()
+        };
+        let woken = || alarms.each_ref().map(|alarm| alarm.0.load(Relaxed) > 0);
+        let held = memory.force(Consumer::Reply, 4 * MB);
+        assert!(acquire(0, 6 * MB).is_none() && acquire(1, MB).is_none());
+        assert!(memory.try_acquire(Consumer::Read, memory.small_bytes()).is_ok());
+        drop(held);
+        assert_eq!(woken(), [true, false]);
+        let first = acquire(0, 6 * MB);
+        assert!(first.is_some() && woken() == [true, true] && acquire(1, MB).is_some());
+        assert_eq!(memory.waiting(), 0);
     }
 
     #[test]
@@ -820,7 +806,7 @@ mod tests {
         };
         assert_eq!(run(1), (vec![1], Ok(())));
         assert_eq!(run(9), (vec![1, 8], Ok(())));
-        let _other = memory.reserve(4 * MB).unwrap();
+        let _other = memory.force(Consumer::Reply, 4 * MB);
         assert_eq!(run(3), (vec![1, 4], Ok(())));
         assert_eq!(run(5), (vec![1, 4], Err(Shortage(memory.nearly_all()))));
     }

@@ -165,11 +165,12 @@ fn reserve_maps(shared: &Shared) -> io::Result<Reserved> {
         reserved.is_err()
     })?;
     reserved.map_err(|refusal| {
-        let holders = match refusal {
-            NoMemory::Busy(consumer) => consumer.name(),
-            NoMemory::TooLarge => "the data",
-        };
-        io::Error::other(format!("the working memory is taken by {holders}: try again"))
+        io::Error::other(match refusal {
+            NoMemory::Busy(consumer) => {
+                format!("other requests hold the working memory: try again ({})", consumer.name())
+            }
+            NoMemory::TooLarge => "the process has no memory for a backup".into(),
+        })
     })
 }
 

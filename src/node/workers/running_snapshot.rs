@@ -12,7 +12,6 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, TryRecvError, bounded};
-use nodesync_base::types::WorkingMemory;
 use nodesync_store::WaitFor;
 use parking_lot::Mutex;
 
@@ -29,6 +28,9 @@ const GROWTH_PART: u64 = 64;
 
 /// The longest wait for the readers of a value.
 const READERS_WAIT_MAX: Duration = Duration::from_secs(3);
+
+/// The pause between two looks at those readers.
+const READERS_PAUSE: Duration = Duration::from_millis(5);
 
 /// The snapshots that other threads write, as the apply thread sees them.
 #[derive(Default)]
@@ -116,7 +118,7 @@ impl RunningSnapshots {
                 }
                 let deadline = Instant::now() + READERS_WAIT_MAX;
                 while is_kept() && Instant::now() < deadline && !shared.stop.is_set() {
-                    thread::sleep(WorkingMemory::PAUSE);
+                    thread::sleep(READERS_PAUSE);
                 }
                 // The snapshot thread is the last to keep their older versions.
                 let (freeing, hold) = RunningSnapshot::begin();
@@ -195,7 +197,7 @@ mod tests {
         let (wait, hold) = (snapshots.waiter(), snapshots.begin_backup());
         let waiting = thread::spawn(wait);
         while !hold.awaited.load(Ordering::Relaxed) && !waiting.is_finished() {
-            thread::sleep(WorkingMemory::PAUSE);
+            thread::sleep(READERS_PAUSE);
         }
         assert!(!waiting.is_finished());
         drop(hold);
