@@ -35,6 +35,7 @@ fn measure(node: &mut TestReplica, data: u64, applied: Index) {
         bytes,
         data,
         indexes: 0,
+        index_window: None,
         tombstones,
         copy_reserve: 0,
         evictable: Evictable::Off,

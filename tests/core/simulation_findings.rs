@@ -230,6 +230,7 @@ fn measure_tombstones(node: &mut TestReplica, tombstones: TombstoneMemory) {
         bytes: 0,
         data: 0,
         indexes: 0,
+        index_window: None,
         tombstones,
         copy_reserve: 0,
         tier: None,

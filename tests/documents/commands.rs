@@ -22,6 +22,7 @@ fn table() -> BTreeSet<String> {
         access: Access::default(),
         endpoints: Endpoints::default(),
         sentinel: Default::default(),
+        purge_request: Default::default(),
     };
     let mut session = Session::new(1, Arc::new(info));
     let request = b"*2\r\n$7\r\nCOMMAND\r\n$4\r\nLIST\r\n";

@@ -76,6 +76,7 @@ fn settings() -> [Setting; 6] {
         access: Access::default(),
         endpoints: Endpoints::default(),
         sentinel: Default::default(),
+        purge_request: Default::default(),
     };
     let plain = server_info(Limits::default(), None, Consistency::Strong);
     let guarded = server_info(tight(), Some("secret"), Consistency::Eventual);

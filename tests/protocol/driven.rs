@@ -562,6 +562,7 @@ impl Driven {
             ),
             endpoints: endpoints(),
             sentinel: Default::default(),
+            purge_request: Default::default(),
         };
         let session = Session::new(7, Arc::new(server_info));
         Driven {

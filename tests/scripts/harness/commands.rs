@@ -339,6 +339,7 @@ impl Cluster {
                 bytes,
                 data,
                 indexes,
+                index_window: None,
                 tombstones,
                 copy_reserve,
                 tier,
