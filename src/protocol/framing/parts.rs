@@ -578,10 +578,18 @@ fn in_pairs(reply: Reply) -> Reply {
 /// shares a long string.
 #[inline]
 fn has_one_part(reply: &Reply) -> bool {
-    let is_number = |item: &Reply| matches!(item, Reply::Integer(_) | Reply::Double(_));
     match reply {
         Reply::Bulk(_) | Reply::Simple(_) | Reply::Integer(_) | Reply::Null => true,
         Reply::Array(items) => items.len() <= SHORT_LIST_LEN && items.iter().all(is_number),
+        _ => false,
+    }
+}
+
+/// True for a number, or a boolean, which RESP2 writes as one.
+fn is_number(item: &Reply) -> bool {
+    match item {
+        Reply::Integer(_) | Reply::Double(_) | Reply::Boolean(_) => true,
+        Reply::ByProtocol(both) => both.iter().all(is_number),
         _ => false,
     }
 }
