@@ -17,7 +17,7 @@ use std::ops::{Index, IndexMut};
 use std::time::Duration;
 
 use nodesync_base::clock::Now;
-use nodesync_base::types::{Failure, Key, Outcome, Predecessor, Unserved};
+use nodesync_base::types::{Failure, Key, Outcome, Predecessor, Rejected, Unserved};
 use nodesync_protocol::{Job, JobAfter, JobEnd, ReadConsistency, Reply, Step};
 use nodesync_store::{ColdMiss, PrefetchedValues, ReaderJob, Store};
 
@@ -528,6 +528,11 @@ impl<L> Lanes<L> {
 
     /// Ends a lane whose request was not served. Its units in flight share that fate.
     pub fn refuse(&mut self, id: LaneId, unserved: Unserved) {
+        // The client's own write may have filled the node's queue, and would do so at each retry.
+        // The client gets its jobs back, and sends them when that write has ended.
+        if unserved == Rejected::Busy.into() && self[id].predecessor().is_some() {
+            return self.close(id);
+        }
         let Lane { jobs, cursor, .. } = &mut self[id];
         for pending in jobs.range_mut(..cursor.job) {
             pending.refuse(pending.job.steps.len(), unserved);

@@ -225,6 +225,19 @@ fn the_successors_of_an_incomplete_request_come_back_untouched() {
 }
 
 #[test]
+fn a_job_comes_back_if_the_write_before_it_has_filled_the_queue() {
+    let mut bench = bench();
+    let write = JobAfter::Write(Predecessor { seq: 99, part: 0 });
+    bench.send_after(&write, "SET b 1; !INCR a");
+    bench.refuse(Rejected::Busy.into());
+    assert_eq!(bench.finish().1, "? ?");
+    // Without a write of its own client in flight, the refusal is final.
+    bench.send("!INCR a");
+    bench.refuse(Rejected::Busy.into());
+    assert_eq!(bench.finish().1, "-TRYAGAIN");
+}
+
+#[test]
 fn conflicts_with_the_write_before_a_job_cause_no_claim() {
     let mut bench = bench();
     for _ in 0..4 {
