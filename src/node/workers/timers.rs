@@ -48,12 +48,10 @@ pub fn run_heartbeat(shared: &Arc<Shared>, mut roster: Roster, stopped: &Receive
         // an early heartbeat does no harm.
         sleep_until(shared.core.watch(Alarm::Heartbeat), stopped);
         let free = shared.gauge.free_for_data();
-        let (store, process) = (shared.measure_store(), Input::ProcessMeasured(free));
+        let store = shared.measure_store();
+        let process = Input::ProcessMeasured(free);
         shared.core.step_with_clock([store, process, Input::Alarm(Alarm::Heartbeat)]);
         tend_memory(shared, free);
-        shared.clients.check_retained();
-        shared.clients.relieve_process();
-        shared.clients.end_overdue_turns();
         shared.core.send_hints();
         tend_tiering(shared);
         let worked = shared.store.counters.take_work();
@@ -81,17 +79,7 @@ pub fn run_heartbeat(shared: &Arc<Shared>, mut roster: Roster, stopped: &Receive
         if looked_at.elapsed() >= IDLE_STEP {
             looked_at = Instant::now();
             close_idle(shared);
-            // A failed read, as without a free descriptor, must not lift the limit.
-            if let Some(bytes) = readable_process_bytes()
-                && std::mem::replace(&mut system_bytes, bytes) != bytes
-            {
-                follow_system_limit(shared, bytes);
-            }
-            if shared.clients.memory.is_tight() {
-                shared.loops.trim_idle();
-            }
-            shared.server_info.limits.long_requests.drop_stalled();
-            shared.store.memory.note_stalled_memory();
+            tend_memory_each_second(shared, &mut system_bytes);
         }
         users.look(shared);
         policies.look(shared);
@@ -116,7 +104,8 @@ pub fn run_heartbeat(shared: &Arc<Shared>, mut roster: Roster, stopped: &Receive
     }
 }
 
-/// Gives the pool its spare memory. `free` is the measurement of a process near its limit.
+/// Gives the pool its spare memory, and bounds that of the clients. `free` is the measurement of a
+/// process near its limit.
 fn tend_memory(shared: &Shared, free: Option<u64>) {
     let (limits, pool) = (shared.memory_limits(), shared.store.working_memory());
     // The gaps between the values may have taken the memory that the data leaves unused.
@@ -128,6 +117,25 @@ fn tend_memory(shared: &Shared, free: Option<u64>) {
         let text = format!("The process is near its limit of {limit_mb} MB: it takes no more data");
         shared.log_limiter.warn(&text);
     }
+    shared.clients.check_retained();
+    shared.clients.relieve_process();
+    shared.clients.end_overdue_turns();
+}
+
+/// Follows the system's limit, which was `system_bytes`, and takes memory back from idle and
+/// stalled clients.
+fn tend_memory_each_second(shared: &Shared, system_bytes: &mut u64) {
+    // A failed read, as without a free descriptor, must not lift the limit.
+    if let Some(bytes) = readable_process_bytes()
+        && std::mem::replace(system_bytes, bytes) != bytes
+    {
+        follow_system_limit(shared, bytes);
+    }
+    if shared.clients.memory.is_tight() {
+        shared.loops.trim_idle();
+    }
+    shared.server_info.limits.long_requests.drop_stalled();
+    shared.store.memory.note_stalled_memory();
 }
 
 /// Lets an idle node promote and demote too, and keeps the process near its `maxmemory`.
