@@ -224,7 +224,9 @@ impl<'a> MemoryBudget<'a> {
         let may_fit = (max == 0 || needed <= max) && fits_disk;
         // An eviction is an entry, which must be able to commit.
         let may_log = !self.node.quorum_is_lost && !self.node.disk_is_full;
-        helps && may_fit && may_log && self.raft.level().rules().has_eviction
+        // A process can be full without `maxmemory`, but eviction needs a limit to go by.
+        let has_limit = max > 0 || self.limit().is_set();
+        helps && may_fit && may_log && has_limit && self.raft.level().rules().has_eviction
     }
 
     /// The memory that a write of this length needs, if it must wait until eviction has freed that.

@@ -30,7 +30,12 @@ impl ProcessMeter {
                 let growth = former.free.saturating_sub(free);
                 former.ceiling.saturating_sub(growth + former.ceiling / DESCENT_PARTS)
             });
-            Pressure { free, ceiling: used.saturating_add(free).max(lowest) }
+            // At the limit only less data helps, so a cache must evict more than it takes in.
+            let wanted = match free {
+                0 => used - used / DESCENT_PARTS,
+                _ => used.saturating_add(free),
+            };
+            Pressure { free, ceiling: wanted.max(lowest) }
         });
     }
 
@@ -65,5 +70,12 @@ mod tests {
         assert_eq!(meter.ceiling(), 29_500);
         meter.note(None, 20_500);
         assert!(!meter.is_full_at(u64::MAX));
+    }
+
+    #[test]
+    fn a_process_at_its_limit_asks_for_less_than_it_uses() {
+        let mut meter = ProcessMeter::default();
+        meter.note(Some(0), 25_600);
+        assert_eq!(meter.ceiling(), 25_500);
     }
 }
