@@ -94,7 +94,8 @@ impl NodeMemory {
             return self.headroom();
         }
         // A read counts its result once, and then copies it into a reply.
-        Headroom((memory.overdraft() / 2).clamp(memory.small_bytes(), memory.max()) as u64)
+        let bytes = (memory.overdraft() / 2).max(memory.small_bytes());
+        Headroom(bytes.min(memory.max()) as u64)
     }
 
     /// The most memory to keep free for the next version of a value that a reply shares. The log

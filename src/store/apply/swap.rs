@@ -7,8 +7,7 @@
 
 use std::collections::BTreeMap;
 
-use nodesync_base::types::{Database, Failure, KeyType, Outcome, Record, Rejected};
-use nodesync_base::values::Kind;
+use nodesync_base::types::{Database, Failure, Outcome, Record, Rejected};
 use nodesync_commands::{Event, Keyspace, SMALL_LEN_MAX};
 
 use super::keyspace::BatchKeyspace;
@@ -135,11 +134,11 @@ fn pairs_by_name(mut live: [Vec<Record>; 2]) -> Vec<Pair> {
 /// The most memory that a swap in place adds. Like RENAME, it does not count the copy of one value:
 /// memory stays free for that (`accounting/huge_values.rs`).
 fn bytes_in_place(pairs: &[Pair], has_indexes: bool) -> u64 {
-    // An index keeps its old documents until it has followed the entry.
+    // An index keeps its old documents until it has followed the entry, and a running build keeps
+    // whole slots of database 0. Replicas differ in their builds, so any index counts as one.
     let kept_bytes = |held: &Record| {
-        let may_be_indexed =
-            has_indexes && held.key_type() == Some(KeyType::Object(Kind::Hash.into()));
-        if may_be_indexed { copied_value_bytes(held) } else { 0 }
+        let may_be_kept = has_indexes && Database::split(held.key()).0 == Database::ZERO;
+        if may_be_kept { copied_value_bytes(held) } else { 0 }
     };
     let mut lasting = 0;
     let mut second_copy_max = 0;

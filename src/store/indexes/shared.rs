@@ -83,8 +83,10 @@ pub struct DerivedIndex {
     document_bytes: AtomicU64,
     /// The memory of the records that this memory stems from.
     data_bytes: AtomicU64,
-    /// The builder's `added_bytes`; 0 while it waits for working memory, which writers may hold.
+    /// The builder's `added_bytes`.
     added_bytes: AtomicU64,
+    /// True while the builder waits for working memory.
+    is_starved: AtomicBool,
     /// No other lock is taken under this one.
     growth: Mutex<GrowthRate>,
     /// True if the builder has changes that are not in the index yet.
@@ -112,6 +114,7 @@ impl DerivedIndex {
             document_bytes: AtomicU64::new(0),
             data_bytes,
             added_bytes: AtomicU64::new(0),
+            is_starved: AtomicBool::new(false),
             growth: Mutex::default(),
             is_behind,
             may_have_expiries: AtomicBool::new(true),
@@ -261,8 +264,8 @@ impl DerivedIndex {
             self.completed.store(builder.applied(), Ordering::Relaxed);
         }
         self.is_behind.store(!is_complete, Ordering::Relaxed);
-        let added_bytes = if builder.is_starved() { 0 } else { builder.added_bytes() };
-        self.added_bytes.store(added_bytes, Ordering::Relaxed);
+        self.added_bytes.store(builder.added_bytes(), Ordering::Relaxed);
+        self.is_starved.store(builder.is_starved(), Ordering::Relaxed);
     }
 
     /// True if its build would keep more in the memory of a node with tiering than that may hold.
@@ -289,8 +292,9 @@ impl DerivedIndex {
 
     /// About the bytes by which the changes that it lacks enlarge its documents.
     fn unindexed_bytes(&self, backlog: &Backlog) -> u64 {
-        // A failed index takes no documents, so it must hold up no write.
-        if self.failure.lock().is_some() {
+        // A failed index takes no documents, so it must hold up no write. Neither may a starved
+        // one: the held writes may have the working memory that it waits for.
+        if self.failure.lock().is_some() || self.is_starved.load(Ordering::Relaxed) {
             return 0;
         }
         self.added_bytes.load(Ordering::Relaxed) + backlog.added_bytes()
