@@ -17,6 +17,8 @@ use nodesync_store::Store;
 pub(super) struct LoadWait {
     /// Set during a shortage.
     deadline: Option<Now>,
+    /// The time of the latest load that has exceeded the budget.
+    forced_at: Option<Now>,
 }
 
 /// The result of [`LoadWait::poll`].
@@ -43,7 +45,9 @@ impl LoadWait {
         let shortage = match store.memory.admit_load(bytes, true) {
             Ok(reserved) => {
                 // A short load passes in any case, so it does not show that the shortage is over.
-                self.deadline.take_if(|_| reserved.bytes() > 0);
+                if reserved.bytes() > 0 {
+                    *self = LoadWait::default();
+                }
                 *place = QueuePlace::default();
                 return LoadAdmission::Granted(reserved);
             }
@@ -52,14 +56,17 @@ impl LoadWait {
         let memory = store.working_memory();
         // A deadline that has passed long ago is that of an earlier shortage.
         self.deadline.take_if(|deadline| now.since(*deadline) >= timeout);
-        let deadline = *self.deadline.get_or_insert(now + timeout);
+        // The loads that follow a forced one wait only for the process, not for the budget again.
+        let follows_forced = self.forced_at.is_some_and(|at| now.since(at) < timeout);
+        let wait_max = if follows_forced { timeout / 2 } else { timeout };
+        let deadline = *self.deadline.get_or_insert(now + wait_max);
         let time_left = deadline.since(now);
         if time_left > timeout / 2 {
             memory.wait(shortage, place, waker);
             return LoadAdmission::Waiting(now + (time_left - timeout / 2));
         }
         if bytes <= memory.available().in_process {
-            self.deadline = Some(now + timeout / 2);
+            *self = LoadWait { deadline: None, forced_at: Some(now) };
             *place = QueuePlace::default();
             let mut reserved = memory.force(Consumer::Load, bytes);
             reserved.set_unallocated(bytes);
@@ -107,6 +114,25 @@ mod tests {
     #[test]
     fn a_load_without_memory_is_overdue_after_the_timeout_and_a_later_one_waits_again() {
         assert_eq!(poll_at(MB, [0, 9, 10, 11, 60]), ["5s", "10s", "overdue", "overdue", "65s"]);
+    }
+
+    #[test]
+    fn a_load_long_after_a_forced_one_waits_before_it_is_overdue() {
+        let store = Writer::default().store();
+        let memory = store.working_memory();
+        memory.set_max(8 * MB);
+        memory.set_gauge(Box::new(|| FreeMemory::exactly(5 * MB)));
+        let _unread = memory.force(Consumer::Reply, 4 * MB);
+        let mut wait = LoadWait::default();
+        let mut poll = |second, bytes| {
+            let now = Now(0) + Duration::from_secs(second);
+            let place = &mut QueuePlace::default();
+            wait.poll(&store, bytes, now, Duration::from_secs(10), place, Waker::noop())
+        };
+        assert!(matches!(poll(0, 4 * MB), LoadAdmission::Waiting(_)));
+        assert!(matches!(poll(5, 4 * MB), LoadAdmission::Granted(_)));
+        assert!(matches!(poll(12, 6 * MB), LoadAdmission::Waiting(_)));
+        assert!(matches!(poll(17, 6 * MB), LoadAdmission::Overdue));
     }
 
     #[test]

@@ -560,7 +560,7 @@ impl FanOut {
         let own = bytes + self.listed_bytes();
         // The names exist already. The first share has had its admission, and few hold up nothing.
         if own == bytes || own <= memory.negligible_bytes() {
-            self.reserved.merge(memory.force(Consumer::Read, bytes));
+            self.reserved.merge(memory.force(Consumer::Listing, bytes));
             return share;
         }
         // Joining two shares copies both.
