@@ -24,6 +24,7 @@ use super::large_values::LargeValue;
 use super::memory::ClientMemory;
 use super::read_turns::{TurnState, TurnTicket};
 use super::registry::{Clients, ConnectedClient, SharedReadTurns};
+use crate::process::address_space;
 
 /// A smaller record is counted for each client that shares it, because looking it up would cost too
 /// much.
@@ -250,9 +251,16 @@ impl Clients {
     /// clients may not fit although both keep to their limits, because the allocator leaves gaps.
     /// Returns true if it may have evicted clients.
     pub fn relieve_process(&self) -> bool {
-        let is_short = self.memory.is_tight() && self.memory.working.is_short();
+        // A full cache is short all the time, and clients that merely take turns may have half of
+        // their limit. Only under `ulimit`, where an allocation can fail, they must give way too.
+        let floor = if address_space::is_limited() {
+            self.memory.tight_bytes()
+        } else {
+            self.memory.max() / 2
+        };
+        let is_short = self.memory.bytes() > floor && self.memory.working.is_short();
         if is_short {
-            self.shrink_to(self.memory.tight_bytes().max(self.memory.bytes() / 2));
+            self.shrink_to(floor.max(self.memory.bytes() / 2));
         }
         is_short
     }

@@ -287,11 +287,6 @@ pub struct NodeArgs {
     #[arg(help_heading = heading::LIMITS)]
     max_pending: ByteSize => pending_bytes_max: usize as Bytes;
 
-    /// Memory available to the whole process; 0: as its control group or the machine allows
-    #[arg(long, env = "NODESYNC_PROCESS_MEMORY", value_name = "BYTES")]
-    #[arg(default_value = setting::PROCESS_MEMORY.default_text(), help_heading = heading::LIMITS)]
-    process_memory: ByteSize => process_bytes_max: u64 as Bytes;
-
     /// Memory limit for data, above which writes that add data are refused; 0 for none [default:
     /// half of the available memory]
     #[arg(long, env = "NODESYNC_MAXMEMORY", value_name = "BYTES", help_heading = heading::LIMITS)]
@@ -414,6 +409,11 @@ pub struct FurtherArgs {
     #[arg(long, env = "NODESYNC_TAKEOVER_PENALTY", value_name = "MS", default_value_t = 4_000)]
     #[arg(value_parser = millis, help_heading = heading::TIMEOUTS)]
     takeover_penalty: u64 => takeover_penalty: Duration as Millis;
+
+    /// Memory available to the whole process; 0: as its control group or the machine allows
+    #[arg(long, env = "NODESYNC_PROCESS_MEMORY", value_name = "BYTES")]
+    #[arg(default_value = setting::PROCESS_MEMORY.default_text(), help_heading = heading::LIMITS)]
+    process_memory: ByteSize => process_bytes_max: u64 as Bytes;
 
     /// With `no`, a single node has only its Unix socket
     #[arg(long, env = "NODESYNC_TCP", value_name = "yes|no", default_value = "yes")]

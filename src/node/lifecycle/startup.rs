@@ -176,7 +176,7 @@ pub fn start_on(
         clients,
         scripts,
         readers: readers(itself.clone(), writer.store()),
-        search: SearchThreads::new(cursor_seed, memory.cursor_bytes()),
+        search: SearchThreads::new(cursor_seed, memory.query_bytes()),
         groups,
         pubsub: PubSub::default(),
         statistics: Statistics::default(),

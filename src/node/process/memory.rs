@@ -60,8 +60,8 @@ impl MemoryLimits {
     /// The latest changes alone would fill the memory for data: in the end the node would refuse
     /// all writes, whatever its clients delete. Or `--process-memory` is too low for any data.
     pub fn new(config: &Config) -> Result<MemoryLimits, String> {
-        check_process_memory(config.process_bytes_max)?;
-        MemoryLimits::within(process_limit(process_bytes(), config.process_bytes_max), config)
+        check_process_memory(config.process_bytes_max())?;
+        MemoryLimits::within(process_limit(process_bytes(), config.process_bytes_max()), config)
     }
 
     fn within(process: u64, config: &Config) -> Result<MemoryLimits, String> {
@@ -113,7 +113,7 @@ impl MemoryLimits {
     }
 
     /// The bound on the memory of all cursors, and so on that of one query with a cursor.
-    pub fn cursor_bytes(&self) -> usize {
+    pub fn query_bytes(&self) -> usize {
         self.working_bytes() / CURSOR_PARTS
     }
 

@@ -128,7 +128,7 @@ fn run(shared: &Shared) {
         }
         if shared.stop.is_set() { Now(u64::MAX) } else { now }
     };
-    let cursor_bytes_max = shared.memory_limits().cursor_bytes();
+    let cursor_bytes_max = shared.memory_limits().query_bytes();
     let context = SearchContext {
         store: &shared.store,
         cursors: &|| Box::new(search.cursors.lock()),

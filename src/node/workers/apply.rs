@@ -183,7 +183,9 @@ impl<'a> Applier<'a> {
     /// Takes the turns of a running cycle of defragmentation, until a job waits.
     #[inline]
     fn defragment_until_next(&mut self, jobs: &Receiver<ApplyJob>) {
-        while let Some(next_turn) = self.defrag.tend(&mut self.writer, &self.snapshots) {
+        while !self.failed
+            && let Some(next_turn) = self.defrag.tend(&mut self.writer, &self.snapshots)
+        {
             let mut select = Select::new();
             select.recv(jobs);
             if select.ready_deadline(next_turn).is_ok() {
