@@ -129,6 +129,7 @@ const RESERVED: &[Reserved] = &[
             "src/commands/sets/sources.rs",
             "src/raft/replica/eventual/outbox.rs",
             "src/search/aggregate/grouping.rs",
+            "src/store/defrag/occupancy.rs",
             "src/store/groups/locks.rs",
             "src/store/records/loaded_values.rs",
             "src/store/optimistic/mod.rs",
