@@ -1,6 +1,6 @@
 //! One pool for the memory that a node needs beside its data, like DataFusion's memory pool.
 //!
-//! | operation | for | without room |
+//! | operation | for | without free memory |
 //! |---|---|---|
 //! | [`WorkingMemory::acquire`] | work that holds nothing yet | waits in order of arrival |
 //! | [`Reserved::try_grow`] | running work | fails; the work frees all, and acquires more |
