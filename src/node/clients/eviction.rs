@@ -17,12 +17,11 @@ use std::sync::atomic::Ordering;
 use std::time::Instant;
 
 use nodesync_base::types::{Consumer, Reserved, Value};
-use nodesync_protocol::READ_BYTES;
 use nodesync_service::SessionDriver;
 
 use super::large_values::LargeValue;
 use super::memory::ClientMemory;
-use super::read_turns::{TurnState, TurnTicket};
+use super::read_turns::TurnTicket;
 use super::registry::{Clients, ConnectedClient, SharedReadTurns};
 use crate::process::address_space;
 
@@ -124,20 +123,14 @@ impl Charge {
     #[cold]
     fn read_len_in_turn(&mut self, driver: &SessionDriver) -> Option<usize> {
         let Some(upload) = driver.upload() else { return Some(usize::MAX) };
-        let state = self.turn.map(|(ticket, _)| self.read_turns.lock().state(ticket));
-        let state = match state {
-            None | Some(TurnState::Ended) => self.ask_for_turn(upload.len, driver),
-            Some(state) => state,
-        };
-        // The next request of a pipeline stays in the socket until its own turn.
-        (state != TurnState::Waiting).then_some(upload.missing_len + READ_BYTES)
-    }
-
-    fn ask_for_turn(&mut self, len: usize, driver: &SessionDriver) -> TurnState {
-        let ticket = self.read_turns.lock().join(Arc::clone(&self.client), len, self.memory.max());
-        self.turn = Some((ticket, driver.profile().commands));
-        begin_turns(&self.read_turns, &self.memory);
-        self.read_turns.lock().state(ticket)
+        let (turns, commands) = (&self.read_turns, driver.profile().commands);
+        let (ticket, _) = self.turn.get_or_insert_with(|| (turns.lock().ticket(upload), commands));
+        if ticket.read_len_max(upload) == 0 {
+            turns.lock().join(ticket, &self.client, upload, self.memory.max());
+            begin_turns(turns, &self.memory);
+            turns.lock().extend(ticket, upload, Instant::now());
+        }
+        Some(ticket.read_len_max(upload)).filter(|len| *len > 0)
     }
 
     fn end_turn(&mut self) {
@@ -236,7 +229,8 @@ impl Clients {
     /// Passes on the turns of clients that take too long. Call it at each heartbeat.
     pub fn end_overdue_turns(&self) {
         let is_awaited = |client: &Arc<ConnectedClient>| client.rests.load(Ordering::Relaxed);
-        self.read_turns.lock().end_overdue(Instant::now(), is_awaited);
+        let is_above_half = self.memory.bytes() > self.memory.max() / 2;
+        self.read_turns.lock().end_overdue(Instant::now(), is_above_half, is_awaited);
         begin_turns(&self.read_turns, &self.memory);
     }
 

@@ -55,8 +55,8 @@ pub(super) struct LongRequest {
 pub struct Upload {
     /// Its expected length.
     pub len: usize,
-    /// The part of that length that has not arrived.
-    pub missing_len: usize,
+    /// The part of that length that has arrived.
+    pub arrived_len: usize,
 }
 
 /// The size of a request so far.
@@ -229,8 +229,9 @@ impl Session {
     /// or if the node has reserved working memory for it.
     pub fn upload(&self) -> Option<Upload> {
         let missing_len = self.reader.expected_len().saturating_sub(self.reader.len());
-        let len = self.transaction.queued_len() + self.reader.len() + missing_len;
-        (len > READ_BYTES && !self.long.has_permit()).then_some(Upload { len, missing_len })
+        let arrived_len = self.transaction.queued_len() + self.reader.len();
+        let len = arrived_len + missing_len;
+        (len > READ_BYTES && !self.long.has_permit()).then_some(Upload { len, arrived_len })
     }
 
     /// Reserves the memory for a [`Work::AwaitMemory`]. False if the request must wait for `waker`.
