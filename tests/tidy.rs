@@ -141,6 +141,24 @@ const RESERVED: &[Reserved] = &[
         ],
     },
     Reserved {
+        // Other code asks the pool of working memory, so that one margin holds for all work.
+        rule: "measurements of the process",
+        paths: &[
+            "nodesync_base::platform::own_process::data_bytes",
+            "nodesync_base::platform::own_process::resident_bytes",
+            "own_process::data_bytes",
+            "own_process::resident_bytes",
+            "crate::process::gauge::process_used_bytes",
+            "crate::process_used_bytes",
+        ],
+        places: &["src/node/process/gauge.rs"],
+    },
+    Reserved {
+        rule: "the kind of the memory limit",
+        paths: &["crate::process::address_space::is_limited", "address_space::is_limited"],
+        places: &["src/node/process/"],
+    },
+    Reserved {
         rule: "the real clock",
         paths: &["std::time::Instant", "std::time::SystemTime"],
         places: &[
@@ -693,6 +711,10 @@ fn the_rules_find_what_breaks_them() {
     assert!(names("src/service/shell.rs", "use std::sync::{Arc, Mutex};"));
     assert!(!names("src/service/shell.rs", "use std::sync::Arc;"));
     assert!(!names("src/node/state/core.rs", "use std::thread;"));
+    let measures = "use nodesync_base::platform::own_process::resident_bytes;";
+    assert!(names("src/node/workers/apply.rs", measures));
+    assert!(!names("src/node/process/gauge.rs", measures));
+    assert!(names("src/node/clients/eviction.rs", "fn f() { address_space::is_limited(); }"));
     assert!(names("src/nodes.rs", "use std::thread;"));
     assert!(names("src/raft/wal/disk.rs", "use rustix::fs::{access, fadvise};"));
     assert!(names("src/base/platform/linux/files.rs", "use rustix::fs::fsync;"));

@@ -170,14 +170,15 @@ use links::contacts::Sign;
 pub use process::address_space::limit as address_limit;
 #[doc(hidden)] // For the program and its tools.
 pub use process::daemon;
+#[doc(hidden)] // For the program and its tools.
+pub use process::gauge::process_used_bytes;
 pub use process::heap;
 #[doc(hidden)] // For the program and its tools.
 pub use process::interpreter::serve_if_interpreter;
 use process::logging;
 pub use process::logging::{Log, LogStyle};
 pub use process::memory::MemoryLimits;
-#[doc(hidden)] // For the program and its tools.
-pub use process::memory::{process_bytes, process_used_bytes};
+pub use process::memory::process_bytes;
 use state::queues::SnapshotWork;
 use state::shared::Shared;
 pub use threading::kept_settings::KeptSettings;

@@ -48,7 +48,7 @@ impl LoadWait {
                 if reserved.bytes() > 0 {
                     *self = LoadWait::default();
                 }
-                *place = QueuePlace::default();
+                place.leave();
                 return LoadAdmission::Granted(reserved);
             }
             Err(shortage) => shortage,
@@ -67,13 +67,13 @@ impl LoadWait {
         }
         if bytes <= memory.available().in_process {
             *self = LoadWait { deadline: None, forced_at: Some(now) };
-            *place = QueuePlace::default();
+            place.leave();
             let mut reserved = memory.force(Consumer::Load, bytes);
             reserved.set_unallocated(bytes);
             return LoadAdmission::Granted(reserved);
         }
         if now >= deadline {
-            *place = QueuePlace::default();
+            place.leave();
             return LoadAdmission::Overdue;
         }
         memory.wait(Shortage(0), place, waker);

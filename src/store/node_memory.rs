@@ -157,7 +157,7 @@ impl NodeMemory {
     /// machine that budget may exceed `maxmemory`, so a request that `may_wait` gets less of it.
     pub fn admit_load(&self, bytes: usize, may_wait: bool) -> Result<Reserved, Shortage> {
         let memory = self.working();
-        let admit = || Ok(memory.admit_reply(bytes, may_wait)?.passed_to(Consumer::Load));
+        let admit = || memory.admit(Consumer::Load, bytes, may_wait);
         // One huge value is in no budget, so only the process shows whether another one fits.
         if bytes >= huge_loads::BYTES_MIN && huge_loads::bytes() > 0 && !memory.may_overdraw(bytes)
         {

@@ -17,7 +17,6 @@ mod eviction;
 mod expiry;
 pub mod float;
 mod founding;
-mod free_memory;
 pub mod glob;
 pub mod groups;
 mod integer;
@@ -56,7 +55,6 @@ pub use eviction::{
 pub use expiry::{ExpireWhen, Expiry};
 pub use float::FLOAT_LEN_END;
 pub use founding::{Founding, conflict};
-pub use free_memory::FreeMemory;
 pub use integer::{INTEGER_LEN_MAX, parse_integer};
 pub use key_state::{KeyState, WatchId};
 pub use level::{Level, Rules};
@@ -84,7 +82,8 @@ pub use value::{KeyType, VALUE_LEN_MAX};
 pub use version::{Consistency, Stamp, UnixTime, Version};
 pub use wording::{counted, counted_keys, join_host_port, size};
 pub use working_memory::{
-    Available, Consumer, NoMemory, QueuePlace, REQUEST_COPIES, Reserved, Shortage, WorkingMemory,
+    Available, Consumer, FreeMemory, Gauge, NoMemory, ProcessSize, QueuePlace, REQUEST_COPIES,
+    Reserved, Shortage, WorkingMemory,
 };
 
 use std::fmt;

@@ -124,7 +124,7 @@ pub struct EditContext<'c> {
     pub time_of_fields: UnixTime,
     /// False if no client of this node waits for the outcome.
     pub wants_outcome: bool,
-    /// The memory of this node, for a [`CopyMeter`].
+    /// The memory of this node, for a [`ReplyOverdraft`].
     pub memory: &'c WorkingMemory,
     /// The element that LMOVE pushes, if it is so long that it shares its memory.
     pub moved: Option<&'c Value>,

@@ -159,13 +159,13 @@ impl<'a> CollectionQuery<'a> for LookupEach<'a> {
 /// The long values of one reply, by their fields.
 pub struct Copies<'n> {
     values: BTreeMap<&'n [u8], Outcome>,
-    meter: CopyMeter<'n>,
+    meter: ReplyOverdraft<'n>,
 }
 
 impl<'n> Copies<'n> {
     /// No values so far.
     pub fn new(memory: &'n WorkingMemory) -> Copies<'n> {
-        Copies { values: BTreeMap::new(), meter: CopyMeter::new(memory) }
+        Copies { values: BTreeMap::new(), meter: ReplyOverdraft::new(memory) }
     }
 
     /// The value of a field as an outcome. It is dropped if there is no memory for it.

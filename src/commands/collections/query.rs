@@ -77,7 +77,7 @@ pub struct Queried<'r> {
     pub random: &'r dyn Fn() -> u64,
     /// Returns the memory for a result.
     pub headroom: &'r dyn Fn() -> Headroom,
-    /// The memory of this node, for a [`CopyMeter`].
+    /// The memory of this node, for a [`ReplyOverdraft`].
     pub memory: &'r WorkingMemory,
 }
 
@@ -116,7 +116,7 @@ impl<'r> Queried<'r> {
         };
         // Each removal may copy a page in the hash, and in both trees of its expiries.
         let copied = hash.weight().min(hash.expired(time.0) * EXPIRED_FIELD_BYTES);
-        CopyMeter::new(self.memory).take(copied)?;
+        ReplyOverdraft::new(self.memory).take(copied)?;
         let rest = Record::of_collection(Version::default(), &[], hash.at_time(time.0), None);
         answer(Queried { record: Some(&rest).filter(|rest| rest.has_value()), time: None, ..self })
     }

@@ -87,7 +87,7 @@ pub trait Records {
     /// The memory that the result of a read may take.
     fn headroom(&self) -> Headroom;
 
-    /// The memory of this node, for a [`CopyMeter`](super::CopyMeter).
+    /// The memory of this node, for a [`ReplyOverdraft`](super::ReplyOverdraft).
     fn node_memory(&self) -> &Arc<WorkingMemory>;
 
     /// The eviction policy of a database.

@@ -14,24 +14,24 @@
 
 mod access;
 mod bindings;
-mod copy_meter;
 mod cost;
 mod encoding;
 mod event;
 mod keyspace;
 mod modify;
 mod needs;
+mod reply_overdraft;
 mod scope;
 
 pub use access::*;
 pub use bindings::*;
-pub use copy_meter::CopyMeter;
 pub use cost::*;
 pub use encoding::*;
 pub use event::Event;
 pub use keyspace::*;
 pub use modify::*;
 pub use needs::*;
+pub use reply_overdraft::ReplyOverdraft;
 pub use scope::*;
 
 use nodesync_base::types::{Awaited, Failure, Level, Outcome, UnixTime, Write};

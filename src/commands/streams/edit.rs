@@ -100,7 +100,7 @@ impl<'a> CollectionEdit<'a> for StreamEdit<'a> {
         let (stream, now) = (stream.stream_mut(), self.at.unwrap_or(context.now).0);
         let mut editor = Editor {
             stream,
-            meter: context.wants_outcome.then(|| CopyMeter::new(context.memory)),
+            meter: context.wants_outcome.then(|| ReplyOverdraft::new(context.memory)),
             context,
             now,
             event: None,
@@ -164,7 +164,7 @@ pub struct Editor<'e> {
     /// What is left of [`REPLY_BUDGET`].
     pub budget: u64,
     /// Bounds the copies of entries. `None` if no client of this node waits for them.
-    pub meter: Option<CopyMeter<'e>>,
+    pub meter: Option<ReplyOverdraft<'e>>,
     /// The entries and pending entries that the command has touched without naming them.
     pub visited: usize,
     /// The pending entries that the command has written.

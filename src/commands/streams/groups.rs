@@ -152,7 +152,7 @@ impl Editor<'_> {
 pub fn charged_entry(
     id: StreamId,
     fields: Option<Fields<'_>>,
-    meter: Option<&mut CopyMeter<'_>>,
+    meter: Option<&mut ReplyOverdraft<'_>>,
     budget: &mut u64,
 ) -> Outcome {
     let words = fields.clone().into_iter().flatten().flatten();

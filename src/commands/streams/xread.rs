@@ -358,7 +358,7 @@ impl XRead<'_> {
     fn deliver_each(&self, keys: &mut impl Keyspace, to: GroupConsumer<'_>) -> Answer {
         // Each edit meters its own entries, but many short deliveries add up.
         let memory = (self.sources.len() > 1).then(|| Arc::clone(keys.node_memory()));
-        let (mut meter, mut found) = (memory.as_deref().map(CopyMeter::new), Vec::new());
+        let (mut meter, mut found) = (memory.as_deref().map(ReplyOverdraft::new), Vec::new());
         for source in &self.sources {
             match keys.edit(source.key, &self.delivery(source, to)).map_err(Outcome::Failed)? {
                 Outcome::Nil => {}

@@ -23,7 +23,6 @@ use super::large_values::LargeValue;
 use super::memory::ClientMemory;
 use super::read_turns::TurnTicket;
 use super::registry::{Clients, ConnectedClient, SharedReadTurns};
-use crate::process::address_space;
 
 /// A smaller record is counted for each client that shares it, because looking it up would cost too
 /// much.
@@ -247,7 +246,7 @@ impl Clients {
     pub fn relieve_process(&self) -> bool {
         // A full cache is short all the time, and clients that merely take turns may have half of
         // their limit. Only under `ulimit`, where an allocation can fail, they must give way too.
-        let floor = if address_space::is_limited() {
+        let floor = if self.memory.working.has_address_limit() {
             self.memory.tight_bytes()
         } else {
             self.memory.max() / 2

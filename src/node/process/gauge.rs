@@ -10,7 +10,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 use nodesync_base::platform::own_process::{data_bytes, resident_bytes};
-use nodesync_base::types::{FreeMemory, WorkingMemory};
+use nodesync_base::types::{self, FreeMemory, ProcessSize, WorkingMemory};
 use parking_lot::Mutex;
 
 use super::memory::process_bytes;
@@ -45,9 +45,7 @@ impl Gauge {
 
     /// Makes this gauge the measurement of a pool.
     pub fn supply(self: &Arc<Self>, memory: &WorkingMemory) {
-        let (measuring, reclaiming) = (Arc::clone(self), Arc::clone(self));
-        memory.set_gauge(Box::new(move || measuring.free()));
-        memory.set_reclaim(Box::new(move || reclaiming.reclaim()));
+        memory.set_gauge(Box::new(PoolGauge(Arc::clone(self))));
     }
 
     /// The bytes that the process may use now: the lowest of `--process-memory`, its control
@@ -70,11 +68,6 @@ impl Gauge {
         self.system_limit.store(bytes, Relaxed);
     }
 
-    /// The resident memory of the process. 0 if the system does not report it.
-    pub fn resident(&self) -> u64 {
-        resident_bytes()
-    }
-
     /// Returns freed pages to the kernel, and forgets the latest measurement.
     pub fn reclaim(&self) {
         heap::purge();
@@ -86,7 +79,7 @@ impl Gauge {
     /// Data may take half of the margin. So work that takes all its memory refuses no write.
     pub fn free_for_data(&self) -> Option<u64> {
         let limit = self.limit();
-        let resident_if_near = || Some(self.resident()).filter(|bytes| *bytes > limit / 4 * 3);
+        let resident_if_near = || Some(resident_bytes()).filter(|bytes| *bytes > limit / 4 * 3);
         resident_if_near()?;
         self.reclaim();
         Some(limit.saturating_sub(self.margin() / 2).saturating_sub(resident_if_near()?))
@@ -121,7 +114,7 @@ impl Gauge {
 
     /// The size of the process, without the addresses that the allocator keeps for reuse.
     fn live_bytes(&self) -> u64 {
-        if heap::is_exact() { data_bytes() } else { self.resident() }
+        if heap::is_exact() { data_bytes() } else { resident_bytes() }
     }
 
     fn margin(&self) -> u64 {
@@ -131,6 +124,40 @@ impl Gauge {
         }
         (self.limit() / MARGIN_PARTS).clamp(MARGIN_BYTES_MIN, MARGIN_BYTES_MAX)
     }
+}
+
+/// The gauge as the pool sees it. Other code gets these figures only from the pool.
+struct PoolGauge(Arc<Gauge>);
+
+impl types::Gauge for PoolGauge {
+    fn free(&self) -> FreeMemory {
+        self.0.free()
+    }
+
+    fn reclaim(&self) -> Option<FreeMemory> {
+        self.0.reclaim();
+        Some(self.0.free())
+    }
+
+    fn size(&self) -> ProcessSize {
+        let resident = resident_bytes();
+        ProcessSize {
+            resident,
+            used: if self.has_address_limit() { data_bytes() } else { resident },
+        }
+    }
+
+    fn has_address_limit(&self) -> bool {
+        address_space::is_limited()
+    }
+}
+
+/// The bytes of this process that count against its limit: addresses under `ulimit -v` and `-d`,
+/// else resident memory. 0 if the system does not report them.
+///
+/// It is for tools that run without a node, and so without a pool.
+pub fn process_used_bytes() -> u64 {
+    if address_space::is_limited() { data_bytes() } else { resident_bytes() }
 }
 
 #[cfg(test)]

@@ -13,7 +13,6 @@
 //! snapshots that are written or installed, the allocator's gaps.
 
 use nodesync_base::platform::machine;
-use nodesync_base::platform::own_process::{data_bytes, resident_bytes};
 use nodesync_protocol::{Limits, check_maxmemory};
 use nodesync_raft::replica::BufferBounds;
 
@@ -163,12 +162,6 @@ pub fn readable_process_bytes() -> Option<u64> {
 fn within_ulimit(bytes: u64) -> u64 {
     let limits = [address_space::limit(), address_space::usable_bytes()];
     limits.into_iter().flatten().fold(bytes, u64::min)
-}
-
-/// The bytes of this process that count against its limit: addresses under `ulimit -v` and `-d`,
-/// else resident memory. 0 if the system does not report them.
-pub fn process_used_bytes() -> u64 {
-    if address_space::is_limited() { data_bytes() } else { resident_bytes() }
 }
 
 /// The memory of a node by its use, in bytes.

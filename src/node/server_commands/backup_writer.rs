@@ -9,10 +9,11 @@
 //! fails.
 
 use std::io::{self, BufWriter, Write};
+use std::task::Waker;
 use std::time::Duration;
 
 use crossbeam_channel::{SendTimeoutError, Sender, bounded};
-use nodesync_base::types::{Consumer, NoMemory, Reserved};
+use nodesync_base::types::{Consumer, NoMemory, QueuePlace, Reserved};
 use nodesync_raft::replica::Input;
 use nodesync_service::SnapshotTarget;
 use nodesync_service::groups::{GroupInput, SnapshotBytes};
@@ -157,7 +158,8 @@ fn take_snapshot(
 fn reserve_maps(shared: &Shared) -> io::Result<Reserved> {
     let try_acquire = || {
         let bytes = working_bytes(shared, shared.store.stats());
-        shared.store.working_memory().try_acquire(Consumer::Backup, bytes)
+        let place = &mut QueuePlace::default();
+        shared.store.working_memory().acquire(Consumer::Backup, bytes, place, Waker::noop())
     };
     let mut reserved = Err(NoMemory::TooLarge);
     wait_while(shared, || {
@@ -209,7 +211,7 @@ fn encode(
     ready: impl FnOnce(io::Result<BackupStream>),
 ) {
     // Resident bytes: the allocator keeps the addresses of an earlier peak, which hide growth.
-    let used_max = shared.gauge.resident() + growth_max(shared);
+    let used_max = shared.process_size().resident + growth_max(shared);
     let mut meter = Meter { len: 0, stop: &shared.stop };
     if let Err(error) = format.measure(&snapshot, &mut meter) {
         return ready(Err(error));
@@ -284,7 +286,7 @@ impl Outlet<'_> {
     fn must_free_snapshot(&self) -> bool {
         self.shared.stop.is_set()
             || self.hold.snapshot.is_awaited()
-            || self.shared.gauge.resident() > self.used_max
+            || self.shared.process_size().resident > self.used_max
     }
 
     fn spill(&mut self, piece: &[u8]) -> io::Result<usize> {

@@ -299,7 +299,7 @@ fn memory(shared: &Shared, status: &Status, out: &mut String) {
     let peak = shared.samples.memory_peak.note(used);
     line(out, "used_memory", used);
     line(out, "used_memory_human", human(used));
-    let resident = shared.gauge.resident();
+    let resident = shared.process_size().resident;
     line(out, "used_memory_rss", resident);
     line(out, "used_memory_rss_human", human(resident));
     line(out, "used_memory_peak", peak);

@@ -11,7 +11,9 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use crossbeam_channel::Sender;
 use nodesync_base::clock::Clock;
-use nodesync_base::types::{Date, Founding, MemberChange, NodeId, Unchangeable, join_host_port};
+use nodesync_base::types::{
+    Date, Founding, MemberChange, NodeId, ProcessSize, Unchangeable, join_host_port,
+};
 use nodesync_client::tls::{Certificates, Demand, NotAfter, Tls};
 use nodesync_protocol::{ServerInfo, setting};
 use nodesync_raft::replica::{Input, Status};
@@ -422,11 +424,16 @@ impl Shared {
         }
     }
 
+    /// The size of the process, as the pool of working memory measures it.
+    pub fn process_size(&self) -> ProcessSize {
+        self.store.working_memory().process_size()
+    }
+
     /// The counted memory beside the resident memory and its limit.
     pub fn heap_use(&self, status: &Status) -> HeapUse {
         let parts = self.memory_parts(status);
         HeapUse {
-            resident: self.gauge.resident(),
+            resident: self.process_size().resident,
             limit: self.gauge.limit(),
             used: parts.total(),
             data: parts.dataset,

@@ -159,7 +159,7 @@ impl<'a> Applier<'a> {
             look_ahead: LookAhead::default(),
             noted: None,
             digest: Weak::new(),
-            snapshots: RunningSnapshots::default(),
+            snapshots: RunningSnapshots::new(shared.store.working_memory()),
             residency: ResidencyDriver::new(shared),
             defrag: DefragDriver::new(shared),
             layout_news: LayoutNews::default(),

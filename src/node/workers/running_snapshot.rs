@@ -2,7 +2,7 @@
 //!
 //! A snapshot keeps each value alive that later entries replace. A few BITOPs replace all data in
 //! less time than the disk needs for it, and no bound counts the old values. So the apply thread
-//! watches the memory of the process, and waits for the snapshot before that runs out. Clients see
+//! watches the pool's measurement, and waits for the snapshot before that runs out. Clients see
 //! slow writes, and no error. It waits in the same way for deleted data that is not yet freed.
 
 use std::cell::Cell;
@@ -12,10 +12,10 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, TryRecvError, bounded};
+use nodesync_base::types::WorkingMemory;
 use nodesync_store::WaitFor;
 use parking_lot::Mutex;
 
-use crate::process::memory::process_used_bytes;
 use crate::state::queues::{SnapshotHold, SnapshotWork};
 use crate::state::shared::Shared;
 
@@ -35,6 +35,7 @@ const READERS_PAUSE: Duration = Duration::from_millis(5);
 /// The snapshots that other threads write, as the apply thread sees them.
 #[derive(Default)]
 pub struct RunningSnapshots {
+    pool: Arc<WorkingMemory>,
     /// The latest of the node's own, or later garbage. One thread works on them in order, so it
     /// ends last.
     own: Option<RunningSnapshot>,
@@ -45,6 +46,10 @@ pub struct RunningSnapshots {
 }
 
 impl RunningSnapshots {
+    pub fn new(pool: &Arc<WorkingMemory>) -> RunningSnapshots {
+        RunningSnapshots { pool: Arc::clone(pool), ..RunningSnapshots::default() }
+    }
+
     /// A function with which another thread waits for the snapshots that run when it is called.
     pub fn waiter(&self) -> Box<dyn Fn() + Send + Sync> {
         let published = Arc::clone(&self.published);
@@ -58,7 +63,7 @@ impl RunningSnapshots {
     }
 
     fn begin(&self) -> (RunningSnapshot, SnapshotHold) {
-        let (running, hold) = RunningSnapshot::begin();
+        let (running, hold) = RunningSnapshot::begin(&self.pool);
         let mut published = self.published.lock();
         published.retain(|earlier| !earlier.has_ended());
         published.push(running.clone());
@@ -121,7 +126,7 @@ impl RunningSnapshots {
                     thread::sleep(READERS_PAUSE);
                 }
                 // The snapshot thread is the last to keep their older versions.
-                let (freeing, hold) = RunningSnapshot::begin();
+                let (freeing, hold) = RunningSnapshot::begin(&self.pool);
                 let _ = shared.snapshot_work.send(SnapshotWork::Release(hold));
                 RunningSnapshot { is_garbage: true, ..freeing }.wait(shared);
             }
@@ -138,7 +143,7 @@ impl RunningSnapshots {
             return;
         }
         self.measured_at.set(Some(Instant::now()));
-        let used = process_used_bytes();
+        let used = self.pool.process_size().used;
         for running in self.all().filter(|running| !running.has_ended()) {
             if is_short(used, running.used_at_start, shared.gauge.limit()) {
                 running.wait(shared);
@@ -160,10 +165,10 @@ struct RunningSnapshot {
 }
 
 impl RunningSnapshot {
-    fn begin() -> (RunningSnapshot, SnapshotHold) {
+    fn begin(pool: &WorkingMemory) -> (RunningSnapshot, SnapshotHold) {
         let ((under_way, ended), awaited) = (bounded(0), Arc::default());
         let hold = SnapshotHold { _under_way: under_way, awaited: Arc::clone(&awaited) };
-        let used_at_start = process_used_bytes();
+        let used_at_start = pool.process_size().used;
         (RunningSnapshot { ended, awaited, used_at_start, is_garbage: false }, hold)
     }
 

@@ -23,7 +23,6 @@ use nodesync_service::{
 use nodesync_store::{ReaderJob, Store};
 
 use crate::clients::registry::ConnectedClient;
-use crate::process::address_space;
 use crate::process::interpreter::{self, ChildInterpreter};
 use crate::server_commands;
 use crate::state::pubsub;
@@ -181,10 +180,6 @@ impl ScriptNode for Node {
 
     fn maxmemory(&self) -> Option<usize> {
         Some(self.0.server_info.config.read(setting::MAXMEMORY) as _).filter(|bytes| *bytes > 0)
-    }
-
-    fn has_address_limit(&self) -> bool {
-        address_space::is_limited()
     }
 
     fn set_task(&self, task: Option<Task<'_>>) {

@@ -13,7 +13,6 @@ use nodesync_service::{RoleReminders, exchange_request_tickets};
 use super::defrag;
 use crate::clients::strangers::LOGIN_TIMEOUT;
 use crate::peers::roster::{self, Roster};
-use crate::process::address_space;
 use crate::process::memory::readable_process_bytes;
 use crate::process::supervisor::StatusLine;
 use crate::server_commands::config_set::follow_system_limit;
@@ -112,6 +111,7 @@ fn tend_memory(shared: &Shared, free: Option<u64>) {
     let is_taken = free.is_some_and(|free| free as usize + pool.used() < pool.max());
     let stored = shared.store.memory() + huge_loads::bytes();
     pool.set_spare(if is_taken { 0 } else { limits.spare_bytes(stored) });
+    pool.tick();
     if free == Some(0) {
         let limit_mb = limits.process >> 20;
         let text = format!("The process is near its limit of {limit_mb} MB: it takes no more data");
@@ -147,7 +147,8 @@ fn tend_tiering(shared: &Shared) {
     // Requests and replies have limits of their own, and must not displace hot values.
     let others = (shared.clients.memory.bytes() + shared.store.working_memory().used()) as u64;
     let mark = shared.store.value_cache().process_mark();
-    let measure = || mark.map_or(0, |mark| shared.gauge.resident().saturating_sub(mark + others));
+    let measure =
+        || mark.map_or(0, |mark| shared.process_size().resident.saturating_sub(mark + others));
     // The allocator would keep the pages of demoted values for seconds.
     if measure() > 0 {
         shared.gauge.reclaim();
@@ -158,7 +159,7 @@ fn tend_tiering(shared: &Shared) {
 /// Under `ulimit` the allocator may keep the addresses of its peak, and leave none for a stack.
 /// A restart frees them, and starts the threads of all links first.
 fn stop_for_lack_of_thread(shared: &Shared, fatal: Fatal) {
-    if address_space::is_limited() {
+    if shared.store.working_memory().has_address_limit() {
         shared.stop.restart(fatal);
     } else {
         shared.stop.fail(fatal);

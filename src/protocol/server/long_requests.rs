@@ -130,7 +130,7 @@ impl Admission {
             }
             self.reserved.force(more);
         }
-        self.place = QueuePlace::default();
+        self.place.leave();
         true
     }
 }
@@ -159,7 +159,7 @@ impl RequestPermit {
                 own.granted = bytes;
             }
         } else {
-            own.place = QueuePlace::default();
+            own.place.leave();
         }
         let is_granted = bytes <= own.granted;
         let ends_wait = is_granted && own.waker.is_some();

@@ -226,7 +226,7 @@ impl RunContext {
 
     /// Leaves the queue of the working memory.
     pub fn leave_memory_queue(&mut self) {
-        self.memory_place = QueuePlace::default();
+        self.memory_place.leave();
     }
 
     /// True if this refusal closes the connection instead. Only that makes a client of Sentinel ask

@@ -150,7 +150,7 @@ impl ReadPass {
                 bytes if read.was_cold && bytes > budget.small_bytes() => {
                     budget.force(Consumer::Reply, bytes)
                 }
-                bytes => budget.admit_reply(bytes, self.may_wait)?,
+                bytes => budget.admit(Consumer::Reply, bytes, self.may_wait)?,
             };
             Ok((outcome, reserved))
         });

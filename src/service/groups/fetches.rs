@@ -18,6 +18,7 @@ use nodesync_base::types::{
 
 use super::calls::{BYTES_PER_MICRO, Context, Ended, Offered, Purpose};
 use super::message::{Addressed, Body, Call, Response};
+use super::offers::response_bytes_max;
 use super::router::Router;
 
 /// The wait for a piece. The first response in line waits as long for unread replies. Then it may
@@ -62,7 +63,7 @@ impl Fetches {
         self.running.retain(|number, fetch| is_wanted(cx, *number, &fetch.offered));
         while self.begin_first(cx, router).is_some() {
             self.stalled_at = None;
-            self.memory_place = QueuePlace::default();
+            self.memory_place.leave();
         }
         for (&number, fetch) in &mut self.running {
             if fetch.due_at.take_if(|at| *at <= now).is_some() {
@@ -72,7 +73,7 @@ impl Fetches {
         }
         if self.waiting.is_empty() {
             self.stalled_at = None;
-            self.memory_place = QueuePlace::default();
+            self.memory_place.leave();
         }
         let look_at = self.stalled_at.map(|at| at + WAIT_MAX).filter(|at| *at > now);
         self.next_at = self.running.values().filter_map(|it| it.due_at).chain(look_at).min();
@@ -86,8 +87,7 @@ impl Fetches {
         let listed_bytes = listing.unwrap_or(0);
         // A full process may lack a part of the budget, even once all other requests have ended.
         let if_alone = memory.available().alone;
-        let len_max =
-            memory.response_bytes_max().min(if_alone / 2).saturating_sub(listed_bytes / 2);
+        let len_max = response_bytes_max(memory).min(if_alone / 2).saturating_sub(listed_bytes / 2);
         if len > len_max + cx.settings.piece_bytes {
             let (number, offered) = first.remove_entry();
             if listing.is_some() {
@@ -164,7 +164,7 @@ fn reserve(
     bytes: usize,
     may_wait: bool,
 ) -> Result<Reserved, Shortage> {
-    memory.admit_reply(len, may_wait)?;
+    memory.admit(Consumer::Call, len, may_wait)?;
     memory.try_reserve(Consumer::Call, bytes).map_err(|_| Shortage(bytes))
 }
 

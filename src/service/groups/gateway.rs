@@ -35,6 +35,7 @@ use super::listen_calls::ListenCall;
 use super::listen_source::ListenSource;
 use super::message::{Addressed, BackupStep, Body, Call, Description, Execute, Response};
 use super::node::Origin;
+use super::offers::response_bytes_max;
 use super::parked_calls::ParkedCalls;
 use super::reads::Reading;
 use super::scatter_read::ScatterRead;
@@ -581,7 +582,7 @@ impl Gateway {
                         let mut body = self.replies.keep_long(cx, outcomes, &renderings, false);
                         // The writes are done, so no error may invite their client to repeat them.
                         if let Origin::Link(..) = origin {
-                            let bytes_left = cx.node.store().working_memory().response_bytes_max();
+                            let bytes_left = response_bytes_max(cx.node.store().working_memory());
                             body.shorten_to(bytes_left, Failure::Unserved(Unknown::Dropped.into()));
                         }
                         return self.respond_loaded(cx, origin, body, true);

@@ -110,7 +110,8 @@ impl KeptReply {
         let len = len.min(streaming.window_bytes_max);
         // A window is small, so the pool would refuse none. But a node may have thousands.
         let memory = cx.node.store().working_memory();
-        let reserved = (len <= memory.free()).then(|| memory.force(Consumer::Call, len));
+        let fits = memory.used() + len <= memory.max();
+        let reserved = fits.then(|| memory.force(Consumer::Call, len));
         let len = if reserved.is_some() { len } else { len.min(WINDOW_BYTES_MIN) };
         let write = move |_: &Store| -> LoadedWindow {
             let window = cold::catch(|| writer.next_window(len, protocol)).ok()?;
@@ -219,11 +220,7 @@ impl KeptReplies {
         });
         let copied = outcome.copied_bytes().max(loaded.values().sum());
         let memory = store.working_memory();
-        let admitted = if may_wait {
-            memory.admit_reply(copied, true)
-        } else {
-            Ok(memory.force(Consumer::Reply, copied))
-        };
+        let admitted = memory.admit_or_force(Consumer::Reply, copied, may_wait);
         let Ok(reserved) = admitted else { return false };
         self.last_seq += 1;
         let request =
@@ -307,7 +304,7 @@ impl KeptReplies {
             }
             self.unadmitted.pop_front();
         }
-        self.memory_place = QueuePlace::default();
+        self.memory_place.leave();
     }
 
     /// Renews the lease of each reply that has its number of received bytes, and drops the others.

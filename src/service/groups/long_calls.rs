@@ -50,7 +50,7 @@ impl LongCalls {
         let bytes = len * REQUEST_COPIES;
         // One call always passes: those that would free the memory may follow it on its link.
         let mut reserved = if self.admitted.is_empty() {
-            self.place = QueuePlace::default();
+            self.place.leave();
             memory.force(Consumer::Call, bytes)
         } else {
             memory.acquire(Consumer::Call, bytes, &mut self.place, waker).ok()?
@@ -69,7 +69,7 @@ impl LongCalls {
     /// Forgets the calls of a closed link.
     pub fn close(&mut self, way: Way) {
         if self.waiting.front().is_some_and(|call| call.way == way) {
-            self.place = QueuePlace::default();
+            self.place.leave();
         }
         self.waiting.retain(|call| call.way != way);
         self.admitted.retain(|(other, _), _| *other != way);

@@ -7,12 +7,19 @@
 use bytes::Bytes;
 use nodesync_base::clock::Now;
 use nodesync_base::codec::ByteForm;
-use nodesync_base::types::{Consumer, Failure, Outcome, Reserved, StopReason, Unknown};
+use nodesync_base::types::{
+    Consumer, Failure, Outcome, Reserved, StopReason, Unknown, WorkingMemory,
+};
 
 use super::message::{Body, Response};
 use super::node::{GroupNode, GroupSettings, Way};
 use super::streams::{NoWindow, Streams, Window};
 use crate::Share;
+
+/// The longest response between groups. Its caller holds it twice: as bytes, and decoded.
+pub(super) fn response_bytes_max(memory: &WorkingMemory) -> usize {
+    memory.max_with_spare() / 2
+}
 
 /// The most pieces of a response. Each costs a round trip.
 const PIECES_MAX: usize = 16;
@@ -80,18 +87,13 @@ impl Offers {
         may_wait: bool,
     ) -> Response {
         let memory = node.store().working_memory();
-        response.body.shorten_to(memory.response_bytes_max(), Failure::TooLongToForward);
+        response.body.shorten_to(response_bytes_max(memory), Failure::TooLongToForward);
         let len = response.body.weight();
         if len <= settings.piece_bytes {
             return response;
         }
         let copied = response.body.uncounted_bytes().min(len);
-        let admitted = if may_wait {
-            memory.admit_reply(copied, true)
-        } else {
-            Ok(memory.force(Consumer::Call, copied))
-        };
-        let Ok(reserved) = admitted else {
+        let Ok(reserved) = memory.admit_or_force(Consumer::Call, copied, may_wait) else {
             return Response { body: Body::Unserved(Unknown::Dropped.into()), owners: None };
         };
         let fallback = response.body.short_outcomes(settings.piece_bytes);

@@ -116,11 +116,6 @@ pub trait ScriptNode {
         None
     }
 
-    /// True under `ulimit`, where a single allocation can fail.
-    fn has_address_limit(&self) -> bool {
-        false
-    }
-
     /// Reports that a task begins, or with `None` that it ends. Only in between can it be killed.
     fn set_task(&self, _: Option<Task<'_>>) {}
 
@@ -296,8 +291,9 @@ impl Workspace {
         let time_limit = node.time_limit();
         let quarter = node.maxmemory().map_or(usize::MAX, |bytes| bytes / 4);
         let mut memory = RoundMemory::default();
-        if node.has_address_limit() {
-            memory.look(transaction.store().working_memory());
+        let pool = transaction.store().working_memory();
+        if pool.has_address_limit() {
+            memory.look(pool);
         }
         Workspace {
             node,
@@ -654,10 +650,11 @@ impl Workspace {
 
     /// The end of a run that lacks working memory.
     fn shortage(&self) -> Interrupted {
-        match self.memory.shortage(self.transaction.store().working_memory()) {
+        let pool = self.transaction.store().working_memory();
+        match self.memory.shortage(pool) {
             // A transaction across groups may hold locks, so it must not wait.
             Some(_) if self.speculating.is_some() => {
-                Interrupted::Failed(Reply::error(MEMORY_IS_HELD))
+                Interrupted::Failed(Reply::error(pool.name_holder(MEMORY_IS_HELD)))
             }
             Some(shortage) => Interrupted::Shortage(shortage),
             None => Interrupted::Failed(Reply::error(format!(

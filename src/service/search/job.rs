@@ -239,7 +239,7 @@ impl SearchJob {
         let memory = cx.store.working_memory();
         let reserved = reserve_for_start(self.start_bytes, awaits_readers, memory)?;
         // A long query must not hold up the queue.
-        self.place = QueuePlace::default();
+        self.place.leave();
         let mut run = Run {
             cx,
             readiness: &mut self.readiness,
@@ -281,7 +281,7 @@ fn admit_reply(
     memory: &Arc<WorkingMemory>,
 ) -> Result<Reserved, Stop> {
     let mut reserved = memory.empty(Consumer::Query);
-    match memory.admit_reply(bytes / 2, awaits_readers) {
+    match memory.admit(Consumer::Query, bytes / 2, awaits_readers) {
         Ok(admitted) => reserved.merge(admitted),
         Err(shortage) => return Err(Stop::Wait(Obstacle::Memory { start_bytes: bytes, shortage })),
     }

@@ -3,7 +3,7 @@
 //! No estimate says which these are. A read first runs with the headroom of a small request. If
 //! that is too little, it runs again with reserved memory.
 
-use nodesync_base::types::{Failure, Outcome, Reserved, Shortage};
+use nodesync_base::types::{Consumer, Failure, Outcome, Reserved, Shortage};
 use nodesync_base::values::cold;
 use nodesync_commands::{Command, Records};
 
@@ -76,7 +76,8 @@ impl View<'_> {
         may_wait: bool,
     ) -> Result<(Outcome, Reserved), Shortage> {
         let outcome = self.read_large(command, first)?;
-        let reserved = self.store.working_memory().admit_reply(outcome.own_bytes(), may_wait)?;
+        let memory = self.store.working_memory();
+        let reserved = memory.admit(Consumer::Reply, outcome.own_bytes(), may_wait)?;
         Ok((outcome, reserved))
     }
 }

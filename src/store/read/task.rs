@@ -159,11 +159,7 @@ impl ReadTask {
             let memory = store.working_memory();
             let bytes: usize = self.captured.shares().iter().map(Value::record_bytes).sum();
             let bytes = bytes.min(memory.max() / CAPTURED_PART);
-            self.queued = if may_wait {
-                memory.admit_reply(bytes, true)?.passed_to(Consumer::Read)
-            } else {
-                memory.force(Consumer::Read, bytes)
-            };
+            self.queued = memory.admit_or_force(Consumer::Read, bytes, may_wait)?;
         }
         Ok(())
     }

@@ -90,10 +90,10 @@ impl ReplyBudget {
             let reserved = self.reserved.get_or_insert_with(|| memory.empty(Consumer::Reply));
             // A small, full process has less memory than the least reply budget. This outcome
             // exists already, so it is the last one to stay.
-            if !reserved.try_overdraw(bytes) {
-                reserved.force(bytes);
+            if memory.is_short_after(reserved.bytes(), bytes) {
                 (self.left, self.share) = (0, Some(0));
             }
+            reserved.force(bytes);
         }
         fits
     }

@@ -104,7 +104,7 @@ pub fn stage_stats(shared: &Shared, _: &Status, out: &mut String) {
 pub fn memory_stats(shared: &Shared) -> Reply {
     let parts = shared.memory_parts(&shared.core.status());
     let (used, keys) = (parts.total(), shared.store.stats().keys);
-    let resident = shared.gauge.resident();
+    let resident = shared.process_size().resident;
     let integer = |number| Reply::Integer(i64::try_from(number).unwrap_or(i64::MAX));
     let peak = shared.samples.memory_peak.note(used);
     let entries = [

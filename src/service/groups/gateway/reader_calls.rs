@@ -21,6 +21,7 @@ use crate::forwarded::with_bytes;
 use crate::groups::calls::Context;
 use crate::groups::message::{Body, Execute};
 use crate::groups::node::Origin;
+use crate::groups::offers::response_bytes_max;
 use crate::groups::reads::{CallReads, Reading};
 use crate::groups::transactions::participant;
 use crate::write_loads::{RepairWait, with_damage};
@@ -317,7 +318,7 @@ fn is_long(outcome: &Outcome) -> bool {
 
 /// A response whose outcomes need no disk.
 fn loaded(store: &Store, mut body: Body, are_writes: bool) -> Body {
-    let mut bytes_left = store.working_memory().response_bytes_max();
+    let mut bytes_left = response_bytes_max(store.working_memory());
     let mut load = |outcome: &mut Outcome| {
         outcome
             .load_pages(bytes_left)

@@ -144,10 +144,6 @@ impl ScriptNode for RestrictedNode {
         Some(0)
     }
 
-    fn has_address_limit(&self) -> bool {
-        self.node.has_address_limit()
-    }
-
     fn is_killed(&self) -> bool {
         self.was_asked.get()
     }

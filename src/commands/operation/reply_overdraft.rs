@@ -7,16 +7,16 @@ const MEASURED_BYTES: usize = 1 << 20;
 
 /// Keeps the copies of one command within the pool's [overdraft](WorkingMemory::overdraft). That
 /// differs between replicas, so only a reply may depend on it, and never a change.
-pub struct CopyMeter<'m> {
+pub struct ReplyOverdraft<'m> {
     memory: &'m WorkingMemory,
     taken: usize,
     is_exhausted: bool,
 }
 
-impl<'m> CopyMeter<'m> {
-    /// A meter for the process that has this budget.
-    pub fn new(memory: &'m WorkingMemory) -> CopyMeter<'m> {
-        CopyMeter { memory, taken: 0, is_exhausted: false }
+impl<'m> ReplyOverdraft<'m> {
+    /// The overdraft of a reply that has no copies yet.
+    pub fn new(memory: &'m WorkingMemory) -> ReplyOverdraft<'m> {
+        ReplyOverdraft { memory, taken: 0, is_exhausted: false }
     }
 
     /// Takes this many bytes, before they are allocated. After one failure all calls fail.

@@ -1,0 +1,43 @@
+//! The bound on work that can neither wait nor begin again, such as apply. Only the measurement
+//! limits its replies and copies, and other work then gives way.
+
+use super::WorkingMemory;
+
+/// Values that pile up during an entry cause a measurement after each this many bytes.
+const PILE_STEP_BYTES: usize = 2 << 20;
+
+/// The process is short of memory with less than this, which one more command may take, …
+const SHORT_BYTES_MAX: usize = 12 << 20;
+
+/// … or, if it is small, with less than the budget divided by this.
+const SHORT_PARTS: usize = 4;
+
+impl WorkingMemory {
+    /// The bytes that work may take if it can neither wait nor begin again. It goes before all
+    /// reservations that are not yet allocated.
+    pub fn overdraft(&self) -> usize {
+        self.measure().at_most
+    }
+
+    /// True if these bytes are within the [overdraft](WorkingMemory::overdraft).
+    pub fn may_overdraw(&self, bytes: usize) -> bool {
+        bytes <= self.measure_for(bytes).at_most
+    }
+
+    /// True if the process is near its limit, so that work which can stop should do so.
+    pub fn is_short(&self) -> bool {
+        !self.may_overdraw(self.short_bytes())
+    }
+
+    /// True if `added` bytes make the process [short](WorkingMemory::is_short). They join values
+    /// that have piled up during an entry, and that took `before` bytes. Few cost no measurement.
+    pub fn is_short_after(&self, before: usize, added: usize) -> bool {
+        before >= PILE_STEP_BYTES
+            && before % PILE_STEP_BYTES + added >= PILE_STEP_BYTES
+            && !self.may_overdraw(self.short_bytes() + added)
+    }
+
+    fn short_bytes(&self) -> usize {
+        SHORT_BYTES_MAX.min(self.max() / SHORT_PARTS)
+    }
+}
