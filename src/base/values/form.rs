@@ -310,8 +310,11 @@ impl Collection {
         let is_large = Reader::new(&[size_class]).bool("size class of a collection")?;
         let order = order_of(kind, is_large);
         let is_long = is_long(kind, is_large, input);
-        let (tree, len) =
+        let (mut tree, len) =
             if is_long { read_tree(kind, order, input)? } else { read_page(kind, input)? };
+        if kind.keeps_one_page(len, tree.count()) {
+            tree.join(len);
+        }
         Collection::of_tree(kind, tree, len, is_large)
     }
 

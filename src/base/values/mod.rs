@@ -132,6 +132,12 @@ pub const COPIED_SLICE_LEN_MAX: usize = 256 << 10;
 /// About the memory of a leaf beside its page.
 const LEAF_BYTES: usize = 64;
 
+/// A large hash stays one page up to this length, …
+const ONE_PAGE_LEN_MAX: usize = 4 << 10;
+
+/// … if it has at most this many fields.
+const ONE_PAGE_COUNT_MAX: usize = 32;
+
 // A new type needs its file and its name here, and nowhere else.
 value_type::value_types!(
     bloom::Bloom,
@@ -200,13 +206,24 @@ impl Kind {
     /// length. It adds a half for the free space in pages, but a long entry fills its page. Such
     /// entries need only an eighth for the allocator's size classes, and their leaves.
     ///
+    /// `is_indexed` may be false in case of doubt. Then each entry counts a leaf, which leaves no
+    /// discount for the short entries of a small hash.
+    ///
     /// It decides the results of entries from feature level 10 on.
     #[inline]
-    pub fn weight_discount(self, len: usize, count: usize) -> usize {
+    pub fn weight_discount(self, len: usize, count: usize, is_indexed: bool) -> usize {
         if self != Kind::Hash {
             return 0;
         }
-        (len / 2).saturating_sub(len / 8 + count * LEAF_BYTES)
+        let leaves = if is_indexed && self.keeps_one_page(len, count) { 1 } else { count };
+        (len / 2).saturating_sub(len / 8 + leaves * LEAF_BYTES)
+    }
+
+    /// True if `count` entries of this packed length are not cut into pages. Many hashes are large
+    /// only because of one long value. A branch and two more leaves would add 250 bytes to each.
+    #[inline]
+    fn keeps_one_page(self, len: usize, count: usize) -> bool {
+        self == Kind::Hash && len <= ONE_PAGE_LEN_MAX && count <= ONE_PAGE_COUNT_MAX
     }
 
     /// The part of [`CollectionRef::len`] that an entry takes.

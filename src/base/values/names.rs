@@ -72,7 +72,7 @@ impl Collection {
             if !self.stays_small(entry) {
                 self.order_by_hash();
             }
-        } else {
+        } else if !self.kind.keeps_one_page(self.len, self.entries.count()) {
             self.entries.spread_if_long();
         }
         is_new
@@ -188,6 +188,9 @@ impl Collection {
     /// Makes a small collection a large one.
     pub(super) fn order_by_hash(&mut self) {
         self.entries = self.entries.by_hash();
+        if self.kind.keeps_one_page(self.len, self.entries.count()) {
+            self.entries.join(self.len);
+        }
     }
 }
 

@@ -307,9 +307,10 @@ impl Page {
         let len = old_len - place.len() + added;
         steps::count_bytes(added + tail);
         if len > self.bytes.capacity() {
-            // An eighth more, so that a long page is not moved for each entry. The new entry earns
-            // none: a long one stays alone in its page, and the allocator ignores a small trim.
-            let capacity = (len + old_len / 8).next_multiple_of(CAPACITY_STEP);
+            // An eighth more, so that a long page is not moved for each entry. Long entries earn
+            // no more than short ones: few will follow, and the allocator ignores a small trim.
+            let spare = old_len.min(self.count * CAPACITY_STEP) / 8;
+            let capacity = (len + spare).next_multiple_of(CAPACITY_STEP);
             self.bytes.reserve_exact(capacity - old_len);
         }
         let tail_at = place.start + added;
@@ -364,9 +365,9 @@ impl Page {
     }
 
     /// Appends the entries of another page.
-    pub fn append(&mut self, other: &Page) {
-        self.bytes.reserve_exact(other.len());
-        self.bytes.extend_from_slice(&other.bytes);
+    pub fn append(&mut self, other: PageRef<'_>) {
+        self.bytes.reserve_exact(other.bytes.len());
+        self.bytes.extend_from_slice(other.bytes);
         self.count += other.count;
     }
 }
@@ -396,8 +397,9 @@ mod tests {
     }
 
     #[test]
-    fn a_long_first_entry_gets_no_spare_capacity() {
+    fn a_long_entry_gets_no_spare_capacity() {
         assert!(packed(&[&[7; 4_000]]).capacity() < 4_000 + CAPACITY_STEP);
+        assert!(packed(&[&[7; 4_000], &[7; 40]]).capacity() < 4_040 + 2 * CAPACITY_STEP);
     }
 
     #[test]

@@ -85,6 +85,32 @@ fn a_list_is_a_list() {
 }
 
 #[test]
+fn a_hash_of_a_few_fields_with_a_long_value_is_one_page() {
+    let is_one_page = |hash: &Collection| hash.entries.as_page().is_some();
+    let text = [b'x'; 2_000];
+    for long_at in [0, 5, 9] {
+        let mut hash = Collection::new(Kind::Hash);
+        for field in 0..10 {
+            hash.put(Entry::two(&[field], if field == long_at { &text } else { b"short" }));
+        }
+        check(&hash);
+        let encoded = Vec::from_iter(hash.as_ref().pieces()).concat();
+        let restored = Collection::decode(Kind::Hash, &encoded).unwrap();
+        assert!(hash.is_large() && is_one_page(&hash) && is_one_page(&restored));
+        let counted = hash.as_ref().weight() - Kind::Hash.weight_discount(hash.len, 10, true);
+        assert!((hash.len..hash.len * 5 / 4).contains(&counted));
+
+        let (mut longer, mut wider) = (hash.clone(), hash);
+        longer.put(Entry::two(b"more", &[b'x'; 3_000]));
+        (10..40).for_each(|field| _ = wider.put(Entry::two(&[field], b"short")));
+        for hash in [longer, wider] {
+            check(&hash);
+            assert!(!is_one_page(&hash));
+        }
+    }
+}
+
+#[test]
 fn a_hash_is_a_map() {
     let mut rng = Rng::new(2);
     let (mut hash, mut plain) = (Collection::new(Kind::Hash), BTreeMap::<Vec<u8>, Vec<u8>>::new());

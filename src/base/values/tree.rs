@@ -226,7 +226,7 @@ impl Node {
     /// Takes in the entries of its right neighbour.
     fn append(&mut self, right: &Child) {
         match (self, &*right.node) {
-            (Node::Leaf(page), Node::Leaf(other)) => page.append(other),
+            (Node::Leaf(page), Node::Leaf(other)) => page.append(other.as_ref()),
             (Node::Branch(children), Node::Branch(others)) => {
                 let first = children.len();
                 children.extend_from_slice(others);
@@ -390,6 +390,17 @@ impl Tree {
     pub fn spread(&mut self) {
         if let Some(page) = self.as_page() {
             *self = Tree::build(&mut page.entries(self.width), self.width, self.order);
+        }
+    }
+
+    /// Joins all its pages, which are in memory and have `len` bytes together.
+    pub fn join(&mut self, len: usize) {
+        if self.as_page().is_none() {
+            let mut page = Page::of_packed(Vec::with_capacity(len), 0);
+            while page.count() < self.count {
+                page.append(self.at(page.count()).page);
+            }
+            *self = Tree::of_page(page, self.width, self.order);
         }
     }
 
