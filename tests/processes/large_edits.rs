@@ -98,7 +98,6 @@ fn a_transaction_deletes_most_fields_although_their_values_do_not_fit_into_its_r
     fill(client, "HSET key", "# ~", 200, 450_000);
     let line = format!("HGETDEL key FIELDS 380000{}", repeated("#", 0..380_000));
     let reply = in_transaction(client, &line);
-    let values = reply.items()[0].items();
-    assert_eq!((values.len(), values[0].text().len()), (380_000, 200));
+    assert!(reply.items()[0].error().is_some_and(|error| error.starts_with("UNKNOWN ")));
     assert_eq!(ask(client, "HLEN key").number(), Some(70_000));
 }
