@@ -79,10 +79,10 @@ impl Gauge {
     /// Data may take half of the margin. So work that takes all its memory refuses no write.
     pub fn free_for_data(&self) -> Option<u64> {
         let limit = self.limit();
-        let resident_if_near = || Some(resident_bytes()).filter(|bytes| *bytes > limit / 4 * 3);
-        resident_if_near()?;
+        let size_if_near = || Some(self.live_bytes()).filter(|bytes| *bytes > limit / 4 * 3);
+        size_if_near()?;
         self.reclaim();
-        Some(limit.saturating_sub(self.margin() / 2).saturating_sub(resident_if_near()?))
+        Some(limit.saturating_sub(self.margin() / 2).saturating_sub(size_if_near()?))
     }
 
     /// The memory that work can still get.
