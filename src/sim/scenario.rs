@@ -129,6 +129,8 @@ pub enum Scenario {
     ReplayingFollower,
     /// A follower whose process is full has data and computations refused, until it has shrunk.
     FullProcess,
+    /// The working memory refuses a listing, and lets waiting reads go on at its ticks.
+    MemoryQueue,
     /// A node that has missed a committed write wins no election.
     StaleCandidate,
     /// A node on an older copy of its directory does not vote for a node that lacks a write.

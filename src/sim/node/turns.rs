@@ -175,6 +175,7 @@ impl Node<'_> {
                     self.coverage.thrifty_reads += 1;
                 }
                 if alarm == Alarm::Heartbeat {
+                    process.writer.store().working_memory().tick();
                     let ticket = process.uploads.heartbeat(now, &process.shell.replica().status());
                     let (store, free) = (process.measure_store(), process.gauge.input());
                     // As in a server, a new ticket travels with the next heartbeat.

@@ -7,6 +7,7 @@ mod members;
 mod requests;
 mod slowness;
 mod storage;
+mod working_memory;
 
 use self::elections::{
     campaign_with_foreign_log, campaign_with_stale_log, split_the_vote, vote_from_older_copy,
@@ -24,6 +25,7 @@ use self::slowness::{fail_over_slowly, lose_the_lead_repeatedly, pause_again_and
 use self::storage::{
     cut_power_twice, damage_the_log, race_with_cold_values, snapshot_during_transfer,
 };
+use self::working_memory::run_short_of_working_memory;
 use crate::checks::ending::live;
 use crate::options::Options;
 use crate::report::Report;
@@ -37,6 +39,7 @@ pub fn play(stage: &mut impl Stage, scenario: Scenario, options: &Options) -> Re
         Scenario::LaggingReads => read_at_lagging_follower(stage),
         Scenario::ReplayingFollower => work_beside_a_replay(stage),
         Scenario::FullProcess => fill_a_process(stage),
+        Scenario::MemoryQueue => run_short_of_working_memory(stage),
         Scenario::StaleCandidate => campaign_with_stale_log(stage),
         Scenario::OlderCopy => vote_from_older_copy(stage),
         Scenario::ForeignDirectory => campaign_with_foreign_log(stage),

@@ -28,6 +28,7 @@ impl UploadQueue {
 
     /// Does the work of `node/workers/timers.rs` at a heartbeat. Returns the replica's input.
     pub fn heartbeat(&mut self, now: Now, status: &Status) -> Input {
+        self.limits.working_memory.tick();
         let ticket = exchange_request_tickets(status, &self.limits);
         if now.since(self.stalls_checked_at) >= Duration::from_secs(1) {
             self.stalls_checked_at = now;
