@@ -2,6 +2,7 @@
 //! configuration.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use nodesync_base::types::{
     Consistency, Endpoints, NodeId, Outcome, RedisVersion, VALUE_LEN_MAX, WorkingMemory,
@@ -48,16 +49,16 @@ pub struct ServerInfo {
 
 /// Set by MEMORY PURGE, until the node begins a cycle of defragmentation.
 #[derive(Clone, Debug, Default)]
-pub struct PurgeRequest(Arc<Mutex<bool>>);
+pub struct PurgeRequest(Arc<AtomicBool>);
 
 impl PurgeRequest {
     pub(crate) fn set(&self) {
-        *self.0.lock() = true;
+        self.0.store(true, Ordering::Relaxed);
     }
 
     /// True if it was set since the previous call.
     pub fn take(&self) -> bool {
-        std::mem::take(&mut self.0.lock())
+        self.0.swap(false, Ordering::Relaxed)
     }
 }
 
