@@ -270,7 +270,9 @@ impl Session {
         let is_short = self.transaction.is_open() && self.reader.announced_len() < STEP_BYTES;
         self.transaction.drop_queued(reason);
         if !is_short && let Some((parsed_len, rest)) = self.reader.rest() {
-            self.skip_request(parsed_len, rest, Reply::error(reason));
+            let memory = &self.conn.server_info.limits.working_memory;
+            let text = if reason == IN_USE { memory.name_holder(reason) } else { reason.into() };
+            self.skip_request(parsed_len, rest, Reply::error(text));
         }
     }
 }

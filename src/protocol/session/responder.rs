@@ -2,7 +2,7 @@
 
 mod results;
 
-use nodesync_base::types::{NodeId, Outcome, Reserved, Value};
+use nodesync_base::types::{NodeId, Outcome, Rejected, Reserved, Unserved, Value};
 use nodesync_commands::table::{Args, Reply, ReplyShape};
 
 use super::audit::AuditedRequest;
@@ -12,9 +12,11 @@ use super::reply_writer::ReplyWriter;
 use super::transaction::Transaction;
 use crate::command::{CommandSpec, Question, Response};
 use crate::connection::state::ConnState;
+use crate::framing::Protocol;
 use crate::framing::output::Output;
 use crate::framing::parts::ColdReply;
 use crate::framing::push::Push;
+use crate::framing::resp::unserved_text;
 
 pub(super) use results::Execute;
 
@@ -146,7 +148,7 @@ impl Responder {
     }
 
     /// Writes the reply to the next call, and counts it.
-    pub(super) fn put(&mut self, shape: ReplyShape, reply: Reply, conn: &mut ConnState) {
+    pub(super) fn put(&mut self, shape: ReplyShape, mut reply: Reply, conn: &mut ConnState) {
         let error = match reply {
             // The most frequent replies need no look. An audited request gets one of these only for
             // a question or a transaction, and those callers have finished it.
@@ -157,6 +159,9 @@ impl Responder {
             }
             _ => {
                 self.audited.finish(&reply);
+                if matches!(reply, Reply::Unserved(Unserved::Rejected(Rejected::Busy))) {
+                    reply = busy(conn);
+                }
                 reply.error_code()
             }
         };
@@ -299,15 +304,46 @@ impl Responder {
     }
 }
 
+/// The reply for [`Rejected::Busy`]. That reason travels between released nodes, so it cannot carry
+/// the holder of the working memory. The client's node adds the one of its own pool.
+#[cold]
+fn busy(conn: &ConnState) -> Reply {
+    let busy = Rejected::Busy.into();
+    // The line protocol has its own words.
+    if conn.profile.protocol == Protocol::Line {
+        return Reply::Unserved(busy);
+    }
+    Reply::error(conn.server_info.limits.working_memory.name_holder(&unserved_text(&busy)))
+}
+
 #[cfg(test)]
 mod tests {
     use std::sync::Arc;
 
+    use nodesync_base::types::Consumer;
+
     use super::*;
     use crate::ServerInfo;
-    use crate::framing::Protocol;
     use crate::session::deferred::{Action, Deferred};
     use crate::session::run_queue::RunQueue;
+
+    #[test]
+    fn a_busy_node_names_the_holder_of_its_working_memory() {
+        const BUSY: &str = "-TRYAGAIN too many requests in flight: the command was not done";
+        let conn = &mut ConnState::new(1, Arc::new(ServerInfo::new(NodeId(1), "1")));
+        conn.set_protocol(Protocol::Resp2);
+        let memory = Arc::clone(&conn.server_info.limits.working_memory);
+        memory.set_max(8 << 20);
+        let mut responder = Responder::new(1_000);
+        let mut refuse = || {
+            responder.put(ReplyShape::Plain, Reply::Unserved(Rejected::Busy.into()), conn);
+            String::from_utf8(responder.output().take()).unwrap()
+        };
+        let _negligible = memory.force(Consumer::Query, 256 << 10);
+        assert_eq!(refuse(), format!("{BUSY}\r\n"));
+        let _held = memory.force(Consumer::Script, 4 << 20);
+        assert_eq!(refuse(), format!("{BUSY} (most reserved memory is held by scripts)\r\n"));
+    }
 
     #[test]
     fn a_question_holds_up_the_later_replies() {

@@ -96,7 +96,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use nodesync_base::clock::Now;
-use nodesync_base::types::{Outcome, QueuePlace, Rejected, Unknown};
+use nodesync_base::types::{Outcome, QueuePlace, Rejected, Unknown, WorkingMemory};
 use nodesync_protocol::{Job, JobEnd, MonitorLine, ReadConsistency, Reply, ScriptConn, Step};
 use nodesync_script::Engine;
 use nodesync_store::Savepoint;
@@ -292,7 +292,7 @@ impl<L> Scripts<L> {
             let answer = shell.cancel(request.handle);
             answer.into_iter().for_each(|it| self.answered(now, &node.store(), ticket, it));
         }
-        self.end_memory_waits(now);
+        self.end_memory_waits(now, node.store().working_memory());
         for (id, _) in self.awaiting_repair.extract_if(.., |(_, at)| *at <= now) {
             self.lanes.resume(&[id]);
         }
@@ -345,7 +345,7 @@ impl<L> Scripts<L> {
     }
 
     /// Fails the overdue jobs that wait for memory, and lets one run again if its turn has come.
-    fn end_memory_waits(&mut self, now: Now) {
+    fn end_memory_waits(&mut self, now: Now, pool: &WorkingMemory) {
         self.short_of_memory.retain(|&(id, _)| {
             let lane = &mut self.lanes[id];
             if now < lane.attempts.deadline {
@@ -354,7 +354,7 @@ impl<L> Scripts<L> {
             // The errors pass a round, because the end of a forwarded job needs an entry.
             let (job, at) = lane.begin_next(now);
             for step in job.steps[at..].iter_mut().filter(|it| !matches!(it, Step::Logged(_))) {
-                *step = Step::Failed(Reply::error(MEMORY_IS_HELD));
+                *step = Step::Failed(Reply::error(pool.name_holder(MEMORY_IS_HELD)));
             }
             lane.attempts.deadline = now + self.timeout;
             self.lanes.resume(&[id]);
