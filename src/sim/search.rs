@@ -38,7 +38,7 @@ pub fn run_once(
         now: &|| now,
         wait_max,
         query_time: Duration::from_secs(1),
-        cursor_bytes_max: 64 << 20,
+        cursor_bytes_max: &|| 64 << 20,
         reply_bytes_max: &|| usize::MAX,
     };
     // No simulated thread is woken, so a job that waits for memory looks again.

@@ -128,16 +128,17 @@ fn run(shared: &Shared) {
         }
         if shared.stop.is_set() { Now(u64::MAX) } else { now }
     };
-    let cursor_bytes_max = shared.memory_limits().query_bytes();
+    // The process may be resized while this thread runs.
+    let cursor_bytes_max = || shared.memory_limits().query_bytes();
     let context = SearchContext {
         store: &shared.store,
         cursors: &|| Box::new(search.cursors.lock()),
         now: &now,
         wait_max: shared.config.request_timeout,
         query_time: shared.config.request_timeout,
-        cursor_bytes_max,
+        cursor_bytes_max: &cursor_bytes_max,
         // A low limit on clients must refuse no reply that a cursor could hold.
-        reply_bytes_max: &|| shared.clients.memory.max().max(cursor_bytes_max.saturating_mul(2)),
+        reply_bytes_max: &|| shared.clients.memory.max().max(cursor_bytes_max().saturating_mul(2)),
         batch_len_max: usize::MAX,
     };
     let mut queue = search.queue.lock();
@@ -222,7 +223,7 @@ mod tests {
             now: &|| panic!("a planted bug"),
             wait_max: Duration::ZERO,
             query_time: Duration::ZERO,
-            cursor_bytes_max: 0,
+            cursor_bytes_max: &|| 0,
             reply_bytes_max: &|| 0,
             batch_len_max: 0,
         };

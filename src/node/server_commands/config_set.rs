@@ -131,6 +131,7 @@ fn resize(shared: &Shared) {
     let shares = MemoryLimits::shares_of(limit);
     gauge.set_limit(limit);
     shared.store.working_memory().set_max(shares.working_bytes());
+    shared.search.cursors.lock().set_bytes_max(shares.query_bytes());
 
     let set_later = shared.stop.settings.list();
     let is_set = |name: &str| {

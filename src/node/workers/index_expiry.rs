@@ -45,7 +45,7 @@ fn run(shared: &Shared) {
         now: &|| shared.clock.now(),
         wait_max: timeout,
         query_time: timeout,
-        cursor_bytes_max: shared.memory_limits().query_bytes(),
+        cursor_bytes_max: &|| shared.memory_limits().query_bytes(),
         reply_bytes_max: &|| usize::MAX,
         batch_len_max: usize::MAX,
     };

@@ -113,6 +113,12 @@ impl Cursors {
         }
     }
 
+    /// Sets the bytes that all cursors may hold. Open cursors keep their rows.
+    pub fn set_bytes_max(&mut self, bytes_max: usize) {
+        self.bytes_max = bytes_max;
+        self.evict_partitions(bytes_max.saturating_sub(self.bytes()));
+    }
+
     /// Returns the first rows of a result, and keeps the others.
     ///
     /// # Errors

@@ -63,7 +63,7 @@ pub struct SearchContext<'a> {
     /// The time of a query without TIMEOUT.
     pub query_time: Duration,
     /// The most memory of a query with a cursor. Other queries may take all that the pool gives.
-    pub cursor_bytes_max: usize,
+    pub cursor_bytes_max: &'a dyn Fn() -> usize,
     /// The longest reply for which the node would not close its client.
     pub reply_bytes_max: &'a dyn Fn() -> usize,
     /// The most rows or keys of a batch, the same at all nodes. Only the simulator sets a limit.
@@ -569,7 +569,7 @@ impl Run<'_, '_> {
         let clock = || (self.cx.now)().0;
         // A cursor keeps its rows after the query. Beyond this limit it is computed in batches.
         let has_cursor = request.is_some_and(SearchRequest::has_cursor);
-        let bytes_max = if has_cursor { self.cx.cursor_bytes_max } else { usize::MAX };
+        let bytes_max = if has_cursor { (self.cx.cursor_bytes_max)() } else { usize::MAX };
         let budget = Budget::new(&is_over, bytes_max).with_reply().with_clock(&clock);
         let budget = &mut budget.with_batches_of(self.cx.batch_len_max);
         self.memory.lend(budget, run).map_err(|error| match self.memory.refusal() {

@@ -44,7 +44,7 @@ impl Node<'_> {
                 now: &|| now,
                 wait_max: timeout,
                 query_time: timeout,
-                cursor_bytes_max: 64 << 20,
+                cursor_bytes_max: &|| 64 << 20,
                 reply_bytes_max: &|| usize::MAX,
                 batch_len_max,
             };
