@@ -1,10 +1,10 @@
 //! Adds up the memory of a store's parts, and derives how far each may still grow.
 
 use nodesync_base::types::{Database, Evictable, Index, MemoryLimit, TierMemory, huge_loads};
-use nodesync_raft::replica::TombstoneMemory;
+use nodesync_raft::replica::{TombstoneMemory, full_mark};
 
 use crate::Store;
-use crate::indexes::WriteWindow;
+use crate::indexes::{BuildLimits, WriteWindow};
 use crate::records::slot::slot_of;
 
 /// The result of [`Store::measure`], in bytes.
@@ -152,26 +152,39 @@ impl Store {
         }
         // The indexes keep their reserve even if `maxmemory` was lowered below the data.
         let headroom = max.saturating_sub(self.fixed_memory());
-        let reserve = MemoryLimit::reserve(max, MemoryLimit::RESERVE_MIN);
+        let reserve = MemoryLimit::reserve(max, self.indexes.reserve_min());
         headroom.saturating_add(reserve).checked_sub(self.indexes.memory())
     }
 
     /// How far writes may run ahead of the indexes. `None` if they need not wait for any.
     pub fn index_write_window(&self) -> Option<WriteWindow> {
         // Indexes without memory have stopped, so a wait for them would never end.
-        let headroom = self.index_headroom().filter(|_| self.memory.max() > 0)?;
-        self.indexes.write_window(headroom)
+        self.indexes.write_window(self.index_headroom()?, self.data_bytes())
     }
 
-    /// The most memory for the indexes and their documents, if these may be cold.
-    pub(crate) fn resident_documents_max(&self) -> Option<u64> {
+    /// The memory of a node with `maxdisk` that stays in use without any index. The stuck values
+    /// do not count, because they may be the documents of an index that was just dropped.
+    pub(crate) fn memory_without_indexes(&self) -> u64 {
+        self.published.residency.unmovable_bytes()
+            + self.memory_beside_data()
+            + self.copy_reserve()
+            + self.indexes.labels.memory()
+            + self.indexes.feed_bytes()
+    }
+
+    /// The limits of a build beside this much other memory. `None` unless the node has `maxdisk`
+    /// and `maxmemory`.
+    pub(crate) fn build_limits(&self, other_bytes: u64) -> Option<BuildLimits> {
         let max = self.memory.max();
         if max == 0 || self.memory.disk_max() == 0 {
             return None;
         }
-        let other_data = self.fixed_memory().saturating_sub(self.indexes.document_bytes());
-        let reserve = MemoryLimit::reserve(max, MemoryLimit::RESERVE_MIN);
-        Some(max.saturating_sub(other_data).saturating_add(reserve))
+        let reserve = MemoryLimit::reserve(max, self.indexes.reserve_min());
+        Some(BuildLimits {
+            writable: (full_mark(max) - TierMemory::write_buffer(max)).checked_sub(other_bytes),
+            hard: max.saturating_sub(other_bytes).saturating_add(reserve),
+            evicts: self.eviction().evictable() == Evictable::Keys,
+        })
     }
 
     /// True if the store keeps the record of a key that has this address.

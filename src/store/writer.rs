@@ -503,6 +503,9 @@ impl Writer {
         // Allocating at once is cheaper than growing from nothing, as the first push would.
         const FIRST_CAPACITY: usize = 4;
         self.accounting.begin(stamp);
+        if self.has_indexes() {
+            self.store.indexes.note_entry_limit(stamp.memory);
+        }
         // Time passes first: a reader that finds a write of this entry must see its time too.
         self.store.published.advance_time(self.accounting.time());
         let mut batch =

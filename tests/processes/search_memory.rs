@@ -73,8 +73,9 @@ fn an_index_of_too_many_cold_documents_fails_and_writes_go_on() {
     let _shared = shared();
     let mut cluster = Cluster::start(1, &["--maxmemory=8mb", "--maxdisk=1gb"]);
     await_level(&cluster.nodes[0], 9);
+    // These documents would fill the node, but stay below its hard limit.
     let filler = "x".repeat(8_000);
-    send_all(&cluster.nodes[0], (0..4_000).map(|n| format!("HSET doc:{n} g a pad {filler}")));
+    send_all(&cluster.nodes[0], (0..1_500).map(|n| format!("HSET doc:{n} g a pad {filler}")));
     let check = |node: &Node| {
         let client = &mut patient_client(node);
         let error = eventually("the index fails", SOON, || {
@@ -97,6 +98,36 @@ fn an_index_of_too_many_cold_documents_fails_and_writes_go_on() {
     cluster.start_all();
     cluster.wait_until_ready();
     check(&cluster.nodes[0]);
+}
+
+#[test]
+fn an_index_that_writes_have_grown_to_the_limit_survives_a_restart() {
+    let _shared = shared();
+    let mut cluster = Cluster::start(1, &["--maxmemory=8mb", "--maxdisk=1gb"]);
+    await_level(&cluster.nodes[0], 9);
+    let client = &mut patient_client(&cluster.nodes[0]);
+    expect(client, "FT.CREATE docs SCHEMA g TAG", "+OK");
+    let filler = "x".repeat(300_000);
+    let mut acknowledged = 0;
+    loop {
+        let reply = ask(client, &format!("HSET doc:{acknowledged} g a pad {filler}"));
+        match reply.error() {
+            None => acknowledged += 1,
+            Some(error) if error.starts_with("OOM") => break,
+            Some(_) => assert_error(&reply, &["TRYAGAIN"]),
+        }
+    }
+    assert_eq!(found(client, "*").len(), acknowledged);
+    let is_saved = || (cluster.nodes[0].info_number("search_cache_bytes") > 0).then_some(());
+    eventually("the index has a file", SOON, is_saved);
+    let node = &mut cluster.nodes[0];
+    node.kill();
+    // The last writes of a load may end above the limit. A lower limit makes that certain.
+    node.flags.retain(|flag| !flag.starts_with("--maxmemory"));
+    node.flags.push("--maxmemory=6mb".into());
+    node.start();
+    node.wait_until_ready();
+    assert_eq!(found(&mut patient_client(node), "*").len(), acknowledged);
 }
 
 #[test]
@@ -203,14 +234,14 @@ fn a_text_that_fails_its_index_ends_no_member_of_the_group() {
 }
 
 #[test]
-fn queries_for_documents_beyond_the_free_memory_are_refused() {
+fn queries_for_large_documents_are_refused() {
     let _shared = shared();
     let groups = two_groups();
     let (client, text) = (&mut groups.node(2).resp(), "x".repeat(1 << 20));
     let (hash, json) = (groups.key_of(2, "doc"), groups.key_of(2, "json"));
     expect(client, CREATE, "+OK");
     expect(client, "FT.CREATE json ON JSON SCHEMA $.n NUMERIC", "+OK");
-    (0..80).for_each(|field| write(client, &["HSET", &hash, &field.to_string(), &text]));
+    (0..50).for_each(|field| write(client, &["HSET", &hash, &field.to_string(), &text]));
     write(client, &["JSON.SET", &json, "$", &format!("[\"{text}\"]")]);
     let repeated = format!("FT.SEARCH json * RETURN 1 $[0{}] DIALECT 3", ",0".repeat(120));
     let mut clients: Vec<_> = (0..12).map(|at| groups.node(1 + at % 2).resp()).collect();
@@ -336,11 +367,42 @@ fn fill_index(client: &mut Resp, count: usize) {
     }
 }
 
+/// Checks that a result has this many rows, and that a cursor needs several batches for them.
+fn assert_exceeds_a_cursor(reply: &Reply, count: usize) {
+    assert_eq!(reply.error(), None);
+    let rows = &reply.items()[1..];
+    let bytes: usize = rows.iter().flat_map(Reply::items).map(|it| it.text().len()).sum();
+    assert_eq!(rows.len(), count);
+    assert!(bytes as u64 > (MEGABYTES << 20) / 32, "{bytes} bytes");
+}
+
+#[test]
+fn cursors_follow_a_resized_process() {
+    let _shared = shared();
+    let cluster = Cluster::start(1, &["--process-memory=1gb", "--request-timeout=60000"]);
+    let client = &mut patient_client(&cluster.nodes[0]);
+    fill_index(client, 500);
+    // This one row has all keys, so no batch is smaller than 5 MB.
+    let query = "FT.AGGREGATE docs * LOAD 1 __key GROUPBY 0 REDUCE TOLIST 1 @__key WITHCURSOR";
+    for (limit, fits) in [("1gb", true), ("128mb", false), ("1gb", true)] {
+        expect(client, &format!("CONFIG SET process-memory {limit}"), "+OK");
+        let reply = ask(client, query);
+        assert_eq!(reply.error().is_some_and(|it| it.starts_with("OOM")), !fits, "{limit}");
+    }
+    // Each of these cursors keeps 2 MB.
+    let query = "FT.AGGREGATE docs @n:[1,200] LOAD 1 __key WITHCURSOR COUNT 1";
+    let words = Vec::from_iter(query.split(' ').map(|word| word.replace(',', " ")));
+    let words = Vec::from_iter(words.iter().map(String::as_str));
+    (0..5).for_each(|_| assert_eq!(client.call(&words).unwrap().error(), None));
+    expect(client, "CONFIG SET process-memory 256mb", "+OK");
+    assert_error(&client.call(&words).unwrap(), &["OOM the cursors"]);
+}
+
 fn read_groups_and_neighbours(node: &Node) {
     let client = &mut patient_client(node);
     fill_index(client, 1_000);
     let grouped = "GROUPBY 2 @n @__key REDUCE COUNT 0";
-    assert_eq!(ask(client, &format!("FT.AGGREGATE docs * {grouped}")).items().len(), 1 + 1_000);
+    assert_exceeds_a_cursor(&ask(client, &format!("FT.AGGREGATE docs * {grouped}")), 1_000);
     assert_eq!(read_cursor(client, "*", grouped), Vec::from_iter(0..1_000));
     assert_eq!(read_cursor(client, "*", &format!("{grouped} SORTBY 2 @n DESC MAX 2")), [999, 998]);
     let clauses = "SORTBY 1 @d MAX 999 APPLY @n AS d PARAMS 2 q 0 DIALECT 2";
@@ -370,6 +432,7 @@ fn groups_and_neighbours_of_two_groups_are_read_in_batches() {
 fn read_and_drop(node: &Node, count: usize) {
     let (client, user) = (&mut patient_client(node), &mut patient_client(node));
     fill_index(client, count);
+    assert_exceeds_a_cursor(&ask(client, "FT.AGGREGATE docs * LOAD 2 n __key"), count);
     assert_eq!(read_cursor(client, "*", "FILTER @n>9"), Vec::from_iter(10..count));
     assert_eq!(read_cursor(client, "*", "SORTBY 1 @n LIMIT 300 500"), Vec::from_iter(300..800));
 

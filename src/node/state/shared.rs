@@ -384,7 +384,9 @@ impl Shared {
     /// Measures the memory of the store for the replica.
     pub fn measure_store(&self) -> Input {
         let StoreMemory { bytes, data, indexes, evictable, applied } = self.store.measure();
-        let bytes = bytes + self.feed.read().bytes() as u64;
+        let feed_bytes = self.feed.read().bytes() as u64;
+        self.store.indexes().note_feed_bytes(feed_bytes);
+        let bytes = bytes + feed_bytes;
         let tier = self.store.measure_tier(bytes - data);
         let tombstones = self.store.tombstone_memory();
         let copy_reserve = self.store.copy_reserve();

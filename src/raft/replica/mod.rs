@@ -54,6 +54,7 @@ mod stored;
 mod tests;
 
 pub use admission::eviction::MemoryPressure;
+pub use admission::memory::full_mark;
 pub use classifier::{Classifier, IsClaimed};
 pub use contract::*;
 pub use dispatch::Replica;

@@ -108,6 +108,17 @@ impl Index {
         self.table.value_bytes
     }
 
+    /// The part of that memory that could go cold without the index.
+    pub fn pinned_bytes(&self) -> usize {
+        self.table.long_value_bytes
+    }
+
+    /// About the bytes by which [`Index::work`] will enlarge it, when it links its new vectors.
+    pub fn unlinked_bytes(&self) -> usize {
+        let vectors = self.fields.iter().filter_map(|field| field.vectors.as_ref());
+        vectors.map(|it| it.unlinked_bytes()).sum()
+    }
+
     /// The records of its documents, in an order that differs between nodes.
     pub fn records(&self) -> impl Iterator<Item = &Record> {
         self.documents.iter().map(|id| self.table.record(id))

@@ -1,7 +1,7 @@
 //! The records of an index: by number, by key, by slot and by expiry.
 
 use nodesync_base::types::groups::{SlotRange, key_slot};
-use nodesync_base::types::{Record, UnixTime};
+use nodesync_base::types::{COLD_LEN_MIN, Record, UnixTime};
 use roaring::RoaringBitmap;
 
 use crate::shared::{CompactBytes, DocumentId, SharedMap, SharedVec};
@@ -43,6 +43,8 @@ pub struct Table {
     key_bytes: usize,
     /// The weight of the records' values.
     pub value_bytes: usize,
+    /// The part of it in values that are long enough to go cold.
+    pub long_value_bytes: usize,
 }
 
 impl Table {
@@ -151,10 +153,20 @@ impl Table {
     }
 
     pub fn set(&mut self, id: DocumentId, record: Record, expiry: UnixTime) {
-        self.value_bytes += record.value_weight();
+        self.add_value(record.value_weight());
         let old = self.records.entry(id as usize).replace(record);
-        self.value_bytes -= old.map_or(0, |old| old.value_weight());
+        self.remove_value(old.map_or(0, |old| old.value_weight()));
         self.set_expiry(id, expiry);
+    }
+
+    fn add_value(&mut self, weight: usize) {
+        self.value_bytes += weight;
+        self.long_value_bytes += if weight >= COLD_LEN_MIN { weight } else { 0 };
+    }
+
+    fn remove_value(&mut self, weight: usize) {
+        self.value_bytes -= weight;
+        self.long_value_bytes -= if weight >= COLD_LEN_MIN { weight } else { 0 };
     }
 
     pub fn remove(&mut self, id: DocumentId) {
@@ -162,7 +174,7 @@ impl Table {
         self.by_key.remove(&record.key().into());
         self.by_slot.remove(&(key_slot(record.key()), id));
         self.key_bytes -= CompactBytes::heap_bytes(record.key().len());
-        self.value_bytes -= record.value_weight();
+        self.remove_value(record.value_weight());
         self.set_expiry(id, FOREVER);
         self.free.push(id);
     }

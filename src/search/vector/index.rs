@@ -60,6 +60,12 @@ impl VectorIndex {
             + self.graph.as_ref().map_or(0, |graph| graph.links().memory())
     }
 
+    /// About the bytes that the links of the vectors outside its graph will take.
+    pub fn unlinked_bytes(&self) -> usize {
+        let unlinked = self.table.len().saturating_sub(self.linked()) as usize;
+        self.graph.as_ref().map_or(0, |graph| unlinked * graph.links().node_bytes())
+    }
+
     /// Adds a vector to a document, which may have others.
     pub fn insert(&mut self, document: DocumentId, vector: &Vector) {
         if let Some(row) = self.claim(vector) {

@@ -30,6 +30,11 @@ impl Adjacency {
         self.m
     }
 
+    /// The memory of a node that is only in the lowest layer.
+    pub fn node_bytes(&self) -> usize {
+        (1 + 2 * self.m) * size_of::<RowId>() + size_of::<Option<Arc<[RowId]>>>()
+    }
+
     /// The number of nodes.
     pub fn len(&self) -> u32 {
         self.lowest.len()

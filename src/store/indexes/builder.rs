@@ -116,6 +116,8 @@ pub(super) struct Builder {
     added_bytes: u64,
     /// `None` once the build may load documents.
     survey: Option<Survey>,
+    /// The result of the survey so far, until the build ends.
+    surveyed_bytes: u64,
     /// The most slots that were unread during this build; 0 if there is no build.
     slots_to_read: usize,
     /// True if the latest turn has ended to wait: for working memory, or for the end of a replay.
@@ -147,6 +149,7 @@ impl Builder {
             changed: Map::default(),
             added_bytes: 0,
             survey: None,
+            surveyed_bytes: 0,
             slots_to_read: 0,
             is_starved: false,
             stuck: None,
@@ -176,8 +179,15 @@ impl Builder {
         self.position.applied
     }
 
+    /// The memory of the index, with the links that its new vectors will get. No write waits for
+    /// these links, so they must count from the start.
     pub fn memory(&self) -> usize {
-        self.growing_index().memory()
+        let index = self.growing_index();
+        index.memory() + index.unlinked_bytes()
+    }
+
+    pub fn pinned_bytes(&self) -> usize {
+        self.growing_index().pinned_bytes()
     }
 
     pub fn document_bytes(&self) -> usize {
@@ -189,9 +199,9 @@ impl Builder {
         self.added_bytes
     }
 
-    /// The memory of the cold documents that its build has found, until it begins to load them.
+    /// The memory of the cold documents that its build has found.
     pub fn surveyed_bytes(&self) -> u64 {
-        self.survey.as_ref().map_or(0, |survey| survey.cold_bytes)
+        self.surveyed_bytes
     }
 
     fn growing_index(&self) -> &Index {
@@ -308,6 +318,7 @@ impl Builder {
         self.added_bytes += backlog.added_bytes();
         for reload in backlog.reloads {
             self.survey = Some(Survey::default());
+            self.surveyed_bytes = 0;
             self.drop_slots(&reload.slots);
             self.unread.extend(reload.bases.iter().cloned());
             self.slots_to_read = self.slots_to_read.max(self.unread.len());
@@ -363,9 +374,10 @@ impl Builder {
     /// Surveys the build for one turn. False if the turn is left to the rest of the build.
     fn survey(&mut self, store: &Store) -> bool {
         let Some(survey) = &mut self.survey else { return false };
-        let before = survey.cold_bytes;
+        let is_unfinished = survey.work(store, self.index.definition(), &self.unread);
+        let before = mem::replace(&mut self.surveyed_bytes, survey.cold_bytes);
         // The caller must see a new sum before the first load.
-        if survey.work(store, self.index.definition(), &self.unread) || survey.cold_bytes > before {
+        if is_unfinished || survey.cold_bytes > before {
             return true;
         }
         self.survey = None;
@@ -548,6 +560,7 @@ impl Builder {
     fn finish(&mut self) {
         (self.leaving, self.reading, self.unread) = Default::default();
         self.slots_to_read = 0;
+        self.surveyed_bytes = 0;
         self.cache_use = CacheUse::None;
         self.kept = mem::take(&mut self.is_awaited).then(|| self.current());
     }

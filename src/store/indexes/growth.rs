@@ -17,11 +17,17 @@ const PRIOR_RATE: u64 = 16;
 pub(super) struct GrowthRate {
     document_bytes: u64,
     index_bytes: u64,
+    /// True once the figures stem from a whole sample, and no longer include the prior.
+    pub is_measured: bool,
 }
 
 impl Default for GrowthRate {
     fn default() -> GrowthRate {
-        GrowthRate { document_bytes: PRIOR_BYTES, index_bytes: PRIOR_RATE * PRIOR_BYTES }
+        GrowthRate {
+            document_bytes: PRIOR_BYTES,
+            index_bytes: PRIOR_RATE * PRIOR_BYTES,
+            is_measured: false,
+        }
     }
 }
 
@@ -30,6 +36,11 @@ impl GrowthRate {
     pub fn note(&mut self, document_bytes: u64, index_bytes: u64) {
         self.document_bytes += document_bytes;
         self.index_bytes += index_bytes;
+        if self.document_bytes > SAMPLE_BYTES && !self.is_measured {
+            self.is_measured = true;
+            self.document_bytes -= PRIOR_BYTES;
+            self.index_bytes = (self.index_bytes - PRIOR_RATE * PRIOR_BYTES).max(1);
+        }
         while self.document_bytes > SAMPLE_BYTES {
             self.document_bytes /= 2;
             self.index_bytes = self.index_bytes.div_ceil(2);

@@ -13,6 +13,7 @@
 //! | `builder` | brings these changes into an index, turn by turn |
 //! | `documents` | loads cold documents, and keeps them resident |
 //! | `survey` | adds up the cold documents of a build before it loads any |
+//! | `build_limit` | decides whether a build with cold documents fits |
 //! | `growth` | predicts the memory for the documents that an index does not have yet |
 //! | `stack` | the records that wait for a builder |
 //! | `shared` | the indexes as all threads see them |
@@ -40,13 +41,15 @@
 //! gets none, the index waits at that document, and hands out no later version.
 //!
 //! **Writes do not outrun the memory.** The documents in a backlog count with the memory that their
-//! index is expected to need. A leader holds back writes while twice that may not fit.
+//! index is expected to need. A leader holds back writes while twice that may not fit into the
+//! member with the least memory.
 //!
 //! **An index fails alone.** After a panic, or if its cold documents do not fit into the memory,
 //! the node discards its copy of that index, and its queries get an error. The records, the other
 //! indexes and the other nodes are not affected.
 
 mod backlog;
+mod build_limit;
 mod builder;
 mod cache;
 mod cache_load;
@@ -63,6 +66,7 @@ mod survey;
 mod tests;
 
 pub use backlog::LogPosition;
+pub(super) use build_limit::BuildLimits;
 pub use builder::{IndexVersion, Lag};
 pub use cache::{CacheFiles, CacheStats, FillFile};
 pub use documents::ResidentDocuments;

@@ -7,14 +7,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use nodesync_base::clock::Now;
+use nodesync_base::types::MemoryLimit;
 use nodesync_search::Index;
 
 use super::cache::IndexCache;
-use super::shared::DerivedIndex;
+use super::shared::{DerivedIndex, SMALL_BUILD_PARTS};
 use crate::Store;
 
 /// Less work, about 40 ms of it, is not worth a file. It counts as the turns of a builder do.
 const WORK_MIN: u64 = 1 << 20;
+
+// Each index that `build_limit.rs` may fail needs a file, to prove that it has fitted.
+const _: () = assert!(WORK_MIN <= MemoryLimit::RESERVE_MIN / SMALL_BUILD_PARTS);
 
 /// A load takes about this part of the time to index the documents, also with a graph. A file is
 /// written anew once the work that it lacks would take longer.

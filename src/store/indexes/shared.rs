@@ -11,12 +11,13 @@ use std::{mem, ptr};
 
 use bytes::Bytes;
 use nodesync_base::clock::Now;
-use nodesync_base::types::{Replicated, WorkingMemory};
+use nodesync_base::types::{MemoryLimit, Replicated, WorkingMemory};
 use nodesync_search::schema::Source;
 use nodesync_search::{Catalog, Definition, IndexFailure};
 use parking_lot::{Mutex, MutexGuard};
 
 use super::backlog::{Backlog, LogPosition};
+use super::build_limit::{BuildVerdict, IndexSize};
 use super::builder::{Builder, IndexVersion, Lag, TurnLimits};
 use super::cache::{CacheFiles, CacheStats, IndexCache};
 use super::documents::ResidentDocuments;
@@ -25,6 +26,12 @@ use super::labels::SharedLabels;
 use crate::Store;
 
 const PANICKED: &str = "a bug has stopped its indexing; restart the node, or create the index anew";
+
+/// A build of less than the least reserve divided by this never fails, since that would free little.
+pub(super) const SMALL_BUILD_PARTS: u64 = 16;
+
+/// From this much free memory on, no write waits for an index.
+const UNLIMITED_BYTES: u64 = 1 << 59;
 
 /// Gets the name of an index: with true before a turn of work on it, and with false afterwards.
 type TurnObserver = Box<dyn Fn(&[u8], bool) + Send + Sync>;
@@ -41,7 +48,13 @@ pub struct Indexes {
     memory: Arc<AtomicU64>,
     /// That sum when the pool last had memory for the process.
     admitted_at: AtomicU64,
+    /// The size of data and indexes that all members had memory for at the latest entry; 0 before
+    /// the first one.
+    group_bytes_max: AtomicU64,
+    /// The memory of the node's latest changes, which are no part of the store.
+    feed_bytes: AtomicU64,
     pub(super) has_short_turns: AtomicBool,
+    reserve_min: OnceLock<u64>,
     pub(crate) labels: Arc<SharedLabels>,
     /// The failure with which new indexes begin.
     disabled: Mutex<Option<IndexFailure>>,
@@ -81,6 +94,13 @@ pub struct DerivedIndex {
     memory: (AtomicU64, Arc<AtomicU64>),
     /// The memory of its documents' values.
     document_bytes: AtomicU64,
+    /// The builder's `pinned_bytes` and `surveyed_bytes`.
+    pinned_bytes: AtomicU64,
+    surveyed_bytes: AtomicU64,
+    /// [`Store::memory_without_indexes`] when its latest build began.
+    other_bytes: AtomicU64,
+    /// The id of its file in the cache.
+    file_id: u64,
     /// The memory of the records that this memory stems from.
     data_bytes: AtomicU64,
     /// The builder's `added_bytes`.
@@ -103,15 +123,19 @@ pub struct DerivedIndex {
 
 impl DerivedIndex {
     pub(super) fn new(definition: Arc<Definition>, all: &Indexes) -> DerivedIndex {
-        let builder = Mutex::new(Builder::new(Arc::clone(&definition)));
+        let builder = Builder::new(Arc::clone(&definition));
         let memory = (AtomicU64::new(0), Arc::clone(&all.memory));
         let (data_bytes, is_behind, is_building, completed) = Default::default();
         let failure = Mutex::new(all.disabled.lock().clone());
         DerivedIndex {
             definition,
-            builder,
+            file_id: builder.file_id(),
+            builder: Mutex::new(builder),
             memory,
             document_bytes: AtomicU64::new(0),
+            pinned_bytes: AtomicU64::new(0),
+            surveyed_bytes: AtomicU64::new(0),
+            other_bytes: AtomicU64::new(0),
             data_bytes,
             added_bytes: AtomicU64::new(0),
             is_starved: AtomicBool::new(false),
@@ -195,7 +219,9 @@ impl DerivedIndex {
     /// memory for it.
     fn turn(&self, store: &Store, builder: &mut Builder) -> bool {
         let document_bytes = store.document_bytes_max().filter(|bytes| {
-            store.indexes.process_has_memory(store.working_memory()) && builder.resume(*bytes)
+            self.judge_build(store, builder) != BuildVerdict::Wait
+                && store.indexes.process_has_memory(store.working_memory())
+                && builder.resume(*bytes)
         });
         let may_grow = document_bytes.is_some();
         // An index that took changes all the time would never be complete. But a reload saves work,
@@ -230,6 +256,9 @@ impl DerivedIndex {
             self.is_behind.store(false, Ordering::Relaxed);
             return false;
         }
+        if has_reload {
+            self.other_bytes.store(store.memory_without_indexes(), Ordering::Relaxed);
+        }
         if let Some((backlog, position)) = taken {
             if !may_grow {
                 builder.remove(&backlog.changed);
@@ -243,7 +272,7 @@ impl DerivedIndex {
                 TurnLimits { store, cache: store.indexes.cache.get(), document_bytes, is_short };
             self.change(store, builder, &|builder| builder.work(&limits));
         }
-        if self.outgrows_memory(store, builder) {
+        if self.judge_build(store, builder) == BuildVerdict::Fail {
             self.discard(builder, IndexFailure::DocumentsDoNotFit);
             // The next turn releases its documents.
             return true;
@@ -268,26 +297,39 @@ impl DerivedIndex {
         self.is_starved.store(builder.is_starved(), Ordering::Relaxed);
     }
 
-    /// True if its build would keep more in the memory of a node with tiering than that may hold.
-    /// Admission has counted the documents as cold, so no refusal of a write has prevented that.
-    fn outgrows_memory(&self, store: &Store, builder: &Builder) -> bool {
-        if !self.is_building.load(Ordering::Relaxed) {
-            return false;
+    /// Decides whether its build, if it has one, may load further documents.
+    fn judge_build(&self, store: &Store, builder: &Builder) -> BuildVerdict {
+        let work = || builder.document_work().max(builder.surveyed_bytes());
+        if !self.is_building.load(Ordering::Relaxed) || work() < store.indexes.small_build_bytes() {
+            return BuildVerdict::Proceed;
         }
-        let Some(max) = store.resident_documents_max() else { return false };
-        // Of several builds only the largest gives way.
-        let is_larger = |other: &Arc<DerivedIndex>| {
-            other.is_building.load(Ordering::Relaxed) && other.footprint() > self.footprint()
-        };
-        builder.surveyed_bytes() > max
-            || store.indexes.document_bytes() + store.indexes.memory() > max
-                && self.footprint() > 0
-                && !store.indexes.all().iter().any(is_larger)
+        // Later writes must not fail an index that has fitted when it was created.
+        let other_bytes =
+            store.memory_without_indexes().min(self.other_bytes.load(Ordering::Relaxed));
+        let Some(limits) = store.build_limits(other_bytes) else { return BuildVerdict::Proceed };
+        let all = Vec::from_iter(store.indexes.all().iter().map(|it| it.size(&store.indexes)));
+        limits.judge(&self.size(&store.indexes), &all)
     }
 
-    /// Its memory, with that of its documents.
-    fn footprint(&self) -> u64 {
-        self.memory.0.load(Ordering::Relaxed) + self.document_bytes.load(Ordering::Relaxed)
+    fn size(&self, all: &Indexes) -> IndexSize {
+        let has_completed = self.completed.load(Ordering::Relaxed) > 0;
+        let has_file = || all.cache.get().is_some_and(|it| it.file_len(self.file_id).is_some());
+        // Its first turn may be yet to come.
+        let is_unfinished = !has_completed || self.is_building.load(Ordering::Relaxed);
+        IndexSize {
+            definition: Arc::clone(&self.definition),
+            index_bytes: self.memory.0.load(Ordering::Relaxed),
+            pinned_bytes: self.pinned_bytes.load(Ordering::Relaxed),
+            surveyed_bytes: self.surveyed_bytes.load(Ordering::Relaxed),
+            is_building: is_unfinished && self.failure.lock().is_none(),
+            has_fitted: has_completed || has_file(),
+        }
+    }
+
+    /// At least the memory of the cold documents that its build has yet to load.
+    fn unloaded_bytes(&self) -> u64 {
+        let surveyed_bytes = self.surveyed_bytes.load(Ordering::Relaxed);
+        surveyed_bytes.saturating_sub(self.document_bytes.load(Ordering::Relaxed))
     }
 
     /// About the bytes by which the changes that it lacks enlarge its documents.
@@ -335,6 +377,8 @@ impl DerivedIndex {
             let growth = bytes.saturating_sub(self.memory.0.load(Ordering::Relaxed));
             self.growth.lock().note(document_bytes - former_document_bytes, growth);
         }
+        self.pinned_bytes.store(builder.pinned_bytes() as u64, Ordering::Relaxed);
+        self.surveyed_bytes.store(builder.surveyed_bytes(), Ordering::Relaxed);
         self.note_memory(bytes);
     }
 
@@ -454,27 +498,64 @@ impl Indexes {
                 return (u128::from(bytes) * u128::from(data_bytes) / u128::from(former)) as u64;
             }
             let added = index.unindexed_bytes(backlog).min(data_bytes.saturating_sub(former));
+            let growth = *index.growth.lock();
+            let expected = growth.index_bytes_for(added);
             // An index that is too small to predict its growth must cause no OOM and no eviction.
-            bytes + index.growth.lock().index_bytes_for(added).min(bytes)
+            bytes + if growth.is_measured { expected } else { expected.min(bytes) }
         };
         self.backlogs.lock().indexes.values().map(estimate).sum::<u64>() + self.labels.memory()
     }
 
-    /// The bytes of further documents that fit into this memory with their parts of the indexes,
-    /// after the documents that these lack already. `None` if no index takes documents.
-    pub(crate) fn write_window(&self, memory: u64) -> Option<WriteWindow> {
+    /// Takes in the limit of an entry, which is the lowest of all members.
+    pub(crate) fn note_entry_limit(&self, limit: MemoryLimit) {
+        let bytes = limit.hard.saturating_add(self.memory.load(Ordering::Relaxed));
+        self.group_bytes_max.store(bytes, Ordering::Relaxed);
+    }
+
+    /// Takes in the memory of the node's latest changes, which counts against `maxmemory` too.
+    pub fn note_feed_bytes(&self, bytes: u64) {
+        self.feed_bytes.store(bytes, Ordering::Relaxed);
+    }
+
+    pub(crate) fn feed_bytes(&self) -> u64 {
+        self.feed_bytes.load(Ordering::Relaxed)
+    }
+
+    /// The bytes by which data and indexes may grow at the member with the least memory.
+    fn group_headroom(&self, data_bytes: u64) -> u64 {
+        let used = data_bytes + self.memory.load(Ordering::Relaxed);
+        match self.group_bytes_max.load(Ordering::Relaxed) {
+            0 => u64::MAX,
+            // A member without its reserve is full, and has writes refused by itself.
+            max => max.saturating_sub(used).max(self.reserve_min()),
+        }
+    }
+
+    /// The bytes of further documents that fit with their parts of the indexes, after the documents
+    /// that these lack already. `None` if no index takes documents, or no member has a limit.
+    pub(crate) fn write_window(&self, own_headroom: u64, data_bytes: u64) -> Option<WriteWindow> {
         let backlogs = self.backlogs.lock();
         let working = backlogs.indexes.values().filter(|(index, _)| index.failure.lock().is_none());
         let mut rate = 0;
         let mut owed = 0_u64;
+        let mut unloaded = 0;
+        let mut is_building = false;
         for (index, backlog) in working {
             let growth = *index.growth.lock();
             // A document may go into all indexes.
             rate += growth.ceiling();
             owed = owed.saturating_add(growth.index_bytes_for(index.unindexed_bytes(backlog)));
+            unloaded = index.unloaded_bytes().max(unloaded);
+            is_building |= index.is_building.load(Ordering::Relaxed);
         }
+        // The limit of a replayed entry has counted the index that this node is building again.
+        let headroom = if is_building {
+            own_headroom.saturating_sub(unloaded)
+        } else {
+            own_headroom.min(self.group_headroom(data_bytes))
+        };
         // The other half is for a wrong prediction.
-        let planned = memory / 2;
+        let planned = Some(headroom).filter(|it| *it < UNLIMITED_BYTES)? / 2;
         // Indexes that lack nothing cannot catch up, so then one write may always pass.
         let bytes = (planned.saturating_sub(owed) / (1 + rate)).max(u64::from(owed == 0));
         (rate > 0).then_some(WriteWindow { bytes, is_narrowed: owed > planned / 2 })
@@ -483,6 +564,21 @@ impl Indexes {
     /// Lets each turn take one document, so that the few of a simulated node make a long build.
     pub fn shorten_turns(&self) {
         self.has_short_turns.store(true, Ordering::Relaxed);
+    }
+
+    /// Replaces [`MemoryLimit::RESERVE_MIN`], so that a simulated node reaches the limits of its
+    /// indexes with little data. Only the first call counts.
+    pub fn lower_reserve(&self, bytes: u64) {
+        self.reserve_min.get_or_init(|| bytes);
+    }
+
+    /// The least memory that the indexes may take above `maxmemory`.
+    pub(crate) fn reserve_min(&self) -> u64 {
+        self.reserve_min.get().copied().unwrap_or(MemoryLimit::RESERVE_MIN)
+    }
+
+    pub(super) fn small_build_bytes(&self) -> u64 {
+        self.reserve_min() / SMALL_BUILD_PARTS
     }
 
     pub(super) fn has_short_turns(&self) -> bool {

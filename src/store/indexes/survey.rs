@@ -25,9 +25,10 @@ impl Survey {
     /// Works for one turn. False if it has nothing more to add.
     pub fn work(&mut self, store: &Store, definition: &Definition, bases: &[(u16, Base)]) -> bool {
         // Only its value tells whether a document passes a FILTER.
-        let may_exceed = definition.filter.is_none()
-            && store.resident_documents_max().is_some_and(|max| store.stats().memory() > max);
-        if !may_exceed {
+        let is_known = definition.filter.is_none();
+        let may_exceed = store.memory.disk_max() > 0
+            && store.stats().memory() > store.indexes.small_build_bytes();
+        if !is_known || !may_exceed {
             return false;
         }
         let time = store.time();

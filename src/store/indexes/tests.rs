@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use nodesync_base::rng::Rng;
 use nodesync_base::types::{
-    Consumer, Entry, NodeId, Payload, Proposal, RequestId, Stamp, UnixTime,
+    Consumer, Entry, MemoryLimit, NodeId, Payload, Proposal, RequestId, Stamp, UnixTime,
 };
 use nodesync_commands::{ChangeCatalog, Command, Event, FtCreate, Put};
 use nodesync_search::schema::Source;
@@ -16,7 +16,7 @@ use proptest::prelude::*;
 use super::Lag;
 use crate::Writer;
 use crate::testing::indexes::{CREATE, by_key, catch_up, fill, scan, through_bytes, writer};
-use crate::testing::requests::{encoded, run};
+use crate::testing::requests::{apply, encoded, run};
 
 /// Applies requests at a time of the log.
 fn run_at(writer: &mut Writer, requests: &str, time: u64) {
@@ -308,6 +308,49 @@ fn the_documents_of_a_backlog_count_before_they_are_indexed() {
         scan(&store)
     );
     assert!(window() > 0 && store.measure().indexes == store.indexes().memory());
+}
+
+#[test]
+fn the_member_with_the_least_memory_narrows_the_window() {
+    let mut writer = writer();
+    let store = writer.store();
+    run(&mut writer, CREATE);
+    while store.work_on_indexes() {}
+    let mut window_at = |hard: u64| {
+        apply(&mut writer, encoded("SET key 1"), MemoryLimit::new(hard, hard));
+        store.index_write_window().map(|window| window.bytes)
+    };
+    let narrow = window_at(32 << 20).unwrap();
+    assert!(window_at(320 << 20).unwrap() > 9 * narrow);
+    assert_eq!(window_at(u64::MAX), None);
+}
+
+#[test]
+fn an_index_that_lags_far_counts_with_all_its_documents() {
+    let mut writer = writer();
+    let store = writer.store();
+    let options = "VECTOR FLAT 6 TYPE UINT8 DIM 4096 DISTANCE_METRIC L2";
+    run(&mut writer, &format!("FT.CREATE docs SCHEMA v {options}"));
+    let write = |number| format!("HSET doc:{number} v {number:04096}");
+    (0..300).for_each(|number| _ = run(&mut writer, &write(number)));
+    while store.work_on_indexes() {}
+    (300..1_800).for_each(|number| _ = run(&mut writer, &write(number)));
+    let expected = store.measure().indexes;
+    while store.work_on_indexes() {}
+    assert!(expected.abs_diff(store.indexes().memory()) < expected / 4, "{expected}");
+}
+
+#[test]
+fn the_links_of_a_graph_count_before_they_exist() {
+    let mut writer = writer();
+    let store = writer.store();
+    let options = "TYPE UINT8 DIM 4 DISTANCE_METRIC L2 M 256 EF_CONSTRUCTION 4";
+    run(&mut writer, &format!("FT.CREATE docs SCHEMA v VECTOR HNSW 10 {options}"));
+    (0..100).for_each(|number| _ = run(&mut writer, &format!("HSET doc:{number} v {number:04}")));
+    assert_eq!(catch_up(&store, store.applied(), 99).unwrap().index.node_count(), 0);
+    let expected = store.indexes().memory();
+    while store.work_on_indexes() {}
+    assert!(expected.abs_diff(store.indexes().memory()) < expected / 4, "{expected}");
 }
 
 /// A store with 1 MB for indexing a document, and an index of the tags in the field `g`.

@@ -120,7 +120,7 @@ fn an_index_whose_cold_documents_do_not_fit_fails_alone_and_releases_them() {
     node.writer.derive_indexes();
     node.run("FT.CREATE few PREFIX 1 doc:7 SCHEMA n NUMERIC");
     // Without a FILTER the sizes of the stubs tell.
-    for (filter, reads) in [("", 1..2), ("FILTER @n>0 ", 10..23)] {
+    for (filter, reads) in [("", 1..2), ("FILTER @n>0 ", 2..5)] {
         node.run(&format!("FT.CREATE all PREFIX 1 doc: {filter}SCHEMA n NUMERIC"));
         while store.work_on_indexes() {}
         assert!(reads.contains(&node.take_reads()), "{filter}");
@@ -131,6 +131,59 @@ fn an_index_whose_cold_documents_do_not_fit_fails_alone_and_releases_them() {
         assert_eq!(store.published.residency.counts().cold_keys, 23);
         node.run("FT.DROPINDEX all");
     }
+}
+
+/// A node with `maxdisk` and a `maxmemory` of 4 MB, whose cold hashes take this percentage of that.
+fn tiered_node(percent: u64) -> Node {
+    const MEMORY_MAX: u64 = 4 << 20;
+    let write = |number| format!("HSET doc:{number} n 1 other {}", "x".repeat(40_000));
+    let document_bytes = Node::cold(&write(0)).writer.store().stats().memory();
+    let count = MEMORY_MAX * percent / 100 / document_bytes;
+    let mut node = Node::cold(&Vec::from_iter((0..count).map(write)).join(";"));
+    node.writer.store().memory.set_max(MEMORY_MAX);
+    node.writer.store().memory.set_disk_max(1 << 30);
+    node.writer.derive_indexes();
+    node
+}
+
+/// Runs requests and all builds. Returns the number of failed indexes.
+fn count_failures(node: &mut Node, requests: &str) -> usize {
+    node.run(requests);
+    while node.writer.store().work_on_indexes() {}
+    node.writer.promote_documents();
+    node.writer.store().indexes().failures().len()
+}
+
+#[test]
+fn a_new_index_fails_only_if_it_would_fill_the_node() {
+    for filter in ["", "FILTER @n>0 "] {
+        let create = format!("FT.CREATE all {filter}SCHEMA n NUMERIC");
+        assert_eq!(count_failures(&mut tiered_node(80), &create), 0, "{filter}");
+        assert_eq!(count_failures(&mut tiered_node(90), &create), 1, "{filter}");
+    }
+}
+
+#[test]
+fn a_document_of_several_indexes_counts_once() {
+    let node = &mut tiered_node(75);
+    for request in [
+        "FT.CREATE all SCHEMA n NUMERIC",
+        "FT.CREATE docs PREFIX 1 doc: SCHEMA n NUMERIC",
+        "FT.ALTER all SCHEMA ADD m NUMERIC",
+    ] {
+        assert_eq!(count_failures(node, request), 0, "{request}");
+    }
+}
+
+#[test]
+fn later_writes_fail_no_index() {
+    let node = &mut tiered_node(80);
+    node.run("FT.CREATE docs PREFIX 1 doc: SCHEMA n NUMERIC");
+    (0..4).for_each(|_| assert!(node.writer.store().work_on_indexes()));
+    assert_eq!(node.writer.store().indexes().count_building(), 1);
+    let long_key = format!("SET {} 1", "k".repeat(500_000));
+    let document = format!("HSET doc:new n 1 other {}", "x".repeat(500_000));
+    assert_eq!(count_failures(node, &format!("{long_key};{document}")), 0);
 }
 
 #[test]

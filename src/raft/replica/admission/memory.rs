@@ -46,6 +46,11 @@ const LOG_PART: u64 = 32;
 /// No bound makes a node take snapshots more often than after this much log.
 const LOG_BYTES_MIN: u64 = 16 << 10;
 
+/// The memory in use above which a node with this `maxmemory` counts as full.
+pub fn full_mark(memory_max: u64) -> u64 {
+    memory_max - memory_max / MARGIN_PART
+}
+
 /// This node's bound, and the latest measurement of its store.
 ///
 /// Invariants: the measured index never falls. The hard limit is never below the bound.
@@ -265,7 +270,7 @@ impl MemoryMeter {
 
     /// The memory in use above which the node counts as full.
     fn full_mark(&self) -> u64 {
-        self.max - self.max / MARGIN_PART
+        full_mark(self.max)
     }
 
     fn is_full_at(&self, used: u64) -> bool {
