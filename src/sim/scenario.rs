@@ -131,6 +131,10 @@ pub enum Scenario {
     FullProcess,
     /// The working memory refuses a listing, and lets waiting reads go on at its ticks.
     MemoryQueue,
+    /// Writers wait for slow indexes, so each member has memory for all acknowledged documents.
+    SlowIndex,
+    /// An index of more cold documents than fit fails alone, also after a restart.
+    ColdIndex,
     /// A node that has missed a committed write wins no election.
     StaleCandidate,
     /// A node on an older copy of its directory does not vote for a node that lacks a write.
@@ -191,7 +195,7 @@ impl Scenario {
             Scenario::FeedAcrossMove | Scenario::MissedGroups => &[Feature::ClusterFeed],
             Scenario::SkewedRestores => &[Feature::Archive],
             Scenario::ColdReplies => &[Feature::Tiering, Feature::WorkingMemory],
-            Scenario::ColdRaces => &[Feature::Tiering],
+            Scenario::ColdRaces | Scenario::ColdIndex => &[Feature::Tiering],
             Scenario::LogDamage => &[Feature::Tiering, Feature::Repair],
             Scenario::UndrainedDemotion => &[Feature::Standbys],
             _ => &[],

@@ -70,7 +70,8 @@ pub(super) fn load_more_than_memory(stage: &mut impl Stage) {
     stage.coverage().bulk_loads += 1;
 }
 
-pub(super) fn bound_all(stage: &mut impl Stage, memory_max: u64, disk_max: u64) {
+/// Gives all nodes tiering with these limits, in calm; 0 for none.
+pub fn bound_all(stage: &mut impl Stage, memory_max: u64, disk_max: u64) {
     stage.plan_mut().calm_memory_max = memory_max;
     for node in 0..stage.nodes().len() {
         let settings = TierSettings { mode: TieringMode::On, memory_max, disk_max, spill_share: 0 };

@@ -1,7 +1,7 @@
 //! `ending` leads a run through calm and judgement. Each other file is a script for the calm: it
 //! provokes one case on a [`Stage`](crate::stage::Stage), and demands its promises.
 
-mod bulk_load;
+pub mod bulk_load;
 mod crash_loops;
 pub mod ending;
 mod eviction;

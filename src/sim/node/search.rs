@@ -153,7 +153,9 @@ impl Threads<'_> {
     }
 
     fn schedule_indexer(&mut self, life: u64) {
-        let at = self.scheduler.now() + Duration::from_micros(1 + self.rng.below(TURN_MICROS));
-        self.scheduler.at(at, SimEvent::Index { node: self.position, life });
+        let Some(process) = &self.machine.process else { return };
+        let delay = process.search.borrow().turn_delay;
+        let turn = delay + Duration::from_micros(1 + self.rng.below(TURN_MICROS));
+        self.scheduler.after(turn, SimEvent::Index { node: self.position, life });
     }
 }

@@ -7,6 +7,7 @@
 
 use std::collections::BTreeMap;
 use std::ops::Range;
+use std::sync::Arc;
 
 use nodesync_base::clock::Now;
 use nodesync_base::types::Index;
@@ -14,7 +15,7 @@ use nodesync_base::values::Kind;
 use nodesync_commands::{Event, unless_expired};
 use nodesync_search::index::Options;
 use nodesync_search::query::{NumericRange, Pattern};
-use nodesync_search::{Budget, KeyScope, Query};
+use nodesync_search::{Budget, Definition, IndexFailure, KeyScope, Query};
 use nodesync_store::slot::slot_number;
 use nodesync_store::{Store, Writer};
 
@@ -96,8 +97,18 @@ pub fn check_indexes(node: &SimNode, coverage: &mut Coverage) -> Checked {
     let Some(process) = &node.process else { return Ok(()) };
     let store = process.writer.store();
     let _observer = node.disk.files.observe();
+    if !store.indexes_may_grow() {
+        let how = format!("{node}: its indexes stop at {} bytes", store.indexes().memory());
+        return Err(("acknowledged documents can be searched", how));
+    }
+    // The scenario that has too many cold documents checks this failure itself.
+    let is_too_large = |definition: &Arc<Definition>| {
+        let failure = store.indexes().get(definition).and_then(|index| index.failure());
+        failure == Some(IndexFailure::DocumentsDoNotFit) && store.data_bytes() > store.memory.max()
+    };
+    let is_compared = |it: &Arc<Definition>| it.idle_time.is_none() && !is_too_large(it);
     let mut expected = BTreeMap::new();
-    for definition in store.catalog().definitions().filter(|it| it.idle_time.is_none()) {
+    for definition in store.catalog().definitions().filter(|it| is_compared(it)) {
         let keys = (0..KEYS).map(|number| key(number).into_bytes());
         let keys = keys.filter(|key| {
             definition.covers(key) && document(&store, key).is_some_and(|it| !it.is_series)
@@ -106,12 +117,14 @@ pub fn check_indexes(node: &SimNode, coverage: &mut Coverage) -> Checked {
         expected.insert(definition.words(), versions);
     }
     let mut held = BTreeMap::new();
-    for derived in store.indexes().all().iter().filter(|it| it.definition().idle_time.is_none()) {
+    for derived in store.indexes().all().iter().filter(|it| is_compared(it.definition())) {
         let index = derived.unfinished().index;
         let versions = index.records().map(|it| (it.key().to_vec(), it.version())).collect();
         held.insert(derived.definition().words(), versions);
     }
-    assert_eq!(store.indexes().failures(), [], "{node} has caught a panic");
+    for derived in store.indexes().all().iter().filter(|it| !is_too_large(it.definition())) {
+        assert_eq!(derived.failure(), None, "{node} has caught a panic");
+    }
     coverage.indexes_compared += held.len() as u64;
     if held != expected {
         let shown = |it: BTreeMap<_, BTreeMap<Vec<u8>, _>>| {

@@ -2,6 +2,7 @@
 //! judgement follow it.
 
 mod elections;
+mod indexes;
 mod means;
 mod members;
 mod requests;
@@ -12,6 +13,7 @@ mod working_memory;
 use self::elections::{
     campaign_with_foreign_log, campaign_with_stale_log, split_the_vote, vote_from_older_copy,
 };
+use self::indexes::{index_cold_documents, outrun_an_index};
 use self::means::await_level;
 use self::members::{
     add_two_members_at_once, demote_with_undrained_write, remove_and_add_at_once,
@@ -40,6 +42,8 @@ pub fn play(stage: &mut impl Stage, scenario: Scenario, options: &Options) -> Re
         Scenario::ReplayingFollower => work_beside_a_replay(stage),
         Scenario::FullProcess => fill_a_process(stage),
         Scenario::MemoryQueue => run_short_of_working_memory(stage),
+        Scenario::SlowIndex => outrun_an_index(stage),
+        Scenario::ColdIndex => index_cold_documents(stage),
         Scenario::StaleCandidate => campaign_with_stale_log(stage),
         Scenario::OlderCopy => vote_from_older_copy(stage),
         Scenario::ForeignDirectory => campaign_with_foreign_log(stage),

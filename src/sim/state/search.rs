@@ -2,6 +2,7 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use nodesync_base::clock::Now;
 use nodesync_base::types::groups::TransactionId;
@@ -35,6 +36,8 @@ pub struct SearchThreads {
     pub ends: BTreeMap<usize, SearchEnd>,
     /// True while the thread `index` has a turn to come.
     pub is_indexing: bool,
+    /// The time by which a scenario prolongs each of its turns.
+    pub turn_delay: Duration,
     pub saver: CacheSaver,
     /// The loads from the cache that the coverage has counted.
     pub counted_loads: u64,

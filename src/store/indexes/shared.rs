@@ -27,7 +27,7 @@ use crate::Store;
 
 const PANICKED: &str = "a bug has stopped its indexing; restart the node, or create the index anew";
 
-/// A build of less than the least reserve divided by this never fails, since that would free little.
+/// A build below the least reserve divided by this never fails, since that would free little.
 pub(super) const SMALL_BUILD_PARTS: u64 = 16;
 
 /// From this much free memory on, no write waits for an index.
