@@ -146,4 +146,6 @@ pub use server::setting_kind::{parse_bytes, zone_name};
 pub use server::shard::{Condition, Shard, ShardNode, ShardQuestion, Topology};
 pub use session::remote::Rendering;
 pub use session::work::Work;
-pub use session::{LONG_BATCH_BYTES, LaunchedRun, Responder, Session, Upload, ValueSize};
+pub use session::{
+    DecodingWait, LONG_BATCH_BYTES, LaunchedRun, Responder, Session, Upload, ValueSize,
+};

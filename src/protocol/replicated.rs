@@ -104,7 +104,7 @@ impl Translator {
             _ => return Err("it is no write".into()),
         }
         let (database, log) = (self.database(source.database)?, self.conn.node.level);
-        let context = RequestContext { database, limits: self.limits(), log };
+        let context = RequestContext { database, limits: self.limits(), log, may_wait: false };
         let mut names = Vec::new();
         let parsed = read_in(spec, args, context, &mut names).map_err(text_of)?;
         let ParsedCommand { mut command, shape } = parsed;

@@ -15,7 +15,8 @@ const BACKOFF_MAX: Duration = Duration::from_millis(16);
 /// The time in which the leader measures its store, and begins to evict.
 const EVICTION_PAUSE: Duration = Duration::from_millis(5);
 
-/// The further pause for each failed attempt, while working memory is short.
+/// The further pause for each attempt that lacks memory whose release wakes no request of this
+/// node: that of another node, or of the process beside the pool.
 const MEMORY_PAUSE: Duration = Duration::from_millis(100);
 
 /// One row of the table.

@@ -123,6 +123,8 @@ pub enum Scenario {
     SlowGroups,
     /// A read through another group computes for longer than any timeout. It runs once.
     SlowReads,
+    /// Requests of each kind wait for working memory, and a release or their time-out ends that.
+    MemoryWaits,
     /// Reads and scripts at a lagging follower see an acknowledged write, also after OOM.
     LaggingReads,
     /// Workers drain their queues while a follower with a lower `maxmemory` replays its log.

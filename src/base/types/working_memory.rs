@@ -49,9 +49,6 @@ pub const REQUEST_COPIES: usize = 3;
 /// A request is small up to the budget divided by this.
 const SMALL_PARTS: usize = 128;
 
-/// All listings together may take the budget divided by this, whatever others have reserved.
-const LISTING_PARTS: usize = 8;
-
 /// A client that reads quickly may get more replies at once than it could leave unread.
 const BATCH_REPLIES_BYTES_MIN: usize = 64 << 20;
 
@@ -121,12 +118,6 @@ impl WorkingMemory {
         let mut now = if_alone(0, accounts.unallocated);
         if others > self.negligible_bytes() {
             now = now.min(budget.saturating_sub(others));
-        }
-        // A listing cannot wait, and one computation may reserve the whole budget.
-        if own.consumer == Consumer::Listing {
-            let listed = accounts.used_by(Consumer::Listing);
-            let share = (self.max() / LISTING_PARTS).saturating_sub(listed);
-            now = now.max(share.min(free.at_most));
         }
         let small = self.small_bytes().saturating_sub(own.bytes);
         let alone = if_alone(others_allocated, counted.unallocated);

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use nodesync_base::types::{ReplyBudget, WorkingMemory};
+use nodesync_base::types::ReplyBudget;
 
 use super::query::{CollectionQuery, Queried, QueryProperties};
 use crate::prelude::*;
@@ -138,7 +138,7 @@ impl<'a> CollectionQuery<'a> for LookupEach<'a> {
     }
 
     fn answer(&self, found: Queried<'_>) -> Ran {
-        let mut copies = Copies::new(found.memory);
+        let mut copies = Copies::new(found.overdraft());
         let mut values = Vec::with_capacity(self.names.len());
         found.collection()?;
         for name in &self.names {
@@ -164,8 +164,8 @@ pub struct Copies<'n> {
 
 impl<'n> Copies<'n> {
     /// No values so far.
-    pub fn new(memory: &'n WorkingMemory) -> Copies<'n> {
-        Copies { values: BTreeMap::new(), meter: ReplyOverdraft::new(memory) }
+    pub fn new(meter: ReplyOverdraft<'n>) -> Copies<'n> {
+        Copies { values: BTreeMap::new(), meter }
     }
 
     /// The value of a field as an outcome. It is dropped if there is no memory for it.

@@ -79,6 +79,8 @@ pub struct Queried<'r> {
     pub headroom: &'r dyn Fn() -> Headroom,
     /// The memory of this node, for a [`ReplyOverdraft`].
     pub memory: &'r WorkingMemory,
+    /// Returns [`Records::reserved`].
+    pub reserved: &'r dyn Fn() -> Headroom,
 }
 
 impl<'r> Queried<'r> {
@@ -103,6 +105,11 @@ impl<'r> Queried<'r> {
         Outcome::Elements(Elements { of, start, count, is_reversed, shown })
     }
 
+    /// The bound for the copies that the query makes.
+    pub fn overdraft(&self) -> ReplyOverdraft<'r> {
+        ReplyOverdraft::of_read(self.memory, (self.reserved)())
+    }
+
     /// Fails unless there is memory for a copy of these entries.
     pub fn admit_copy(&self, entries: &[Entry<'_>]) -> Result<(), Failure> {
         let bytes: usize = entries.iter().map(|entry| entry.first.len() + entry.second.len()).sum();
@@ -116,7 +123,7 @@ impl<'r> Queried<'r> {
         };
         // Each removal may copy a page in the hash, and in both trees of its expiries.
         let copied = hash.weight().min(hash.expired(time.0) * EXPIRED_FIELD_BYTES);
-        ReplyOverdraft::new(self.memory).take(copied)?;
+        self.overdraft().take(copied)?;
         let rest = Record::of_collection(Version::default(), &[], hash.at_time(time.0), None);
         answer(Queried { record: Some(&rest).filter(|rest| rest.has_value()), time: None, ..self })
     }
@@ -197,8 +204,19 @@ impl<'a> Operation<'a> for QueryCollection<'a> {
         let answer = |record: Option<&Record>, time| {
             let random = &|| keys.random();
             let headroom = &|| keys.headroom();
+            let reserved = &|| keys.reserved();
             let (now, memory) = (keys.now(), keys.node_memory());
-            query.answer(Queried { key, kind, record, time, now, random, headroom, memory })
+            query.answer(Queried {
+                key,
+                kind,
+                record,
+                time,
+                now,
+                random,
+                headroom,
+                memory,
+                reserved,
+            })
         };
         let answered = keys.see_stored(key, |held| {
             let time = held.filter(|it| it.has_field_expiries()).map(|_| keys.time_of_fields());

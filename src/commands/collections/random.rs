@@ -63,7 +63,7 @@ impl<'a> CollectionQuery<'a> for Random {
             (Some(held), Some(count)) => held.count().min(count as usize),
             _ => 0,
         };
-        ReplyOverdraft::new(found.memory).take(drawn * DRAW_BYTES)?;
+        found.overdraft().take(drawn * DRAW_BYTES)?;
         let mut rng = Rng::new((found.random)());
         if let Some((hash, time)) = found.collection()?.zip(found.time)
             && let Some(entries) = self.draw_live(hash, time, &mut rng)

@@ -302,7 +302,7 @@ impl<'a> FieldEdit<'a> {
         // So the former version lends the values afterwards.
         let is_deferred = at.wants_outcome && self.names.len() > BULK_MIN && hash.seems_shared();
         let former = is_deferred.then(|| hash.clone());
-        let mut copies = Copies::new(at.memory);
+        let mut copies = Copies::new(ReplyOverdraft::new(at.memory));
         let mut outcome = self.for_each_field(fate, &mut |name| {
             let value = hash.as_ref().value(name).map(|value| {
                 if at.wants_outcome && !is_deferred {

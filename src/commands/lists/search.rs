@@ -97,7 +97,7 @@ impl<'a> CollectionQuery<'a> for LPos<'a> {
         let all = found.collection()?.into_iter().flat_map(search);
         let mut indexes = all.skip(skipped).map(Outcome::count);
         let Some(count) = self.count else { return Ok(indexes.next().unwrap_or(Outcome::Nil)) };
-        let (mut meter, mut listed) = (ReplyOverdraft::new(found.memory), Vec::new());
+        let (mut meter, mut listed) = (found.overdraft(), Vec::new());
         for index in indexes.take(unless_zero(count)) {
             if listed.len() == listed.capacity() {
                 // The list doubles, and each outcome becomes a reply.

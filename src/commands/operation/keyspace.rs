@@ -87,6 +87,12 @@ pub trait Records {
     /// The memory that the result of a read may take.
     fn headroom(&self) -> Headroom;
 
+    /// The [headroom](Records::headroom) of a read that can wait for more, and then run again.
+    /// Only the process bounds the copies of any other read.
+    fn reserved(&self) -> Headroom {
+        Headroom::UNLIMITED
+    }
+
     /// The memory of this node, for a [`ReplyOverdraft`](super::ReplyOverdraft).
     fn node_memory(&self) -> &Arc<WorkingMemory>;
 

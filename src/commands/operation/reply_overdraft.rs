@@ -2,6 +2,8 @@
 
 use nodesync_base::types::{Failure, WorkingMemory};
 
+use super::Headroom;
+
 /// The pool is asked once for this many bytes, so a shorter reply takes no measurement.
 const MEASURED_BYTES: usize = 1 << 20;
 
@@ -9,6 +11,7 @@ const MEASURED_BYTES: usize = 1 << 20;
 /// differs between replicas, so only a reply may depend on it, and never a change.
 pub struct ReplyOverdraft<'m> {
     memory: &'m WorkingMemory,
+    reserved: Headroom,
     taken: usize,
     is_exhausted: bool,
 }
@@ -16,7 +19,12 @@ pub struct ReplyOverdraft<'m> {
 impl<'m> ReplyOverdraft<'m> {
     /// The overdraft of a reply that has no copies yet.
     pub fn new(memory: &'m WorkingMemory) -> ReplyOverdraft<'m> {
-        ReplyOverdraft { memory, taken: 0, is_exhausted: false }
+        ReplyOverdraft::of_read(memory, Headroom::UNLIMITED)
+    }
+
+    /// The overdraft of a read, which also keeps to its [reservation](super::Records::reserved).
+    pub fn of_read(memory: &'m WorkingMemory, reserved: Headroom) -> ReplyOverdraft<'m> {
+        ReplyOverdraft { memory, reserved, taken: 0, is_exhausted: false }
     }
 
     /// Takes this many bytes, before they are allocated. After one failure all calls fail.
@@ -35,7 +43,10 @@ impl<'m> ReplyOverdraft<'m> {
         if self.taken / MEASURED_BYTES > before / MEASURED_BYTES && !self.is_exhausted {
             // The reply must still be built from the copies.
             let reply_bytes = self.taken.min(self.memory.max() / 2);
-            self.is_exhausted = !self.memory.may_overdraw(unallocated + reply_bytes);
+            // A headroom leaves as much again for that reply.
+            let is_reserved = (self.taken + reply_bytes) as u64 / 2 <= self.reserved.0;
+            self.is_exhausted =
+                !is_reserved || !self.memory.may_overdraw(unallocated + reply_bytes);
         }
         if self.is_exhausted { Err(Failure::OUT_OF_MEMORY) } else { Ok(()) }
     }

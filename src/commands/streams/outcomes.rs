@@ -65,7 +65,7 @@ pub fn shared(record: &Record, rows: Range<usize>, count: u64, is_reversed: bool
 
 /// A list, or an error if it has more than [`LISTED_MAX`] items, or does not fit into memory.
 pub fn listed(found: Queried<'_>, items: impl Iterator<Item = Outcome>) -> Answer {
-    let mut meter = ReplyOverdraft::new(found.memory);
+    let mut meter = found.overdraft();
     let metered =
         items.take(LISTED_MAX + 1).map(|item| meter.take(item.own_bytes()).map(|()| item));
     let items = metered.collect::<Result<Vec<_>, _>>().map_err(Outcome::Failed)?;

@@ -223,7 +223,7 @@ fn in_full(found: Queried<'_>, count: u64) -> Result<Pairs, Outcome> {
         return Err(too_many());
     }
     let copied = items - stream.entries().len().min(each);
-    ReplyOverdraft::new(found.memory).take(copied * ITEM_BYTES).map_err(Outcome::Failed)?;
+    found.overdraft().take(copied * ITEM_BYTES).map_err(Outcome::Failed)?;
     let groups = stream.groups().map(|(name, group)| group_in_full(stream, name, group, each));
     let entries = shared(record, stream.entries(), count, false);
     Ok(vec![("entries", entries), ("groups", Outcome::All(groups.collect()))])

@@ -135,7 +135,8 @@ impl<'a> Operation<'a> for Lcs<'a> {
         let value = |at: usize| held[at].as_ref().and_then(Record::content).unwrap_or_default();
         let cells = (value(0).len() + 1).saturating_mul(value(1).len() + 1);
         if cells <= CELLS_MAX {
-            ReplyOverdraft::new(keys.node_memory()).take(cells * size_of::<u32>())?;
+            ReplyOverdraft::of_read(keys.node_memory(), keys.reserved())
+                .take(cells * size_of::<u32>())?;
         }
         subsequence(value(0), value(1), self.form)
     }

@@ -9,7 +9,6 @@
 //! fails.
 
 use std::io::{self, BufWriter, Write};
-use std::task::Waker;
 use std::time::Duration;
 
 use crossbeam_channel::{SendTimeoutError, Sender, bounded};
@@ -24,6 +23,7 @@ use crate::process::files::SnapshotFile;
 use crate::state::queues::{ApplyJob, BackupSnapshot, SnapshotHold, SnapshotWork};
 use crate::state::shared::{PanicWatch, Shared};
 use crate::threading::stop::Stop;
+use crate::threading::waker::waker;
 
 /// The interval at which a waiting thread looks at the node and its memory.
 const LOOK_INTERVAL: Duration = Duration::from_millis(20);
@@ -101,14 +101,16 @@ pub fn start_for_groups(shared: &Shared, part: Box<BackupSnapshot>, hold: Snapsh
         shared.groups.give(GroupInput::SnapshotWritten(id, bytes));
     };
     let started = spawn(shared, move |shared| {
-        // It cannot wait for memory: until the snapshot is detached, writes may have to wait too.
-        let bytes = working_bytes(shared, part.snapshot.stats());
-        let maps = shared.store.working_memory().force(Consumer::Backup, bytes);
-        let hold = BackupHold { snapshot: hold, maps };
+        let mut maps = match reserve_maps(shared, part.snapshot.stats(), Some(&hold)) {
+            Ok(maps) => maps,
+            Err(error) => return ready(shared, Err(error)),
+        };
         let snapshot = match part.snapshot.resolved(&part.resolution) {
             Ok(resolved) => detach(shared, resolved),
             Err(error) => return ready(shared, Err(error)),
         };
+        maps.set_unallocated(0);
+        let hold = BackupHold { snapshot: hold, maps };
         encode(shared, snapshot, hold, NativeFormat, |stream| ready(shared, stream));
     });
     if let Err(error) = started {
@@ -136,7 +138,7 @@ fn take_snapshot(
     shared: &Shared,
     format: &impl BackupFormat,
 ) -> io::Result<(Snapshot, BackupHold)> {
-    let mut maps = reserve_maps(shared)?;
+    let mut maps = reserve_maps(shared, shared.store.stats(), None)?;
     let target = SnapshotTarget::new(&shared.store, shared.clock.now());
     wait_while(shared, || !target.is_reached(&shared.store, shared.clock.now()))?;
     // While another snapshot shares the maps, the apply thread would have to copy each changed one.
@@ -154,26 +156,44 @@ fn take_snapshot(
     Ok((snapshot, BackupHold { snapshot: hold, maps }))
 }
 
-/// Waits for the working memory of a backup.
-fn reserve_maps(shared: &Shared) -> io::Result<Reserved> {
-    let try_acquire = || {
-        let bytes = working_bytes(shared, shared.store.stats());
-        let place = &mut QueuePlace::default();
-        shared.store.working_memory().acquire(Consumer::Backup, bytes, place, Waker::noop())
-    };
-    let mut reserved = Err(NoMemory::TooLarge);
-    wait_while(shared, || {
-        reserved = try_acquire();
-        reserved.is_err()
-    })?;
-    reserved.map_err(|refusal| {
-        io::Error::other(match refusal {
-            NoMemory::Busy(consumer) => {
-                format!("other requests hold the working memory: try again ({})", consumer.name())
+/// Waits in the pool's queue for the memory of a backup, which may `hold` its snapshot already.
+fn reserve_maps(
+    shared: &Shared,
+    stats: Stats,
+    hold: Option<&SnapshotHold>,
+) -> io::Result<Reserved> {
+    let memory = shared.store.working_memory();
+    let bytes = working_bytes(shared, stats);
+    let deadline = shared.clock.now() + shared.config.request_timeout;
+    let (wake, woken) = bounded(1);
+    let waker = waker(move || _ = wake.try_send(()));
+    let mut place = QueuePlace::default();
+    loop {
+        let holder = match memory.acquire(Consumer::Backup, bytes, &mut place, &waker) {
+            Ok(reserved) => return Ok(reserved),
+            Err(NoMemory::Busy(holder)) => holder.name(),
+            Err(NoMemory::TooLarge) => {
+                return Err(io::Error::other("the process has no memory for a backup"));
             }
-            NoMemory::TooLarge => "the process has no memory for a backup".into(),
-        })
-    })
+        };
+        // Neither a stop nor the writes wake this thread.
+        loop {
+            // Committed writes go first, and these wait for the end of the snapshot.
+            if hold.is_some_and(SnapshotHold::is_awaited) {
+                return Ok(memory.force(Consumer::Backup, bytes));
+            }
+            if shared.stop.wait_for(Duration::ZERO) {
+                return Err(stopping());
+            }
+            if shared.clock.now() >= deadline {
+                let text = format!("other requests hold the working memory: try again ({holder})");
+                return Err(io::Error::other(text));
+            }
+            if woken.recv_timeout(LOOK_INTERVAL).is_ok() {
+                break;
+            }
+        }
+    }
 }
 
 /// The working memory for the maps of a backup. Its buffers are few, and do not grow with the data.

@@ -220,7 +220,8 @@ impl<'a> Transfer<'a> {
             if store.overdue().is_read_by(&reads, core.time()) {
                 self.ask(Request::ReadAfterTick)?;
             }
-            let (view, mut outcomes, mut loaded) = (store.applied_view(core.time()), Vec::new(), 0);
+            let view = store.applied_view(core.time()).without_waiting();
+            let (mut outcomes, mut loaded) = (Vec::new(), 0);
             for command in Command::decode_all(&reads).flatten() {
                 let outcome = view.read(&command);
                 loaded += outcome.own_bytes();

@@ -17,6 +17,8 @@ pub struct RequestContext<'a> {
     pub limits: &'a Limits,
     /// The feature level of the log.
     pub log: Level,
+    /// False for a script or the source of REPLICAOF, whose earlier writes are under way.
+    pub may_wait: bool,
 }
 
 /// Directs a command that was read from `args` to its database. `names` is an empty buffer for the
@@ -45,7 +47,7 @@ fn direct_any<'a>(
     command: &mut Command<'a>,
     spec: &CommandSpec,
     args: Args<'_>,
-    RequestContext { database, limits, log }: RequestContext<'_>,
+    RequestContext { database, limits, log, may_wait }: RequestContext<'_>,
     names: &'a mut Vec<u8>,
 ) -> Result<(), Reply> {
     let mut target = database;
@@ -86,7 +88,7 @@ fn direct_any<'a>(
     if let Command::Restore(undecoded) = command
         && undecoded.value.is_empty()
     {
-        *command = restore::decoded(undecoded, args, database, limits, names)?;
+        *command = restore::decoded(undecoded, args, database, limits, may_wait, names)?;
         return Ok(());
     }
     // In database 0 a key is its own stored name.

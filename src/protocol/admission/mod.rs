@@ -17,6 +17,7 @@ use nodesync_commands::table::{
 };
 use nodesync_commands::{Command, Dump, LengthLimits, NodeSettings, Query};
 
+pub use self::restore::SHORT_OF_MEMORY;
 use crate::admission::databases::{RequestContext, direct};
 use crate::command::{self, BlockingPop, CommandSpec, Denied, Handler};
 use crate::connection::state::ConnState;
@@ -248,8 +249,8 @@ pub fn level_need(call: &Call<'_>, database: Database, conn: &ConnState) -> Leve
     let required_unless = |is_known| if is_known { LevelNeed::None } else { LevelNeed::Required };
     match (call.spec.handler, call.spec.name) {
         (Handler::Store(_), _) => {
-            let context =
-                RequestContext { database, limits: &conn.server_info.limits, log: Level::NEWEST };
+            let limits = &conn.server_info.limits;
+            let context = RequestContext { database, limits, log: Level::NEWEST, may_wait: true };
             let mut names = Vec::new();
             let Ok(ParsedCommand { command, .. }) =
                 read_in(call.spec, call.args, context, &mut names)
@@ -297,6 +298,7 @@ pub fn read<'a>(
     args: Args<'a>,
     database: Database,
     names: &'a mut Vec<u8>,
+    may_wait: bool,
     conn: &ConnState,
 ) -> Result<ParsedCommand<'a>, Reply> {
     // The old form of FLUSHDB clears all databases below level 9. It must not be chosen by a node
@@ -305,7 +307,7 @@ pub fn read<'a>(
         && conn.node.has_restored_databases
         && spec.name == "flushdb";
     let log = if needs_new_form { Level::NEWEST } else { conn.node.level };
-    let context = RequestContext { database, limits: &conn.server_info.limits, log };
+    let context = RequestContext { database, limits: &conn.server_info.limits, log, may_wait };
     let mut parsed = read_in(spec, args, context, names);
     if let Ok(parsed) = &mut parsed {
         parsed.command.configure(conn);

@@ -1,7 +1,7 @@
 //! RESTORE of a payload of Redis or Valkey. It is decoded before the log, so replicas apply only
 //! NodeSync's own encoding, and the cost of an entry follows from its length.
 
-use nodesync_base::types::Database;
+use nodesync_base::types::{Database, Rejected, Unserved};
 use nodesync_base::values::{Object, ObjectType};
 use nodesync_commands::rdb::{Content, Error, payload};
 use nodesync_commands::table::{Args, Reply};
@@ -13,7 +13,9 @@ use crate::server::info::Limits;
 /// and encoded.
 const COPIES: usize = 4;
 
-const IN_USE: &str = "OOM other requests hold the working memory: try again";
+/// The error of a request that may wait, while other requests hold the memory to decode it.
+pub const SHORT_OF_MEMORY: Reply = Reply::Unserved(Unserved::Rejected(Rejected::Busy));
+
 const TOO_LARGE: &str = "OOM the value does not fit into working memory: use nodesync import";
 
 /// The command with the decoded value of the payload in `args`, and with the stored name of its
@@ -23,6 +25,7 @@ pub fn decoded<'a>(
     args: Args<'_>,
     database: Database,
     limits: &Limits,
+    may_wait: bool,
     buffer: &'a mut Vec<u8>,
 ) -> Result<Command<'a>, Reply> {
     let key_len = database.stored_len(restore.key);
@@ -37,9 +40,11 @@ pub fn decoded<'a>(
         result = Some(converted).filter(|it| !it.as_ref().is_err_and(is_cut_short));
         result.is_some()
     };
-    if !fits(memory.small_bytes()) {
-        // Not TRYAGAIN, as for DUMP.
-        memory.compute(&mut fits).map_err(|_| Reply::error(IN_USE))?;
+    if !fits(memory.small_bytes()) && memory.compute(&mut fits).is_err() {
+        if may_wait {
+            return Err(SHORT_OF_MEMORY);
+        }
+        fits(memory.overdraft());
     }
     let kind = result.ok_or_else(|| Reply::error(TOO_LARGE))?.map_err(refusal)?;
     let len = buffer.len();

@@ -248,7 +248,7 @@ impl ScriptConn {
         let response = match spec.handler {
             // As in a transaction, a pop does not wait.
             Handler::Store(_) => {
-                match read(spec, args, conn.profile.database, &mut names, conn) {
+                match read(spec, args, conn.profile.database, &mut names, false, conn) {
                     Ok(parsed) if let Err(reply) = check_level(&parsed.command, conn) => Err(reply),
                     Ok(parsed) => {
                         let outcome = target.execute(parsed.command)?;

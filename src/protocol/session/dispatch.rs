@@ -12,7 +12,9 @@ use super::router::{Choice, may_log_watch};
 use super::run::Run;
 use super::transaction::Transaction;
 use super::{Checked, InProgress, Session, Taken};
-use crate::admission::{Call, LevelNeed, Refused, admit, check_level, level_need, read};
+use crate::admission::{
+    Call, LevelNeed, Refused, SHORT_OF_MEMORY, admit, check_level, level_need, read,
+};
 use crate::command::{
     BlockingPop, CommandSpec, CommandSpecExt, Handler, Question, Response, TABLE, TransactionStep,
     calls,
@@ -34,7 +36,10 @@ fn queue(
         Handler::Store(_) => {
             let database = conn.next_database();
             let mut names = Vec::new();
-            let parsed = read(spec, args, database, &mut names, conn);
+            let parsed = read(spec, args, database, &mut names, true, conn);
+            if parsed.as_ref().is_err_and(|error| *error == SHORT_OF_MEMORY) {
+                return Err(SHORT_OF_MEMORY);
+            }
             if let Ok(parsed) = &parsed
                 && let Some(reads) = transaction.late_reads()
             {
@@ -121,12 +126,15 @@ impl Session {
         if self.transaction.is_open() && !spec.runs_at_once() {
             self.long.note_queued();
             let queued = queue(&mut self.transaction, &mut self.conn, Call { spec, args, mode });
+            if queued == Err(SHORT_OF_MEMORY) {
+                return self.await_decoding(len);
+            }
             return self.reply_now(len, Some(spec), queued.map(Response::plain));
         }
         let database = self.conn.profile.database;
         let mut names = Vec::new();
         let parsed = match spec.handler {
-            Handler::Store(_) => read(spec, args, database, &mut names, &self.conn),
+            Handler::Store(_) => read(spec, args, database, &mut names, true, &self.conn),
             Handler::Transaction(TransactionStep::Watch) if !self.transaction.is_open() => {
                 let may_be_logged = may_log_watch(mode, len, &self.runs, &self.conn);
                 self.transaction.read_watch(spec, args, &mut names, may_be_logged, &self.conn)
@@ -167,6 +175,7 @@ impl Session {
                 note_keys(run, &mut self.conn, &self.transaction, &parsed.command);
                 self.joined(len, spec)
             }
+            Err(reply) if reply == SHORT_OF_MEMORY => self.await_decoding(len),
             Err(reply) => self.reply_now(len, Some(spec), Err(reply)),
         }
     }

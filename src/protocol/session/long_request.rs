@@ -3,13 +3,14 @@
 
 use std::task::Waker;
 
-use nodesync_base::types::{Consistency, REQUEST_COPIES};
+use nodesync_base::clock::Now;
+use nodesync_base::types::{Consistency, REQUEST_COPIES, Shortage};
 use nodesync_commands::table::Reply;
 
-use super::Session;
 use super::request_reader::RequestReader;
 use super::transaction::Transaction;
 use super::work::Work;
+use super::{Session, Taken};
 use crate::command::calls;
 use crate::connection::state::ConnState;
 use crate::framing::input::READ_BYTES;
@@ -48,6 +49,19 @@ pub(super) struct LongRequest {
     /// The known length of the request when it last got memory, and the bytes that had arrived.
     admitted_len: usize,
     arrived_len: usize,
+    decoding: Option<Box<DecodingWait>>,
+}
+
+/// The wait of a complete RESTORE for the memory to decode its payload. The payload may be
+/// compressed, so only an attempt shows the need. The request stays in the input meanwhile.
+#[derive(Debug, Default)]
+pub struct DecodingWait {
+    /// Set by a failed attempt. The driver clears it to allow the next one.
+    pub shortage: Option<Shortage>,
+    /// The driver's time-out, which outlasts the attempts.
+    pub until: Option<Now>,
+    /// True if the next attempt is the last.
+    pub is_overdue: bool,
 }
 
 /// A request that has begun to arrive, together with its open transaction.
@@ -245,9 +259,36 @@ impl Session {
         self.drop_request(IN_USE);
     }
 
+    /// The wait of a [`Work::AwaitMemory`] whose request is complete.
+    pub fn decoding_wait(&mut self) -> Option<&mut DecodingWait> {
+        self.long.decoding.as_deref_mut()
+    }
+
+    /// Lets the first request in the input wait for the memory to decode it, or refuses it.
+    #[cold]
+    pub(super) fn await_decoding(&mut self, len: usize) -> Taken {
+        // The runs before it may hold that memory.
+        if self.runs.owes_replies() {
+            return Taken::NotYet;
+        }
+        let memory = &self.conn.server_info.limits.working_memory;
+        if self.long.decoding.take_if(|wait| wait.is_overdue).is_some() {
+            return self.refuse_request(len, Reply::error(memory.name_holder(IN_USE)));
+        }
+        let shortage = Shortage::after_attempt(memory, memory.max().saturating_sub(memory.used()));
+        self.long.decoding.get_or_insert_default().shortage = Some(shortage);
+        self.long.is_possible = true;
+        Taken::NotYet
+    }
+
     /// Runs before the session launches its run, or reads on. Returns work that must come first.
     #[cold]
     pub(super) fn admit_long_request(&mut self) -> Option<Work> {
+        // Without a new shortage, the latest attempt has ended its request.
+        self.long.decoding.take_if(|wait| wait.shortage.is_none());
+        if self.long.decoding.is_some() {
+            return Some(Work::AwaitMemory);
+        }
         self.reader.release();
         if !self.runs.current().is_empty() {
             self.long.launch(&mut self.reader);

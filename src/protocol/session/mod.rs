@@ -83,7 +83,7 @@ mod watched;
 pub(super) mod work;
 
 pub use launched_run::LaunchedRun;
-pub use long_request::Upload;
+pub use long_request::{DecodingWait, Upload};
 pub use reply_sizes::ValueSize;
 pub use responder::Responder;
 pub use run::LONG_BATCH_BYTES;

@@ -156,7 +156,8 @@ mod tests {
             let (request, spans) = Args::join(&Vec::from_iter(line.split(' '))).unwrap();
             let call = admit(&conn, Args::new(&request, &spans)).ok().unwrap();
             let mut names = Vec::new();
-            let mut parsed = read(call.spec, call.args, Database::ZERO, &mut names, &conn).unwrap();
+            let mut parsed =
+                read(call.spec, call.args, Database::ZERO, &mut names, true, &conn).unwrap();
             let choice = Router::default().choose(&mut parsed.command, call.mode, 9, &runs, &conn);
             assert_eq!((choice.route, choice.own_route), (route, own_route), "{line}");
             if route == Route::Update {

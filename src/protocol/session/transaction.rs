@@ -213,8 +213,12 @@ impl Transaction {
         let is_named = conn.overlaps_runs() && may_be_logged && keys.len() <= NAMED_KEYS_MAX;
         let id = is_named.then_some(WatchId { client: conn.id, number: conn.profile.commands });
         let mut command = Command::Watch(Watch { keys, id });
-        let context =
-            RequestContext { database: conn.profile.database, limits, log: conn.node.level };
+        let context = RequestContext {
+            database: conn.profile.database,
+            limits,
+            log: conn.node.level,
+            may_wait: true,
+        };
         direct(&mut command, spec, args, context, names)?;
         Ok(ParsedCommand { command, shape: ReplyShape::Plain })
     }

@@ -1,6 +1,7 @@
 //! The reasons for which work may not begin yet: CLIENT PAUSE, a node that has just started, an
 //! unknown feature level, and a long request without memory. Such work is held, and begins anew.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use nodesync_base::clock::Now;
@@ -164,6 +165,9 @@ fn answer_level(cx: &mut RunContext, is_known: bool) -> Polled {
 /// Lets a long request wait for working memory before its bytes are read.
 #[cold]
 pub(super) fn await_memory(cx: &mut RunContext, view: &impl NodeView) -> Polled {
+    if cx.session.decoding_wait().is_some() {
+        return await_decoding(cx, view);
+    }
     let is_reserved = cx.session.reserve_request(&view.waker());
     let must_wait = !is_reserved || is_log_behind(cx, view);
     let deadline = cx.launched + cx.request_timeout;
@@ -176,6 +180,26 @@ pub(super) fn await_memory(cx: &mut RunContext, view: &impl NodeView) -> Polled 
         cx.session.give_up_request();
     }
     Polled::Done
+}
+
+/// Lets a RESTORE wait in the pool's queue until its next attempt to decode its payload.
+fn await_decoding(cx: &mut RunContext, view: &impl NodeView) -> Polled {
+    let memory = Arc::clone(&cx.session.limits().working_memory);
+    let wait = cx.session.decoding_wait().expect("the caller has found it");
+    let until = *wait.until.get_or_insert(view.now() + cx.request_timeout);
+    wait.is_overdue = waiting_time(view) >= until;
+    if let Some(shortage) = wait.shortage.filter(|_| !wait.is_overdue) {
+        if !cx.memory_place.is_waiting() {
+            memory.wait(shortage, &mut cx.memory_place, &view.waker());
+        }
+        if !cx.memory_place.has_turn() {
+            return Polled::hold(Work::AwaitMemory, until);
+        }
+    }
+    wait.shortage = None;
+    cx.leave_memory_queue();
+    view.end_wait();
+    Polled::DoneSlowly
 }
 
 /// True if a snapshot or the drain is about to free much memory. A write outlives its answer,

@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use nodesync_base::clock::Now;
-use nodesync_base::types::{Rejected, Shortage};
+use nodesync_base::types::{Rejected, Reserved, Shortage};
 use nodesync_protocol::{Session, Work};
 use nodesync_store::{ReadPosition, ReaderJob, Store, Walk, serves_all};
 
@@ -31,8 +31,18 @@ pub(super) enum ReadWait {
     Memory { shortage: Shortage, is_local: bool, until: Now },
     /// Reader threads work on the next reads. Or the first one waits for a repair, until this time.
     Readers { is_local: bool, retry_at: Option<Now> },
-    /// KEYS or SCAN, in turns, with the revisions of the store when it began.
-    Walk { walk: Box<Walk>, layout_revision: u64, copy_revision: u64 },
+    /// KEYS or SCAN, in turns.
+    Walk(Box<RunningWalk>),
+}
+
+/// A walk, with the revisions of the store when it began.
+pub(super) struct RunningWalk {
+    walk: Walk,
+    is_local: bool,
+    layout_revision: u64,
+    copy_revision: u64,
+    /// The end of its wait for working memory, if an earlier attempt has lacked some.
+    memory_until: Option<Now>,
 }
 
 impl ReadWait {
@@ -57,9 +67,14 @@ impl ReadWait {
             &mut ReadWait::Memory { shortage, is_local, until } => {
                 self.await_memory(cx, view, shortage, is_local, until)
             }
-            ReadWait::Walk { walk, layout_revision, copy_revision } => {
-                walk_on(cx, view, walk, *layout_revision, *copy_revision)
-            }
+            ReadWait::Walk(running) => match running.advance(cx, view) {
+                Ok(polled) => polled,
+                Err((shortage, until)) => {
+                    *self = ReadWait::Memory { shortage, is_local: running.is_local, until };
+                    queue_for_memory(cx, view, shortage);
+                    Polled::Need(Next::Yield)
+                }
+            },
             ReadWait::Readers { retry_at: Some(at), .. } if view.now() < *at => {
                 Polled::sleep_until(*at)
             }
@@ -133,8 +148,14 @@ impl ReadWait {
         let copy_revision = view.store().map_or(0, |store| store.following.copy_revision());
         let walk = view.store().and_then(|_| cx.session.run().unlogged_read());
         let walk = walk.and_then(|command| Walk::new(&command, is_local, view.clock()));
-        if let Some(walk) = walk.map(Box::new) {
-            *self = ReadWait::Walk { walk, layout_revision: layout_revision(view), copy_revision };
+        if let Some(walk) = walk {
+            *self = ReadWait::Walk(Box::new(RunningWalk {
+                walk,
+                is_local,
+                layout_revision: layout_revision(view),
+                copy_revision,
+                memory_until: None,
+            }));
             return Some(Polled::Continue);
         }
         track_reads(view, cx.session.run().keys());
@@ -226,7 +247,10 @@ impl ReadWait {
         view.end_wait();
         let unanswered = cx.session.run().encoded().len();
         let polled = self.execute(cx, view, is_local, may_wait);
-        if !matches!(polled, Some(Polled::Need(Next::Yield))) {
+        if let ReadWait::Walk(running) = self {
+            // Only its end shows whether it fits, so it keeps its place and its time-out.
+            running.memory_until = Some(if may_wait { until } else { view.now() });
+        } else if !matches!(polled, Some(Polled::Need(Next::Yield))) {
             cx.leave_memory_queue();
         }
         // Another request was faster.
@@ -262,28 +286,37 @@ fn await_readers(cx: &mut RunContext, view: &impl NodeView) -> Polled {
     cx.done(view)
 }
 
-/// Continues a walk for one turn.
-fn walk_on(
-    cx: &mut RunContext,
-    view: &impl NodeView,
-    walk: &mut Walk,
-    layout_revision: u64,
-    copy_revision: u64,
-) -> Polled {
-    let store = view.store().expect("only a store has walks");
-    let Some((outcome, reserved)) = walk.advance_packing(store, Walk::TURN_WORK) else {
-        return Polled::Need(Next::Yield);
-    };
-    // Slots may have gone meanwhile.
-    if store.layout_revision() != layout_revision {
-        return forward(cx, view, false);
+impl RunningWalk {
+    /// Continues for one turn. An error is the shortage to wait for, and the end of that wait.
+    fn advance(
+        &mut self,
+        cx: &mut RunContext,
+        view: &impl NodeView,
+    ) -> Result<Polled, (Shortage, Now)> {
+        let store = view.store().expect("only a store has walks");
+        let (outcome, reserved) = match self.walk.advance_packing(store, Walk::TURN_WORK) {
+            None => return Ok(Polled::Need(Next::Yield)),
+            Some(Ok(finished)) => finished,
+            Some(Err(shortage)) => {
+                let until = self.memory_until.unwrap_or(view.now() + cx.request_timeout);
+                if view.now() < until {
+                    return Err((shortage, until));
+                }
+                (Rejected::Busy.into(), Reserved::default())
+            }
+        };
+        cx.leave_memory_queue();
+        // Slots may have gone meanwhile.
+        if store.layout_revision() != self.layout_revision {
+            return Ok(forward(cx, view, false));
+        }
+        let is_whole = store.following.was_whole_since(self.copy_revision);
+        let mut outcome = Some(if is_whole { outcome } else { Rejected::Copying.into() });
+        let mut take = || outcome.take().expect("a walk is alone in its run");
+        cx.session.finish_read(Ok(&mut |_, _| take()));
+        cx.session.responder_mut().hold(reserved);
+        Ok(cx.done(view))
     }
-    let is_whole = store.following.was_whole_since(copy_revision);
-    let mut outcome = Some(if is_whole { outcome } else { Rejected::Copying.into() });
-    let mut take = || outcome.take().expect("a walk is alone in its run");
-    cx.session.finish_read(Ok(&mut |_, _| take()));
-    cx.session.responder_mut().hold(reserved);
-    cx.done(view)
 }
 
 /// Begins reads anew after a slot has gone or a key was locked. They then find that out.

@@ -15,7 +15,8 @@ use nodesync_base::clock::Now;
 use nodesync_base::codec::ByteForm;
 use nodesync_base::types::groups::ForeignId;
 use nodesync_base::types::{
-    GroupId, Index, Outcome, Rejected, RemoteReply, ReplyId, RequestId, UnixTime, Unknown, Unserved,
+    GroupId, Index, Outcome, QueuePlace, Rejected, RemoteReply, ReplyId, RequestId, Shortage,
+    UnixTime, Unknown, Unserved,
 };
 use nodesync_raft::replica::latency::RoundTrip;
 use nodesync_raft::replica::timeouts::commit_timeout;
@@ -130,6 +131,13 @@ impl Context<'_> {
             self.hints.members(self.node.now(), group).unwrap_or_default()
         };
         self.call_at(addresses, Addressed { to, call }, purpose, deadline);
+    }
+
+    /// A place in the queue of the working memory. Its turn wakes this thread.
+    pub fn queue_for_memory(&self, shortage: Shortage) -> QueuePlace {
+        let mut place = QueuePlace::default();
+        self.node.store().working_memory().wait(shortage, &mut place, &self.node.waker());
+        place
     }
 
     /// Calls the nodes at these addresses, in their order.

@@ -20,7 +20,7 @@ use nodesync_base::codec::{ByteForm, Reader};
 use nodesync_base::types::groups::{GroupStep, SlotRange, SlotSet};
 use nodesync_base::types::{
     Consumer, Elements, Failure, GroupId, KeyState, Level, NoMemory, Outcome, Rejected, Reserved,
-    SentBack, StopReason, Unknown, Unserved, WorkingMemory,
+    SentBack, Shortage, StopReason, Unknown, Unserved, WorkingMemory,
 };
 use nodesync_commands::{Command, Del, Exists, GroupStepExt, MGet, Watch};
 use nodesync_store::slot::slot_number;
@@ -51,6 +51,8 @@ pub(super) struct SubRequest {
     stop_reason: Option<StopReason>,
     /// The number of rounds that have ended at it since it first came back.
     stops: u32,
+    /// The slots of a read on all keys before its first share came.
+    all_slots: Option<SlotSet>,
     /// True once a flush has reached the metadata group.
     has_dropped_indexes: bool,
     /// True if a flush goes only to the owners of slots.
@@ -84,6 +86,8 @@ pub(super) struct FanOut {
     pub has_remote_reply: bool,
     /// For the key names that wait for those of further groups.
     reserved: Reserved,
+    /// The memory of this node that a listing waits for, before it begins anew.
+    pub shortage: Option<Shortage>,
     order: Order,
     /// True once a transaction of several commands has failed, or would. Each goes by itself.
     is_cautious: bool,
@@ -105,6 +109,7 @@ impl SubRequest {
             asked: None,
             stop_reason: None,
             stops: 0,
+            all_slots: None,
             has_dropped_indexes: false,
             skips_indexes: false,
         }
@@ -541,9 +546,36 @@ impl FanOut {
         self.reserved.bytes()
     }
 
-    /// Reserves memory for one group's share of a listing. Returns that share, or the error that
-    /// ends the listing: two listings that hold half of their names must not wait for each other.
-    pub fn reserve_for(
+    /// Takes one group's share of a read on all keys. True if the read has got any further.
+    pub fn take_share(
+        &mut self,
+        mut part: SubRequest,
+        covered: &SlotSet,
+        share: Outcome,
+        is_local: bool,
+        memory: &Arc<WorkingMemory>,
+    ) -> bool {
+        let Target::Slots(wanted, initial) = &mut part.command.target else { return false };
+        let all_slots = part.all_slots.get_or_insert_with(|| wanted.clone());
+        let busy = Outcome::from(Rejected::Busy);
+        let is_owner_short = !is_local && share == busy;
+        let share = self.reserve_for(share, is_local, memory);
+        if share != busy {
+            return self.cover(SubRequest { stop_reason: None, ..part }, covered, share);
+        }
+        // Two listings that hold half of their names must not wait for each other.
+        wanted.clone_from(all_slots);
+        self.outcomes[part.position] = Some(initial.clone());
+        self.reserved = Reserved::default();
+        let free = memory.max().saturating_sub(memory.used());
+        let shortage = Shortage::after_attempt(memory, free);
+        self.shortage = (!is_owner_short && shortage.0 > free).then_some(shortage);
+        self.pending.push_back(SubRequest { stop_reason: Some(StopReason::NoMemory), ..part });
+        false
+    }
+
+    /// Reserves memory for one group's share of a listing. Returns that share, or the refusal.
+    fn reserve_for(
         &mut self,
         share: Outcome,
         is_local: bool,
@@ -577,7 +609,7 @@ impl FanOut {
     }
 
     /// Takes the outcome of a command on all keys for some slots. True if it has got any further.
-    pub fn cover(&mut self, mut part: SubRequest, covered: &SlotSet, outcome: Outcome) -> bool {
+    fn cover(&mut self, mut part: SubRequest, covered: &SlotSet, outcome: Outcome) -> bool {
         let drops_indexes = part.must_drop_indexes() && matches!(outcome, Outcome::Value(_));
         part.has_dropped_indexes |= drops_indexes;
         let Target::Slots(wanted, _) = &mut part.command.target else { return false };

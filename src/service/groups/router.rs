@@ -8,7 +8,8 @@ use bytes::Bytes;
 use nodesync_base::clock::Now;
 use nodesync_base::rng::Rng;
 use nodesync_base::types::{
-    Expiry, Failure, GroupId, Index, Outcome, Rejected, StopReason, Unknown, Unserved, Write,
+    Expiry, Failure, GroupId, Index, Outcome, QueuePlace, Rejected, StopReason, Unknown, Unserved,
+    Write,
 };
 use nodesync_commands::{Boundary, Command, Del, Set, When};
 use nodesync_protocol::{JobEnd, Rendering};
@@ -38,6 +39,8 @@ pub(super) struct Router {
     requests: BTreeMap<u64, Underway>,
     /// The requests whose next round is due, and when.
     agenda: BTreeSet<(Now, u64)>,
+    /// The entries of the agenda that become due earlier when they get working memory.
+    short_of_memory: Vec<((Now, u64), QueuePlace)>,
     /// The sub-requests of each call, with their requests.
     calls: BTreeMap<u64, Vec<(u64, Vec<SubRequest>)>>,
     /// The sub-requests that the coordinator has, by request.
@@ -51,6 +54,8 @@ struct Underway {
     reply_to: ReplyTo,
     task: Task,
     schedule: RetrySchedule,
+    /// The attempts of a listing that has lacked memory. Its shares are no progress for these.
+    listing_schedule: Option<RetrySchedule>,
     /// The calls of its round that have not ended.
     calls: usize,
     /// True once a full group has refused it because of other commands. It shares no further call.
@@ -136,8 +141,15 @@ impl Router {
         }
         let number = self.next_number();
         let schedule = RetrySchedule::until(cx.deadline());
-        let request =
-            Underway { reply_to, task, schedule, calls: 0, is_alone: false, cache_changes };
+        let request = Underway {
+            reply_to,
+            task,
+            schedule,
+            listing_schedule: None,
+            calls: 0,
+            is_alone: false,
+            cache_changes,
+        };
         self.requests.insert(number, request);
         self.agenda.insert((cx.node.now(), number));
     }
@@ -153,6 +165,12 @@ impl Router {
             self.transaction_ended(cx, number, end);
         }
         let now = cx.node.now();
+        let is_due =
+            |((at, _), place): &mut ((Now, u64), QueuePlace)| *at <= now || place.has_turn();
+        for ((at, number), _) in self.short_of_memory.extract_if(.., is_due) {
+            self.agenda.remove(&(at, number));
+            self.agenda.insert((now, number));
+        }
         let mut gathered = BTreeMap::new();
         while let Some(&(at, number)) = self.agenda.first().filter(|(at, _)| *at <= now) {
             self.agenda.remove(&(at, number));
@@ -345,8 +363,7 @@ impl Router {
                     (_, Some(slots), Some(outcome)) => {
                         let memory = cx.node.store().working_memory();
                         let is_local = part.was_sent_to(cx.hints.own());
-                        let outcome = fan_out.reserve_for(outcome, is_local, memory);
-                        has_progress |= fan_out.cover(part, slots, outcome);
+                        has_progress |= fan_out.take_share(part, slots, outcome, is_local, memory);
                     }
                     (.., outcome) => {
                         let is_done = fan_out.take(part, outcome);
@@ -409,7 +426,21 @@ impl Router {
                 if fan_out.settle(cx) || has_enough && fan_out.has_first() {
                     return self.finish(cx, number);
                 }
-                match request.schedule.next_attempt(now, fan_out.note_stop()) {
+                let reason = fan_out.note_stop();
+                let mut schedule = &mut request.schedule;
+                if reason == StopReason::NoMemory {
+                    // The calls of the last attempt need their time too.
+                    schedule.extend_to(cx.deadline() + cx.settings.request_timeout);
+                    let first = RetrySchedule::until(cx.deadline());
+                    schedule = request.listing_schedule.get_or_insert(first);
+                }
+                let deadline = schedule.deadline();
+                if let Some(shortage) = fan_out.shortage.take().filter(|_| now < deadline) {
+                    self.short_of_memory.push(((deadline, number), cx.queue_for_memory(shortage)));
+                    self.agenda.insert((deadline, number));
+                    return;
+                }
+                match schedule.next_attempt(now, reason) {
                     Ok(at) => at,
                     Err(error) => {
                         fan_out.fail_pending(error);

@@ -74,7 +74,9 @@ impl ScatterRead {
             Stage::Done(outcome) => (self.slots.clone(), outcome.clone()),
             Stage::Walk(walk) => {
                 let outcome = if self.packs {
-                    walk.advance_packing(store, Walk::TURN_WORK)?.0
+                    // The caller holds the shares of other groups, so it frees them and waits.
+                    let packed = walk.advance_packing(store, Walk::TURN_WORK)?;
+                    packed.map_or(Rejected::Busy.into(), |(outcome, _)| outcome)
                 } else {
                     walk.advance(store, Walk::TURN_WORK)?
                 };

@@ -650,12 +650,10 @@ impl Workspace {
 
     /// The end of a run that lacks working memory.
     fn shortage(&self) -> Interrupted {
-        let pool = self.transaction.store().working_memory();
-        match self.memory.shortage(pool) {
-            // A transaction across groups may hold locks, so it must not wait.
-            Some(_) if self.speculating.is_some() => {
-                Interrupted::Failed(Reply::error(pool.name_holder(MEMORY_IS_HELD)))
-            }
+        // An attempt with several scripts first lets each of them run alone.
+        let attempt = self.speculating.as_ref().filter(|it| it.scripts_max == 1);
+        let attempt_bytes = attempt.map_or(0, |it| it.branches.memory.reserved_bytes());
+        match self.memory.shortage(self.transaction.store().working_memory(), attempt_bytes) {
             Some(shortage) => Interrupted::Shortage(shortage),
             None => Interrupted::Failed(Reply::error(format!(
                 "OOM the script needs more than the {} MB of working memory that it can get, or \

@@ -103,9 +103,10 @@ impl RoundMemory {
         self.granted.saturating_sub(self.needed)
     }
 
-    /// The shortage that a refused round must wait out. `None` if it was alone.
-    pub fn shortage(&self, memory: &WorkingMemory) -> Option<Shortage> {
-        let others = self.held_by_others.saturating_sub(self.request_bytes);
+    /// The shortage that a refused round must wait out. `None` if it was alone. The
+    /// `attempt_bytes` of its transaction across groups end with the round.
+    pub fn shortage(&self, memory: &WorkingMemory, attempt_bytes: usize) -> Option<Shortage> {
+        let others = self.held_by_others.saturating_sub(self.request_bytes + attempt_bytes);
         let negligible = memory.negligible_bytes();
         // Halving keeps the runs of a script few.
         let used_max = self.request_bytes + negligible.max(others / 2);
@@ -140,7 +141,7 @@ mod tests {
         assert_eq!((round.granted, memory.used()), (160 * MB, 100 * MB));
         free.store(135, Relaxed);
         round.resize(&memory, 170 * MB);
-        assert!(round.is_refused() && round.shortage(&memory).is_none());
+        assert!(round.is_refused() && round.shortage(&memory, 0).is_none());
         // The data has grown meanwhile.
         free.store(5, Relaxed);
         round.resize(&memory, 110 * MB);
@@ -161,8 +162,8 @@ mod tests {
         let _held = memory.force(Consumer::Request, 40 * MB);
         round.resize(&memory, 30 * MB);
         assert!(round.is_refused());
-        assert_eq!(round.shortage(&memory), Some(Shortage(60 * MB)));
+        assert_eq!(round.shortage(&memory, 0), Some(Shortage(60 * MB)));
         round.request_bytes = 40 * MB;
-        assert_eq!(round.shortage(&memory), None);
+        assert_eq!(round.shortage(&memory, 0), None);
     }
 }

@@ -3,7 +3,9 @@
 
 use std::sync::Arc;
 
-use nodesync_base::types::{Consumer, NoMemory, Outcome, REQUEST_COPIES, Reserved, WorkingMemory};
+use nodesync_base::types::{
+    Consumer, NoMemory, Outcome, REQUEST_COPIES, Reserved, Shortage, WorkingMemory,
+};
 use nodesync_commands::Headroom;
 
 /// The reservation for the commands, outcomes and values that an attempt holds.
@@ -14,12 +16,20 @@ pub struct AttemptMemory {
     prepaid: usize,
     reserved: Reserved,
     refusal: Option<NoMemory>,
+    shortage: Option<Shortage>,
 }
 
 impl AttemptMemory {
     pub(super) fn new(pool: &Arc<WorkingMemory>) -> AttemptMemory {
         let reserved = pool.empty(Consumer::Transaction);
-        AttemptMemory { pool: Arc::clone(pool), bytes: 0, prepaid: 0, reserved, refusal: None }
+        AttemptMemory {
+            pool: Arc::clone(pool),
+            bytes: 0,
+            prepaid: 0,
+            reserved,
+            refusal: None,
+            shortage: None,
+        }
     }
 
     /// Notes the length of the clients' requests.
@@ -37,10 +47,40 @@ impl AttemptMemory {
         self.refusal.get_or_insert(NoMemory::Busy(Consumer::Transaction));
     }
 
+    /// Ends the attempt after this run, because other requests hold the memory.
+    pub fn wait_for(&mut self, shortage: Shortage) {
+        self.give_up();
+        // The reservations of its own requests outlast the attempt.
+        let wanted = shortage.0.min(self.pool.nearly_all().saturating_sub(self.prepaid));
+        let others = self.pool.used().saturating_sub(self.reserved.bytes());
+        let is_over = others.saturating_add(wanted) <= self.pool.max();
+        self.shortage = (!is_over).then_some(Shortage(wanted));
+    }
+
+    /// Ends the attempt after this run, because others hold memory for this many more bytes.
+    pub fn lack(&mut self, bytes: usize) {
+        self.wait_for(Shortage::after_attempt(&self.pool, self.reserved.bytes() + bytes));
+    }
+
+    /// The shortage that the next attempt must wait out. `None` if no release would end it.
+    pub fn shortage(&self) -> Option<Shortage> {
+        self.shortage
+    }
+
+    /// The working memory that the attempt holds.
+    pub fn reserved_bytes(&self) -> usize {
+        self.reserved.bytes()
+    }
+
     /// Reserves more bytes. False if the attempt must end instead.
     pub(super) fn add(&mut self, bytes: usize) -> bool {
         let more = (self.bytes + bytes).saturating_sub(self.prepaid + self.reserved.bytes());
-        self.refusal = self.refusal.or_else(|| self.reserved.try_grow(more).err());
+        if self.refusal.is_none() {
+            match self.reserved.try_grow(more) {
+                Err(NoMemory::Busy(_)) => self.lack(more),
+                grown => self.refusal = grown.err(),
+            }
+        }
         // The caller has these bytes, or makes them at once.
         self.reserved.set_unallocated(0);
         if self.refusal.is_none() {
@@ -72,12 +112,13 @@ impl AttemptMemory {
         }
         let available = self.reserved.available();
         let bytes = available.now.min(self.pool.max());
-        let _computing = self.pool.force(Consumer::Transaction, bytes);
+        let computing = self.pool.force(Consumer::Transaction, bytes);
         // A command counts its result once, and the attempt then copies it.
         let outcome = run(Headroom(bytes.min(available.in_process / 2) as u64));
+        drop(computing);
         let may_fit_later = bytes < available.alone.min(self.pool.nearly_all());
         if outcome == Outcome::OUT_OF_MEMORY && may_fit_later {
-            self.give_up();
+            self.lack(bytes);
         }
         outcome
     }

@@ -192,9 +192,9 @@ impl CapturedCommand {
         by_key
     }
 
-    /// Runs the read. Its result may take the memory that `headroom` returns. A failed load is
-    /// [raised](cold::raise).
-    pub(super) fn evaluate(&self, store: &Store, headroom: &dyn Fn() -> Headroom) -> Outcome {
+    /// Runs the read. Its result may take the `reserved` memory, which is `None` for a read that
+    /// cannot wait. A failed load is [raised](cold::raise).
+    pub(super) fn evaluate(&self, store: &Store, reserved: Option<Headroom>) -> Outcome {
         let command = self.command();
         // While these exist, a key that is named twice is loaded once.
         let _values: Vec<_> = if needs_all_at_once(&command) || matches!(command, Command::MGet(_))
@@ -208,16 +208,16 @@ impl CapturedCommand {
             store,
             captured: self,
             by_key,
-            headroom,
+            reserved,
             latest: Cell::default(),
         })
     }
 
     /// Runs and times the read, and turns a failed load into its outcome.
-    pub(super) fn run(&self, store: &Store, headroom: &dyn Fn() -> Headroom) -> Outcome {
+    pub(super) fn run(&self, store: &Store, reserved: Option<Headroom>) -> Outcome {
         let command = self.command();
         let mut read = || {
-            cold::catch(|| self.evaluate(store, headroom))
+            cold::catch(|| self.evaluate(store, reserved))
                 .unwrap_or(Outcome::Failed(Failure::Unreadable))
         };
         if command.is_timed() { store.timer.time(&command, &mut read) } else { read() }
@@ -229,7 +229,7 @@ impl CapturedCommand {
         if self.loads_more_than(memory.entry_read_load_max()) {
             return Outcome::Failed(Failure::TooMuchToRead);
         }
-        memory.bound_read(&mut || self.run(store, &|| memory.measured_headroom()))
+        memory.bound_read(&mut || self.run(store, None))
     }
 }
 
@@ -243,7 +243,7 @@ struct CapturedRecords<'a> {
     store: &'a Store,
     captured: &'a CapturedCommand,
     by_key: Map,
-    headroom: &'a dyn Fn() -> Headroom,
+    reserved: Option<Headroom>,
     /// The value of the latest load, because many commands look at a key twice in a row.
     latest: Cell<Option<Arc<LoadedValue>>>,
 }
@@ -307,7 +307,11 @@ impl Records for CapturedRecords<'_> {
     }
 
     fn headroom(&self) -> Headroom {
-        (self.headroom)()
+        self.reserved.unwrap_or_else(|| self.store.memory.measured_headroom())
+    }
+
+    fn reserved(&self) -> Headroom {
+        self.reserved.unwrap_or(Headroom::UNLIMITED)
     }
 
     fn node_memory(&self) -> &Arc<WorkingMemory> {

@@ -42,6 +42,11 @@ impl View<'_> {
         cold::within(bytes, || read(self)).unwrap_or(Outcome::Failed(failure))
     }
 
+    /// This view for reads that are not repeated with more memory. Only the process bounds them.
+    pub fn without_waiting(self) -> Self {
+        View { reserved_bytes: usize::MAX, ..self }
+    }
+
     /// The final outcome of a read whose `first` one came from [`View::read`].
     pub fn read_large(&self, command: &Command<'_>, first: Outcome) -> Result<Outcome, Shortage> {
         self.repeat_with_memory(first, &|view| view.read(command))

@@ -3,9 +3,7 @@
 
 use std::sync::Arc;
 
-use nodesync_base::types::{
-    Consumer, Elements, NoMemory, Outcome, Rejected, Reserved, Value, WorkingMemory,
-};
+use nodesync_base::types::{Consumer, Elements, NoMemory, Outcome, Reserved, Value, WorkingMemory};
 use nodesync_base::values::{Collection, Kind};
 
 /// About the memory of an item of a reply, beside its bytes.
@@ -35,18 +33,20 @@ impl PackedNames {
     /// Appends a name.
     ///
     /// # Errors
-    /// It does not fit into memory: `Busy` if other requests hold some.
-    pub fn push(&mut self, name: &[u8]) -> Result<(), Rejected> {
+    /// It does not fit into memory.
+    pub fn push(&mut self, name: &[u8]) -> Result<(), NoMemory> {
         let list = self.list.as_ref();
         let count = list.count();
         let more = (list.weight() + name.len()).saturating_sub(self.reserved.bytes());
-        self.reserved.try_grow(more).map_err(|refusal| match refusal {
-            NoMemory::Busy(_) => Rejected::Busy,
-            NoMemory::TooLarge => Rejected::OutOfMemory,
-        })?;
+        self.reserved.try_grow(more)?;
         self.list.insert(count, name);
         self.reserved.set_unallocated(0);
         Ok(())
+    }
+
+    /// The working memory that the names hold.
+    pub fn bytes(&self) -> usize {
+        self.reserved.bytes()
     }
 
     /// The outcome of KEYS, or with a cursor that of SCAN, and its memory.
@@ -59,27 +59,5 @@ impl PackedNames {
             None => names,
         };
         (outcome, self.reserved)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn listings_share_some_memory_beside_a_computation_that_has_the_whole_budget() {
-        let memory = Arc::<WorkingMemory>::default();
-        memory.set_max(8 << 20);
-        let list = |kilobytes: usize| {
-            let mut names = PackedNames::new(&memory);
-            let pushed = (0..kilobytes).try_for_each(|_| names.push(&[b'k'; 1_000]));
-            pushed.map(|()| names)
-        };
-        assert_eq!(list(8_500).err(), Some(Rejected::OutOfMemory));
-        let _computation = memory.force(Consumer::Read, 8 << 20);
-        let _first = list(600).unwrap();
-        assert_eq!(list(600).err(), Some(Rejected::Busy));
-        memory.set_spare(2 << 20);
-        assert_eq!(list(600).err(), None);
     }
 }

@@ -32,6 +32,10 @@ impl Records for View<'_> {
         Headroom(self.reserved_bytes.max(self.store.working_memory().small_bytes()) as u64)
     }
 
+    fn reserved(&self) -> Headroom {
+        self.headroom()
+    }
+
     /// The remaining time of a key is told by the later of the log's time and the node's clock,
     /// because an idle log brings none.
     fn now(&self) -> UnixTime {
@@ -111,7 +115,7 @@ impl Records for View<'_> {
     }
 
     fn read_linked(&self, command: &Command<'_>) -> Ran {
-        Ok(self.capture_linked(command).evaluate(self.store, &|| self.headroom()))
+        Ok(self.capture_linked(command).evaluate(self.store, Some(self.headroom())))
     }
 
     fn scan(&self, command: &Command<'_>) -> Outcome {

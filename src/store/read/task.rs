@@ -175,7 +175,7 @@ impl ReadTask {
         let view = store.view(self.is_newest, self.clock);
         let read = |view: &View<'_>| {
             if self.has_all_records {
-                self.captured.run(store, &|| view.headroom())
+                self.captured.run(store, Some(view.headroom()))
             } else {
                 view.read(&command)
             }

@@ -9,7 +9,8 @@ use std::time::Duration;
 use nodesync_base::types::glob::{Glob, Place};
 use nodesync_base::types::groups::SlotSet;
 use nodesync_base::types::{
-    Database, KeyType, Outcome, Record, Rejected, Reserved, UnixTime, Value, WorkingMemory,
+    Database, KeyType, NoMemory, Outcome, Record, Rejected, Reserved, Shortage, UnixTime, Value,
+    WorkingMemory,
 };
 use nodesync_commands::{Command, Keys, Scan};
 
@@ -126,7 +127,7 @@ impl Walk {
     }
 
     /// Packs the names of the finished slots, unless all names so far are few.
-    fn pack(&mut self, memory: &Arc<WorkingMemory>) -> Result<(), Rejected> {
+    fn pack(&mut self, memory: &Arc<WorkingMemory>) -> Result<(), NoMemory> {
         if self.packed.is_none() && !PackedNames::are_many(&self.names) {
             return Ok(());
         }
@@ -163,21 +164,38 @@ impl Walk {
     }
 
     /// Goes on for a reader that takes many names as `Elements`. These come with their
-    /// working memory.
-    pub fn advance_packing(&mut self, store: &Store, work: u64) -> Option<(Outcome, Reserved)> {
-        let refusal = |rejected: Rejected| (Outcome::from(rejected), Reserved::default());
+    /// working memory. After a shortage the walk has freed its names, and must begin anew.
+    pub fn advance_packing(
+        &mut self,
+        store: &Store,
+        work: u64,
+    ) -> Option<Result<(Outcome, Reserved), Shortage>> {
+        let memory = store.working_memory();
         let (cursor, names) = match self.advance(store, work) {
-            None => return self.pack(store.working_memory()).err().map(refusal),
+            None => return self.pack(memory).err().map(|refusal| self.give_up(refusal, memory)),
             Some(Outcome::Names(names)) => (None, names),
             Some(Outcome::Page(cursor, names)) => (Some(cursor), names),
-            Some(range) => return Some((range, Reserved::default())),
+            Some(range) => return Some(Ok((range, Reserved::default()))),
         };
         self.names = names;
-        Some(match self.pack(store.working_memory()).map(|()| self.packed.take()) {
-            Ok(Some(packed)) => packed.finish(cursor),
-            Ok(None) => (self.outcome(store), Reserved::default()),
-            Err(rejected) => refusal(rejected),
+        Some(match self.pack(memory).map(|()| self.packed.take()) {
+            Ok(Some(packed)) => Ok(packed.finish(cursor)),
+            Ok(None) => Ok((self.outcome(store), Reserved::default())),
+            Err(refusal) => self.give_up(refusal, memory),
         })
+    }
+
+    /// Frees the names: two walks that hold half of theirs must not wait for each other.
+    fn give_up(
+        &mut self,
+        refusal: NoMemory,
+        memory: &WorkingMemory,
+    ) -> Result<(Outcome, Reserved), Shortage> {
+        let bytes = self.packed.take().map_or(0, |packed| packed.bytes());
+        match refusal {
+            NoMemory::Busy(_) => Err(Shortage::after_attempt(memory, bytes)),
+            NoMemory::TooLarge => Ok((Rejected::OutOfMemory.into(), Reserved::default())),
+        }
     }
 }
 

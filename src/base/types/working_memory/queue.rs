@@ -20,6 +20,14 @@ pub struct QueuePlace(Option<(Arc<WorkingMemory>, u64)>);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Shortage(pub usize);
 
+impl Shortage {
+    /// The shortage of an attempt for which this many bytes were too few. The next one gets
+    /// noticeably more, which keeps the attempts few.
+    pub fn after_attempt(memory: &WorkingMemory, bytes: usize) -> Shortage {
+        Shortage(bytes.saturating_add(memory.negligible_bytes()).min(memory.nearly_all()))
+    }
+}
+
 impl WorkingMemory {
     /// Reserves bytes for work that holds no reservation and no key's lock.
     ///

@@ -145,8 +145,15 @@ fn all_keys_of_every_command_get_their_database() {
         let keys_in = |database| {
             with_words(call, |args| {
                 let spec = lookup(TABLE, args.at(0))?.named(args);
-                let (context, mut names) =
-                    (RequestContext { database, limits: &limits, log: Level::NEWEST }, Vec::new());
+                let (context, mut names) = (
+                    RequestContext {
+                        database,
+                        limits: &limits,
+                        log: Level::NEWEST,
+                        may_wait: true,
+                    },
+                    Vec::new(),
+                );
                 let mut keys = Vec::new();
                 let parsed = read_in(spec, args, context, &mut names).ok()?;
                 parsed.command.for_each_key(&mut |key| keys.push(key.to_vec()));

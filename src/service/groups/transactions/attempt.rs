@@ -623,6 +623,7 @@ impl Attempt {
     pub fn take_batch(&mut self) -> Batch {
         self.note_keys();
         self.batch.works = mem::take(&mut self.speculation().works);
+        self.batch.shortage = self.speculation().branches.memory.shortage();
         mem::take(&mut self.batch)
     }
 

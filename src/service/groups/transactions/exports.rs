@@ -20,11 +20,15 @@ use crate::speculation::Executed;
 /// A node holds a part up to this many times while it passes it on.
 const PART_COPIES: usize = 4;
 
-/// Reserves the working memory for the parts of one value.
+/// The working memory for the parts of one value.
+pub(super) fn parts_bytes(cx: &Context<'_>) -> usize {
+    (PART_COPIES * cx.settings.chunk_bytes).min(cx.node.store().working_memory().max() / 2)
+}
+
+/// Reserves the [`parts_bytes`].
 pub(super) fn reserve_for_parts(cx: &Context<'_>) -> Result<Reserved, StopReason> {
     let memory = cx.node.store().working_memory();
-    let bytes = (PART_COPIES * cx.settings.chunk_bytes).min(memory.max() / 2);
-    memory.try_reserve(Consumer::Transaction, bytes).map_err(|_| StopReason::NoMemory)
+    memory.try_reserve(Consumer::Transaction, parts_bytes(cx)).map_err(|_| StopReason::NoMemory)
 }
 
 /// A value on its way into parts.

@@ -24,7 +24,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use nodesync_base::clock::Now;
 use nodesync_base::types::groups::TransactionId;
-use nodesync_base::types::{Failure, RequestId, StopReason, Unserved};
+use nodesync_base::types::{Failure, QueuePlace, RequestId, StopReason, Unserved};
 
 use self::attempt::{Attempt, Conclusion};
 use self::key_counts::KeyCounts;
@@ -44,6 +44,8 @@ pub(super) struct Coordinator {
     paused: Vec<(Batch, PauseWait)>,
     /// When the first of these waits may end by itself.
     resume_at: Option<Now>,
+    /// The requests that wait for working memory. They hold no lock and no memory meanwhile.
+    short_of_memory: Vec<(Batch, QueuePlace)>,
     /// By their numbers.
     attempts: BTreeMap<u64, Attempt>,
     /// The attempts whose calls have all ended.
@@ -85,6 +87,19 @@ impl Coordinator {
             self.queue.push(batch.resumed(now));
         }
         self.resume_at = resume_at;
+    }
+
+    /// Queues the requests whose turn for working memory has come, and refuses the overdue ones.
+    fn end_memory_waits(&mut self, cx: &mut Context<'_>) {
+        let now = cx.node.now();
+        for (mut batch, place) in std::mem::take(&mut self.short_of_memory) {
+            self.refuse_overdue(cx, &mut batch, StopReason::NoMemory);
+            if batch.requests.is_empty() || place.has_turn() {
+                self.queue.push_front(batch.woken(now));
+            } else {
+                self.short_of_memory.push((batch, place));
+            }
+        }
     }
 
     /// Takes the ends of requests.
@@ -144,6 +159,7 @@ impl Coordinator {
         let now = cx.node.now();
         self.advance(cx);
         self.resume(cx);
+        self.end_memory_waits(cx);
         for batch in self.queue.take_ready(now) {
             if batch.keys.iter().any(|key| self.is_finishing(key)) {
                 self.steps.hurry();
@@ -236,11 +252,21 @@ impl Coordinator {
             }
             _ => batch.note(now, reason),
         }
-        for overdue in batch.take_overdue(now) {
+        self.refuse_overdue(cx, &mut batch, reason);
+        match batch.shortage.take() {
+            Some(shortage) if !batch.requests.is_empty() => {
+                self.short_of_memory.push((batch, cx.queue_for_memory(shortage)));
+            }
+            _ => self.queue.push_front(batch),
+        }
+    }
+
+    /// Takes the requests whose time is over out of a batch, and refuses them.
+    fn refuse_overdue(&mut self, cx: &mut Context<'_>, batch: &mut Batch, reason: StopReason) {
+        for overdue in batch.take_overdue(cx.node.now()) {
             let error = retry::policy(reason).final_error;
             overdue.fail(cx, Failure::Unserved(error.into()), &mut self.ended);
         }
-        self.queue.push_front(batch);
     }
 
     /// True if its recovery looks at the store's locks soon, also without news.
@@ -256,7 +282,13 @@ impl Coordinator {
     /// The time at which [`Coordinator::tick`] has work.
     pub fn next_at(&self) -> Option<Now> {
         let times = [self.queue.next_at(), self.renew_at, self.recovery.next_at()];
-        times.into_iter().chain([self.steps.next_at(), self.resume_at]).flatten().min()
+        let overdue = self.short_of_memory.iter().map(|(batch, _)| batch.deadline());
+        times
+            .into_iter()
+            .chain([self.steps.next_at(), self.resume_at])
+            .chain(overdue)
+            .flatten()
+            .min()
     }
 }
 

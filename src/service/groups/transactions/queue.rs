@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use nodesync_base::clock::Now;
-use nodesync_base::types::{Database, Failure, Key, Outcome, StopReason, Unserved};
+use nodesync_base::types::{Database, Failure, Key, Outcome, Shortage, StopReason, Unserved};
 use nodesync_commands::Command;
 use nodesync_protocol::JobEnd;
 use nodesync_store::slot::slot_number;
@@ -49,6 +49,8 @@ pub(super) struct Batch {
     pub has_long_value: bool,
     /// The requests that were split off from it. They wait for the end of its next attempt.
     pub successors: Vec<Batch>,
+    /// The memory of this node that its latest attempt has lacked.
+    pub shortage: Option<Shortage>,
     pub conflicts: u32,
     attempts: u32,
     /// The number of those that have staged a part of a long value.
@@ -102,6 +104,16 @@ impl Batch {
         let waited = now.since(mem::replace(&mut self.due_at, now));
         self.requests.iter_mut().for_each(|(_, deadline)| *deadline += waited);
         self
+    }
+
+    /// The batch after its wait for working memory, which has taken the place of its pause.
+    pub fn woken(self, now: Now) -> Batch {
+        Batch { due_at: now, ..self }
+    }
+
+    /// The earliest deadline of its requests.
+    pub fn deadline(&self) -> Option<Now> {
+        self.requests.iter().map(|(_, deadline)| *deadline).min()
     }
 
     /// True if its next attempt begins with its locks.

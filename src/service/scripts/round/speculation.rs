@@ -131,6 +131,15 @@ impl SpeculativeRun {
                 // A script may pass a bound between the decision to wait and its suspension.
                 self.round.with(|it| it.branches().map(Branches::resume));
                 self.is_stale |= matches!(interrupted, Interrupted::Stale);
+                // The attempt may hold locks, so it ends, and its coordinator waits. After a guess
+                // the next run shows whether the script needs that memory at all.
+                if let Interrupted::Shortage(shortage) = interrupted {
+                    self.round.with(|it| {
+                        if let Some(branches) = it.branches().filter(|it| !it.has_guessed()) {
+                            branches.memory.wait_for(shortage);
+                        }
+                    });
+                }
             }
         }
         None

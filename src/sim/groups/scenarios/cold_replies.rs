@@ -69,7 +69,7 @@ impl Federation {
         self.demand(HOLDS, &format!("{reply:.80} has the whole value"), reply.contains(value));
     }
 
-    fn take_memory_of_b(&mut self) -> Vec<Reserved> {
+    pub(super) fn take_memory_of_b(&mut self) -> Vec<Reserved> {
         let processes = self.worlds[B].nodes().iter().filter_map(|node| node.process.as_ref());
         processes
             .map(|process| process.writer.store())

@@ -16,6 +16,7 @@
 //! | `restores` | groups and clusters that go back in time |
 //! | `admissions` | nodes that miss the entry of a group |
 //! | `cold_replies` | cold values for the clients of another group |
+//! | `memory_waits` | requests that wait for working memory |
 //! | `search` | queries during an upgrade, and amid transactions |
 //! | `slowness` | groups with slow disks and long links |
 //! | `tenants` | the rights of users at groups that lag |
@@ -31,6 +32,7 @@ mod cutoffs;
 mod failures;
 mod keys;
 mod lexicon;
+mod memory_waits;
 mod moves;
 mod pipelines;
 mod policy_edits;
@@ -122,6 +124,7 @@ impl Federation {
             Scenario::ColdReplies => self.read_cold_values_of_other_group(),
             Scenario::SlowGroups => self.work_across_slow_groups(),
             Scenario::SlowReads => self.read_slowly_through_other_group(),
+            Scenario::MemoryWaits => self.wait_for_working_memory(),
             _ => unreachable!("{scenario:?} has one group"),
         }
     }

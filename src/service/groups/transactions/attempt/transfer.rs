@@ -19,7 +19,9 @@ use nodesync_commands::record_bytes;
 use super::{Attempt, CALL_TIMEOUT, Phase, Progress, participant};
 use crate::groups::calls::{Context, OWN, Purpose, TransactionCall};
 use crate::groups::message::{Addressed, Body, Call, Execute};
-use crate::groups::transactions::exports::{ValueStream, part_deadline, reserve_for_parts};
+use crate::groups::transactions::exports::{
+    ValueStream, part_deadline, parts_bytes, reserve_for_parts,
+};
 use crate::groups::transactions::steps::{Asker, Steps};
 use crate::speculation::{LongValue, ValueSource, Work};
 
@@ -75,7 +77,8 @@ impl Attempt {
         if !self.batch.is_alone && !is_one_command(&self.speculation().works) {
             return Err(StopReason::Stuck);
         }
-        let _reserved = reserve_for_parts(cx)?;
+        let memory = &mut self.speculation().branches.memory;
+        let _reserved = reserve_for_parts(cx).inspect_err(|_| memory.lack(parts_bytes(cx)))?;
         let reader = match &value.source {
             ValueSource::Computed(record) => {
                 Some(PartReader::Local(Box::new(ValueStream::new(record.clone()))))

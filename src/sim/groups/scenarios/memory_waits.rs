@@ -1,0 +1,94 @@
+//! The scenario in which other requests hold all working memory of B.
+
+use std::time::Duration;
+
+use super::stage::{A, B, HOLDS, follower};
+use crate::groups::federation::Federation;
+use crate::stage::Stage;
+
+const MB: usize = 1 << 20;
+
+/// Less than the request time-out.
+const SHORTAGE: Duration = Duration::from_millis(2_000);
+
+/// Enough for a request that is woken.
+const AFTER_RELEASE: Duration = Duration::from_millis(400);
+
+/// Four such names are packed in the working memory.
+const NAME_LEN: usize = 80_000;
+
+/// The payload of Redis for a string of 0x3f48 bytes. Version 12 needs no checksum.
+fn payload() -> String {
+    format!("\0\x7f\x48{}\x0c{}", "x".repeat(0x3f48), "\0".repeat(9))
+}
+
+impl Federation {
+    pub(super) fn wait_for_working_memory(&mut self) {
+        let long = "x".repeat(NAME_LEN);
+        for number in 0..4 {
+            self.expect(B, &format!("SET {number}{long}{{b}} v"), "OK");
+        }
+        // The group A answers before B, so a listing has this name when it must begin anew.
+        self.expect(A, "SET x{a} v", "OK");
+        self.expect(B, &format!("SET word{{b}} {}", &long[..600]), "OK");
+        self.expect(B, &format!("SET long{{b}} {long}"), "OK");
+        let script = "EVAL redis.call('INCR',KEYS[1])return(#string.rep('x',3e6)) 2 n{a} n{b}";
+        let restore = |key| format!("RESTORE {key}{{b}} 0 {}", payload());
+        // The budget is such that the request is not small, and fits alone.
+        let requests = [
+            (4 * MB, "KEYS *x{?}".into(), &*long),
+            (4 * MB, "LCS word{b} word{b} LEN".into(), "600"),
+            (4 * MB, restore("first"), "OK"),
+            (4 * MB, format!("MULTI; {}; EXEC", restore("second")), "[OK]"),
+            (4 * MB, "MULTI; GET long{b}; GET long{b}; INCR n{a}; EXEC".into(), &long),
+            (16 * MB, script.into(), "3000000"),
+        ];
+        for (budget, lines, reply) in &requests {
+            self.set_budget_of_b(*budget);
+            self.time_out(lines);
+            self.serve_after_release(lines, reply);
+        }
+        // The requests that have timed out have had no effect.
+        self.expect(B, "INCR n{a}", "3");
+
+        // No release at B wakes a request of A, which therefore asks again.
+        let taken = self.take_memory_of_b();
+        let client = self.send_lines(follower(A), "KEYS *x{?}");
+        self.pass(SHORTAGE);
+        drop(taken);
+        let reply = self.reply(&client);
+        let counts = [reply.matches("x{a}").count(), reply.matches("x{b}").count()];
+        self.demand(HOLDS, &format!("{reply:.80} has each name once"), counts == [1, 4]);
+    }
+
+    fn set_budget_of_b(&mut self, bytes: usize) {
+        self.act(B, |world| {
+            (0..world.nodes().len()).for_each(|node| world.node(node).limit_process(bytes, None));
+        });
+    }
+
+    fn time_out(&mut self, lines: &str) {
+        let _taken = self.take_memory_of_b();
+        let client = self.send_lines(follower(B), lines);
+        let reply = self.reply(&client);
+        let is_refused = reply.starts_with("TRYAGAIN") || reply.starts_with("EXECABORT");
+        self.demand(HOLDS, &format!("{lines:.30} is refused, not {reply:.80}"), is_refused);
+    }
+
+    fn serve_after_release(&mut self, lines: &str, expected: &str) {
+        let taken = self.take_memory_of_b();
+        let client = self.send_lines(follower(B), lines);
+        self.pass(SHORTAGE);
+        self.demand(HOLDS, &format!("{lines:.30} waits"), self.replies_so_far(&client).is_none());
+        drop(taken);
+        self.pass(AFTER_RELEASE);
+        let is_woken = self.replies_so_far(&client).is_some();
+        self.demand(HOLDS, &format!("a release wakes {lines:.30}"), is_woken);
+        let reply = self.reply(&client);
+        self.demand(
+            HOLDS,
+            &format!("{lines:.30} is served: {reply:.80}"),
+            reply.contains(expected),
+        );
+    }
+}
