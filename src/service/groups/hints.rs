@@ -242,6 +242,12 @@ impl Hints {
         Rules::if_known(self.reached_level(group))
     }
 
+    /// The rules that all groups are known to have reached.
+    pub fn common_rules(&self) -> Rules {
+        let groups = self.layout.iter().flat_map(|layout| layout.remaining());
+        Rules::if_known(groups.map(|group| self.reached_level(group)).min().flatten())
+    }
+
     /// Whether a group can take part in transactions. `None` before this node knows its level.
     pub fn has_transactions(&self, group: GroupId) -> Option<bool> {
         self.reached_level(group).map(|level| level.rules().has_transactions)

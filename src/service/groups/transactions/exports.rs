@@ -6,7 +6,7 @@ use std::time::Duration;
 use nodesync_base::clock::Now;
 use nodesync_base::types::groups::{StagedId, ValuePart};
 use nodesync_base::types::{
-    Consumer, Failure, Key, KeyState, Level, Outcome, Record, Reserved, StopReason, UnixTime,
+    Consumer, Failure, Key, KeyState, Level, Outcome, Record, Reserved, Rules, StopReason, UnixTime,
 };
 use nodesync_store::{CopyError, CopyStream, SlotCopy};
 
@@ -41,10 +41,13 @@ pub(super) struct ValueStream {
 }
 
 impl ValueStream {
-    pub fn new(record: Record) -> ValueStream {
+    /// `destination` has the rules of the group that takes the parts, or older ones.
+    pub fn new(record: Record, destination: Rules) -> ValueStream {
         let len = record.encoded_len() as u64;
-        // The parts carry this figure into the log, so it needs no feature level.
-        let total_weight = (record.value_weight() - record.weight_discount()) as u64;
+        // The destination reserves this figure. With less than it counts for the value, it could
+        // take all parts and then refuse to publish them.
+        let discount = if destination.discounts_long_fields { record.weight_discount() } else { 0 };
+        let total_weight = (record.value_weight() - discount) as u64;
         let mut stream = CopyStream::default();
         // At time 0 nothing has expired: the transaction has decided that the key exists.
         stream.renew(SlotCopy::of_record(record), UnixTime(0), Level::STAGED_VALUES);
@@ -116,7 +119,9 @@ impl Export {
             return Err(StopReason::Changed);
         };
         let reserved = reserve_for_parts(cx)?;
-        let rest = Some((ValueStream::new(value.record().clone()), reserved));
+        // The call does not name the destination.
+        let stream = ValueStream::new(value.record().clone(), cx.hints.common_rules());
+        let rest = Some((stream, reserved));
         Ok(Export { rest, loader: ChunkLoader::default(), read_set: report.read_set })
     }
 
@@ -142,4 +147,25 @@ impl Export {
 /// log there, and only a snapshot with all earlier ones frees it.
 pub(super) fn part_deadline(cx: &Context<'_>, offset: u64) -> Now {
     cx.deadline() + Duration::from_micros(offset / SNAPSHOT_BYTES_PER_MICRO)
+}
+
+#[cfg(test)]
+mod tests {
+    use nodesync_store::Writer;
+    use nodesync_store::testing::requests;
+
+    use super::*;
+
+    #[test]
+    fn a_hash_weighs_as_much_as_its_destination_counts() {
+        let mut writer = Writer::new();
+        requests::run(&mut writer, &format!("HSET hash field {}", "v".repeat(100_000)));
+        let hash = writer.store().stored(b"hash").unwrap();
+        let weight_at = |level: Level| {
+            let part = ValueStream::new(hash.clone(), level.rules()).next_part(100).unwrap();
+            part.total_weight as usize
+        };
+        assert_eq!(weight_at(Level::STAGED_VALUES), hash.value_weight());
+        assert!(weight_at(Level::NEWEST) < hash.value_weight());
+    }
 }

@@ -81,7 +81,8 @@ impl Attempt {
         let _reserved = reserve_for_parts(cx).inspect_err(|_| memory.lack(parts_bytes(cx)))?;
         let reader = match &value.source {
             ValueSource::Computed(record) => {
-                Some(PartReader::Local(Box::new(ValueStream::new(record.clone()))))
+                let stream = ValueStream::new(record.clone(), cx.hints.reached_rules(value.to));
+                Some(PartReader::Local(Box::new(stream)))
             }
             ValueSource::Stored { group, commands } => {
                 let commands = commands.clone();
