@@ -40,6 +40,11 @@ impl Store {
         self.stats().memory().saturating_sub(self.published.discount())
     }
 
+    /// The size that the limit of an entry bounds: also the growth of prepared transactions.
+    pub fn bounded_bytes(&self) -> u64 {
+        self.data_bytes() + self.groups.locks.reserved_bytes()
+    }
+
     /// Its memory as `maxmemory` counts it. The orders of keys give way, so no write is refused and
     /// no key is evicted for their sake.
     pub fn measure(&self) -> StoreMemory {
@@ -49,7 +54,7 @@ impl Store {
         // Data without the keys that it has to evict would refuse writes. An entry may bring the
         // first of these keys meanwhile, or evict the last.
         let had_victims = self.eviction().evictable() == Evictable::Keys;
-        let data = self.data_bytes() + self.groups.locks.reserved_bytes();
+        let data = self.bounded_bytes();
         let evictable = if had_victims { Evictable::Keys } else { self.eviction().evictable() };
         // The indexes compare with an earlier size that had no discount.
         let indexes = self.indexes.memory_for(data + self.published.discount());

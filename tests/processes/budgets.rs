@@ -69,9 +69,12 @@ fn set_wide_array(client: &mut Resp) {
 }
 
 #[test]
-fn the_matches_of_a_json_path_keep_to_the_hard_limit() {
+fn under_ulimit_the_matches_of_a_json_path_keep_to_the_hard_limit() {
     let _shared = shared();
-    let mut cluster = Cluster::start(1, &["--maxmemory", "2mb"]);
+    let mut cluster = Cluster::new(1, &["--maxmemory", "2mb"]);
+    let node = &mut cluster.nodes[0];
+    node.start_by(limited(&node.command(), "-d", 512));
+    cluster.wait_until_ready();
     let client = &mut cluster.nodes[0].resp();
     set_wide_array(client);
     for write in ["TOGGLE @", "DEL @", "SET @ 1", "NUMINCRBY @ 1", "ARRPOP @", "MSET @ 1"] {

@@ -13,17 +13,26 @@ const BATCHES: usize = 400;
 
 fn single_node(flags: &[&str]) -> Cluster {
     let limit = format!("--process-memory={LIMIT_MB}mb");
-    let mut cluster = Cluster::new(1, &[&[limit.as_str(), "--maxmemory=1gb"], flags].concat());
+    let mut cluster = Cluster::new(1, &[&[limit.as_str()], flags].concat());
     cluster.nodes[0].start();
     cluster.wait_until_ready();
     cluster
+}
+
+fn is_oom(reply: &Reply) -> bool {
+    reply.error().is_some_and(|error| error.contains("OOM "))
+}
+
+/// Sends a command in a transaction, and returns the reply to EXEC.
+fn in_transaction(client: &mut Resp, line: &str) -> Reply {
+    let [.., exec] = ["MULTI", line, "EXEC"].map(|line| ask(client, line));
+    exec
 }
 
 /// Writes new keys. False if one gets OOM.
 fn write_batch(client: &mut Resp, batch: usize) -> bool {
     let set = |number| vec!["SET".into(), format!("{batch}:{number}"), "v".repeat(VALUE_LEN)];
     let replies = client.pipeline(&Vec::from_iter((0..BATCH_LEN).map(set))).unwrap();
-    let is_oom = |reply: &Reply| reply.error().is_some_and(|error| error.starts_with("OOM "));
     assert!(replies.iter().all(|reply| reply.is_ok() || is_oom(reply)), "{replies:?}");
     !replies.iter().any(is_oom)
 }
@@ -33,7 +42,7 @@ fn writes_are_refused_near_the_limit_until_the_process_has_shrunk() {
     if is_forced_cold() {
         return;
     }
-    let cluster = single_node(&[]);
+    let cluster = single_node(&["--maxmemory=1gb"]);
     let (node, mut client) = (&cluster.nodes[0], patient_client(&cluster.nodes[0]));
     assert!(!(0..BATCHES).all(|batch| write_batch(&mut client, batch)));
     assert!(node.peak_resident_bytes() <= LIMIT_MB << 20, "{}", node.peak_resident_bytes());
@@ -44,7 +53,7 @@ fn writes_are_refused_near_the_limit_until_the_process_has_shrunk() {
 
 #[test]
 fn a_cache_evicts_near_the_limit() {
-    let cluster = single_node(&["--maxmemory-policy=allkeys-lru"]);
+    let cluster = single_node(&["--maxmemory=1gb", "--maxmemory-policy=allkeys-lru"]);
     let (node, mut client) = (&cluster.nodes[0], patient_client(&cluster.nodes[0]));
     for batch in 0..BATCHES {
         eventually("the cache takes a batch", SOON, || {
@@ -53,4 +62,49 @@ fn a_cache_evicts_near_the_limit() {
     }
     assert!(node.peak_resident_bytes() <= LIMIT_MB << 20, "{}", node.peak_resident_bytes());
     assert!(node.info_number("used_memory_dataset") > (LIMIT_MB << 20) / 8);
+}
+
+#[test]
+fn a_short_write_adds_only_as_much_as_the_process_can_hold() {
+    const HUGE: &str = "SETRANGE huge 150000000 x";
+    for flags in [
+        &["--maxmemory=1gb"][..],
+        &["--maxmemory=0"],
+        &["--maxmemory=1gb", "--maxmemory-policy=allkeys-lru"],
+        &["--maxmemory=1gb", "--maxdisk=4gb"],
+    ] {
+        let cluster = single_node(&[flags, &["--max-value-size=200mb"]].concat());
+        let (node, client) = (&cluster.nodes[0], &mut patient_client(&cluster.nodes[0]));
+        assert!((0..40).all(|batch| write_batch(client, batch)));
+        assert!(is_oom(&ask(client, HUGE)), "{flags:?}");
+        assert!(is_oom(&in_transaction(client, HUGE)), "{flags:?}");
+        assert_eq!(ask(client, "SETRANGE long 20000000 x").error(), None, "{flags:?}");
+        // Each copy fits alone. A start would load them separately.
+        let copies = "for i = 1, 8 do redis.call('COPY', 'long', 'copy' .. i) end";
+        assert!(is_oom(&client.call(&["EVAL", copies, "0"]).unwrap()), "{flags:?}");
+        assert_eq!(ask(client, "DEL long huge copy1").number(), Some(1));
+        assert!(node.peak_resident_bytes() <= LIMIT_MB << 20, "{}", node.peak_resident_bytes());
+    }
+}
+
+/// The release 57783fee has served these writes.
+#[test]
+fn copies_and_matches_may_pass_the_hard_limit_if_the_process_holds_them() {
+    if is_forced_cold() {
+        return;
+    }
+    let cluster = Cluster::start(1, &["--process-memory=512mb", "--maxmemory=32mb"]);
+    let client = &mut patient_client(&cluster.nodes[0]);
+    assert!(ask(client, &format!("JSON.SET wide $ [0{}]", ",0".repeat(250_000))).is_ok());
+    for key in 0..26 {
+        assert_eq!(ask(client, &format!("SETRANGE {key} 1000000 x")).error(), None);
+    }
+    assert!(ask(client, "JSON.SET wide $[*] 1").is_ok());
+    assert!(in_transaction(client, "JSON.SET wide $[*] 2").items()[0].is_ok());
+    let script = "return redis.call('JSON.SET', 'wide', '$[*]', 3)";
+    assert!(client.call(&["EVAL", script, "0"]).unwrap().is_ok());
+    assert!(in_transaction(client, "SWAPDB 0 1").items()[0].is_ok());
+    assert!(ask(client, "FT.CREATE index SCHEMA tag TAG").is_ok());
+    assert!(ask(client, "SWAPDB 0 1").is_ok());
+    assert!(ask(client, "SWAPDB 0 1").is_ok());
 }

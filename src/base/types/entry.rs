@@ -3,8 +3,8 @@
 use bytes::{BufMut, Bytes};
 
 use super::{
-    Founding, Index, MemoryLimit, NodeId, RequestId, Stamp, Term, UnixTime, Version, Write, Writes,
-    decode_writes, share_writes,
+    Founding, Index, LimitParts, MemoryLimit, NodeId, RequestId, Stamp, Term, UnixTime, Version,
+    Write, Writes, decode_writes, share_writes,
 };
 use crate::codec::sharing::{self, SHARED_LEN_MIN, Share};
 use crate::codec::{Malformed, Reader, put_bytes};
@@ -140,6 +140,10 @@ impl Entry {
     const BOUNDED_CHECKPOINT: u8 = 8;
     /// A batch whose memory limit also bounds loads, from feature level 9 on.
     const TIERED_BATCH: u8 = 9;
+    /// A batch whose memory limit has a measurement of the processes, from feature level 10 on.
+    const MEASURED_BATCH: u8 = 10;
+    /// Such a batch whose limit also bounds loads.
+    const MEASURED_TIERED_BATCH: u8 = 11;
 
     /// The smallest encoded entry, in bytes.
     pub const ENCODED_LEN_MIN: usize = 8 + 8 + 1;
@@ -167,7 +171,12 @@ impl Entry {
     /// The oldest kind that can hold a stamp, so that an entry of an old log keeps its bytes.
     fn kind_of_batch(stamp: &Stamp) -> u8 {
         if stamp.memory.is_set() {
-            if stamp.memory.is_tiered() { Entry::TIERED_BATCH } else { Entry::LIMITED_BATCH }
+            match stamp.memory.parts() {
+                LimitParts { is_tiered: false, has_process: false } => Entry::LIMITED_BATCH,
+                LimitParts { is_tiered: true, has_process: false } => Entry::TIERED_BATCH,
+                LimitParts { is_tiered: false, has_process: true } => Entry::MEASURED_BATCH,
+                LimitParts { is_tiered: true, has_process: true } => Entry::MEASURED_TIERED_BATCH,
+            }
         } else if stamp.time == UnixTime::default() {
             Entry::TIMELESS_BATCH
         } else {
@@ -234,7 +243,9 @@ impl Entry {
             kind @ (Entry::TIMELESS_BATCH
             | Entry::BATCH
             | Entry::LIMITED_BATCH
-            | Entry::TIERED_BATCH) => {
+            | Entry::TIERED_BATCH
+            | Entry::MEASURED_BATCH
+            | Entry::MEASURED_TIERED_BATCH) => {
                 let version = Version(reader.u64("stamp")?);
                 let time = match kind {
                     Entry::TIMELESS_BATCH => 0,
@@ -243,10 +254,12 @@ impl Entry {
                 if kind == Entry::BATCH && time == 0 {
                     return Err(Malformed("time"));
                 }
+                let is_tiered = matches!(kind, Entry::TIERED_BATCH | Entry::MEASURED_TIERED_BATCH);
+                let has_process =
+                    matches!(kind, Entry::MEASURED_BATCH | Entry::MEASURED_TIERED_BATCH);
                 let memory = match kind {
-                    Entry::LIMITED_BATCH => MemoryLimit::decode(reader, false)?,
-                    Entry::TIERED_BATCH => MemoryLimit::decode(reader, true)?,
-                    _ => MemoryLimit::NONE,
+                    Entry::TIMELESS_BATCH | Entry::BATCH => MemoryLimit::NONE,
+                    _ => MemoryLimit::decode(reader, LimitParts { is_tiered, has_process })?,
                 };
                 let stamp = Stamp { version, time: UnixTime(time), memory };
                 Payload::Batch { stamp, proposal: Proposal::decode(reader, frame)? }

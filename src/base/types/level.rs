@@ -42,6 +42,7 @@
 //! | | logged and direct messages keep their order; scripts may follow a query in a transaction |
 //! | | a group says why it sends commands back; its description has optional fields |
 //! | | JSON paths, SWAPDB and hashes with long values count less against the memory limit |
+//! | | the memory limit has the size at which the process of a member is full |
 //!
 //! **Levels up to [`Level::RELEASED`] are frozen:** their bytes and the results of their entries
 //! never change. All work for the coming release shares the next level. Each addition gets a few
@@ -415,6 +416,9 @@ rules! {
 
     /// The memory limit counts little free space for the long values of a hash.
     discounts_long_fields: Level(10),
+
+    /// The memory limit has the size at which the process of a member is full.
+    has_process_limit: Level(10),
 }
 
 impl Rules {

@@ -22,6 +22,19 @@ pub struct MemoryLimit {
     pub load: u32,
     /// True if the soft limit is a node's `maxdisk`. Only with a bound on loads.
     pub is_disk: bool,
+    /// The size at which the process of a member is full, by its latest measurement. It bounds
+    /// growth like the hard limit. Above that limit, it permits temporary copies. `u64::MAX` if no
+    /// member has measured it, and below feature level 10.
+    pub process: u64,
+}
+
+/// The optional parts of the byte form of a [`MemoryLimit`]. The entry or the heartbeat names them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct LimitParts {
+    /// It bounds loads.
+    pub is_tiered: bool,
+    /// It has a measurement of the processes.
+    pub has_process: bool,
 }
 
 impl MemoryLimit {
@@ -36,7 +49,7 @@ impl MemoryLimit {
 
     /// The limit of a node without tiering.
     pub const fn new(soft: u64, hard: u64) -> MemoryLimit {
-        MemoryLimit { soft, hard, load: u32::MAX, is_disk: false }
+        MemoryLimit { soft, hard, load: u32::MAX, is_disk: false, process: u64::MAX }
     }
 
     /// The bytes by which a node may pass this bound on its memory: a quarter, and at least `min`.
@@ -65,6 +78,18 @@ impl MemoryLimit {
         self.load != u32::MAX
     }
 
+    /// True if it has a measurement of the processes.
+    #[inline]
+    pub fn has_process(self) -> bool {
+        self.process != u64::MAX
+    }
+
+    /// The size that no write may pass.
+    #[inline]
+    pub fn size_max(self) -> u64 {
+        self.hard.min(self.process)
+    }
+
     /// The bytes that one write may load or build.
     pub fn load_max(self) -> u64 {
         if self.is_tiered() { self.load.into() } else { u64::MAX }
@@ -78,16 +103,28 @@ impl MemoryLimit {
     /// The limit that keeps both.
     pub fn min(self, other: MemoryLimit) -> MemoryLimit {
         let lower = if other.soft < self.soft { other } else { self };
-        MemoryLimit { hard: self.hard.min(other.hard), load: self.load.min(other.load), ..lower }
+        // A member without a measurement is only known to have memory up to its hard limit.
+        let process = match (self.has_process(), other.has_process()) {
+            (true, false) => self.process.min(other.hard),
+            (false, true) => other.process.min(self.hard),
+            _ => self.process.min(other.process),
+        };
+        let load = self.load.min(other.load);
+        MemoryLimit { hard: self.hard.min(other.hard), load, process, ..lower }
+    }
+
+    /// The optional parts of its byte form.
+    pub fn parts(self) -> LimitParts {
+        LimitParts { is_tiered: self.is_tiered(), has_process: self.has_process() }
     }
 
     /// The length of the byte form.
     pub fn encoded_len(self) -> usize {
-        if self.is_tiered() { 8 + 8 + 4 + 1 } else { 8 + 8 }
+        8 + 8 + usize::from(self.is_tiered()) * (4 + 1) + usize::from(self.has_process()) * 8
     }
 
     /// Appends the byte form of a limit that is set: soft u64, hard u64; if it is tiered, also
-    /// load u32 and `is_disk` u8.
+    /// load u32 and `is_disk` u8; with a measurement, also process u64.
     pub fn encode(self, out: &mut Vec<u8>) {
         out.put_u64_le(self.soft);
         out.put_u64_le(self.hard);
@@ -95,16 +132,22 @@ impl MemoryLimit {
             out.put_u32_le(self.load);
             out.put_u8(self.is_disk.into());
         }
+        if self.has_process() {
+            out.put_u64_le(self.process);
+        }
     }
 
     /// Reads a limit that is set.
-    pub fn decode(reader: &mut Reader<'_>, is_tiered: bool) -> Result<MemoryLimit, Malformed> {
+    pub fn decode(reader: &mut Reader<'_>, parts: LimitParts) -> Result<MemoryLimit, Malformed> {
         let mut limit = MemoryLimit::new(reader.u64("soft limit")?, reader.u64("hard limit")?);
-        if is_tiered {
+        if parts.is_tiered {
             (limit.load, limit.is_disk) = (reader.u32("load limit")?, reader.bool("disk limit")?);
         }
+        if parts.has_process {
+            limit.process = reader.u64("process limit")?;
+        }
         // Each value has one byte form, and "none" is written by leaving the limit out.
-        let is_canonical = limit.is_set() && limit.is_tiered() == is_tiered;
+        let is_canonical = limit.is_set() && limit.parts() == parts;
         is_canonical.then_some(limit).ok_or(Malformed("memory limit"))
     }
 }
@@ -112,5 +155,20 @@ impl MemoryLimit {
 impl Default for MemoryLimit {
     fn default() -> MemoryLimit {
         MemoryLimit::NONE
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_member_without_a_measurement_permits_nothing_above_its_hard_limit() {
+        let unmeasured = MemoryLimit::new(100, 150);
+        let measured = MemoryLimit { process: 900, ..MemoryLimit::new(200, 250) };
+        assert_eq!(measured.min(unmeasured), MemoryLimit { process: 150, ..unmeasured });
+        assert_eq!(unmeasured.min(measured), measured.min(unmeasured));
+        assert_eq!(measured.min(MemoryLimit::NONE), measured);
+        assert_eq!(unmeasured.min(unmeasured), unmeasured);
     }
 }

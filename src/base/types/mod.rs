@@ -59,7 +59,7 @@ pub use integer::{INTEGER_LEN_MAX, parse_integer};
 pub use key_state::{KeyState, WatchId};
 pub use level::{Level, Rules};
 pub use members::{Member, MemberChange, MemberRole, Members, Unchangeable};
-pub use memory_limit::MemoryLimit;
+pub use memory_limit::{LimitParts, MemoryLimit};
 pub use metadata::{Metadata, Replicated};
 pub use outcome::{
     CapturedRead, DeferredRead, Elements, Failure, Lifetime, Outcome, RemoteReply, ReplyBudget,

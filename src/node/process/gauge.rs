@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 
 use nodesync_base::platform::own_process::{data_bytes, resident_bytes};
 use nodesync_base::types::{self, FreeMemory, ProcessSize, WorkingMemory};
+use nodesync_raft::replica::ProcessHeadroom;
 use parking_lot::Mutex;
 
 use super::memory::process_bytes;
@@ -74,15 +75,28 @@ impl Gauge {
         *self.latest.lock() = None;
     }
 
-    /// The bytes by which data may still grow the process, once that is in its last quarter.
+    /// The memory that is left for a store that takes `stored` bytes, and has `data` as the log
+    /// counts them. Measure the store first, so that a write in between counts twice.
     ///
-    /// Data may take half of the margin. So work that takes all its memory refuses no write.
-    pub fn free_for_data(&self) -> Option<u64> {
+    /// Data may take half of the margin. So work that takes all its memory refuses no write. A
+    /// write that begins below that mark may end in the next quarter of the margin.
+    pub fn headroom(&self, stored: u64, data: u64) -> ProcessHeadroom {
         let limit = self.limit();
-        let size_if_near = || Some(self.live_bytes()).filter(|bytes| *bytes > limit / 4 * 3);
-        size_if_near()?;
-        self.reclaim();
-        Some(limit.saturating_sub(self.margin() / 2).saturating_sub(size_if_near()?))
+        let last_quarter = limit / 4 * 3;
+        let mut size = self.live_bytes();
+        // Freed pages stay resident for some seconds, and must not cause a refusal.
+        if size > last_quarter.min(stored + limit / 4) {
+            self.reclaim();
+            size = self.live_bytes();
+        }
+        let left_before = |margin: u64| limit.saturating_sub(margin).saturating_sub(size);
+        // The allocator rounds values up.
+        let growth_max = left_before(self.margin() / 4) / 8 * 7;
+        ProcessHeadroom {
+            free: (size > last_quarter).then(|| left_before(self.margin() / 2)),
+            data_max: (size > 0).then(|| data.saturating_add(growth_max)),
+            counts_addresses: address_space::is_limited(),
+        }
     }
 
     /// The memory that work can still get.

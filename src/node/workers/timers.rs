@@ -46,11 +46,11 @@ pub fn run_heartbeat(shared: &Arc<Shared>, mut roster: Roster, stopped: &Receive
         // A note ends the node; otherwise the deadline has passed. Both need no check here, because
         // an early heartbeat does no harm.
         sleep_until(shared.core.watch(Alarm::Heartbeat), stopped);
-        let free = shared.gauge.free_for_data();
+        let headroom = shared.gauge.headroom(shared.store.memory(), shared.store.bounded_bytes());
         let store = shared.measure_store();
-        let process = Input::ProcessMeasured(free);
+        let process = Input::ProcessMeasured(headroom);
         shared.core.step_with_clock([store, process, Input::Alarm(Alarm::Heartbeat)]);
-        tend_memory(shared, free);
+        tend_memory(shared, headroom.free);
         shared.core.send_hints();
         tend_tiering(shared);
         let worked = shared.store.counters.take_work();

@@ -194,9 +194,8 @@ pub enum Input {
         /// The last index that it has applied.
         applied: Index,
     },
-    /// The bytes by which the process may still grow; `None` while it is far from its limit.
-    /// Reported at each heartbeat, after the store.
-    ProcessMeasured(Option<u64>),
+    /// The memory that the process has left. Reported at each heartbeat, after the store.
+    ProcessMeasured(ProcessHeadroom),
     /// Since the last such report, writes have done this much work beyond their own length: see
     /// `commands::Cost`. Reported at each heartbeat if there was any.
     StoreWorked(u64),
@@ -219,6 +218,17 @@ pub enum Input {
     Repair(RepairInput),
     /// The node is about to stop: take no new requests, hand the leadership over.
     Stop,
+}
+
+/// The memory that a process has left. The default knows nothing.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct ProcessHeadroom {
+    /// The bytes by which it may grow before it takes no more data; `None` far from that point.
+    pub free: Option<u64>,
+    /// The size of data that no write may pass, if the system reports the size of the process.
+    pub data_max: Option<u64>,
+    /// True under `ulimit`, where the addresses may run out before the measured memory.
+    pub counts_addresses: bool,
 }
 
 /// A decision of repair that concerns the replica.

@@ -5,8 +5,8 @@ use bytes::{BufMut, Bytes};
 use nodesync_base::codec::sharing::{self, Share};
 use nodesync_base::codec::{ByteForm, Malformed, Reader, byte_form, put_bytes};
 use nodesync_base::types::{
-    Entry, MemoryLimit, NodeId, Proposal, Rejected, Relayed, RequestId, SnapshotMeta, Term,
-    Version, Writes, decode_writes, share_writes,
+    Entry, LimitParts, MemoryLimit, NodeId, Proposal, Rejected, Relayed, RequestId, SnapshotMeta,
+    Term, Version, Writes, decode_writes, share_writes,
 };
 
 use crate::replica::{
@@ -232,16 +232,17 @@ fn put_heartbeat(out: &mut Vec<u8>, heartbeat: &Heartbeat) {
     );
     out.put_u64_le(heartbeat.incarnation);
     heartbeat.admitted.put(out);
+    let has_limit = heartbeat.memory_limit.is_set();
     // Feature levels guard the higher bits, so no older program meets them.
     out.put_u8(
         u8::from(heartbeat.voter)
             | u8::from(heartbeat.standby_is_outgrown) << 1
             | u8::from(heartbeat.standby_memory_max.is_some()) << 2
-            | u8::from(heartbeat.timing.is_some()) << 3,
+            | u8::from(heartbeat.timing.is_some()) << 3
+            | u8::from(has_limit && heartbeat.memory_limit.has_process()) << 4,
     );
     put_u64s(out, heartbeat.standby_memory_max.as_slice());
     // One byte, from its lowest bit on. A memory limit, a headroom and a ticket stand at the end.
-    let has_limit = heartbeat.memory_limit.is_set();
     let flags = [
         heartbeat.fit,
         heartbeat.memory_full,
@@ -395,7 +396,7 @@ fn take_heartbeat(reader: &mut Reader<'_>) -> Result<Heartbeat, Malformed> {
         // The fields are read in the order in which they stand here.
         voter: {
             standing = reader.u8("voter")?;
-            if standing >> 4 != 0 {
+            if standing >> 5 != 0 {
                 return Err(Malformed("voter"));
             }
             standing & 1 != 0
@@ -418,8 +419,13 @@ fn take_heartbeat(reader: &mut Reader<'_>) -> Result<Heartbeat, Malformed> {
             _ => return Err(Malformed("checkpoint")),
         },
         memory_limit: match health & 8 {
+            0 if standing & 16 != 0 => return Err(Malformed("memory limit")),
             0 => MemoryLimit::NONE,
-            _ => MemoryLimit::decode(reader, health & 128 != 0)?,
+            _ => {
+                let is_tiered = health & 128 != 0;
+                let has_process = standing & 16 != 0;
+                MemoryLimit::decode(reader, LimitParts { is_tiered, has_process })?
+            }
         },
         disk_headroom: (health & 16 != 0).then(|| reader.u64("disk headroom")).transpose()?,
         serves_queries: health & 32 != 0,

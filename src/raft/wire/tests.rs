@@ -59,12 +59,14 @@ fn writes() -> impl Strategy<Value = Writes> {
 fn memory_limit() -> impl Strategy<Value = MemoryLimit> {
     let set = any::<(u64, u64)>().prop_map(|(soft, hard)| MemoryLimit::new(soft, hard));
     let tiered = any::<(u32, bool)>().prop_map(|(load, is_disk)| MemoryLimit {
-        soft: 1,
-        hard: 2,
         load: load / 2,
         is_disk,
+        ..MemoryLimit::new(1, 2)
     });
-    prop_oneof![Just(MemoryLimit::NONE), set, tiered]
+    let process = prop_oneof![Just(u64::MAX), any::<u64>()];
+    let set = (prop_oneof![set, tiered], process);
+    let set = set.prop_map(|(limit, process)| MemoryLimit { process, ..limit });
+    prop_oneof![1 => Just(MemoryLimit::NONE), 4 => set]
 }
 
 fn entry() -> impl Strategy<Value = Entry> {

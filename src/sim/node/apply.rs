@@ -25,7 +25,6 @@ use crate::state::message_paths::Published;
 use crate::state::node::SimNode;
 use crate::state::{Process, SimEvent};
 use crate::words;
-use crate::workloads::greedy::bounded_size;
 use crate::workloads::heavy_transactions::check_work;
 
 /// The facts about a store that the checks of an entry need from before it is applied.
@@ -159,7 +158,7 @@ impl Node<'_> {
         let before = Before {
             victims: allowed_victims(&store, entry),
             versions: versions_before(entry, &store),
-            size: bounded_size(&store),
+            size: store.bounded_bytes(),
             arrived_bytes: store.groups.arrived_bytes(),
         };
         let applied = match process.writer.apply(spoilt.as_ref().unwrap_or(entry), true) {
@@ -228,7 +227,7 @@ impl Node<'_> {
         let result = if plan.has(Feature::Tiering) {
             // A read in the entry may meet a damaged block, so its result stays out of the digest.
             oracle.states.check_outcomes(machine, index, applied)?;
-            bounded_size(&store)
+            store.bounded_bytes()
         } else {
             hash_applied(applied)
         };

@@ -177,7 +177,8 @@ impl Node<'_> {
                 if alarm == Alarm::Heartbeat {
                     process.writer.store().working_memory().tick();
                     let ticket = process.uploads.heartbeat(now, &process.shell.replica().status());
-                    let (store, free) = (process.measure_store(), process.gauge.input());
+                    let store = process.measure_store();
+                    let free = process.gauge.input(&process.writer.store());
                     // As in a server, a new ticket travels with the next heartbeat.
                     vec![Input::Clock(wall), store, free, Input::Alarm(alarm), ticket]
                 } else {

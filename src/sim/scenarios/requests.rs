@@ -80,6 +80,10 @@ pub(super) fn fill_a_process(stage: &mut impl Stage) {
     stage.node(FOLLOWER).limit_process(WORKING_BYTES, Some(1 << 20));
     stage.pass(5 * MOMENT);
     expect(stage, LEADER, "SET new 1", "OK");
+    // No member has a `maxmemory`, and only the follower's process is too small for these.
+    expect(stage, LEADER, "SETRANGE huge 1100000 x", "OOM");
+    expect(stage, LEADER, "EVAL redis.call('SETRANGE',KEYS[1],1100000,'x') 1 huge", "OOM");
+    expect(stage, LEADER, "SETRANGE long 9999 x", "10000");
     let client = send_from_new_client(stage, FOLLOWER, "SUNION set set");
     let reply = stage.await_replies(client, 1).pop();
     if !matches!(&reply, Some(Ok(Seen::List(members))) if members.len() == 1) {

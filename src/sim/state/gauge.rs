@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use nodesync_base::types::{FreeMemory, WorkingMemory};
-use nodesync_raft::replica::Input;
+use nodesync_raft::replica::{Input, ProcessHeadroom};
+use nodesync_store::Store;
 use parking_lot::Mutex;
 
 /// The bytes by which a process may still grow. The default is far from any limit.
@@ -23,8 +24,10 @@ impl SimGauge {
         *self.0.lock() = bytes;
     }
 
-    /// The measurement for the replica.
-    pub fn input(&self) -> Input {
-        Input::ProcessMeasured(*self.0.lock())
+    /// The measurement for the replica of this store.
+    pub fn input(&self, store: &Store) -> Input {
+        let free = *self.0.lock();
+        let data_max = free.map(|free| store.bounded_bytes() + free);
+        Input::ProcessMeasured(ProcessHeadroom { free, data_max, counts_addresses: false })
     }
 }

@@ -206,14 +206,14 @@ impl GreedyClient {
             return Ok(());
         };
         let store = process.writer.store();
-        let size = bounded_size(&store);
+        let size = store.bounded_bytes();
         let own = proposal.commands.len() as u64 * PLAIN_GROWTH;
         let read = |key: Vec<u8>| store.read(&Command::Get(Get { key: &key }));
         let mut pairs = self.tags.iter().map(|tag| marks(tag).map(read));
         let torn = pairs.find(|[first, last]| first != last);
         // Slots that become data have taken their memory before, and have lowered the limit by it.
         let owned = arrived.saturating_sub(store.groups.arrived_bytes());
-        if size > before.max(stamp.memory.hard) + owned + own.min(VALUE_LEN.into()) {
+        if size > before.max(stamp.memory.size_max()) + owned + own.min(VALUE_LEN.into()) {
             let how = format!("{node}: {before}, then {size} at {}: {stamp:?}", entry.index);
             return Err(("data stay within the limit of their entry", how));
         } else if let Some([first, last]) = torn {
@@ -230,11 +230,6 @@ impl GreedyClient {
 /// The greedy client's transactions write the same number to both keys, first and last.
 fn marks(tag: &str) -> [Vec<u8>; 2] {
     ["greedy-first", "greedy-last"].map(|name| [name, tag].concat().into_bytes())
-}
-
-/// The size that the limit of an entry bounds: the data, and the growth of prepared transactions.
-pub fn bounded_size(store: &Store) -> u64 {
-    store.data_bytes() + store.groups.locks.reserved_bytes()
 }
 
 /// A value that no other write has.

@@ -19,7 +19,7 @@ const MEMORY: u64 = 4 << 20;
 
 /// A limit with far more free memory than one write may load.
 const LIMIT: MemoryLimit =
-    MemoryLimit { soft: 1 << 40, hard: 1 << 41, load: 1 << 20, is_disk: true };
+    MemoryLimit { load: 1 << 20, is_disk: true, ..MemoryLimit::new(1 << 40, 1 << 41) };
 
 /// The apply thread and the snapshot thread of a node, in turns.
 struct Node {

@@ -16,6 +16,10 @@
 //! JSON path. The growth of prepared transactions counts as data, because no limit can refuse their
 //! writes later.
 //!
+//! From feature level 10 on, the limit also has the size at which the process of a member is full.
+//! No write may pass that either. Copies and working memory may pass the hard limit, by up to half
+//! of the memory that the process has left.
+//!
 //! With tiering, the memory of a write must also fit a third limit (`load_limit.rs`).
 //!
 //! The same dry run refuses a transaction that passes its [`WorkBudget`].
@@ -79,7 +83,10 @@ impl BatchKeyspace<'_> {
             return u64::MAX;
         }
         // A transaction was judged whole, and must not fail halfway. Only its dry run has a bound.
-        let bytes = if self.stage.is_some() { self.headroom.0 } else { self.capacity().free() };
+        let bytes = match self.stage {
+            Some(_) => self.headroom.0.max(self.peak_headroom),
+            None => self.capacity().peak_max(),
+        };
         bytes.max(WORKING_BYTES_MIN)
     }
 

@@ -12,6 +12,9 @@ const FULL_MARGIN_PARTS: u64 = 16;
 /// … or less this many bytes.
 const FULL_MARGIN_MIN: u64 = 1 << 20;
 
+/// A cache at the limit of a process evicts until a write of this many bytes fits.
+const PROCESS_RESERVE: u64 = 1 << 20;
+
 /// A memory limit, and the size of the data that counts against it.
 ///
 /// Invariant: both come from the log and the replicated state, never from the process. So each
@@ -38,6 +41,10 @@ impl Capacity {
         self.limit.hard.saturating_sub(self.used)
     }
 
+    fn below_process_limit(self) -> u64 {
+        self.limit.process.saturating_sub(self.used)
+    }
+
     /// A leader that can evict logs no soft limit.
     fn can_evict(self) -> bool {
         self.limit.soft == u64::MAX
@@ -45,7 +52,16 @@ impl Capacity {
 
     /// The bytes that one write may add.
     pub fn free(self) -> u64 {
-        self.below_hard_limit().min(self.limit.load_max())
+        self.limit.size_max().saturating_sub(self.used).min(self.limit.load_max())
+    }
+
+    /// The bytes that one write may take while it runs, including those that it adds.
+    pub fn peak_max(self) -> u64 {
+        if !self.limit.has_process() {
+            return self.free();
+        }
+        // Only half, because other work may have taken memory since the measurement.
+        self.free().max((self.below_process_limit() / 2).min(self.limit.load_max()))
     }
 
     /// True if one write may add this many bytes. Zero bytes fit even above the hard limit.
@@ -55,21 +71,25 @@ impl Capacity {
 
     /// The bytes of stored values that one write or transaction may copy.
     pub fn copies_max(self) -> u64 {
-        self.free().max(COPIES_MIN)
+        self.peak_max().max(COPIES_MIN)
     }
 
     /// True if the leader has yet to evict keys, so that more memory will be free soon.
     pub fn is_eviction_behind(self) -> bool {
         // Eviction frees only the reserve. A write that needs more would wait in vain.
-        self.can_evict() && self.below_hard_limit() < self.limit.least_reserve()
+        self.can_evict()
+            && (self.below_hard_limit() < self.limit.least_reserve()
+                || self.below_process_limit() < PROCESS_RESERVE)
     }
 
     /// The outcome of a refused write, which names the limit that it has met.
     pub fn oom_outcome(self) -> Outcome {
         // If the largest permitted load would fit, only the limit on loads can have refused it.
-        let any_load_fits = !self.is_full() && self.below_hard_limit() >= self.limit.load_max();
+        let any_load_fits = !self.is_full() && self.fits(self.limit.load_max());
         if self.limit.is_tiered() && any_load_fits {
             Rejected::TooMuchToLoad.into()
+        } else if self.limit.process < self.limit.hard && !self.is_full() {
+            Rejected::OutOfMemory.into()
         } else {
             self.limit.refusal().into()
         }
@@ -91,7 +111,7 @@ impl Capacity {
         let free = self.limit.soft.saturating_sub(self.used.saturating_add(awaited));
         let is_admitted = if self.can_evict() {
             // The leader evicts while the parts come, so the present data does not count.
-            incoming.saturating_add(reserved) <= self.limit.hard
+            incoming.saturating_add(reserved) <= self.limit.size_max()
         } else {
             // Like any write, the awaited bytes need their length again in the log. Otherwise all
             // transfers would wait for snapshots halfway, and might all time out.
@@ -104,8 +124,13 @@ impl Capacity {
     /// The limit for the writes of a transaction that has staged this many bytes. They were
     /// admitted and are reserved, so they must not count again.
     pub fn limit_beside(self, staged: u64) -> MemoryLimit {
-        let hard = self.limit.hard.max(self.used).saturating_add(staged);
-        MemoryLimit { soft: self.limit.soft.saturating_add(staged), hard, ..self.limit }
+        let beside = |size: u64| size.max(self.used).saturating_add(staged);
+        MemoryLimit {
+            soft: self.limit.soft.saturating_add(staged),
+            hard: beside(self.limit.hard),
+            process: beside(self.limit.process),
+            ..self.limit
+        }
     }
 }
 
@@ -120,6 +145,21 @@ mod tests {
         let capacity = Capacity::new(LIMIT, 99);
         assert!(!capacity.is_full() && capacity.fits(51) && !capacity.fits(52));
         assert!(Capacity::new(LIMIT, 100).is_full());
+    }
+
+    #[test]
+    fn the_process_bounds_growth_and_permits_copies_above_the_hard_limit() {
+        let capacity = |process| Capacity::new(MemoryLimit { process, ..LIMIT }, 90);
+        assert_eq!((capacity(110).free(), capacity(110).peak_max()), (20, 20));
+        assert_eq!((capacity(1_090).free(), capacity(1_090).peak_max()), (60, 500));
+        assert_eq!(capacity(u64::MAX).peak_max(), 60);
+    }
+
+    #[test]
+    fn a_cache_at_the_limit_of_a_process_retries_only_while_no_small_write_fits() {
+        let limit = MemoryLimit { process: 8 << 20, ..MemoryLimit::new(u64::MAX, 1 << 30) };
+        assert!(!Capacity::new(limit, 6 << 20).is_eviction_behind());
+        assert!(Capacity::new(limit, (8 << 20) - 100).is_eviction_behind());
     }
 
     #[test]

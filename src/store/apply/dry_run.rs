@@ -31,13 +31,16 @@ pub(super) fn dry_run<'c>(
     keys.copies = Some(&mut copies);
     // Above the limit, a script that deletes a job may still add less than it has freed.
     let mut limit = real.used() + real.capacity().free();
+    let above_limit = real.capacity().peak_max() - real.capacity().free();
     let mut staged = Staged::default();
     let mut budget = WorkBudget::default();
     for command in commands {
         let before = keys.used();
         // The values that a transaction replaces stay in memory until its end.
         let taken = before.max(real.used() + staged.bytes);
-        keys.headroom = Headroom(limit.saturating_sub(taken));
+        let peak_limit = limit + above_limit;
+        keys.peak_headroom = peak_limit.saturating_sub(taken);
+        keys.headroom = Headroom(limit.saturating_sub(before).min(keys.peak_headroom));
         if let Command::Scripted(Scripted::Load { text, .. }) = command {
             keys.headroom.take(text.len() as u64)?;
             limit -= text.len() as u64;
@@ -55,7 +58,7 @@ pub(super) fn dry_run<'c>(
                 let may_grow = Estimate::new(&keys).next(&command).growth > 0;
                 keys.accounting.rewritten = 0;
                 keys.accounting.unnamed_bytes = 0;
-                let copies_max = limit.saturating_sub(real.used()).max(COPIES_MIN);
+                let copies_max = peak_limit.saturating_sub(real.used()).max(COPIES_MIN);
                 let left = copies_max.saturating_sub(staged.bytes_beside(&command));
                 let copy_limit = if real.level.rules().has_work_budgets {
                     CopyLimit::Bytes(left)

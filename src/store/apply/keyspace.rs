@@ -64,6 +64,8 @@ pub(crate) struct BatchKeyspace<'a> {
     // The current command.
     /// The memory that the command may take for its result.
     pub headroom: Headroom,
+    /// In a dry run: the memory that the command may take while it runs, if that is more.
+    pub(super) peak_headroom: u64,
     /// The work that commands have counted since a transaction's budget last took it.
     pub work: Cell<u64>,
     /// The long element that LMOVE pushes, which the destination shares instead of copying it.
@@ -305,6 +307,7 @@ impl<'a> BatchKeyspace<'a> {
             replies: Replies::unlimited(is_evaluation),
             copies: None,
             headroom: Headroom::UNLIMITED,
+            peak_headroom: 0,
             work: Cell::new(0),
             moved: None,
             writes: 0,

@@ -226,6 +226,17 @@ fn the_copy_of_a_swap_in_a_transaction_counts_once_from_its_level_on() {
     }
 }
 
+#[test]
+fn a_swap_in_a_transaction_may_copy_half_of_what_the_process_has_left() {
+    for (process, fits) in [(u64::MAX, false), (55 << 20, false), (70 << 20, true)] {
+        let commands = &Command::SwapDb(SwapDb { databases: [ZERO, ONE] }).to_vec();
+        let exec = Command::Exec(Exec { watched: Vec::new(), commands }).to_vec();
+        let limit = MemoryLimit { process, ..MemoryLimit::new(21 << 20, 22 << 20) };
+        let outcome = requests::apply(&mut with_long_strings(Level::NEWEST), exec, limit);
+        assert_eq!(outcome != Outcome::OUT_OF_MEMORY, fits, "{process}");
+    }
+}
+
 /// The values of two keys in three databases.
 type Model = [[Option<u8>; 2]; 3];
 

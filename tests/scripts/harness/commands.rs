@@ -53,7 +53,7 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use goldenscript::{ArgumentConsumer, Command, Context};
-use nodesync::replica::{Alarm, DiskSpace, Input, Settings};
+use nodesync::replica::{Alarm, DiskSpace, Input, ProcessHeadroom, Settings};
 use nodesync::service::{Request, RequestHandle};
 use nodesync::types::{Entry, Level, MemberChange, NodeId, Payload, RequestId, TierMemory};
 
@@ -397,7 +397,10 @@ impl Cluster {
             "stop" => self.step(id, Input::Stop),
             "store" => self.measure_store(id, args)?,
             "worked" => self.step(id, Input::StoreWorked(args.take()?)),
-            "process" => self.step(id, Input::ProcessMeasured(Some(args.take()?))),
+            "process" => {
+                let headroom = ProcessHeadroom { free: Some(args.take()?), ..Default::default() };
+                self.step(id, Input::ProcessMeasured(headroom));
+            }
             "bound" => self.step(id, Input::MemoryBound(args.take()?)),
             "space" => {
                 let free = args.take()?;

@@ -176,11 +176,6 @@ impl MemoryMeter {
         self.replays_upto.take_if(|last| size.applied >= *last);
     }
 
-    /// Takes in the bytes by which a process near its limit may still grow.
-    pub fn note_process(&mut self, free: Option<u64>, log: &Log, outbox_bytes: u64) {
-        self.process.note(free, self.used(log, outbox_bytes));
-    }
-
     /// Notes whether writes are refused. Returns true if that has changed, and needs a report.
     pub fn note_full(&mut self, is_full: bool) -> bool {
         std::mem::replace(&mut self.reported_full, is_full) != is_full

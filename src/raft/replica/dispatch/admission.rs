@@ -97,11 +97,11 @@ impl Replica {
 
     /// The input of the evictor. `None` unless this node leads and may evict now.
     pub fn memory_pressure(&mut self) -> Option<MemoryPressure> {
-        let limit = self.budget().limit();
-        if !limit.is_set() || !self.admission().may_append() || self.stopping {
+        let limit = self.budget().eviction_limit()?;
+        if !self.admission().may_append() || self.stopping {
             return None;
         }
-        let limit = limit.soft.saturating_sub(self.eviction.wanted());
+        let limit = limit.saturating_sub(self.eviction.wanted());
         Some(MemoryPressure {
             limit,
             drained: self.floor.drained_by_live(&mut self.eventual, &self.peers),

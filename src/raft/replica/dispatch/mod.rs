@@ -248,8 +248,9 @@ impl Replica {
                 self.eventual.observe_tombstones(&self.floor);
                 self.store_measured(StoreSize { bytes, data, indexes, applied }, effects);
             }
-            Input::ProcessMeasured(free) => {
-                self.memory.note_process(free, self.raft.log(), self.eventual.backlog().1 as u64);
+            Input::ProcessMeasured(headroom) => {
+                let outbox_bytes = self.eventual.backlog().1 as u64;
+                self.memory.note_process(headroom, self.raft.log(), outbox_bytes);
             }
             Input::StoreWorked(bytes) => {
                 let pace = self.admission().snapshot_pace();

@@ -12,9 +12,9 @@ use crate::replica::raft::Raft;
 /// the next snapshot: a slow one must not empty the cache.
 const EVICTING_LOG_PART: u64 = 4;
 
-/// The hard limit of a member that sets none. With `u64::MAX`, the limit of a leader that evicts
-/// would count as not set, and its bound on loads would not reach the log.
-const NO_HARD_LIMIT: u64 = 1 << 62;
+/// The soft or hard limit of a member that sets only the other bounds. A soft limit of `u64::MAX`
+/// marks a leader that evicts, and with such a hard limit its other bounds would not reach the log.
+pub(super) const NO_LIMIT: u64 = 1 << 62;
 
 /// The facts about the rest of this node on which its limits depend.
 #[derive(Clone, Copy, Debug, Default)]
@@ -61,9 +61,11 @@ impl<'a> MemoryBudget<'a> {
 
     /// The size of data that this node has memory for, if the cluster's feature level knows limits.
     pub fn own_limit(&self) -> MemoryLimit {
-        if let Some(limit) = self.tiered_limit() {
-            return limit;
-        }
+        self.within_process(self.tiered_limit().unwrap_or_else(|| self.resident_limit()))
+    }
+
+    /// The limit of a node that holds all data in memory.
+    fn resident_limit(&self) -> MemoryLimit {
         let max = self.meter.max;
         if max == 0 || !self.raft.level().rules().has_memory_limit {
             return MemoryLimit::NONE;
@@ -99,7 +101,7 @@ impl<'a> MemoryBudget<'a> {
         // The hard limit lies above the data even if those exceed the bound, so that workers can
         // drain their queues. A store that knows only a part of the data would put it too low.
         if self.meter.is_replaying() {
-            return MemoryLimit { hard: limit.hard.max(NO_HARD_LIMIT), ..limit };
+            return MemoryLimit { hard: limit.hard.max(NO_LIMIT), process: u64::MAX, ..limit };
         }
         limit
     }
@@ -119,8 +121,16 @@ impl<'a> MemoryBudget<'a> {
             return MemoryLimit::NONE;
         }
         let others = self.peers.live_heartbeats().map(|heartbeat| heartbeat.memory_limit);
-        let limit = others.fold(self.own_limit(), MemoryLimit::min);
+        let mut limit = others.fold(self.own_limit(), MemoryLimit::min);
+        if !level.rules().has_process_limit {
+            limit.process = u64::MAX;
+        }
         if level.rules().has_tiering { limit } else { MemoryLimit::new(limit.soft, limit.hard) }
+    }
+
+    /// The size of data that eviction keeps. `None` if no live member has a soft limit.
+    pub fn eviction_limit(&self) -> Option<u64> {
+        Some(self.limit().soft).filter(|soft| *soft < NO_LIMIT)
     }
 
     /// The limit for a new entry.
@@ -164,7 +174,7 @@ impl<'a> MemoryBudget<'a> {
     }
 
     fn is_full_at(&self, used: u64) -> bool {
-        self.meter.is_full_at(used) || self.meter.process.is_full_at(used)
+        self.meter.is_full_at(used) || self.meter.is_process_full_at(used)
     }
 
     /// True if this node is full, and has more log in memory than its bound allows.
@@ -225,7 +235,7 @@ impl<'a> MemoryBudget<'a> {
         // An eviction is an entry, which must be able to commit.
         let may_log = !self.node.quorum_is_lost && !self.node.disk_is_full;
         // A process can be full without `maxmemory`, but eviction needs a limit to go by.
-        let has_limit = max > 0 || self.limit().is_set();
+        let has_limit = max > 0 || self.eviction_limit().is_some();
         helps && may_fit && may_log && has_limit && self.raft.level().rules().has_eviction
     }
 

@@ -4,6 +4,16 @@
 //! the values, or with too high a `maxmemory`, the process reaches its limit first. The node then
 //! lowers the limit in its heartbeats, and finally reports that it is full. So writes evict, wait
 //! or fail as at `maxmemory`, and every member still applies the same log.
+//!
+//! That does not stop a short command that adds much. So each member also announces the size of
+//! data at which its process is full, and the log refuses a write that would pass the lowest one.
+
+use nodesync_base::types::{Evictable, MemoryLimit, TierMemory};
+
+use super::MemoryMeter;
+use super::budget::{MemoryBudget, NO_LIMIT};
+use crate::replica::ProcessHeadroom;
+use crate::replica::log::Log;
 
 /// While the process does not grow, a measurement lowers the ceiling by at most the ceiling divided
 /// by this. An eviction frees pages only after defragmentation, and must not empty the cache first.
@@ -20,13 +30,16 @@ struct Pressure {
 
 /// Turns measurements of the process into a bound on the memory in use.
 #[derive(Debug, Default)]
-pub(super) struct ProcessMeter(Option<Pressure>);
+pub(super) struct ProcessMeter {
+    latest: ProcessHeadroom,
+    pressure: Option<Pressure>,
+}
 
 impl ProcessMeter {
     /// Takes in a measurement, and the memory that is in use at that time.
-    pub fn note(&mut self, free: Option<u64>, used: u64) {
-        self.0 = free.map(|free| {
-            let lowest = self.0.map_or(0, |former| {
+    fn note(&mut self, free: Option<u64>, used: u64) {
+        self.pressure = free.map(|free| {
+            let lowest = self.pressure.map_or(0, |former| {
                 let growth = former.free.saturating_sub(free);
                 former.ceiling.saturating_sub(growth + former.ceiling / DESCENT_PARTS)
             });
@@ -42,13 +55,96 @@ impl ProcessMeter {
     /// The most memory in use; `u64::MAX` while the process is far from its limit.
     #[inline]
     pub fn ceiling(&self) -> u64 {
-        self.0.map_or(u64::MAX, |pressure| pressure.ceiling)
+        self.pressure.map_or(u64::MAX, |pressure| pressure.ceiling)
     }
 
     /// True if the process cannot hold more data beside this much.
     #[inline]
-    pub fn is_full_at(&self, used: u64) -> bool {
-        self.0.is_some_and(|pressure| pressure.free == 0 || used > pressure.ceiling)
+    fn is_full_at(&self, used: u64) -> bool {
+        self.pressure.is_some_and(|pressure| pressure.free == 0 || used > pressure.ceiling)
+    }
+}
+
+impl MemoryMeter {
+    /// Takes in a measurement of the process.
+    pub fn note_process(&mut self, headroom: ProcessHeadroom, log: &Log, outbox_bytes: u64) {
+        self.process.latest = headroom;
+        let Some(tier) = self.tier() else {
+            return self.process.note(headroom.free, self.used(log, outbox_bytes));
+        };
+        // With tiering the ceiling is a size of all data, of which only a part takes memory.
+        let data_per_byte = (self.data / tier.resident.max(1)).max(1);
+        self.process.note(headroom.free.map(|free| free.saturating_mul(data_per_byte)), self.data);
+    }
+
+    /// True if the process cannot hold more data beside this memory in use.
+    #[inline]
+    pub(super) fn is_process_full_at(&self, used: u64) -> bool {
+        self.process.is_full_at(if self.tier().is_some() { self.data } else { used })
+    }
+
+    /// True if evictions would shrink a process with tiering.
+    ///
+    /// The victims are the coldest keys, and a cold value frees no memory. If hot values fill the
+    /// process, eviction would delete most data in vain, while the cache can yield without a loss.
+    fn eviction_frees_memory(&self, tier: TierMemory) -> bool {
+        let is_mostly_keys = tier.fixed >= tier.resident / 2;
+        let is_mostly_hot = tier.resident >= self.data / 2;
+        self.evictable != Evictable::Off && (is_mostly_keys || is_mostly_hot)
+    }
+}
+
+impl MemoryBudget<'_> {
+    /// Adds the bounds of this node's process to the limit that follows from its settings.
+    pub(super) fn within_process(&self, limit: MemoryLimit) -> MemoryLimit {
+        let ProcessHeadroom { data_max, counts_addresses, .. } = self.meter.process.latest;
+        let Some(mut process) = data_max.filter(|_| self.raft.level().rules().has_process_limit)
+        else {
+            return limit;
+        };
+        // A node that catches up holds entries or a second state for a while. Like the log of a
+        // node that is bypassed, these must not cost the other members their writes.
+        let is_behind = self.store_lags() || self.meter.is_replaying() || self.node.is_bypassed;
+        if let Some(tier) = self.meter.tier() {
+            return if is_behind {
+                limit
+            } else {
+                self.within_tiered_process(limit, tier, process)
+            };
+        }
+        let hard = limit.hard.min(NO_LIMIT);
+        if is_behind {
+            process = process.max(hard);
+        }
+        if counts_addresses {
+            process = process.min(hard);
+        }
+        MemoryLimit { soft: limit.soft.min(NO_LIMIT), hard, process, ..limit }
+    }
+
+    fn within_tiered_process(
+        &self,
+        mut limit: MemoryLimit,
+        tier: TierMemory,
+        data_max: u64,
+    ) -> MemoryLimit {
+        let meter = self.meter;
+        let headroom = data_max.saturating_sub(meter.data);
+        // New values leave the memory again. So while the write buffer and one more write fit, the
+        // waits of tiering suffice, and data may grow by any amount between two measurements.
+        if headroom < TierMemory::write_buffer(meter.max) + limit.load_max() {
+            limit.process = data_max;
+            // Workers must still load the pages of their queues.
+            limit.load = limit.load_max().min(headroom.max(meter.reserve_min)) as u32;
+        }
+        let ceiling = meter.process.ceiling();
+        if ceiling < limit.soft && meter.max > 0 && meter.eviction_frees_memory(tier) {
+            limit.soft = ceiling;
+            limit.is_disk = false;
+        }
+        // The refusals of a full process must not blame the disk.
+        limit.is_disk &= meter.is_at_maxdisk() || !meter.process.is_full_at(meter.data);
+        limit
     }
 }
 

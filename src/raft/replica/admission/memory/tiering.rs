@@ -107,7 +107,7 @@ impl MemoryMeter {
 
 impl MemoryBudget<'_> {
     /// True if the store may hold far less than that of the leader.
-    fn store_lags(&self) -> bool {
+    pub(super) fn store_lags(&self) -> bool {
         self.peers.is_leader_ahead(self.raft)
             || self.meter.applied() < self.raft.log().snapshot().index
     }
@@ -128,7 +128,8 @@ impl MemoryBudget<'_> {
         };
         let soft = tier.disk_max;
         let hard = self.meter.hard_disk_limit(tier);
-        let of_disk = MemoryLimit { soft, hard, load: load as u32, is_disk: true };
+        let of_disk =
+            MemoryLimit { load: load as u32, is_disk: true, ..MemoryLimit::new(soft, hard) };
         // Eviction needs its limit early, so that writes do not wait for it.
         let early = if self.meter.evictable == Evictable::Off { 0 } else { max / 8 };
         if !self.meter.is_full_at(self.used() + early) {
