@@ -326,10 +326,11 @@ fn a_full_node_splits_a_string_into_many_parts() {
 
 #[test]
 #[ignore = "long: .ci/release"]
-fn a_full_node_survives_a_phrase_with_millions_of_positions() {
+fn a_full_node_finds_a_phrase_with_millions_of_positions() {
     let (text, query) = ("x ".repeat(7_500_000), "FT.SEARCH docs \"x,x\" NOCONTENT");
     query_full_node("TEXT", &text, &[query], &|reply| {
-        assert!(reply.error().is_none_or(|it| it.starts_with("OOM the query")), "{reply:?}");
+        assert_eq!(reply.error(), None);
+        assert_eq!(reply.items()[1].text(), "long");
     });
 }
 
