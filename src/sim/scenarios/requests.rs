@@ -77,6 +77,11 @@ pub(super) fn fill_a_process(stage: &mut impl Stage) {
     expect(stage, FOLLOWER, "SCARD set", "1");
     expect(stage, FOLLOWER, "DEL old", "1");
 
+    // Only its length shows that this write is too much for the follower.
+    stage.node(FOLLOWER).limit_process(WORKING_BYTES, Some(300));
+    stage.pass(5 * MOMENT);
+    expect(stage, LEADER, &format!("SET new {}", "v".repeat(600)), "OOM");
+
     stage.node(FOLLOWER).limit_process(WORKING_BYTES, Some(1 << 20));
     stage.pass(5 * MOMENT);
     expect(stage, LEADER, "SET new 1", "OK");

@@ -7,6 +7,9 @@ use nodesync_raft::replica::{Input, ProcessHeadroom};
 use nodesync_store::Store;
 use parking_lot::Mutex;
 
+/// A write may end this far beyond the free memory, as in the margin of a real process.
+const MARGIN_BYTES: u64 = 128;
+
 /// The bytes by which a process may still grow. The default is far from any limit.
 #[derive(Clone, Debug, Default)]
 pub struct SimGauge(Arc<Mutex<Option<u64>>>);
@@ -27,7 +30,7 @@ impl SimGauge {
     /// The measurement for the replica of this store.
     pub fn input(&self, store: &Store) -> Input {
         let free = *self.0.lock();
-        let data_max = free.map(|free| store.bounded_bytes() + free);
+        let data_max = free.map(|free| store.bounded_bytes() + free + MARGIN_BYTES);
         Input::ProcessMeasured(ProcessHeadroom { free, data_max, counts_addresses: false })
     }
 }

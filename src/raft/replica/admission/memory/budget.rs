@@ -204,7 +204,8 @@ impl<'a> MemoryBudget<'a> {
 
     /// True if there is no memory for a write of this length, and eviction will free none.
     pub fn lacks_memory_for(&self, len: usize) -> bool {
-        (self.is_any_member_full() || !self.has_memory_for(len)) && !self.can_evict_for(len)
+        let is_short = self.is_any_member_full() || !self.has_memory_for(len);
+        is_short && !self.can_evict_for(len) || self.exceeds_process_of_peer(len)
     }
 
     /// True if there is memory for a write of this length.
@@ -220,7 +221,7 @@ impl<'a> MemoryBudget<'a> {
     }
 
     /// True if a write of this length will fit after evictions, if it does not fit already.
-    fn can_evict_for(&self, len: usize) -> bool {
+    pub(super) fn can_evict_for(&self, len: usize) -> bool {
         let needed = COPIES * len as u64;
         let max = self.meter.max;
         let helps = match self.meter.evictable {

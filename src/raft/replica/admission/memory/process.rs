@@ -19,6 +19,9 @@ use crate::replica::log::Log;
 /// by this. An eviction frees pages only after defragmentation, and must not empty the cache first.
 const DESCENT_PARTS: u64 = 256;
 
+/// A cache refuses no shorter write for its length: the margin of a process holds it.
+const LONG_WRITE_BYTES: usize = 1 << 20;
+
 /// The latest measurement of a process that is near its limit.
 #[derive(Clone, Copy, Debug)]
 struct Pressure {
@@ -104,8 +107,10 @@ impl MemoryBudget<'_> {
         };
         // A node that catches up holds entries or a second state for a while. Like the log of a
         // node that is bypassed, these must not cost the other members their writes.
-        let is_behind = self.store_lags() || self.meter.is_replaying() || self.node.is_bypassed;
+        let is_behind = self.store_lags() || self.node.is_bypassed;
         if let Some(tier) = self.meter.tier() {
+            // Its figure goes by its own data, and the missing data may take little memory.
+            let is_behind = is_behind || self.meter.is_replaying();
             return if is_behind {
                 limit
             } else {
@@ -120,6 +125,19 @@ impl MemoryBudget<'_> {
             process = process.min(hard);
         }
         MemoryLimit { soft: limit.soft.min(NO_LIMIT), hard, process, ..limit }
+    }
+
+    /// True if the process of a peer cannot hold a write of this length, and no eviction will come
+    /// first. The log would refuse it too late: the peer must receive the entry to apply it.
+    pub(super) fn exceeds_process_of_peer(&self, len: usize) -> bool {
+        let size = self.meter.data + len as u64;
+        let mut limits = self.peers.live_heartbeats().map(|heartbeat| heartbeat.memory_limit);
+        // If the hard limit of a peer is no higher, the rules of `maxmemory` protect it.
+        if !limits.any(|limit| limit.process < limit.hard.min(size)) {
+            return false;
+        }
+        let is_long = len >= LONG_WRITE_BYTES;
+        !self.can_evict_for(len) || is_long && self.eviction_needed_for(len).is_none()
     }
 
     fn within_tiered_process(
