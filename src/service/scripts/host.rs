@@ -28,7 +28,7 @@ use nodesync_store::{
 };
 
 pub(super) use self::messages::JobMessages;
-use super::memory::{RoundMemory, SMALL_BYTES};
+use super::memory::{RoundGrant, SMALL_BYTES};
 use crate::completion::Ticket;
 use crate::speculation::{Branches, RUNS_BEFORE_SUSPENSION};
 
@@ -228,7 +228,7 @@ pub(super) struct Workspace {
     /// The most memory of a script in the interpreter, and as much again for its keys, its writes
     /// and its result.
     pub memory_limit: usize,
-    pub memory: RoundMemory,
+    pub memory: RoundGrant,
     /// The memory of the running script in the interpreter.
     lua_bytes: usize,
     busy: Vec<Busy>,
@@ -290,7 +290,7 @@ impl Workspace {
     ) -> Workspace {
         let time_limit = node.time_limit();
         let quarter = node.maxmemory().map_or(usize::MAX, |bytes| bytes / 4);
-        let mut memory = RoundMemory::default();
+        let mut memory = RoundGrant::default();
         let pool = transaction.store().working_memory();
         if pool.has_address_limit() {
             memory.look(pool);

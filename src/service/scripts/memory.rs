@@ -14,9 +14,9 @@ pub(super) const SMALL_BYTES: usize = 2 << 20;
 /// The pool is asked again when the need has changed by this much.
 const LOOK_STEP_BYTES: usize = 256 << 10;
 
-/// The reservation of a round.
+/// The bytes that a round may use without asking the pool again, and its reservation.
 #[derive(Default)]
-pub(super) struct RoundMemory {
+pub(super) struct RoundGrant {
     /// `None` while the round is small.
     pub reserved: Option<Reserved>,
     /// The bytes that the request of the current job holds. The job must not wait for them.
@@ -43,7 +43,7 @@ struct Look {
     block: usize,
 }
 
-impl RoundMemory {
+impl RoundGrant {
     /// Asks the pool how far the round can grow.
     pub fn look(&mut self, memory: &WorkingMemory) {
         let own = self.own();
@@ -136,7 +136,7 @@ mod tests {
 
     #[test]
     fn a_round_gets_the_free_memory_once_although_its_copies_come_later() {
-        let ((memory, free), mut round) = (pool(160), RoundMemory::default());
+        let ((memory, free), mut round) = (pool(160), RoundGrant::default());
         round.resize(&memory, 100 * MB);
         assert_eq!((round.granted, memory.used()), (160 * MB, 100 * MB));
         free.store(135, Relaxed);
@@ -150,7 +150,7 @@ mod tests {
 
     #[test]
     fn a_first_block_that_fits_only_the_budget_is_refused() {
-        let ((memory, _), mut round) = (pool(20), RoundMemory::default());
+        let ((memory, _), mut round) = (pool(20), RoundGrant::default());
         round.resize(&memory, 0);
         round.resize(&memory, 40 * MB);
         assert!(round.is_refused() && memory.used() == 0);
@@ -158,7 +158,7 @@ mod tests {
 
     #[test]
     fn a_round_waits_for_other_requests_and_not_for_its_own() {
-        let ((memory, _), mut round) = (pool(20), RoundMemory::default());
+        let ((memory, _), mut round) = (pool(20), RoundGrant::default());
         let _held = memory.force(Consumer::Request, 40 * MB);
         round.resize(&memory, 30 * MB);
         assert!(round.is_refused());

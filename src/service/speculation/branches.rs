@@ -30,7 +30,7 @@ use self::long_values::Staging;
 pub use self::long_values::{LongValue, LongWrite, ValueOrigin, ValueSource};
 use self::waiting::Waiting;
 use super::clock_readings::ClockReadings;
-use super::memory::AttemptMemory;
+use super::memory::AttemptReservation;
 use super::stage::{BranchStage, Effect};
 
 /// The most bytes of the commands and outcomes of all runs.
@@ -90,7 +90,7 @@ pub struct Branches {
     /// The encoded commands that rebuild some keys. They only improve the guesses.
     copies: BTreeMap<Key, Bytes>,
     bytes: usize,
-    pub memory: AttemptMemory,
+    pub memory: AttemptReservation,
     staging: Option<Staging>,
     /// The groups that may lack the newest feature level, each with its level if that is known.
     pub older_groups: BTreeMap<GroupId, Option<Level>>,
@@ -159,7 +159,7 @@ impl Branches {
     /// No calls yet, of an attempt that goes by these owners.
     pub fn new(store: Arc<Store>, owners: SlotMap<Owner>, clock: UnixTime) -> Branches {
         Branches {
-            memory: AttemptMemory::new(store.working_memory()),
+            memory: AttemptReservation::new(store.working_memory()),
             staging: None,
             older_groups: BTreeMap::new(),
             too_old: None,

@@ -8,8 +8,9 @@ use nodesync_base::types::{
 };
 use nodesync_commands::Headroom;
 
-/// The reservation for the commands, outcomes and values that an attempt holds.
-pub struct AttemptMemory {
+/// The reservation for the commands, outcomes and values that an attempt holds. It keeps the
+/// pool's first refusal, because the attempt can end only after its run.
+pub struct AttemptReservation {
     pool: Arc<WorkingMemory>,
     bytes: usize,
     /// The part of them that the sessions have reserved with their requests.
@@ -19,10 +20,10 @@ pub struct AttemptMemory {
     shortage: Option<Shortage>,
 }
 
-impl AttemptMemory {
-    pub(super) fn new(pool: &Arc<WorkingMemory>) -> AttemptMemory {
+impl AttemptReservation {
+    pub(super) fn new(pool: &Arc<WorkingMemory>) -> AttemptReservation {
         let reserved = pool.empty(Consumer::Transaction);
-        AttemptMemory {
+        AttemptReservation {
             pool: Arc::clone(pool),
             bytes: 0,
             prepaid: 0,

@@ -14,7 +14,7 @@ const WORKING_BYTES: usize = 1 << 20;
 /// The length of a member and of each key's name. Neither is small for that budget.
 const LONG_LEN: usize = 10_000;
 
-/// So many names exceed the share that listings get beside other work.
+/// A listing of fewer names would reserve no memory.
 const LONG_KEYS: usize = 30;
 
 const COMPUTATION: &str = "SUNION set set";
