@@ -10,6 +10,7 @@ been killed shows a figure above it. It needs Linux and redis-py.
 """
 
 import argparse
+import math
 import random
 import tempfile
 import time
@@ -56,21 +57,23 @@ TYPES: dict[str, tuple[Maker, Maker]] = {
 # The sizes of the cache's values, each for the time in which one server gets `maxmemory` twice.
 CACHE_SIZES = (300, 700, 1500, 3000, 6000, 12000, 6000, 3000, 1500, 700)
 
+# About the bytes of one batch of the cache's writes, and those between two looks at the size of the data.
+BATCH_BYTES, DATA_SAMPLE_BYTES = 200_000, 2_000_000
+
 # One key in this many is read again and again, until this many newer ones are.
 HOT_EVERY, HOT_KEYS = 20, 20_000
 
 
 @contextmanager
-def running(arguments: argparse.Namespace, maxmemory: int, policy: str) -> Iterator[list[Server]]:
+def running(arguments: argparse.Namespace, our_flags: list[str], their_flags: list[str]) -> Iterator[list[Server]]:
     """Runs one empty node and one empty Valkey."""
     with tempfile.TemporaryDirectory(dir=arguments.dir) as name, ExitStack() as stack:
         our_port, their_port = free_ports(2)
-        both = ["--dir", name, "--maxmemory", str(maxmemory), "--maxmemory-policy", policy]
-        our_line = [arguments.nodesync, str(our_port), *both, "--process-memory", f"{arguments.limit_mb}mb"]
-        their_line = [arguments.valkey, "--port", str(their_port), "--bind", "127.0.0.1", "--save", "", *both]
+        our_line = [arguments.nodesync, str(our_port), "--process-memory", f"{arguments.limit_mb}mb", *our_flags]
+        their_line = [arguments.valkey, "--port", str(their_port), "--bind", "127.0.0.1", "--save", "", *their_flags]
         logs = Path(stack.enter_context(tempfile.TemporaryDirectory(dir=arguments.dir)))
-        ours = Server("NodeSync", our_port, [our_line], logs / "nodesync.log")
-        theirs = Server("Valkey", their_port, [their_line], logs / "valkey.log")
+        ours = Server("NodeSync", our_port, [[*our_line, "--dir", name]], logs / "nodesync.log")
+        theirs = Server("Valkey", their_port, [[*their_line, "--dir", name]], logs / "valkey.log")
         for server in ours, theirs:
             stack.callback(server.kill)
             server.start()
@@ -85,12 +88,17 @@ def anonymous_mb(server: Server) -> float:
     return int(status.partition("RssAnon:")[2].split()[0]) / 1024
 
 
+def data_mb(server: Server) -> float:
+    info: bytes = server.client.call("INFO", "memory")
+    return int(info.partition(b"used_memory_dataset:")[2].split()[0]) / MB
+
+
 def deletions(arguments: argparse.Namespace) -> None:
     print(f"| MB after {arguments.wait} s | NodeSync | Valkey | ratio |\n|---|---:|---:|---:|")
     for name in arguments.types or TYPES:
         write, delete = TYPES[name]
-        # Some types take more memory than their bytes, and no write may be refused.
-        with running(arguments, arguments.limit_mb * MB * 3 // 4, "noeviction") as servers:
+        # No write may be refused. Some types count more than their bytes, and Valkey gives each stream 4 KB.
+        with running(arguments, ["--maxmemory", str(arguments.limit_mb * MB * 3 // 4)], []) as servers:
             for size in ROUND_SIZES:
                 numbers = range(size * MB, size * MB + ROUND_BYTES // (size + 100))
                 values = [(number, random.randbytes(size)) for number in numbers]
@@ -104,12 +112,12 @@ def deletions(arguments: argparse.Namespace) -> None:
 
 
 def cache_batches(maxmemory: int) -> Iterator[list[Command]]:
-    """Batches of about 200 KB of writes, each with reads of the hot keys in turn."""
+    """Batches of writes, each with reads of the hot keys in turn."""
     number = read = 0
     while True:
         for size in CACHE_SIZES:
-            count, value = 200_000 // size, random.randbytes(2 * size)
-            for _ in range(2 * maxmemory // 200_000):
+            count, value = BATCH_BYTES // size, random.randbytes(2 * size)
+            for _ in range(2 * maxmemory // BATCH_BYTES):
                 lengths = (random.randrange(size * 3 // 4, size * 5 // 4) for _ in range(count))
                 batch: list[Command] = [["SET", number + at, value[:length]] for at, length in enumerate(lengths)]
                 number += count
@@ -131,18 +139,25 @@ def refusals(server: Server, batch: list[Command]) -> int:
 
 def cache(arguments: argparse.Namespace) -> None:
     maxmemory = arguments.limit_mb * MB * 7 // 10
-    print("| until second | GB written | NodeSync: peak MB | refused | Valkey: peak MB |\n|---:|---:|---:|---:|---:|")
-    with running(arguments, maxmemory, "allkeys-lru") as servers:
+    flags = ["--maxmemory", str(maxmemory), "--maxmemory-policy", "allkeys-lru"]
+    print("| until second | GB written | NodeSync: peak MB | least data MB | refused | Valkey: peak MB |")
+    print("|---:|---:|---:|---:|---:|---:|")
+    with running(arguments, flags, flags) as servers:
         batches, begun, written = cache_batches(maxmemory), time.monotonic(), 0
         for row in range(1, 7):
             peaks, refused, end = [0.0, 0.0], 0, arguments.seconds * row / 6
+            # A node could also stay below its limit by evicting too much.
+            least_data = math.inf
             while time.monotonic() < begun + end:
                 batch = next(batches)
                 refused += refusals(servers[0], batch)
                 refusals(servers[1], batch)
-                written += 200_000
+                written += BATCH_BYTES
                 peaks = [max(peak, anonymous_mb(server)) for peak, server in zip(peaks, servers, strict=True)]
-            print(f"| {end:.0f} | {written / 1e9:.1f} | {peaks[0]:.0f} | {refused} | {peaks[1]:.0f} |", flush=True)
+                if written >= maxmemory and written % DATA_SAMPLE_BYTES == 0:
+                    least_data = min(least_data, data_mb(servers[0]))
+            ours = f"{peaks[0]:.0f} | {least_data:.0f} | {refused}"
+            print(f"| {end:.0f} | {written / 1e9:.1f} | {ours} | {peaks[1]:.0f} |", flush=True)
 
 
 def main() -> None:
