@@ -14,6 +14,7 @@ mod copy_limit;
 mod databases;
 mod deferred_reads;
 mod defrag;
+mod defrag_pages;
 mod entries;
 mod fields;
 mod fields_model;
