@@ -226,7 +226,7 @@ fn a_follower_is_cut_off_once_it_has_been_stuck_for_the_timeout() {
 #[test]
 fn a_long_snapshot_needs_more_log_and_a_failed_one_a_pause() {
     let mut schedule = SnapshotSchedule::new(SECOND);
-    let pace = SnapshotPace { log_bytes_min: 100, arriving: 0 };
+    let pace = SnapshotPace { log_bytes_min: 100, arriving: 0, needs_gap: false };
     schedule.note_begun();
     assert!(!schedule.may_begin());
     schedule.note_taken(800);
@@ -238,6 +238,23 @@ fn a_long_snapshot_needs_more_log_and_a_failed_one_a_pause() {
     schedule.note_failed(NOW);
     assert!(!schedule.take_retry(NOW) && !schedule.may_begin());
     assert!(schedule.take_retry(NOW + SECOND) && schedule.may_begin());
+}
+
+#[test]
+fn a_process_near_its_limit_gets_a_gap_between_two_snapshots() {
+    let pace = |needs_gap| SnapshotPace { log_bytes_min: 100, arriving: 0, needs_gap };
+    // A short snapshot leaves a gap anyway, and the log that a start replays stays bounded.
+    for (during, gap) in [(30, 70), (300, 300), (5_000, 800)] {
+        let mut schedule = SnapshotSchedule::new(SECOND);
+        schedule.note_begun();
+        schedule.add_log(during);
+        schedule.note_taken(0);
+        assert_eq!(schedule.is_due(pace(false)), during >= 100);
+        schedule.add_log(gap - 1);
+        assert!(!schedule.is_due(pace(true)), "{during}");
+        schedule.add_log(1);
+        assert!(schedule.is_due(pace(true)), "{during}");
+    }
 }
 
 #[test]

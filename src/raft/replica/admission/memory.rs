@@ -176,6 +176,12 @@ impl MemoryMeter {
         self.replays_upto.take_if(|last| size.applied >= *last);
     }
 
+    /// True if the process was near its limit at the latest measurement.
+    #[inline]
+    pub fn is_process_near_limit(&self) -> bool {
+        self.process.is_near_limit()
+    }
+
     /// Notes whether writes are refused. Returns true if that has changed, and needs a report.
     pub fn note_full(&mut self, is_full: bool) -> bool {
         std::mem::replace(&mut self.reported_full, is_full) != is_full

@@ -225,6 +225,7 @@ impl Admission<'_> {
         SnapshotPace {
             log_bytes_min: self.snapshot_log_bytes() as u64,
             arriving: self.budget.meter.tier().map_or(0, |tier| tier.arriving),
+            needs_gap: self.budget.meter.is_process_near_limit(),
         }
     }
 

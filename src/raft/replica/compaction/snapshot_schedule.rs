@@ -33,6 +33,9 @@ pub(in crate::replica) struct SnapshotPace {
     pub log_bytes_min: u64,
     /// The bytes of the slots that move here. Each snapshot copies them.
     pub arriving: u64,
+    /// True if the process is near its memory limit. It then needs time between two snapshots to
+    /// defragment, because a value that a snapshot shares cannot move.
+    pub needs_gap: bool,
 }
 
 /// The effect that a snapshot would have on the disk, in bytes.
@@ -57,6 +60,8 @@ pub(in crate::replica) struct SpaceOutlook {
 pub(in crate::replica) struct SnapshotSchedule {
     /// The bytes of entries that were committed since the latest snapshot began.
     log_bytes: usize,
+    /// The part of them that was committed while it was written; 0 until it has ended.
+    log_bytes_during: usize,
     /// The length of the latest snapshot that this process took.
     snapshot_bytes: u64,
     /// More than one if the apply thread has begun a snapshot of its own.
@@ -88,8 +93,13 @@ impl SnapshotSchedule {
     /// True if the log has grown enough to be worth a snapshot. A long snapshot needs more log.
     pub fn is_due(&self, pace: SnapshotPace) -> bool {
         let least = pace.log_bytes_min;
-        let due = (self.snapshot_bytes / SNAPSHOT_PART)
-            .clamp(least, least.saturating_mul(SNAPSHOT_LOGS_MAX));
+        let most = least.saturating_mul(SNAPSHOT_LOGS_MAX);
+        let mut due = (self.snapshot_bytes / SNAPSHOT_PART).clamp(least, most);
+        if pace.needs_gap {
+            // Under steady writes the gap then lasts as long as the snapshot before it.
+            let during = self.log_bytes_during as u64;
+            due = due.max(during + during.min(most));
+        }
         // At a fixed interval, the writes for a huge slot would grow with the square of its size.
         self.log_bytes as u64 >= due.max(pace.arriving / 2)
     }
@@ -141,7 +151,7 @@ impl SnapshotSchedule {
 
     pub fn note_begun(&mut self) {
         self.under_way += 1;
-        self.log_bytes = 0;
+        (self.log_bytes, self.log_bytes_during) = (0, 0);
         // Data that was deleted before will not be in it.
         self.state_peak = 0;
     }
@@ -150,6 +160,7 @@ impl SnapshotSchedule {
     pub fn note_taken(&mut self, bytes: u64) {
         self.under_way = self.under_way.saturating_sub(1);
         self.snapshot_bytes = bytes;
+        self.log_bytes_during = self.log_bytes;
         // It releases the log before it and the former snapshot.
         self.is_space_outdated = true;
         self.backoff = SnapshotBackoff::default();
@@ -164,7 +175,7 @@ impl SnapshotSchedule {
     /// Notes that a peer's snapshot has replaced the log.
     pub fn note_installed(&mut self) {
         self.backoff = SnapshotBackoff::default();
-        self.log_bytes = 0;
+        (self.log_bytes, self.log_bytes_during) = (0, 0);
     }
 
     /// Notes whether a snapshot would fit. A change to true cuts the pause short.

@@ -55,6 +55,11 @@ impl ProcessMeter {
         });
     }
 
+    #[inline]
+    pub fn is_near_limit(&self) -> bool {
+        self.pressure.is_some()
+    }
+
     /// The most memory in use; `u64::MAX` while the process is far from its limit.
     #[inline]
     pub fn ceiling(&self) -> u64 {
