@@ -1,7 +1,10 @@
 //! The memory of deleted values returns to the system, although a few of their neighbours survive.
 
+use std::thread;
+use std::time::Duration;
+
 use crate::common::client::{Reply, Resp, ask};
-use crate::common::cluster::Cluster;
+use crate::common::cluster::{Cluster, patient_client};
 use crate::common::{SOON, busy, eventually};
 
 /// The values of 2 KB in each round. One in 16 survives, so nearly each page of 64 KB keeps one.
@@ -75,4 +78,66 @@ fn without_activedefrag_the_doctor_advises_a_purge_which_aborts_no_watch() {
     await_return(client, before);
     let replies = client.pipeline(&[vec!["MULTI"], vec!["SET", "k", "1"], vec!["EXEC"]]).unwrap();
     assert_eq!(replies[2].items().len(), 1, "{replies:?}");
+}
+
+#[test]
+fn memory_returns_after_a_backup_that_has_outlasted_the_deletions() {
+    let _busy = busy();
+    let cluster = Cluster::start(1, &FLAGS);
+    let (client, mut reader) = (&mut cluster.nodes[0].resp(), cluster.nodes[0].resp());
+    let before = number(client, "used_memory_rss");
+    send_each(client, "SET k# @", 0..COUNT);
+    let is_open = || matches!(ask(&mut reader, "BACKUP"), Reply::Array(_)).then_some(());
+    eventually("the backup is open", SOON, is_open);
+    send_each(client, "DEL k#", (0..COUNT).filter(|number| number % 16 != 0));
+    // A cycle that does not wait for the backup ends in this time, and is the last one.
+    thread::sleep(Duration::from_secs(3));
+    drop(reader);
+    await_return(client, before);
+}
+
+/// Sends commands that may be repeated. Near its limit a node may refuse them for a while.
+fn send_until_done(client: &mut Resp, commands: impl Iterator<Item = Vec<String>>) {
+    for batch in Vec::from_iter(commands).chunks(250) {
+        eventually("the cluster takes a batch", SOON, || {
+            let replies = client.pipeline(batch).unwrap();
+            replies.iter().all(|reply| reply.error().is_none()).then_some(())
+        });
+    }
+}
+
+/// Three nodes get rounds of values of 1, 2 and 4 KB. Each round removes 95 % of its keys by its
+/// line of `removals`. No later value fits into the gaps, so the rounds add up unless values move.
+fn run_rounds(limit_mb: u64, round_mb: usize, removals: [&str; 3]) {
+    let _busy = busy();
+    let cluster = Cluster::start(3, &[&format!("--process-memory={limit_mb}mb"), FLAGS[1]]);
+    let client = &mut patient_client(&cluster.nodes[2]);
+    let before = Vec::from_iter(cluster.nodes.iter().map(|it| it.info_number("used_memory_rss")));
+    for (len, removal) in [1_000, 2_000, 4_000].into_iter().zip(removals) {
+        let (numbers, key) = (0..(round_mb << 20) / (len + 100), |at| format!("{len}:{at}"));
+        let set = |at| vec!["SET".into(), key(at), "v".repeat(len)];
+        let remove = |at| removal.split(' ').map(|word| word.replace('#', &key(at))).collect();
+        send_until_done(client, numbers.clone().map(set));
+        send_until_done(client, numbers.filter(|at| at % 20 != 0).map(remove));
+    }
+    let survivors = 3 * (round_mb << 20) as u64 / 20;
+    for (node, before) in cluster.nodes.iter().zip(before) {
+        // A follower that lags is small too, so let it apply all rounds first.
+        assert_eq!(ask(&mut node.resp(), "STRLEN 4000:0").number(), Some(4_000));
+        await_return(&mut node.resp(), before + survivors);
+        let peak_mb = node.peak_resident_bytes().div_ceil(1 << 20);
+        assert!(peak_mb <= limit_mb, "{} has taken {peak_mb} MB", node.port);
+    }
+}
+
+#[test]
+fn three_nodes_stay_within_their_limit_while_the_sizes_of_values_change() {
+    run_rounds(128, 28, ["DEL #", "PEXPIRE # 1", "DEL #"]);
+}
+
+#[test]
+#[ignore = "long: .ci/release"]
+fn three_nodes_of_256_mb_take_rounds_of_90_mb() {
+    run_rounds(256, 90, ["DEL #"; 3]);
+    run_rounds(256, 90, ["PEXPIRE # 1"; 3]);
 }

@@ -84,7 +84,7 @@ impl<'a> DefragDriver<'a> {
     }
 
     /// Works for the cycle's share of the time since its latest turn. Call it also before a
-    /// snapshot begins: under load the next one follows at once, and leaves no other gap.
+    /// snapshot begins: under load the next one may follow at once, and leave no other gap.
     pub fn take_turn(&mut self, writer: &mut Writer, snapshots: &RunningSnapshots) {
         let Some(cycle) = &mut self.cycle else { return };
         let begun = Instant::now();
@@ -128,6 +128,11 @@ impl Cycle {
         deadline: Instant,
         counts: &mut DefragCounts,
     ) -> DefragStep {
+        // A walk would skip all that the backup shares, and end without a gain. On an idle node no
+        // further cycle would follow. A backup spills to the disk before memory runs out.
+        if snapshots.is_backup_running() {
+            return DefragStep::Shared;
+        }
         // The first walk moves nothing, and would count each allocation as a miss.
         let mut uncounted = DefragCounts::default();
         loop {

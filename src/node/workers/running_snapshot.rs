@@ -107,6 +107,11 @@ impl RunningSnapshots {
         self.all().any(|running| !running.has_ended())
     }
 
+    /// True if a backup shares the records, even if it has given the slots back.
+    pub fn is_backup_running(&self) -> bool {
+        self.backups.iter().any(|backup| !backup.has_ended())
+    }
+
     /// Blocks the apply thread within an entry, as long as the reason requires.
     pub fn throttle(&self, shared: &Shared, reason: &WaitFor<'_>) {
         match reason {
