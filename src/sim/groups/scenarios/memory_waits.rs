@@ -14,8 +14,8 @@ const SHORTAGE: Duration = Duration::from_millis(2_000);
 /// Enough for a request that is woken.
 const AFTER_RELEASE: Duration = Duration::from_millis(400);
 
-/// Four such names are packed in the working memory.
-const NAME_LEN: usize = 80_000;
+/// Five such names are packed in the working memory.
+const NAME_LEN: usize = 60_000;
 
 /// The payload of Redis for a string of 0x3f48 bytes. Version 12 needs no checksum.
 fn payload() -> String {
@@ -25,7 +25,7 @@ fn payload() -> String {
 impl Federation {
     pub(super) fn wait_for_working_memory(&mut self) {
         let long = "x".repeat(NAME_LEN);
-        for number in 0..4 {
+        for number in 0..5 {
             self.expect(B, &format!("SET {number}{long}{{b}} v"), "OK");
         }
         // The group A answers before B, so a listing has this name when it must begin anew.
@@ -58,7 +58,7 @@ impl Federation {
         drop(taken);
         let reply = self.reply(&client);
         let counts = [reply.matches("x{a}").count(), reply.matches("x{b}").count()];
-        self.demand(HOLDS, &format!("{reply:.80} has each name once"), counts == [1, 4]);
+        self.demand(HOLDS, &format!("{reply:.80} has each name once"), counts == [1, 5]);
     }
 
     fn set_budget_of_b(&mut self, bytes: usize) {
