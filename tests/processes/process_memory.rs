@@ -78,11 +78,17 @@ fn a_short_write_adds_only_as_much_as_the_process_can_hold() {
         assert!((0..40).all(|batch| write_batch(client, batch)));
         assert!(is_oom(&ask(client, HUGE)), "{flags:?}");
         assert!(is_oom(&in_transaction(client, HUGE)), "{flags:?}");
-        assert_eq!(ask(client, "SETRANGE long 20000000 x").error(), None, "{flags:?}");
-        // Each copy fits alone. A start would load them separately.
-        let copies = "for i = 1, 8 do redis.call('COPY', 'long', 'copy' .. i) end";
-        assert!(is_oom(&client.call(&["EVAL", copies, "0"]).unwrap()), "{flags:?}");
-        assert_eq!(ask(client, "DEL long huge copy1").number(), Some(1));
+        assert_eq!(ask(client, "SETRANGE long 25000000 x").error(), None, "{flags:?}");
+        // Each result fits alone, and they come faster than the measurements.
+        let keys = Vec::from_iter((0..8).map(|number| format!("result{number}")));
+        let writes = Vec::from_iter(keys.iter().map(|key| vec!["BITOP", "NOT", key, "long"]));
+        let replies = client.pipeline(&writes).unwrap();
+        assert_eq!(replies[0].error(), None, "{flags:?}");
+        assert!(
+            replies.iter().all(|reply| reply.error().is_none() || is_oom(reply)),
+            "{replies:?}"
+        );
+        assert_eq!(ask(client, "DEL huge").number(), Some(0));
         assert!(node.peak_resident_bytes() <= LIMIT_MB << 20, "{}", node.peak_resident_bytes());
     }
 }
