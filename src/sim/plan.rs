@@ -97,6 +97,8 @@ pub struct Plan {
     pub flushes_documents: bool,
     /// True if a single group ends with a load of more data than memory.
     pub has_bulk_load: bool,
+    /// True if a node keeps its settings of tiering at a start, instead of drawing new ones.
+    pub keeps_tier_settings: bool,
     /// The least time of a long job on a reader thread.
     pub long_read: Duration,
 }
@@ -179,6 +181,7 @@ impl Plan {
             tombstone_weight: 1,
             flushes_documents: false,
             has_bulk_load: false,
+            keeps_tier_settings: false,
             long_read: Duration::ZERO,
             old_releases: Vec::new(),
         }

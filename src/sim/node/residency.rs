@@ -33,7 +33,9 @@ const CHANGE_EVERY: u64 = 200;
 impl Node<'_> {
     /// Gives a node new settings, at a start or while it runs.
     pub(super) fn draw_tier_settings(&mut self) {
-        if self.plan.has(Feature::Tiering) {
+        if self.plan.keeps_tier_settings {
+            self.set_tier_settings(self.machine.tier);
+        } else if self.plan.has(Feature::Tiering) {
             let drawn = TierSettings::draw(self.rng, self.plan.settings.memory_max);
             self.set_tier_settings(if self.nemesis.is_calm() { drawn.unbounded() } else { drawn });
         }

@@ -93,8 +93,10 @@ pub(super) fn index_cold_documents(stage: &mut impl Stage) {
     expect(stage, FOLLOWER, "FT.CREATE all PREFIX 1 d: SCHEMA t TAG", "OK");
     check_lone_failure(stage);
 
+    stage.plan_mut().keeps_tier_settings = true;
     (FOLLOWER..=LEADER).for_each(|node| stage.node(node).kill());
     (FOLLOWER..=LEADER).for_each(|node| stage.node(node).start());
+    stage.plan_mut().keeps_tier_settings = false;
     limit_tiers(stage);
     stage.wait("all nodes serve", RECOVERY_MAX, |view| view.all_serve_under_the_highest());
     check_lone_failure(stage);
