@@ -325,6 +325,8 @@ struct OpenCall {
     without_space: Vec<usize>,
     /// Its outcomes if an offered response never arrives.
     fallback: Option<Vec<Outcome>>,
+    /// The copy whose offered response waits for the working memory of this node.
+    unfetched: Option<u64>,
 }
 
 impl OpenCall {
@@ -417,6 +419,7 @@ impl Calls {
             refused: None,
             without_space: Vec::new(),
             fallback: None,
+            unfetched: None,
         };
         let name = self.last_number + 1;
         self.open.insert(name, call);
@@ -551,6 +554,7 @@ impl Calls {
         };
         let call = self.open.get_mut(&name).expect("a call that ends takes its copies along");
         call.fallback = fallback;
+        call.unfetched = Some(number);
         let others: Vec<u64> = call.unanswered.extract_if(.., |it| *it != number).collect();
         let addresses = call.addresses.clone();
         let deadline = call.deadline;
@@ -564,6 +568,13 @@ impl Calls {
     /// True while a call waits for the response to this copy.
     pub fn is_awaited(&self, number: u64) -> bool {
         self.copies.contains_key(&number)
+    }
+
+    /// Notes that the offered response to this copy has got its memory.
+    pub fn begin_fetch(&mut self, number: u64) {
+        if let Some(call) = self.copies.get(&number).and_then(|(name, _)| self.open.get_mut(name)) {
+            call.unfetched = None;
+        }
     }
 
     /// Lets the call of an offered response wait until this time at least.
@@ -595,6 +606,14 @@ impl Calls {
             let call = &self.open[&name];
             if call.next_at < call.send_at.min(call.deadline) {
                 self.probe(now, name);
+                continue;
+            }
+            // The member has answered, so the client must not take this time-out for an outage.
+            if let Some(number) = call.unfetched
+                && now >= call.deadline
+                && self.is_awaited(number)
+            {
+                self.decline(number);
                 continue;
             }
             if let Some(number) = call.unanswered.last() {
@@ -826,6 +845,22 @@ mod tests {
         }
         let asked: Vec<&str> = calls.outbox.iter().map(|copy| copy.0.as_str()).collect();
         assert_eq!(asked, ["a", "b", "b"]);
+    }
+
+    #[test]
+    fn a_response_that_gets_no_memory_in_time_is_no_outage() {
+        for (is_fetched, expected) in [(false, Unknown::Dropped), (true, Unknown::TimedOut)] {
+            let (mut calls, mut hints) = (Calls::default(), Hints::default());
+            let call = Addressed { to: 1, call: Call::Metadata };
+            calls.begin(Now(0), callee(false), &call, Purpose::Route(1), Now(1_000));
+            let body = Body::Offered { len: 1_100, fallback: None };
+            calls.responded(Now(1), &mut hints, 1, Some(Response { body, owners: None }));
+            if is_fetched {
+                calls.begin_fetch(1);
+            }
+            calls.tick(Now(1_000), &mut hints);
+            assert!(matches!(calls.ended[..], [(_, Err(why))] if why == expected.into()));
+        }
     }
 
     #[test]

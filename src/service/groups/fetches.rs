@@ -116,6 +116,7 @@ impl Fetches {
             reserve(memory, len, bytes, may_wait).inspect_err(wait).ok()?
         };
         let (number, offered) = first.remove_entry();
+        cx.calls.begin_fetch(number);
         self.running
             .insert(number, Fetch { offered, bytes: Vec::new(), reserved, due_at: Some(now) });
         Some(())

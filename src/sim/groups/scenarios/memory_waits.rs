@@ -34,13 +34,14 @@ impl Federation {
         self.expect(B, &format!("SET long{{b}} {long}"), "OK");
         let script = "EVAL redis.call('INCR',KEYS[1])return(#string.rep('x',3e6)) 2 n{a} n{b}";
         let restore = |key| format!("RESTORE {key}{{b}} 0 {}", payload());
+        let copies = "GETRANGE long{b} 0 -1; GETRANGE long{b} 1 -1";
         // The budget is such that the request is not small, and fits alone.
         let requests = [
             (4 * MB, "KEYS *x{?}".into(), &*long),
             (4 * MB, "LCS word{b} word{b} LEN".into(), "600"),
             (4 * MB, restore("first"), "OK"),
             (4 * MB, format!("MULTI; {}; EXEC", restore("second")), "[OK]"),
-            (4 * MB, "MULTI; GET long{b}; GET long{b}; INCR n{a}; EXEC".into(), &long),
+            (4 * MB, format!("MULTI; {copies}; INCR n{{a}}; EXEC"), &long),
             (16 * MB, script.into(), "3000000"),
         ];
         for (budget, lines, reply) in &requests {
