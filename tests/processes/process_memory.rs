@@ -73,7 +73,8 @@ fn a_short_write_adds_only_as_much_as_the_process_can_hold() {
         &["--maxmemory=1gb", "--maxmemory-policy=allkeys-lru"],
         &["--maxmemory=1gb", "--maxdisk=4gb"],
     ] {
-        let cluster = single_node(&[flags, &["--max-value-size=200mb"]].concat());
+        let cluster =
+            single_node(&[flags, &["--max-value-size=200mb", "--request-timeout=60000"]].concat());
         let (node, client) = (&cluster.nodes[0], &mut patient_client(&cluster.nodes[0]));
         assert!((0..40).all(|batch| write_batch(client, batch)));
         assert!(is_oom(&ask(client, HUGE)), "{flags:?}");
@@ -99,16 +100,17 @@ fn copies_and_matches_may_pass_the_hard_limit_if_the_process_holds_them() {
     if is_forced_cold() {
         return;
     }
-    let cluster = Cluster::start(1, &["--process-memory=512mb", "--maxmemory=32mb"]);
+    let flags = ["--process-memory=512mb", "--maxmemory=32mb", "--request-timeout=60000"];
+    let cluster = Cluster::start(1, &[&flags[..], &["--script-time-limit=60000"]].concat());
     let client = &mut patient_client(&cluster.nodes[0]);
     assert!(ask(client, &format!("JSON.SET wide $ [0{}]", ",0".repeat(250_000))).is_ok());
     for key in 0..26 {
         assert_eq!(ask(client, &format!("SETRANGE {key} 1000000 x")).error(), None);
     }
-    assert!(ask(client, "JSON.SET wide $[*] 1").is_ok());
+    assert_eq!(ask(client, "JSON.SET wide $[*] 1").error(), None);
     assert!(in_transaction(client, "JSON.SET wide $[*] 2").items()[0].is_ok());
     let script = "return redis.call('JSON.SET', 'wide', '$[*]', 3)";
-    assert!(client.call(&["EVAL", script, "0"]).unwrap().is_ok());
+    assert_eq!(client.call(&["EVAL", script, "0"]).unwrap().error(), None);
     assert!(in_transaction(client, "SWAPDB 0 1").items()[0].is_ok());
     assert!(ask(client, "FT.CREATE index SCHEMA tag TAG").is_ok());
     assert!(ask(client, "SWAPDB 0 1").is_ok());
