@@ -101,6 +101,9 @@ pub struct Plan {
     pub keeps_tier_settings: bool,
     /// The least time of a long job on a reader thread.
     pub long_read: Duration,
+    /// True if sessions draw on the pool of their store, as in a server. The budgets of most runs
+    /// are too small for their requests.
+    pub sessions_share_pool: bool,
 }
 
 /// The behaviour of all links, as the seed draws it.
@@ -183,6 +186,7 @@ impl Plan {
             has_bulk_load: false,
             keeps_tier_settings: false,
             long_read: Duration::ZERO,
+            sessions_share_pool: false,
             old_releases: Vec::new(),
         }
     }
@@ -515,6 +519,7 @@ pub fn for_scenario(drawn: Plan, scenario: Scenario, place: usize) -> Plan {
         faults: Vec::new(),
         slow_script_every: 0,
         long_read: Duration::from_secs(if scenario == Scenario::SlowReads { 7 } else { 0 }),
+        sessions_share_pool: scenario == Scenario::MemoryWaits,
         ..drawn
     }
 }

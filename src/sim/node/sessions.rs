@@ -281,6 +281,9 @@ pub fn accept(
     let store = process.writer.store();
     Arc::make_mut(&mut info).access =
         Access::new(store.users().clone(), store.metadata().shared_catalog());
+    if plan.sessions_share_pool {
+        Arc::make_mut(&mut info).limits.working_memory = Arc::clone(store.working_memory());
+    }
     let info = with_notifications(info, plan.notifying_node == Some(node));
     let session = Session::new(number as u64, info);
     let driver = SessionDriver::new(session, timeout);
