@@ -95,18 +95,18 @@ fn a_listing_waits_until_another_one_is_read() {
     start(&mut cluster.nodes[0]);
     cluster.wait_until_ready();
     let [mut client, mut first, mut second] = [(); 3].map(|()| cluster.nodes[0].resp());
-    // Two listings exceed the working memory, and the data leaves no spare memory.
-    let names: Vec<_> = (1_000..1_750).map(|it| it.to_string().repeat(10_000)).collect();
+    // Two listings exceed the working memory and the spare memory together.
+    let names: Vec<_> = (1_000..1_900).map(|it| it.to_string().repeat(10_000)).collect();
     names.iter().for_each(|name| assert_eq!(ask(&mut client, &format!("SET {name} v")), *"OK"));
     first.send(&["KEYS", "*"]).unwrap();
     eventually("the first listing is whole", SOON, || {
-        (client.info("working_memory").parse::<usize>().unwrap() > 29_000_000).then_some(())
+        (client.info("working_memory").parse::<usize>().unwrap() > 35_000_000).then_some(())
     });
     second.send(&["KEYS", "*"]).unwrap();
     eventually("the second listing waits", SOON, || {
         (client.info("working_memory_waiting") == "1").then_some(())
     });
-    expect_replies(vec![first, second], "*750\r\n", request(&names).len());
+    expect_replies(vec![first, second], "*900\r\n", request(&names).len());
     expect_all_released(&cluster.nodes[0]);
 }
 
