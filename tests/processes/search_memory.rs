@@ -326,12 +326,11 @@ fn a_full_node_splits_a_string_into_many_parts() {
 
 #[test]
 #[ignore = "long: .ci/release"]
-fn a_full_node_finds_a_phrase_with_millions_of_positions() {
-    let (text, query) = ("x ".repeat(7_500_000), "FT.SEARCH docs \"x,x\" NOCONTENT");
-    query_full_node("TEXT", &text, &[query], &|reply| {
-        assert_eq!(reply.error(), None);
-        assert_eq!(reply.items()[1].text(), "long");
-    });
+fn a_full_node_refuses_a_phrase_with_millions_of_positions() {
+    // A query may take all free memory, which holds the positions of a few such words.
+    let query = format!("FT.SEARCH docs \"x{}\" NOCONTENT", ",x".repeat(15));
+    let text = "x ".repeat(7_500_000);
+    query_full_node("TEXT", &text, &[&query], &|reply| assert_error(reply, &["OOM the query"]));
 }
 
 /// The first property of all rows of a cursor. It loads `n`, and then the key.
@@ -433,7 +432,10 @@ fn groups_and_neighbours_of_two_groups_are_read_in_batches() {
 fn read_and_drop(node: &Node, count: usize) {
     let (client, user) = (&mut patient_client(node), &mut patient_client(node));
     fill_index(client, count);
-    assert_exceeds_a_cursor(&ask(client, "FT.AGGREGATE docs * LOAD 2 n __key"), count);
+    assert_exceeds_a_cursor(&ask(client, "FT.AGGREGATE docs * LOAD 2 n __key FILTER @n<900"), 900);
+    // A lone merge that does not fit must not wait for the memory of its own partials.
+    let whole = ask(client, "FT.AGGREGATE docs * LOAD 2 n __key");
+    assert!(whole.error().is_none_or(|it| it.starts_with("OOM")), "{:?}", whole.error());
     assert_eq!(read_cursor(client, "*", "FILTER @n>9"), Vec::from_iter(10..count));
     assert_eq!(read_cursor(client, "*", "SORTBY 1 @n LIMIT 300 500"), Vec::from_iter(300..800));
 

@@ -30,7 +30,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::key_filter::KeyFilter;
 use super::position::{check_by_definition, check_in_catalog, covers_any};
 use super::readiness::{CutCheck, Obstacle, Readiness, Share};
-use super::results::MERGE_COPIES;
+use super::results::{MERGE_COPIES, counted_bytes};
 
 /// The longest time that TIMEOUT gives a query, and the meaning of `TIMEOUT 0`.
 const TIME_MAX: Duration = Duration::from_secs(60);
@@ -240,12 +240,18 @@ impl SearchJob {
         let reserved = reserve_for_start(self.start_bytes, awaits_readers, memory)?;
         // A long query must not hold up the queue.
         self.place.leave();
+        let partial_bytes = match &self.task {
+            Task::Merge(_, parts) => counted_bytes(parts),
+            Task::Whole(_) | Task::Share { .. } => 0,
+        };
         let mut run = Run {
             cx,
             readiness: &mut self.readiness,
             check: self.check,
             renews: self.renews,
+            began_alone: memory.is_alone(partial_bytes + reserved.bytes()),
             memory: Budget::unlimited().backed_by(reserved),
+            partial_bytes,
             awaits_readers,
         };
         let began = cx.store.timer.now();
@@ -322,6 +328,10 @@ struct Run<'a, 'c> {
     renews: bool,
     /// Holds the working memory from the first half of a query to the end of the second.
     memory: Budget<'static>,
+    /// The working memory that the partials of a merge hold beside that.
+    partial_bytes: usize,
+    /// True if other work has held next to none when the run began.
+    began_alone: bool,
     /// True if a long result waits until other clients have read theirs.
     awaits_readers: bool,
 }
@@ -573,14 +583,29 @@ impl Run<'_, '_> {
         let budget = Budget::new(&is_over, bytes_max).with_reply().with_clock(&clock);
         let budget = &mut budget.with_batches_of(self.cx.batch_len_max);
         self.memory.lend(budget, run).map_err(|error| match self.memory.refusal() {
+            Some(MemoryRefusal::Busy(_)) if self.partial_bytes > 0 => self.stop_merge(),
             Some(MemoryRefusal::Busy(bytes)) => {
                 let memory = self.cx.store.working_memory();
                 let grown = bytes.saturating_mul(RETRY_GROWTH).min(memory.max() / RETRY_PARTS);
                 await_release(grown.max(bytes.saturating_mul(2)), self.memory.reserved(), memory)
             }
-            Some(MemoryRefusal::NoBlock) => Stop::Wait(Obstacle::NoBlock),
+            Some(MemoryRefusal::NoBlock) => Stop::Wait(Obstacle::NoRelease),
             Some(MemoryRefusal::TooLarge(_)) | None => error.into(),
         })
+    }
+
+    /// Stops a merge that has found the memory taken. The pool takes its partials for other work,
+    /// but the merge must never wait for their release.
+    fn stop_merge(&self) -> Stop {
+        let (memory, own_bytes) = (self.cx.store.working_memory(), self.memory.reserved());
+        if !memory.is_alone(own_bytes + self.partial_bytes) {
+            // A reservation at the start might not fit beside the partials.
+            await_release(0, own_bytes, memory)
+        } else if self.began_alone {
+            Budget::OUT_OF_MEMORY.into()
+        } else {
+            Stop::Wait(Obstacle::NoRelease)
+        }
     }
 }
 

@@ -63,8 +63,9 @@ pub(super) enum Obstacle {
         start_bytes: usize,
         shortage: Shortage,
     },
-    /// The allocator has no long block. No release tells when it has one.
-    NoBlock,
+    /// Memory was short, and no release will end that: the allocator has no long block, or the
+    /// other work has ended already.
+    NoRelease,
     Index(Lag),
     /// The index of labels lacks series that a snapshot or a move has brought.
     UnreadLabels,
@@ -75,7 +76,7 @@ impl Obstacle {
     pub fn reply(self) -> Reply {
         match self {
             Obstacle::Locked => Reply::Unserved(Rejected::Locked.into()),
-            Obstacle::Memory { .. } | Obstacle::NoBlock => Reply::Unserved(Rejected::Busy.into()),
+            Obstacle::Memory { .. } | Obstacle::NoRelease => Reply::Unserved(Rejected::Busy.into()),
             Obstacle::Index(Lag::Building(done)) => Reply::error(format!(
                 "LOADING the index is being built, and has {:.0} % of the keys: see FT.INFO",
                 done * 100.0

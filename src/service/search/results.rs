@@ -24,6 +24,11 @@ impl AsRef<[u8]> for CountedPartial {
     }
 }
 
+/// The working memory that these partials hold.
+pub(super) fn counted_bytes(partials: &[Bytes]) -> usize {
+    partials.iter().map(Bytes::len).filter(|len| *len >= COUNTED_LEN_MIN).sum()
+}
+
 /// Counts a partial that has arrived after the `earlier` ones, until its last clone is dropped.
 ///
 /// # Errors
