@@ -94,11 +94,11 @@ impl ResidencyPolicy {
         writer.promote_documents();
         let Some(mode) = mode_of(writer) else { return Advice::Rest };
         self.follow_settings(&store, mode);
-        // Those documents count as stuck, and a full node applies no entry that would start a lap.
+        // The documents of a failed index count as stuck, and a full node applies no entry that
+        // would start a lap. Its large hashes need a new snapshot too, however old they are.
         if store.indexes().documents.take_release() {
-            self.hand = Hand::default();
-            self.exhausted_at = None;
-            store.tiering.stuck_bytes.store(0, Relaxed);
+            self.forget_state(&store);
+            self.excess_least = store.value_cache().budget().excess();
         }
         self.growth += store.published.residency.movable_bytes().saturating_sub(self.movable);
         // After a flush, new values must not be taken for the stuck ones.
@@ -127,7 +127,7 @@ impl ResidencyPolicy {
         }
     }
 
-    /// Forgets all findings. Call it after the writer has restored another state.
+    /// Forgets all findings. Call it also after the writer has restored another state.
     pub fn forget_state(&mut self, store: &Store) {
         // The running snapshots are of the former state, or make no stubs.
         let running = self.running.iter().map(|_| Version::default()).collect();
