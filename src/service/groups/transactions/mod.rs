@@ -92,13 +92,23 @@ impl Coordinator {
     /// Queues the requests whose turn for working memory has come, and refuses the overdue ones.
     fn end_memory_waits(&mut self, cx: &mut Context<'_>) {
         let now = cx.node.now();
+        let mut woken = Vec::new();
         for (mut batch, place) in std::mem::take(&mut self.short_of_memory) {
             self.refuse_overdue(cx, &mut batch, StopReason::NoMemory);
-            if batch.requests.is_empty() || place.has_turn() {
-                self.queue.push_front(batch.woken(now));
+            // A shortage is an estimate that ignores the spare memory, so an attempt may fit
+            // without a turn.
+            let is_due = batch.next_at() <= now;
+            // An attempt may wait for another group, so it must not keep the first place.
+            if batch.requests.is_empty() || is_due || place.has_turn() {
+                woken.push(batch);
             } else {
                 self.short_of_memory.push((batch, place));
             }
+        }
+        // The oldest one begins first.
+        woken.sort_by_key(Batch::deadline);
+        for batch in woken.into_iter().rev() {
+            self.queue.push_front(batch.woken(now));
         }
     }
 
@@ -282,13 +292,8 @@ impl Coordinator {
     /// The time at which [`Coordinator::tick`] has work.
     pub fn next_at(&self) -> Option<Now> {
         let times = [self.queue.next_at(), self.renew_at, self.recovery.next_at()];
-        let overdue = self.short_of_memory.iter().map(|(batch, _)| batch.deadline());
-        times
-            .into_iter()
-            .chain([self.steps.next_at(), self.resume_at])
-            .chain(overdue)
-            .flatten()
-            .min()
+        let looks = self.short_of_memory.iter().map(|(batch, _)| Some(batch.next_at()));
+        times.into_iter().chain([self.steps.next_at(), self.resume_at]).chain(looks).flatten().min()
     }
 }
 

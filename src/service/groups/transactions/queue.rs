@@ -106,7 +106,7 @@ impl Batch {
         self
     }
 
-    /// The batch after its wait for working memory, which has taken the place of its pause.
+    /// The batch after its wait for working memory, which ends its pause too.
     pub fn woken(self, now: Now) -> Batch {
         Batch { due_at: now, ..self }
     }
@@ -114,6 +114,11 @@ impl Batch {
     /// The earliest deadline of its requests.
     pub fn deadline(&self) -> Option<Now> {
         self.requests.iter().map(|(_, deadline)| *deadline).min()
+    }
+
+    /// The end of its pause, or a deadline that comes before.
+    pub fn next_at(&self) -> Now {
+        self.deadline().map_or(self.due_at, |deadline| deadline.min(self.due_at))
     }
 
     /// True if its next attempt begins with its locks.
