@@ -581,8 +581,10 @@ impl FanOut {
         is_local: bool,
         memory: &Arc<WorkingMemory>,
     ) -> Outcome {
-        // This node's walk takes the earlier shares for the memory of other requests.
+        // This node's walk takes the earlier shares for the memory of other requests. If they
+        // are negligible, it has met a request that has ended since.
         let is_in_own_way = is_local
+            && self.listed_bytes() > memory.negligible_bytes()
             && share == Outcome::from(Rejected::Busy)
             && memory.is_alone(self.listed_bytes());
         if is_in_own_way || matches!(share, Outcome::Failed(Failure::TooLongToForward)) {
@@ -767,5 +769,6 @@ mod tests {
         assert!(second.reserve_for(busy(), true, &memory) == busy());
         drop(first);
         assert_eq!(memory.used(), 0);
+        assert!(second.reserve_for(busy(), true, &memory) == busy(), "the holder has just ended");
     }
 }
