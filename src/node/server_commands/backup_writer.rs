@@ -156,7 +156,8 @@ fn take_snapshot(
     Ok((snapshot, BackupHold { snapshot: hold, maps }))
 }
 
-/// Waits in the pool's queue for the memory of a backup, which may `hold` its snapshot already.
+/// Waits in the pool's queue for the memory of a backup. With the `hold` of its snapshot it is
+/// never refused.
 fn reserve_maps(
     shared: &Shared,
     stats: Stats,
@@ -169,30 +170,28 @@ fn reserve_maps(
     let waker = waker(move || _ = wake.try_send(()));
     let mut place = QueuePlace::default();
     loop {
-        let holder = match memory.acquire(Consumer::Backup, bytes, &mut place, &waker) {
+        let refusal = match memory.acquire(Consumer::Backup, bytes, &mut place, &waker) {
             Ok(reserved) => return Ok(reserved),
-            Err(NoMemory::Busy(holder)) => holder.name(),
-            Err(NoMemory::TooLarge) => {
-                return Err(io::Error::other("the process has no memory for a backup"));
-            }
+            Err(refusal) => refusal,
         };
-        // Neither a stop nor the writes wake this thread.
-        loop {
-            // Committed writes go first, and these wait for the end of the snapshot.
-            if hold.is_some_and(SnapshotHold::is_awaited) {
-                return Ok(memory.force(Consumer::Backup, bytes));
-            }
-            if shared.stop.wait_for(Duration::ZERO) {
-                return Err(stopping());
-            }
-            if shared.clock.now() >= deadline {
-                let text = format!("other requests hold the working memory: try again ({holder})");
-                return Err(io::Error::other(text));
-            }
-            if woken.recv_timeout(LOOK_INTERVAL).is_ok() {
-                break;
-            }
+        let is_overdue = shared.clock.now() >= deadline;
+        // Committed writes may wait for the snapshot. And one member must not fail all groups.
+        if hold.is_some_and(|it| it.is_awaited() || is_overdue || refusal == NoMemory::TooLarge) {
+            return Ok(memory.force(Consumer::Backup, bytes));
         }
+        if shared.stop.wait_for(Duration::ZERO) {
+            return Err(stopping());
+        }
+        if is_overdue {
+            return Err(io::Error::other(match refusal {
+                NoMemory::Busy(holder) => {
+                    format!("other requests hold the working memory: try again ({})", holder.name())
+                }
+                NoMemory::TooLarge => "the process has no memory for a backup".into(),
+            }));
+        }
+        // No release tells of a stop, of the writes, or of memory that the process has regained.
+        let _ = woken.recv_timeout(LOOK_INTERVAL);
     }
 }
 
