@@ -64,12 +64,14 @@ struct Admission {
 pub struct RequestPermit {
     queue: Arc<LongRequests>,
     number: u64,
+    /// The bytes that it was granted before it [stepped aside](RequestPermit::step_aside).
+    set_aside: Option<usize>,
 }
 
 impl LongRequests {
     /// A permit for no bytes yet.
     pub fn permit(self: &Arc<Self>) -> RequestPermit {
-        RequestPermit { queue: Arc::clone(self), number: 0 }
+        RequestPermit { queue: Arc::clone(self), number: 0, set_aside: None }
     }
 
     /// Takes the tickets of the live peers at each heartbeat. Returns this node's ticket.
@@ -140,6 +142,7 @@ impl RequestPermit {
     /// when `waker` is woken.
     pub fn grow_to(&mut self, bytes: usize, memory: &Arc<WorkingMemory>, waker: &Waker) -> bool {
         let Admissions { all, latest, turn } = &mut *self.queue.0.lock();
+        self.set_aside = None;
         let mut own = all.remove(&self.number).unwrap_or_else(|| {
             *latest += 1;
             self.number = *latest;
@@ -178,9 +181,26 @@ impl RequestPermit {
         }
     }
 
+    /// Gives up the place and the share of a complete request until its launch, because it waits
+    /// for memory that a younger request may hold.
+    pub fn step_aside(&mut self) {
+        let all = &mut self.queue.0.lock().all;
+        if let Some(own) = all.remove(&self.number) {
+            self.set_aside = Some(own.granted);
+            wake_first(all);
+        }
+    }
+
     /// Notes that the request has arrived whole. It keeps its place however long its answer takes.
-    pub fn launch(&self) {
-        if let Some(own) = self.queue.0.lock().all.get_mut(&self.number) {
+    pub fn launch(&mut self) {
+        let Admissions { all, latest, .. } = &mut *self.queue.0.lock();
+        // Its bytes exist, so it counts again without a wait.
+        if let Some(granted) = self.set_aside.take() {
+            *latest += 1;
+            self.number = *latest;
+            all.insert(self.number, Admission { granted, ..Admission::default() });
+        }
+        if let Some(own) = all.get_mut(&self.number) {
             own.is_launched = true;
             // The copy in the store counts against `--maxmemory`, and the others exist.
             own.reserved.set_unallocated(0);
@@ -280,6 +300,22 @@ mod tests {
 
         let _read = memory.force(Consumer::Read, 70 * MB);
         assert!(permit.grow_to(20 * MB, &memory, &waker), "the oldest upload exceeds the budget");
+    }
+
+    #[test]
+    fn a_request_that_steps_aside_holds_up_nobody_and_counts_again_at_its_launch() {
+        let ((queue, memory), woken) = (node(), Arc::<Woken>::default());
+        let waker = Waker::from(Arc::clone(&woken));
+        let [mut restore, mut upload, mut later] = [(); 3].map(|()| queue.permit());
+        assert!(restore.grow_to(20 * MB, &memory, &waker));
+        assert!(!upload.grow_to(20 * MB, &memory, &waker) && !woken.take());
+        restore.step_aside();
+        assert!(woken.take() && upload.grow_to(20 * MB, &memory, &waker));
+        restore.launch();
+        drop(upload);
+        assert!(!later.grow_to(20 * MB, &memory, &waker));
+        drop(restore);
+        assert!(later.grow_to(20 * MB, &memory, &waker));
     }
 
     #[test]

@@ -129,6 +129,7 @@ impl Session {
             if queued == Err(SHORT_OF_MEMORY) {
                 return self.await_decoding(len);
             }
+            self.long.end_decoding_wait();
             return self.reply_now(len, Some(spec), queued.map(Response::plain));
         }
         let database = self.conn.profile.database;
@@ -176,7 +177,10 @@ impl Session {
                 self.joined(len, spec)
             }
             Err(reply) if reply == SHORT_OF_MEMORY => self.await_decoding(len),
-            Err(reply) => self.reply_now(len, Some(spec), Err(reply)),
+            Err(reply) => {
+                self.long.end_decoding_wait();
+                self.reply_now(len, Some(spec), Err(reply))
+            }
         }
     }
 

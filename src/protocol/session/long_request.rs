@@ -117,6 +117,12 @@ impl LongRequest {
         self.is_possible = true;
     }
 
+    /// Notes that a request is queued or refused. The next one must not inherit its time-out.
+    #[inline]
+    pub fn end_decoding_wait(&mut self) {
+        self.decoding = None;
+    }
+
     /// True if the request has a place in the node's queue for working memory.
     pub fn has_permit(&self) -> bool {
         self.permit.is_some()
@@ -134,8 +140,8 @@ impl LongRequest {
     }
 
     /// Notes that the request has joined a run, which is launched now.
-    fn launch(&self, reader: &mut RequestReader) {
-        if let Some(permit) = &self.permit {
+    fn launch(&mut self, reader: &mut RequestReader) {
+        if let Some(permit) = &mut self.permit {
             permit.launch();
             reader.release_consumed();
         }
@@ -278,6 +284,10 @@ impl Session {
         let shortage = Shortage::after_attempt(memory, memory.max().saturating_sub(memory.used()));
         self.long.decoding.get_or_insert_default().shortage = Some(shortage);
         self.long.is_possible = true;
+        // An open transaction may still grow, so it keeps its place.
+        if let Some(permit) = self.long.permit.as_mut().filter(|_| !self.transaction.is_open()) {
+            permit.step_aside();
+        }
         Taken::NotYet
     }
 
