@@ -215,7 +215,9 @@ impl Kind {
         if self != Kind::Hash {
             return 0;
         }
-        let leaves = if is_indexed && self.keeps_one_page(len, count) { 1 } else { count };
+        // The box that holds a collection apart from its record weighs much beside one short page,
+        // so it counts as a second leaf.
+        let leaves = if is_indexed && self.keeps_one_page(len, count) { 2 } else { count };
         (len / 2).saturating_sub(len / 8 + leaves * LEAF_BYTES)
     }
 
