@@ -116,3 +116,18 @@ fn copies_and_matches_may_pass_the_hard_limit_if_the_process_holds_them() {
     assert!(ask(client, "SWAPDB 0 1").is_ok());
     assert!(ask(client, "SWAPDB 0 1").is_ok());
 }
+
+#[test]
+fn a_long_write_does_not_reach_a_follower_that_cannot_hold_it() {
+    let flags = ["--max-value-size=200mb", "--process-memory=4gb", "--request-timeout=60000"];
+    let cluster = Cluster::start(3, &flags);
+    let (small, leader) = (&cluster.nodes[0], &cluster.nodes[2]);
+    assert!(ask(&mut small.resp(), &format!("CONFIG SET process-memory {LIMIT_MB}mb")).is_ok());
+    let client = &mut patient_client(leader);
+    eventually("the leader knows the limit", SOON, || {
+        let probe = ["MULTI", "SETRANGE probe 150000000 x", "DEL probe", "EXEC"];
+        probe.map(|line| ask(client, line)).iter().any(is_oom).then_some(())
+    });
+    assert!(is_oom(&client.call(&["SET", "huge", &"v".repeat(100 << 20)]).unwrap()));
+    assert!(ask(client, "SET short 1").is_ok());
+}

@@ -26,6 +26,9 @@ const MARGIN_BYTES_MIN: u64 = 8 << 20;
 /// … and at most this much.
 const MARGIN_BYTES_MAX: u64 = 256 << 20;
 
+/// The program and its threads may take this much beside the data, without any freed page.
+const OVERHEAD_BYTES: u64 = 64 << 20;
+
 /// A measurement is reused for this long, because a full node asks for many short reads.
 const MEASURE_INTERVAL: Duration = Duration::from_millis(1);
 
@@ -85,7 +88,7 @@ impl Gauge {
         let last_quarter = limit / 4 * 3;
         let mut size = self.live_bytes();
         // Freed pages stay resident for some seconds, and must not cause a refusal.
-        if size > last_quarter.min(stored + limit / 4) {
+        if size > last_quarter.min(stored + (limit / 4).max(OVERHEAD_BYTES)) {
             self.reclaim();
             size = self.live_bytes();
         }

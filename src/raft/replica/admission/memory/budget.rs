@@ -221,7 +221,7 @@ impl<'a> MemoryBudget<'a> {
     }
 
     /// True if a write of this length will fit after evictions, if it does not fit already.
-    pub(super) fn can_evict_for(&self, len: usize) -> bool {
+    fn can_evict_for(&self, len: usize) -> bool {
         let needed = COPIES * len as u64;
         let max = self.meter.max;
         let helps = match self.meter.evictable {

@@ -10,8 +10,8 @@
 
 use nodesync_base::types::{Evictable, MemoryLimit, TierMemory};
 
-use super::MemoryMeter;
 use super::budget::{MemoryBudget, NO_LIMIT};
+use super::{COPIES, MemoryMeter};
 use crate::replica::ProcessHeadroom;
 use crate::replica::log::Log;
 
@@ -19,8 +19,8 @@ use crate::replica::log::Log;
 /// by this. An eviction frees pages only after defragmentation, and must not empty the cache first.
 const DESCENT_PARTS: u64 = 256;
 
-/// A cache refuses no shorter write for its length: the margin of a process holds it.
-const LONG_WRITE_BYTES: usize = 1 << 20;
+/// The margin of a process holds a write of up to the least reserve divided by this: 1 MB.
+const SHORT_WRITE_PARTS: u64 = 16;
 
 /// The latest measurement of a process that is near its limit.
 #[derive(Clone, Copy, Debug)]
@@ -98,7 +98,9 @@ impl MemoryMeter {
     fn eviction_frees_memory(&self, tier: TierMemory) -> bool {
         let is_mostly_keys = tier.fixed >= tier.resident / 2;
         let is_mostly_hot = tier.resident >= self.data / 2;
-        self.evictable != Evictable::Off && (is_mostly_keys || is_mostly_hot)
+        // With little resident data, something else has filled the process.
+        let is_significant = tier.resident >= self.max / 4;
+        self.evictable != Evictable::Off && is_significant && (is_mostly_keys || is_mostly_hot)
     }
 }
 
@@ -135,14 +137,14 @@ impl MemoryBudget<'_> {
     /// True if the process of a peer cannot hold a write of this length, and no eviction will come
     /// first. The log would refuse it too late: the peer must receive the entry to apply it.
     pub(super) fn exceeds_process_of_peer(&self, len: usize) -> bool {
-        let size = self.meter.data + len as u64;
-        let mut limits = self.peers.live_heartbeats().map(|heartbeat| heartbeat.memory_limit);
-        // If the hard limit of a peer is no higher, the rules of `maxmemory` protect it.
-        if !limits.any(|limit| limit.process < limit.hard.min(size)) {
+        // Just after a flush the figures are of different ages, and must refuse no ordinary write.
+        if (len as u64) < self.meter.reserve_min / SHORT_WRITE_PARTS {
             return false;
         }
-        let is_long = len >= LONG_WRITE_BYTES;
-        !self.can_evict_for(len) || is_long && self.eviction_needed_for(len).is_none()
+        let needed = COPIES * len as u64;
+        let size = self.meter.data + self.meter.unmeasured(self.raft.log()) + needed;
+        self.peers.live_heartbeats().any(|heartbeat| heartbeat.memory_limit.process < size)
+            && self.eviction_needed_for(len).is_none()
     }
 
     fn within_tiered_process(
