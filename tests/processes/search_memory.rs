@@ -101,6 +101,23 @@ fn an_index_of_too_many_cold_documents_fails_and_writes_go_on() {
 }
 
 #[test]
+fn an_index_that_can_never_fit_evicts_no_key() {
+    let _shared = shared();
+    let flags = ["--maxmemory=8mb", "--maxdisk=1gb", "--maxmemory-policy=allkeys-lru"];
+    let cluster = Cluster::start(1, &flags);
+    let (node, filler) = (&cluster.nodes[0], "x".repeat(8_000));
+    await_level(node, 9);
+    send_all(node, (0..4_000).map(|n| format!("HSET doc:{n} g a pad {filler}")));
+    let client = &mut patient_client(node);
+    let keys = ask(client, "DBSIZE").number();
+    expect(client, "FT.CREATE docs SCHEMA g TAG", "+OK");
+    eventually("the index fails", SOON, || {
+        ask(client, "FT.SEARCH docs *").error().filter(|it| it.starts_with("OOM ")).map(drop)
+    });
+    assert_eq!(ask(client, "DBSIZE").number(), keys);
+}
+
+#[test]
 fn an_index_that_writes_have_grown_to_the_limit_survives_a_restart() {
     let _shared = shared();
     let mut cluster = Cluster::start(1, &["--maxmemory=8mb", "--maxdisk=1gb"]);
@@ -109,14 +126,15 @@ fn an_index_that_writes_have_grown_to_the_limit_survives_a_restart() {
     expect(client, "FT.CREATE docs SCHEMA g TAG", "+OK");
     let filler = "x".repeat(300_000);
     let mut acknowledged = 0;
-    loop {
+    eventually("the node is full", 4 * SOON, || {
         let reply = ask(client, &format!("HSET doc:{acknowledged} g a pad {filler}"));
         match reply.error() {
             None => acknowledged += 1,
-            Some(error) if error.starts_with("OOM") => break,
+            Some(error) if error.starts_with("OOM") => return Some(()),
             Some(_) => assert_error(&reply, &["TRYAGAIN"]),
         }
-    }
+        None
+    });
     assert_eq!(found(client, "*").len(), acknowledged);
     let is_saved = || (cluster.nodes[0].info_number("search_cache_bytes") > 0).then_some(());
     eventually("the index has a file", SOON, is_saved);

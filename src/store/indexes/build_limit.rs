@@ -55,13 +55,14 @@ impl BuildLimits {
     /// Judges the build of `own`, which is one of `all`.
     pub(super) fn judge(&self, own: &IndexSize, all: &[IndexSize]) -> BuildVerdict {
         let used = all.iter().map(|it| it.index_bytes).sum::<u64>() + pinned_bytes(all);
+        let limit = self.writable.filter(|_| !own.has_fitted && !self.evicts).unwrap_or(self.hard);
+        // Also in a cache, which would otherwise lose most of its keys.
+        if own.surveyed_bytes > limit {
+            return BuildVerdict::Fail;
+        }
         // A full cache refuses no write. The index gets its memory from the evicted keys.
         if self.evicts {
             return if used > self.hard { BuildVerdict::Wait } else { BuildVerdict::Proceed };
-        }
-        let limit = self.writable.filter(|_| !own.has_fitted).unwrap_or(self.hard);
-        if own.surveyed_bytes > limit {
-            return BuildVerdict::Fail;
         }
         let mut builds = all.iter().filter(|it| it.is_building);
         // After a start, an index that has failed must not take the memory of one that has worked.

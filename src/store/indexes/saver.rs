@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use nodesync_base::clock::Now;
 use nodesync_base::types::MemoryLimit;
-use nodesync_search::Index;
+use nodesync_search::{Index, IndexFailure};
 
 use super::cache::IndexCache;
 use super::shared::{DerivedIndex, SMALL_BUILD_PARTS};
@@ -108,12 +108,15 @@ fn survey(store: &Store, cache: &IndexCache, refreshes: bool) -> Vec<Due> {
     let mut needed = Vec::new();
     let mut due = Vec::new();
     for derived in store.indexes.all() {
-        // Its file may be the cause of the panic.
-        if derived.failure().is_some_and(|it| it.is_discarded()) {
+        let id = derived.file_id;
+        if let Some(failure) = derived.failure().filter(IndexFailure::is_discarded) {
+            // Its file may be the cause of a panic. Otherwise it proves that the index has fitted.
+            if matches!(failure, IndexFailure::DocumentsDoNotFit) {
+                needed.push(id);
+            }
             continue;
         }
         let mut builder = derived.builder.lock();
-        let id = builder.file_id();
         let whole = builder.whole_work();
         // The file may have more than an unfinished build has.
         if builder.is_building() {

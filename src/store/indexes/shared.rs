@@ -100,7 +100,7 @@ pub struct DerivedIndex {
     /// [`Store::memory_without_indexes`] when its latest build began.
     other_bytes: AtomicU64,
     /// The id of its file in the cache.
-    file_id: u64,
+    pub(super) file_id: u64,
     /// The memory of the records that this memory stems from.
     data_bytes: AtomicU64,
     /// The builder's `added_bytes`.
@@ -499,9 +499,9 @@ impl Indexes {
             }
             let added = index.unindexed_bytes(backlog).min(data_bytes.saturating_sub(former));
             let growth = *index.growth.lock();
-            let expected = growth.index_bytes_for(added);
-            // An index that is too small to predict its growth must cause no OOM and no eviction.
-            bytes + if growth.is_measured { expected } else { expected.min(bytes) }
+            // A wrong prediction causes OOM or evictions, as for one long field that is not indexed.
+            let trusted = if growth.is_measured { MemoryLimit::RESERVE_MIN } else { 0 };
+            bytes + growth.index_bytes_for(added).min(bytes.max(trusted))
         };
         self.backlogs.lock().indexes.values().map(estimate).sum::<u64>() + self.labels.memory()
     }
