@@ -45,9 +45,6 @@ use super::work_budget::WorkBudget;
 /// small hash of 64 kB a large one.
 const GROWTH_PER_BYTE: u64 = 2 << 10;
 
-/// The working memory that a command may take however full the store is.
-const WORKING_BYTES_MIN: u64 = 16 << 20;
-
 /// A JSON path does at least this much work for each byte of its working memory.
 const WORK_PER_WORKING_BYTE: u64 = 8;
 
@@ -87,7 +84,7 @@ impl BatchKeyspace<'_> {
             Some(_) => self.headroom.0.max(self.peak_headroom),
             None => self.capacity().peak_max(),
         };
-        bytes.max(WORKING_BYTES_MIN)
+        bytes.max(self.capacity().copies_min())
     }
 
     /// True if a write may copy this many bytes of values that it does not name.

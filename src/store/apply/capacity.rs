@@ -71,7 +71,17 @@ impl Capacity {
 
     /// The bytes of stored values that one write or transaction may copy.
     pub fn copies_max(self) -> u64 {
-        self.peak_max().max(COPIES_MIN)
+        self.peak_max().max(self.copies_min())
+    }
+
+    /// The temporary memory that a write may take however full the store is.
+    pub fn copies_min(self) -> u64 {
+        // The hard limit stands in for a member whose measurement does not count.
+        if self.limit.process == self.limit.hard {
+            return COPIES_MIN;
+        }
+        // The margin of a small process holds only a part.
+        self.below_process_limit().clamp(COPIES_MIN / 4, COPIES_MIN)
     }
 
     /// True if the leader has yet to evict keys, so that more memory will be free soon.
@@ -153,6 +163,13 @@ mod tests {
         assert_eq!((capacity(110).free(), capacity(110).peak_max()), (20, 20));
         assert_eq!((capacity(1_090).free(), capacity(1_090).peak_max()), (60, 500));
         assert_eq!(capacity(u64::MAX).peak_max(), 60);
+    }
+
+    #[test]
+    fn a_full_process_permits_only_the_copies_that_its_margin_holds() {
+        let copies_max = |process| Capacity::new(MemoryLimit { process, ..LIMIT }, 90).copies_max();
+        assert_eq!([copies_max(90), copies_max(90 + (9 << 20))], [4 << 20, 9 << 20]);
+        assert_eq!([copies_max(LIMIT.hard), copies_max(u64::MAX)], [COPIES_MIN; 2]);
     }
 
     #[test]

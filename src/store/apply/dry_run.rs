@@ -7,7 +7,6 @@ use nodesync_commands::{
     Command, Estimate, Headroom, Move, SMALL_LEN_MAX, Scope, Scripted, Size, Sizes,
 };
 
-use super::capacity::COPIES_MIN;
 use super::copy_limit::{COPY_PER_EDIT, CopyAccount, CopyLimit};
 use super::entry_limits::EntryLimits;
 use super::keyspace::BatchKeyspace;
@@ -32,6 +31,7 @@ pub(super) fn dry_run<'c>(
     // Above the limit, a script that deletes a job may still add less than it has freed.
     let mut limit = real.used() + real.capacity().free();
     let above_limit = real.capacity().peak_max() - real.capacity().free();
+    let copies_min = real.capacity().copies_min();
     let mut staged = Staged::default();
     let mut budget = WorkBudget::default();
     for command in commands {
@@ -58,7 +58,7 @@ pub(super) fn dry_run<'c>(
                 let may_grow = Estimate::new(&keys).next(&command).growth > 0;
                 keys.accounting.rewritten = 0;
                 keys.accounting.unnamed_bytes = 0;
-                let copies_max = peak_limit.saturating_sub(real.used()).max(COPIES_MIN);
+                let copies_max = peak_limit.saturating_sub(real.used()).max(copies_min);
                 let left = copies_max.saturating_sub(staged.bytes_beside(&command));
                 let copy_limit = if real.level.rules().has_work_budgets {
                     CopyLimit::Bytes(left)
