@@ -499,7 +499,7 @@ impl Indexes {
             }
             let added = index.unindexed_bytes(backlog).min(data_bytes.saturating_sub(former));
             let growth = *index.growth.lock();
-            // A wrong prediction, as for a long field outside the schema, causes OOM or evictions.
+            // A wrong prediction causes OOM or evictions. One long unindexed field is enough.
             let trusted = if growth.is_measured { MemoryLimit::RESERVE_MIN } else { 0 };
             bytes + growth.index_bytes_for(added).min(bytes.max(trusted))
         };
