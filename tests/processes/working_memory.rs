@@ -95,6 +95,7 @@ fn a_listing_waits_until_another_one_is_read() {
     start(&mut cluster.nodes[0]);
     cluster.wait_until_ready();
     let [mut client, mut first, mut second] = [(); 3].map(|()| cluster.nodes[0].resp());
+    assert!(ask(&mut client, "FLUSHALL").is_ok());
     // Two listings exceed the working memory and the spare memory together.
     let names: Vec<_> = (1_000..1_900).map(|it| it.to_string().repeat(10_000)).collect();
     names.iter().for_each(|name| assert_eq!(ask(&mut client, &format!("SET {name} v")), *"OK"));
