@@ -296,7 +296,13 @@ fn damage(id: u32, report: &Report) -> Option<Condition> {
 
 /// The remedy for a full memory. Only a program that knows tiering reports `maxdisk`.
 fn memory_remedy(report: &Report) -> &'static str {
-    if report.number("maxdisk") == Some(0) { FREE_MEMORY_OR_TIER } else { FREE_MEMORY }
+    if resident_near_limit(report).is_some() {
+        "delete keys, or give its process more memory"
+    } else if report.number("maxdisk") == Some(0) {
+        FREE_MEMORY_OR_TIER
+    } else {
+        FREE_MEMORY
+    }
 }
 
 fn full_memory(id: u32, reason: &str, remedy: &'static str) -> Condition {
@@ -348,11 +354,16 @@ fn memory(id: u32, report: &Report) -> Option<Condition> {
     }
 }
 
-/// Only a warning: a restart frees memory, so this must not hold up a rolling one.
-fn resident_memory(id: u32, report: &Report) -> Option<Condition> {
+/// The resident memory and the limit of a process that is near it.
+fn resident_near_limit(report: &Report) -> Option<(u64, u64)> {
     let resident = report.number("used_memory_rss")?;
     let limit = report.number("total_system_memory")?;
-    (resident > limit / 100 * RESIDENT_WARNING_PERCENT).then(|| {
+    (resident > limit / 100 * RESIDENT_WARNING_PERCENT).then_some((resident, limit))
+}
+
+/// Only a warning: a restart frees memory, so this must not hold up a rolling one.
+fn resident_memory(id: u32, report: &Report) -> Option<Condition> {
+    resident_near_limit(report).map(|(resident, limit)| {
         let (resident, limit) = (size(resident), size(limit));
         let text = format!("has {resident} resident, and may use {limit} ({})", memory_use(report));
         let remedy = "give it more memory, or lower maxmemory; MEMORY DOCTOR shows fragmentation";

@@ -115,3 +115,12 @@ fn a_leader_warns_of_a_delayed_takeover_of_frequent_elections_and_of_its_distanc
         assert_eq!(kinds, kind.as_slice(), "{info}");
     }
 }
+
+#[test]
+fn a_full_process_is_not_told_to_raise_maxmemory() {
+    for (resident, raises) in [(500, true), (950, false)] {
+        let full = "maxmemory_reached:yes maxmemory_reached_here:yes total_system_memory:1000";
+        let found = found(&format!("{full} used_memory_rss:{resident}"));
+        assert_eq!(found.iter().any(|it| it.remedy.contains("raise maxmemory")), raises);
+    }
+}

@@ -11,8 +11,8 @@ use crate::state::shared::Shared;
 /// divided by this, …
 const FRAGMENTED_PART: u64 = 2;
 
-/// … and by this many bytes, which is more than an empty node takes.
-const FRAGMENTED_BYTES_MIN: u64 = 48 << 20;
+/// … plus this many bytes, which is more than an empty node takes.
+const PROGRAM_BYTES: u64 = 48 << 20;
 
 /// A line of CLIENT LIST, with all fields of Redis 7. `tot-mem` includes all buffers. Fields for
 /// buffers that do not exist here are 0.
@@ -146,7 +146,7 @@ pub fn memory_doctor(shared: &Shared) -> Reply {
             .push(format!("The process is near its limit: {resident} of {limit} are resident."));
     }
     let accounted = heap.used + shared.store.working_memory().used() as u64;
-    if heap.resident > accounted + (accounted / FRAGMENTED_PART).max(FRAGMENTED_BYTES_MIN) {
+    if heap.resident > accounted + accounted / FRAGMENTED_PART + PROGRAM_BYTES {
         let advice = if shared.defrag.lock().running_since.is_some() {
             "Defragmentation is running."
         } else if shared.server_info.config.read(setting::ACTIVEDEFRAG) {
