@@ -699,11 +699,14 @@ impl Record {
             let is_indexed = held.is_indexed() && !held.has_deadlines();
             return held.kind().weight_discount(held.len(), held.count(), is_indexed);
         }
-        let Some(KeyType::Object(of)) = self.key_type() else { return 0 };
+        // Each write of a filter or a document asks too, so it must not pay for the weight.
+        if self.key_type() != Some(KeyType::Object(Kind::Hash.into())) {
+            return 0;
+        }
         let len = self.elements_len();
         // In a stub only the weight tells a large hash from a small one, and expiries add to it.
         let is_indexed = self.value_weight() > len && !self.has_field_expiries();
-        of.kind().map_or(0, |kind| kind.weight_discount(len, self.element_count(), is_indexed))
+        Kind::Hash.weight_discount(len, self.element_count(), is_indexed)
     }
 
     /// The last moment at which the value is there, if it has one.
