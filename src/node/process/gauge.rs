@@ -157,15 +157,19 @@ impl types::Gauge for PoolGauge {
     }
 
     fn size(&self) -> ProcessSize {
-        let resident = resident_bytes();
-        ProcessSize {
-            resident,
-            used: if self.has_address_limit() { data_bytes() } else { resident },
-        }
+        process_size()
     }
 
     fn has_address_limit(&self) -> bool {
         address_space::is_limited()
+    }
+}
+
+fn process_size() -> ProcessSize {
+    let resident = resident_bytes();
+    ProcessSize {
+        resident,
+        used: if address_space::is_limited() { data_bytes() } else { resident },
     }
 }
 
@@ -174,7 +178,7 @@ impl types::Gauge for PoolGauge {
 ///
 /// It is for tools that run without a node, and so without a pool.
 pub fn process_used_bytes() -> u64 {
-    if address_space::is_limited() { data_bytes() } else { resident_bytes() }
+    process_size().used
 }
 
 #[cfg(test)]
