@@ -19,7 +19,8 @@ fn fill(client: &mut Resp, start: &str, words: &str, len: usize, count: usize) {
     }
 }
 
-fn in_transaction(client: &mut Resp, line: &str) -> Reply {
+/// Sends a command in a transaction, and returns the reply to EXEC.
+pub fn in_transaction(client: &mut Resp, line: &str) -> Reply {
     for line in ["MULTI", line] {
         assert_eq!(ask(client, line).error(), None);
     }

@@ -3,6 +3,7 @@
 use crate::common::client::{Reply, Resp, ask};
 use crate::common::cluster::{Cluster, patient_client};
 use crate::common::{SOON, eventually, is_forced_cold};
+use crate::large_edits::in_transaction;
 
 const LIMIT_MB: u64 = 160;
 const VALUE_LEN: usize = 20_000;
@@ -21,12 +22,6 @@ fn single_node(flags: &[&str]) -> Cluster {
 
 fn is_oom(reply: &Reply) -> bool {
     reply.error().is_some_and(|error| error.contains("OOM "))
-}
-
-/// Sends a command in a transaction, and returns the reply to EXEC.
-fn in_transaction(client: &mut Resp, line: &str) -> Reply {
-    let [.., exec] = ["MULTI", line, "EXEC"].map(|line| ask(client, line));
-    exec
 }
 
 /// Writes new keys. False if one gets OOM.
@@ -130,4 +125,23 @@ fn a_long_write_does_not_reach_a_follower_that_cannot_hold_it() {
     });
     assert!(is_oom(&client.call(&["SET", "huge", &"v".repeat(100 << 20)]).unwrap()));
     assert!(ask(client, "SET short 1").is_ok());
+}
+
+#[test]
+fn a_full_process_refuses_many_matches_of_a_json_path_in_a_script_and_a_transaction() {
+    if is_forced_cold() {
+        return;
+    }
+    let cluster = single_node(&["--maxmemory=1gb", "--script-time-limit=60000"]);
+    let client = &mut patient_client(&cluster.nodes[0]);
+    assert!(ask(client, &format!("JSON.SET wide $ [0{}]", ",0".repeat(120_000))).is_ok());
+    // The data alone then exceeds the limit, whatever the node frees.
+    assert!((0..140).all(|batch| write_batch(client, batch)));
+    assert!(ask(client, "CONFIG SET process-memory 64mb").is_ok());
+    eventually("the process is full", SOON, || is_oom(&ask(client, "SET probe 1")).then_some(()));
+    let script = "return redis.call('JSON.DEL', 'wide', ARGV[1])";
+    assert!(is_oom(&client.call(&["EVAL", script, "0", "$[*]"]).unwrap()));
+    assert!(is_oom(&in_transaction(client, "JSON.DEL wide $[*]")));
+    assert_eq!(client.call(&["EVAL", script, "0", "$[0]"]).unwrap().number(), Some(1));
+    assert_eq!(in_transaction(client, "JSON.DEL wide $[0]").items()[0].number(), Some(1));
 }

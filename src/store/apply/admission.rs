@@ -80,11 +80,10 @@ impl BatchKeyspace<'_> {
             return u64::MAX;
         }
         // A transaction was judged whole, and must not fail halfway. Only its dry run has a bound.
-        let bytes = match self.stage {
+        match self.stage {
             Some(_) => self.headroom.0.max(self.peak_headroom),
-            None => self.capacity().peak_max(),
-        };
-        bytes.max(self.capacity().copies_min())
+            None => self.capacity().copies_max(),
+        }
     }
 
     /// True if a write may copy this many bytes of values that it does not name.

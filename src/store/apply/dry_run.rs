@@ -39,8 +39,9 @@ pub(super) fn dry_run<'c>(
         // The values that a transaction replaces stay in memory until its end.
         let taken = before.max(real.used() + staged.bytes);
         let peak_limit = limit + above_limit;
-        keys.peak_headroom = peak_limit.saturating_sub(taken);
-        keys.headroom = Headroom(limit.saturating_sub(before).min(keys.peak_headroom));
+        let peak_headroom = peak_limit.saturating_sub(taken);
+        keys.headroom = Headroom(limit.saturating_sub(before).min(peak_headroom));
+        keys.peak_headroom = peak_headroom.max(copies_min);
         if let Command::Scripted(Scripted::Load { text, .. }) = command {
             keys.headroom.take(text.len() as u64)?;
             limit -= text.len() as u64;

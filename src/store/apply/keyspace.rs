@@ -17,6 +17,7 @@ use nodesync_commands::{
     Command, Edit, Event, Headroom, Held, Keyspace, Propagation, Ran, Records,
 };
 
+use super::capacity::COPIES_MIN;
 use super::catalog::BatchCatalog;
 use super::copy_limit::{CopyAccount, copied_bytes};
 use super::entry_limits::EntryLimits;
@@ -64,7 +65,7 @@ pub(crate) struct BatchKeyspace<'a> {
     // The current command.
     /// The memory that the command may take for its result.
     pub headroom: Headroom,
-    /// In a dry run: the memory that the command may take while it runs, if that is more.
+    /// On a stage: the memory that the command may take while it runs, if that is more.
     pub(super) peak_headroom: u64,
     /// The work that commands have counted since a transaction's budget last took it.
     pub work: Cell<u64>,
@@ -254,7 +255,14 @@ impl Keyspace for BatchKeyspace<'_> {
     }
 
     fn working_memory(&self) -> Headroom {
-        Headroom(self.working_bytes_max())
+        let bytes = self.working_bytes_max();
+        let pool = self.store.working_memory();
+        // An optimistic transaction knows no limit of the log, so the process must bound it.
+        let is_optimistic = matches!(self.purpose, Purpose::Evaluate { .. });
+        if is_optimistic && !pool.may_overdraw(bytes.try_into().unwrap_or(usize::MAX)) {
+            return Headroom(pool.overdraft().max(pool.small_bytes()) as u64);
+        }
+        Headroom(bytes)
     }
 
     fn count_work(&self, work: u64) {
@@ -307,7 +315,7 @@ impl<'a> BatchKeyspace<'a> {
             replies: Replies::unlimited(is_evaluation),
             copies: None,
             headroom: Headroom::UNLIMITED,
-            peak_headroom: 0,
+            peak_headroom: COPIES_MIN,
             work: Cell::new(0),
             moved: None,
             writes: 0,
