@@ -83,14 +83,24 @@ impl Gauge {
     ///
     /// Data may take half of the margin. So work that takes all its memory refuses no write. A
     /// write that begins below that mark may end in the next quarter of the margin.
-    pub fn headroom(&self, stored: u64, data: u64) -> ProcessHeadroom {
+    pub fn headroom(&self, stored: u64, data: u64, pool: &WorkingMemory) -> ProcessHeadroom {
         let limit = self.limit();
         let last_quarter = limit / 4 * 3;
-        let mut size = self.live_bytes();
+        // Under `ulimit` one script may take nearly all addresses, and soon gives them back.
+        let measure = || {
+            if !heap::is_exact() {
+                return resident_bytes();
+            }
+            // A reservation may begin or end during the measurement.
+            let reserved = pool.used();
+            let addresses = data_bytes().saturating_sub(reserved.max(pool.used()) as u64);
+            addresses.max(resident_bytes())
+        };
+        let mut size = measure();
         // Freed pages stay resident for some seconds, and must not cause a refusal.
         if size > last_quarter.min(stored + (limit / 4).max(OVERHEAD_BYTES)) {
             self.reclaim();
-            size = self.live_bytes();
+            size = measure();
         }
         let left_before = |margin: u64| limit.saturating_sub(margin).saturating_sub(size);
         // The allocator rounds values up.

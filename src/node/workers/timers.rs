@@ -46,7 +46,8 @@ pub fn run_heartbeat(shared: &Arc<Shared>, mut roster: Roster, stopped: &Receive
         // A note ends the node; otherwise the deadline has passed. Both need no check here, because
         // an early heartbeat does no harm.
         sleep_until(shared.core.watch(Alarm::Heartbeat), stopped);
-        let headroom = shared.gauge.headroom(shared.store.memory(), shared.store.bounded_bytes());
+        let (stored, data) = (shared.store.memory(), shared.store.bounded_bytes());
+        let headroom = shared.gauge.headroom(stored, data, shared.store.working_memory());
         let store = shared.measure_store();
         let process = Input::ProcessMeasured(headroom);
         shared.core.step_with_clock([store, process, Input::Alarm(Alarm::Heartbeat)]);
