@@ -240,6 +240,11 @@ impl WorkingMemory {
         self.used.load(Relaxed)
     }
 
+    /// The bytes of the bound that are not reserved.
+    pub fn free(&self) -> usize {
+        self.max().saturating_sub(self.used())
+    }
+
     /// Sets the measurement of the process. Only the first call counts.
     pub fn set_gauge(&self, gauge: Box<dyn Gauge>) {
         let _ = self.gauge.set(gauge);

@@ -281,7 +281,7 @@ impl Session {
         if self.long.decoding.take_if(|wait| wait.is_overdue).is_some() {
             return self.refuse_request(len, Reply::error(memory.name_holder(IN_USE)));
         }
-        let shortage = Shortage::after_attempt(memory, memory.max().saturating_sub(memory.used()));
+        let shortage = Shortage::after_attempt(memory, memory.free());
         self.long.decoding.get_or_insert_default().shortage = Some(shortage);
         self.long.is_possible = true;
         // An open transaction may still grow, so it keeps its place.

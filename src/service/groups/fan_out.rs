@@ -567,7 +567,7 @@ impl FanOut {
         wanted.clone_from(all_slots);
         self.outcomes[part.position] = Some(initial.clone());
         self.reserved = Reserved::default();
-        let free = memory.max().saturating_sub(memory.used());
+        let free = memory.free();
         let shortage = Shortage::after_attempt(memory, free);
         self.shortage = (!is_owner_short && shortage.0 > free).then_some(shortage);
         self.pending.push_back(SubRequest { stop_reason: Some(StopReason::NoMemory), ..part });

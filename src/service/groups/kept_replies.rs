@@ -110,8 +110,7 @@ impl KeptReply {
         let len = len.min(streaming.window_bytes_max);
         // A window is small, so the pool would refuse none. But a node may have thousands.
         let memory = cx.node.store().working_memory();
-        let fits = memory.used() + len <= memory.max();
-        let reserved = fits.then(|| memory.force(Consumer::Call, len));
+        let reserved = (len <= memory.free()).then(|| memory.force(Consumer::Call, len));
         let len = if reserved.is_some() { len } else { len.min(WINDOW_BYTES_MIN) };
         let write = move |_: &Store| -> LoadedWindow {
             let window = cold::catch(|| writer.next_window(len, protocol)).ok()?;
