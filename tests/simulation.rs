@@ -150,6 +150,7 @@ const PATHS: [Path; 15] = [
     ("a node has popped for a client that waits", |c| c.popped),
     ("a script has ended", |c| c.scripts),
     ("requests of several clients were coalesced", |c| c.coalesced),
+    ("several loops have shared a request", |c| c.shared_by_loops),
     ("a loop has answered its clients", |c| c.answered_by_loops),
     ("a thread has answered its client", |c| c.answered_by_threads),
     ("eventual writes were stamped in parts", |c| c.stamped_in_parts),

@@ -91,8 +91,9 @@
 //!
 //! # Lock order
 //!
-//! CONFIG SET takes `settings_change` (`state/shared.rs`) before all other locks. A thread that
-//! holds one of the following takes only locks further down:
+//! CONFIG SET takes `settings_change` (`state/shared.rs`) before all other locks, and a loop takes
+//! the `coalescer` before them. A thread that holds one of the following takes only locks further
+//! down:
 //!
 //! 1. a link's output (`links/link.rs`): only the link's thread waits for it, all others try it;
 //!    or the announced master (`server_commands/sentinel.rs`);

@@ -1,7 +1,10 @@
-//! Coalescing: the requests of many clients of one loop become one request to the replica. All
-//! short writes become one batch, all eventual writes one stamping, all reads one ReadIndex. A
+//! Coalescing: the requests of many clients become one request to the replica. All short writes
+//! become one batch, all reads one ReadIndex, and the eventual writes of a loop one stamping. A
 //! request that would get too long is followed by another one. All are sent in one step, and each
 //! answer is split among its clients.
+//!
+//! The loops of a node share one coalescer, so more loops do not make the batches smaller. Any loop
+//! sends the requests that are due, also those of other loops.
 //!
 //! Coalescing is sound. The joined requests are all under way at the same time, so linearizability
 //! lets them take effect in any order, at one moment too. A batch keeps each client's commands
@@ -11,8 +14,11 @@
 //! one part of their batch. Otherwise the later one begins with an [`After`] that names the earlier
 //! one's part, and a [`Boundary`] keeps its fate apart from that of the other clients.
 
+mod split;
+
 use std::cell::Cell;
 use std::collections::VecDeque;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -23,13 +29,15 @@ use nodesync_commands::{After, Boundary, Command};
 use nodesync_protocol::{LONG_BATCH_BYTES, Limits};
 use nodesync_store::Store;
 
+use self::split::SplittingInbox;
+pub use self::split::{LoopClient, RequestTag, Requester, SharedAnswer, SharedInbox};
 use super::commit_delay::{CommitDelay, DelayClass, SIBLINGS_MIN};
-use super::completion::{Answer, ClientAnswer, Inbox, ReplyTo, Ticket};
+use super::completion::{Answer, Answers, Inbox, ReplyTo, Ticket};
 use super::forwarded::ForwardedRequest;
 use super::shell::{Request, RequestHandle};
 
 /// Lists of requesters that are kept for later requests.
-const SPARE_MAX: usize = 8;
+const SPARE_MAX: usize = 32;
 
 /// From this many commands or reading clients on, a request is not worth a delay, …
 const SMALL_COUNT: usize = 64;
@@ -45,100 +53,8 @@ pub(super) const WHOLE_ENTRY: usize = usize::MAX / 4;
 /// not fill the replica's queue, or the memory of the log, at the cost of other clients.
 const CONGESTED_BYTES: usize = 4 << 20;
 
-/// The place of a client that has left.
+/// The key of a client that has left.
 const GONE: usize = usize::MAX;
-
-/// Tells the requests of one client apart.
-pub type RequestTag = u32;
-
-/// A client whose request is coalesced with others.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Requester {
-    /// The client's place in the loop.
-    pub client: usize,
-    /// The number of its commands or eventual writes, and so of its outcomes in the answer.
-    pub count: usize,
-    /// The client's name for the request.
-    pub tag: RequestTag,
-    /// True for a write that must take effect after the client's latest write.
-    pub follows: bool,
-}
-
-impl Requester {
-    /// A client with a single request.
-    pub fn new(client: usize, count: usize) -> Requester {
-        Requester { client, count, tag: 0, follows: false }
-    }
-}
-
-/// An answer to a coalesced request, with the clients that it belongs to.
-#[derive(Debug)]
-#[must_use = "its clients wait"]
-pub struct SharedAnswer {
-    requesters: Vec<Requester>,
-    answer: Answer,
-}
-
-impl SharedAnswer {
-    /// Gives each client its part, in the order in which the requests came. Returns the list of
-    /// requesters for [`Coalescer::reuse`].
-    pub fn split(self, mut tell: impl FnMut(Requester, ClientAnswer<'_>)) -> Vec<Requester> {
-        let SharedAnswer { requesters, answer } = self;
-        match answer {
-            Answer::Outcomes(outcomes, entry) => {
-                let mut outcomes = outcomes.into_iter();
-                for &requester in &requesters {
-                    let own = outcomes.by_ref().take(requester.count).collect();
-                    tell(requester, ClientAnswer::Outcomes(own, entry));
-                }
-            }
-            Answer::Stamped { existed, by } => {
-                let mut rest = &existed[..];
-                for &requester in &requesters {
-                    let (existed, others) = rest.split_at(requester.count.min(rest.len()));
-                    rest = others;
-                    tell(requester, ClientAnswer::Stamped { existed, by });
-                }
-            }
-            Answer::MayRead => {
-                for &requester in &requesters {
-                    tell(requester, ClientAnswer::MayRead);
-                }
-            }
-            Answer::Reply(reply) => {
-                if let [requester] = requesters[..] {
-                    tell(requester, ClientAnswer::Reply(reply));
-                }
-            }
-            Answer::Shares(parts) => {
-                if let [requester] = requesters[..] {
-                    tell(requester, ClientAnswer::Shares(parts));
-                }
-            }
-            Answer::Job(end) => {
-                if let [requester] = requesters[..] {
-                    tell(requester, ClientAnswer::Job(end));
-                }
-            }
-            Answer::Unserved(unserved) => {
-                for &requester in &requesters {
-                    tell(requester, ClientAnswer::Unserved(unserved));
-                }
-            }
-        }
-        requesters
-    }
-
-    /// Its clients.
-    pub fn requesters(&self) -> &[Requester] {
-        &self.requesters
-    }
-
-    /// The answer for all of them together.
-    pub fn answer(&self) -> &Answer {
-        &self.answer
-    }
-}
 
 /// The writes of one proposal.
 #[derive(Debug, Default)]
@@ -202,6 +118,7 @@ enum Contents {
 #[derive(Debug)]
 struct Coalesced {
     contents: Contents,
+    /// Ordered by their loops, so that the outcomes of each loop are adjacent.
     requesters: Vec<Requester>,
 }
 
@@ -238,55 +155,38 @@ fn is_long(run: &Bytes) -> bool {
     run.len() >= LONG_BATCH_BYTES
 }
 
-/// A request that the shell has, and whose answer has not come.
+/// The positions of a loop's clients among the requesters of one request.
+fn of_loop(requesters: &[Requester], io_loop: usize) -> Range<usize> {
+    let start = requesters.partition_point(|it| it.client.io_loop < io_loop);
+    start..requesters.partition_point(|it| it.client.io_loop <= io_loop)
+}
+
+/// A request that the shell has, and whose answer not all loops have taken.
 #[derive(Debug)]
 struct Waiting {
     handle: RequestHandle,
     class: Option<DelayClass>,
+    /// The clients of the loops that have not taken their shares.
     requesters: Vec<Requester>,
-    deadline: Now,
+    reply_to: ReplyTo,
+    /// False for a request with a time-out of its own, and after a cancellation.
+    may_time_out: bool,
     /// The length of its writes.
     bytes: usize,
 }
 
-impl Waiting {
-    fn may_time_out(&self) -> bool {
-        self.handle != RequestHandle::Forwarded
-    }
-
-    fn end(self, answer: Answer, delay: &mut CommitDelay, write_bytes: &mut usize) -> SharedAnswer {
-        *write_bytes -= self.bytes;
-        if let Some(class) = self.class {
-            delay.answered(class, self.requesters.len());
-        }
-        SharedAnswer { requesters: self.requesters, answer }
-    }
-}
-
-/// The inbox of a loop, for requests that its clients share.
-pub struct SharedInbox(pub Arc<dyn Inbox>);
-
-impl Inbox for SharedInbox {
-    fn put(&self, ticket: Ticket, answer: Answer) -> bool {
-        self.0.put(ticket, answer)
-    }
-
-    fn wake(&self) {
-        self.0.wake();
-    }
-
-    fn is_shared(&self) -> bool {
-        true
-    }
-}
-
-/// Coalesces the requests of one loop's clients.
-pub struct Coalescer {
+/// A loop whose clients use the coalescer.
+struct LoopState {
     inbox: Arc<dyn Inbox>,
-    /// True if every batch needs boundaries.
-    has_boundaries: bool,
     /// By client: the part that holds its latest write. `None` until that is sent.
     latest_writes: Vec<Option<Predecessor>>,
+}
+
+/// Coalesces the requests of the clients of a node's loops.
+pub struct Coalescer {
+    loops: Vec<LoopState>,
+    /// True if every batch needs boundaries.
+    has_boundaries: bool,
     /// The length of all writes without an answer.
     write_bytes: usize,
     /// Not sent yet.
@@ -302,12 +202,11 @@ pub struct Coalescer {
 }
 
 impl Coalescer {
-    /// A coalescer without requests. Answers will go to `inbox`.
-    pub fn new(inbox: Arc<dyn Inbox>, timeout: Duration, limits: &Limits) -> Coalescer {
+    /// A coalescer without loops.
+    pub fn new(timeout: Duration, limits: &Limits) -> Coalescer {
         Coalescer {
-            inbox: Arc::new(SharedInbox(inbox)),
+            loops: Vec::new(),
             has_boundaries: false,
-            latest_writes: Vec::new(),
             write_bytes: 0,
             coalesced: Vec::new(),
             waiting: VecDeque::new(),
@@ -320,14 +219,32 @@ impl Coalescer {
         }
     }
 
+    /// Adds a loop whose answers go to `inbox`, and returns its number.
+    pub fn add_loop(&mut self, inbox: Arc<dyn Inbox>) -> usize {
+        let inbox = Arc::new(SharedInbox(inbox));
+        self.loops.push(LoopState { inbox, latest_writes: Vec::new() });
+        self.loops.len() - 1
+    }
+
     /// Lets a request wait behind a single client, so that the few of a simulated node meet delays.
     pub fn delay_eagerly(&mut self) {
         self.delay = CommitDelay::new(1);
     }
 
-    /// True if an answer goes to the inbox of this coalescer.
+    /// True if an answer belongs to a request that waits here.
     pub fn is_addressed(&self, reply_to: &ReplyTo) -> bool {
-        Arc::ptr_eq(&self.inbox, &reply_to.inbox)
+        let mut all = self.waiting.iter().flatten().map(|waiting| &waiting.reply_to);
+        all.any(|it| it.ticket == reply_to.ticket && Arc::ptr_eq(&it.inbox, &reply_to.inbox))
+    }
+
+    /// The number of clients that still wait for the answer to a request.
+    pub fn clients_awaiting(&self, ticket: Ticket) -> usize {
+        let waiting = self.position(ticket).and_then(|at| self.waiting.get(at)?.as_ref());
+        waiting.map_or(0, |waiting| waiting.requesters.len())
+    }
+
+    fn position(&self, ticket: Ticket) -> Option<usize> {
+        usize::try_from(ticket.checked_sub(self.first)?).ok()
     }
 
     /// Notes the state of the cluster. Only among several groups does a log refuse commands.
@@ -353,7 +270,10 @@ impl Coalescer {
                 let is_read = |request: &&mut Coalesced| matches!(request.contents, Contents::Read);
                 match self.coalesced.iter_mut().find(is_read) {
                     // One ReadIndex serves every read that waits when it begins (thesis §6.4).
-                    Some(request) => request.requesters.push(requester),
+                    Some(Coalesced { requesters, .. }) => {
+                        let at = of_loop(requesters, requester.client.io_loop).end;
+                        requesters.insert(at, requester);
+                    }
                     None => self.begin(Contents::Read, requester),
                 }
             }
@@ -369,10 +289,12 @@ impl Coalescer {
         }
         self.set_latest_write(client, None);
         let (index, at) = if requester.follows {
+            // Other loops may have filled the batch since `may_follow`. Then it exceeds its bounds
+            // by one short run of each loop, for which a frame has space.
             self.unsent_write(client).expect("a write is either sent or not")
         } else {
             let index = self.batch_for(&run, count);
-            (index, self.coalesced[index].requesters.len())
+            (index, of_loop(&self.coalesced[index].requesters, client.io_loop).end)
         };
         let Coalesced { contents: Contents::Batch(batch), requesters } = &mut self.coalesced[index]
         else {
@@ -410,7 +332,7 @@ impl Coalescer {
     }
 
     /// The index of the batch with the client's unsent writes, and the position after them.
-    fn unsent_write(&self, client: usize) -> Option<(usize, usize)> {
+    fn unsent_write(&self, client: LoopClient) -> Option<(usize, usize)> {
         let all = self.coalesced.iter().enumerate();
         all.filter(|(_, it)| it.class() == Some(DelayClass::Writes)).find_map(|(index, batch)| {
             Some((index, batch.requesters.iter().rposition(|it| it.client == client)? + 1))
@@ -418,26 +340,27 @@ impl Coalescer {
     }
 
     /// The part that holds the client's latest write. `None` until that is sent.
-    pub(super) fn latest_write(&self, client: usize) -> Option<Predecessor> {
-        self.latest_writes.get(client).copied().flatten()
+    pub(super) fn latest_write(&self, client: LoopClient) -> Option<Predecessor> {
+        self.loops[client.io_loop].latest_writes.get(client.key).copied().flatten()
     }
 
-    fn set_latest_write(&mut self, client: usize, write: Option<Predecessor>) {
-        if self.latest_writes.len() <= client {
-            self.latest_writes.resize(client + 1, None);
+    fn set_latest_write(&mut self, client: LoopClient, write: Option<Predecessor>) {
+        let latest_writes = &mut self.loops[client.io_loop].latest_writes;
+        if latest_writes.len() <= client.key {
+            latest_writes.resize(client.key + 1, None);
         }
-        self.latest_writes[client] = write;
+        latest_writes[client.key] = write;
     }
 
     /// Lets the writes of a new client follow a request that another thread has made for it.
-    pub fn adopt(&mut self, client: usize, request: RequestHandle) {
+    pub fn adopt(&mut self, client: LoopClient, request: RequestHandle) {
         if let RequestHandle::Write(id) = request {
             self.set_latest_write(client, Some(Predecessor { seq: id.seq, part: 0 }));
         }
     }
 
     /// True if this run can follow the client's latest write now. If not, that must be sent first.
-    pub(super) fn may_follow(&self, client: usize, run: &Bytes, count: usize) -> bool {
+    pub(super) fn may_follow(&self, client: LoopClient, run: &Bytes, count: usize) -> bool {
         self.latest_write(client).is_some()
             || self
                 .unsent_write(client)
@@ -445,7 +368,7 @@ impl Coalescer {
     }
 
     /// Lets the client's unsent writes leave without a delay.
-    pub(super) fn hurry(&self, client: usize) {
+    pub(super) fn hurry(&self, client: LoopClient) {
         if let Some((index, _)) = self.unsent_write(client)
             && let Contents::Batch(batch) = &self.coalesced[index].contents
         {
@@ -460,11 +383,11 @@ impl Coalescer {
 
     /// Notes that a client has left. Its requests go on, but their answers must not reach the next
     /// client at its place.
-    pub fn forget(&mut self, client: usize) {
+    pub fn forget(&mut self, client: LoopClient) {
         let unsent = self.coalesced.iter_mut().map(|it| &mut it.requesters);
         let sent = self.waiting.iter_mut().flatten().map(|it| &mut it.requesters);
         for requester in unsent.chain(sent).flatten().filter(|it| it.client == client) {
-            requester.client = GONE;
+            requester.client.key = GONE;
         }
     }
 
@@ -472,6 +395,10 @@ impl Coalescer {
         let len = more.iter().map(Write::encoded_len).sum::<usize>();
         for request in self.coalesced.iter_mut().rev() {
             let Contents::Stamp { writes, bytes } = &mut request.contents else { continue };
+            // A stamping costs no message and no sync, so loops would gain nothing by sharing one.
+            if request.requesters[0].client.io_loop != requester.client.io_loop {
+                continue;
+            }
             if *bytes + len > self.bytes_max || writes.len() + more.len() > self.commands_max {
                 break;
             }
@@ -511,7 +438,7 @@ impl Coalescer {
         }
         let deadline = now + self.timeout;
         let tickets = self.first + self.waiting.len() as Ticket..;
-        let (mut requests, mut lists) = (Vec::new(), Vec::new());
+        let (mut requests, mut sent) = (Vec::new(), Vec::new());
         let before = self.delay;
         let due = self.coalesced.extract_if(.., |it| it.is_due(now, &before));
         for (ticket, coalesced) in tickets.zip(due) {
@@ -531,74 +458,97 @@ impl Coalescer {
                 Contents::ReadAfterTick => Request::ReadAfterTick,
                 Contents::Forwarded(request) => Request::Forwarded(request),
             };
-            requests.push((request, ReplyTo { inbox: Arc::clone(&self.inbox), ticket, deadline }));
-            lists.push((class, requesters, bytes, has_boundaries));
+            let reply_to = ReplyTo { inbox: inbox_for(&self.loops, &requesters), ticket, deadline };
+            requests.push((request, reply_to.clone()));
+            // The shell's handle takes the place of this one.
+            let handle = RequestHandle::Forwarded;
+            let waiting =
+                Waiting { handle, class, requesters, reply_to, may_time_out: false, bytes };
+            sent.push((waiting, has_boundaries));
         }
-        // Answers may be in the inbox before `ask` returns. Nothing is lost: this thread alone
-        // takes them out, and knows their tickets by then.
+        // Answers may be in the inboxes before `ask` returns. Nothing is lost: a loop needs the
+        // coalescer to take one, and that knows their tickets by then.
         let handles = ask(requests);
-        debug_assert_eq!(handles.len(), lists.len());
-        for (handle, (class, requesters, bytes, has_boundaries)) in handles.into_iter().zip(lists) {
+        debug_assert_eq!(handles.len(), sent.len());
+        for (handle, (waiting, has_boundaries)) in handles.into_iter().zip(sent) {
             if let RequestHandle::Write(id) = handle {
-                self.note_parts(id.seq, &requesters, has_boundaries);
+                self.note_parts(id.seq, &waiting.requesters, has_boundaries);
             }
-            self.waiting.push_back(Some(Waiting { handle, class, requesters, deadline, bytes }));
+            let may_time_out = handle != RequestHandle::Forwarded;
+            self.waiting.push_back(Some(Waiting { handle, may_time_out, ..waiting }));
         }
     }
 
     /// Notes for each client of a proposal which part holds its writes.
     fn note_parts(&mut self, seq: u64, requesters: &[Requester], has_boundaries: bool) {
         let mut part = 0;
-        for (at, requester) in requesters.iter().enumerate() {
+        for (at, Requester { client, .. }) in requesters.iter().enumerate() {
             part += u32::from(has_boundaries && begins_part(requesters, at));
-            if let Some(latest) = self.latest_writes.get_mut(requester.client) {
+            if let Some(latest) = self.loops[client.io_loop].latest_writes.get_mut(client.key) {
                 *latest = Some(Predecessor { seq, part });
             }
         }
     }
 
-    /// Takes an answer from the inbox. `None` if its request was cancelled.
-    pub fn answered(&mut self, ticket: Ticket, answer: Answer) -> Option<SharedAnswer> {
-        let at = usize::try_from(ticket.checked_sub(self.first)?).ok()?;
-        let waiting = self.waiting.get_mut(at)?.take()?;
-        self.forget_answered();
-        Some(waiting.end(answer, &mut self.delay, &mut self.write_bytes))
+    /// Takes an answer from the inbox of a loop. `None` if the loop has had another answer to that
+    /// request, as a cancelled read may.
+    pub fn answered(
+        &mut self,
+        io_loop: usize,
+        ticket: Ticket,
+        answer: Answer,
+    ) -> Option<SharedAnswer> {
+        let at = self.position(ticket)?;
+        let slot = self.waiting.get_mut(at)?;
+        let waiting = slot.as_mut()?;
+        let (class, own) = (waiting.class, of_loop(&waiting.requesters, io_loop));
+        let requesters = if own.is_empty() {
+            return None;
+        } else if own.len() < waiting.requesters.len() {
+            let mut requesters = self.spare.pop().unwrap_or_default();
+            requesters.extend(waiting.requesters.drain(own));
+            requesters
+        } else {
+            let Waiting { requesters, bytes, .. } = slot.take()?;
+            self.write_bytes -= bytes;
+            self.forget_answered();
+            requesters
+        };
+        if let Some(class) = class {
+            self.delay.answered(class, requesters.len());
+        }
+        Some(SharedAnswer { requesters, answer })
     }
 
-    /// Cancels the requests whose time is over at `now`, each by `cancel`.
+    /// Cancels the requests whose time is over at `now`, each by `cancel`. The caller delivers
+    /// their answers.
+    #[must_use = "their clients wait"]
     pub fn cancel_overdue(
         &mut self,
         now: Now,
         mut cancel: impl FnMut(RequestHandle) -> Option<Answer>,
-    ) -> Vec<SharedAnswer> {
-        let mut settled = Vec::new();
-        for slot in &mut self.waiting {
-            let Some(Waiting { handle, deadline, .. }) =
-                slot.as_ref().filter(|it| it.may_time_out())
-            else {
-                continue;
-            };
-            // Tickets and deadlines grow together.
-            if *deadline > now {
-                break;
-            }
-            // `None`: another answer is on its way to the inbox.
-            if let Some(answer) = cancel(*handle)
-                && let Some(waiting) = slot.take()
-            {
-                settled.push(waiting.end(answer, &mut self.delay, &mut self.write_bytes));
+    ) -> Answers {
+        let mut answers = Answers::default();
+        // Tickets and deadlines grow together, apart from the length of a loop's turn.
+        let all = self.waiting.iter_mut().flatten().filter(|it| it.may_time_out);
+        for waiting in all.take_while(|it| it.reply_to.deadline <= now) {
+            waiting.may_time_out = false;
+            // `None`: another answer is on its way to the inboxes.
+            if let Some(answer) = cancel(waiting.handle) {
+                answers.push(waiting.reply_to.clone(), answer);
             }
         }
-        self.forget_answered();
-        settled
+        answers
     }
 
-    /// The earliest time at which a request is overdue, or its delay ends.
-    pub fn deadline(&self) -> Option<Now> {
-        let oldest = self.waiting.iter().flatten().find(|waiting| waiting.may_time_out());
-        let delayed = self.coalesced.iter();
+    /// The time until which a loop may sleep: then a request is overdue, or the delay of one of its
+    /// own requests ends. Check [`is_due`](Self::is_due) along with it.
+    pub fn deadline(&self, io_loop: usize) -> Option<Now> {
+        let has_share = |requesters: &[Requester]| !of_loop(requesters, io_loop).is_empty();
+        let oldest = self.waiting.iter().flatten().find(|waiting| waiting.may_time_out);
+        let delayed = self.coalesced.iter().filter(|it| has_share(&it.requesters));
         let delays = delayed.filter_map(|it| it.delay_until(&self.delay));
-        delays.chain(oldest.map(|waiting| waiting.deadline)).min()
+        delays.chain(oldest.map(|waiting| waiting.reply_to.deadline)).min()
     }
 
     /// Keeps the memory of a list that [`SharedAnswer::split`] has returned.
@@ -614,6 +564,18 @@ impl Coalescer {
             self.first += 1;
         }
     }
+}
+
+/// The inbox for the answer to these requesters.
+fn inbox_for(loops: &[LoopState], requesters: &[Requester]) -> Arc<dyn Inbox> {
+    let inbox_of = |requester: &Requester| Arc::clone(&loops[requester.client.io_loop].inbox);
+    let first = &requesters[0];
+    if of_loop(requesters, first.client.io_loop).len() == requesters.len() {
+        return inbox_of(first);
+    }
+    let by_loop = requesters.chunk_by(|one, next| one.client.io_loop == next.client.io_loop);
+    let shares = by_loop.map(|own| (inbox_of(&own[0]), own.iter().map(|it| it.count).sum()));
+    Arc::new(SplittingInbox { shares: shares.collect() })
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! Group commit in a loop: a small request waits for more clients while many others are under way.
+//! Group commit: a small request waits for more clients while many others are under way.
 //!
 //! An entry, or a round of reads, costs the nodes as much as several commands in it. Clients whose
 //! requests arrive one by one would get an entry for every few of them. So the next request waits
@@ -32,7 +32,7 @@ struct Siblings {
     sent_at: Now,
 }
 
-/// Decides how long the small requests of one loop wait.
+/// Decides how long the small requests of a node wait.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct CommitDelay {
     classes: [Siblings; 2],
@@ -70,7 +70,7 @@ mod tests {
     use nodesync_protocol::{LONG_BATCH_BYTES, Limits};
 
     use super::*;
-    use crate::{Answer, Coalescer, Inbox, Request, RequestHandle, Requester, Ticket};
+    use crate::{Answer, Coalescer, Inbox, LoopClient, Request, RequestHandle, Requester, Ticket};
 
     struct Nowhere;
 
@@ -83,6 +83,10 @@ mod tests {
     }
 
     const START: Now = Now(1_000);
+
+    fn requester(key: usize, count: usize) -> Requester {
+        Requester::new(LoopClient { io_loop: 0, key }, count)
+    }
 
     fn write(len: usize) -> Request {
         Request::Write(vec![0; len].into())
@@ -101,8 +105,9 @@ mod tests {
     /// A coalescer that has sent the writes of this many clients, with ticket 0.
     fn with_writers(clients: usize) -> Coalescer {
         let timeout = Duration::from_secs(1);
-        let mut coalescer = Coalescer::new(Arc::new(Nowhere), timeout, &Limits::default());
-        (0..clients).for_each(|client| coalescer.add(Requester::new(client, 1), write(9)));
+        let mut coalescer = Coalescer::new(timeout, &Limits::default());
+        coalescer.add_loop(Arc::new(Nowhere));
+        (0..clients).for_each(|client| coalescer.add(requester(client, 1), write(9)));
         assert_eq!(ask(&mut coalescer, START), 1);
         coalescer
     }
@@ -110,25 +115,25 @@ mod tests {
     #[test]
     fn a_write_behind_many_others_waits_for_their_answer() {
         let mut coalescer = with_writers(SIBLINGS_MIN);
-        coalescer.add(Requester::new(100, 1), write(9));
+        coalescer.add(requester(100, 1), write(9));
         assert!(!coalescer.is_due(START));
         assert_eq!(ask(&mut coalescer, START), 0);
-        assert!(coalescer.answered(0, Answer::Outcomes(Vec::new(), 1)).is_some());
+        assert!(coalescer.answered(0, 0, Answer::Outcomes(Vec::new(), 1)).is_some());
         assert_eq!(ask(&mut coalescer, START), 1);
     }
 
     #[test]
     fn it_leaves_without_that_answer_when_the_delay_is_over() {
         let mut coalescer = with_writers(SIBLINGS_MIN);
-        coalescer.add(Requester::new(100, 1), write(9));
-        assert_eq!(coalescer.deadline(), Some(START + DELAY_MAX));
+        coalescer.add(requester(100, 1), write(9));
+        assert_eq!(coalescer.deadline(0), Some(START + DELAY_MAX));
         assert_eq!(ask(&mut coalescer, START + DELAY_MAX), 1);
     }
 
     #[test]
     fn a_write_behind_few_others_leaves_at_once() {
         let mut coalescer = with_writers(SIBLINGS_MIN - 1);
-        coalescer.add(Requester::new(100, 1), write(9));
+        coalescer.add(requester(100, 1), write(9));
         assert_eq!(ask(&mut coalescer, START), 1);
     }
 
@@ -138,8 +143,8 @@ mod tests {
         let (read, stamp) = ((Request::Read, 0), (Request::Stamp(Vec::new()), 0));
         for (request, commands) in [read, stamp, (write(LONG_BATCH_BYTES), 1), pipeline] {
             let mut coalescer = with_writers(SIBLINGS_MIN);
-            coalescer.add(Requester::new(100, 1), write(9));
-            coalescer.add(Requester::new(101, commands), request);
+            coalescer.add(requester(100, 1), write(9));
+            coalescer.add(requester(101, commands), request);
             assert_eq!(ask(&mut coalescer, START), 1);
             assert_eq!(coalescer.gathered(), 1, "the small write still waits");
         }

@@ -10,9 +10,9 @@
 //!
 //! One table cannot do all this. The replica forgets a proposal when it *commits*. The outcome
 //! exists only when the entry *applies*, on another thread and without the core's lock. So a write
-//! takes the lock a second time, to find its client in the shell's table. The coalescer belongs to
-//! the thread of one front end, so no lock is held while replies are written. The tables agree
-//! because of three rules:
+//! takes the lock a second time, to find its client in the shell's table. The loops share
+//! the coalescer, and hold no lock while they write replies. The tables agree because of three
+//! rules:
 //!
 //! - `Shell::ask` inserts into the shell's table and proposes under one lock. `Shell::cancel`
 //!   removes from both under one lock. So a proposal is pending only while a client waits for it;
@@ -21,8 +21,8 @@
 //! - The thread that removes an entry from the shell's table sends its answer, and no other thread
 //!   does. So each [`Ticket`] is answered at most once. For a write or a stamp, `Shell::cancel`
 //!   returns `None` exactly when an answer is on its way; a read can always be cancelled.
-//! - `Coalescer` keeps a ticket until it takes the answer out of its inbox or has cancelled it. An
-//!   answer to a ticket that it does not know is dropped.
+//! - `Coalescer` keeps a ticket until each loop has taken its share of the answer. A further answer
+//!   to that ticket is dropped.
 //!
 //! A read that waits for its index to be applied moves from the shell's table to the apply thread's
 //! [`ParkedReads`](super::ParkedReads). Cancelling the read does not touch that table: the later

@@ -55,6 +55,7 @@ mod searching;
 mod waiting;
 mod writing;
 
+use std::ops::Deref;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -70,7 +71,7 @@ use self::reading::ReadWait;
 use self::retrying::{Retry, is_sent_back};
 use self::waiting::RunWait;
 use self::writing::WriteWait;
-use super::coalescer::{Coalescer, RequestTag, Requester, WHOLE_ENTRY};
+use super::coalescer::{Coalescer, LoopClient, RequestTag, Requester, WHOLE_ENTRY};
 use super::completion::ClientAnswer;
 use super::forwarded::ForwardedRequest;
 use super::node_view::NodeView;
@@ -169,14 +170,16 @@ impl SessionDriver {
     }
 
     /// Like [`next`](Self::next), but it sends later runs while the oldest one waits. Add each
-    /// request to `coalescer` with its [`requester`](Self::requester). After [`Next::Read`], call
+    /// request to the coalescer with its [`requester`](Self::requester). After [`Next::Read`], call
     /// again when bytes or an answer have come, or when the node wakes the client.
+    ///
+    /// `coalescer` may take a lock, because the driver keeps its result only for a moment.
     #[inline]
-    pub fn next_overlapping(
+    pub fn next_overlapping<C: Deref<Target = Coalescer>>(
         &mut self,
         view: &impl NodeView,
-        coalescer: &Coalescer,
-        client: usize,
+        coalescer: &dyn Fn() -> C,
+        client: LoopClient,
     ) -> Next {
         match self.serve_oldest(view) {
             Some(next) => next,
@@ -189,7 +192,7 @@ impl SessionDriver {
     }
 
     /// Describes the latest [`Next::Ask`] of this client to its coalescer.
-    pub fn requester(&self, client: usize) -> Requester {
+    pub fn requester(&self, client: LoopClient) -> Requester {
         Requester { client, ..self.pipeline.latest }
     }
 

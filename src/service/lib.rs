@@ -27,7 +27,7 @@
 //! | `node_view` | the node as the driver sees it, one trait for each job |
 //! | `chunks`, `write_chunks` | long runs, a long DEL and many eventual writes, chunk by chunk |
 //! | `write_loads` | loads the cold values of a write before it is proposed |
-//! | `coalescer` | joins the requests of a loop's clients into one, splits its answer among them |
+//! | `coalescer` | joins the requests of a node's clients into one, splits its answer among them |
 //! | `commit_delay` | whether a small request waits for the answer to the requests under way |
 //! | `gathering` | whether a loop looks for more requests before it sends them |
 //! | `shell` | one node: steps the replica, keeps its waiting requests, routes effects |
@@ -102,7 +102,7 @@ mod write_chunks;
 mod write_loads;
 
 pub use classifier::CommandClassifier;
-pub use coalescer::{Coalescer, RequestTag, Requester, SharedAnswer, SharedInbox};
+pub use coalescer::{Coalescer, LoopClient, RequestTag, Requester, SharedAnswer, SharedInbox};
 pub use completion::{
     Answer, Answers, ClientAnswer, Consequence, Inbox, ReplyTo, Superseded, Ticket, consequence,
     own_request,

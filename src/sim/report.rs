@@ -88,6 +88,8 @@ impl Report {
 pub struct Coverage {
     /// Requests that were coalesced with requests of other clients.
     pub coalesced: u64,
+    /// Shares that a loop has taken of an answer while other loops still waited for theirs.
+    pub shared_by_loops: u64,
     /// Clients that the progress of their node has woken.
     pub wake_ups: u64,
     /// Strong reads of overdue keys, which have waited for a tick.

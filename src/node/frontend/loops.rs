@@ -1,8 +1,8 @@
 //! `--io poll`: a few loops, each of which serves many clients through readiness.
 //!
 //! A loop sleeps until clients have sent bytes or answers have come. It reads from all clients that
-//! are ready, asks the core once for all their requests (`service/coalescer.rs`), and writes the
-//! replies. It is woken once, however many answers come.
+//! are ready, asks the core once for their requests and those that other loops have gathered
+//! (`service/coalescer.rs`), and writes the replies. It is woken once, however many answers come.
 //!
 //! A turn goes in phases, for a few dozen clients at a time: read from all, run all drivers, write
 //! to all. The kernel's code for a socket call is long, so a driver that runs between two such
@@ -31,7 +31,7 @@ use nodesync_base::values::cold;
 use nodesync_client::tls::Wire;
 use nodesync_protocol::READ_BYTES;
 use nodesync_service::{
-    Answer, ClientAnswer, Coalescer, Gathering, InFlight, Inbox, Next, RequestTag, SharedAnswer,
+    Answer, ClientAnswer, Gathering, InFlight, Inbox, LoopClient, Next, RequestTag, SharedAnswer,
 };
 use slab::Slab;
 
@@ -83,15 +83,13 @@ impl PollLoop {
     pub fn run(self, shared: &Arc<Shared>) {
         let _rule = cold::forbid_reads();
         let PollLoop { mut poll, mailbox } = self;
-        let inbox = Arc::clone(&mailbox) as Arc<dyn Inbox>;
-        let (timeout, limits) = (shared.config.request_timeout, &shared.server_info.limits);
-        let coalescer = Coalescer::new(inbox, timeout, limits);
+        let number = shared.coalescer.lock().add_loop(Arc::clone(&mailbox) as Arc<dyn Inbox>);
         let mut serving = ServingLoop {
             shared,
             mailbox: &mailbox,
             mail: LoopMail::default(),
             conns: Slab::new(),
-            coalescer,
+            number,
             ready: Vec::new(),
             served: Vec::new(),
             filled: Vec::new(),
@@ -143,7 +141,8 @@ struct ServingLoop<'a> {
     mailbox: &'a Arc<LoopMailbox>,
     mail: LoopMail,
     conns: Slab<Conn>,
-    coalescer: Coalescer,
+    /// The loop's number in the coalescer.
+    number: usize,
     /// Connections that may have bytes to read in the next turn.
     ready: Vec<usize>,
     /// Empty: the memory of the latest turn's `ready`.
@@ -160,14 +159,23 @@ struct ServingLoop<'a> {
 }
 
 impl ServingLoop<'_> {
+    /// The client with this key, as the coalescer knows it.
+    fn client(&self, key: usize) -> LoopClient {
+        LoopClient { io_loop: self.number, key }
+    }
+
     /// The longest time to sleep.
     fn timeout(&self) -> Option<Duration> {
+        // Under one lock: if another loop ended a delay in between, this one would not learn of
+        // the request's deadline.
+        let coalescer = self.shared.coalescer.lock();
+        let (is_due, deadline) = (coalescer.is_due(self.turn.now), coalescer.deadline(self.number));
+        drop(coalescer);
         // Check `may_sleep` last: it tells other threads that the loop sleeps.
-        let has_work = !self.ready.is_empty() || self.coalescer.is_due(self.turn.now);
-        if has_work || !self.mailbox.may_sleep() {
+        if is_due || !self.ready.is_empty() || !self.mailbox.may_sleep() {
             return Some(Duration::ZERO);
         }
-        let deadline = self.coalescer.deadline().map(|at| self.shared.clock.instant(at));
+        let deadline = deadline.map(|at| self.shared.clock.instant(at));
         let next = deadline.into_iter().chain(self.watched.check_at()).min()?;
         // epoll_wait takes whole milliseconds and rounds down. Without one more, the loop would
         // wake too early many times in a row.
@@ -203,8 +211,9 @@ impl ServingLoop<'_> {
         self.mail.told = told;
         let mut answers = mem::take(&mut self.mail.answers);
         for (ticket, answer) in answers.drain(..) {
+            let answer = self.shared.coalescer.lock().answered(self.number, ticket, answer);
             // `None`: the request was cancelled, and its clients already have their replies.
-            if let Some(answer) = self.coalescer.answered(ticket, answer) {
+            if let Some(answer) = answer {
                 self.settle(answer);
             }
         }
@@ -314,41 +323,38 @@ impl ServingLoop<'_> {
         self.served = ready;
         self.run_filled();
         self.cancel_overdue();
-        if !self.coalescer.is_due(self.turn.now) {
-            return;
-        }
-        if self.gathering.goes_on(self.coalescer.gathered()) {
+        if self.due_clients().is_none_or(|clients| self.gathering.goes_on(clients)) {
             return;
         }
         // Some answers come at once, and their clients may ask for more. The bound gives mail and
         // new bytes their turn in between.
         for _ in 0..ASKS_MAX {
-            if !self.coalescer.is_due(self.turn.now) {
+            self.ask_core(registry);
+            if self.due_clients().is_none() {
                 return;
             }
-            self.ask_core(registry);
         }
+    }
+
+    /// The number of clients whose requests are not sent yet. `None` if no request is due.
+    fn due_clients(&self) -> Option<usize> {
+        let coalescer = self.shared.coalescer.lock();
+        coalescer.is_due(self.turn.now).then(|| coalescer.gathered())
     }
 
     /// Passes the requests that are due to the core, and takes the answers that come at once.
     fn ask_core(&mut self, registry: &Registry) {
-        let core = &self.shared.core;
-        self.coalescer.set_cluster(&self.shared.store, core.level());
-        self.coalescer.ask(self.turn.now, |requests| core.ask(requests));
+        self.shared.core.ask_coalesced(&self.shared.coalescer, self.turn.now);
         self.unasked_bytes = 0;
         self.take_mail(registry);
     }
 
     /// Cancels overdue requests. Their clients learn whether the request is certainly not done, or
     /// may be done.
-    fn cancel_overdue(&mut self) {
-        let now = self.turn.now;
-        if self.coalescer.deadline().is_some_and(|deadline| deadline <= now) {
-            let core = &self.shared.core;
-            for answer in self.coalescer.cancel_overdue(now, |handle| core.cancel(handle)) {
-                self.settle(answer);
-            }
-        }
+    fn cancel_overdue(&self) {
+        let Shared { coalescer, core, .. } = &**self.shared;
+        let mut answers = coalescer.lock().cancel_overdue(self.turn.now, |it| core.cancel(it));
+        answers.deliver();
     }
 
     /// Reads once from a client, if the client waits for bytes.
@@ -445,18 +451,19 @@ impl ServingLoop<'_> {
 
     /// Runs a client's driver until its output must be written. `None` if the client waits instead.
     fn run_driver(&mut self, key: usize) -> Option<AfterWrite> {
+        let (coalescer, id) = (&self.shared.coalescer, self.client(key));
         loop {
             let conn = self.conns.get_mut(key)?;
             let Stage::Client(client) = &mut conn.stage else { return None };
             let view = ClientView { shared: self.shared, client: &client.client, turn: self.turn };
-            let next = client.driver.next_overlapping(&view, &self.coalescer, key);
+            let next = client.driver.next_overlapping(&view, &|| coalescer.lock(), id);
             // Do this before anything that waits, because a stranger may be closed at any time.
             if conn.stranger.is_some() && client.driver.is_authenticated() {
                 conn.stranger = None;
             }
             match next {
                 Next::Ask(request) => {
-                    self.coalescer.add(client.driver.requester(key), request);
+                    coalescer.lock().add(client.driver.requester(id), request);
                     client.requests += 1;
                     if client.driver.has_later_requests() || !client.driver.output().is_empty() {
                         continue;
@@ -548,11 +555,11 @@ impl ServingLoop<'_> {
     /// Gives each client its part of an answer, and continues its driver.
     fn settle(&mut self, answer: SharedAnswer) {
         if matches!(answer.answer(), Answer::MayRead) {
-            self.prefetch(answer.requesters().iter().map(|it| it.client));
+            self.prefetch(answer.requesters().iter().map(|it| it.client.key));
         }
-        let requesters = answer.split(|it, own| self.complete(it.client, it.tag, own));
+        let requesters = answer.split(|it, own| self.complete(it.client.key, it.tag, own));
         self.run_filled();
-        self.coalescer.reuse(requesters);
+        self.shared.coalescer.lock().reuse(requesters);
     }
 
     /// Brings the keys that these clients are about to read into the cache.

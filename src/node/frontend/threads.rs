@@ -20,7 +20,7 @@ use std::time::{Duration, Instant};
 use nodesync_base::clock::Now;
 use nodesync_client::tls::{Tls, Wire};
 use nodesync_service::{
-    Inbox, Next, NodeState, ReplyTo, Request, RequestHandle, SessionDriver, SharedInbox,
+    Inbox, LoopClient, Next, NodeState, ReplyTo, Request, RequestHandle, SessionDriver, SharedInbox,
 };
 use rustix::event::{PollFd, PollFlags, Timespec};
 
@@ -232,7 +232,8 @@ impl ClientThread<'_> {
             stream.set_nonblocking(true)?;
             Ok(stream)
         });
-        let (tag, request) = (driver.requester(0).tag, in_flight.map(|(handle, _)| handle));
+        let (tag, request) =
+            (driver.requester(LoopClient::default()).tag, in_flight.map(|(handle, _)| handle));
         let mailbox = match stream {
             Ok(stream) => {
                 let (address, counted) = (client.address, shared.clients.connect());

@@ -20,7 +20,7 @@ use nodesync_protocol::{
 use nodesync_raft::replica::detector::FailureDetector;
 use nodesync_raft::replica::{Alarm, Input, RepairInput, Replica, RoleName, Settings, Standing};
 use nodesync_raft::wal::PreloadMark;
-use nodesync_service::{CommandClassifier, Feed, Shell};
+use nodesync_service::{Coalescer, CommandClassifier, Feed, Shell};
 use nodesync_store::Writer;
 use parking_lot::{Mutex, RwLock};
 
@@ -191,6 +191,7 @@ pub fn start_on(
         settings_fields: Mutex::default(),
         defrag: Mutex::default(),
         samples: Samples::new(started),
+        coalescer: Mutex::new(Coalescer::new(config.request_timeout, &server_info.limits)),
         server_info: Arc::new(server_info),
         pool: Pool::default(),
         itself: itself.clone(),

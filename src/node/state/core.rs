@@ -33,8 +33,8 @@ use nodesync_raft::replica::{
 };
 use nodesync_service::groups::Facts;
 use nodesync_service::{
-    AfterStep, Answer, Answers, ApplyWork, ChangeSource, Outside, ReplyTo, Request, RequestHandle,
-    Shell, held_indexes,
+    AfterStep, Answer, Answers, ApplyWork, ChangeSource, Coalescer, Outside, ReplyTo, Request,
+    RequestHandle, Shell, held_indexes,
 };
 use nodesync_store::{Snapshot, Store};
 use parking_lot::Mutex;
@@ -109,6 +109,18 @@ struct Turn<'a> {
     links: BTreeSet<NodeId>,
     /// True to leave pulling to the links' threads, see [`CROWD`].
     links_gather: bool,
+}
+
+/// The work of a turn that follows the unlock.
+#[must_use = "it holds messages and answers"]
+struct RestOfTurn {
+    links: BTreeSet<NodeId>,
+    after: AfterStep,
+    term: Term,
+    /// The last index that each replica holds, if clients wait for that.
+    held: Option<Vec<Index>>,
+    /// True if a value has changed that clients may wait for.
+    has_progress: bool,
 }
 
 // Sends to a thread that has ended are dropped, see `queues.rs`.
@@ -190,6 +202,17 @@ impl Core {
     /// One turn. If at least `crowd` requests already wait, it leaves pulling to the links'
     /// threads.
     fn turn_in_crowd<T>(&self, crowd: usize, act: impl FnOnce(&mut Shell, Now) -> T) -> T {
+        let (result, rest) = self.under_lock(crowd, act);
+        self.finish(rest);
+        result
+    }
+
+    /// The part of a turn that needs the lock.
+    fn under_lock<T>(
+        &self,
+        crowd: usize,
+        act: impl FnOnce(&mut Shell, Now) -> T,
+    ) -> (T, RestOfTurn) {
         let mut after = AfterStep::default();
         let mut shell = self.shell.lock();
         let links_gather = shell.waiting().len() >= crowd;
@@ -201,15 +224,7 @@ impl Core {
         shell.route(&mut turn, &mut after);
         let (term, has_progress) = self.publish(&shell, now);
         let held = self.waits.want_replicas().then(|| held_indexes(&shell.replica().status()));
-        drop(shell);
-        // After the unlock: writing to a socket is I/O, and pulling takes the lock again.
-        turn.links.into_iter().for_each(|peer| self.flush(peer));
-        self.complete(after, term);
-        held.iter().for_each(|held| self.waits.replicated(held));
-        if has_progress {
-            self.waits.progressed();
-        }
-        result
+        (result, RestOfTurn { links: turn.links, after, term, held, has_progress })
     }
 
     fn begin_turn(&self, now: Now, links_gather: bool) -> Turn<'_> {
@@ -218,7 +233,10 @@ impl Core {
     }
 
     /// The part of a turn that needs no lock.
-    fn complete(&self, mut after: AfterStep, term: Term) {
+    fn finish(&self, rest: RestOfTurn) {
+        let RestOfTurn { links, mut after, term, held, has_progress } = rest;
+        // Writing to a socket is I/O, and pulling takes the lock again.
+        links.into_iter().for_each(|peer| self.flush(peer));
         // An invariant is broken or the state has diverged, so this node's decisions can no longer
         // be trusted.
         if let Some(failure) = after.failure.take() {
@@ -228,6 +246,10 @@ impl Core {
         after.complete(&self.store, |writes| self.tell_caches(writes));
         // Write the log last: a log line may block, and clients wait for their answers.
         self.journal.take(&events, term);
+        held.iter().for_each(|held| self.waits.replicated(held));
+        if has_progress {
+            self.waits.progressed();
+        }
     }
 
     /// Tells the clients that cache these keys about new eventual writes.
@@ -327,10 +349,25 @@ impl Core {
     /// Passes all of `requests` to the shell in one turn. The answers go to their inboxes, some of
     /// them before this returns.
     pub fn ask(&self, requests: Vec<(Request, ReplyTo)>) -> Vec<RequestHandle> {
-        self.turn(|shell, now| {
-            let ask = |(request, reply_to)| shell.ask(now, request, reply_to);
-            requests.into_iter().map(ask).collect()
-        })
+        self.turn(|shell, now| ask_all(shell, now, requests))
+    }
+
+    /// Passes the coalesced requests that are due at `now` to the shell, in one turn.
+    pub fn ask_coalesced(&self, coalescer: &Mutex<Coalescer>, now: Now) {
+        let mut rest = None;
+        let mut coalescer = coalescer.lock();
+        coalescer.set_cluster(&self.store, self.level());
+        coalescer.ask(now, |requests| {
+            let (handles, rest_of_turn) =
+                self.under_lock(usize::MAX, |shell, now| ask_all(shell, now, requests));
+            rest = Some(rest_of_turn);
+            handles
+        });
+        // Other loops go on while this one writes to the peers.
+        drop(coalescer);
+        if let Some(rest) = rest {
+            self.finish(rest);
+        }
     }
 
     /// Passes one request to the shell and waits for the answer. At `deadline` it cancels the
@@ -722,4 +759,8 @@ impl Core {
         let _ = self.queues.wal.send(WalWork::Stop);
         let _ = self.queues.apply.send(ApplyJob::Stop);
     }
+}
+
+fn ask_all(shell: &mut Shell, now: Now, requests: Vec<(Request, ReplyTo)>) -> Vec<RequestHandle> {
+    requests.into_iter().map(|(request, reply_to)| shell.ask(now, request, reply_to)).collect()
 }

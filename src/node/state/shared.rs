@@ -20,7 +20,7 @@ use nodesync_raft::replica::{Input, Status};
 use nodesync_raft::wal::{DataDir, FileDisk, FileWatch, LogScrubber, StartTrace};
 use nodesync_raft::wire::handshake;
 use nodesync_script::STACK_BYTES_MIN;
-use nodesync_service::Feed;
+use nodesync_service::{Coalescer, Feed};
 use nodesync_storage::archive::Recipients;
 use nodesync_storage::archive::flushed::KeptFlushes;
 use nodesync_storage::archive::upload::Location;
@@ -155,6 +155,8 @@ pub(crate) struct Shared {
     pub log_limiter: LogLimiter,
     /// The loops that serve clients. With `--io threads`, only those that listen to channels.
     pub loops: Loops,
+    /// Batches the requests of the clients of all loops.
+    pub coalescer: Mutex<Coalescer>,
     pub stop: Arc<Stop>,
     pub supervisor: Supervisor,
 }

@@ -9,6 +9,8 @@
 //! Reads are executed only when their run is the oldest. They must not see a later write, so they
 //! go through the log after all if one comes before then.
 
+use std::ops::Deref;
+
 use bytes::Bytes;
 use nodesync_protocol::{JobAfter, ReadConsistency, Work};
 
@@ -17,7 +19,7 @@ use super::context::RunContext;
 use super::pipeline::{Pipeline, SendPoint, SentAs};
 use super::waiting::RunWait;
 use super::{Next, reading, routing, scripting, writing};
-use crate::coalescer::{Coalescer, WHOLE_ENTRY};
+use crate::coalescer::{Coalescer, LoopClient, WHOLE_ENTRY};
 use crate::node_view::{Kind, NodeView};
 use crate::shell::Request;
 
@@ -39,15 +41,15 @@ enum SendResult {
 }
 
 /// A client of a loop whose oldest run waits.
-pub(super) struct Lookahead<'a> {
+pub(super) struct Lookahead<'a, C> {
     pub cx: &'a mut RunContext,
     pub pipeline: &'a mut Pipeline,
     pub waiting: &'a mut RunWait,
-    pub coalescer: &'a Coalescer,
-    pub client: usize,
+    pub coalescer: &'a dyn Fn() -> C,
+    pub client: LoopClient,
 }
 
-impl Lookahead<'_> {
+impl<C: Deref<Target = Coalescer>> Lookahead<'_, C> {
     /// Sends as many runs as it can. Returns the client's next need.
     #[inline(never)]
     pub fn send(mut self, view: &impl NodeView) -> Next {
@@ -58,7 +60,8 @@ impl Lookahead<'_> {
             self.pipeline.stall();
         }
         while self.pipeline.is_open() {
-            let Some(point) = self.pipeline.send_point().filter(|_| !self.coalescer.is_congested())
+            let Some(point) =
+                self.pipeline.send_point().filter(|_| !(self.coalescer)().is_congested())
             else {
                 self.pipeline.stall();
                 break;
@@ -142,10 +145,13 @@ impl Lookahead<'_> {
                 self.propose(view, at, commands, last.is_some())
             }
             (_, None) => self.submit(view, at, None),
-            (_, Some(_)) => match self.coalescer.latest_write(self.client) {
-                Some(write) => self.submit(view, at, Some(JobAfter::Write(write))),
-                None => self.await_proposal(),
-            },
+            (_, Some(_)) => {
+                let latest_write = (self.coalescer)().latest_write(self.client);
+                match latest_write {
+                    Some(write) => self.submit(view, at, Some(JobAfter::Write(write))),
+                    None => self.await_proposal(),
+                }
+            }
         }
     }
 
@@ -159,7 +165,7 @@ impl Lookahead<'_> {
         // NOLOOP knows the client's own changes by their entry, which must hold nothing else.
         let is_alone = !self.cx.session.run_at(at).keys().written.is_empty();
         let count = if is_alone { WHOLE_ENTRY } else { self.cx.session.run_at(at).command_count() };
-        if follows && !self.coalescer.may_follow(self.client, &commands, count) {
+        if follows && !(self.coalescer)().may_follow(self.client, &commands, count) {
             return self.await_proposal();
         }
         view.count(Kind::Write);
@@ -200,7 +206,7 @@ impl Lookahead<'_> {
 
     /// Waits for the end of the loop's turn, at which the client's latest write gets its name.
     fn await_proposal(&self) -> SendResult {
-        self.coalescer.hurry(self.client);
+        (self.coalescer)().hurry(self.client);
         SendResult::Need(Next::Yield)
     }
 }

@@ -217,7 +217,7 @@ impl Pipeline {
     #[inline]
     pub fn send(&mut self, at: usize, way: SentAs, count: usize, follows: bool) {
         let tag = self.latest.tag.wrapping_add(1);
-        self.latest = Requester { client: 0, count, tag, follows };
+        self.latest = Requester { count, tag, follows, ..self.latest };
         self.jobs += usize::from(matches!(way, SentAs::Job(_)));
         if at > 0 {
             if way.is_in_chain() {

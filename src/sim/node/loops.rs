@@ -3,7 +3,8 @@
 //! node share one or two loops, or each client has a loop of its own, as if by a thread.
 //!
 //! A loop sleeps until bytes or answers come or a deadline passes, and wakes up a little late. The
-//! requests that become ready in the meantime are coalesced.
+//! requests that become ready in the meantime are coalesced, and join those that other loops
+//! have delayed.
 
 use std::mem;
 use std::time::Duration;
@@ -11,14 +12,14 @@ use std::time::Duration;
 use nodesync_base::clock::Now;
 use nodesync_base::types::{Index, Write};
 use nodesync_service::groups::GroupInput;
-use nodesync_service::{Answer, ClientAnswer, Inbox as _, ReplyTo, Request, SharedAnswer, Ticket};
+use nodesync_service::{Answer, ClientAnswer, ReplyTo, Request, SharedAnswer, Ticket};
 
 use super::handle::Node;
 use super::threads::Threads;
 use crate::features::Feature;
 use crate::mutant::Mutant;
 use crate::state::sleepers::Sleeper;
-use crate::state::{ClientLoop, Process, SimConnection, SimEvent};
+use crate::state::{ClientLoop, ClientLoops, Process, SimConnection, SimEvent};
 
 impl Node<'_> {
     /// Wakes the connections that wait for the progress of a node.
@@ -52,13 +53,13 @@ impl Node<'_> {
         for connection in ready.unwrap_or_default() {
             let commits = self.oracle.commits();
             while let Some((request, requester)) = self.serve(connection)
-                && let Some(client_loop) = self.machine.loop_mut(place)
+                && let Some(loops) = self.machine.loops_mut()
             {
                 if matches!(request, Request::Read) {
-                    client_loop.client_floors.insert((connection, requester.tag), commits);
+                    loops.all[place].client_floors.insert((connection, requester.tag), commits);
                 }
                 let needs_tick = matches!(request, Request::ReadAfterTick);
-                client_loop.coalescer.add(requester, request);
+                loops.coalescer.add(requester, request);
                 self.coverage.reads_after_ticks += u64::from(needs_tick);
                 requests += 1;
             }
@@ -67,13 +68,13 @@ impl Node<'_> {
         if requests > 1 {
             self.coverage.coalesced += requests;
         }
-        self.cancel_overdue(place);
-        self.ask_shell(place);
-        if self.machine.loop_mut(place).is_some_and(|it| it.coalescer.gathered() > 0) {
+        self.cancel_overdue();
+        self.ask_shell();
+        if self.machine.loops_mut().is_some_and(|it| it.coalescer.gathered() > 0) {
             self.coverage.exercise(Feature::CommitDelays);
         }
         let Some(deadline) =
-            self.machine.loop_mut(place).and_then(|client_loop| client_loop.coalescer.deadline())
+            self.machine.loops_mut().and_then(|loops| loops.coalescer.deadline(place))
         else {
             return;
         };
@@ -84,19 +85,18 @@ impl Node<'_> {
     }
 
     /// Sends the coalesced requests to the shell, in one turn.
-    fn ask_shell(&mut self, place: usize) {
+    fn ask_shell(&mut self) {
         let commits = self.oracle.commits();
         let unconfirmed = self.mutant == Some(Mutant::ReadWithoutQuorum);
         self.turn(|Process { shell, loops, writer, .. }, now| {
-            let Some(client_loop) = loops.get_mut(place) else { return };
-            let ClientLoop { coalescer, read_floors, stamp_floors, inbox, .. } = client_loop;
+            let ClientLoops { coalescer, read_floors, stamp_floors, .. } = loops;
             coalescer.set_cluster(&writer.store(), shell.replica().committed_members().level());
             coalescer.ask(now, |requests| {
                 let ask = |(request, reply_to): (Request, ReplyTo)| {
                     if matches!(request, Request::Read) {
                         read_floors.insert(reply_to.ticket, commits);
                         if unconfirmed {
-                            inbox.put(reply_to.ticket, Answer::MayRead);
+                            reply_to.inbox.put(reply_to.ticket, Answer::MayRead);
                         }
                     }
                     if matches!(request, Request::Stamp(_)) {
@@ -113,31 +113,34 @@ impl Node<'_> {
     }
 
     /// Cancels the requests whose time is over.
-    fn cancel_overdue(&mut self, place: usize) {
+    fn cancel_overdue(&mut self) {
         let answers = self.turn(|Process { shell, loops, .. }, now| {
-            let Some(ClientLoop { coalescer, .. }) = loops.get_mut(place) else {
-                return Vec::new();
-            };
-            coalescer.cancel_overdue(now, |handle| shell.cancel(now, handle))
+            loops.coalescer.cancel_overdue(now, |handle| shell.cancel(now, handle))
         });
-        for answer in answers.unwrap_or_default() {
-            self.settle(place, answer, &[]);
+        if let Some(mut answers) = answers.filter(|answers| !answers.is_empty()) {
+            answers.deliver();
+            self.threads().wake_loops();
         }
     }
 
     /// A loop takes an answer out of its inbox.
     fn take_answer(&mut self, place: usize, ticket: Ticket, answer: Answer) {
         let node = self.position;
-        let Some(process) = &mut self.machine.process else { return };
-        let applied = process.writer.applied().index;
-        let Some(client_loop) = process.loops.get_mut(place) else { return };
-        let floor = client_loop.read_floors.remove(&ticket);
-        let stamp_floor = client_loop.stamp_floors.remove(&ticket).unwrap_or_default();
-        let stamped = client_loop.stamped.remove(&ticket).unwrap_or_else(|| Vec::new().into());
+        let Some(Process { writer, loops, .. }) = &mut self.machine.process else { return };
+        let applied = writer.applied().index;
+        let floor = loops.read_floors.get(&ticket).copied();
+        let stamp_floor = loops.stamp_floors.remove(&ticket).unwrap_or_default();
+        let stamped = loops.stamped.remove(&ticket).unwrap_or_else(|| Vec::new().into());
         // `None`: the request was cancelled.
-        let Some(answer) = client_loop.coalescer.answered(ticket, answer) else { return };
+        let Some(answer) = loops.coalescer.answered(place, ticket, answer) else { return };
+        if loops.coalescer.clients_awaiting(ticket) > 0 {
+            self.coverage.shared_by_loops += 1;
+        } else {
+            loops.read_floors.remove(&ticket);
+        }
+        let client_loop = &mut loops.all[place];
         // No client may have joined the request after it was sent.
-        let reads = answer.requesters().iter().map(|it| (it.client, it.tag));
+        let reads = answer.requesters().iter().map(|it| (it.client.key, it.tag));
         let of_clients = reads.filter_map(|read| client_loop.client_floors.remove(&read));
         let floor = floor.map(|floor| of_clients.fold(floor, Index::max));
         // Linearizability of reads (thesis §6.4): the store must cover all that any node knew to be
@@ -185,11 +188,11 @@ impl Node<'_> {
             }
             self.answered(requester, own_answer, own);
             if let Some(client_loop) = self.machine.loop_mut(place) {
-                client_loop.ready.insert(requester.client);
+                client_loop.ready.insert(requester.client.key);
             }
         });
-        if let Some(client_loop) = self.machine.loop_mut(place) {
-            client_loop.coalescer.reuse(requesters);
+        if let Some(loops) = self.machine.loops_mut() {
+            loops.coalescer.reuse(requesters);
         }
         let now = self.scheduler.now();
         self.threads().schedule_loop(place, now);
@@ -219,8 +222,8 @@ impl Threads<'_> {
         self.wake_scripts();
         let Some(process) = &self.machine.process else { return };
         let has_answers = |client_loop: &ClientLoop| !client_loop.inbox.0.lock().is_empty();
-        let woken: Vec<usize> =
-            (0..process.loops.len()).filter(|&place| has_answers(&process.loops[place])).collect();
+        let all = &process.loops.all;
+        let woken: Vec<usize> = (0..all.len()).filter(|&place| has_answers(&all[place])).collect();
         for place in woken {
             let late = Duration::from_micros(self.rng.below(self.plan.wake_micros));
             self.schedule_loop(place, self.scheduler.now() + late);

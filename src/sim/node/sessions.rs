@@ -16,8 +16,8 @@ use nodesync_protocol::{
 };
 use nodesync_raft::replica::Status;
 use nodesync_service::{
-    BlockedId, BlockingPops, ClientAnswer, Compacted, InFlight, Next, NodeCommands, NodeState,
-    Page, PopState, Request, Requester, SearchEnd, SearchJob, SessionDriver, StoreReads,
+    BlockedId, BlockingPops, ClientAnswer, Compacted, InFlight, LoopClient, Next, NodeCommands,
+    NodeState, Page, PopState, Request, Requester, SearchEnd, SearchJob, SessionDriver, StoreReads,
 };
 use nodesync_store::{ReaderJob, Store};
 
@@ -312,9 +312,10 @@ impl Node<'_> {
             let process = self.machine.process.as_ref()?;
             let store = process.writer.store();
             let view = RecordingView::new(clocks, process, &store).of_connection(number);
-            let coalescer = &process.loops.get(*client_loop)?.coalescer;
-            let next = on_loop(|| driver.next_overlapping(&view, coalescer, number));
-            let requester = driver.requester(number);
+            let client = LoopClient { io_loop: *client_loop, key: number };
+            let coalescer = || &process.loops.coalescer;
+            let next = on_loop(|| driver.next_overlapping(&view, &coalescer, client));
+            let requester = driver.requester(client);
             let in_flight = driver.in_flight();
             let RecordingView { incremented, local_reads, reads, .. } = view;
             self.threads().submit_reads(number, reads);
@@ -387,7 +388,7 @@ impl Node<'_> {
         answer: ClientAnswer<'_>,
         writes: &[Write],
     ) {
-        let Requester { client: number, tag, .. } = requester;
+        let Requester { client: LoopClient { key: number, .. }, tag, .. } = requester;
         if !self.connections[number].is_open() {
             return;
         }

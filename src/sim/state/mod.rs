@@ -34,7 +34,7 @@ pub mod traced_start;
 pub mod uploads;
 mod workload;
 
-pub use client_loop::{ClientLoop, LoopInbox};
+pub use client_loop::{ClientLoop, ClientLoops, LoopInbox};
 pub use connection::{SimConnection, WaitsFor};
 pub use disk::{
     Death, DirectoryCopy, IncomingSnapshot, OwnDirectory, SimDisk, Unfinished, Unreadable,

@@ -9,7 +9,7 @@ use nodesync_raft::testing::MemoryDisk;
 use nodesync_service::groups::GroupInput;
 use nodesync_service::{ReplyTo, RequestHandle, Taken};
 
-use super::client_loop::ClientLoop;
+use super::client_loop::{ClientLoop, ClientLoops};
 use super::clock::SimClock;
 use super::disk::{DirectoryCopy, OwnDirectory, SimDisk};
 use super::events::SimEvent;
@@ -171,34 +171,35 @@ impl SimNode {
             return connection % plan.loops;
         }
         // A thread for each client.
-        let client_loop = ClientLoop::new(plan);
-        let Some(process) = &mut self.process else { return 0 };
-        process.loops.push(client_loop);
-        process.loops.len() - 1
+        self.process.as_mut().map_or(0, |process| process.loops.add())
     }
 
     /// A client loop of its process.
     pub fn loop_mut(&mut self, place: usize) -> Option<&mut ClientLoop> {
-        self.process.as_mut()?.loops.get_mut(place)
+        self.process.as_mut()?.loops.all.get_mut(place)
     }
 
-    /// The loop that an answer goes to.
-    fn loop_of(&mut self, reply_to: &ReplyTo) -> Option<&mut ClientLoop> {
-        let process = self.process.as_mut()?;
-        process.loops.iter_mut().find(|client_loop| client_loop.coalescer.is_addressed(reply_to))
+    /// The loops of its process.
+    pub fn loops_mut(&mut self) -> Option<&mut ClientLoops> {
+        Some(&mut self.process.as_mut()?.loops)
+    }
+
+    /// Those loops, if an answer goes to them.
+    fn loops_of(&mut self, reply_to: &ReplyTo) -> Option<&mut ClientLoops> {
+        self.loops_mut().filter(|loops| loops.coalescer.is_addressed(reply_to))
     }
 
     /// Remembers the stamped writes of a client of this node until it has its answer.
     pub fn note_stamped(&mut self, taken: &Taken) {
         if let Some(reply_to) = &taken.reply_to
-            && let Some(client_loop) = self.loop_of(reply_to)
+            && let Some(loops) = self.loops_of(reply_to)
         {
-            client_loop.stamped.insert(reply_to.ticket, taken.writes.clone());
+            loops.stamped.insert(reply_to.ticket, taken.writes.clone());
         }
     }
 
     /// The commits known to any node when this read was requested.
     pub fn read_floor(&mut self, reply_to: &ReplyTo) -> Option<Index> {
-        self.loop_of(reply_to)?.read_floors.get(&reply_to.ticket).copied()
+        self.loops_of(reply_to)?.read_floors.get(&reply_to.ticket).copied()
     }
 }

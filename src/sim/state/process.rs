@@ -19,7 +19,7 @@ use nodesync_store::{DefragCursor, DefragSchedule, StoreMemory, Writer};
 
 use super::archive::ArchiveThreads;
 use super::call_reader::CallReader;
-use super::client_loop::{ClientLoop, LoopInbox};
+use super::client_loop::{ClientLoops, LoopInbox};
 use super::gauge::SimGauge;
 use super::membership::GroupThread;
 use super::message_paths::Published;
@@ -80,7 +80,7 @@ pub struct Process {
     pub defrag_cursor: Option<DefragCursor>,
     pub parked_reads: ParkedReads,
     /// The loops that serve its clients. If each client has a thread, one loop for each client.
-    pub loops: Vec<ClientLoop>,
+    pub loops: ClientLoops,
     /// The connections that wait for [`Signal::Progress`](nodesync_service::Signal::Progress).
     pub awaiting_progress: RefCell<BTreeSet<usize>>,
     pub woken: Woken,
@@ -182,8 +182,7 @@ impl Process {
             life,
             shell,
             delegated_rounds,
-            // A process without loops gets one for each client that connects.
-            loops: (0..plan.loops).map(|_| ClientLoop::new(plan)).collect(),
+            loops: ClientLoops::new(plan),
             feed: Feed::new(plan.feed_bytes_max, writer.applied().index),
             writer,
             snapshot,

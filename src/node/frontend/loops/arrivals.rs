@@ -9,6 +9,7 @@ use std::time::Instant;
 use mio::net::TcpStream;
 use mio::{Interest, Registry, Token};
 use nodesync_client::tls::{Tls, Wire};
+use nodesync_service::LoopClient;
 
 use super::ServingLoop;
 use crate::clients::mailbox::{LoopMailbox, MovedClient, NewConnection};
@@ -61,7 +62,7 @@ impl ServingLoop<'_> {
         }
         client.client.set_place(self.mailbox, key);
         if let Some(request) = request {
-            self.coalescer.adopt(key, request);
+            self.shared.coalescer.lock().adopt(LoopClient { io_loop: self.number, key }, request);
             client.requests = 1;
         }
         // A stop must wait for the replies that it may still have.

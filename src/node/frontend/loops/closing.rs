@@ -106,7 +106,7 @@ impl ServingLoop<'_> {
     fn leave(&mut self, key: usize, stage: &mut Stage) {
         if let Stage::Client(client) = stage {
             if client.requests > 0 {
-                self.coalescer.forget(key);
+                self.shared.coalescer.lock().forget(self.client(key));
             }
             client.publish(self.turn.instant);
             leave(self.shared, &client.client, &mut client.driver);

@@ -13,8 +13,9 @@ use nodesync_base::types::Outcome;
 use nodesync_commands::{Command, Get};
 use nodesync_protocol::{LONG_BATCH_BYTES, Limits};
 use nodesync_service::{
-    ClientAnswer, Coalescer, Inbox, Request, RequestHandle, Requester, SharedAnswer,
+    ClientAnswer, Coalescer, Inbox, LoopClient, Request, RequestHandle, Requester, SharedAnswer,
 };
+use parking_lot::Mutex;
 
 use super::WAIT_MAX;
 use crate::clients::mailbox::LoopMail;
@@ -28,7 +29,7 @@ use crate::tests::time::{eventually, in_time};
 const CLIENTS: usize = 64;
 
 /// Requests of one [`Player`].
-const REQUESTS: u64 = 3_000;
+const REQUESTS: u64 = 1_500;
 
 /// An open request of a client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -45,7 +46,9 @@ struct Player<'a> {
     shared: &'a Shared,
     me: usize,
     idle: PollLoop,
-    coalescer: Coalescer,
+    coalescer: &'a Mutex<Coalescer>,
+    /// Its number in the coalescer, which another player shares.
+    io_loop: usize,
     open: Vec<Option<OpenRequest>>,
     /// For each client, the latest number that is certainly written.
     written: Vec<u64>,
@@ -56,13 +59,19 @@ struct Player<'a> {
 }
 
 impl<'a> Player<'a> {
-    fn new(shared: &'a Shared, me: usize, idle: PollLoop, timeout: Duration) -> Player<'a> {
+    fn new(
+        shared: &'a Shared,
+        me: usize,
+        idle: PollLoop,
+        coalescer: &'a Mutex<Coalescer>,
+    ) -> Player<'a> {
         let inbox: Arc<dyn Inbox> = Arc::clone(&idle.mailbox) as Arc<dyn Inbox>;
         Player {
             shared,
             me,
             idle,
-            coalescer: Coalescer::new(inbox, timeout, &Limits::default()),
+            io_loop: coalescer.lock().add_loop(inbox),
+            coalescer,
             open: vec![None; CLIENTS],
             written: vec![0; CLIENTS],
             asked: 0,
@@ -78,24 +87,25 @@ impl<'a> Player<'a> {
 
     fn join(&mut self, client: usize) {
         self.asked += 1;
+        let id = LoopClient { io_loop: self.io_loop, key: client };
         let key = self.key(client);
         let key = key.as_bytes();
         if self.rng.below(3) == 0 {
             self.open[client] = Some(OpenRequest::Read);
-            return self.coalescer.add(Requester::new(client, 0), Request::Read);
+            return self.coalescer.lock().add(Requester::new(id, 0), Request::Read);
         }
         let (text, mut commands) = (self.asked.to_string(), Vec::new());
         let value = text.as_bytes();
         Command::set(key, value).encode(&mut commands);
         Command::Get(Get { key }).encode(&mut commands);
         self.open[client] = Some(OpenRequest::Write(self.asked));
-        self.coalescer.add(Requester::new(client, 2), Request::Write(Bytes::from(commands)));
+        self.coalescer.lock().add(Requester::new(id, 2), Request::Write(Bytes::from(commands)));
     }
 
     /// Gives each client its part of an answer.
     fn settle(&mut self, answer: SharedAnswer) {
-        let requesters = answer.split(|requester, own| self.tell(requester.client, own));
-        self.coalescer.reuse(requesters);
+        let requesters = answer.split(|requester, own| self.tell(requester.client.key, own));
+        self.coalescer.lock().reuse(requesters);
     }
 
     /// Checks a client's answer. The client must have an open request.
@@ -127,7 +137,8 @@ impl<'a> Player<'a> {
         self.idle.mailbox.take(&mut mail);
         let mut late = 0;
         for (ticket, answer) in mail.answers {
-            match self.coalescer.answered(ticket, answer) {
+            let answer = self.coalescer.lock().answered(self.io_loop, ticket, answer);
+            match answer {
                 Some(answer) => self.settle(answer),
                 None => late += 1,
             }
@@ -147,19 +158,18 @@ impl<'a> Player<'a> {
                     self.join(client);
                 }
             }
-            self.coalescer.ask(core.now(), |requests| core.ask(requests));
-            if let Some(deadline) = self.coalescer.deadline() {
+            core.ask_coalesced(self.coalescer, core.now());
+            // Without an open request, the deadline belongs to the other player.
+            let deadline = self.coalescer.lock().deadline(self.io_loop);
+            if let Some(deadline) = deadline.filter(|_| self.open.iter().any(Option::is_some)) {
                 let sleeps = self.idle.mailbox.may_sleep();
                 let wait_max = if sleeps { deadline.since(core.now()) } else { Duration::ZERO };
                 self.idle.poll.poll(&mut events, Some(wait_max)).unwrap();
             }
             late += self.take_mail();
             let now = core.now();
-            for answer in self.coalescer.cancel_overdue(now, |handle| core.cancel(handle)) {
-                self.settle(answer);
-            }
+            self.coalescer.lock().cancel_overdue(now, |handle| core.cancel(handle)).deliver();
         }
-        assert!(self.coalescer.deadline().is_none() && self.coalescer.gathered() == 0);
         late
     }
 }
@@ -172,7 +182,7 @@ fn number(outcome: &Outcome) -> u64 {
     }
 }
 
-/// Lets players with time-outs of up to `scale` times 10 ms race the node. Returns for each the
+/// Lets pairs of players with time-outs of up to `scale` times 10 ms race the node. Returns for each the
 /// number of requests that were served, cancelled, and answered after that.
 fn race(scale: u64) -> Vec<(u64, u64, usize)> {
     in_time("all is settled", move || {
@@ -183,16 +193,18 @@ fn race(scale: u64) -> Vec<(u64, u64, usize)> {
         let node = start(scratch.path(), &[]);
         let shared = &node.shared;
         wait_until_it_serves(shared);
-        let idle: Vec<PollLoop> = timeouts.iter().map(|_| PollLoop::new().unwrap().0).collect();
+        let coalescer = |timeout: &Duration| Coalescer::new(*timeout, &Limits::default());
+        let coalescers: Vec<_> = timeouts.iter().map(coalescer).map(Mutex::new).collect();
         let players: Vec<_> = scope(|scope| {
-            let player = |(me, (idle, timeout))| {
+            let player = |me: usize| {
+                let (idle, coalescer) = (PollLoop::new().unwrap().0, &coalescers[me / 2]);
                 scope.spawn(move || {
-                    let mut player = Player::new(shared, me, idle, timeout);
+                    let mut player = Player::new(shared, me, idle, coalescer);
                     let late = player.play();
                     (player, late)
                 })
             };
-            let players: Vec<_> = idle.into_iter().zip(timeouts).enumerate().map(player).collect();
+            let players: Vec<_> = (0..2 * coalescers.len()).map(player).collect();
             players.into_iter().map(|player| player.join().unwrap()).collect()
         });
         eventually("no request waits", || shared.core.is_idle());
@@ -200,6 +212,8 @@ fn race(scale: u64) -> Vec<(u64, u64, usize)> {
         for (mut player, late) in players {
             let late = late + player.take_mail();
             assert_eq!(player.served + player.overdue, REQUESTS);
+            let coalescer = player.coalescer.lock();
+            assert!(coalescer.deadline(player.io_loop).is_none() && coalescer.gathered() == 0);
             played.push((player.served, player.overdue, late));
         }
         assert_eq!(shared.core.status().pending, (0, 0));
@@ -217,7 +231,7 @@ fn each_coalesced_request_is_answered_once_and_as_its_own_whenever_its_time_is_o
         assert_eq!(played.last(), Some(&(REQUESTS, 0, 0)));
         let served: u64 = played.iter().map(|(served, ..)| served).sum();
         let overdue: u64 = played.iter().map(|(_, overdue, _)| overdue).sum();
-        served > REQUESTS && overdue > REQUESTS / 10
+        served > 2 * REQUESTS && overdue > REQUESTS / 5
     };
     // On a busy machine the node misses every short time-out, and only longer ones are a race.
     assert!([1, 10, 100].into_iter().any(has_raced), "no answer has come in time");
@@ -226,10 +240,11 @@ fn each_coalesced_request_is_answered_once_and_as_its_own_whenever_its_time_is_o
 #[test]
 fn a_long_write_is_not_copied_and_short_ones_join_around_it() {
     let (_, mailbox) = PollLoop::new().unwrap();
-    let mut coalescer = Coalescer::new(mailbox, WAIT_MAX, &Limits::default());
+    let mut coalescer = Coalescer::new(WAIT_MAX, &Limits::default());
+    let io_loop = coalescer.add_loop(mailbox);
     let long = Bytes::from(vec![0; LONG_BATCH_BYTES]);
-    for (client, commands) in ["a".into(), long.clone(), "b".into()].into_iter().enumerate() {
-        coalescer.add(Requester::new(client, 1), Request::Write(commands));
+    for (key, commands) in ["a".into(), long.clone(), "b".into()].into_iter().enumerate() {
+        coalescer.add(Requester::new(LoopClient { io_loop, key }, 1), Request::Write(commands));
     }
     coalescer.ask(Now(0), |requests| {
         let [(Request::Write(joined), _), (Request::Write(alone), _)] = &requests[..] else {
