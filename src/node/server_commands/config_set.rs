@@ -146,9 +146,7 @@ fn resize(shared: &Shared) {
         }
     }
     if config.client_memory_max.is_none() && !is_set(setting::MAXMEMORY_CLIENTS.name()) {
-        // CONFIG GET shows the share under the name of its flag too.
-        let names = [setting::MAXMEMORY_CLIENTS.name(), "max-client-memory"];
-        changes.extend(names.map(|name| (name, shares.clients.to_string())));
+        changes.push((setting::MAXMEMORY_CLIENTS.name(), shares.clients.to_string()));
     }
     let refusal = change_limits(shared, &changes);
     debug_assert!(refusal.is_none(), "only a change of maxdisk is refused");
@@ -207,6 +205,8 @@ mod tests {
         assert_eq!(set("process-memory", 400 * MB), Reply::OK);
         assert_eq!(shared.memory_limits().clients, 50 * MB);
         assert_eq!(shared.server_info.config.get("max-client-memory"), (50 * MB).to_string());
+        assert_eq!(set("maxmemory-clients", 60 * MB), Reply::OK);
+        assert_eq!(shared.server_info.config.get("max-client-memory"), (60 * MB).to_string());
         node.stop().unwrap();
     }
 

@@ -115,6 +115,9 @@ const ALIASES: [(&str, &str); 2] = [
     ("commandlog-slow-execution-max-len", "slowlog-max-len"),
 ];
 
+/// A node shows this setting under the name of its flag too, which CONFIG SET does not take.
+const CLIENTS_FLAG: (&str, &str) = ("max-client-memory", "maxmemory-clients");
+
 /// The settings of a node, which all its sessions share.
 #[derive(Clone, Default)]
 pub struct Parameters(Arc<Shared>);
@@ -220,7 +223,8 @@ impl Parameters {
     pub fn change(&self, changes: impl IntoIterator<Item = (&'static str, String)>) {
         let mut values = self.0.values.lock();
         values.extend(changes);
-        for (alias, name) in ALIASES {
+        let flag = Some(CLIENTS_FLAG).filter(|(flag, _)| values.contains_key(flag));
+        for (alias, name) in ALIASES.into_iter().chain(flag) {
             if let Some(value) = values.get(name).cloned() {
                 values.insert(alias, value);
             }
