@@ -6,6 +6,7 @@
 use std::array;
 use std::borrow::Borrow;
 use std::hint::black_box;
+use std::ops::BitXor;
 
 use nodesync_base::types::{Record, Write};
 use nodesync_base::values::{self, PrefetchHint};
@@ -14,13 +15,16 @@ use nodesync_commands::Command;
 use crate::accounting::published::Published;
 use crate::records::map::Map;
 use crate::records::slot::slot_of;
-use crate::records::slots::Slots;
+use crate::records::slots::{SlotLock, Slots};
 
 /// The number of keys that take their steps together: more than a processor waits for at once.
 pub(crate) const GROUP: usize = 16;
 
 /// Fewer keys than this are not worth a pass.
 const KEYS_MIN: usize = 4;
+
+/// The most records of a slot that are prefetched as a whole.
+const SMALL_SLOT_KEYS: usize = 64;
 
 /// A key, and the entries that a command needs of its collection.
 type Target<'a> = (&'a [u8], PrefetchHint<'a>);
@@ -105,6 +109,20 @@ impl<'a> Prefetcher<'a> {
         prefetch_in(slots.map(|slot| slot?.overlay.map()), targets, false);
         read(&slots.map(|slot| slot?.overlay.only()), Record::touch);
     }
+}
+
+/// Brings the first [`GROUP`] slots into the cache, with the records of the small ones.
+pub(crate) fn prefetch_slots<'a>(mut slots: impl Iterator<Item = &'a SlotLock>) {
+    let locks: [_; GROUP] = array::from_fn(|_| slots.next());
+    read(&locks, |lock| lock.is_locked().into());
+    let slots = locks.map(|lock| lock?.try_read());
+    let maps = slots.each_ref().map(|slot| Some(slot.as_ref()?.base.maps().0));
+    read(&maps, Map::len);
+    // The waits for the records of a large slot overlap by themselves, and writers need its lock.
+    let maps = maps.map(|map| map.filter(|map| map.len() <= SMALL_SLOT_KEYS));
+    read(&maps, |map| map.iter().next().map_or(0, Record::touch_pointer));
+    read(&maps, |map| map.iter().map(Record::touch).fold(0, BitXor::bitxor));
+    read(&maps, |map| map.iter().filter_map(Record::deadline).count());
 }
 
 /// Looks each key up in its map, if it has one.

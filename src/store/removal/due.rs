@@ -15,6 +15,7 @@ use std::sync::atomic::{AtomicU64, Ordering, fence};
 use nodesync_base::types::{Key, Record, UnixTime};
 
 use crate::groups::SharedLocks;
+use crate::read::prefetch::{GROUP, prefetch_slots};
 use crate::records::by_slot::BySlot;
 use crate::records::slot::{Maps, SLOTS, slot_of, slots_of};
 use crate::records::slots::{SlotLock, Slots};
@@ -121,17 +122,32 @@ impl Due {
         // The cursor counts the slots of the databases that have had deadlines.
         let databases: Vec<_> = self.slots.used().collect();
         let first = *cursor;
-        let count = databases.len() * SLOTS;
-        for at in (first..count).chain(0..first.min(count)) {
+        let place = |at: usize| {
             let (database, bounds) = databases[at / SLOTS];
-            let slot = slots_of(database).start + at % SLOTS;
-            let bound = &bounds[at % SLOTS];
+            (&slots[slots_of(database).start + at % SLOTS], &bounds[at % SLOTS])
+        };
+        let mut due = Vec::new();
+        for (first_at, (_, bounds)) in (0..).step_by(SLOTS).zip(&databases) {
+            for (at, bound) in (first_at..).zip(bounds.iter()) {
+                match bound.load(Ordering::Relaxed) {
+                    next if next < time.0 => due.push(at),
+                    next => earliest = earliest.min(next),
+                }
+            }
+        }
+        let before_cursor = due.partition_point(|at| *at < first);
+        due.rotate_left(before_cursor);
+        for (number, &at) in due.iter().enumerate() {
+            let (slot, bound) = place(at);
             let mut next = bound.load(Ordering::Relaxed);
-            if next < time.0 && keys.len() < keys_max && visited < records_max {
+            if keys.len() < keys_max && visited < records_max {
+                if number % GROUP == 0 {
+                    prefetch_slots(due[number..].iter().map(|at| place(*at).0));
+                }
                 bound.store(NEVER, Ordering::Relaxed);
-                next = search_slot(&slots[slot], locks, time, (&mut keys, keys_max), &mut visited);
+                next = search_slot(slot, locks, time, (&mut keys, keys_max), &mut visited);
                 bound.fetch_min(next, Ordering::Relaxed);
-            } else if next < time.0 && !mem::replace(&mut is_any_left, true) {
+            } else if !mem::replace(&mut is_any_left, true) {
                 // The first slot that is left for the next search.
                 *cursor = at;
             }
