@@ -12,11 +12,18 @@ use std::time::Duration;
 
 use nodesync_base::clock::Now;
 
-/// A request waits only while at least this many clients are under way.
+/// A request waits while at least this many clients are under way.
 pub(super) const SIBLINGS_MIN: usize = 16;
 
 /// It waits at most until this time after the latest request.
 pub(super) const DELAY_MAX: Duration = Duration::from_millis(2);
+
+/// With this many times as many clients under way, the node has a crowd, …
+const CROWD_FACTOR: usize = 2;
+
+/// … which it expects to stay for this long. Meanwhile a request waits for a single sibling too.
+/// Otherwise each loop would send its first returning clients in a small entry of their own.
+const CROWD_STAYS: Duration = Duration::from_millis(20);
 
 /// The requests that wait for each other.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -30,6 +37,7 @@ pub(super) enum DelayClass {
 struct Siblings {
     clients: usize,
     sent_at: Now,
+    crowded_until: Now,
 }
 
 /// Decides how long the small requests of a node wait.
@@ -48,7 +56,11 @@ impl CommitDelay {
     /// Notes a request of this many clients.
     pub fn sent(&mut self, class: DelayClass, now: Now, clients: usize) {
         let siblings = &mut self.classes[class as usize];
-        *siblings = Siblings { clients: siblings.clients + clients, sent_at: now };
+        siblings.clients += clients;
+        siblings.sent_at = now;
+        if siblings.clients >= CROWD_FACTOR * self.siblings_min {
+            siblings.crowded_until = now + CROWD_STAYS;
+        }
     }
 
     /// Notes the answer to a request of this many clients.
@@ -58,8 +70,9 @@ impl CommitDelay {
 
     /// The time until which a small request waits, if it does.
     pub fn until(&self, class: DelayClass) -> Option<Now> {
-        let Siblings { clients, sent_at } = self.classes[class as usize];
-        (clients >= self.siblings_min).then(|| sent_at + DELAY_MAX)
+        let Siblings { clients, sent_at, crowded_until } = self.classes[class as usize];
+        let siblings_min = if sent_at < crowded_until { 1 } else { self.siblings_min };
+        (clients >= siblings_min).then(|| sent_at + DELAY_MAX)
     }
 }
 
@@ -135,6 +148,18 @@ mod tests {
         let mut coalescer = with_writers(SIBLINGS_MIN - 1);
         coalescer.add(requester(100, 1), write(9));
         assert_eq!(ask(&mut coalescer, START), 1);
+    }
+
+    #[test]
+    fn shortly_after_a_crowd_a_write_waits_for_one_sibling_but_never_for_none() {
+        for (now, waits) in [(START + DELAY_MAX, true), (START + CROWD_STAYS, false)] {
+            let mut coalescer = with_writers(CROWD_FACTOR * SIBLINGS_MIN);
+            assert!(coalescer.answered(0, 0, Answer::Outcomes(Vec::new(), 1)).is_some());
+            coalescer.add(requester(0, 1), write(9));
+            assert_eq!(ask(&mut coalescer, now), 1);
+            coalescer.add(requester(1, 1), write(9));
+            assert_eq!(coalescer.is_due(now), !waits);
+        }
     }
 
     #[test]
