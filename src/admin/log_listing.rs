@@ -58,7 +58,7 @@ impl LogListing {
     pub fn lines(&mut self, entry: &Entry) -> Vec<String> {
         match &entry.payload {
             Payload::Noop | Payload::Founding(_) | Payload::Checkpoint { .. } => {}
-            Payload::Merge(writes) => self.lines.extend(writes.iter().map(eventual)),
+            Payload::Merge(writes) => self.lines.extend(writes.to_records().iter().map(eventual)),
             Payload::Batch { proposal, .. } => self.commands(&proposal.commands),
         }
         std::mem::take(&mut self.lines)

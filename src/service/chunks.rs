@@ -16,7 +16,7 @@ pub(super) struct Chunked<Chunk, Item> {
     results: Vec<Item>,
 }
 
-/// The eventual writes of one run, and for each stamped one whether its key existed.
+/// The eventual writes of one run, and for each stamped one whether it has deleted a key.
 pub(super) type StampChunks = Chunked<Vec<Write>, bool>;
 
 impl<Chunk, Item> Chunked<Chunk, Item> {

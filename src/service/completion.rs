@@ -46,7 +46,7 @@ pub enum Answer {
     Outcomes(Vec<Outcome>, Index),
     /// This node's overlay has the eventual writes, with their stamps.
     Stamped {
-        /// For each write, in order: whether its key existed just before it.
+        /// For each write, in order: whether it has deleted a key that existed.
         existed: Vec<bool>,
         /// The node that stamped them.
         by: Option<NodeId>,
@@ -91,7 +91,7 @@ pub enum ClientAnswer<'a> {
     Outcomes(Vec<Outcome>, Index),
     /// See [`Answer::Stamped`].
     Stamped {
-        /// For each write of this client, in order: whether its key existed just before it.
+        /// For each write of this client, in order: whether it has deleted a key that existed.
         existed: &'a [bool],
         /// The node that stamped them.
         by: Option<NodeId>,

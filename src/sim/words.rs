@@ -130,7 +130,7 @@ fn entry(entry: &Entry) -> String {
         Payload::Noop => "noop".into(),
         Payload::Founding(founding) => format!("founding {founding}"),
         Payload::Batch { proposal, .. } => self::proposal(proposal),
-        Payload::Merge(writes) => format!("merge {}", list_of(writes)),
+        Payload::Merge(writes) => format!("merge {}", list_of(&writes.to_records())),
         Payload::Checkpoint { floor, .. } => format!("checkpoint, floor {}", version(*floor)),
     };
     format!("{}@{} {payload}", entry.index, entry.term)

@@ -1,6 +1,7 @@
 //! The overlays of all slots: takes eventual writes, and finds those that a command must bring into
 //! the log.
 
+use std::array;
 use std::collections::{BTreeMap, HashSet};
 
 use nodesync_base::types::{Database, Record, Version, Write};
@@ -9,8 +10,8 @@ use nodesync_commands::{Command, Exec, KeyPattern, Merge};
 
 use crate::accounting::published::Published;
 use crate::following::Following;
-use crate::read::prefetch::Prefetcher;
-use crate::records::slot::{slot_of, slots_of};
+use crate::read::prefetch::{GROUP, Prefetcher};
+use crate::records::slot::{database_of, slot_of, slots_of};
 use crate::records::slots::Slots;
 use crate::slot_writer::SlotWriter;
 
@@ -60,41 +61,60 @@ impl<'a> Overlays<'a> {
 
     /// Puts stamped writes into the overlay, one after the other, each only if it is newer than its
     /// key's newest record: a copy of a write that the log has applied leaves nothing behind.
-    /// Returns for each write whether its key existed just before it, as eventual readers see it.
+    /// Returns for each write whether it deletes a key that existed just before it, as eventual
+    /// readers see it.
     ///
     /// Each write becomes visible by itself, also where several came from one command.
     pub fn put(&self, writes: &[Write]) -> Vec<bool> {
         let mut existed = Vec::with_capacity(writes.len());
         let prefetcher = Prefetcher::new(self.slots, self.published);
-        existed.extend(prefetcher.prefetched(writes).map(|write| self.put_one(write)));
+        for group in writes.chunks(GROUP) {
+            let places = array::from_fn(|at| Some(slot_of(group.get(at)?.key())));
+            if group.iter().any(|write| self.needs_record(write)) {
+                let keys: [_; GROUP] =
+                    array::from_fn(|at| group.get(at).map_or(&[][..], Write::key));
+                prefetcher.prefetch_keys(&keys[..group.len()]);
+            } else {
+                prefetcher.prefetch_slots(&places);
+            }
+            let placed = group.iter().zip(places.into_iter().flatten());
+            existed.extend(placed.map(|(write, place)| self.put_one(write, place)));
+        }
         existed
     }
 
-    fn put_one(&self, write: &Write) -> bool {
-        let record = write.clone();
-        let mut slot = self.slots[slot_of(write.key())].write();
-        let floor = self.published.floor_of(Database::of(write.key()));
-        let newest = slot.newest(write.key(), floor);
-        let existed = newest.is_some_and(|record| record.is_live(self.published.time()));
+    /// True if it matters whether the key of a write exists: DEL counts such keys, and an order of
+    /// keys lists them. A plain SET saves the cache misses of that look-up.
+    fn needs_record(&self, write: &Write) -> bool {
+        !write.has_value() || self.slots.key_orders().are_used()
+    }
+
+    fn put_one(&self, write: &Write, place: usize) -> bool {
+        let (key, version) = (write.key(), write.version());
+        let mut slot = self.slots[place].write();
+        let floor = self.published.floor_of(database_of(place));
+        let is_live = |record: &Record| record.is_live(self.published.time());
+        let existed = self.needs_record(write) && slot.newest(key, floor).is_some_and(is_live);
+        let deletes = existed && !write.has_value();
         // Last writer wins; for a key without a record the floor decides. An equal version is the
         // same write: it came before, or the log has applied it already.
+        let is_superseded = slot.base.supersedes(key, version, floor)
+            || slot.overlay.get(key).is_some_and(|held| version <= held.version());
         // While the cluster follows a source the log drops the write, and may have done so already.
-        if record.version() <= newest.map_or(floor, Record::version)
-            || self.following.is_following()
-        {
+        if is_superseded || self.following.is_following() {
             self.slots.overlay_count().note_superseded(self.published.applied() + 1);
-            return existed;
+            return deletes;
         }
-        let replaced = slot.overlay.put(record);
+        let replaced = slot.overlay.put(write.clone());
         if self.slots.key_orders().are_used() && existed != write.has_value() {
-            SlotWriter::new(self.slots, self.published).note_name(&slot, write.key());
+            SlotWriter::new(self.slots, self.published).note_name(&slot, key);
         }
         if replaced.is_none() {
             self.slots.overlay_count().add_one();
         }
         drop(slot);
         drop(replaced);
-        existed
+        deletes
     }
 
     /// The record that an eventual read of a key finds, a tombstone too.

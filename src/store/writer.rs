@@ -8,8 +8,8 @@ use std::sync::Arc;
 
 use nodesync_base::codec::{Malformed, Reader};
 use nodesync_base::types::{
-    Entry, Founding, Index, Key, Level, Members, Metadata, Outcome, Payload, Publication, Purge,
-    RequestId, SnapshotMeta, Stamp, Unknown, Version, Write, control,
+    Entry, Founding, Index, Key, Level, LoggedWrites, Members, Metadata, Outcome, Payload,
+    Publication, Purge, RequestId, SnapshotMeta, Stamp, Unknown, Version, control,
 };
 use nodesync_base::values::cold;
 use nodesync_commands::Command;
@@ -554,18 +554,16 @@ impl Writer {
         is_next
     }
 
-    fn merge(&mut self, writes: &[Write]) -> Applied {
+    fn merge(&mut self, writes: &LoggedWrites) -> Applied {
         let mut taken = 0;
         let mut late = 0;
         let purpose = Purpose::Apply(&mut self.changes);
         let mut keys = BatchKeyspace::new(&self.store, &mut self.accounting, purpose);
-        for write in self.store.prefetcher().prefetched(writes) {
-            match keys.merge(write.clone()) {
-                Merged::Taken => taken += 1,
-                Merged::Older | Merged::Deferred => {}
-                Merged::Late => late += 1,
-            }
-        }
+        keys.merge_all(writes, |merged| match merged {
+            Merged::Taken => taken += 1,
+            Merged::Older | Merged::Deferred => {}
+            Merged::Late => late += 1,
+        });
         Applied::Merged { taken, late }
     }
 

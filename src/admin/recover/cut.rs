@@ -106,7 +106,7 @@ fn identity(write: &Record) -> (Version, Vec<u8>) {
 /// Shows each eventual write in an entry.
 fn for_each_merged(entry: &Entry, see: &mut dyn FnMut(&Record)) {
     if let Payload::Merge(writes) = &entry.payload {
-        writes.iter().for_each(&mut *see);
+        writes.to_records().iter().for_each(&mut *see);
     }
     for command in commands_of(entry) {
         if let Command::Merge(it) = command {

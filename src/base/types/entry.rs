@@ -3,8 +3,8 @@
 use bytes::{BufMut, Bytes};
 
 use super::{
-    Founding, Index, LimitParts, MemoryLimit, NodeId, RequestId, Stamp, Term, UnixTime, Version,
-    Write, Writes, decode_writes, share_writes,
+    Founding, Index, LimitParts, LoggedWrites, MemoryLimit, NodeId, RequestId, Stamp, Term,
+    UnixTime, Version,
 };
 use crate::codec::sharing::{self, SHARED_LEN_MIN, Share};
 use crate::codec::{Malformed, Reader, put_bytes};
@@ -40,7 +40,7 @@ pub enum Payload {
     },
     /// Writes of eventual sessions. Each counts only if it is the newest of its key, so the same
     /// write may come any number of times.
-    Merge(Writes),
+    Merge(LoggedWrites),
     /// A checkpoint that the leader sets now and then: all replicas compare their states there, and
     /// forget the tombstones up to `floor`.
     Checkpoint {
@@ -118,7 +118,7 @@ impl Payload {
         let version = match self {
             Payload::Batch { stamp, .. } => return *stamp,
             Payload::Noop | Payload::Founding(_) => None,
-            Payload::Merge(writes) => writes.iter().map(|write| write.version()).max(),
+            Payload::Merge(writes) => Some(writes.newest()),
             Payload::Checkpoint { floor, .. } => Some(*floor),
         };
         Stamp::new(version.unwrap_or_default(), UnixTime::default())
@@ -162,7 +162,7 @@ impl Entry {
                     };
                     stamp_len + Proposal::OVERHEAD + proposal.commands.len()
                 }
-                Payload::Merge(writes) => 4 + writes.iter().map(Write::encoded_len).sum::<usize>(),
+                Payload::Merge(writes) => writes.encoded_len(),
                 Payload::Checkpoint { purge: Purge::Unbounded, .. } => 8,
                 Payload::Checkpoint { purge: Purge::Bounded(_), .. } => 8 + 4,
             }
@@ -216,7 +216,7 @@ impl Entry {
             }
             Payload::Merge(writes) => {
                 out.put_u8(Entry::MERGE);
-                share_writes(writes, out, share);
+                writes.encode(out, share);
             }
             Payload::Checkpoint { floor, purge: Purge::Bounded(count) } => {
                 out.put_u8(Entry::BOUNDED_CHECKPOINT);
@@ -230,7 +230,8 @@ impl Entry {
         }
     }
 
-    /// Reads one entry; its commands stay a slice of `frame`, which `reader` must be reading.
+    /// Reads one entry; its commands, or its short writes, stay a slice of `frame`, which `reader`
+    /// must be reading.
     pub fn decode(reader: &mut Reader<'_>, frame: &Bytes) -> Result<Entry, Malformed> {
         let index = reader.u64("entry index")?;
         let term = reader.u64("entry term")?;
@@ -264,7 +265,7 @@ impl Entry {
                 let stamp = Stamp { version, time: UnixTime(time), memory };
                 Payload::Batch { stamp, proposal: Proposal::decode(reader, frame)? }
             }
-            Entry::MERGE => Payload::Merge(decode_writes(reader)?),
+            Entry::MERGE => Payload::Merge(LoggedWrites::decode(reader, frame)?),
             Entry::CHECKPOINT => Payload::Checkpoint {
                 floor: Version(reader.u64("floor")?),
                 purge: Purge::Unbounded,

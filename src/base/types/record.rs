@@ -16,12 +16,14 @@ mod access;
 mod codec;
 mod digest;
 pub mod huge_loads;
+mod logged;
 mod relocate;
 mod shared;
 mod stub;
 mod tombstone;
 
 pub use codec::{decode_writes, encode_writes, share_writes};
+pub use logged::{LoggedWrite, LoggedWrites, ShortWrite};
 pub use shared::SharedBytes;
 pub use stub::COLD_LEN_MIN;
 

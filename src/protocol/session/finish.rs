@@ -23,9 +23,9 @@ impl Session {
         self.finish_writes(result, leader);
     }
 
-    /// Finishes a [`Work::Stamp`](crate::Work::Stamp). `result` says for each write
-    /// whether its key existed just before it. If the writes were not stamped, the reason becomes
-    /// the reply to each command. `stamper` is the node that stamped them, if known.
+    /// Finishes a [`Work::Stamp`](crate::Work::Stamp). `result` says for each write whether it has
+    /// deleted a key that existed. If the writes were not stamped, the reason becomes the reply to
+    /// each command. `stamper` is the node that stamped them, if known.
     pub fn finish_stamp(&mut self, result: Result<Vec<bool>, Unserved>, stamper: Option<NodeId>) {
         debug_assert_eq!(self.in_progress, InProgress::Run);
         // Writes without a stamper have taken a commit in another group.

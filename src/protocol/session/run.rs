@@ -575,8 +575,8 @@ impl Run {
         std::mem::take(writes)
     }
 
-    /// The outcomes of the commands of a stamped run. `existed` says for each write whether its key
-    /// existed before.
+    /// The outcomes of the commands of a stamped run. `existed` says for each write whether it has
+    /// deleted a key that existed.
     pub(super) fn stamped_outcomes(&self, mut existed: &[bool]) -> Vec<Outcome> {
         let mut outcomes = Vec::with_capacity(self.blind.commands.len());
         for command in &self.blind.commands {

@@ -4,7 +4,9 @@
 use std::collections::VecDeque;
 
 use nodesync_base::codec::sharing::LONG_LEN;
-use nodesync_base::types::{Entry, Index, Payload, SnapshotMeta, Stamp, Term, Version, Write};
+use nodesync_base::types::{
+    Entry, Index, LoggedWrite, LoggedWrites, Payload, SnapshotMeta, Stamp, Term, Version, Write,
+};
 
 use crate::replica::{HardState, Recovered};
 
@@ -111,8 +113,12 @@ impl LogReplay {
     }
 
     /// Keeps long eventual writes once, as the running node did. The disk has them twice.
-    fn share_held(&mut self, drained: &[Write]) {
-        for write in drained.iter().filter(|write| write.encoded_len() >= LONG_LEN) {
+    fn share_held(&mut self, drained: &LoggedWrites) {
+        let long = drained.iter().filter_map(|write| match write {
+            LoggedWrite::Record(record) if record.encoded_len() >= LONG_LEN => Some(record),
+            _ => None,
+        });
+        for write in long {
             let is_same = |held: &&mut Write| held.version() == write.version() && **held == *write;
             self.held.iter_mut().filter(is_same).for_each(|held| held.clone_from(write));
         }

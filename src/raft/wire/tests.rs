@@ -78,7 +78,7 @@ fn entry() -> impl Strategy<Value = Entry> {
         (1..u64::MAX, any::<u64>())
             .prop_map(|(id, at_ms)| Payload::Founding(Founding { id, at_ms })),
         batch.prop_map(|(stamp, proposal)| Payload::Batch { stamp, proposal }),
-        writes().prop_map(Payload::Merge),
+        writes().prop_map(|writes| Payload::Merge(writes.into())),
         (version(), any::<Option<u32>>()).prop_map(|(floor, count)| Payload::Checkpoint {
             floor,
             purge: count.map_or(Purge::Unbounded, Purge::Bounded)

@@ -71,7 +71,7 @@ impl Threads<'_> {
                 let later = |write: &Write| {
                     write.clone().stamped(Version(write.version().0 + (entry.index << 40)))
                 };
-                *writes = writes.iter().map(later).collect();
+                *writes = writes.to_records().iter().map(later).collect();
             }
             (Payload::Batch { stamp, .. }, Mutant::ExpiryByOwnClock) => {
                 stamp.time.0 += 200 * self.position as u64;

@@ -103,7 +103,7 @@ impl EventualWrites {
     /// Notes that an entry is committed.
     pub fn commit(&mut self, payload: &Payload) {
         if let Payload::Merge(writes) = payload {
-            raise(&mut self.committed, writes);
+            raise(&mut self.committed, &writes.to_records());
         }
     }
 
@@ -360,6 +360,7 @@ impl EventualWrites {
         plan: &Plan,
     ) -> Checked {
         let Payload::Merge(writes) = &entry.payload else { return Ok(()) };
+        let writes = writes.to_records();
 
         // Such a cluster drops all eventual writes.
         if store.following.is_following() {

@@ -191,7 +191,7 @@ pub fn hash(entry: &Entry) -> u64 {
         Payload::Founding(founding) => mix(mix(start, 3), founding.id),
         Payload::Merge(writes) => {
             let mut bytes = Vec::new();
-            encode_writes(writes, &mut bytes);
+            encode_writes(&writes.to_records(), &mut bytes);
             mix_bytes(mix(start, 1), &bytes)
         }
         Payload::Checkpoint { floor, .. } => mix(mix(start, 2), floor.0),

@@ -76,7 +76,7 @@ pub(crate) struct BatchKeyspace<'a> {
     writes: u64,
     /// The record that the latest SET has replaced, for the next one of the same length. It is in
     /// the processor's cache, and a block from the allocator seldom is.
-    spare: Option<Record>,
+    pub(super) spare: Option<Record>,
     /// The value of the latest stub, because a command looks its key up several times.
     last_loaded: Cell<Option<Arc<LoadedValue>>>,
 }

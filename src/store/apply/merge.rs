@@ -1,9 +1,12 @@
 //! Merges eventual writes into the base: the write with the highest version wins.
 
-use nodesync_base::types::Record;
+use std::array;
+
+use nodesync_base::types::{LoggedWrites, Record};
 use nodesync_commands::Event;
 
 use super::keyspace::BatchKeyspace;
+use crate::read::prefetch::GROUP;
 use crate::records::slot::{database_of, slot_of};
 
 /// The result of a merged write.
@@ -20,6 +23,21 @@ pub(crate) enum Merged {
 }
 
 impl BatchKeyspace<'_> {
+    /// Merges the writes of an entry in order, and calls `count` with the result of each.
+    pub fn merge_all(&mut self, writes: &LoggedWrites, mut count: impl FnMut(Merged)) {
+        let mut rest = writes.iter();
+        while rest.len() > 0 {
+            let len = rest.len().min(GROUP);
+            let group: [_; GROUP] = array::from_fn(|_| rest.next());
+            let keys = group.each_ref().map(|write| write.as_ref().map_or(&[][..], |it| it.key()));
+            self.store.prefetcher().prefetch_keys(&keys[..len]);
+            for write in group.iter().flatten() {
+                let record = write.to_record(self.spare.take());
+                count(self.merge(record));
+            }
+        }
+    }
+
     /// Puts a write into the base if it is the newest of its key.
     pub fn merge(&mut self, record: Record) -> Merged {
         self.defer(record).map_or(Merged::Deferred, |record| self.merge_now(record))
@@ -34,11 +52,10 @@ impl BatchKeyspace<'_> {
         let place = slot_of(key);
         let is_misrouted = self.is_misrouted(&record) || self.store.following.is_following();
         let mut slot = self.store.slots[place].write();
-        let held = slot.base.get(key).map(Record::version);
+        let floor = self.accounting.floor_of(database_of(place));
         // Last writer wins: an older write, or a second copy of this one, changes nothing.
-        if is_misrouted
-            || version <= held.unwrap_or_else(|| self.accounting.floor_of(database_of(place)))
-        {
+        if is_misrouted || slot.base.supersedes(key, version, floor) {
+            let held = slot.base.get(key).map(Record::version);
             // The log has now ordered this write, so the overlay need not keep it or older ones.
             let settled = held.map_or(version, |held| held.max(version));
             let forgotten = slot.overlay.forget(key, settled);
@@ -59,7 +76,7 @@ impl BatchKeyspace<'_> {
         drop(slot);
         self.store.due.note(place, record.first_deadline());
         let event = if record.deadline().is_some() { Event::SetWithExpiry } else { Event::Set };
-        self.settle(event, &record, replaced);
+        self.spare = self.settle(event, &record, replaced).filter(Record::is_reusable);
         Merged::Taken
     }
 }

@@ -8,7 +8,7 @@ use std::borrow::Borrow;
 use std::hint::black_box;
 use std::ops::BitXor;
 
-use nodesync_base::types::{Record, Write};
+use nodesync_base::types::Record;
 use nodesync_base::values::{self, PrefetchHint};
 use nodesync_commands::Command;
 
@@ -42,18 +42,9 @@ impl<'a> Prefetcher<'a> {
         Prefetcher { slots, published }
     }
 
-    /// Visits the writes, each once it and the record that it may replace are in the cache.
-    pub(crate) fn prefetched(self, writes: &[Write]) -> impl Iterator<Item = &Write> {
-        writes.chunks(GROUP).flat_map(move |group| {
-            let writes: [_; GROUP] = array::from_fn(|at| group.get(at));
-            // Another thread has made them.
-            read(&writes, Write::touch);
-            read(&writes, Write::touch_rest);
-            let targets =
-                writes.map(|write| (write.map_or(&[][..], Write::key), PrefetchHint::Nothing));
-            self.prefetch(&targets[..group.len()]);
-            group
-        })
+    /// Brings these slots into the cache, without their records.
+    pub(crate) fn prefetch_slots(self, places: &[Option<usize>; GROUP]) {
+        read(places, |place| self.slots[place].is_locked().into());
     }
 
     /// Brings the records that these runs of encoded commands are about to touch into the cache.
@@ -112,7 +103,7 @@ impl<'a> Prefetcher<'a> {
 }
 
 /// Brings the first [`GROUP`] slots into the cache, with the records of the small ones.
-pub(crate) fn prefetch_slots<'a>(mut slots: impl Iterator<Item = &'a SlotLock>) {
+pub(crate) fn prefetch_whole_slots<'a>(mut slots: impl Iterator<Item = &'a SlotLock>) {
     let locks: [_; GROUP] = array::from_fn(|_| slots.next());
     read(&locks, |lock| lock.is_locked().into());
     let slots = locks.map(|lock| lock?.try_read());

@@ -10,7 +10,7 @@
 //! Left out: removals in the delta. Only tombstones are ever removed, when a checkpoint makes them
 //! superfluous, and for that a shared map is copied.
 
-use nodesync_base::types::Record;
+use nodesync_base::types::{Record, Version};
 
 use super::map::Map;
 
@@ -23,6 +23,8 @@ pub(crate) struct Base {
     delta: Option<Box<Map>>,
     /// The number of keys whose present record is no tombstone.
     keys: u64,
+    /// No record has a later version.
+    version_max: Version,
 }
 
 /// 1 for a record that DBSIZE counts, even if it has just expired. Otherwise 0.
@@ -45,6 +47,15 @@ impl Base {
     pub fn get(&self, key: &[u8]) -> Option<&Record> {
         let newer = self.delta.as_ref().and_then(|delta| delta.get(key));
         newer.or_else(|| self.map.get(key))
+    }
+
+    /// True if a write of this version loses: it is not newer than its key's record, or than
+    /// `floor` if the key has none.
+    #[inline]
+    pub fn supersedes(&self, key: &[u8], version: Version, floor: Version) -> bool {
+        // Most writes are newer than all records of their slot, and so need no look-up.
+        version <= self.version_max.max(floor)
+            && version <= self.get(key).map_or(floor, Record::version)
     }
 
     /// The map, and the delta if there is one.
@@ -94,6 +105,7 @@ impl Base {
     #[inline]
     pub fn put(&mut self, record: Record, freed: &mut Vec<Record>) -> Option<Record> {
         self.keys += key_count(Some(&record));
+        self.version_max = self.version_max.max(record.version());
         let put = if self.delta.is_none() { self.map.put_in_place(record) } else { Err(record) };
         let replaced = put.unwrap_or_else(|record| self.put_beside_snapshot(record, freed));
         self.keys -= key_count(replaced.as_ref());
@@ -153,8 +165,12 @@ impl Base {
 
 impl From<Map> for Base {
     fn from(map: Map) -> Base {
-        let keys = map.iter().filter(|record| record.has_value()).count() as u64;
-        Base { map, delta: None, keys }
+        let (mut keys, mut version_max) = (0, Version::default());
+        for record in map.iter() {
+            keys += key_count(Some(record));
+            version_max = version_max.max(record.version());
+        }
+        Base { map, delta: None, keys, version_max }
     }
 }
 
@@ -162,7 +178,6 @@ impl From<Map> for Base {
 mod tests {
     use std::collections::BTreeMap;
 
-    use nodesync_base::types::Version;
     use proptest::prelude::*;
 
     use super::*;
@@ -173,6 +188,22 @@ mod tests {
 
     fn versions<'r>(records: impl Iterator<Item = &'r Record>) -> BTreeMap<u8, u64> {
         records.map(|record| (record.key()[0], record.version().0)).collect()
+    }
+
+    #[test]
+    fn a_write_loses_against_its_record_and_without_one_against_the_floor() {
+        let restored = Base::from(Map::from_iter([record(1, 5), record(2, 3)]));
+        let mut written = Base::default();
+        written.put(record(1, 5), &mut Vec::new());
+        written.put(record(2, 3), &mut Vec::new());
+        for base in [restored, written] {
+            for floor in [0, 4, 7] {
+                for (key, known) in [(1, 5), (2, 3), (3, floor)] {
+                    assert!(base.supersedes(&[key], Version(known), Version(floor)));
+                    assert!(!base.supersedes(&[key], Version(known + 1), Version(floor)));
+                }
+            }
+        }
     }
 
     #[test]

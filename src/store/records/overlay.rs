@@ -92,9 +92,7 @@ impl Overlay {
 
     /// Moves all records that do not count to `forgotten`.
     pub fn prune(&mut self, base: &Base, floor: Version, forgotten: &mut Vec<Record>) {
-        let is_superseded = |record: &Record| {
-            record.version() <= base.get(record.key()).map_or(floor, Record::version)
-        };
+        let is_superseded = |it: &Record| base.supersedes(it.key(), it.version(), floor);
         match mem::take(self) {
             Overlay::Empty => {}
             Overlay::One(record) if is_superseded(&record) => forgotten.push(record),

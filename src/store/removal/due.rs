@@ -15,7 +15,7 @@ use std::sync::atomic::{AtomicU64, Ordering, fence};
 use nodesync_base::types::{Key, Record, UnixTime};
 
 use crate::groups::SharedLocks;
-use crate::read::prefetch::{GROUP, prefetch_slots};
+use crate::read::prefetch::{GROUP, prefetch_whole_slots};
 use crate::records::by_slot::BySlot;
 use crate::records::slot::{Maps, SLOTS, slot_of, slots_of};
 use crate::records::slots::{SlotLock, Slots};
@@ -142,7 +142,7 @@ impl Due {
             let mut next = bound.load(Ordering::Relaxed);
             if keys.len() < keys_max && visited < records_max {
                 if number % GROUP == 0 {
-                    prefetch_slots(due[number..].iter().map(|at| place(*at).0));
+                    prefetch_whole_slots(due[number..].iter().map(|at| place(*at).0));
                 }
                 bound.store(NEVER, Ordering::Relaxed);
                 next = search_slot(slot, locks, time, (&mut keys, keys_max), &mut visited);

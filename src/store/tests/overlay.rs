@@ -28,7 +28,7 @@ fn an_put_write_is_seen_by_eventual_readers_alone_until_it_is_drained() {
         write(b"a", Some(b"2"), at + 3),
         write(b"c", None, at + 4),
     ];
-    assert_eq!(store.overlays().put(&writes), [false, true, true, false]);
+    assert_eq!(store.overlays().put(&writes), [false, true, false, false]);
     assert_eq!(store.slots.overlaid(), 3);
     assert_eq!(newest(&store, b"a"), value(b"2"));
     assert_eq!(newest(&store, b"b"), Outcome::Nil);
@@ -85,10 +85,10 @@ fn a_write_that_is_superseded_already_leaves_nothing_in_the_overlay() {
     let store = writer.store();
     let drained = [write(b"a", Some(b"1"), 100), write(b"b", None, 100)];
     merge(&mut writer, &drained);
-    assert_eq!(store.overlays().put(&drained), [true, false]);
+    assert_eq!(store.overlays().put(&drained), [false, false]);
     assert_eq!(store.slots.overlaid(), 0);
     store.overlays().put(&[write(b"a", Some(b"3"), 300)]);
-    assert_eq!(store.overlays().put(&[write(b"a", Some(b"2"), 200)]), [true]);
+    assert_eq!(store.overlays().put(&[write(b"a", None, 200)]), [true]);
     assert_eq!(newest(&store, b"a"), value(b"3"));
     checkpoint(&mut writer, 500);
     assert_eq!(store.overlays().put(&[write(b"none", Some(b""), 500)]), [false]);
@@ -319,8 +319,8 @@ impl Model {
                 for (key, value, version) in changes {
                     let put = (*value, Version(*version));
                     let one = writes(&[(*key, put)].into());
-                    let existed = self.newest(*key).is_some();
-                    assert_eq!(writer.store().overlays().put(&one), [existed]);
+                    let deletes = value.is_none() && self.newest(*key).is_some();
+                    assert_eq!(writer.store().overlays().put(&one), [deletes]);
                     let known = self.over.get(key).map_or(self.known(*key), |(_, at)| *at);
                     if put.1 > known {
                         self.over.insert(*key, put);

@@ -215,8 +215,8 @@ fn a_thread_reads_its_own_write_while_it_moves_from_the_overlay_to_the_base() {
                     if round % 2 == 0 {
                         drain.send(write.clone()).unwrap();
                     }
-                    let existed = store.overlays().put(slice::from_ref(&write))[0];
-                    assert!(existed || round % 7 <= 1 || round % 2 == 0, "{round}");
+                    let deletes = store.overlays().put(slice::from_ref(&write))[0];
+                    assert!(deletes == value.is_none() || round % 2 == 0, "{round}");
                     let found = store.read_newest(&Command::Get(Get { key }));
                     let expected = value.map_or(Outcome::Nil, |v| Outcome::Value(v.into()));
                     assert_eq!(found, expected, "{round}");

@@ -116,7 +116,7 @@ pub fn entry(entry: &Entry) -> String {
         Payload::Noop => "noop".to_owned(),
         Payload::Founding(_) => "founding".to_owned(),
         Payload::Batch { proposal, .. } => self::proposal(proposal),
-        Payload::Merge(writes) => format!("merge {}", self::writes(writes)),
+        Payload::Merge(writes) => format!("merge {}", self::writes(&writes.to_records())),
         Payload::Checkpoint { floor, .. } => format!("checkpoint floor={}", version(*floor)),
     };
     format!("{}@{} {payload}", entry.index, entry.term)

@@ -10,9 +10,10 @@ use crate::codec::{Malformed, Reader, StreamReader, put_bytes};
 use crate::types::{KeyType, UnixTime, Version};
 use crate::values::{Chunks, ObjectType};
 
-/// The code of a tombstone, of a string, and of an object with the tag 0.
-const TOMBSTONE: u8 = 0;
-const STRING: u8 = 1;
+/// The code of a tombstone, of a string, of an expiring one, and of an object with the tag 0.
+pub(super) const TOMBSTONE: u8 = 0;
+pub(super) const STRING: u8 = 1;
+pub(super) const EXPIRING_STRING: u8 = 2;
 const FIRST_OBJECT: u8 = 3;
 
 /// The code of a tombstone with a mark. It is the highest one: snapshots need the eighth bit.

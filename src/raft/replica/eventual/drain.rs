@@ -4,7 +4,7 @@ use std::borrow::Cow;
 use std::time::Duration;
 
 use nodesync_base::clock::Now;
-use nodesync_base::types::{NodeId, Payload, Version, Write};
+use nodesync_base::types::{LoggedWrites, NodeId, Payload, Version, Write, Writes};
 
 use super::stamp::stamper;
 use super::{Eventual, LongestHeld, newest, outbox};
@@ -73,11 +73,11 @@ impl Eventual {
 
     /// True if this node holds, or waits for, an eventual write to a key that `is_meant`.
     pub fn has_write_to(&self, is_meant: impl Fn(&[u8]) -> bool) -> bool {
-        self.outbox.writes().chain(self.requests.writes()).any(|write| is_meant(write.key()))
+        self.outbox.writes_from(0).chain(self.requests.writes()).any(|write| is_meant(write.key()))
     }
 
     /// The next writes after `cursor` that may leave this node; moves the cursor.
-    fn take_next(&self, now: Now, cursor: &mut outbox::Cursor) -> Vec<Write> {
+    fn take_next(&self, now: Now, cursor: &mut outbox::Cursor) -> Vec<&Write> {
         let may_leave = |version: Version| {
             let is_unreserved =
                 Some(version.origin()) == self.origin && self.reservation.withholds(version.tick());
@@ -114,11 +114,9 @@ impl Eventual {
         while raft.bytes_in_flight() < IN_FLIGHT_BYTES_MAX {
             let mut logged = self.logged;
             let writes = self.take_next(now, &mut logged);
+            let payload = (!writes.is_empty()).then(|| Payload::Merge(LoggedWrites::new(&writes)));
             self.logged = logged;
-            if writes.is_empty() {
-                break;
-            }
-            let payload = Payload::Merge(writes.into());
+            let Some(payload) = payload else { break };
             self.observe(&payload);
             raft.append(payload, effects);
         }
@@ -138,12 +136,12 @@ impl Eventual {
             return None;
         }
         let mut spread = self.spread.get(&peer).copied().unwrap_or(0);
-        let writes = self.take_next(now, &mut spread);
+        let writes: Writes = self.take_next(now, &mut spread).into_iter().cloned().collect();
         self.spread.insert(peer, spread);
         if writes.is_empty() {
             return None;
         }
-        Some(raft.envelope(peer, Message::Spread(writes.into())))
+        Some(raft.envelope(peer, Message::Spread(writes)))
     }
 
     /// Holds the sound writes of a peer that fit. Returns true if any was new. The peer holds all
@@ -169,11 +167,13 @@ impl Eventual {
         // Stamped writes may fill the outbox to twice the bound for new requests.
         let fitting = self.fitting(&sound, 2 * backlog_bytes_max);
         self.clock.observe(newest(fitting).tick());
-        let news = self.hold(Some(from), fitting);
+        let first = self.outbox.end();
+        self.hold(Some(from), fitting);
+        let news: Writes = self.outbox.writes_from(first).cloned().collect();
         if news.is_empty() {
             return false;
         }
-        effects.spread.push(news.into());
+        effects.spread.push(news);
         true
     }
 

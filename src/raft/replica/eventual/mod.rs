@@ -54,7 +54,7 @@ use std::slice;
 use std::time::Duration;
 
 use nodesync_base::clock::{HybridClock, LogClock, Now};
-use nodesync_base::types::{NodeId, Payload, Stamp, Version, Write};
+use nodesync_base::types::{LoggedWrites, NodeId, Payload, Stamp, Version, Write};
 
 use super::Settings;
 pub(super) use checkpoints::{CheckpointFacts, Checkpoints};
@@ -226,7 +226,7 @@ impl Eventual {
     }
 
     /// Removes committed writes, and older ones to their keys, from the outbox.
-    pub fn settle(&mut self, writes: &[Write]) {
+    pub fn settle(&mut self, writes: &LoggedWrites) {
         self.outbox.settle(writes);
     }
 
@@ -263,18 +263,16 @@ impl Eventual {
         &writes[..writes.iter().take_while(fits).count()]
     }
 
-    /// Adds writes to the outbox and returns the ones that were news. `from` is the peer that holds
-    /// them too, if there is one.
-    fn hold(&mut self, from: Option<NodeId>, writes: &[Write]) -> Vec<Write> {
+    /// Adds writes to the outbox. `from` is the peer that holds them too, if there is one.
+    fn hold(&mut self, from: Option<NodeId>, writes: &[Write]) {
         let first = self.outbox.end();
-        let news = writes.iter().filter(|write| self.outbox.insert(write)).cloned().collect();
+        writes.iter().for_each(|write| self.outbox.insert(write));
         // A peer that was up to date stays so: its own writes need not go back to it.
         if let Some(from) = from
             && let Some(spread) = self.spread.get_mut(&from).filter(|spread| **spread == first)
         {
             *spread = self.outbox.end();
         }
-        news
     }
 }
 

@@ -5,12 +5,19 @@
 //! the number up to which they have taken writes. The disk needs more: if a key is written again
 //! and again, none of its writes would ever grow old enough to be written down. So a write that
 //! replaces one that is not on the disk inherits its age.
+//!
+//! Each write comes and goes under the core's lock. In health it costs one place in a queue, and
+//! one probe of a hash table each way.
 
 use std::cmp::Reverse;
-use std::collections::{BinaryHeap, HashMap};
+use std::collections::BinaryHeap;
+use std::hash::BuildHasher;
+use std::hint::black_box;
 
 use foldhash::fast::FixedState;
-use nodesync_base::types::{Key, Version, Write};
+use hashbrown::HashTable;
+use hashbrown::hash_table::Entry;
+use nodesync_base::types::{LoggedWrites, Version, Write};
 
 use super::seq_queue::{KEEP, SeqQueue};
 
@@ -29,27 +36,49 @@ const GONE_MIN: usize = 64;
 struct HeldWrite {
     write: Write,
     /// The arrival of the oldest write to this key since the key was last written to the disk.
-    age: u64,
+    /// `None` if this write is on the disk.
+    age: Option<Cursor>,
     /// The lowest version of the key that was held and is not in the log. The disk may still hold
     /// that write, and a restart would bring it back if this one is not on the disk.
     lowest: Version,
 }
 
+/// The entry of a key in the table. It has no copy of the key: the held write has one.
+#[derive(Clone, Copy, Debug)]
+struct KeyEntry {
+    hash: u64,
+    arrival: Cursor,
+}
+
+impl KeyEntry {
+    /// True if it is the entry of `key`, which has this `hash`.
+    fn is_of(&self, key: &[u8], hash: u64, held: &SeqQueue<HeldWrite>) -> bool {
+        self.hash == hash && held.get(self.arrival).is_some_and(|held| held.write.key() == key)
+    }
+}
+
 /// The newest write of each key that is not known to be in the log.
+///
+/// Invariant: a write's lowest version is in `stragglers`, or else no write that arrived before it
+/// has a higher version. So the lowest of all is in `stragglers`, or is that of the first write.
 #[derive(Clone, Debug)]
 pub struct Outbox {
     /// The writes, by arrival.
     held: SeqQueue<HeldWrite>,
     /// The arrival of each key's write.
-    arrivals: HashMap<Key, u64, FixedState>,
-    /// The arrivals of the writes that are not on the disk, by age.
-    unwritten: SeqQueue<u64>,
-    /// The lowest version of each key with its arrival. Some are stale: their writes have left.
-    versions: BinaryHeap<Reverse<(Version, u64)>>,
+    arrivals: HashTable<KeyEntry>,
+    hasher: FixedState,
+    /// The number of writes that are not on the disk.
+    unwritten: usize,
+    /// No write that is not on the disk has an age, or an arrival, before this one.
+    written_below: Cursor,
+    /// The lowest versions that are out of the order of arrival, each with its arrival. Some are
+    /// stale: their writes have left.
+    stragglers: BinaryHeap<Reverse<(Version, Cursor)>>,
     /// The highest version since it was last empty.
     newest: Version,
     bytes: usize,
-    next_arrival: u64,
+    next_arrival: Cursor,
 }
 
 impl Outbox {
@@ -57,75 +86,97 @@ impl Outbox {
     pub fn new(seed: u64) -> Outbox {
         Outbox {
             held: SeqQueue::default(),
-            arrivals: HashMap::with_hasher(FixedState::with_seed(seed)),
-            unwritten: SeqQueue::default(),
-            versions: BinaryHeap::new(),
+            arrivals: HashTable::new(),
+            hasher: FixedState::with_seed(seed),
+            unwritten: 0,
+            written_below: 0,
+            stragglers: BinaryHeap::new(),
             newest: Version::default(),
             bytes: 0,
             next_arrival: 0,
         }
     }
 
-    /// The writes, by arrival.
-    pub fn writes(&self) -> impl Iterator<Item = &Write> {
-        self.held.from(0).map(|(_, held)| &held.write)
+    /// The writes that arrived at or after `cursor`, in order of arrival.
+    pub fn writes_from(&self, cursor: Cursor) -> impl Iterator<Item = &Write> {
+        self.held.from(cursor).map(|(_, held)| &held.write)
     }
 
-    /// Adds a write. Returns false if a write to this key is held that is at least as new.
-    pub fn insert(&mut self, write: &Write) -> bool {
-        if self.get(write.key()).is_some_and(|held| held.write.version() >= write.version()) {
-            return false;
-        }
-        let arrival = self.next_arrival;
-        self.next_arrival += 1;
-        // The old key goes first: it may share its memory with the old value, which would stay
-        // alive.
-        let replaced = self.remove(write.key());
-        let lowest = replaced.as_ref().map_or(write.version(), |replaced| replaced.lowest);
-        let aged =
-            replaced.and_then(|HeldWrite { age, .. }| Some((age, self.unwritten.get_mut(age)?)));
-        let age = match aged {
-            Some((age, unwritten)) => {
-                *unwritten = arrival;
-                age
+    /// Adds a write, unless a write to this key is held that is at least as new.
+    pub fn insert(&mut self, write: &Write) {
+        let (key, version, arrival) = (write.key(), write.version(), self.next_arrival);
+        let hash = self.hasher.hash_one(key);
+        let Outbox { arrivals, held, .. } = self;
+        let replaced = match arrivals.entry(hash, |it| it.is_of(key, hash, held), |it| it.hash) {
+            Entry::Vacant(entry) => {
+                entry.insert(KeyEntry { hash, arrival });
+                None
             }
-            None => {
-                self.unwritten.push(arrival, arrival);
-                arrival
+            Entry::Occupied(mut entry) => {
+                let former = entry.get().arrival;
+                if held.get(former).is_some_and(|held| held.write.version() >= version) {
+                    return;
+                }
+                entry.get_mut().arrival = arrival;
+                self.remove(former)
             }
         };
+        let (age, lowest) = replaced.map_or((None, version), |it| (it.age, it.lowest));
+        self.held
+            .push(arrival, HeldWrite { write: write.clone(), age: age.or(Some(arrival)), lowest });
+        self.next_arrival += 1;
+        self.unwritten += 1;
         self.bytes += size(write);
-        self.newest = self.newest.max(write.version());
-        self.held.push(arrival, HeldWrite { write: write.clone(), age, lowest });
-        self.arrivals.insert(write.share_key(), arrival);
-        self.note_lowest(lowest, arrival);
-        true
+        // One stamper's versions rise, so most writes need no place in the heap.
+        if lowest < self.newest {
+            self.note_straggler(lowest, arrival);
+        }
+        self.newest = self.newest.max(version);
     }
 
-    fn note_lowest(&mut self, version: Version, arrival: u64) {
-        self.versions.push(Reverse((version, arrival)));
-        if self.versions.len() > 2 * self.held.len() + GONE_MIN {
-            let lowest = |(arrival, held): (u64, &HeldWrite)| Reverse((held.lowest, arrival));
-            self.versions = self.held.from(0).map(lowest).collect();
+    fn note_straggler(&mut self, lowest: Version, arrival: Cursor) {
+        let Outbox { stragglers, held, .. } = self;
+        stragglers.push(Reverse((lowest, arrival)));
+        if stragglers.len() > 2 * held.len() + GONE_MIN {
+            let lowest = |(arrival, held): (Cursor, &HeldWrite)| Reverse((held.lowest, arrival));
+            *stragglers = held.from(0).map(lowest).collect();
         }
     }
 
     /// Removes writes that are committed, and older ones to their keys.
-    pub fn settle(&mut self, writes: &[Write]) {
-        for write in writes {
+    pub fn settle(&mut self, writes: &LoggedWrites) {
+        // As a rule the first writes leave. In this pass their cache misses overlap.
+        let first = self.writes_from(0).take(writes.iter().len());
+        black_box(first.fold(0, |sum, write| sum ^ write.touch_rest()));
+        for write in writes.iter() {
             if self.held.is_empty() {
                 return;
             }
-            let Some(&arrival) = self.arrivals.get(write.key()) else { continue };
-            let Some(held) = self.held.get_mut(arrival) else { continue };
-            if held.write.version() > write.version() {
-                if held.lowest < write.version() {
-                    held.lowest = write.version();
-                    self.note_lowest(write.version(), arrival);
-                }
-            } else if let Some(settled) = self.remove(write.key()) {
-                self.unwritten.remove(settled.age);
+            self.settle_key(write.key(), write.version());
+        }
+    }
+
+    /// Takes in that the log has committed this version of a key.
+    fn settle_key(&mut self, key: &[u8], committed: Version) {
+        let hash = self.hasher.hash_one(key);
+        let Outbox { arrivals, held, .. } = self;
+        let Ok(entry) = arrivals.find_entry(hash, |it| it.is_of(key, hash, held)) else { return };
+        let arrival = entry.get().arrival;
+        let held = held.get_mut(arrival).expect("the entry was found by its write");
+        if held.write.version() > committed {
+            if held.lowest < committed {
+                held.lowest = committed;
+                self.note_straggler(committed, arrival);
             }
+            return;
+        }
+        entry.remove();
+        self.remove(arrival);
+        if self.held.is_empty() {
+            self.newest = Version::default();
+            self.stragglers.clear();
+            self.stragglers.shrink_to(KEEP);
+            self.arrivals.shrink_to(KEEP, |it| it.hash);
         }
     }
 
@@ -137,7 +188,7 @@ impl Outbox {
         cursor: &mut Cursor,
         bytes_max: usize,
         may_leave: impl Fn(Version) -> bool,
-    ) -> Vec<Write> {
+    ) -> Vec<&Write> {
         let mut writes = Vec::new();
         let mut bytes = 0;
         for (arrival, HeldWrite { write, .. }) in self.held.from(*cursor) {
@@ -148,7 +199,7 @@ impl Outbox {
                 return writes;
             }
             bytes += size;
-            writes.push(write.clone());
+            writes.push(write);
         }
         *cursor = self.next_arrival;
         writes
@@ -157,26 +208,34 @@ impl Outbox {
     /// The writes that are not on the disk and whose age lies before `end`. They count as written.
     pub fn take_unwritten(&mut self, end: Cursor) -> Vec<Write> {
         let mut due = Vec::new();
-        while let Some(arrival) = self.unwritten.pop_below(end) {
-            due.extend(self.held.get(arrival).map(|held| held.write.clone()));
+        if end <= self.written_below {
+            return due;
         }
+        // A write that has inherited its age may have arrived after `end`.
+        for held in self.held.iter_mut_from(self.written_below) {
+            if held.age.take_if(|age| *age < end).is_some() {
+                due.push(held.write.clone());
+            }
+        }
+        self.written_below = end;
+        self.unwritten -= due.len();
         due
     }
 
     /// All writes in the order of their arrival. They count as written.
     pub fn take_all(&mut self) -> Vec<Write> {
-        self.unwritten = SeqQueue::default();
-        self.held.from(0).map(|(_, held)| held.write.clone()).collect()
+        self.take_unwritten(self.end());
+        self.writes_from(0).cloned().collect()
     }
 
     /// The number of writes held that are not on the disk.
     pub fn unwritten(&self) -> usize {
-        self.unwritten.len()
+        self.unwritten
     }
 
     /// True if a write held is on the disk.
     pub fn is_written(&self) -> bool {
-        self.held.len() > self.unwritten.len()
+        self.held.len() > self.unwritten
     }
 
     /// True if a write arrived at or after `cursor`.
@@ -196,20 +255,21 @@ impl Outbox {
 
     /// The lowest version that is held, or may be held after a restart.
     pub fn oldest(&mut self) -> Option<Version> {
-        let Outbox { versions, held, .. } = self;
-        while let Some(Reverse((version, arrival))) = versions.peek() {
-            if held.get(*arrival).is_some_and(|held| held.lowest == *version) {
-                return Some(*version);
-            }
-            versions.pop();
+        let Outbox { stragglers, held, .. } = self;
+        while let Some(Reverse((lowest, arrival))) = stragglers.peek()
+            && held.get(*arrival).is_none_or(|held| held.lowest != *lowest)
+        {
+            stragglers.pop();
         }
-        None
+        self.bounds().map(|(oldest, _)| oldest)
     }
 
     /// Two versions between which those of all its writes lie. The lower one may be too low until
     /// the next call of [`Outbox::oldest`].
     pub fn bounds(&self) -> Option<(Version, Version)> {
-        self.versions.peek().map(|Reverse((oldest, _))| (*oldest, self.newest))
+        let first = self.held.get(self.held.first()?)?.lowest;
+        let oldest = self.stragglers.peek().map_or(first, |Reverse((it, _))| first.min(*it));
+        Some((oldest, self.newest))
     }
 
     /// The number of writes held.
@@ -227,20 +287,11 @@ impl Outbox {
         self.bytes
     }
 
-    fn get(&self, key: &[u8]) -> Option<&HeldWrite> {
-        self.held.get(*self.arrivals.get(key)?)
-    }
-
-    /// Removes a key's write. Its age stays in `unwritten`.
-    fn remove(&mut self, key: &[u8]) -> Option<HeldWrite> {
-        let held = self.held.remove(self.arrivals.remove(key)?)?;
+    /// Removes a write from the queue and from the counts. The caller changes its key's entry.
+    fn remove(&mut self, arrival: Cursor) -> Option<HeldWrite> {
+        let held = self.held.remove(arrival)?;
         self.bytes -= size(&held.write);
-        if self.held.is_empty() {
-            self.newest = Version::default();
-            self.versions.clear();
-            self.versions.shrink_to(KEEP);
-            self.arrivals.shrink_to(KEEP);
-        }
+        self.unwritten -= usize::from(held.age.is_some());
         Some(held)
     }
 }
@@ -256,6 +307,9 @@ fn size(write: &Write) -> usize {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeMap;
+
+    use nodesync_base::rng::Rng;
     use proptest::prelude::*;
 
     use super::*;
@@ -274,11 +328,11 @@ mod tests {
     #[test]
     fn of_each_key_the_newest_write_is_held_where_it_arrived() {
         let mut outbox = Outbox::new(1);
-        assert!(outbox.insert(&write(1, 10)));
-        assert!(outbox.insert(&write(2, 11)));
-        assert!(outbox.insert(&write(1, 12)));
-        assert!(!outbox.insert(&write(1, 12)));
-        assert!(!outbox.insert(&write(2, 5)));
+        outbox.insert(&write(1, 10));
+        outbox.insert(&write(2, 11));
+        outbox.insert(&write(1, 12));
+        outbox.insert(&write(1, 12));
+        outbox.insert(&write(2, 5));
         assert_eq!(held(&outbox), [(2, 11), (1, 12)]);
     }
 
@@ -290,14 +344,14 @@ mod tests {
         outbox.insert(&write(1, 12));
         // The disk may hold version 10, and the node may lose version 12.
         assert_eq!(outbox.oldest(), Some(Version(10)));
-        outbox.settle(&[write(1, 10)]);
+        outbox.settle(&[write(1, 10)].into());
         assert_eq!(outbox.oldest(), Some(Version(10)));
         outbox.insert(&write(1, 14));
-        outbox.settle(&[write(1, 12)]);
+        outbox.settle(&[write(1, 12)].into());
         assert_eq!(outbox.oldest(), Some(Version(11)));
-        outbox.settle(&[write(2, 11)]);
+        outbox.settle(&[write(2, 11)].into());
         assert_eq!(outbox.oldest(), Some(Version(12)));
-        outbox.settle(&[write(1, 14)]);
+        outbox.settle(&[write(1, 14)].into());
         assert_eq!(outbox.oldest(), None);
     }
 
@@ -314,10 +368,10 @@ mod tests {
         assert!(outbox.take_unwritten(end).is_empty() && !outbox.is_written());
         assert_eq!(outbox.take_unwritten(outbox.end()), [write(2, 4), write(1, 5)]);
         outbox.insert(&write(1, 7));
-        outbox.settle(&[write(1, 7)]);
+        outbox.settle(&[write(1, 7)].into());
         assert_eq!(outbox.take_all(), [write(2, 4)]);
-        outbox.settle(&[write(2, 4)]);
-        assert!(!outbox.is_written() && outbox.unwritten.is_empty());
+        outbox.settle(&[write(2, 4)].into());
+        assert!(!outbox.is_written() && outbox.unwritten() == 0);
     }
 
     #[test]
@@ -326,9 +380,9 @@ mod tests {
         for version in 1..=3 {
             outbox.insert(&write(version, version.into()));
         }
-        outbox.settle(&[write(1, 1), write(2, 9), write(3, 2), write(4, 4)]);
+        outbox.settle(&[write(1, 1), write(2, 9), write(3, 2), write(4, 4)].into());
         assert_eq!(held(&outbox), [(3, 3)]);
-        outbox.settle(&[write(3, 3)]);
+        outbox.settle(&[write(3, 3)].into());
         assert!(outbox.is_empty());
         assert_eq!((outbox.bytes(), outbox.oldest()), (0, None));
     }
@@ -347,7 +401,66 @@ mod tests {
         assert_eq!(outbox.take(&mut cursor, 1000, |_| true).len(), 1);
         assert!(!outbox.has_news(cursor));
         outbox.insert(&write(1, 9));
-        assert_eq!(outbox.take(&mut cursor, 1000, |_| true), [write(1, 9)]);
+        assert_eq!(outbox.take(&mut cursor, 1000, |_| true), [&write(1, 9)]);
+    }
+
+    /// The state of one key in the model of an outbox.
+    #[derive(Clone, Copy)]
+    struct ModelKey {
+        version: u64,
+        lowest: u64,
+        age: Option<Cursor>,
+    }
+
+    #[test]
+    fn the_oldest_version_and_the_unwritten_writes_are_those_of_a_model() {
+        let mut rng = Rng::new(5);
+        let mut outbox = Outbox::new(1);
+        let mut model: BTreeMap<u8, ModelKey> = BTreeMap::new();
+        for step in 10..20_000 {
+            // Half of the versions rise, as those of one stamper do.
+            let (key, version) = (rng.below(6) as u8, step - rng.below(2) * rng.below(10));
+            match rng.below(9) {
+                0..4 => {
+                    let new = ModelKey { version, lowest: version, age: Some(outbox.end()) };
+                    let old = model.entry(key).or_insert(new);
+                    if old.version < version {
+                        *old = ModelKey { version, lowest: old.lowest, age: old.age.or(new.age) };
+                    }
+                    outbox.insert(&write(key, version));
+                }
+                4..8 => {
+                    model.retain(|it, held| *it != key || held.version > version);
+                    model.entry(key).and_modify(|held| held.lowest = held.lowest.max(version));
+                    outbox.settle(&[write(key, version)].into());
+                }
+                _ => {
+                    let end = outbox.end().saturating_sub(rng.below(6));
+                    let due = model.iter_mut().filter_map(|(key, held)| {
+                        held.age.take_if(|age| *age < end).map(|_| write(*key, held.version))
+                    });
+                    let mut taken = outbox.take_unwritten(end);
+                    taken.sort_by_key(|write| write.key()[0]);
+                    assert_eq!(taken, Vec::from_iter(due));
+                }
+            }
+            let oldest = model.values().map(|held| Version(held.lowest)).min();
+            assert!(outbox.bounds().map(|(lower, _)| lower) <= oldest);
+            assert_eq!(outbox.clone().oldest(), oldest);
+            let unwritten = model.values().filter(|held| held.age.is_some()).count();
+            assert_eq!((outbox.len(), outbox.unwritten()), (model.len(), unwritten));
+            assert_eq!(outbox.arrivals.len(), model.len());
+        }
+    }
+
+    #[test]
+    fn a_key_that_is_written_all_the_time_takes_bounded_memory() {
+        let mut outbox = Outbox::new(1);
+        for version in 1..1_000 {
+            outbox.insert(&write(1, version));
+            assert!(outbox.stragglers.len() <= 2 + GONE_MIN);
+        }
+        assert_eq!((outbox.len(), outbox.oldest()), (1, Some(Version(1))));
     }
 
     proptest! {
@@ -356,7 +469,7 @@ mod tests {
             writes in prop::collection::vec((0..4_u8, 1..40_u64), 1..30), seed in any::<u64>(),
         ) {
             let mut shuffled = writes.clone();
-            let mut rng = nodesync_base::rng::Rng::new(seed);
+            let mut rng = Rng::new(seed);
             for at in 0..writes.len() {
                 shuffled.swap(at, rng.below(writes.len() as u64) as usize);
                 shuffled.push(writes[rng.below(writes.len() as u64) as usize]);

@@ -59,12 +59,6 @@ impl<T> SeqQueue<T> {
         Some(removed)
     }
 
-    /// Removes the first member if its number is below `end`.
-    pub fn pop_below(&mut self, end: u64) -> Option<T> {
-        let number = self.first().filter(|number| *number < end)?;
-        self.remove(number)
-    }
-
     /// The lowest number.
     pub fn first(&self) -> Option<u64> {
         self.places.front().map(|(number, _)| *number)
@@ -74,6 +68,12 @@ impl<T> SeqQueue<T> {
     pub fn from(&self, start: u64) -> impl Iterator<Item = (u64, &T)> {
         let place = self.places.partition_point(|(number, _)| *number < start);
         self.places.range(place..).filter_map(|(number, member)| Some((*number, member.as_ref()?)))
+    }
+
+    /// The members with numbers from `start` on, in order and mutably.
+    pub fn iter_mut_from(&mut self, start: u64) -> impl Iterator<Item = &mut T> {
+        let place = self.places.partition_point(|(number, _)| *number < start);
+        self.places.range_mut(place..).filter_map(|(_, member)| member.as_mut())
     }
 
     /// The number of members.
@@ -123,16 +123,16 @@ mod tests {
             } else {
                 let number = next.saturating_sub(rng.below(300));
                 assert_eq!(queue.remove(number), map.remove(&number));
-                assert_eq!(queue.pop_below(number / 2), {
-                    let first = map.first_entry().filter(|first| *first.key() < number / 2);
-                    first.map(|first| first.remove())
-                });
+                if let Some(first) = queue.first().filter(|first| *first < number / 2) {
+                    assert_eq!(queue.remove(first), map.pop_first().map(|(_, member)| member));
+                }
             }
             let number = next.saturating_sub(rng.below(100));
             assert_eq!(queue.get(number), map.get(&number));
             assert_eq!(queue.get_mut(number).copied(), map.get(&number).copied());
             assert_eq!((queue.len(), queue.first()), (map.len(), map.keys().next().copied()));
             assert!(queue.places.len() <= 2 * map.len() + GONE_MIN);
+            assert_eq!(queue.iter_mut_from(number).count(), map.range(number..).count());
             let both = queue.from(number).zip(map.range(number..));
             assert_eq!(queue.from(number).count(), map.range(number..).count());
             assert!(
