@@ -9,7 +9,7 @@
 //! 2. If the estimate of their memory ([`Estimate`]) stays within the hard limit, the commands run.
 //! 3. The estimate is an upper bound, and a union of equal sets is far below it. So the commands
 //!    get a dry run on a stage that is thrown away. They run if the dry run has stayed within the
-//!    hard limit.
+//!    hard limit. Pushes and pops that it would certainly admit skip it (`queue_bound.rs`).
 //!
 //! Until a transaction ends, readers see the values that it replaces, so each changed value is in
 //! memory twice. These copies count against the hard limit too. So does the working memory of a
@@ -39,6 +39,7 @@ use super::keep_ahead::keep_ahead;
 use super::keyspace::BatchKeyspace;
 use super::linked_keys::may_recompute_long;
 use super::load_limit::LoadBytes;
+use super::queue_bound::queue_bound;
 use super::work_budget::WorkBudget;
 
 /// The most growth for each byte of a command that does not amplify. An HSET of 20 bytes may make a
@@ -312,6 +313,8 @@ impl<'b> WriteAdmission<'b> {
         // If a copy of all data would fit, the written keys need not be weighed.
         self.keys.capacity().fits(growth.saturating_add(self.keys.used()))
             || self.keys.capacity().fits(growth.saturating_add(self.weight_of_written(commands)))
+            || queue_bound(self.keys, commands, flags)
+                .is_some_and(|bytes| self.keys.capacity().fits(bytes))
     }
 
     /// The weight of the values that the writes among these encoded commands name, or reach by
