@@ -19,3 +19,20 @@ build() {
         export "$variable=${!variable:-$path}"
     done
 }
+
+# build_commit COMMIT: prints the path of that commit's release program, which it builds only once.
+build_commit() {
+    local root commit program source status
+    root=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
+    commit=$(git -C "$root" rev-parse --verify --short=7 "$1^{commit}") || return
+    program=${CARGO_TARGET_DIR:-$root/target}/baselines/$commit
+    if [ ! -x "$program" ]; then
+        source=$(mktemp -d) status=0
+        git -C "$root" archive "$commit" | tar -x -C "$source" &&
+            CARGO_TARGET_DIR=$source/target cargo build --release --manifest-path "$source/Cargo.toml" &&
+            install -D "$source/target/release/nodesync" "$program" || status=$?
+        rm -rf "$source"
+        ((status == 0)) || return "$status"
+    fi
+    echo "$program"
+}

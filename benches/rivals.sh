@@ -30,16 +30,9 @@ build NODESYNC RIVALS_BENCH
 commit=${BASELINE:-e1fc121} baseline=()
 if [ "$commit" = none ]; then
     :
-elif commit=$(git -C "$root" rev-parse --quiet --verify --short=7 "$commit^{commit}"); then
-    baseline=(--baseline "$target/baselines/$commit")
-    if [ ! -x "${baseline[1]}" ]; then
-        source=$(mktemp -d)
-        git -C "$root" archive "$commit" | tar -x -C "$source"
-        CARGO_TARGET_DIR=$source/target cargo build --release --manifest-path "$source/Cargo.toml"
-        install -D "$source/target/release/nodesync" "${baseline[1]}"
-        rm -rf "$source"
-    fi
+elif program=$(build_commit "$commit"); then
+    baseline=(--baseline "$program")
 else
-    echo "rivals: NOT MEASURED: the baseline, as there is no commit ${BASELINE:-e1fc121} here" >&2
+    echo "rivals: NOT MEASURED: the baseline, as the commit $commit cannot be built here" >&2
 fi
 exec "$RIVALS_BENCH" --binary "$NODESYNC" --dir "$target" "${baseline[@]}" "$@"
