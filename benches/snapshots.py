@@ -1,7 +1,8 @@
 """Measures what snapshots cost, beside Valkey with `appendfsync always`. Prints a Markdown table.
 
 amplification: one server loads random values, and then gets twice as many bytes of updates. The table
-has the bytes that it writes for each byte of an update, and its restart after `kill -9`.
+has the bytes that the disk receives for each byte of an update, in brackets those that the server passes to the
+kernel, and its restart after `kill -9`. Nothing else may write to that disk meanwhile.
 
 latency: three nodes, or a primary with two replicas, get 8,000 SETs a second to 1 % of their keys. The
 table has the latency of one more client, and the leader's peak memory.
@@ -32,6 +33,9 @@ PIPELINE = 256
 
 # The load rests after each 32 MB. Otherwise a slow machine would skip snapshots, and look better.
 PIPELINES_BETWEEN_RESTS = 32 * MB // (PIPELINE * VALUE_BYTES)
+
+# The place of this counter in a device's `stat`, and its unit on every device (Linux's Documentation/block/stat.rst).
+SECTORS_WRITTEN, SECTOR_BYTES = 6, 512
 
 SETS_A_SECOND = 8000
 
@@ -96,10 +100,24 @@ def process_counter(server: Server, file: str, name: str) -> int:
     return next(int(line.split()[1]) for line in lines if line.startswith(f"{name}:"))
 
 
-def written_bytes(server: Server) -> int:
-    """The bytes that the server and its ended children have written."""
-    # `write_bytes` would charge a whole folio of the page cache: up to 256 KB for a write of 4 KB.
-    return process_counter(server, "io", "wchar")
+class Written(NamedTuple):
+    """Bytes, or bytes for each byte of a value."""
+
+    # What the block device has received from all processes, with the file system's journal and metadata.
+    device: float
+    # What the server and its ended children have passed to the kernel.
+    passed: float
+
+
+def written_bytes(server: Server) -> Written:
+    # `write_bytes` of /proc/PID/io is neither. It charges a whole folio of the page cache when one byte of it gets
+    # dirty, although the file system writes only the dirty blocks.
+    device = server.log.stat().st_dev
+    statistics = Path(f"/sys/dev/block/{os.major(device)}:{os.minor(device)}/stat")
+    if not statistics.exists():
+        raise SystemExit("TMPDIR must be on a file system with one block device, such as ext4 or XFS")
+    sectors = int(statistics.read_text().split()[SECTORS_WRITTEN])
+    return Written(sectors * SECTOR_BYTES, process_counter(server, "io", "wchar"))
 
 
 def files(server: Server) -> list[Path]:
@@ -131,7 +149,7 @@ class Values:
                 self.popped += 1
         self.checksums[number] = zlib.crc32(value)
 
-    def write(self, numbers: Sequence[int]) -> float:
+    def write(self, numbers: Sequence[int]) -> Written:
         """Writes these values. Returns the bytes that the server has written for each of their bytes."""
         before = written_bytes(self.server)
         for count, start in enumerate(range(0, len(numbers), PIPELINE), 1):
@@ -140,10 +158,13 @@ class Values:
             if count % PIPELINES_BETWEEN_RESTS == 0:
                 wait_until_idle()
         wait_until_idle(quiet=1.5)
-        ratio = (written_bytes(self.server) - before) / (len(numbers) * VALUE_BYTES)
-        if ratio < 1:
-            raise SystemExit(f"{self.server.name} writes in a way that `wchar` does not count")
-        return ratio
+        # The server may have left dirty pages after the sync with which that wait began.
+        os.sync()
+        after, values = written_bytes(self.server), len(numbers) * VALUE_BYTES
+        ratios = Written((after.device - before.device) / values, (after.passed - before.passed) / values)
+        if min(ratios) < 1:
+            raise SystemExit(f"{self.server.name} writes in a way that is not counted: {ratios}")
+        return ratios
 
     def verify(self, number: int) -> None:
         name = f"key:{number:012}"
@@ -176,11 +197,11 @@ def amplification(contestant: Contestant, row: Row, data_mb: int, update_mb: int
         values, numbers = Values(server, row.shape), range(data_mb * MB // VALUE_BYTES)
         values.write(numbers)
         hot = values.random.sample(numbers, len(numbers) * row.hot_percent // 100)
-        ratio = values.write(values.random.choices(hot, k=update_mb * MB // VALUE_BYTES))
+        ratios = values.write(values.random.choices(hot, k=update_mb * MB // VALUE_BYTES))
         seconds = restart_seconds(server)
         for number in hot[:5000] + values.random.choices(numbers, k=2000):
             values.verify(number)
-        return {"written": f"{ratio:.2f}×", "restart": f"{seconds:.2f} s"}
+        return {"written": f"{ratios.device:.2f}× ({ratios.passed:.2f}×)", "restart": f"{seconds:.2f} s"}
 
 
 def probe(server: Server, seconds: int) -> list[float]:
