@@ -2,7 +2,7 @@
 //! process meanwhile.
 
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use crate::process::Usage;
 use crate::server::Server;
@@ -22,6 +22,8 @@ pub struct Figures {
     pub cpu_micros: f64,
     /// Context switches of the server's process for each operation.
     pub switches: f64,
+    /// Entries of the log for each operation.
+    pub entries: f64,
 }
 
 /// Measures one kind of load for this time.
@@ -30,12 +32,15 @@ pub fn run(server: &Server, cell: Cell, seconds: f64) -> Figures {
     let bench = bench.expect("the load can be started");
     thread::sleep(Duration::from_secs_f64(WARMUP + MARGIN));
     let before = Usage::of(server.pid());
+    let (entries_before, began) = (server.entries(), Instant::now());
     thread::sleep(Duration::from_secs_f64(seconds - 2.0 * MARGIN));
+    let entries = (server.entries() - entries_before) as f64 / began.elapsed().as_secs_f64();
     let rate = Usage::of(server.pid()).since(&before);
     let seen = sweep::seen(&bench.wait_with_output().expect("the load ends"));
     Figures {
         seen,
         cpu_micros: rate.cpu_micros / seen.throughput,
         switches: rate.switches / seen.throughput,
+        entries: entries / seen.throughput,
     }
 }

@@ -1,14 +1,15 @@
-//! Comparison of threads, loops and async: the same node behind `--io threads`, `--io poll`, and an
-//! async front end on tokio ([`twin`]).
+//! Comparison of threads, loops and async: the same node behind `--io threads`, `--io poll`, and
+//! two async front ends on tokio ([`twin`]). Threads and plain tokio send each client's request by
+//! itself; loops and batching tokio join the requests of many clients.
 //!
-//! `cargo bench -p nodesync-benches --bench threads_vs_async` starts three clusters of three real
-//! processes each, which differ only in the front end of their leaders. `nodesync bench` loads the
-//! leaders in turn, one kind of load after the other, so a drift of the machine's speed affects all
-//! of them alike. Standard output gets one Markdown table, of multiples of the default front end;
-//! standard error gets the figures of each measurement.
+//! `cargo bench -p nodesync-benches --bench threads_vs_async` starts four clusters of three real
+//! processes each, which differ only in their front ends. `nodesync bench` loads the leaders in
+//! turn, one kind of load after the other, so a drift of the machine's speed affects all of them
+//! alike. Standard output gets one Markdown table; standard error gets the figures of each
+//! measurement.
 //!
-//! `-- --quick` measures with 64 clients only; `-- --report DIR` draws a chart of throughput by
-//! clients.
+//! `-- --quick` measures strong sessions with 64 clients only; `-- --report DIR` draws a chart of
+//! throughput by clients.
 
 #[path = "../../tests/common/mod.rs"]
 mod common;
@@ -37,9 +38,6 @@ use tables::Measured;
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// Word that selects the twin's process; a port and the arguments of a node follow it.
-const SERVE: &str = "serve";
-
 const PIPELINES: [usize; 2] = [1, 16];
 /// Number of connections for the memory of one.
 const CONNECTIONS: usize = 1000;
@@ -47,7 +45,7 @@ const CONNECTIONS: usize = 1000;
 /// Compares front ends with threads, loops and async
 #[derive(Parser)]
 struct Options {
-    /// Measure with 64 clients only
+    /// Measure strong sessions with 64 clients only
     #[arg(long)]
     quick: bool,
 
@@ -56,7 +54,7 @@ struct Options {
     rounds: usize,
 
     /// Seconds of each measurement
-    #[arg(long, default_value_t = 1.5)]
+    #[arg(long, default_value_t = 3.0)]
     seconds: f64,
 
     /// Directory for threads-vs-async.svg
@@ -70,11 +68,11 @@ struct Options {
 
 fn main() -> ExitCode {
     let words: Vec<String> = std::env::args().collect();
-    if let [_, serve, port, node @ ..] = &words[..]
-        && serve == SERVE
+    if let [_, variant, port, node @ ..] = &words[..]
+        && [twin::PLAIN, twin::BATCHING].contains(&variant.as_str())
     {
         let served = port.parse().map_err(|_| "no port".into());
-        return match served.and_then(|port| twin::run(port, node)) {
+        return match served.and_then(|port| twin::run(variant, port, node)) {
             Ok(()) => ExitCode::SUCCESS,
             Err(error) => {
                 eprintln!("{error}");
@@ -99,7 +97,7 @@ fn compare(options: &Options) {
     raise_open_files();
     let servers = Front::ALL.map(Server::start);
     idle::wait_until_idle().expect("the servers rest");
-    let memory = [0, 1, 2].map(|at| servers[at].connection_kib(CONNECTIONS));
+    let memory = servers.each_ref().map(|server| server.connection_kib(CONNECTIONS));
     servers.iter().for_each(Server::preload);
     let mut measured: Vec<Measured> = cells(options.quick)
         .into_iter()
@@ -112,10 +110,10 @@ fn compare(options: &Options) {
                 let at = (round + turn) % servers.len();
                 idle::wait_until_idle().expect("the servers rest");
                 let figures = load::run(&servers[at], row.cell, options.seconds);
-                let (name, Figures { seen, cpu_micros, switches }) = (row.name(), figures);
+                let (name, Figures { seen, cpu_micros, switches, entries }) = (row.name(), figures);
                 eprintln!(
                     "{name} by {}: {:.0} a second, p50 {:.2} ms, p99 {:.2} ms; for each \
-                     {cpu_micros:.1} µs of CPU and {switches:.2} context switches",
+                     {cpu_micros:.1} µs of CPU, {switches:.2} switches, {entries:.3} entries",
                     servers[at].front.name(),
                     seen.throughput,
                     seen.p50,
@@ -125,7 +123,7 @@ fn compare(options: &Options) {
             }
         }
     }
-    print!("{}", tables::multiples(&measured, memory));
+    print!("{}", tables::table(&measured, memory));
     if let Some(dir) = &options.report {
         let caption = format!(
             "Load: clients at the leader of three nodes, whose followers share the machine; \
@@ -152,7 +150,7 @@ fn cells(quick: bool) -> Vec<Cell> {
     }
     let operation = Operation { get: true, eventual: true };
     cells.push(Cell { operation, clients: 64, pipeline: 1 });
-    cells.retain(|cell| !quick || cell.clients == 64);
+    cells.retain(|cell| !quick || cell.clients == 64 && !cell.operation.eventual);
     cells
 }
 

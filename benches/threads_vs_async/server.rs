@@ -7,12 +7,11 @@ use std::net::TcpStream;
 use std::process::Command;
 use std::time::Duration;
 
-use crate::SERVE;
 use crate::common::client::request;
 use crate::common::cluster::{Cluster, Node};
 use crate::common::{Port, SOON, eventually};
 use crate::process::resident_kib;
-use crate::sweep;
+use crate::{sweep, twin};
 
 /// Way in which a node waits for its clients.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -21,20 +20,32 @@ pub enum Front {
     Threads,
     /// `--io poll`
     Poll,
-    /// The async twin
-    Tokio,
+    /// The async twin, whose tasks ask the core by themselves
+    PlainTokio,
+    /// The async twin with a task that batches
+    BatchingTokio,
 }
 
 impl Front {
-    /// All front ends, in the order of the tables.
-    pub const ALL: [Front; 3] = [Front::Threads, Front::Poll, Front::Tokio];
+    /// All front ends, in the order of the tables: each of the node's own beside its async twin.
+    pub const ALL: [Front; 4] =
+        [Front::Threads, Front::PlainTokio, Front::Poll, Front::BatchingTokio];
 
     /// Name in the tables.
     pub fn name(self) -> &'static str {
         match self {
             Front::Threads => "threads",
-            Front::Poll => "poll",
-            Front::Tokio => "tokio",
+            Front::PlainTokio => "plain tokio",
+            Front::Poll => "loops",
+            Front::BatchingTokio => "batching tokio",
+        }
+    }
+
+    fn twin_variant(self) -> Option<&'static str> {
+        match self {
+            Front::Threads | Front::Poll => None,
+            Front::PlainTokio => Some(twin::PLAIN),
+            Front::BatchingTokio => Some(twin::BATCHING),
         }
     }
 }
@@ -51,21 +62,22 @@ pub struct Server {
 impl Server {
     /// Starts a cluster, and waits until it is ready. The twin is this program, started again.
     pub fn start(front: Front) -> Server {
-        let io = if front == Front::Poll { "poll" } else { "threads" };
+        let io = if front == Front::Threads { "threads" } else { "poll" };
         let mut cluster = Cluster::new(3, &["--io", io, "--log-level", "warn"]);
-        let twin = (front == Front::Tokio).then(Port::take);
+        let twin = front.twin_variant().map(|variant| (variant, Port::take()));
         let (leader, followers) = cluster.nodes.split_last_mut().expect("there are three");
         followers.iter_mut().for_each(Node::start);
         match &twin {
             None => leader.start(),
-            Some(port) => {
+            Some((variant, port)) => {
                 let mut again = Command::new(env::current_exe().expect("this program has a path"));
-                again.args([SERVE, &port.number.to_string()]).args(leader.command().get_args());
+                again.args([*variant, &port.number.to_string()]).args(leader.command().get_args());
                 leader.start_by(again);
             }
         }
         cluster.wait_until_ready();
         let leader = &cluster.nodes[2];
+        let twin = twin.map(|(_, port)| port);
         let port = twin.as_ref().map_or(leader.port, |port| port.number);
         let listens = || TcpStream::connect(("127.0.0.1", port)).ok();
         eventually("the front end listens", SOON, listens);
@@ -80,6 +92,11 @@ impl Server {
     /// Process id of the measured node.
     pub fn pid(&self) -> u32 {
         self.cluster.nodes[2].pid()
+    }
+
+    /// Number of entries that the log has got so far.
+    pub fn entries(&self) -> u64 {
+        self.cluster.nodes[2].info_number("raft_last_index")
     }
 
     /// Resident KiB of one connection that was used and is idle. Must be called before any load,

@@ -6,12 +6,15 @@ use crate::load::Figures;
 use crate::server::Front;
 use crate::sweep::{self, Cell, Operation};
 
+/// One item for each front end, in the order of [`Front::ALL`].
+type ByFront<T> = [T; Front::ALL.len()];
+
 /// Load with the figures of each round, for each front end.
 pub struct Measured {
     /// The load.
     pub cell: Cell,
-    /// In the order of [`Front::ALL`].
-    pub rounds: [Vec<Figures>; 3],
+    /// The figures of its rounds.
+    pub rounds: ByFront<Vec<Figures>>,
 }
 
 impl Measured {
@@ -23,8 +26,8 @@ impl Measured {
         if pipeline == 1 { name } else { format!("{name}, pipeline {pipeline}") }
     }
 
-    /// The medians of the three front ends.
-    fn medians(&self, figure: fn(&Figures) -> f64) -> [f64; 3] {
+    /// The median of each front end.
+    fn medians(&self, figure: fn(&Figures) -> f64) -> ByFront<f64> {
         self.rounds.each_ref().map(|rounds| {
             let spread = Spread::of(rounds.iter().map(figure));
             spread.map_or(f64::NAN, |spread| spread.median)
@@ -32,24 +35,28 @@ impl Measured {
     }
 }
 
-/// Table of the other front ends as multiples of the default: throughput, the leader's processor
-/// time for an operation, and the memory of a connection.
-pub fn multiples(measured: &[Measured], connection_kib: [f64; 3]) -> String {
-    let mut page = String::from(
-        "| operations a second, multiples of the default | threads | tokio |\n|---|---:|---:|\n",
-    );
-    let mut row = |name: &str, [threads, poll, tokio]: [f64; 3]| {
-        page += &format!("| {name} | {:.2} | {:.2} |\n", threads / poll, tokio / poll);
+/// Table with a column for each front end: throughput, the leader's work for an operation, and the
+/// memory of a connection.
+pub fn table(measured: &[Measured], connection_kib: ByFront<f64>) -> String {
+    let (heads, rule) = (Front::ALL.map(Front::name).join(" | "), "---:|".repeat(Front::ALL.len()));
+    let mut page = format!("| | {heads} |\n|---|{rule}\n");
+    let mut row = |name: &str, decimals, figures: ByFront<f64>| {
+        let cells = figures.map(|figure| grouped(figure, decimals));
+        page += &format!("| {name} | {} |\n", cells.join(" | "));
     };
     for load in measured {
-        row(&load.name(), load.medians(|figures| figures.seen.throughput));
+        row(&format!("{}: a second", load.name()), 0, load.medians(|it| it.seen.throughput));
+        // The work of a pipeline says less: its requests share most of it.
+        if load.cell.pipeline > 1 {
+            continue;
+        }
+        row("… the leader's µs for each", 1, load.medians(|it| it.cpu_micros));
+        row("… its context switches for each", 2, load.medians(|it| it.switches));
+        if !load.cell.operation.get {
+            row("… log entries for each", 3, load.medians(|it| it.entries));
+        }
     }
-    // The work of a pipeline says less: its requests share most of it.
-    for load in measured.iter().filter(|load| load.cell.pipeline == 1) {
-        let name = format!("processor time: {}", load.name());
-        row(&name, load.medians(|figures| figures.cpu_micros));
-    }
-    row("memory of an idle connection", connection_kib);
+    row("an idle connection: KiB of memory", 1, connection_kib);
     page
 }
 
@@ -76,6 +83,6 @@ pub fn chart(measured: &[Measured], caption: String) -> String {
         sweep::panel(&title, Front::ALL.into_iter().enumerate().map(line).collect())
     };
     let panels = kinds.into_iter().map(panel).collect();
-    let title = "Threads, loops and async: the same node behind three front ends".into();
+    let title = "Threads, loops and async: the same node behind four front ends".into();
     Figure { title, caption, columns: 2, panels }.svg()
 }

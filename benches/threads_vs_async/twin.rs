@@ -2,53 +2,77 @@
 //! two. One task serves each connection. The session, the store and the core are the node's own
 //! ([`ExternalClient`]), so only the way to wait for bytes and answers differs.
 //!
-//! It is meant to be as good as the runtime allows: as many workers as cores, no Nagle delay, one
-//! buffer for each direction that is read into and written from in place, no channel and no
-//! allocation for an answer, a task that is woken only if it waits, and a timer that is set once
+//! In the plain twin each task asks the core by itself, as each thread of `--io threads` does. In
+//! the batching twin one more task joins their requests, as a loop does ([`ExternalBatcher`]).
+//!
+//! It is meant to be as good as the runtime allows: as many workers as the node has loops, no Nagle
+//! delay, one buffer for each direction that is read into and written from in place, no channel and
+//! no allocation for an answer, a task that is woken only if it waits, and a timer that is set once
 //! for many requests.
 //!
 //! Left out: an orderly end. The bench kills the process.
 
 use std::future::poll_fn;
-use std::io;
+use std::io::{self, ErrorKind, IoSlice, Write};
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll, Waker};
+use std::task::{Context, Poll, Waker, ready};
 use std::time::Instant;
 
 use clap::Parser;
 use nodesync::config::{Config, NodeArgs};
-use nodesync::node::{ExternalClient, ExternalNext, Node, Stop};
-use nodesync::service::{Answer, Inbox, Ticket};
-use parking_lot::Mutex;
+use nodesync::node::{
+    BatcherNext, ExternalBatcher, ExternalClient, ExternalFrontEnd, ExternalNext, Node, Stop,
+};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
+use tokio::task::yield_now;
 use tokio::time::{Sleep, sleep_until};
+
+/// The first argument of the plain twin's process. A port and the arguments of a node follow it.
+pub const PLAIN: &str = "plain-twin";
+/// The first argument of the batching twin's process.
+pub const BATCHING: &str = "batching-twin";
 
 const BACKLOG: u32 = 1024;
 
 /// Runs a node with these arguments; the twin serves it on a port of its own.
-pub fn run(port: u16, words: &[String]) -> Result<(), String> {
+pub fn run(variant: &str, port: u16, words: &[String]) -> Result<(), String> {
     let words = std::iter::once("nodesync").chain(words.iter().map(String::as_str));
     let args = NodeArgs::try_parse_from(words).map_err(|error| error.to_string())?;
     let config = Config::new(args)?;
     let node = Node::start(config, Arc::new(Stop::default())).map_err(|e| e.to_string())?;
-    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
+    let mut front_end = node.external_front_end();
+    let mut runtime = tokio::runtime::Builder::new_multi_thread();
+    let runtime = runtime.worker_threads(front_end.loops()).enable_all().build();
     let runtime = runtime.map_err(|error| error.to_string())?;
-    runtime.block_on(accept(port, &node)).map_err(|error| error.to_string())
+    let is_batching = variant == BATCHING;
+    // On the thread of `block_on`, each wake-up of the batcher would take a system call.
+    let task = runtime.spawn(async move {
+        let listener = listen(port)?;
+        if !is_batching {
+            return accept(listener, front_end).await;
+        }
+        let batcher = front_end.batch(own_waker().await);
+        tokio::spawn(accept(listener, front_end));
+        batch(batcher).await
+    });
+    let served = runtime.block_on(task).map_err(|error| error.to_string())?;
+    served.map_err(|error| error.to_string())
 }
 
-async fn accept(port: u16, node: &Node) -> io::Result<()> {
-    let listener = listen(port)?;
+async fn accept(listener: TcpListener, front_end: ExternalFrontEnd) -> io::Result<()> {
     loop {
         let (stream, address) = listener.accept().await?;
         stream.set_nodelay(true)?;
-        if let Some(external_client) = node.external_client(address) {
-            let connection = Connection { stream, external_client, inbox: Arc::default() };
-            // A client that disconnects in the middle of a request is no error.
-            tokio::spawn(async { connection.run().await.unwrap_or_default() });
-        }
+        let front_end = front_end.clone();
+        tokio::spawn(async move {
+            if let Some(client) = front_end.admit(address, own_waker().await) {
+                // A client that disconnects in the middle of a request is no error.
+                serve(stream, client).await.unwrap_or_default();
+            }
+        });
     }
 }
 
@@ -59,103 +83,74 @@ fn listen(port: u16) -> io::Result<TcpListener> {
     socket.listen(BACKLOG)
 }
 
-/// Connection of one client.
-struct Connection {
-    stream: TcpStream,
-    external_client: ExternalClient,
-    inbox: Arc<TaskInbox>,
+/// The waker of the current task, which stays valid for the task's whole life.
+async fn own_waker() -> Waker {
+    poll_fn(|context| Poll::Ready(context.waker().clone())).await
 }
 
-impl Connection {
-    async fn run(self) -> io::Result<()> {
-        let Connection { mut stream, mut external_client, inbox } = self;
-        let core_inbox: Arc<dyn Inbox> = Arc::<TaskInbox>::clone(&inbox);
-        let mut timer = Timer::new();
-        loop {
-            let step = external_client.step(&core_inbox);
-            if let ExternalNext::Answer(deadline) = step {
-                let (ticket, answer) = match inbox.wait(deadline, &mut timer).await {
-                    Some(answered) => answered,
-                    None if external_client.cancel() => continue,
-                    None => inbox.wait_without_end().await,
-                };
-                external_client.answered(ticket, answer);
-                continue;
+async fn serve(mut stream: TcpStream, mut client: ExternalClient) -> io::Result<()> {
+    let mut timer = Timer::new();
+    loop {
+        let next = poll_fn(|context| {
+            loop {
+                match client.step() {
+                    ExternalNext::Wait(until) => ready!(timer.poll(context, until)),
+                    next => return Poll::Ready(next),
+                }
             }
-            let output = external_client.take_output();
-            if !output.is_empty() {
-                stream.write_all(&output).await?;
+        });
+        let next = next.await;
+        while let Err(error) = client.flush(&mut TryWrite(&stream)) {
+            if error.kind() != ErrorKind::WouldBlock {
+                return Err(error);
             }
-            match step {
-                ExternalNext::Close => return stream.shutdown().await,
-                ExternalNext::Read => match stream.read(external_client.space()).await? {
-                    0 => return Ok(()),
-                    len => external_client.filled(len),
-                },
-                ExternalNext::Flush | ExternalNext::Answer(_) => {}
-            }
+            stream.writable().await?;
+        }
+        match next {
+            ExternalNext::Close => return stream.shutdown().await,
+            ExternalNext::Read => match stream.read(client.space()).await? {
+                0 => return Ok(()),
+                len => client.filled(len),
+            },
+            ExternalNext::Yield | ExternalNext::Wait(_) => yield_now().await,
         }
     }
 }
 
-/// Inbox of one task.
-#[derive(Default)]
-struct TaskInbox(Mutex<InboxState>);
-
-#[derive(Default)]
-struct InboxState {
-    answer: Option<(Ticket, Answer)>,
-    /// Waker of the task, if it sleeps.
-    sleeper: Option<Waker>,
-}
-
-impl Inbox for TaskInbox {
-    fn put(&self, ticket: Ticket, answer: Answer) -> bool {
-        let mut state = self.0.lock();
-        state.answer = Some((ticket, answer));
-        state.sleeper.is_some()
-    }
-
-    fn wake(&self) {
-        let sleeper = self.0.lock().sleeper.take();
-        if let Some(task) = sleeper {
-            task.wake();
-        }
-    }
-}
-
-impl TaskInbox {
-    /// Waits for the answer until `deadline`.
-    async fn wait(&self, deadline: Instant, timer: &mut Timer) -> Option<(Ticket, Answer)> {
-        poll_fn(|context| match self.poll(context) {
-            Poll::Ready(answered) => Poll::Ready(Some(answered)),
-            Poll::Pending => timer.poll(context, deadline).map(|()| None),
+async fn batch(mut batcher: ExternalBatcher) -> ! {
+    let mut timer = Timer::new();
+    loop {
+        poll_fn(|context| {
+            while let BatcherNext::Wait(until) = batcher.step() {
+                ready!(timer.poll(context, until));
+            }
+            Poll::Ready(())
         })
-        .await
-    }
-
-    /// Waits for an answer that is certain to come.
-    async fn wait_without_end(&self) -> (Ticket, Answer) {
-        poll_fn(|context| self.poll(context)).await
-    }
-
-    fn poll(&self, context: &Context<'_>) -> Poll<(Ticket, Answer)> {
-        let mut state = self.0.lock();
-        if let Some(answered) = state.answer.take() {
-            state.sleeper = None;
-            return Poll::Ready(answered);
-        }
-        let task = context.waker();
-        match &mut state.sleeper {
-            Some(known) => known.clone_from(task),
-            none => *none = Some(task.clone()),
-        }
-        Poll::Pending
+        .await;
+        // The worker runs all other tasks that are ready, and polls the sockets once more.
+        yield_now().await;
     }
 }
 
-/// Timer for all requests of a connection. It is not reset for each of them: when it fires, it
-/// compares the time with the deadline of the current request.
+/// Lets the session write its pieces straight into a socket of tokio.
+struct TryWrite<'a>(&'a TcpStream);
+
+impl Write for TryWrite<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.0.try_write(bytes)
+    }
+
+    fn write_vectored(&mut self, pieces: &[IoSlice<'_>]) -> io::Result<usize> {
+        self.0.try_write_vectored(pieces)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+/// Timer for all waits of a task. Most waits end long before their deadline, so it moves to a later
+/// deadline only once it has fired.
 struct Timer(Pin<Box<Sleep>>);
 
 impl Timer {
@@ -164,14 +159,18 @@ impl Timer {
         Timer(Box::pin(sleep_until(Instant::now().into())))
     }
 
-    /// Ready once `deadline` has passed. A deadline is never earlier than the one before it.
-    fn poll(&mut self, context: &mut Context<'_>, deadline: Instant) -> Poll<()> {
-        while self.0.as_mut().poll(context).is_ready() {
+    /// Ready once `deadline` has passed, and never without one.
+    fn poll(&mut self, context: &mut Context<'_>, deadline: Option<Instant>) -> Poll<()> {
+        let Some(deadline) = deadline else { return Poll::Pending };
+        if deadline < self.0.deadline().into_std() {
+            self.0.as_mut().reset(deadline.into());
+        }
+        loop {
+            ready!(self.0.as_mut().poll(context));
             if Instant::now() >= deadline {
                 return Poll::Ready(());
             }
             self.0.as_mut().reset(deadline.into());
         }
-        Poll::Pending
     }
 }

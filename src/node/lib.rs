@@ -156,7 +156,9 @@ use nodesync_raft::replica::timeouts::commit_timeout;
 
 use crate::config::{Config, Http};
 #[doc(hidden)] // For front ends outside of this crate, such as the one of a benchmark.
-pub use frontend::external::{ExternalClient, ExternalNext};
+pub use frontend::external::{
+    BatcherNext, ExternalBatcher, ExternalClient, ExternalFrontEnd, ExternalNext,
+};
 #[doc(hidden)] // For the program and its tools.
 pub use lifecycle::declared_users::read as read_declared_users;
 #[doc(hidden)] // For the program and its tools.
@@ -312,9 +314,9 @@ impl Node {
         true
     }
 
-    /// A client of a front end outside of this crate. `None` if there are too many clients.
-    pub fn external_client(&self, address: SocketAddr) -> Option<ExternalClient> {
-        ExternalClient::new(&self.shared, address)
+    /// The node's side of a front end outside of this crate.
+    pub fn external_front_end(&self) -> ExternalFrontEnd {
+        ExternalFrontEnd::new(&self.shared)
     }
 
     /// Blocks until the node is asked to stop or fails, then ends it.

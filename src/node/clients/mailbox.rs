@@ -101,6 +101,11 @@ impl Loops {
         Loops { mailboxes, next: AtomicUsize::new(0) }
     }
 
+    /// The number of loops.
+    pub fn count(&self) -> usize {
+        self.mailboxes.len()
+    }
+
     /// Gives a connection to the next loop in turn.
     ///
     /// # Errors

@@ -7,6 +7,7 @@ use std::os::fd::{AsFd, AsRawFd};
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
+use std::task::Waker;
 use std::thread::{self, Thread};
 use std::time::Instant;
 
@@ -176,6 +177,8 @@ pub struct ConnectedClient {
     thread: OnceLock<(Thread, Weak<TcpStream>)>,
     /// The loop that serves it, and its key there. A client may move from a thread to a loop.
     place: OnceLock<(Arc<LoopMailbox>, usize)>,
+    /// Its task, if a front end outside of this crate serves it.
+    task: OnceLock<Waker>,
     /// Messages that wait for the client.
     pub pushes: Pushes,
     /// True if it has closed itself with CLIENT KILL. It gets its reply first.
@@ -226,13 +229,22 @@ impl ConnectedClient {
         let _ = self.thread.set((thread::current(), socket));
     }
 
+    /// Records that the task of this waker serves it.
+    pub fn set_task(&self, waker: Waker) {
+        // A client has at most one task, so this is called once.
+        let _ = self.task.set(waker);
+    }
+
     /// Lets its driver look whether the event that it waits for has come. Never waits.
     pub fn wake(&self) {
         match (self.place.get(), self.thread.get()) {
             (Some((mailbox, key)), _) => mailbox.post(|mail| mail.told.push((*key, self.id))),
             (None, Some((thread, _))) => thread.unpark(),
-            // A front end outside of this crate looks again and again.
-            (None, None) => {}
+            (None, None) => {
+                if let Some(task) = self.task.get() {
+                    task.wake_by_ref();
+                }
+            }
         }
     }
 
@@ -468,6 +480,7 @@ impl Clients {
             is_evicted: AtomicBool::new(false),
             thread: OnceLock::new(),
             place: OnceLock::new(),
+            task: OnceLock::new(),
             pushes: Pushes::default(),
             closes_itself: AtomicBool::new(false),
             is_paused: AtomicBool::new(false),

@@ -1,29 +1,82 @@
 //! A client of a front end outside of this crate, which has its own sockets and its own way to
-//! wait. The benchmark `threads_vs_async` uses it to serve clients from an async runtime. Such a
-//! client is not woken for messages of channels.
+//! wait. The benchmark `threads_vs_async` uses it to serve clients from the tasks of an async
+//! runtime. Such a client is not woken for messages of channels, and its memory has no limit.
 
+mod batcher;
+
+use std::io::{self, Write};
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::task::Waker;
 use std::time::Instant;
 
+use nodesync_base::clock::Now;
 use nodesync_service::{
-    Answer, Inbox, Next, NodeState, ReplyTo, RequestHandle, SessionDriver, Ticket,
+    Answer, Inbox, LoopClient, Next, ReplyTo, Request, RequestHandle, SessionDriver, Ticket,
 };
 
+use self::batcher::{BatcherMailbox, ClientMailbox, ClientRequest};
+pub use self::batcher::{BatcherNext, ExternalBatcher};
 use super::connection::leave;
 use super::view::{ClientView, TurnTime};
 use crate::clients::registry::ConnectedClient;
 use crate::state::admission::new_driver;
 use crate::state::shared::Shared;
 
+/// The node's side of an external front end.
+#[derive(Clone)]
+pub struct ExternalFrontEnd {
+    shared: Arc<Shared>,
+    /// Without a batcher each client asks the core by itself, as those of `--io threads` do.
+    batcher: Option<Arc<BatcherMailbox>>,
+}
+
+impl ExternalFrontEnd {
+    pub(crate) fn new(shared: &Arc<Shared>) -> ExternalFrontEnd {
+        ExternalFrontEnd { shared: Arc::clone(shared), batcher: None }
+    }
+
+    /// The number of loops with which the node serves its own clients.
+    pub fn loops(&self) -> usize {
+        self.shared.loops.count()
+    }
+
+    /// Lets all later clients share their requests. The task of `waker` must run the batcher.
+    pub fn batch(&mut self, waker: Waker) -> ExternalBatcher {
+        let mailbox = self.batcher.insert(Arc::new(BatcherMailbox::new(waker)));
+        ExternalBatcher::new(&self.shared, mailbox)
+    }
+
+    /// Admits a client that the task of `waker` serves. `None` if there are too many clients.
+    pub fn admit(self, address: SocketAddr, waker: Waker) -> Option<ExternalClient> {
+        let ExternalFrontEnd { shared, batcher } = self;
+        let client = shared.clients.enter(address, shared.places())?;
+        client.set_task(waker.clone());
+        let driver = new_driver(&shared, &client, false, None);
+        let mailbox = Arc::new(ClientMailbox::new(waker));
+        Some(ExternalClient { shared, batcher, client, driver, mailbox, ticket: 0, open: None })
+    }
+}
+
 /// A client without a front end of this node. Dropping it ends the client.
 pub struct ExternalClient {
     shared: Arc<Shared>,
+    batcher: Option<Arc<BatcherMailbox>>,
     client: Arc<ConnectedClient>,
     driver: SessionDriver,
+    mailbox: Arc<ClientMailbox>,
+    /// The ticket of the latest request.
     ticket: Ticket,
-    /// The current request, which waits for its answer.
-    open: Option<RequestHandle>,
+    open: Option<OpenRequest>,
+}
+
+/// A request that waits for its answer.
+#[derive(Clone, Copy)]
+enum OpenRequest {
+    /// The core has it, and the client cancels it at this deadline.
+    Own(RequestHandle, Now),
+    /// The batcher watches its deadline, or its answer is on its way already.
+    Certain,
 }
 
 /// What the client needs next.
@@ -31,22 +84,16 @@ pub struct ExternalClient {
 pub enum ExternalNext {
     /// Write the output, then read more bytes into the space.
     Read,
-    /// Write the output, then call [`ExternalClient::step`] again.
-    Flush,
+    /// Write the output and let other tasks run, then call [`ExternalClient::step`] again.
+    Yield,
     /// Write the output and close the connection.
     Close,
-    /// Wait for the answer in the inbox, then pass it to [`ExternalClient::answered`]. If it has
-    /// not come by this time, call [`ExternalClient::cancel`].
-    Answer(Instant),
+    /// Call [`ExternalClient::step`] again once the task is woken, or at this time. Calling too
+    /// early does no harm.
+    Wait(Option<Instant>),
 }
 
 impl ExternalClient {
-    pub(crate) fn new(shared: &Arc<Shared>, address: SocketAddr) -> Option<ExternalClient> {
-        let client = shared.clients.enter(address, shared.places())?;
-        let driver = new_driver(shared, &client, false, None);
-        Some(ExternalClient { shared: Arc::clone(shared), client, driver, ticket: 0, open: None })
-    }
-
     /// The space for the client's bytes. Ask for it before each read.
     pub fn space(&mut self) -> &mut [u8] {
         self.driver.space()
@@ -61,67 +108,86 @@ impl ExternalClient {
         self.client.traffic.add_input(len);
     }
 
-    /// Takes the output for the client.
-    pub fn take_output(&mut self) -> Vec<u8> {
-        let output = self.driver.output().take();
-        self.client.traffic.add_output(output.len());
-        output
+    /// Writes all output from the session's buffer, which later replies use again.
+    ///
+    /// # Errors
+    /// Those of the socket. After `WouldBlock`, the next call continues.
+    pub fn flush(&mut self, socket: &mut impl Write) -> io::Result<()> {
+        let output = self.driver.output();
+        while !output.is_empty() {
+            self.client.traffic.add_output(output.write_to(socket)?);
+        }
+        Ok(())
     }
 
-    /// Does all work that needs no waiting, then passes the next request to the core. The answer
-    /// goes to `inbox`, possibly before this returns.
-    pub fn step(&mut self, inbox: &Arc<dyn Inbox>) -> ExternalNext {
+    /// Does all work that needs no waiting, then returns what the client needs next.
+    pub fn step(&mut self) -> ExternalNext {
         let turn = TurnTime::begin(&self.shared);
-        let view = ClientView { shared: &self.shared, client: &self.client, turn };
         loop {
+            let answer = self.take_answer(turn.now);
+            let view = ClientView { shared: &self.shared, client: &self.client, turn };
+            let wait = |until: Option<Now>| {
+                ExternalNext::Wait(until.map(|until| view.shared.clock.instant(until)))
+            };
+            match (answer, self.open) {
+                (Some(mut answer), _) => self.driver.complete(&view, answer.for_one_client()),
+                (None, None) => {}
+                (None, Some(_)) if !self.mailbox.may_sleep() => continue,
+                (None, Some(OpenRequest::Own(_, deadline))) => return wait(Some(deadline)),
+                (None, Some(OpenRequest::Certain)) => return wait(None),
+            }
             match self.driver.next(&view) {
                 Next::Read => {
                     self.driver.rest(&view);
                     return ExternalNext::Read;
                 }
-                Next::Flush => return ExternalNext::Flush,
+                Next::Flush | Next::Yield => return ExternalNext::Yield,
                 Next::Close => return ExternalNext::Close,
-                // An external front end cannot yield, so a long run of local reads blocks its
-                // thread.
-                Next::Yield => {}
-                // It has no timer to delay a client after a wrong password either.
+                // No load of the benchmark sends a wrong password, or an ambiguous first request.
                 Next::Delay(_) | Next::ReadFor(_) => {}
-                Next::Wait(_) | Next::WaitWhileOpen(_) => self.shared.scripts.call(),
-                Next::Ask(request) => {
-                    self.ticket += 1;
-                    let deadline = view.now() + self.shared.config.request_timeout;
-                    let (inbox, ticket) = (Arc::clone(inbox), self.ticket);
-                    let asked = vec![(request, ReplyTo { inbox, ticket, deadline })];
-                    self.open = self.shared.core.ask(asked).pop();
-                    return ExternalNext::Answer(self.shared.clock.instant(deadline));
+                Next::Wait(until) => {
+                    self.shared.scripts.call();
+                    return wait(Some(until));
                 }
+                Next::WaitWhileOpen(until) => return wait(until),
+                Next::Ask(request) => self.open = Some(self.ask(turn.now, request)),
             }
         }
     }
 
-    /// Passes an answer to the client. Drops an answer to an earlier or a cancelled request.
-    pub fn answered(&mut self, ticket: Ticket, mut answer: Answer) {
-        if ticket == self.ticket && self.open.take().is_some() {
-            let turn = TurnTime::begin(&self.shared);
-            let view = ClientView { shared: &self.shared, client: &self.client, turn };
-            self.driver.complete(&view, answer.for_one_client());
+    fn ask(&mut self, now: Now, request: Request) -> OpenRequest {
+        self.ticket += 1;
+        let (mailbox, ticket) = (Arc::clone(&self.mailbox), self.ticket);
+        if let Some(batcher) = &self.batcher {
+            let requester = self.driver.requester(LoopClient::default());
+            batcher.post(|mail| mail.add(ClientRequest { request, requester, mailbox, ticket }));
+            return OpenRequest::Certain;
         }
+        let deadline = now + self.shared.config.request_timeout;
+        let reply_to = ReplyTo { inbox: mailbox as Arc<dyn Inbox>, ticket, deadline };
+        OpenRequest::Own(self.shared.core.ask_one(request, reply_to), deadline)
     }
 
-    /// Cancels the current request after its deadline. False if its answer is already on its way:
-    /// then wait for that.
-    pub fn cancel(&mut self) -> bool {
-        let Some(open) = self.open else { return true };
-        let answer = self.shared.core.cancel(open);
-        answer.map(|answer| self.answered(self.ticket, answer)).is_some()
+    /// Ends the open request, if its answer has come or its deadline has passed.
+    fn take_answer(&mut self, now: Now) -> Option<Answer> {
+        let open = self.open?;
+        let mut answer = self.mailbox.with_mail(|mail| mail.take_answer(self.ticket));
+        if let (None, OpenRequest::Own(handle, deadline)) = (&answer, open)
+            && deadline <= now
+        {
+            // Without an answer here, another thread is about to deliver one.
+            answer = self.shared.core.cancel(handle);
+            self.open = Some(OpenRequest::Certain);
+        }
+        answer.inspect(|_| self.open = None)
     }
 }
 
 impl Drop for ExternalClient {
     fn drop(&mut self) {
         // Otherwise the core would keep the request, and send it to every new leader.
-        if let Some(open) = self.open {
-            self.shared.core.cancel(open);
+        if let Some(OpenRequest::Own(handle, _)) = self.open {
+            self.shared.core.cancel(handle);
         }
         leave(&self.shared, &self.client, &mut self.driver);
     }

@@ -42,6 +42,14 @@ impl Wake for mio::Waker {
     }
 }
 
+/// For an owner that is a task of an async runtime. It asks [`Mailbox::may_sleep`], then returns.
+impl Wake for std::task::Waker {
+    fn wake(&self) -> io::Result<()> {
+        self.wake_by_ref();
+        Ok(())
+    }
+}
+
 /// For an owner that waits for mail alone, in [`Mailbox::sleep`].
 impl Wake for Condvar {
     fn wake(&self) -> io::Result<()> {
