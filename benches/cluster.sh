@@ -74,6 +74,28 @@ info() {
     exec 3>&-
 }
 
+# The shortest time of a measurement.
+round_ms=3000
+[ -z "${QUICK:-}" ] || round_ms=200
+
+# for_a_round COMMAND ...: runs a load with ever more `requests`, until one run lasts a round. redis-benchmark takes
+# no duration. The shorter runs are the warm-up.
+for_a_round() {
+    local requests=200 began took_ms aim_ms
+    while :; do
+        began=${EPOCHREALTIME/[.,]/}
+        "$@"
+        took_ms=$(((${EPOCHREALTIME/[.,]/} - began) / 1000 + 1))
+        ((took_ms < round_ms)) || return 0
+        # A very short run mostly measures the start of the program.
+        if ((took_ms < round_ms / 10)); then aim_ms=$((round_ms / 4)); else aim_ms=$((round_ms * 5 / 4)); fi
+        requests=$((requests * aim_ms / took_ms))
+    done
+}
+
+# is_wanted ROW: false if the row matches the regular expression in SKIP_ROWS.
+is_wanted() { [[ -z ${SKIP_ROWS:-} || ! $1 =~ $SKIP_ROWS ]]; }
+
 # resident PID: prints the resident memory of a process in bytes.
 resident() { awk '/VmRSS/ { print $2 * 1024 }' "/proc/$1/status"; }
 

@@ -22,18 +22,24 @@ awk -v keys="$keys" 'BEGIN { for (n = 0; n < keys; n++) printf "SET key:%012d %0
 ticks() { awk '{ print $14 + $15 }' "/proc/$1/stat"; }
 loopback_bytes() { awk '$1 == "lo:" { print $2 }' /proc/net/dev; }
 
-# load NAME PORT CLIENTS REQUESTS WORD ...: prints NAME|a second|p99|longest|owner's µs|forwarder's µs|bytes.
+# load NAME PORT CLIENTS WORD ...: prints NAME|a second|p99|longest|owner's µs|forwarder's µs|bytes.
 load() {
-    local name=$1 port=$2 clients=$3 requests=$4 before figures
-    shift 4
+    local name=$1 port=$2 clients=$3 before figures sent
+    shift 3
+    is_wanted "$name" || return 0
     [ -e "$scratch/shuttle" ] || await_idle
-    before="$(ticks "$owner") $(ticks "$forwarder") $(loopback_bytes)"
-    figures=$(redis-benchmark -p "$port" -c "$clients" -n "$requests" -r "$keys" --csv "$@" |
-        awk -F '","' 'END { print $2, $7, $8 + 0; exit !($2 > 0) }') || fail "$name: no answers"
+    for_a_round send "$@"
     echo "$figures $before $(ticks "$owner") $(ticks "$forwarder") $(loopback_bytes)" |
-        awk -v name="$name" -v n="$requests" -v tick=$((1000000 / $(getconf CLK_TCK))) '{
+        awk -v name="$name" -v n="$sent" -v tick=$((1000000 / $(getconf CLK_TCK))) '{
             printf "%s|%d|%.1f|%.0f|%.1f|%.1f|%d\n", name, $1, $2, $3, ($7 - $4) * tick / n, ($8 - $5) * tick / n, ($9 - $6) / n
         }'
+}
+
+# send WORD ...: one run of `load`, which sets its `before`, `figures` and `sent`.
+send() {
+    before="$(ticks "$owner") $(ticks "$forwarder") $(loopback_bytes)" sent=$requests
+    figures=$(redis-benchmark -p "$port" -c "$clients" -n "$requests" -r "$keys" --csv "$@" |
+        awk -F '","' 'END { print $2, $7, $8 + 0; exit !($2 > 0) }') || fail "$name: no answers"
 }
 
 # move GROUP PORT: moves half of the slots to a group, and waits until its node at PORT has them.
@@ -68,14 +74,14 @@ set=(set key:__rand_int__ "$value") get=(get key:__rand_int__)
 # The slot of this tag is 15495, which stays.
 staying=(set '{a}:__rand_int__' "$value")
 for _ in $(seq "$rounds"); do
-    load "SET" "$own" 64 60000 "${set[@]}"
-    load "SET, forwarded" "$other" 64 60000 "${set[@]}"
-    load "GET" "$own" 64 100000 "${get[@]}"
-    load "GET, forwarded" "$other" 64 100000 "${get[@]}"
-    load "SET, 1 client" "$own" 1 2000 "${set[@]}"
-    load "SET, 1 client, forwarded" "$other" 1 2000 "${set[@]}"
-    beside_moves "SET beside a move" "$own" 64 60000 "${staying[@]}"
-    beside_moves "SET of moving keys" "$own" 64 30000 "${set[@]}"
+    load "SET" "$own" 64 "${set[@]}"
+    load "SET, forwarded" "$other" 64 "${set[@]}"
+    load "GET" "$own" 64 "${get[@]}"
+    load "GET, forwarded" "$other" 64 "${get[@]}"
+    load "SET, 1 client" "$own" 1 "${set[@]}"
+    load "SET, 1 client, forwarded" "$other" 1 "${set[@]}"
+    beside_moves "SET beside a move" "$own" 64 "${staying[@]}"
+    beside_moves "SET of moving keys" "$own" 64 "${set[@]}"
 done >"$scratch/rounds"
 
 row "strong, 64 clients" "a second" "p99, ms" "longest, ms" "µs of the owner's leader" "µs of the forwarder" "bytes"

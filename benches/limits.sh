@@ -140,11 +140,11 @@ growth_part() {
     before=$(resident "$leader")
     bench --peers "$peers" --keep --seed 1 --keys "$keys" --preload --ratio 1 --seconds 0.1
     await_idle
-    bench --peers "$peers" --keep --seed 1 --keys "$keys" --ratio 1 --seconds "$(many 5 1)"
+    bench --peers "$peers" --keep --seed 1 --keys "$keys" --ratio 1 --one-by-one --seconds "$(many 5 1)"
     await_idle
     own=$((($(resident "$leader") - before) / keys)) reads=$(figure per_second)
     # Long enough for a snapshot or two.
-    bench --peers "$peers" --keep --seed 1 --keys "$keys" --seconds "$(many 30 1)"
+    bench --peers "$peers" --keep --seed 1 --keys "$keys" --one-by-one --seconds "$(many 30 1)"
     writes=$(figure per_second)
     down
     redis_port=$(a_port)
@@ -209,6 +209,7 @@ numbered() { seq 0 $(($1 - 1)) | awk -v format=" $2" '{ printf format, $1, $1 }'
 weigh() {
     local name=$1 count=$2 before own nodes=1 warmup=0
     shift 2
+    is_wanted "$name" || return 0
     up --snapshot-log 8mb
     await_types
     # Buffers that any load needs do not count.
@@ -334,22 +335,21 @@ ticks() {
     for pid in "${pids[@]}"; do sed 's/.*) //' "/proc/$pid/stat"; done | awk '{ n += $12 + $13 } END { print n }'
 }
 
-# xadd SEED REQUESTS PIPELINE: appends to the one stream of this seed, and prints the rate.
+# xadd SEED FLAGS: appends to the one stream of this seed, and prints the rate.
 xadd() {
     await_idle
-    warmup=0 bench --peers "$peers" --keep --keys 1 --seed "$1" --requests "$2" --pipeline "$3" \
-        --command 'XADD {key} * field {count}'
+    warmup=0 bench --peers "$peers" --keep --keys 1 --seed "$@" --command 'XADD {key} * field {count}'
     figure per_second
 }
 
 stream_part() {
-    local round long new
+    local round long new flags=(--one-by-one --pipeline 16 --seconds "${round_ms}ms")
     nodes=1 up
     await_types
-    xadd 1 "$(many 10000000 100000)" 64 >/dev/null
-    for round in 2 3 4 5 6 7 8; do
-        long=$(xadd 1 200000 16)
-        new=$(xadd "$round" 200000 16)
+    xadd 1 --requests "$(many 10000000 100000)" --pipeline 64 >/dev/null
+    for round in 2 3 4; do
+        long=$(xadd 1 "${flags[@]}")
+        new=$(xadd "$round" "${flags[@]}")
         calculate 'XADD|%.2f\n' "$long / $new"
     done >"$scratch/ratios"
     row 'XADDs a second to ten million entries ÷ to none' "$(medians <"$scratch/ratios" | cut -d'|' -f2)" ''

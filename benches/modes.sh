@@ -16,7 +16,7 @@ modes=(strong eventual)
 for _ in $(seq "${1:-3}"); do
     for mode in "${modes[@]}"; do
         await_idle
-        bench --consistency "$mode" --seconds 2
+        bench --consistency "$mode" --seconds "${round_ms}ms"
     done | awk -F, -v OFS='|' '
         { median[$1, $2] = $6; p99[$1, $2] = $8 }
         function lines(verb) {

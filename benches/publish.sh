@@ -2,13 +2,13 @@
 # Measures every figure that README.md and docs/reference/performance.md show, in one run, and writes them between
 # the marks <!-- NAME --> and <!-- /NAME --> of both documents. Draws docs/charts/ as well.
 #
-#   benches/publish.sh              on a machine with nothing else to do: about 70 minutes after the build
+#   benches/publish.sh              on a machine with nothing else to do: about 80 minutes after the build
 #   benches/publish.sh --quick      shows that everything runs; leaves the documents alone
 #   benches/publish.sh --resume     measures the tables that the last whole run lacks, and writes all
 #   benches/publish.sh --write      writes the results of the last whole run again, without measuring
 #   benches/publish.sh [--quick] NAME ...
 #                                   prints these tables alone, and leaves the documents as they are;
-#                                   `costs` must follow `rivals`, and `profile` must follow `applications`
+#                                   `costs` and `threads` must follow `rivals`, `profile` follows `applications`
 #
 # If a table fails, the others are still measured, but both documents stay as they were. The results are in
 # target/publish. NODESYNC, RIVALS_BENCH and FRONTS_BENCH name programs that are built already (benches/programs.sh).
@@ -17,8 +17,9 @@
 # Needs the BullMQ of `.ci/install --libraries`, redis-server, redis-cli, redis-benchmark, etcd, openssl and python3:
 # apt-get install redis-server redis-tools etcd-server openssl python3. RIVAL_SERVERS: see benches/rivals.sh.
 # JSON_SERVER is a program that starts a Redis with the JSON module, such as a script around redis-server --loadmodule.
-# SERIES_SERVER does so for time series. SEARCH_SERVER and PYTHON: see benches/search.sh. The tables amplification and
-# latency need valkey-server and valkey-benchmark of Valkey 9, and 10 GB of memory.
+# SERIES_SERVER does so for time series. SEARCH_SERVER and PYTHON: see benches/search.sh. If none of these three servers
+# is named, a whole run leaves their tables and their date as they are. The tables amplification and latency need
+# valkey-server and valkey-benchmark of Valkey 9, and 10 GB of memory.
 set -euo pipefail
 
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
@@ -28,8 +29,9 @@ source benches/programs.sh
 python=${PYTHON:-python3}
 out=$root/target/publish
 quick='' write='' resume='' some=''
-tables=(zones applications profile streams rivals costs failures modes groups transactions tls collections memory json
-    documents search series ranges data amplification latency tiering fronts)
+tables=(rivals costs threads fronts zones applications profile amplification groups transactions modes failures streams
+    tls collections memory ranges data latency tiering)
+module_tables=(json documents search series)
 usage() { sed -n '2,/^set/{/^#/s/^# \{0,1\}//p}' benches/publish.sh && exit 2; }
 case ${1:-} in
     --quick) quick=1 out+=-quick && shift ;;
@@ -37,18 +39,40 @@ case ${1:-} in
     --write) write=1 && shift ;;
 esac
 for name in "$@"; do
-    [[ -z $write$resume && " ${tables[*]} " == *" $name "* ]] || usage
+    [[ -z $write$resume && " ${tables[*]} ${module_tables[*]} " == *" $name "* ]] || usage
 done
-if [ $# -gt 0 ]; then some=1 out+=-some tables=("$@"); fi
+if [ $# -gt 0 ]; then
+    some=1 out+=-some tables=("$@")
+elif [ -n "${JSON_SERVER:-}${SEARCH_SERVER:-}${SERIES_SERVER:-}" ]; then
+    tables+=("${module_tables[@]}")
+else
+    echo "publish: NOT MEASURED, as no Redis with modules is named: ${module_tables[*]}" >&2
+fi
 die() {
     echo "publish: $1" >&2
     exit 1
 }
 
-marks=(README.md:headline docs/reference/performance.md:measured "${tables[@]/#/docs/reference/performance.md:}")
+marks=(README.md:headline docs/reference/performance.md:{measured,modules})
+marks+=("${tables[@]/#/docs/reference/performance.md:}")
 for mark in "${marks[@]}"; do
     [ "$(grep -cE "^<!-- /?${mark#*:} -->$" "${mark%:*}")" = 2 ] || die "${mark%:*} has not both marks of ${mark#*:}"
 done
+
+# The rows that the manual leaves out, because it must stay short. Scripts that know SKIP_ROWS do not measure them.
+declare -A left_out=(
+    [costs]='eventual'
+    [threads]='eventual'
+    [transactions]='transfer script, 1'
+    [memory]='of 100 '
+    [series]='constant|series of 1 |std.p|twa'
+    [tiering]='without tiering'
+    [search]='EF_RUNTIME|longest wait|10 % match|the restart|until idle|key is served|HNSW: memory|build of the index|of a vector|tags and number'
+    [ranges]='reversed'
+    [modes]='p99'
+    [groups]='1 client'
+    [profile]='SET, 1 KB|PX|MSET|LRANGE|HGETALL'
+)
 
 # ---- measure ----
 
@@ -86,23 +110,26 @@ measured() {
     echo "Rivals: ${names}etcd $(etcd --version | sed -n 's/^etcd Version: //p'); for memory and restarts," \
         "$(version redis-server). Machine: $(fact cores) cores ($(fact processor))," \
         "Linux $(fact kernel), $(fact 'synced write of 176 bytes') for a synced write."
+    echo "Each rate is from rounds of at least three seconds, and requests arrive one by one."
 }
 
 # measure TABLE: measures one table. docs/reference/performance.md repeats these commands.
 measure() {
     local rivals=(benches/rivals.sh ${quick:+--quick} --report "$out/$1")
+    export SKIP_ROWS=${left_out[$1]:-}
     case $1 in
         failures) part "$1" benches/limits.sh kill freeze restart ;;
         modes | groups | transactions | tls) part "$1" "benches/$1.sh" "$ROUNDS" ;;
-        rivals) part "$1" "${rivals[@]}" --rounds "${quick:-5}" --seconds 1 ;;
+        rivals) part "$1" "${rivals[@]}" --rounds "$ROUNDS" ;;
         profile) [ -e "$out/applications.done" ] && part "$1" cat "$out/applications/profile.md" ;;
         costs) [ -e "$out/rivals.done" ] && part "$1" cat "$out/rivals/costs.md" ;;
+        threads) [ -e "$out/rivals.done" ] && part "$1" cat "$out/rivals/profile.md" ;;
         applications | streams) part "$1" "${rivals[@]}" --rounds "$ROUNDS" "--$1" ;;
         collections) part "$1" "${rivals[@]}" --rounds "$ROUNDS" --collections --skip pipeline,RPOP ;;
         json) part "$1" "${rivals[@]}" --rounds "$ROUNDS" --json --skip pipeline --servers "$JSON_SERVER" ;;
-        zones) part "$1" benches/rivals.sh --zones --rounds "$ROUNDS" --seconds 2 ${quick:+--quick} ;;
+        zones) part "$1" benches/rivals.sh --zones --rounds "$ROUNDS" ${quick:+--quick} ;;
         documents) part "$1" benches/limits.sh documents ;;
-        search) part "$1" benches/search.sh --vectors 50000 --documents 250000 --seconds 1.5 ;;
+        search) part "$1" benches/search.sh --vectors 50000 --documents 250000 --seconds 3 ;;
         series)
             part "$1" "$python" -B benches/time_series.py "$NODESYNC" "$SERIES_SERVER" --nodes 3 ${quick:+--samples 20000}
             ;;
@@ -112,10 +139,10 @@ measure() {
         amplification) part "$1" "$python" -B benches/snapshots.py "$1" --data-mb 200 ${quick:+--data-mb 5} ;;
         latency) part "$1" "$python" -B benches/snapshots.py "$1" --seconds 40 ${quick:+--data-mb 5 --seconds 2} ;;
         tiering)
-            part "$1" "$python" -B benches/tiering.py strings --data-mb 2500 --memory-mb 256 --seconds 2 \
+            part "$1" "$python" -B benches/tiering.py strings --data-mb 2500 --memory-mb 256 --seconds 3 \
                 ${quick:+--data-mb 200 --memory-mb 64 --rounds 1 --seconds 1}
             ;;
-        fronts) part "$1" "$FRONTS_BENCH" --bench --quick --rounds "$ROUNDS" ;;
+        fronts) part "$1" "$FRONTS_BENCH" --bench --quick --rounds "$ROUNDS" ${quick:+--seconds 1} ;;
     esac
 }
 
@@ -182,7 +209,7 @@ lacking=()
 for name in "${tables[@]}"; do [ -e "$out/$name.done" ] || lacking+=("$name"); done
 ((${#lacking[@]} == 0)) || die "$out lacks these tables: ${lacking[*]}; the documents are as they were"
 
-# All figures of the documents are from one run.
+# All figures under one date are from one run.
 if [ -n "$some" ]; then exit; fi
 
 # ---- write ----
@@ -225,27 +252,13 @@ headline() {
     take data 'ten million keys: memory for each' 'memory for a key'
 }
 
-# The rows that the manual leaves out, because it must stay short.
-declare -A left_out=(
-    [costs]='eventual'
-    [transactions]='transfer script, 1'
-    [memory]='of 100 '
-    [series]='constant|series of 1 |std.p|twa'
-    [tiering]='without tiering'
-    [search]='EF_RUNTIME|longest wait|10 % match|the restart|until idle|key is served|HNSW: memory|build of the index|of a vector|tags and number'
-    [ranges]='reversed'
-    [modes]='p99'
-    [groups]='1 client'
-    [fronts]='eventual'
-    [profile]='SET, 1 KB|PX|MSET|LRANGE|HGETALL'
-)
-
 mkdir -p "$out/documents/docs/reference"
 cp README.md "$out/documents/"
 cp docs/reference/performance.md "$out/documents/docs/reference/"
 headline >"$out/headline.md"
 place README.md headline <"$out/headline.md"
 { tr '\n' ' ' <"$out/measured.md" && echo; } | fold -s -w 120 | sed 's/ *$//' | place docs/reference/performance.md measured
+if measures json; then head -n 1 "$out/measured.md" | place docs/reference/performance.md modules; fi
 for name in "${tables[@]}"; do
     # Not every script separates thousands.
     grep -Ev "${left_out[$name]:-^$}" "$out/$name.md" | sed -E ':again; s/( [0-9]+)([0-9]{3}[ ,])/\1,\2/; t again' |

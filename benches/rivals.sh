@@ -6,7 +6,7 @@
 #                     [--only nodesync,redis,etcd] [--skip WORDS] [--servers FILES] [--node-args FLAGS] [--report DIR]
 #   benches/rivals.sh --zones [--rtt-us N] [--sync-us N] [--binary FILE] [--help]
 #
-# A round takes a minute or two. Needs redis-server or valkey-server, and etcd, and leaves out what is
+# A round takes a few minutes. Needs redis-server or valkey-server, and etcd, and leaves out what is
 # missing (Debian and Ubuntu: apt-get install redis-server etcd-server). --servers or RIVAL_SERVERS names
 # other builds of Redis and Valkey, such as conda-forge's. BASELINE names another commit, or none.
 # NODESYNC and RIVALS_BENCH name a program and a driver that are built already.

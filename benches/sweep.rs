@@ -56,7 +56,7 @@ pub struct Seen {
 /// Command that puts a load on one node for this time, in seconds, and prints a table.
 pub fn command(address: &str, cell: Cell, (warmup, seconds): (f64, f64)) -> Command {
     let mut bench = Command::new(binary());
-    bench.args(["bench", "--peers", address, "--to", "all", "--csv", "-"]);
+    bench.args(["bench", "--peers", address, "--to", "all", "--one-by-one", "--csv", "-"]);
     // All loads use the same keys, so a GET finds what `preload` has written.
     bench.args(["--keep", "--seed", "1"]);
     let ratio = if cell.operation.get { "1" } else { "0" };

@@ -164,7 +164,7 @@ def print_head(title: str, columns: list[str]) -> None:
 
 def run_load(server: Server, load: Load, length: str) -> Run:
     before = server.processor_time()
-    requests, seconds = bench(server, f"{load.flags} {length}", "--command", SET)
+    requests, seconds = bench(server, f"{load.flags} {length}", "--one-by-one", "--command", SET)
     # A snapshot or a compaction is this server's cost, and must not slow the next one.
     wait_until_idle()
     return Run(requests, requests / seconds, server.processor_time() - before)

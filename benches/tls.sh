@@ -53,13 +53,18 @@ ticks() { awk '{ print $14 + $15 }' "/proc/$1/stat"; }
 
 # load COMMAND PID PORT FLAGS: requests a second of 50 clients, and the server's microseconds for each.
 load() {
-    local command=$1 pid=$2 port=$3 requests=100000 before rate
+    local command=$1 pid=$2 port=$3 before rate sent
     shift 3
     await_idle
-    before=$(ticks "$pid")
+    for_a_round send "$@"
+    awk "BEGIN { print $rate, ($(ticks "$pid") - $before) * 1e6 / $(getconf CLK_TCK) / $sent }"
+}
+
+# send FLAGS: one run of `load`, which sets its `before`, `rate` and `sent`.
+send() {
+    before=$(ticks "$pid") sent=$requests
     rate=$(redis-benchmark -p "$port" -c 50 -n "$requests" -d 100 -t "$command" --csv "$@" |
         awk -F '","' 'END { print $2; exit !($2 > 0) }')
-    awk "BEGIN { print $rate, ($(ticks "$pid") - $before) * 1e6 / $(getconf CLK_TCK) / $requests }"
 }
 
 # compare COMMAND PID PORT TLS_PORT: the figures of `load` by TLS, as multiples of clear text.

@@ -3,7 +3,7 @@
 # one group, on two with a hash tag, and on two with keys in both. Groups have three nodes, and clients use the leader
 # of the first. Prints a Markdown table of medians, and fails if money or a job is lost.
 #
-#   benches/transactions.sh [ROUNDS [LOAD ...]]    three rounds of the loads mset, transfer and bullmq: two minutes
+#   benches/transactions.sh [ROUNDS [LOAD ...]]    three rounds of the loads mset, transfer and bullmq: five minutes
 #
 # NODESYNC names the binary. QUICK=1 with one round takes seconds. Needs redis-cli, redis-benchmark, and the BullMQ of
 # `.ci/install --libraries`.
@@ -16,8 +16,8 @@ rounds=${1:-3} loads=("${@:2}")
 for load in "${loads[@]}"; do
     [[ $load =~ ^(mset|transfer|bullmq)$ ]] || { echo "the loads are mset, transfer and bullmq" >&2 && exit 2; }
 done
-milliseconds=1500 accounts=10000
-[ -z "${QUICK:-}" ] || milliseconds=200 accounts=1000
+accounts=10000
+[ -z "${QUICK:-}" ] || accounts=1000
 many=64 balance=1000000
 
 # The slot of the first tag is 15495, which stays. That of the second is 3300, which moves to group 2.
@@ -45,22 +45,20 @@ fill() { keys "$1" | sed "s/.*/& $2/" | xargs -n 2000 redis-cli -p "$port" mset 
 # sum PREFIX
 sum() { keys "$1" | xargs -n 1000 redis-cli -p "$port" mget | awk '{ sum += $1 } END { printf "%.0f\n", sum }'; }
 
-# requests CLIENTS COUNT WORD ...: prints the rate and the median latency. An error reply ends redis-benchmark.
-requests() {
-    timeout 60 redis-benchmark -p "$port" -c "$1" -n "$2" -r "$accounts" --csv "${@:3}" |
-        awk -F '","' 'END { print $2, $5; exit !($2 > 0) }' || fail "$3 has failed"
+# send CLIENTS WORD ...: sets `rate` and `latency`, and adds its requests to `sent`. An error ends redis-benchmark.
+send() {
+    local figures
+    figures=$(timeout 60 redis-benchmark -p "$port" -c "$1" -n "$requests" -r "$accounts" --csv "${@:2}" |
+        awk -F '","' 'END { print $2, $5; exit !($2 > 0) }') || fail "$2 has failed"
+    read -r rate latency _ <<<"$figures"
+    sent=$((sent + requests))
 }
 
 # timed CLIENTS WORD ...: sets `rate`, `latency`, and `sent` to the number of requests.
 timed() {
-    # redis-benchmark takes no duration, so a short run finds the number of requests.
-    local probe=$((20 + 4 * $1)) figures count
     await_idle
-    figures=$(requests "$1" "$probe" "${@:2}")
-    count=$((${figures%%.*} * milliseconds / 1000 + $1))
-    figures=$(requests "$1" "$count" "${@:2}")
-    read -r rate latency _ <<<"$figures"
-    sent=$((probe + count))
+    sent=0
+    for_a_round send "$@"
 }
 
 mset() {
@@ -93,7 +91,7 @@ bullmq() {
     done
     [[ $queue == "$near" || ${#groups[@]} == 2 ]] || fail "the keys of the queue are in one group"
     await_idle
-    figures=$(timeout 60 node "$root/benches/bullmq_jobs.js" "$port" "$queue" "$1" "$milliseconds") ||
+    figures=$(timeout 60 node "$root/benches/bullmq_jobs.js" "$port" "$queue" "$1" "$round_ms") ||
         fail "BullMQ has failed"
     read -r rate latency _ <<<"$figures"
 }
@@ -101,6 +99,12 @@ bullmq() {
 # measure LOAD CLIENTS: prints NAME|one group|two with a tag|two without|the ratio of the last two.
 measure() {
     local setup figures=() name port from to queue rate latency sent
+    case $1 in
+        mset) name='MSET of two keys' ;;
+        transfer) name='transfer script' ;;
+        bullmq) name='BullMQ job' ;;
+    esac
+    is_wanted "$name, $2 client" || return 0
     for setup in "$alone $far jobs" "$first $near $near" "$first $far jobs"; do
         read -r port to queue <<<"$setup"
         from=$near:from: to+=:to:
@@ -108,11 +112,6 @@ measure() {
         redis-cli -p "$port" flushall >/dev/null
         if (($2 == 1)); then figures+=("$latency"); else figures+=("$rate"); fi
     done
-    case $1 in
-        mset) name='MSET of two keys' ;;
-        transfer) name='transfer script' ;;
-        bullmq) name='BullMQ job' ;;
-    esac
     echo "${figures[*]}" | awk -v name="$name" -v clients="$2" '{
         if (clients == 1) printf "%s, 1 client, ms|%.2f|%.2f|%.2f", name, $1, $2, $3
         else printf "%s, %d clients, a second|%d|%d|%d", name, clients, $1, $2, $3

@@ -5,19 +5,22 @@ use std::{array, fs};
 
 use crate::processes::Process;
 
-/// The parts of a NodeSync leader's time. The loops that serve clients have two: the kernel's part
-/// is that of the sockets.
-pub const PARTS: [&str; 6] = ["sockets", "sessions", "scripts", "log, peers", "apply", "others"];
-
-/// A position in [`PARTS`].
-enum Part {
+/// A part of a NodeSync leader's time. The loops that serve clients have two: the kernel's part is
+/// that of the sockets.
+#[derive(Clone, Copy)]
+pub enum Part {
     Sockets,
     Sessions,
     Scripts,
-    Replication,
+    Log,
+    ToPeers,
+    FromPeers,
     Apply,
     Others,
 }
+
+/// The number of parts.
+const PARTS: usize = Part::Others as usize + 1;
 
 /// The processor time that one operation has taken, in microseconds.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
@@ -30,8 +33,8 @@ pub struct Cost {
     pub followers: f64,
     /// Of the load generator.
     pub load: f64,
-    /// Of the leader, by [`PARTS`].
-    pub parts: [f64; PARTS.len()],
+    /// Of the leader, by [`Part`].
+    pub parts: [f64; PARTS],
 }
 
 impl Cost {
@@ -74,10 +77,10 @@ impl Cost {
     }
 }
 
-/// The time of a process so far by [`PARTS`], which the names of its threads tell.
-fn parts(process: u32) -> Result<[f64; PARTS.len()], String> {
+/// The time of a process so far by [`Part`], which the names of its threads tell.
+fn parts(process: u32) -> Result<[f64; PARTS], String> {
     let path = format!("/proc/{process}/task");
-    let mut parts = [0.0; PARTS.len()];
+    let mut parts = [0.0; PARTS];
     for thread in fs::read_dir(&path).map_err(|error| format!("{path}: {error}"))?.flatten() {
         let name = fs::read_to_string(thread.path().join("comm")).unwrap_or_default();
         let id = format!("{process}/task/{}", thread.file_name().display());
@@ -86,7 +89,9 @@ fn parts(process: u32) -> Result<[f64; PARTS.len()], String> {
         let (of_kernel, of_user) = match name.trim_end().split('-').next() {
             Some("poll") => (Part::Sockets, Part::Sessions),
             Some("script") => (Part::Scripts, Part::Scripts),
-            Some("wal" | "reader" | "replicate") => (Part::Replication, Part::Replication),
+            Some("wal") => (Part::Log, Part::Log),
+            Some("replicate") => (Part::ToPeers, Part::ToPeers),
+            Some("reader") => (Part::FromPeers, Part::FromPeers),
             Some("apply") => (Part::Apply, Part::Apply),
             _ => (Part::Others, Part::Others),
         };

@@ -99,6 +99,8 @@ pub struct Generator {
     pub wait: Option<&'static str>,
     /// Number of runs so far.
     pub runs: u64,
+    /// Number of entries that XADD has added to the stream.
+    pub entries: u64,
 }
 
 impl Generator {
@@ -112,7 +114,7 @@ impl Generator {
         self.run_bench(command).map(drop)
     }
 
-    /// Runs a case for this time, or for its number of requests.
+    /// Runs a case for at least this time. A consumer of the stream runs once for each entry.
     pub fn run(&mut self, case: Case, time: Duration) -> Result<Sample, String> {
         if case.work == Work::Job {
             return self.run_jobs(case, time);
@@ -120,10 +122,12 @@ impl Generator {
         self.runs += 1;
         let (keys, requests) = case.work.flags(self.runs);
         let mut command = Command::new(&self.binary);
-        command.arg("bench").args(keys).args(requests);
-        let length = match case.work.requests() {
-            Some(requests) => ("--requests", requests as f64),
-            None => ("--seconds", time.as_secs_f64()),
+        command.arg("bench").args(keys).args(requests).arg("--one-by-one");
+        let length = match case.work {
+            Work::Xreadgroup | Work::Xack => ("--requests", self.entries as f64),
+            // XACK is faster than XADD, and must not run out of entries before its time is over.
+            Work::Xadd => ("--seconds", 1.5 * time.as_secs_f64()),
+            _ => ("--seconds", time.as_secs_f64()),
         };
         let numbers = [
             ("--clients", case.clients as f64),
@@ -137,7 +141,11 @@ impl Generator {
         if let Some(replicas) = self.wait.filter(|_| !case.work.reads()) {
             command.args(["--wait", replicas]);
         }
-        self.run_bench(command)
+        let sample = self.run_bench(command)?;
+        if case.work == Work::Xadd {
+            self.entries += sample.operations as u64;
+        }
+        Ok(sample)
     }
 
     /// Runs a command line of `nodesync bench` against the nodes.

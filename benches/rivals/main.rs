@@ -7,10 +7,10 @@
 //! etcd and NodeSync run three nodes over loopback, with their own defaults, and clients connect to
 //! their leader. RedisRaft does, too, for those who have built it.
 //!
-//! Load generators run on the same machine, with one thread each: `nodesync bench` for the systems
-//! that speak RESP (`load`), and a small gRPC client for etcd (`etcd`). Beside each throughput
-//! stands the processor time of an operation (`cost`). Standard output gets one table, of medians
-//! over all rounds (`summary`); standard error gets the figures of every case (`results`).
+//! Load generators run on the same machine, with one thread each: `nodesync bench --one-by-one`
+//! for the systems that speak RESP (`load`), and a small gRPC client for etcd (`etcd`). Beside each
+//! throughput stands the processor time of an operation (`cost`). Standard output gets one table,
+//! of medians over all rounds (`summary`); standard error gets each case's figures (`results`).
 //!
 //! With `--collections` the loads are those on lists, hashes and sorted sets (`work`): at NodeSync
 //! in strong sessions, and at Redis that syncs each write, alone and with two replicas. With
@@ -58,7 +58,7 @@ struct Args {
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..))]
     rounds: u32,
     /// Measured seconds of each case
-    #[arg(long, default_value_t = 1.5)]
+    #[arg(long, default_value_t = 3.0)]
     seconds: f64,
     /// Half a second for each case, for a first look
     #[arg(long)]

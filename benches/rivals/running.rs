@@ -17,7 +17,7 @@ use crate::idle::wait_until_idle;
 use crate::load::{Case, Generator, Sample};
 use crate::processes::{Process, until};
 use crate::systems::{Contestant, NODES, System};
-use crate::work::{ENTRIES, LIMITER, Suite, Work};
+use crate::work::{LIMITER, Suite, Work};
 use crate::{etcd, redis};
 
 /// Time under load before the measured time.
@@ -76,8 +76,8 @@ impl Running {
 
     /// Measures a prepared case for this time, after a warm-up.
     pub fn measure(&mut self, case: Case, time: Duration) -> Result<Sample, String> {
-        // A warm-up would use up the requests of a case that has a number of them.
-        if case.work.requests().is_none() {
+        // A warm-up would use up the entries of the stream.
+        if !Work::ON_STREAMS.contains(&case.work) {
             self.load.run(case, WARM_UP)?;
         }
         let before = Cost::so_far(&self.servers, self.leader)?;
@@ -85,7 +85,9 @@ impl Running {
         let cost = Cost::so_far(&self.servers, self.leader)?.since(before, sample.operations);
         self.servers.iter_mut().try_for_each(Process::check)?;
         match (case.work, &self.load) {
-            (Work::Xreadgroup, Load::Resp(load)) => check_pending(load, ENTRIES..=ENTRIES)?,
+            (Work::Xreadgroup, Load::Resp(load)) => {
+                check_pending(load, load.entries..=load.entries)?
+            }
             // The count of `{count}` and the numbers of the entries may begin one apart.
             (Work::Xack, Load::Resp(load)) => check_pending(load, 0..=1)?,
             _ => {}
@@ -188,7 +190,7 @@ impl Setup {
 
     fn generator(&self, ports: Vec<u16>, consistency: &'static str) -> Generator {
         let binary = self.binary.clone();
-        Generator { binary, ports, to: "leader", consistency, wait: None, runs: 0 }
+        Generator { binary, ports, to: "leader", consistency, wait: None, runs: 0, entries: 0 }
     }
 }
 

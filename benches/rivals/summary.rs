@@ -2,7 +2,7 @@
 
 use nodesync::tools::chart::{Bar, BarChart, Figure, Panel, grouped};
 
-use crate::cost::PARTS;
+use crate::cost::Part;
 use crate::load::Case;
 use crate::results::{Results, Score};
 use crate::systems::{Contestant, System};
@@ -19,6 +19,29 @@ const ALONE: Column =
     ("Redis alone", |it| matches!(it.system, System::RedisPlain | System::RedisAlways));
 const ETCD: Column = ("etcd", |it| it.system == System::Etcd);
 const RAFT: Column = ("RedisRaft", |it| it.system == System::RedisRaft);
+
+/// The head of a column, and the parts of the leader's time that it adds up.
+type Parts = (&'static str, &'static [Part]);
+
+/// The columns of the profile for GET and SET: one for each kind of thread, by its name.
+const THREADS: [Parts; 6] = [
+    ("`poll`", &[Part::Sockets, Part::Sessions]),
+    ("`wal`", &[Part::Log]),
+    ("`apply`", &[Part::Apply]),
+    ("both `replicate`", &[Part::ToPeers]),
+    ("both `reader`", &[Part::FromPeers]),
+    ("others", &[Part::Scripts, Part::Others]),
+];
+
+/// The columns of the profile for all other loads.
+const JOBS: [Parts; 6] = [
+    ("sockets", &[Part::Sockets]),
+    ("sessions", &[Part::Sessions]),
+    ("scripts", &[Part::Scripts]),
+    ("log, peers", &[Part::Log, Part::ToPeers, Part::FromPeers]),
+    ("apply", &[Part::Apply]),
+    ("others", &[Part::Others]),
+];
 
 fn is_nodesync(contestant: &Contestant) -> bool {
     matches!(contestant.system, System::Strong | System::Eventual)
@@ -109,10 +132,15 @@ pub fn costs(suite: Suite, results: &Results) -> String {
 
 /// The time of NodeSync's leader for an operation, by its threads.
 pub fn profile(suite: Suite, results: &Results) -> String {
-    let mut table = head("the leader's µs for an operation", &PARTS);
+    let (columns, decimals) = if suite == Suite::Strings { (THREADS, 2) } else { (JOBS, 1) };
+    let mut table = head("the leader's µs for an operation", &columns.map(|(head, _)| head));
     for (name, case) in loads(suite, results) {
         let Some(Score { cost, .. }) = best(results, OWN, case) else { continue };
-        table += &row(&name, cost.parts.map(|time| Some(format!("{:.1}", time.max(0.0)))));
+        let cell = |(_, parts): Parts| {
+            let time: f64 = parts.iter().map(|part| cost.parts[*part as usize].max(0.0)).sum();
+            Some(format!("{time:.decimals$}"))
+        };
+        table += &row(&name, columns.map(cell));
     }
     table
 }

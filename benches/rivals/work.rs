@@ -18,9 +18,6 @@ const MEMBERS: usize = 1_000;
 /// `nodesync bench` names its keys after its seed modulo this number.
 const KEY_PREFIXES: u64 = 36_u64.pow(4);
 
-/// Entries of the stream. Each is added, delivered and acknowledged once.
-pub const ENTRIES: u64 = 40_000;
-
 /// A rate limiter: counts a request, and starts the window of a counter that has no deadline.
 pub const LIMITER: &str = "local count = redis.call('INCR', KEYS[1]) \
     if redis.call('PTTL', KEYS[1]) < 0 then redis.call('PEXPIRE', KEYS[1], ARGV[1]) end \
@@ -64,7 +61,7 @@ impl Suite {
                 "20,000 strings of 1 KB, 2,000 of 32 KB, 300 elements of a list, 50 of a hash"
             }
             Suite::Json => "100,000 JSON documents of 200 bytes",
-            Suite::Streams => "40,000 entries of one stream",
+            Suite::Streams => "one stream, whose entries are each added, read and acknowledged",
         }
     }
 }
@@ -131,11 +128,6 @@ impl Work {
     pub fn reads(self) -> bool {
         matches!(self, Work::Get | Work::Hget | Work::Zrangebyscore | Work::JsonGet)
             || matches!(self, Work::GetLong(_) | Work::Lrange | Work::Hgetall)
-    }
-
-    /// The number of its requests, if it uses up its data and so cannot run for a time.
-    pub fn requests(self) -> Option<u64> {
-        Work::ON_STREAMS.contains(&self).then_some(ENTRIES)
     }
 
     /// The bytes of its values.

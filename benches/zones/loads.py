@@ -30,7 +30,7 @@ class Load:
     addresses: Sequence[Address]
     # redis-benchmark or valkey-benchmark.
     generator: str
-    # The measured time of an application. The other loads are shorter in proportion.
+    # The measured time of a rate. A latency takes a tenth of it.
     seconds: float
 
     def latency_ms(self, pipeline: Sequence[Command]) -> float:
@@ -49,9 +49,11 @@ class Load:
         call(self.addresses[0], "DEL", COUNTER)
         count = max(int(1500 * self.seconds), CLIENTS_IN_ZONE)
         flags = ["-q", "-c", CLIENTS_IN_ZONE, "-n", count, *command]
-        began = time.perf_counter()
-        self.run_together([[self.generator, "-h", host, "-p", port, *flags] for host, port in self.addresses])
-        took, sent = time.perf_counter() - began, count * len(self.addresses)
+        began, took, sent = time.perf_counter(), 0.0, 0
+        # The generator takes no duration.
+        while took < self.seconds:
+            self.run_together([[self.generator, "-h", host, "-p", port, *flags] for host, port in self.addresses])
+            took, sent = time.perf_counter() - began, sent + count * len(self.addresses)
         if (counted := int(call(self.addresses[0], "GET", COUNTER))) != sent:
             raise Failure(f"{sent} increments have raised the counter to {counted}")
         return sent / took

@@ -35,7 +35,7 @@ def parse_arguments() -> argparse.Namespace:
     add("--rtt-us", type=int, default=1000, metavar="N", help="added to a round trip between zones (%(default)s)")
     add("--sync-us", type=int, default=1000, metavar="N", help="added to a sync (%(default)s)")
     add("--rounds", type=int, default=3, metavar="N", help="starts of each system (%(default)s)")
-    add("--seconds", type=float, default=3, help="measured time of an application (%(default)s)")
+    add("--seconds", type=float, default=3, help="measured time of a rate (%(default)s)")
     add("--quick", dest="seconds", action="store_const", const=0.5, help="half a second, for a first look")
     add("--rows", default="", metavar="WORDS", help="only the rows with one of these words, such as web,BullMQ")
     add("--node-args", default="", metavar="FLAGS", help="flags for NodeSync's nodes")

@@ -132,6 +132,15 @@ fn writes_count_once_their_copies_exist() {
 }
 
 #[test]
+fn requests_one_by_one_are_all_sent_and_answered() {
+    let _shared = shared();
+    let line = "--requests 600 --warmup 0 --clients 3 --pipeline 4 --consistency strong --csv -";
+    let (code, csv, lines) = run(&format!("--spawn 1 --one-by-one {line}"));
+    assert_eq!(code, Some(0), "{csv}\n{lines}");
+    assert!(csv.contains("strong,SET,600,"), "{csv}");
+}
+
+#[test]
 fn a_live_cluster_gets_exactly_the_requested_operations() {
     let _shared = shared();
     let cluster = Cluster::start(3, &[]);

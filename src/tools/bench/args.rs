@@ -182,6 +182,11 @@ pub struct BenchArgs {
     #[arg(long, value_name = "PER_SECOND", help_heading = "Load")]
     rate: Option<f64>,
 
+    /// Send each request in a later turn of the event loop than its client's last reply, as
+    /// redis-benchmark does
+    #[arg(long, conflicts_with = "rate", help_heading = "Load")]
+    one_by_one: bool,
+
     /// Connect clients to `leader`, `follower` or `all` [default: leader; all with
     /// --kill-leader-at]
     #[arg(long, value_enum, value_name = "ROLE", help_heading = "Load")]
@@ -275,6 +280,8 @@ pub struct BenchPlan {
     pub warmup: Duration,
     /// Operations a second, in an open loop.
     pub rate: Option<f64>,
+    /// True if a client waits for a writable socket before each batch.
+    pub one_by_one: bool,
     /// The nodes that clients connect to.
     pub to: To,
     /// The modes to measure, in the order of the first round.
@@ -330,6 +337,7 @@ impl BenchPlan {
             until: args.requests.map_or(Until::Time(seconds), Until::Requests),
             warmup: duration("--warmup", args.warmup, 0.0)?,
             rate: args.rate,
+            one_by_one: args.one_by_one,
             to,
             modes: match args.consistency {
                 MeasuredModes::Strong => vec![SessionMode::Strong],

@@ -161,14 +161,26 @@ impl LoadConnection {
             Err(error) if error.kind() == ErrorKind::WouldBlock => true,
             Err(error) => return Err(error),
         };
-        if full != self.watches_writable {
-            let both = Interest::READABLE | Interest::WRITABLE;
-            registry.reregister(stream, token, if full { both } else { Interest::READABLE })?;
-            self.watches_writable = full;
-        }
+        self.watch_writable(registry, token, full)?;
         if !full {
             self.out.clear();
             self.sent = 0;
+        }
+        Ok(())
+    }
+
+    /// Asks the poll to report a writable socket, or no longer to.
+    pub fn watch_writable(
+        &mut self,
+        registry: &Registry,
+        token: Token,
+        watches: bool,
+    ) -> io::Result<()> {
+        let Some(stream) = &mut self.stream else { return Ok(()) };
+        if watches != self.watches_writable {
+            let both = Interest::READABLE | Interest::WRITABLE;
+            registry.reregister(stream, token, if watches { both } else { Interest::READABLE })?;
+            self.watches_writable = watches;
         }
         Ok(())
     }

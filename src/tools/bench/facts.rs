@@ -67,6 +67,9 @@ pub fn load(plan: &BenchPlan) -> String {
     if let Some(rate) = plan.rate {
         let _ = write!(text, ", {rate} operations a second");
     }
+    if plan.one_by_one {
+        text += ", requests one by one";
+    }
     if let Some(replicas) = plan.wait {
         let _ = write!(text, ", WAIT {replicas}");
     }
@@ -146,6 +149,9 @@ fn repeat(plan: &BenchPlan) -> String {
     if let Some(command) = &plan.preload {
         add("preload", &in_quotes(&command.text));
     }
+    if plan.one_by_one {
+        line += " --one-by-one";
+    }
     line + if plan.keep { " --keep" } else { "" }
 }
 
@@ -170,7 +176,7 @@ mod tests {
              --consistency strong --warmup 0 --clients 3 --threads 9",
             "--node a:1,b:2 --keep --preload --requests 7 --rate 99.5 --to all --protocol line \
              --distribution zipfian --ratio 0.25 --keys 5 --size 6 --rounds 4 --pipeline 8",
-            "--node redis://a:1/4 --wait 2 --consistency default --seed 3",
+            "--node redis://a:1/4 --wait 2 --consistency default --seed 3 --one-by-one",
             "--spawn 1 --command 'ZADD {key} {count} \"a b\"' --preload 'ZADD {key} 0 {value}'",
         ];
         for line in lines {

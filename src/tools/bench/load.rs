@@ -55,6 +55,8 @@ pub struct Share {
     pub wait: Vec<u8>,
     /// Operations a second of all threads together.
     pub rate: Option<f64>,
+    /// True if a client waits for a writable socket before each batch.
+    pub one_by_one: bool,
     /// Most counted operations of this thread.
     pub requests: Option<u64>,
     /// True if clients stay at any target, false if all belong to the first one.
@@ -249,7 +251,12 @@ impl<'a> LoadWorker<'a> {
             let own = now.saturating_sub(first.start.max(connection.idle_since));
             self.tally.late_by_generator = self.tally.late_by_generator.max(own);
         }
-        if let Err(error) = connection.flush(self.poll.registry(), Token(at)) {
+        let sent = if self.share.one_by_one {
+            connection.watch_writable(self.poll.registry(), Token(at), true)
+        } else {
+            connection.flush(self.poll.registry(), Token(at))
+        };
+        if let Err(error) = sent {
             self.lose(at, &error.to_string());
         }
     }
@@ -284,6 +291,9 @@ impl<'a> LoadWorker<'a> {
             && let Err(error) = connection.flush(self.poll.registry(), Token(at))
         {
             self.lose(at, &error.to_string());
+            return 0;
+        }
+        if !(event.is_readable() || event.is_read_closed() || event.is_error()) {
             return 0;
         }
         let mut answers = 0;

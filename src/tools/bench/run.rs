@@ -134,6 +134,7 @@ fn share(plan: &BenchPlan, thread: usize) -> Share {
             wait
         }),
         rate: plan.rate,
+        one_by_one: plan.one_by_one,
         requests: match plan.until {
             Until::Time(_) => None,
             Until::Requests(all) => Some(part(all)),
