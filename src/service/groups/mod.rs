@@ -200,6 +200,7 @@ impl Groups {
     /// Nothing is under way, and nothing is known beside the node's log.
     pub fn new(settings: GroupSettings) -> Groups {
         Groups {
+            coordinator: Coordinator::new(&settings),
             settings,
             calls: Calls::default(),
             offers: Offers::default(),
@@ -208,7 +209,6 @@ impl Groups {
             hints: Hints::default(),
             router: Router::default(),
             waits: RemoteWaits::default(),
-            coordinator: Coordinator::default(),
             gateway: Gateway::default(),
             gossip: Gossip::default(),
             mover: Mover::default(),

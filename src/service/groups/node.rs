@@ -17,6 +17,7 @@ use nodesync_raft::replica::Replica;
 use nodesync_store::{ReaderJob, Resolution, Snapshot, Store};
 
 use super::message::{BackupId, Roster};
+use crate::commit_delay::SIBLINGS_MIN;
 use crate::{
     Answer, Counts, Feed, Request, RequestHandle, SearchJob, Speculation, SubscribersQuery, Ticket,
 };
@@ -67,6 +68,8 @@ pub struct GroupSettings {
     pub short_value_bytes: usize,
     /// The longest time for which a backup holds back the writes of a group, if commits are fast.
     pub hold_lease: Duration,
+    /// Blind writes across groups wait for company while at least this many are undecided.
+    pub siblings_min: usize,
 }
 
 /// The sizes of streamed replies.
@@ -104,6 +107,7 @@ impl GroupSettings {
             chunk_bytes: 240 << 10,
             short_value_bytes: 1 << 20,
             hold_lease: Duration::from_millis(80),
+            siblings_min: SIBLINGS_MIN,
         }
     }
 }

@@ -21,7 +21,9 @@ use nodesync_base::types::{
     Expiry, GroupId, Key, KeyState, Level, Outcome, Publication, REQUEST_COPIES, UnixTime,
 };
 use nodesync_base::values::cold;
-use nodesync_commands::{COMMAND_WORK_MAX, Command, Estimate, MSetEx, Query, Set, When};
+use nodesync_commands::{
+    COMMAND_WORK_MAX, Command, Estimate, Exec, MSet, MSetEx, Query, Set, When,
+};
 use nodesync_protocol::Reply;
 use nodesync_store::slot::slot_number;
 use nodesync_store::{AppliedSizes, OptimisticTransaction, Scratch, ShownExpiries, Store};
@@ -246,6 +248,10 @@ impl Branches {
         match self.local.filter(|_| self.calls[position].result.is_none()) {
             // The call will be rolled back, which the local stage cannot do.
             Some(_) if self.is_waiting() => {}
+            // The stage executes a blind write only once a later call may need its effect.
+            Some((own, id)) if own == group && self.may_skip_stage(command, id) => {
+                self.take_blind_write(position, command);
+            }
             Some((own, id)) if own == group => {
                 self.run.local = self.run.local.take().and_then(|it| self.catch_up(it, own, id));
             }
@@ -298,17 +304,28 @@ impl Branches {
 
     /// Gives a call its result if that does not depend on its keys. `prepare` still locks them.
     fn take_blind_write(&mut self, position: usize, command: &Command<'_>) {
-        let outcome = match command {
-            Command::Set(set) if *set == Set::new(set.key, set.value) => Outcome::Done,
-            Command::MSetEx(MSetEx { when: When::Always, expiry: Expiry::Never, .. }) => {
-                Outcome::Integer(1)
-            }
-            _ => return,
-        };
+        let Some(outcome) = blind_outcome(command) else { return };
         command.for_each_key(&mut |key| {
             self.states.entry(key.into()).or_insert_with(|| vec![ANY_STATE]);
         });
         self.calls[position].result = Some((outcome, Effect::Same));
+    }
+
+    /// True for a blind write on this node's group that need not wait for a lock or a merge.
+    fn may_skip_stage(&self, command: &Command<'_>, id: TransactionId) -> bool {
+        blind_outcome(command).is_some()
+            && self.store.slots.overlaid() == 0
+            && self.are_keys_free(command, id)
+    }
+
+    /// True if this node's group serves the keys of a command, and no other transaction locks one.
+    fn are_keys_free(&self, command: &Command<'_>, id: TransactionId) -> bool {
+        let groups = &self.store.groups;
+        let mut are_free = true;
+        command.for_each_key(&mut |key| {
+            are_free &= groups.serves_key(key) && groups.locks.read().ahead_of(id, key).is_empty();
+        });
+        are_free
     }
 
     /// Executes the run's latest call on this node's store, after the writes before it. `None` if
@@ -334,15 +351,10 @@ impl Branches {
                 continue;
             }
             let command = Command::decode_all(encoded).next()?.ok()?;
-            let mut is_free = true;
-            command.for_each_key(&mut |key| {
-                is_free &= store.groups.serves_key(key)
-                    && store.groups.locks.read().ahead_of(id, key).is_empty();
-            });
             if command.may_take_long() {
                 local.work += Estimate::best_case(AppliedSizes(Some(store))).all(encoded).work;
             }
-            if !is_free
+            if !self.are_keys_free(&command, id)
                 || local.work > COMMAND_WORK_MAX
                 || store.overdue().is_read_by(encoded, time)
             {
@@ -532,6 +544,29 @@ impl Branches {
             }
         }
         branches
+    }
+}
+
+/// The outcome of a write that depends neither on the states of its keys nor on the time.
+fn blind_outcome(command: &Command<'_>) -> Option<Outcome> {
+    match command {
+        Command::Set(set) if *set == Set::new(set.key, set.value) => Some(Outcome::Done),
+        Command::MSet(MSet { only_new: false, .. }) => Some(Outcome::Done),
+        Command::MSetEx(MSetEx { when: When::Always, expiry: Expiry::Never, .. }) => {
+            Some(Outcome::Integer(1))
+        }
+        _ => None,
+    }
+}
+
+/// True if no group needs to be asked for the outcome of this command or MULTI.
+pub(crate) fn is_blind_write(command: &Command<'_>) -> bool {
+    match command {
+        Command::Exec(Exec { watched, commands }) => {
+            watched.is_empty()
+                && Command::decode_all(commands).flatten().all(|it| blind_outcome(&it).is_some())
+        }
+        command => blind_outcome(command).is_some(),
     }
 }
 

@@ -32,6 +32,7 @@ use nodesync_base::types::Outcome;
 use nodesync_commands::Command;
 use nodesync_protocol::{Job, JobEnd, Step};
 
+pub(crate) use self::branches::is_blind_write;
 pub use self::branches::{Branches, Executed, LongValue, ValueSource};
 pub use self::stage::{BranchStage, StageError};
 

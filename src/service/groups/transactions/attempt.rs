@@ -30,7 +30,7 @@ use nodesync_protocol::JobEnd;
 use nodesync_store::OptimisticTransaction;
 
 use self::transfer::{Transfer, staging_groups};
-use super::queue::Batch;
+use super::batch::Batch;
 use super::steps::{Asker, Steps};
 use crate::groups::calls::{Context, Ended, Purpose, TransactionCall};
 use crate::groups::message::{Body, Call, Execute};
@@ -343,6 +343,10 @@ impl Attempt {
 
     fn after_run(&mut self, cx: &mut Context<'_>, steps: &mut Steps) -> Progress {
         let is_complete = self.speculation().is_complete();
+        // The group would let all requests wait for the lock on the key of one.
+        if !is_complete && self.batch.is_disjoint() {
+            return Err(StopReason::Changed);
+        }
         let Speculation { branches, works, .. } = self.speculation();
         if let Some(group) = branches.too_old {
             return Err(match branches.older_groups[&group] {

@@ -3,7 +3,8 @@
 //!
 //! | file | idea |
 //! |---|---|
-//! | `queue` | the requests that wait; those that need the same key become one batch |
+//! | `batch` | requests that share a transaction |
+//! | `queue` | the requests that wait, and which of them become one batch |
 //! | `attempt` | one attempt of a batch, from its locks to `finish` |
 //! | `attempt/transfer` | it brings a long value to another group in parts |
 //! | `exports` | a member of the source cuts that value into parts |
@@ -13,6 +14,7 @@
 //! | `recovery` | a leader ends the transactions whose coordinators are silent |
 
 mod attempt;
+mod batch;
 pub(super) mod exports;
 mod key_counts;
 pub(super) mod participant;
@@ -27,17 +29,18 @@ use nodesync_base::types::groups::TransactionId;
 use nodesync_base::types::{Failure, QueuePlace, RequestId, StopReason, Unserved};
 
 use self::attempt::{Attempt, Conclusion};
+use self::batch::Batch;
 use self::key_counts::KeyCounts;
-use self::queue::{Batch, Queue};
+use self::queue::Queue;
 use self::recovery::Recovery;
 use self::steps::{Asker, Steps};
 use super::calls::{Context, Ended, TransactionCall};
+use super::node::GroupSettings;
 use super::pauses::PauseWait;
 use crate::retry;
 use crate::speculation::{Speculation, Work, WorkEnd};
 
 /// The transactions of this node's clients, and the recovery of those that other nodes have left.
-#[derive(Default)]
 pub(super) struct Coordinator {
     queue: Queue,
     /// The requests that wait for queries, before they enter the queue.
@@ -62,6 +65,23 @@ pub(super) struct Coordinator {
 }
 
 impl Coordinator {
+    pub fn new(settings: &GroupSettings) -> Coordinator {
+        Coordinator {
+            queue: Queue::new(settings.siblings_min),
+            paused: Vec::new(),
+            resume_at: None,
+            short_of_memory: Vec::new(),
+            attempts: BTreeMap::new(),
+            due: BTreeSet::new(),
+            finishing: KeyCounts::default(),
+            renew_at: None,
+            last_number: 0,
+            steps: Steps::default(),
+            recovery: Recovery::default(),
+            ended: Vec::new(),
+        }
+    }
+
     /// Takes the work of a request. It begins no attempt after `deadline`.
     pub fn take(&mut self, cx: &Context<'_>, request: u64, work: Work, deadline: Now) {
         let now = cx.node.now();
@@ -170,7 +190,7 @@ impl Coordinator {
         self.advance(cx);
         self.resume(cx);
         self.end_memory_waits(cx);
-        for batch in self.queue.take_ready(now) {
+        for batch in self.queue.take_ready(now, |slot| cx.hints.owner(slot)) {
             if batch.keys.iter().any(|key| self.is_finishing(key)) {
                 self.steps.hurry();
             }
@@ -201,7 +221,7 @@ impl Coordinator {
             let conclusion = attempt.advance(cx, &mut self.steps);
             if let Some(conclusion) = &conclusion {
                 self.steps.undecided.remove(&number);
-                self.queue.release(std::mem::take(&mut attempt.batch.reserved));
+                self.queue.release(&mut attempt.batch);
                 if !attempt.batch.successors.is_empty() {
                     // During an outage their time-outs must not add up.
                     let successors = attempt.batch.take_successors(cx.deadline());
@@ -259,6 +279,11 @@ impl Coordinator {
             }
             StopReason::Failed(failure) if !may_pass => {
                 return batch.fail(cx, failure, &mut self.ended);
+            }
+            // The key of one request is locked, has changed or has moved. Only that one must wait.
+            _ if batch.is_disjoint() => {
+                self.refuse_overdue(cx, &mut batch, reason);
+                return self.queue.push_apart(batch);
             }
             _ => batch.note(now, reason),
         }

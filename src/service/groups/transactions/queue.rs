@@ -1,274 +1,57 @@
-//! The requests that wait for an attempt. Attempts of one node on the same key would only abort
-//! each other. So a request waits while its node has an attempt on one of its keys, and all that
-//! have waited for a key then run as one transaction. If that transfers a long value, they run one
-//! after the other instead.
+//! The requests that wait for an attempt, and which of them share one.
+//!
+//! **Requests for the same key.** Attempts of one node on the same key would only abort each other.
+//! So a request waits while its node has an attempt on one of its keys, and all that have waited
+//! for a key then run as one transaction. If that transfers a long value, they run one after the
+//! other instead.
+//!
+//! **Disjoint requests.** An attempt costs far more than a short write in it. So blind writes for
+//! the same groups run as one transaction too. They need no outcome from any group, so none waits
+//! for the locked or cold key of another. After a conflict each has its own attempt.
+//!
+//! Both are sound, because the requests of a batch are under way at the same time. Linearizability
+//! lets them take effect in any order, at one moment too.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::mem;
 use std::time::Duration;
 
-use bytes::Bytes;
 use nodesync_base::clock::Now;
-use nodesync_base::types::{Database, Failure, Key, Outcome, Shortage, StopReason, Unserved};
-use nodesync_commands::Command;
-use nodesync_protocol::JobEnd;
-use nodesync_store::slot::slot_number;
+use nodesync_base::types::{GroupId, Key};
 
+use super::batch::Batch;
 use super::key_counts::KeyCounts;
-use crate::groups::calls::Context;
-use crate::groups::hints::Hints;
-use crate::groups::node::{TransactionEnd, TransactionReport};
-use crate::retry;
-use crate::speculation::{Work, WorkEnd};
+use crate::commit_delay::{CommitDelay, DelayClass};
 
-/// After this many conflicts a batch locks its keys before it runs.
-const CONFLICTS_BEFORE_LOCKS: u32 = 2;
 /// The longest wait for another attempt of this node, which may wait for a group that is down.
 const WAIT_MAX: Duration = Duration::from_millis(250);
-/// A batch takes no further request beyond this number, …
-const REQUESTS_MAX: usize = 256;
-/// … or beyond this many bytes.
-const BYTES_MAX: usize = 1 << 20;
-
-/// Requests that take effect together.
-#[derive(Default)]
-pub(super) struct Batch {
-    /// The router's number of each request, and the time after which it begins no attempt.
-    pub requests: Vec<(u64, Now)>,
-    /// One for each request, while no attempt has them.
-    pub works: Vec<Work>,
-    /// The keys that the requests name, and those that their attempts have found.
-    pub keys: BTreeSet<Key>,
-    /// The keys for which other requests wait.
-    pub reserved: Vec<Key>,
-    /// The length of the requests.
-    pub bytes: usize,
-    /// True if it must run alone: a batch with it has failed, and any request may be the cause.
-    pub is_alone: bool,
-    /// True once an attempt has needed the transfer of a long value.
-    pub has_long_value: bool,
-    /// The requests that were split off from it. They wait for the end of its next attempt.
-    pub successors: Vec<Batch>,
-    /// The memory of this node that its latest attempt has lacked.
-    pub shortage: Option<Shortage>,
-    pub conflicts: u32,
-    attempts: u32,
-    /// The number of those that have staged a part of a long value.
-    pub staging_attempts: u32,
-    since: Now,
-    /// It begins no attempt before this time. [`WAIT_MAX`] later it stops waiting for other ones.
-    due_at: Now,
-}
-
-impl Batch {
-    /// The batch of one request.
-    pub fn of(now: Now, request: u64, work: Work, deadline: Now) -> Batch {
-        let mut keys = BTreeSet::new();
-        let mut bytes = 0;
-        match &work {
-            Work::Commands(commands) => {
-                for encoded in commands {
-                    bytes += encoded.len();
-                    for command in Command::decode_all(encoded).flatten() {
-                        command.for_each_key(&mut |key| _ = keys.insert(key.into()));
-                    }
-                }
-            }
-            Work::Job(job) => {
-                keys.extend(job.forwarded_keys());
-                bytes += job.forwarded_bytes();
-            }
-        }
-        let requests = vec![(request, deadline)];
-        let works = vec![work];
-        Batch { requests, works, keys, bytes, since: now, due_at: now, ..Batch::default() }
-    }
-
-    /// True if it may write a key with one of these prefixes, each of which names its database.
-    pub fn may_write(&self, prefixes: &[Bytes]) -> bool {
-        let is_covered = |key: &Key| {
-            prefixes.iter().any(|it| Database::of(it) == Database::of(key) && key.starts_with(it))
-        };
-        self.works.iter().any(|work| match work {
-            Work::Commands(commands) => {
-                self.keys.iter().any(is_covered)
-                    && commands.iter().any(|encoded| Command::any_changes_data(encoded))
-            }
-            // A script may use keys that it does not name.
-            Work::Job(_) => true,
-        })
-    }
-
-    /// The batch after its wait for queries, which does not count against its time-outs.
-    pub fn resumed(mut self, now: Now) -> Batch {
-        let waited = now.since(mem::replace(&mut self.due_at, now));
-        self.requests.iter_mut().for_each(|(_, deadline)| *deadline += waited);
-        self
-    }
-
-    /// The batch after its wait for working memory, which ends its pause too.
-    pub fn woken(self, now: Now) -> Batch {
-        Batch { due_at: now, ..self }
-    }
-
-    /// The earliest deadline of its requests.
-    pub fn deadline(&self) -> Option<Now> {
-        self.requests.iter().map(|(_, deadline)| *deadline).min()
-    }
-
-    /// The end of its pause, or a deadline that comes before.
-    pub fn next_at(&self) -> Now {
-        self.deadline().map_or(self.due_at, |deadline| deadline.min(self.due_at))
-    }
-
-    /// True if its next attempt begins with its locks.
-    pub fn must_lock(&self) -> bool {
-        self.conflicts >= CONFLICTS_BEFORE_LOCKS
-    }
-
-    fn takes(&self, other: &Batch) -> bool {
-        // A script may be allowed to add data at `maxmemory`. No other client may profit.
-        let is_exempt =
-            |it: &Batch| matches!(&it.works[0], Work::Job(job) if job.caller.memory_is_full());
-        self.requests.len() + other.requests.len() <= REQUESTS_MAX
-            && self.bytes + other.bytes <= BYTES_MAX
-            && !is_exempt(self)
-            && !is_exempt(other)
-    }
-
-    fn append(&mut self, mut other: Batch) {
-        self.requests.append(&mut other.requests);
-        self.works.append(&mut other.works);
-        self.keys.extend(other.keys);
-        self.bytes += other.bytes;
-        self.conflicts = self.conflicts.max(other.conflicts);
-        self.attempts = self.attempts.max(other.attempts);
-        self.staging_attempts = self.staging_attempts.max(other.staging_attempts);
-        self.since = self.since.min(other.since);
-    }
-
-    /// Notes why an attempt is not done.
-    pub fn note(&mut self, now: Now, reason: StopReason) {
-        self.conflicts = match reason {
-            StopReason::Changed => self.conflicts + 1,
-            StopReason::Overtaken => CONFLICTS_BEFORE_LOCKS.max(self.conflicts + 1),
-            // Locks would not help, and would hold up the commands on its other keys.
-            _ => 1,
-        };
-        self.is_alone &= !matches!(reason, StopReason::Changed | StopReason::Overtaken);
-        // With company it would be split again, forget its conflicts, and so never lock.
-        self.is_alone |= self.has_long_value;
-        self.attempts += 1;
-        self.due_at = now + retry::policy(reason).pause(self.attempts);
-    }
-
-    /// One batch for the first command or script of each request.
-    pub fn split(mut self) -> Vec<Batch> {
-        for work in &mut self.works {
-            match work {
-                Work::Commands(commands) => commands.truncate(1),
-                Work::Job(job) => job.bundle_len = 1,
-            }
-        }
-        let all = self.requests.iter().zip(mem::take(&mut self.works));
-        all.map(|(request, work)| Batch { is_alone: true, ..self.single(*request, work) }).collect()
-    }
-
-    fn single(&self, (request, deadline): (u64, Now), work: Work) -> Batch {
-        let Batch { attempts, staging_attempts, .. } = *self;
-        Batch { attempts, staging_attempts, ..Batch::of(self.since, request, work, deadline) }
-    }
-
-    /// Takes its successors. Their wait does not count, so they get a new deadline.
-    pub fn take_successors(&mut self, deadline: Now) -> Vec<Batch> {
-        for request in self.successors.iter_mut().flat_map(|it| &mut it.requests) {
-            request.1 = deadline;
-        }
-        mem::take(&mut self.successors)
-    }
-
-    /// Takes out the requests whose time is over.
-    pub fn take_overdue(&mut self, now: Now) -> Vec<Batch> {
-        let mut overdue = Vec::new();
-        for (request, work) in
-            mem::take(&mut self.requests).into_iter().zip(mem::take(&mut self.works))
-        {
-            if request.1 <= now {
-                overdue.push(self.single(request, work));
-            } else {
-                self.requests.push(request);
-                self.works.push(work);
-            }
-        }
-        overdue
-    }
-
-    /// True if it is one job, whose keys have moved to one group that seems to lack transactions.
-    pub fn is_job_of_one_old_group(&self, hints: &Hints) -> bool {
-        let mut owners = self.keys.iter().map(|key| hints.owner(slot_number(key)));
-        let old = owners.next().filter(|group| hints.has_transactions(*group) == Some(false));
-        matches!(self.works[..], [Work::Job(_)])
-            && old.is_some_and(|old| owners.all(|it| it == old))
-    }
-
-    /// True if it is one job, of whose bundle only a plain command is left.
-    pub fn is_lone_command_of_job(&self) -> bool {
-        matches!(&self.works[..], [Work::Job(job)] if job.begins_with_lone_command())
-    }
-
-    /// Returns its jobs to the router, which forwards them.
-    pub fn hand_back(self, ended: &mut Vec<(u64, WorkEnd)>) {
-        for ((request, _), work) in self.requests.into_iter().zip(self.works) {
-            if let Work::Job(job) = work {
-                ended.push((request, WorkEnd::Job(JobEnd::Elsewhere(job))));
-            }
-        }
-    }
-
-    /// Ends all its requests with a failure.
-    pub fn fail(self, cx: &mut Context<'_>, failure: Failure, ended: &mut Vec<(u64, WorkEnd)>) {
-        let is_unknown = matches!(failure, Failure::Unserved(Unserved::Unknown(_)));
-        self.report(cx, if is_unknown { TransactionEnd::Unknown } else { TransactionEnd::Aborted });
-        for ((request, _), work) in self.requests.into_iter().zip(self.works) {
-            let end = match work {
-                Work::Commands(commands) => {
-                    // The later commands of a pipeline get their own try, unless they may be done.
-                    let count = if is_unknown { commands.len() } else { 1 };
-                    WorkEnd::Outcomes(vec![Outcome::Failed(failure); count])
-                }
-                Work::Job(mut job) => WorkEnd::Job(job.failed_elsewhere(failure)),
-            };
-            ended.push((request, end));
-        }
-    }
-
-    /// Tells the node of its end.
-    pub fn report(&self, cx: &mut Context<'_>, end: TransactionEnd) {
-        let owners = self.keys.iter().map(|key| cx.hints.owner(slot_number(key)));
-        let report = TransactionReport {
-            keys: &self.keys,
-            groups: owners.collect::<BTreeSet<_>>().len(),
-            requests: self.requests.len(),
-            took: cx.node.now().since(self.since),
-            attempts: self.attempts + 1,
-            has_locked: self.must_lock(),
-            end,
-        };
-        cx.node.note_transaction(&report);
-    }
-}
+/// For each disjoint request that a conflict has repeated, this many later ones stay apart. So
+/// where conflicts are common, few requests lose an attempt to the conflict of another.
+const APART_PER_REPEAT: usize = 4;
 
 /// The batches without an attempt.
-#[derive(Default)]
 pub(super) struct Queue {
     waiting: VecDeque<Batch>,
-    /// The keys that attempts have reserved.
+    /// The batches that further disjoint requests may join, by their groups.
+    open: BTreeMap<BTreeSet<GroupId>, Batch>,
+    /// Says how long those stay open.
+    delay: CommitDelay,
+    /// The number of the next requests that join no disjoint ones.
+    apart: usize,
+    /// The keys that attempts and open batches have reserved.
     busy: KeyCounts,
     has_news: bool,
     next_at: Option<Now>,
 }
 
 impl Queue {
+    /// A batch waits for more requests while at least `siblings_min` blind ones are undecided.
+    pub fn new(siblings_min: usize) -> Queue {
+        let (waiting, open, apart, busy, has_news, next_at) = Default::default();
+        let delay = CommitDelay::new(siblings_min);
+        Queue { waiting, open, delay, apart, busy, has_news, next_at }
+    }
+
     pub fn push(&mut self, batch: Batch) {
         self.waiting.push_back(batch);
         self.has_news = true;
@@ -293,21 +76,69 @@ impl Queue {
         }
     }
 
-    /// Notes that the attempt which has reserved these keys is decided.
-    pub fn release(&mut self, keys: Vec<Key>) {
-        self.busy.remove(&keys);
-        self.has_news |= !self.waiting.is_empty();
+    /// Queues each request of a disjoint batch by itself, after a conflict on the key of any.
+    pub fn push_apart(&mut self, batch: Batch) {
+        self.apart += APART_PER_REPEAT * batch.requests.len();
+        batch.separate().into_iter().rev().for_each(|single| self.push_front(single));
     }
 
-    /// Takes the batches that may begin now, and reserves their keys.
-    pub fn take_ready(&mut self, now: Now) -> Vec<Batch> {
-        if !mem::take(&mut self.has_news) && self.next_at.is_none_or(|at| now < at) {
+    /// Notes that the attempt of a batch is decided, which frees its keys.
+    pub fn release(&mut self, batch: &mut Batch) {
+        self.busy.remove(&mem::take(&mut batch.reserved));
+        if batch.joins_disjoint {
+            self.delay.answered(DelayClass::Writes, batch.requests.len());
+        }
+        self.has_news |= !self.waiting.is_empty() || !self.open.is_empty();
+    }
+
+    /// Takes the batches that begin now. `owner` tells the group of a slot.
+    pub fn take_ready(&mut self, now: Now, owner: impl Fn(u16) -> GroupId) -> Vec<Batch> {
+        if !mem::take(&mut self.has_news) && self.next_at().is_none_or(|at| now < at) {
             return Vec::new();
         }
+        let mut ready = Vec::new();
+        for batch in self.join_by_key(now) {
+            ready.extend(self.join_disjoint(batch, &owner));
+        }
+        if self.delay.until(DelayClass::Writes).is_none_or(|until| until <= now) {
+            ready.extend(mem::take(&mut self.open).into_values());
+        }
+        for batch in ready.iter().filter(|batch| batch.joins_disjoint) {
+            self.delay.sent(DelayClass::Writes, now, batch.requests.len());
+        }
+        ready
+    }
+
+    /// Adds a batch to the open one of its groups, if it may join. Returns a batch that is ready:
+    /// this one, or the open one if that is full.
+    fn join_disjoint(&mut self, mut batch: Batch, owner: impl Fn(u16) -> GroupId) -> Option<Batch> {
+        if !batch.joins_disjoint {
+            return Some(batch);
+        }
+        let groups = batch.groups(owner);
+        // A request for one group is here only because it has met a lock or a frozen slot.
+        if groups.len() < 2 || self.apart > 0 {
+            self.apart = self.apart.saturating_sub(1);
+            batch.joins_disjoint = false;
+            return Some(batch);
+        }
+        match self.open.get_mut(&groups) {
+            Some(open) if open.takes(&batch) => {
+                open.append(batch);
+                None
+            }
+            _ => self.open.insert(groups, batch),
+        }
+    }
+
+    /// Takes the batches whose keys are free, joins those that share one, and reserves the keys.
+    fn join_by_key(&mut self, now: Now) -> Vec<Batch> {
         let mut ready = Vec::<Batch>::new();
         let mut by_key = BTreeMap::<Key, usize>::new();
-        for batch in mem::take(&mut self.waiting) {
+        for mut batch in mem::take(&mut self.waiting) {
             let is_busy = batch.keys.iter().any(|key| self.busy.contains(key));
+            // A key that is busy here may be busy at other nodes too, and would abort its company.
+            batch.joins_disjoint &= !is_busy;
             let may_wait = now < batch.due_at + WAIT_MAX;
             if now < batch.due_at || !batch.is_alone && is_busy && may_wait {
                 self.waiting.push_back(batch);
@@ -319,6 +150,7 @@ impl Queue {
             }
             let rivals: BTreeSet<usize> =
                 batch.keys.iter().filter_map(|key| by_key.get(key)).copied().collect();
+            batch.joins_disjoint &= rivals.is_empty();
             let company = rivals.first().copied().filter(|it| ready[*it].takes(&batch));
             if may_wait && rivals.len() > usize::from(company.is_some()) {
                 self.waiting.push_back(batch);
@@ -327,7 +159,10 @@ impl Queue {
             by_key
                 .extend(batch.keys.iter().map(|key| (key.clone(), company.unwrap_or(ready.len()))));
             match company {
-                Some(position) => ready[position].append(batch),
+                Some(position) => {
+                    ready[position].joins_disjoint = false;
+                    ready[position].append(batch);
+                }
                 None => ready.push(batch),
             }
         }
@@ -348,6 +183,125 @@ impl Queue {
 
     /// The time at which a batch becomes ready at the latest.
     pub fn next_at(&self) -> Option<Now> {
-        self.next_at
+        let closes_at = self.delay.until(DelayClass::Writes).filter(|_| !self.open.is_empty());
+        self.next_at.into_iter().chain(closes_at).min()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use nodesync_store::slot::slot_number;
+    use nodesync_store::testing::requests;
+
+    use super::*;
+    use crate::commit_delay::DELAY_MAX;
+    use crate::speculation::Work;
+
+    const SIBLINGS_MIN: usize = 3;
+    const START: Now = Now(1_000);
+
+    /// Each hash tag has its own group.
+    fn owner(slot: u16) -> GroupId {
+        let tags = [b"a", b"b", b"c"].map(|tag| slot_number(tag));
+        GroupId(1 + tags.iter().position(|it| *it == slot).unwrap() as u32)
+    }
+
+    /// Queues these requests, which get their positions as numbers.
+    fn push(queue: &mut Queue, lines: &[impl AsRef<str>]) {
+        for (number, line) in (0..).zip(lines) {
+            let work = Work::Commands(vec![requests::encoded(line.as_ref()).into()]);
+            queue.push(Batch::of(START, number, work, START + WAIT_MAX));
+        }
+    }
+
+    /// Queues this many MSETs of different keys, whose names begin with `name`.
+    fn push_disjoint(queue: &mut Queue, name: &str, count: usize) {
+        let line = |nth| format!("MSET {name}{nth}{{a}} 1 {name}{nth}{{b}} 1");
+        push(queue, &Vec::from_iter((0..count).map(line)));
+    }
+
+    /// The numbers of the requests in each batch that begins at this time.
+    fn begun(queue: &mut Queue, now: Now) -> Vec<Vec<u64>> {
+        let numbers = |batch: Batch| batch.requests.iter().map(|(number, _)| *number).collect();
+        let mut all: Vec<Vec<u64>> =
+            queue.take_ready(now, owner).into_iter().map(numbers).collect();
+        all.sort();
+        all
+    }
+
+    fn batches_of(lines: &[&str]) -> Vec<Vec<u64>> {
+        let mut queue = Queue::new(SIBLINGS_MIN);
+        push(&mut queue, lines);
+        begun(&mut queue, START)
+    }
+
+    #[test]
+    fn only_short_blind_writes_for_the_same_groups_join_disjoint_ones() {
+        let first = "MSET x{a} 1 x{b} 1";
+        assert_eq!(batches_of(&[first, "MSET y{b} 1 y{a} 1"]), [[0, 1]]);
+        let long = format!("MSET y{{a}} {} y{{b}} 1", "v".repeat(64 << 10));
+        let others = [
+            "MSET y{a} 1 y{c} 1",
+            "MSETNX y{a} 1 y{b} 1",
+            "MGET y{a} y{b}",
+            "DEL y{a} y{b}",
+            &long,
+        ];
+        for other in others {
+            assert_eq!(batches_of(&[first, other]), [[0], [1]], "{other:.30}");
+        }
+        assert_eq!(batches_of(&["SET x{a} 1", "SET y{a} 1"]), [[0], [1]]);
+    }
+
+    #[test]
+    fn a_full_batch_is_followed_by_another_one() {
+        let lines = ["x", "y", "z"]
+            .map(|key| format!("MSET {key}{{a}} {} {key}{{b}} 1", "v".repeat(30 << 10)));
+        assert_eq!(batches_of(&lines.each_ref().map(String::as_str)), [vec![0, 1], vec![2]]);
+    }
+
+    #[test]
+    fn requests_that_share_a_key_take_no_other_company() {
+        let lines = ["MSET x{a} 1 x{b} 1", "MSET y{a} 1 y{b} 1", "MGET x{a} z{b}"];
+        assert_eq!(batches_of(&lines), [vec![0, 2], vec![1]]);
+    }
+
+    #[test]
+    fn a_write_waits_only_behind_many_others_and_not_for_long() {
+        let mut queue = Queue::new(SIBLINGS_MIN);
+        for nth in 0..SIBLINGS_MIN {
+            push_disjoint(&mut queue, &nth.to_string(), 1);
+            assert_eq!(begun(&mut queue, START), [[0]]);
+        }
+        push_disjoint(&mut queue, "late", 1);
+        assert!(begun(&mut queue, START).is_empty());
+        assert_eq!(queue.next_at(), Some(START + DELAY_MAX));
+        assert_eq!(begun(&mut queue, START + DELAY_MAX), [[0]]);
+        assert_eq!(queue.next_at(), None);
+    }
+
+    #[test]
+    fn the_decision_of_the_others_ends_that_wait() {
+        let mut queue = Queue::new(SIBLINGS_MIN);
+        push_disjoint(&mut queue, "early", SIBLINGS_MIN);
+        let mut early = queue.take_ready(START, owner).remove(0);
+        push_disjoint(&mut queue, "late", 2);
+        assert!(begun(&mut queue, START).is_empty());
+        queue.release(&mut early);
+        assert_eq!(begun(&mut queue, START), [[0, 1]]);
+    }
+
+    #[test]
+    fn after_a_conflict_requests_stay_apart_for_a_while() {
+        let mut queue = Queue::new(SIBLINGS_MIN);
+        push_disjoint(&mut queue, "early", 2);
+        let mut joined = queue.take_ready(START, owner).remove(0);
+        queue.release(&mut joined);
+        queue.push_apart(joined);
+        assert_eq!(begun(&mut queue, START), [[0], [1]]);
+        push_disjoint(&mut queue, "next", 2 * APART_PER_REPEAT);
+        assert_eq!(begun(&mut queue, START).len(), 2 * APART_PER_REPEAT);
+        push_disjoint(&mut queue, "late", 2);
+        assert_eq!(begun(&mut queue, START), [[0, 1]]);
     }
 }
