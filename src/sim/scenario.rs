@@ -73,6 +73,8 @@ pub enum Scenario {
     DeciderDown,
     /// Transfers from one account succeed while plain writes to it never pause.
     HotKey,
+    /// Disjoint MSETs share a transaction, and the lock on the key of one holds up no other.
+    JoinedWrites,
     /// A decider leaves only after the other groups have finished, and is not missed afterwards.
     RemovedDecider,
     /// Groups that are restored from before a removal learn of it, the removed one too.

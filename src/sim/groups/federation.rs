@@ -16,6 +16,7 @@ use super::state::ownership::OwnershipHistory;
 use super::state::past::Past;
 use super::state::removals::Removals;
 use super::state::restores::Restores;
+use super::state::setters::Setters;
 use super::state::tellers::Tellers;
 use super::state::transactions::Transactions;
 use crate::features::Feature;
@@ -52,6 +53,7 @@ pub struct Federation {
     pub past: Option<Past>,
     pub inspectors: Inspectors,
     pub tellers: Tellers,
+    pub setters: Setters,
     /// The mixed pipelines of all groups. A world borrows them for each of its steps.
     pub pipelines: Box<Pipelines>,
     pub listeners: Listeners,
@@ -71,6 +73,9 @@ impl Federation {
         let features = options.features_of(seed);
         let mut rng = Rng::new(seed);
         let mut plan = ClusterPlan::draw(&mut rng);
+        let setters = Setters::new(seed, groups, options.scenario.is_some());
+        plan.joins_eagerly =
+            setters.rng.is_some() || options.scenario == Some(Scenario::JoinedWrites);
         if let Some(scenario) = options.scenario {
             plan.tellers = match scenario {
                 Scenario::HotKey | Scenario::RestoredOwnLocks => 9,
@@ -82,6 +87,7 @@ impl Federation {
         let mut cluster = Federation {
             now: BEGINNING,
             tellers: Tellers::new(plan.tellers, groups),
+            setters,
             pipelines: workload(groups, features, 0),
             plan,
             rng,
@@ -155,6 +161,7 @@ impl Federation {
             self.judge_answers();
             self.run_backups();
             self.run_tellers();
+            self.run_setters();
             self.run_listeners();
         }
     }

@@ -22,6 +22,7 @@
 //! | `strikes` | faults that know of groups |
 //! | `inspectors` | clients that know the right reply to commands on several slots |
 //! | `tellers` | the clients of the [bank](crate::bank) |
+//! | `setters` | clients whose MSETs share transactions |
 //! | `pipeliners` | mixed pipelines on the keys of all groups |
 //! | `copies` | values that travel in parts, and their invariants |
 //! | `search` | the answers of queries across groups |
@@ -58,6 +59,7 @@
 //! With `CLUSTER` it keeps each key's order across moves. No notification comes twice.
 //! The money of the bank adds up, and each of its items is in one place. A query finds each
 //! document once, as a group has held it between request and reply, also while its slot moves.
+//! An MSET that shares a transaction is done whole or not at all, as its own reply says.
 //!
 //! **In calm.** Every order completes, and every slot is served. A dead destination locks no slot
 //! before `give`. All groups have the same metadata. No transfer starves at a hot key. All locks
@@ -94,6 +96,7 @@ mod plan;
 mod removals;
 mod scenarios;
 mod search;
+mod setters;
 mod standbys;
 mod state;
 mod strikes;

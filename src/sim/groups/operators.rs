@@ -132,6 +132,7 @@ impl Federation {
         self.restores.has_lost_users |= Some(layout.own) <= keeper;
         self.inspectors.begin_anew(place);
         self.tellers.begin_anew(place);
+        self.setters.begin_anew(place);
 
         let former = &self.worlds[place];
         let plan = former.plan().clone();

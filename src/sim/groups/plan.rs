@@ -32,6 +32,8 @@ pub struct ClusterPlan {
     pub has_flushes: bool,
     /// The number of the bank's clients.
     pub tellers: usize,
+    /// True if a blind write waits for company behind a single other one, and not only behind many.
+    pub joins_eagerly: bool,
     portion_records: u64,
     chunk_bytes: usize,
     /// The time between the faults of a group is this many times that of a single group.
@@ -62,6 +64,7 @@ impl ClusterPlan {
             fault_pause_factor: any(rng, &[1, 3, 10, 30]),
             clocks_may_run_ahead: rng.chance(1, 8),
             tellers: any(rng, &[0, 2, 3, 3, 6, 6]) as usize,
+            joins_eagerly: false,
         }
     }
 
@@ -105,6 +108,7 @@ impl ClusterPlan {
             portion_records: self.portion_records,
             chunk_bytes: if stages { self.chunk_bytes.min(60) } else { self.chunk_bytes },
             short_value_bytes: if stages { 0 } else { usual.short_value_bytes },
+            siblings_min: if self.joins_eagerly { 1 } else { usual.siblings_min },
             ..usual
         }
     }

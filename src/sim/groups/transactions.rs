@@ -7,6 +7,7 @@ use nodesync_base::types::{Entry, Payload};
 use nodesync_store::OpenTransaction;
 
 use super::federation::Federation;
+use super::setters::is_joined;
 
 const ALL_OR_NONE: &str = "each group does what the decider has decided";
 
@@ -106,6 +107,14 @@ impl Federation {
                     progress.note_branch(log, branch);
                     progress.note_end(log, entry);
                     self.check_commit(*id, prepared);
+                    if is_joined(branch) {
+                        self.coverage.count("joined writes committed");
+                    }
+                }
+                (Action::Prepare { branch, .. } | Action::Commit { branch, .. }, None)
+                    if !progress.is_committed && is_joined(branch) =>
+                {
+                    self.coverage.count("joined writes refused");
                 }
                 (Action::Finish { .. } | Action::Salvage, Some(position)) if !is_in_doubt => {
                     let is_committed = *action != Action::Finish { is_committed: false };

@@ -119,7 +119,7 @@ impl Federation {
     }
 
     /// Gives the nodes of B a bound on their memory; 0 for none.
-    fn bound_memory(&mut self, bytes: u64) {
+    pub(super) fn bound_memory(&mut self, bytes: u64) {
         let world = &mut self.worlds[B];
         // In calm, each heartbeat tells the replica of this bound, and no greedy client works.
         world.nemesis().calm_down();

@@ -6,6 +6,7 @@
 //! | `stage` | the groups A, B and C, and the means of the scripts |
 //! | `keys` | what happens to keys while their transaction is in doubt |
 //! | `failures` | deaths, outages, lost replies and restores |
+//! | `joined_writes` | MSETs of different keys that share a transaction |
 //! | `acl_files` | nodes that start with differing ACL files |
 //! | `policy_edits` | nodes that start with differing eviction policies |
 //! | `cutoffs` | older and newer documents at groups whose clocks differ |
@@ -30,6 +31,7 @@ mod cold_replies;
 mod costs;
 mod cutoffs;
 mod failures;
+mod joined_writes;
 mod keys;
 mod lexicon;
 mod memory_waits;
@@ -99,6 +101,7 @@ impl Federation {
             Scenario::Deaths => self.kill_at_each_step(),
             Scenario::DeciderDown => self.take_quorum_of_decider(),
             Scenario::HotKey => self.compete_for_hot_key(),
+            Scenario::JoinedWrites => self.join_writes(),
             Scenario::RemovedDecider => self.remove_decider(),
             Scenario::RestoredBeforeRemoval => self.restore_from_before_removal(),
             Scenario::WaitOrder => self.wait_in_order(),

@@ -8,5 +8,6 @@ pub mod ownership;
 pub mod past;
 pub mod removals;
 pub mod restores;
+pub mod setters;
 pub mod tellers;
 pub mod transactions;
