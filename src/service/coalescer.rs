@@ -529,7 +529,7 @@ impl Coalescer {
         mut cancel: impl FnMut(RequestHandle) -> Option<Answer>,
     ) -> Answers {
         let mut answers = Answers::default();
-        // Tickets and deadlines grow together, apart from the length of a loop's turn.
+        // Tickets and deadlines grow together.
         let all = self.waiting.iter_mut().flatten().filter(|it| it.may_time_out);
         for waiting in all.take_while(|it| it.reply_to.deadline <= now) {
             waiting.may_time_out = false;

@@ -344,7 +344,7 @@ impl ServingLoop<'_> {
 
     /// Passes the requests that are due to the core, and takes the answers that come at once.
     fn ask_core(&mut self, registry: &Registry) {
-        self.shared.core.ask_coalesced(&self.shared.coalescer, self.turn.now);
+        self.shared.core.ask_coalesced(&self.shared.coalescer);
         self.unasked_bytes = 0;
         self.take_mail(registry);
     }

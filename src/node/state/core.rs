@@ -352,12 +352,13 @@ impl Core {
         self.turn(|shell, now| ask_all(shell, now, requests))
     }
 
-    /// Passes the coalesced requests that are due at `now` to the shell, in one turn.
-    pub fn ask_coalesced(&self, coalescer: &Mutex<Coalescer>, now: Now) {
+    /// Passes the coalesced requests that are due to the shell, in one turn.
+    pub fn ask_coalesced(&self, coalescer: &Mutex<Coalescer>) {
         let mut rest = None;
         let mut coalescer = coalescer.lock();
         coalescer.set_cluster(&self.store, self.level());
-        coalescer.ask(now, |requests| {
+        // Not the time of the loop's turn: a long one would shorten the time-outs of other loops.
+        coalescer.ask(self.clock.now(), |requests| {
             let (handles, rest_of_turn) =
                 self.under_lock(usize::MAX, |shell, now| ask_all(shell, now, requests));
             rest = Some(rest_of_turn);

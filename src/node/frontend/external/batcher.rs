@@ -132,7 +132,7 @@ impl ExternalBatcher {
                     return BatcherNext::Yield;
                 }
                 self.has_yielded = false;
-                core.ask_coalesced(coalescer, now);
+                core.ask_coalesced(coalescer);
             } else if self.mailbox.may_sleep() {
                 return BatcherNext::Wait(deadline.map(|at| self.shared.clock.instant(at)));
             }

@@ -158,7 +158,7 @@ impl<'a> Player<'a> {
                     self.join(client);
                 }
             }
-            core.ask_coalesced(self.coalescer, core.now());
+            core.ask_coalesced(self.coalescer);
             // Without an open request, the deadline belongs to the other player.
             let deadline = self.coalescer.lock().deadline(self.io_loop);
             if let Some(deadline) = deadline.filter(|_| self.open.iter().any(Option::is_some)) {
