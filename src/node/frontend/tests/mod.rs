@@ -35,7 +35,11 @@ const WAIT_MAX: Duration = Duration::from_secs(30);
 /// Starts a node with one loop, so that all clients meet there. A request is cancelled after
 /// `timeout`.
 fn start_loop(dir: &Path, timeout: Duration) -> Node {
-    let config = config(dir, &["--io", "poll", "--io-loops", "1"]);
+    start_loops(dir, timeout, "1")
+}
+
+fn start_loops(dir: &Path, timeout: Duration, loops: &str) -> Node {
+    let config = config(dir, &["--io", "poll", "--io-loops", loops]);
     let node = start_as(Config { request_timeout: timeout, ..config });
     wait_until_it_serves(&node.shared);
     node
@@ -182,9 +186,18 @@ fn stay(shared: &Shared, name: &str, rng: &mut Rng) {
 
 #[test]
 fn every_client_gets_its_own_replies_in_order_beside_those_that_vanish_trickle_and_half_close() {
+    serve_all_kinds_of_clients("1");
+}
+
+#[test]
+fn the_clients_of_loops_that_share_their_batches_get_their_own_replies_too() {
+    serve_all_kinds_of_clients("4");
+}
+
+fn serve_all_kinds_of_clients(loops: &str) {
     const CLIENTS: u64 = 320;
     let scratch = tempfile::tempdir().unwrap();
-    let node = start_loop(scratch.path(), WAIT_MAX);
+    let node = start_loops(scratch.path(), WAIT_MAX, loops);
     let shared = &node.shared;
     let together = Barrier::new(CLIENTS as usize);
     scope(|scope| {
