@@ -32,7 +32,7 @@ use nodesync_store::Store;
 use self::split::SplittingInbox;
 pub use self::split::{LoopClient, RequestTag, Requester, SharedAnswer, SharedInbox};
 use super::commit_delay::{CommitDelay, DelayClass, SIBLINGS_MIN};
-use super::completion::{Answer, Answers, Inbox, ReplyTo, Ticket};
+use super::completion::{Answer, Inbox, ReplyTo, Ticket};
 use super::forwarded::ForwardedRequest;
 use super::shell::{Request, RequestHandle};
 
@@ -520,25 +520,18 @@ impl Coalescer {
         Some(SharedAnswer { requesters, answer })
     }
 
-    /// Cancels the requests whose time is over at `now`, each by `cancel`. The caller delivers
-    /// their answers.
+    /// Takes the requests whose time is over at `now`. The caller cancels each one, and delivers
+    /// the answer of that, if there is one. Otherwise another answer is on its way to the inboxes.
     #[must_use = "their clients wait"]
-    pub fn cancel_overdue(
-        &mut self,
-        now: Now,
-        mut cancel: impl FnMut(RequestHandle) -> Option<Answer>,
-    ) -> Answers {
-        let mut answers = Answers::default();
+    pub fn take_overdue(&mut self, now: Now) -> Vec<(RequestHandle, ReplyTo)> {
+        let mut overdue = Vec::new();
         // Tickets and deadlines grow together.
         let all = self.waiting.iter_mut().flatten().filter(|it| it.may_time_out);
         for waiting in all.take_while(|it| it.reply_to.deadline <= now) {
             waiting.may_time_out = false;
-            // `None`: another answer is on its way to the inboxes.
-            if let Some(answer) = cancel(waiting.handle) {
-                answers.push(waiting.reply_to.clone(), answer);
-            }
+            overdue.push((waiting.handle, waiting.reply_to.clone()));
         }
-        answers
+        overdue
     }
 
     /// The time until which a loop may sleep: then a request is overdue, or the delay of one of its

@@ -15,7 +15,7 @@ use nodesync_base::clock::Now;
 /// A request waits while at least this many clients are under way.
 pub(super) const SIBLINGS_MIN: usize = 16;
 
-/// It waits at most until this time after the latest request.
+/// It waits at most until this time after the latest request that has not passed a delay.
 pub(super) const DELAY_MAX: Duration = Duration::from_millis(2);
 
 /// With this many times as many clients under way, the node has a crowd, …
@@ -55,9 +55,13 @@ impl CommitDelay {
 
     /// Notes a request of this many clients.
     pub fn sent(&mut self, class: DelayClass, now: Now, clients: usize) {
+        let is_delaying = self.until(class).is_some_and(|until| now < until);
         let siblings = &mut self.classes[class as usize];
         siblings.clients += clients;
-        siblings.sent_at = now;
+        // Large requests pass a running delay. If they renewed it, a small one could wait for ever.
+        if !is_delaying {
+            siblings.sent_at = now;
+        }
         if siblings.clients >= CROWD_FACTOR * self.siblings_min {
             siblings.crowded_until = now + CROWD_STAYS;
         }
@@ -140,6 +144,15 @@ mod tests {
         let mut coalescer = with_writers(SIBLINGS_MIN);
         coalescer.add(requester(100, 1), write(9));
         assert_eq!(coalescer.deadline(0), Some(START + DELAY_MAX));
+        assert_eq!(ask(&mut coalescer, START + DELAY_MAX), 1);
+    }
+
+    #[test]
+    fn long_writes_that_pass_it_do_not_prolong_its_delay() {
+        let mut coalescer = with_writers(SIBLINGS_MIN);
+        coalescer.add(requester(100, 1), write(9));
+        coalescer.add(requester(101, 1), write(LONG_BATCH_BYTES));
+        assert_eq!(ask(&mut coalescer, START + DELAY_MAX / 2), 1);
         assert_eq!(ask(&mut coalescer, START + DELAY_MAX), 1);
     }
 

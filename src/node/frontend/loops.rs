@@ -322,7 +322,7 @@ impl ServingLoop<'_> {
         }
         self.served = ready;
         self.run_filled();
-        self.cancel_overdue();
+        self.shared.core.cancel_overdue(&self.shared.coalescer, self.turn.now);
         if self.due_clients().is_none_or(|clients| self.gathering.goes_on(clients)) {
             return;
         }
@@ -347,14 +347,6 @@ impl ServingLoop<'_> {
         self.shared.core.ask_coalesced(&self.shared.coalescer);
         self.unasked_bytes = 0;
         self.take_mail(registry);
-    }
-
-    /// Cancels overdue requests. Their clients learn whether the request is certainly not done, or
-    /// may be done.
-    fn cancel_overdue(&self) {
-        let Shared { coalescer, core, .. } = &**self.shared;
-        let mut answers = coalescer.lock().cancel_overdue(self.turn.now, |it| core.cancel(it));
-        answers.deliver();
     }
 
     /// Reads once from a client, if the client waits for bytes.

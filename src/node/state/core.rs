@@ -371,6 +371,19 @@ impl Core {
         }
     }
 
+    /// Cancels the coalesced requests that are overdue at `now`. Their clients learn whether the
+    /// request is certainly not done, or may be done.
+    pub fn cancel_overdue(&self, coalescer: &Mutex<Coalescer>, now: Now) {
+        let overdue = coalescer.lock().take_overdue(now);
+        let mut answers = Answers::default();
+        for (handle, reply_to) in overdue {
+            if let Some(answer) = self.cancel(handle) {
+                answers.push(reply_to, answer);
+            }
+        }
+        answers.deliver();
+    }
+
     /// Passes one request to the shell and waits for the answer. At `deadline` it cancels the
     /// request; the answer then says whether the request is certainly not done or may be done.
     pub fn ask_and_wait(&self, request: Request, waiter: &Arc<Waiter>, deadline: Now) -> Answer {

@@ -208,8 +208,9 @@ fn a_shared_request_is_cancelled_once_and_each_client_gets_one_answer() {
     assert_eq!(loops.take_mail(0), ["0: MayRead"]);
 
     let (overdue, refusal) = (Now(0) + TIMEOUT, Rejected::NoLeader.into());
-    loops.0.cancel_overdue(overdue, |_| Some(Answer::Unserved(refusal))).deliver();
-    assert!(loops.0.cancel_overdue(overdue, |_| panic!("cancelled twice")).is_empty());
+    let [(_, reply_to)] = &loops.0.take_overdue(overdue)[..] else { panic!("not overdue") };
+    reply_to.inbox.put(reply_to.ticket, Answer::Unserved(refusal));
+    assert!(loops.0.take_overdue(overdue).is_empty());
     assert!(loops.take_mail(0).is_empty());
     assert_eq!(loops.take_mail(1), ["0: MayRead"]);
 }

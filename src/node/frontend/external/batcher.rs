@@ -118,8 +118,7 @@ impl ExternalBatcher {
             let now = self.shared.clock.now();
             self.take_mail();
             let Shared { coalescer, core, .. } = &*self.shared;
-            let mut cancelled = coalescer.lock().cancel_overdue(now, |it| core.cancel(it));
-            cancelled.deliver();
+            core.cancel_overdue(coalescer, now);
             let (is_due, clients, deadline) = {
                 let coalescer = coalescer.lock();
                 (coalescer.is_due(now), coalescer.gathered(), coalescer.deadline(self.io_loop))

@@ -167,8 +167,7 @@ impl<'a> Player<'a> {
                 self.idle.poll.poll(&mut events, Some(wait_max)).unwrap();
             }
             late += self.take_mail();
-            let now = core.now();
-            self.coalescer.lock().cancel_overdue(now, |handle| core.cancel(handle)).deliver();
+            core.cancel_overdue(self.coalescer, core.now());
         }
         late
     }

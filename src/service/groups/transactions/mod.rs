@@ -86,7 +86,9 @@ impl Coordinator {
     pub fn take(&mut self, cx: &Context<'_>, request: u64, work: Work, deadline: Now) {
         let now = cx.node.now();
         let pauses = &cx.hints.pauses;
-        let batch = Batch::of(now, request, work, deadline);
+        let mut batch = Batch::of(now, request, work, deadline);
+        // Beside undrained eventual writes this node's group must be asked, which parts a batch.
+        batch.joins_disjoint &= cx.node.store().slots.overlaid() == 0;
         let mut wait = pauses.wait(now, cx.settings.request_timeout, &|it| batch.may_write(it));
         match wait.next_at(now, pauses) {
             Some(_) => self.paused.push((batch, wait)),
