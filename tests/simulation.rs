@@ -138,7 +138,7 @@ type Path = (&'static str, fn(&Coverage) -> u64);
 
 /// Paths that a later change must not lose unnoticed: without them the simulator would still pass,
 /// and try less.
-const PATHS: [Path; 15] = [
+const PATHS: [Path; 16] = [
     ("a node has woken a client", |c| c.wake_ups),
     ("a read has waited for a tick", |c| c.reads_after_ticks),
     ("a leader has broadcast its commit index", |c| c.commit_broadcasts),
