@@ -20,16 +20,18 @@ build() {
     done
 }
 
-# build_commit COMMIT: prints the path of that commit's release program, which it builds only once.
+# build_commit COMMIT [FEATURE]: prints the path of that commit's release program, which it builds only once. With a
+# feature, the program has no other.
 build_commit() {
     local root commit program source status
     root=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
     commit=$(git -C "$root" rev-parse --verify --short=7 "$1^{commit}") || return
-    program=${CARGO_TARGET_DIR:-$root/target}/baselines/$commit
+    program=${CARGO_TARGET_DIR:-$root/target}/baselines/$commit${2:+-$2}
     if [ ! -x "$program" ]; then
         source=$(mktemp -d) status=0
         git -C "$root" archive "$commit" | tar -x -C "$source" &&
-            CARGO_TARGET_DIR=$source/target cargo build --release --manifest-path "$source/Cargo.toml" &&
+            CARGO_TARGET_DIR=$source/target cargo build --release --manifest-path "$source/Cargo.toml" \
+                ${2:+--no-default-features --features "$2"} &&
             install -D "$source/target/release/nodesync" "$program" || status=$?
         rm -rf "$source"
         ((status == 0)) || return "$status"
