@@ -138,7 +138,7 @@ type Path = (&'static str, fn(&Coverage) -> u64);
 
 /// Paths that a later change must not lose unnoticed: without them the simulator would still pass,
 /// and try less.
-const PATHS: [Path; 16] = [
+const PATHS: [Path; 15] = [
     ("a node has woken a client", |c| c.wake_ups),
     ("a read has waited for a tick", |c| c.reads_after_ticks),
     ("a leader has broadcast its commit index", |c| c.commit_broadcasts),
@@ -150,7 +150,6 @@ const PATHS: [Path; 16] = [
     ("a node has popped for a client that waits", |c| c.popped),
     ("a script has ended", |c| c.scripts),
     ("requests of several clients were coalesced", |c| c.coalesced),
-    ("several loops have shared a request", |c| c.shared_by_loops),
     ("a loop has answered its clients", |c| c.answered_by_loops),
     ("a thread has answered its client", |c| c.answered_by_threads),
     ("eventual writes were stamped in parts", |c| c.stamped_in_parts),
@@ -203,7 +202,8 @@ fn workers_at_all_nodes_share_jobs() {
 #[test]
 #[ignore = "long: .ci/run"]
 fn slow_scripts_and_functions_keep_the_promises_while_loops_delay_commits() {
-    take_paths("functions,slow-scripts,commit-delays", &[]);
+    let shared: Path = ("several loops have shared a request", |c| c.shared_by_loops);
+    take_paths("functions,slow-scripts,commit-delays", &[shared]);
 }
 
 #[test]

@@ -224,14 +224,8 @@ const EXCEPTIONS: &[Exception] = &[
     except(
         PURITY,
         "src/raft/replica/eventual/outbox.rs",
-        "std::collections::HashMap",
-        "seeded by the replica's own generator, which is an input",
-    ),
-    except(
-        PURITY,
-        "src/raft/replica/eventual/outbox.rs",
         "foldhash::fast::FixedState",
-        "the hash function of that table",
+        "seeded by the replica's own generator, which is an input",
     ),
     except(PURITY, "src/service/", "std::sync::Arc", "shared values, no shared state"),
     except(

@@ -26,7 +26,7 @@ use nodesync::service::groups::{Addressed, Response};
 use nodesync::service::{DelegatedCalls, LeaderReport};
 use nodesync::store::{Promises, Snapshot, Writer};
 use nodesync::types::{
-    Entry, Founding, Level, Members, NodeId, Outcome, Proposal, RequestId, UnixTime,
+    Entry, Founding, Level, Members, NodeId, Outcome, Payload, Proposal, RequestId, UnixTime,
 };
 use nodesync::wire::handshake::{self, Acceptor, Credentials, Dialer, HandshakeError, groups};
 use nodesync::wire::{self, Frame, LongMessage};
@@ -143,7 +143,13 @@ fn recode(form: &str, bytes: &[u8]) -> Result<Sample, Malformed> {
             let (frame, mut again) = (Bytes::copy_from_slice(bytes), Vec::new());
             let entry = Entry::decode(&mut Reader::new(&frame), &frame)?;
             entry.encode(&mut again);
-            Ok(Sample::new(form, again, &entry))
+            let mut sample = Sample::new(form, again, &entry);
+            // An entry keeps short writes as bytes, and their meaning must not change either.
+            if let Payload::Merge(writes) = &entry.payload {
+                let records = format!("{:?}", writes.to_records());
+                sample.value = sample.value.replace(&format!("{writes:?}"), &records);
+            }
+            Ok(sample)
         }
         "command" => {
             let command = Command::decode(&mut Reader::new(bytes))?;

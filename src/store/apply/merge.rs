@@ -1,12 +1,9 @@
 //! Merges eventual writes into the base: the write with the highest version wins.
 
-use std::array;
-
 use nodesync_base::types::{LoggedWrites, Record};
 use nodesync_commands::Event;
 
 use super::keyspace::BatchKeyspace;
-use crate::read::prefetch::GROUP;
 use crate::records::slot::{database_of, slot_of};
 
 /// The result of a merged write.
@@ -25,16 +22,9 @@ pub(crate) enum Merged {
 impl BatchKeyspace<'_> {
     /// Merges the writes of an entry in order, and calls `count` with the result of each.
     pub fn merge_all(&mut self, writes: &LoggedWrites, mut count: impl FnMut(Merged)) {
-        let mut rest = writes.iter();
-        while rest.len() > 0 {
-            let len = rest.len().min(GROUP);
-            let group: [_; GROUP] = array::from_fn(|_| rest.next());
-            let keys = group.each_ref().map(|write| write.as_ref().map_or(&[][..], |it| it.key()));
-            self.store.prefetcher().prefetch_keys(&keys[..len]);
-            for write in group.iter().flatten() {
-                let record = write.to_record(self.spare.take());
-                count(self.merge(record));
-            }
+        for write in self.store.prefetcher().prefetched(writes) {
+            let record = write.to_record(self.spare.take());
+            count(self.merge(record));
         }
     }
 

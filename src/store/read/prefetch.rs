@@ -8,7 +8,7 @@ use std::borrow::Borrow;
 use std::hint::black_box;
 use std::ops::BitXor;
 
-use nodesync_base::types::Record;
+use nodesync_base::types::{LoggedWrite, LoggedWrites, Record};
 use nodesync_base::values::{self, PrefetchHint};
 use nodesync_commands::Command;
 
@@ -40,6 +40,18 @@ impl<'a> Prefetcher<'a> {
     #[inline]
     pub(crate) fn new(slots: &'a Slots, published: &'a Published) -> Prefetcher<'a> {
         Prefetcher { slots, published }
+    }
+
+    /// Visits the writes, each once the record that it may replace is in the cache.
+    pub(crate) fn prefetched(self, writes: &LoggedWrites) -> impl Iterator<Item = LoggedWrite<'_>> {
+        let mut rest = writes.iter();
+        (0..rest.len().div_ceil(GROUP)).flat_map(move |_| {
+            let len = rest.len().min(GROUP);
+            let group: [_; GROUP] = array::from_fn(|_| rest.next());
+            let keys = group.map(|write| write.map_or(&[][..], |write| write.key()));
+            self.prefetch_keys(&keys[..len]);
+            group.into_iter().flatten()
+        })
     }
 
     /// Brings these slots into the cache, without their records.

@@ -181,8 +181,8 @@ fn number(outcome: &Outcome) -> u64 {
     }
 }
 
-/// Lets pairs of players with time-outs of up to `scale` times 10 ms race the node. Returns for each the
-/// number of requests that were served, cancelled, and answered after that.
+/// Lets pairs of players with time-outs of up to `scale` times 10 ms race the node. Returns for
+/// each the number of requests that were served, cancelled, and answered after that.
 fn race(scale: u64) -> Vec<(u64, u64, usize)> {
     in_time("all is settled", move || {
         let micros = [0, 300, 1_000, 2_000, 3_000, 5_000, 10_000];
