@@ -81,6 +81,17 @@ impl Sample {
         Sample { form: form.into(), bytes, level: None, value: format!("{value:?}") }
     }
 
+    /// Shows the merged writes of these entries as records. An entry keeps short ones as bytes.
+    fn with_records(mut self, entries: &[Entry]) -> Sample {
+        for entry in entries {
+            if let Payload::Merge(writes) = &entry.payload {
+                let records = format!("{:?}", writes.to_records());
+                self.value = self.value.replace(&format!("{writes:?}"), &records);
+            }
+        }
+        self
+    }
+
     /// The variants in the value, each with its place: `Set.when=Absent`.
     fn variants(&self) -> BTreeSet<String> {
         let (mut variants, mut places) = (BTreeSet::new(), vec![self.form.clone()]);
@@ -143,13 +154,7 @@ fn recode(form: &str, bytes: &[u8]) -> Result<Sample, Malformed> {
             let (frame, mut again) = (Bytes::copy_from_slice(bytes), Vec::new());
             let entry = Entry::decode(&mut Reader::new(&frame), &frame)?;
             entry.encode(&mut again);
-            let mut sample = Sample::new(form, again, &entry);
-            // An entry keeps short writes as bytes, and their meaning must not change either.
-            if let Payload::Merge(writes) = &entry.payload {
-                let records = format!("{:?}", writes.to_records());
-                sample.value = sample.value.replace(&format!("{writes:?}"), &records);
-            }
-            Ok(sample)
+            Ok(Sample::new(form, again, &entry).with_records(&[entry]))
         }
         "command" => {
             let command = Command::decode(&mut Reader::new(bytes))?;
@@ -205,7 +210,11 @@ fn recode_frame(bytes: &[u8]) -> Result<Sample, Malformed> {
         Frame::AccessHints(batch) => wire::encode_hints(batch, &mut again),
         Frame::Repair(message) => wire::encode_repair(message, &mut again),
     }
-    Ok(Sample::new("frame", again.split_off(FRAME_HEAD_LEN), &frame))
+    let entries = match &frame {
+        Frame::Message(_, Message::Append(append)) => &append.entries[..],
+        _ => &[],
+    };
+    Ok(Sample::new("frame", again.split_off(FRAME_HEAD_LEN), &frame).with_records(entries))
 }
 
 fn envelope(term: u64, message: Message) -> Envelope {
