@@ -24,12 +24,30 @@ fn run_at(writer: &mut Writer, requests: &str, time: u64) {
 }
 
 fn apply_at(writer: &mut Writer, commands: Vec<u8>, time: u64) {
+    writer.apply(&next_entry(writer, commands, time), true).unwrap();
+}
+
+fn next_entry(writer: &Writer, commands: Vec<u8>, time: u64) -> Entry {
     let index = writer.applied().index + 1;
     let id = RequestId { node: NodeId(1), boot: 1, seq: index };
     let proposal = Proposal { id, floor: index, commands: commands.into() };
     let stamp = Stamp::new(writer.latest().version.next_of_log(), UnixTime(time));
-    let entry = Entry { index, term: 1, payload: Payload::Batch { stamp, proposal } };
-    writer.apply(&entry, true).unwrap();
+    Entry { index, term: 1, payload: Payload::Batch { stamp, proposal } }
+}
+
+#[test]
+fn an_expired_document_is_overdue_until_the_entry_with_that_time_has_ended() {
+    let (mut writer, clock) = (writer(), UnixTime(2_000));
+    run_at(&mut writer, &format!("{CREATE} ; HSET doc:1 n 1 ; PEXPIRE doc:1 50"), 1_000);
+    let (store, midway) = (writer.store(), std::cell::Cell::new(None));
+    let name = b"docs";
+    assert!(store.index_has_overdue(name, clock));
+
+    let entry = next_entry(&writer, encoded("SET other 1"), clock.0);
+    let look = |_: crate::WaitFor<'_>| midway.set(Some(store.index_has_overdue(name, clock)));
+    writer.apply_throttled(&entry, true, Some(&look)).unwrap();
+    assert_eq!(midway.get(), Some(true));
+    assert!(!store.index_has_overdue(name, clock));
 }
 
 #[derive(Clone, Debug)]
