@@ -17,7 +17,7 @@
 mod split;
 
 use std::cell::Cell;
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
@@ -32,7 +32,7 @@ use nodesync_store::Store;
 use self::split::SplittingInbox;
 pub use self::split::{LoopClient, RequestTag, Requester, SharedAnswer, SharedInbox};
 use super::commit_delay::{CommitDelay, DelayClass, SIBLINGS_MIN};
-use super::completion::{Answer, Inbox, ReplyTo, Ticket};
+use super::completion::{Answer, Answers, Inbox, ReplyTo, Ticket};
 use super::forwarded::ForwardedRequest;
 use super::shell::{Request, RequestHandle};
 
@@ -169,10 +169,27 @@ struct Waiting {
     /// The clients of the loops that have not taken their shares.
     requesters: Vec<Requester>,
     reply_to: ReplyTo,
-    /// False for a request with a time-out of its own, and after a cancellation.
-    may_time_out: bool,
     /// The length of its writes.
     bytes: usize,
+}
+
+/// Requests whose time is over. They are apart from the coalescer, so that no loop waits for it
+/// while they are cancelled.
+#[must_use = "their clients wait"]
+pub struct OverdueRequests(Vec<(RequestHandle, ReplyTo)>);
+
+impl OverdueRequests {
+    /// Cancels each request, and returns the answers of that. If `cancel` has none, another answer
+    /// is on its way to the inboxes.
+    pub fn cancel(self, mut cancel: impl FnMut(RequestHandle) -> Option<Answer>) -> Answers {
+        let mut answers = Answers::default();
+        for (handle, reply_to) in self.0 {
+            if let Some(answer) = cancel(handle) {
+                answers.push(reply_to, answer);
+            }
+        }
+        answers
+    }
 }
 
 /// A loop whose clients use the coalescer.
@@ -191,9 +208,10 @@ pub struct Coalescer {
     write_bytes: usize,
     /// Not sent yet.
     coalesced: Vec<Coalesced>,
-    /// By ticket, from `first` on; `None` once the request has its answer.
-    waiting: VecDeque<Option<Waiting>>,
-    first: Ticket,
+    waiting: BTreeMap<Ticket, Waiting>,
+    /// Those of them that may still time out. Tickets and deadlines grow together.
+    timed: BTreeSet<Ticket>,
+    next_ticket: Ticket,
     timeout: Duration,
     bytes_max: usize,
     commands_max: usize,
@@ -209,8 +227,9 @@ impl Coalescer {
             has_boundaries: false,
             write_bytes: 0,
             coalesced: Vec::new(),
-            waiting: VecDeque::new(),
-            first: 0,
+            waiting: BTreeMap::new(),
+            timed: BTreeSet::new(),
+            next_ticket: 0,
             timeout,
             bytes_max: limits.batch_bytes_max,
             commands_max: limits.batch_commands_max,
@@ -233,18 +252,13 @@ impl Coalescer {
 
     /// True if an answer belongs to a request that waits here.
     pub fn is_addressed(&self, reply_to: &ReplyTo) -> bool {
-        let mut all = self.waiting.iter().flatten().map(|waiting| &waiting.reply_to);
-        all.any(|it| it.ticket == reply_to.ticket && Arc::ptr_eq(&it.inbox, &reply_to.inbox))
+        let waiting = self.waiting.get(&reply_to.ticket);
+        waiting.is_some_and(|it| Arc::ptr_eq(&it.reply_to.inbox, &reply_to.inbox))
     }
 
     /// The number of clients that still wait for the answer to a request.
     pub fn clients_awaiting(&self, ticket: Ticket) -> usize {
-        let waiting = self.position(ticket).and_then(|at| self.waiting.get(at)?.as_ref());
-        waiting.map_or(0, |waiting| waiting.requesters.len())
-    }
-
-    fn position(&self, ticket: Ticket) -> Option<usize> {
-        usize::try_from(ticket.checked_sub(self.first)?).ok()
+        self.waiting.get(&ticket).map_or(0, |waiting| waiting.requesters.len())
     }
 
     /// Notes the state of the cluster. Only among several groups does a log refuse commands.
@@ -385,7 +399,7 @@ impl Coalescer {
     /// client at its place.
     pub fn forget(&mut self, client: LoopClient) {
         let unsent = self.coalesced.iter_mut().map(|it| &mut it.requesters);
-        let sent = self.waiting.iter_mut().flatten().map(|it| &mut it.requesters);
+        let sent = self.waiting.values_mut().map(|it| &mut it.requesters);
         for requester in unsent.chain(sent).flatten().filter(|it| it.client == client) {
             requester.client.key = GONE;
         }
@@ -437,11 +451,10 @@ impl Coalescer {
             return;
         }
         let deadline = now + self.timeout;
-        let tickets = self.first + self.waiting.len() as Ticket..;
         let (mut requests, mut sent) = (Vec::new(), Vec::new());
         let before = self.delay;
         let due = self.coalesced.extract_if(.., |it| it.is_due(now, &before));
-        for (ticket, coalesced) in tickets.zip(due) {
+        for (ticket, coalesced) in (self.next_ticket..).zip(due) {
             let (class, Coalesced { contents, requesters }) = (coalesced.class(), coalesced);
             if let Some(class) = class {
                 self.delay.sent(class, now, requesters.len());
@@ -460,10 +473,7 @@ impl Coalescer {
             };
             let reply_to = ReplyTo { inbox: inbox_for(&self.loops, &requesters), ticket, deadline };
             requests.push((request, reply_to.clone()));
-            // The shell's handle takes the place of this one.
-            let handle = RequestHandle::Forwarded;
-            let waiting =
-                Waiting { handle, class, requesters, reply_to, may_time_out: false, bytes };
+            let waiting = move |handle| Waiting { handle, class, requesters, reply_to, bytes };
             sent.push((waiting, has_boundaries));
         }
         // Answers may be in the inboxes before `ask` returns. Nothing is lost: a loop needs the
@@ -471,11 +481,16 @@ impl Coalescer {
         let handles = ask(requests);
         debug_assert_eq!(handles.len(), sent.len());
         for (handle, (waiting, has_boundaries)) in handles.into_iter().zip(sent) {
+            let waiting = waiting(handle);
             if let RequestHandle::Write(id) = handle {
                 self.note_parts(id.seq, &waiting.requesters, has_boundaries);
             }
-            let may_time_out = handle != RequestHandle::Forwarded;
-            self.waiting.push_back(Some(Waiting { handle, may_time_out, ..waiting }));
+            // A forwarded request has a time-out of its own.
+            if handle != RequestHandle::Forwarded {
+                self.timed.insert(self.next_ticket);
+            }
+            self.waiting.insert(self.next_ticket, waiting);
+            self.next_ticket += 1;
         }
     }
 
@@ -498,9 +513,7 @@ impl Coalescer {
         ticket: Ticket,
         answer: Answer,
     ) -> Option<SharedAnswer> {
-        let at = self.position(ticket)?;
-        let slot = self.waiting.get_mut(at)?;
-        let waiting = slot.as_mut()?;
+        let waiting = self.waiting.get_mut(&ticket)?;
         let (class, own) = (waiting.class, of_loop(&waiting.requesters, io_loop));
         let requesters = if own.is_empty() {
             return None;
@@ -509,9 +522,9 @@ impl Coalescer {
             requesters.extend(waiting.requesters.drain(own));
             requesters
         } else {
-            let Waiting { requesters, bytes, .. } = slot.take()?;
+            let Waiting { requesters, bytes, .. } = self.waiting.remove(&ticket)?;
             self.write_bytes -= bytes;
-            self.forget_answered();
+            self.timed.remove(&ticket);
             requesters
         };
         if let Some(class) = class {
@@ -520,28 +533,27 @@ impl Coalescer {
         Some(SharedAnswer { requesters, answer })
     }
 
-    /// Takes the requests whose time is over at `now`. The caller cancels each one, and delivers
-    /// the answer of that, if there is one. Otherwise another answer is on its way to the inboxes.
-    #[must_use = "their clients wait"]
-    pub fn take_overdue(&mut self, now: Now) -> Vec<(RequestHandle, ReplyTo)> {
+    /// Takes the requests whose time is over at `now`.
+    pub fn take_overdue(&mut self, now: Now) -> OverdueRequests {
         let mut overdue = Vec::new();
-        // Tickets and deadlines grow together.
-        let all = self.waiting.iter_mut().flatten().filter(|it| it.may_time_out);
-        for waiting in all.take_while(|it| it.reply_to.deadline <= now) {
-            waiting.may_time_out = false;
+        while let Some(waiting) = self.oldest_timed().filter(|it| it.reply_to.deadline <= now) {
             overdue.push((waiting.handle, waiting.reply_to.clone()));
+            self.timed.pop_first();
         }
-        overdue
+        OverdueRequests(overdue)
+    }
+
+    fn oldest_timed(&self) -> Option<&Waiting> {
+        self.waiting.get(self.timed.first()?)
     }
 
     /// The time until which a loop may sleep: then a request is overdue, or the delay of one of its
     /// own requests ends. Check [`is_due`](Self::is_due) along with it.
     pub fn deadline(&self, io_loop: usize) -> Option<Now> {
         let has_share = |requesters: &[Requester]| !of_loop(requesters, io_loop).is_empty();
-        let oldest = self.waiting.iter().flatten().find(|waiting| waiting.may_time_out);
         let delayed = self.coalesced.iter().filter(|it| has_share(&it.requesters));
         let delays = delayed.filter_map(|it| it.delay_until(&self.delay));
-        delays.chain(oldest.map(|waiting| waiting.reply_to.deadline)).min()
+        delays.chain(self.oldest_timed().map(|waiting| waiting.reply_to.deadline)).min()
     }
 
     /// Keeps the memory of a list that [`SharedAnswer::split`] has returned.
@@ -549,12 +561,6 @@ impl Coalescer {
         if self.spare.len() < SPARE_MAX {
             requesters.clear();
             self.spare.push(requesters);
-        }
-    }
-
-    fn forget_answered(&mut self) {
-        while self.waiting.pop_front_if(|waiting| waiting.is_none()).is_some() {
-            self.first += 1;
         }
     }
 }

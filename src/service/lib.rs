@@ -102,7 +102,9 @@ mod write_chunks;
 mod write_loads;
 
 pub use classifier::CommandClassifier;
-pub use coalescer::{Coalescer, LoopClient, RequestTag, Requester, SharedAnswer, SharedInbox};
+pub use coalescer::{
+    Coalescer, LoopClient, OverdueRequests, RequestTag, Requester, SharedAnswer, SharedInbox,
+};
 pub use completion::{
     Answer, Answers, ClientAnswer, Consequence, Inbox, ReplyTo, Superseded, Ticket, consequence,
     own_request,

@@ -375,13 +375,7 @@ impl Core {
     /// request is certainly not done, or may be done.
     pub fn cancel_overdue(&self, coalescer: &Mutex<Coalescer>, now: Now) {
         let overdue = coalescer.lock().take_overdue(now);
-        let mut answers = Answers::default();
-        for (handle, reply_to) in overdue {
-            if let Some(answer) = self.cancel(handle) {
-                answers.push(reply_to, answer);
-            }
-        }
-        answers.deliver();
+        overdue.cancel(|handle| self.cancel(handle)).deliver();
     }
 
     /// Passes one request to the shell and waits for the answer. At `deadline` it cancels the

@@ -208,9 +208,24 @@ fn a_shared_request_is_cancelled_once_and_each_client_gets_one_answer() {
     assert_eq!(loops.take_mail(0), ["0: MayRead"]);
 
     let (overdue, refusal) = (Now(0) + TIMEOUT, Rejected::NoLeader.into());
-    let [(_, reply_to)] = &loops.0.take_overdue(overdue)[..] else { panic!("not overdue") };
-    reply_to.inbox.put(reply_to.ticket, Answer::Unserved(refusal));
-    assert!(loops.0.take_overdue(overdue).is_empty());
+    let mut answers = loops.0.take_overdue(overdue).cancel(|_| Some(Answer::Unserved(refusal)));
+    assert_eq!(answers.iter().count(), 1);
+    answers.deliver();
+    assert!(loops.0.take_overdue(overdue).0.is_empty());
     assert!(loops.take_mail(0).is_empty());
     assert_eq!(loops.take_mail(1), ["0: MayRead"]);
+}
+
+#[test]
+fn a_request_without_an_answer_keeps_nothing_of_later_ones() {
+    let mut loops = ThreeLoops::new();
+    loops.0.add(Requester::new(client(0), 0), Request::Read);
+    loops.ask(1);
+    for seq in 2..100 {
+        loops.0.add(Requester::new(client(1), 0), Request::Read);
+        let (_, reply_to) = loops.ask(seq);
+        reply_to.inbox.put(reply_to.ticket, Answer::MayRead);
+        assert_eq!(loops.take_mail(0).len(), 1);
+    }
+    assert_eq!((loops.0.waiting.len(), loops.0.timed.len()), (1, 1));
 }

@@ -12,7 +12,7 @@ use std::time::Duration;
 use nodesync_base::clock::Now;
 use nodesync_base::types::{Index, Write};
 use nodesync_service::groups::GroupInput;
-use nodesync_service::{Answer, Answers, ClientAnswer, ReplyTo, Request, SharedAnswer, Ticket};
+use nodesync_service::{Answer, ClientAnswer, ReplyTo, Request, SharedAnswer, Ticket};
 
 use super::handle::Node;
 use super::threads::Threads;
@@ -115,13 +115,7 @@ impl Node<'_> {
     /// Cancels the requests whose time is over.
     fn cancel_overdue(&mut self) {
         let answers = self.turn(|Process { shell, loops, .. }, now| {
-            let mut answers = Answers::default();
-            for (handle, reply_to) in loops.coalescer.take_overdue(now) {
-                if let Some(answer) = shell.cancel(now, handle) {
-                    answers.push(reply_to, answer);
-                }
-            }
-            answers
+            loops.coalescer.take_overdue(now).cancel(|handle| shell.cancel(now, handle))
         });
         if let Some(mut answers) = answers.filter(|answers| !answers.is_empty()) {
             answers.deliver();

@@ -9,7 +9,6 @@ use std::time::Instant;
 use mio::net::TcpStream;
 use mio::{Interest, Registry, Token};
 use nodesync_client::tls::{Tls, Wire};
-use nodesync_service::LoopClient;
 
 use super::ServingLoop;
 use crate::clients::mailbox::{LoopMailbox, MovedClient, NewConnection};
@@ -53,8 +52,7 @@ impl ServingLoop<'_> {
         let client = self.shared.clients.get(id).expect("only its front end removes a client");
         let NewConnection { stream, tls, address, counted } = connection;
         let mut stream = TcpStream::from_std(stream);
-        let entry = self.conns.vacant_entry();
-        let (key, both) = (entry.key(), Interest::READABLE | Interest::WRITABLE);
+        let (key, both) = (self.conns.vacant_key(), Interest::READABLE | Interest::WRITABLE);
         let mut client = ConnClient::new(&self.shared.clients, client, driver);
         if let Err(error) = registry.register(&mut stream, Token(key), both) {
             self.shared.log_limiter.warn(&format!("Cannot serve {}: {error}", address.ip()));
@@ -62,12 +60,12 @@ impl ServingLoop<'_> {
         }
         client.client.set_place(self.mailbox, key);
         if let Some(request) = request {
-            self.shared.coalescer.lock().adopt(LoopClient { io_loop: self.number, key }, request);
+            self.shared.coalescer.lock().adopt(self.client(key), request);
             client.requests = 1;
         }
         // A stop must wait for the replies that it may still have.
         client.busy = Some(self.shared.clients.busy());
-        let conn = entry.insert(Conn::new(stream, tls, address, counted, None));
+        let conn = self.conns.vacant_entry().insert(Conn::new(stream, tls, address, counted, None));
         if is_stranger {
             // Its time for AUTH still counts from its arrival.
             let place = Place::Loop { mailbox: Arc::clone(self.mailbox), key };
