@@ -474,8 +474,8 @@ impl Run<'_, '_> {
     ) -> Result<(T, SlotSet), Stop> {
         let store = self.cx.store;
         let needs_documents = request.needs_documents();
-        let awaits_locks = query.is_strong && needs_documents;
-        let (version, lag) = match self.readiness.version(store, definition, awaits_locks) {
+        let is_strong = query.is_strong && needs_documents;
+        let (version, lag) = match self.readiness.version(store, definition, is_strong) {
             Ok(version) => (version, None),
             Err(Obstacle::Index(lag))
                 if lag != Lag::Behind

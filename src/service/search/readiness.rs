@@ -1,12 +1,13 @@
 //! Waits until an index has all that a query must see: each entry that the node had applied when
-//! the query began, and for a strong query each transaction that was prepared by then.
+//! the query began. A strong query also sees each transaction that was prepared by then, and no
+//! document that had expired by the time of the log.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
 use nodesync_base::codec::byte_form;
 use nodesync_base::types::groups::{SlotSet, TransactionId};
-use nodesync_base::types::{Rejected, Shortage};
+use nodesync_base::types::{Rejected, Shortage, UnixTime};
 use nodesync_protocol::Reply;
 use nodesync_search::Definition;
 use nodesync_store::{IndexVersion, Lag, LogPosition, Store};
@@ -109,11 +110,11 @@ impl Readiness {
         &mut self,
         store: &Store,
         definition: &Arc<Definition>,
-        awaits_locks: bool,
+        is_strong: bool,
     ) -> Result<IndexVersion, Obstacle> {
         let wanted = match self.wanted.take() {
             Some(wanted) => wanted,
-            None => self.position(store, &|key| definition.covers(key), awaits_locks)?,
+            None => self.position(store, &|key| definition.covers(key), is_strong)?,
         };
         let wanted = self.wanted.insert(wanted);
         // The catalog changes within an entry, and the indexes follow at its end.
@@ -129,10 +130,10 @@ impl Readiness {
         &mut self,
         store: &Store,
         covers: &dyn Fn(&[u8]) -> bool,
-        awaits_locks: bool,
+        is_strong: bool,
     ) -> Result<LogPosition, Obstacle> {
         let mut locks_revision = 0;
-        if awaits_locks && store.layout_revision() > 0 {
+        if is_strong && store.layout_revision() > 0 {
             // A prepared transaction may be committed, and its client may have the reply.
             let locks = store.groups.locks.read();
             let ahead = self.ahead.get_or_insert_with(|| locks.prepared_for(covers));
@@ -142,6 +143,7 @@ impl Readiness {
             }
             locks_revision = store.groups.locks.revision();
         }
-        Ok(LogPosition { applied: store.applied(), locks_revision, ..LogPosition::default() })
+        let time = if is_strong { store.time() } else { UnixTime::default() };
+        Ok(LogPosition { applied: store.applied(), locks_revision, time, ..LogPosition::default() })
     }
 }

@@ -20,8 +20,6 @@ pub struct Published {
     applied: AtomicU64,
     latest: AtomicU64,
     time: AtomicU64,
-    /// The time of the latest entry that is applied as a whole.
-    applied_time: AtomicU64,
     stats: AtomicStats,
     discount: AtomicU64,
     databases: Box<[PublishedDatabase]>,
@@ -75,7 +73,6 @@ impl Default for Published {
             applied: AtomicU64::new(0),
             latest: AtomicU64::new(0),
             time: AtomicU64::new(0),
-            applied_time: AtomicU64::new(0),
             stats: AtomicStats::default(),
             discount: AtomicU64::new(0),
             databases: Database::all().map(|_| PublishedDatabase::default()).collect(),
@@ -154,11 +151,6 @@ impl Published {
         self.is_purge_unfinished.store(is_unfinished, Relaxed);
     }
 
-    /// True while the entry that has brought the present time is not applied as a whole.
-    pub(crate) fn is_time_ahead(&self) -> bool {
-        self.time().0 > self.applied_time.load(Acquire)
-    }
-
     /// Publishes the time of an entry, before its commands run.
     pub(crate) fn advance_time(&self, time: UnixTime) {
         debug_assert!(time >= self.time(), "the time of the log never goes back");
@@ -197,8 +189,6 @@ impl Published {
         self.time.store(accounting.totals.time.0, Relaxed);
         // The index comes last: a reader that sees it also sees the figures above, and the slots.
         self.applied.store(index, Release);
-        // Pairs with `is_time_ahead`: a reader that sees this time also sees the index.
-        self.applied_time.store(accounting.totals.time.0, Release);
     }
 }
 

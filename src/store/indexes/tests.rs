@@ -1,5 +1,6 @@
 //! Indexes follow the records of a store through all that can happen to them.
 
+use std::cell::Cell;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -14,9 +15,9 @@ use nodesync_search::{Budget, IndexFailure};
 use proptest::prelude::*;
 
 use super::Lag;
-use crate::Writer;
 use crate::testing::indexes::{CREATE, by_key, catch_up, fill, scan, through_bytes, writer};
 use crate::testing::requests::{apply, encoded, run};
+use crate::{LogPosition, WaitFor, Writer};
 
 /// Applies requests at a time of the log.
 fn run_at(writer: &mut Writer, requests: &str, time: u64) {
@@ -36,18 +37,23 @@ fn next_entry(writer: &Writer, commands: Vec<u8>, time: u64) -> Entry {
 }
 
 #[test]
-fn an_expired_document_is_overdue_until_the_entry_with_that_time_has_ended() {
-    let (mut writer, clock) = (writer(), UnixTime(2_000));
+fn a_query_waits_for_the_end_of_an_entry_only_if_its_time_ends_a_document() {
+    let mut writer = writer();
     run_at(&mut writer, &format!("{CREATE} ; HSET doc:1 n 1 ; PEXPIRE doc:1 50"), 1_000);
-    let (store, midway) = (writer.store(), std::cell::Cell::new(None));
-    let name = b"docs";
-    assert!(store.index_has_overdue(name, clock));
-
-    let entry = next_entry(&writer, encoded("SET other 1"), clock.0);
-    let look = |_: crate::WaitFor<'_>| midway.set(Some(store.index_has_overdue(name, clock)));
-    writer.apply_throttled(&entry, true, Some(&look)).unwrap();
-    assert_eq!(midway.get(), Some(true));
-    assert!(!store.index_has_overdue(name, clock));
+    let store = writer.store();
+    let index = store.indexes().get(store.catalog().get(b"docs").unwrap()).unwrap();
+    let has_version = || {
+        let (applied, time) = (store.applied(), store.time());
+        index.catch_up(&store, &LogPosition { applied, time, ..LogPosition::default() }, 16).is_ok()
+    };
+    for (time, is_served_midway) in [(1_010, true), (2_000, false)] {
+        let midway = Cell::new(None);
+        let entry = next_entry(&writer, encoded("SET other 1"), time);
+        let look = |_: WaitFor<'_>| midway.set(Some(has_version()));
+        writer.apply_throttled(&entry, true, Some(&look)).unwrap();
+        assert_eq!(midway.get(), Some(is_served_midway), "at {time}");
+        assert!(has_version());
+    }
 }
 
 #[derive(Clone, Debug)]

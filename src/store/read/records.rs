@@ -201,16 +201,11 @@ impl Store {
 
     /// True if the index with this name or alias may hold an overdue key.
     pub fn index_has_overdue(&self, index: &[u8], clock: UnixTime) -> bool {
-        self.due.any_before(clock)
+        self.overdue().is_possible(clock)
             && self.catalog().get(index).is_some_and(|definition| {
                 let covers = |key: &[u8]| definition.covers(key);
-                let has_overdue_record = || {
-                    self.overdue().is_possible(clock)
-                        && self.overdue().any_in_slots(slots_of(Database::ZERO), clock, &covers)
-                };
-                // The records have an entry's time from its beginning, and an index from its end.
                 self.indexes.may_have_expiries(definition, self.applied())
-                    && (has_overdue_record() || self.published.is_time_ahead())
+                    && self.overdue().any_in_slots(slots_of(Database::ZERO), clock, &covers)
             })
     }
 
