@@ -26,7 +26,7 @@ pub fn from_files(shared: &Shared, written: &GivenSettings) -> Differences {
         let (before, now) = (started.values.get(name), written.values.get(name));
         let given = now.or(before).filter(|_| name != POLICY || now.is_none())?;
         let file = given.file.as_ref()?;
-        let parameter = if name == "max-client-memory" { "maxmemory-clients" } else { name };
+        let parameter = Parameters::of_flag(name);
         let running = match Parameters::applied().any(|it| it == parameter) {
             true => Some(shared.server_info.config.get(parameter)),
             false => before.map(|it| it.canonical.clone()),

@@ -583,10 +583,10 @@ fn server_info(config: &Config, port: u16, memory: &MemoryLimits, writer: &Write
     // memory.
     let mut described = config.describe();
     for (name, value) in &mut described {
-        match *name {
+        match Parameters::of_flag(name) {
             "port" => *value = port.to_string(),
             "maxmemory" => *value = memory.data.to_string(),
-            "max-client-memory" | "maxmemory-clients" => *value = memory.clients.to_string(),
+            "maxmemory-clients" => *value = memory.clients.to_string(),
             _ => {}
         }
     }

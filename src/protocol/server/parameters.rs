@@ -208,6 +208,11 @@ impl Parameters {
         ALIASES.iter().find(|(alias, _)| *alias == name).map(|(_, own)| *own)
     }
 
+    /// The setting that a flag of the node gives its value.
+    pub fn of_flag(flag: &str) -> &str {
+        if flag == CLIENTS_FLAG.0 { CLIENTS_FLAG.1 } else { flag }
+    }
+
     /// The same settings, with the eviction policies of a store.
     pub fn with_policies(self, policies: &SharedPolicies) -> Parameters {
         self.0.policies.get_or_init(|| policies.clone());
