@@ -14,7 +14,8 @@ use nodesync_commands::{
 
 use super::keyspace::BatchKeyspace;
 
-/// The dry run counts this much for each element that comes or goes in a collection.
+/// The dry run of the released programs counts this much for each element that comes or goes in a
+/// collection. This must not follow a lower count of a later dry run.
 const COPY_PER_ELEMENT: u64 = 4 << 10;
 
 /// The bound is this multiple of its sum, so that no flaw of an estimate lets replicas differ.

@@ -56,7 +56,7 @@ impl<'a> Prefetcher<'a> {
 
     /// Brings these slots into the cache, without their records.
     pub(crate) fn prefetch_slots(self, places: &[Option<usize>; GROUP]) {
-        read(places, |place| self.slots[place].is_locked().into());
+        prefetch_locks(&places.map(|place| Some(&self.slots[place?])));
     }
 
     /// Brings the records that these runs of encoded commands are about to touch into the cache.
@@ -99,7 +99,7 @@ impl<'a> Prefetcher<'a> {
             return;
         }
         let locks: [_; GROUP] = array::from_fn(|at| Some(&self.slots[slot_of(targets.get(at)?.0)]));
-        read(&locks, |lock| lock.is_locked().into());
+        prefetch_locks(&locks);
         // No lock is waited for, so they need no order. A key whose slot is busy is left out.
         let slots = locks.map(|lock| lock?.try_read());
         let slots = slots.each_ref().map(Option::as_deref);
@@ -117,7 +117,7 @@ impl<'a> Prefetcher<'a> {
 /// Brings the first [`GROUP`] slots into the cache, with the records of the small ones.
 pub(crate) fn prefetch_whole_slots<'a>(mut slots: impl Iterator<Item = &'a SlotLock>) {
     let locks: [_; GROUP] = array::from_fn(|_| slots.next());
-    read(&locks, |lock| lock.is_locked().into());
+    prefetch_locks(&locks);
     let slots = locks.map(|lock| lock?.try_read());
     let maps = slots.each_ref().map(|slot| Some(slot.as_ref()?.base.maps().0));
     read(&maps, Map::len);
@@ -126,6 +126,11 @@ pub(crate) fn prefetch_whole_slots<'a>(mut slots: impl Iterator<Item = &'a SlotL
     read(&maps, |map| map.iter().next().map_or(0, Record::touch_pointer));
     read(&maps, |map| map.iter().map(Record::touch).fold(0, BitXor::bitxor));
     read(&maps, |map| map.iter().filter_map(Record::deadline).count());
+}
+
+/// Brings slots into the cache: each shares a line with its lock.
+fn prefetch_locks(locks: &[Option<&SlotLock>; GROUP]) {
+    read(locks, |lock| lock.is_locked().into());
 }
 
 /// Looks each key up in its map, if it has one.
