@@ -289,18 +289,13 @@ impl Builder {
         self.set_aside.is_none()
     }
 
-    /// A complete version that has reached `wanted`, and in which nothing has expired by then.
+    /// A complete version that has reached `wanted`.
     pub fn version(&self, wanted: &LogPosition) -> Option<IndexVersion> {
-        // The records have an entry's time from its beginning, and an index from its end.
-        let fits = |index: &Index, position: &LogPosition| {
-            position.has_reached(wanted)
-                && (position.time >= wanted.time || index.due(wanted.time).is_none())
-        };
         // A new builder is complete too, but has not taken its first backlog.
-        if self.is_complete() && self.position.applied > 0 && fits(&self.index, &self.position) {
+        if self.is_complete() && self.position.applied > 0 && self.position.has_reached(wanted) {
             return Some(self.current());
         }
-        self.kept.clone().filter(|kept| fits(&kept.index, &kept.position))
+        self.kept.clone().filter(|kept| kept.position.has_reached(wanted))
     }
 
     /// Notes that a query will ask again. Returns the reason.

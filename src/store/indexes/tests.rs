@@ -1,6 +1,5 @@
 //! Indexes follow the records of a store through all that can happen to them.
 
-use std::cell::Cell;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -15,9 +14,9 @@ use nodesync_search::{Budget, IndexFailure};
 use proptest::prelude::*;
 
 use super::Lag;
+use crate::Writer;
 use crate::testing::indexes::{CREATE, by_key, catch_up, fill, scan, through_bytes, writer};
 use crate::testing::requests::{apply, encoded, run};
-use crate::{LogPosition, WaitFor, Writer};
 
 /// Applies requests at a time of the log.
 fn run_at(writer: &mut Writer, requests: &str, time: u64) {
@@ -25,35 +24,12 @@ fn run_at(writer: &mut Writer, requests: &str, time: u64) {
 }
 
 fn apply_at(writer: &mut Writer, commands: Vec<u8>, time: u64) {
-    writer.apply(&next_entry(writer, commands, time), true).unwrap();
-}
-
-fn next_entry(writer: &Writer, commands: Vec<u8>, time: u64) -> Entry {
     let index = writer.applied().index + 1;
     let id = RequestId { node: NodeId(1), boot: 1, seq: index };
     let proposal = Proposal { id, floor: index, commands: commands.into() };
     let stamp = Stamp::new(writer.latest().version.next_of_log(), UnixTime(time));
-    Entry { index, term: 1, payload: Payload::Batch { stamp, proposal } }
-}
-
-#[test]
-fn a_query_waits_for_the_end_of_an_entry_only_if_its_time_ends_a_document() {
-    let mut writer = writer();
-    run_at(&mut writer, &format!("{CREATE} ; HSET doc:1 n 1 ; PEXPIRE doc:1 50"), 1_000);
-    let store = writer.store();
-    let index = store.indexes().get(store.catalog().get(b"docs").unwrap()).unwrap();
-    let has_version = || {
-        let (applied, time) = (store.applied(), store.time());
-        index.catch_up(&store, &LogPosition { applied, time, ..LogPosition::default() }, 16).is_ok()
-    };
-    for (time, is_served_midway) in [(1_010, true), (2_000, false)] {
-        let midway = Cell::new(None);
-        let entry = next_entry(&writer, encoded("SET other 1"), time);
-        let look = |_: WaitFor<'_>| midway.set(Some(has_version()));
-        writer.apply_throttled(&entry, true, Some(&look)).unwrap();
-        assert_eq!(midway.get(), Some(is_served_midway), "at {time}");
-        assert!(has_version());
-    }
+    let entry = Entry { index, term: 1, payload: Payload::Batch { stamp, proposal } };
+    writer.apply(&entry, true).unwrap();
 }
 
 #[derive(Clone, Debug)]
