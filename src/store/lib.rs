@@ -431,6 +431,11 @@ impl Store {
         self.published.applied()
     }
 
+    /// The entry that is being applied. Reads may see a part of it.
+    pub fn entry_under_way(&self) -> Option<Index> {
+        Some(self.published.begun()).filter(|begun| *begun == self.applied() + 1)
+    }
+
     /// The latest version that the log has held, as of the last applied entry.
     #[inline]
     pub fn latest(&self) -> Version {

@@ -443,6 +443,7 @@ impl Writer {
         let labels = Arc::clone(&self.store.indexes.labels);
         let lock = labels.begin_entry();
         self.changes.begin(entry.index);
+        self.store.published.begin_entry(entry.index);
         let applied = match &entry.payload {
             Payload::Noop => Applied::Nothing,
             Payload::Founding(founding) => {

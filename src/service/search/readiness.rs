@@ -1,6 +1,6 @@
 //! Waits until an index has all that a query must see: each entry that the node had applied when
-//! the query began. A strong query also sees each transaction that was prepared by then, and no
-//! document that had expired by the time of the log.
+//! the query began. A strong query also sees each transaction that was prepared by then, and the
+//! entry that was under way, if a document may have expired.
 
 use std::sync::Arc;
 
@@ -100,6 +100,8 @@ pub(super) struct Readiness {
     /// The prepared transactions that have not ended. `None` before the first look.
     ahead: Option<Vec<TransactionId>>,
     wanted: Option<LogPosition>,
+    /// The entry that was under way when a strong query chose `wanted`.
+    under_way: Option<u64>,
     /// True once a build has outlasted the query's own turns.
     is_building: bool,
 }
@@ -114,15 +116,28 @@ impl Readiness {
     ) -> Result<IndexVersion, Obstacle> {
         let wanted = match self.wanted.take() {
             Some(wanted) => wanted,
-            None => self.position(store, &|key| definition.covers(key), is_strong)?,
+            None => {
+                self.under_way = store.entry_under_way().filter(|_| is_strong);
+                self.position(store, &|key| definition.covers(key), is_strong)?
+            }
         };
         let wanted = self.wanted.insert(wanted);
+        if let Some(ended) = self.under_way.take_if(|entry| *entry <= store.applied()) {
+            wanted.applied = wanted.applied.max(ended);
+        }
         // The catalog changes within an entry, and the indexes follow at its end.
         let index = store.indexes().get(definition).ok_or(Obstacle::Index(Lag::Building(0.0)))?;
         // Many waiting queries must not take the processors from the build.
         let version = index.catch_up(store, wanted, if self.is_building { 0 } else { TURNS });
         self.is_building = matches!(version, Err(Lag::Building(_)));
-        version.map_err(Obstacle::Index)
+        let version = version.map_err(Obstacle::Index)?;
+        // The test for overdue keys has read the records, which an entry changes before the index.
+        // So it may have missed an expired document that this entry removes.
+        let lacks_entry = self.under_way.is_some_and(|entry| version.position.applied < entry);
+        if lacks_entry && version.index.due(UnixTime(u64::MAX)).is_some() {
+            return Err(Obstacle::Index(Lag::Behind));
+        }
+        Ok(version)
     }
 
     /// The position that the query must see, once no transaction is ahead of it.
@@ -143,7 +158,50 @@ impl Readiness {
             }
             locks_revision = store.groups.locks.revision();
         }
-        let time = if is_strong { store.time() } else { UnixTime::default() };
-        Ok(LogPosition { applied: store.applied(), locks_revision, time, ..LogPosition::default() })
+        Ok(LogPosition { applied: store.applied(), locks_revision, ..LogPosition::default() })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::RefCell;
+
+    use nodesync_base::types::{Entry, NodeId, Payload, Proposal, RequestId, Stamp};
+    use nodesync_store::testing::indexes::{CREATE, writer};
+    use nodesync_store::testing::requests::encoded;
+    use nodesync_store::{WaitFor, Writer};
+
+    use super::*;
+
+    fn entry_at(writer: &Writer, requests: &str, time: u64) -> Entry {
+        let index = writer.applied().index + 1;
+        let id = RequestId { node: NodeId(1), boot: 1, seq: index };
+        let proposal = Proposal { id, floor: index, commands: encoded(requests).into() };
+        let stamp = Stamp::new(writer.latest().version.next_of_log(), UnixTime(time));
+        Entry { index, term: 1, payload: Payload::Batch { stamp, proposal } }
+    }
+
+    #[test]
+    fn a_strong_query_on_expiring_documents_waits_for_the_entry_under_way() {
+        let expiry = "PEXPIRE doc:1 50";
+        for (last, is_strong, waits) in
+            [(expiry, true, true), (expiry, false, false), ("PERSIST doc:1", true, false)]
+        {
+            let mut writer = writer();
+            let first = entry_at(&writer, &format!("{CREATE} ; HSET doc:1 n 1 ; {last}"), 1_000);
+            writer.apply(&first, true).unwrap();
+            let (store, readiness) = (writer.store(), RefCell::new(Readiness::default()));
+            let definition = Arc::clone(store.catalog().get(b"docs").unwrap());
+            let look = || {
+                let version = readiness.borrow_mut().version(&store, &definition, is_strong);
+                version.ok().map(|version| version.position.applied)
+            };
+
+            let (second, seen) = (entry_at(&writer, "DEL doc:1", 1_040), RefCell::new(Vec::new()));
+            let midway = |_: WaitFor<'_>| seen.borrow_mut().push(look());
+            writer.apply_throttled(&second, true, Some(&midway)).unwrap();
+            assert_eq!(seen.borrow()[0], (!waits).then_some(first.index), "{last}, {is_strong}");
+            assert!(!waits || look() == Some(second.index));
+        }
     }
 }

@@ -18,6 +18,7 @@ use crate::Stats;
 /// slot, and a reader loads them under the slot's lock. That lock orders the relaxed accesses.
 pub struct Published {
     applied: AtomicU64,
+    begun: AtomicU64,
     latest: AtomicU64,
     time: AtomicU64,
     stats: AtomicStats,
@@ -71,6 +72,7 @@ impl Default for Published {
     fn default() -> Published {
         Published {
             applied: AtomicU64::new(0),
+            begun: AtomicU64::new(0),
             latest: AtomicU64::new(0),
             time: AtomicU64::new(0),
             stats: AtomicStats::default(),
@@ -89,6 +91,10 @@ impl Published {
     pub(crate) fn applied(&self) -> Index {
         // Pairs with the release in `end_entry`.
         self.applied.load(Acquire)
+    }
+
+    pub(crate) fn begun(&self) -> Index {
+        self.begun.load(Relaxed)
     }
 
     #[inline]
@@ -151,10 +157,16 @@ impl Published {
         self.is_purge_unfinished.store(is_unfinished, Relaxed);
     }
 
+    /// Publishes the index of an entry, before it changes anything.
+    pub(crate) fn begin_entry(&self, index: Index) {
+        self.begun.store(index, Relaxed);
+    }
+
     /// Publishes the time of an entry, before its commands run.
     pub(crate) fn advance_time(&self, time: UnixTime) {
         debug_assert!(time >= self.time(), "the time of the log never goes back");
-        self.time.store(time.0, Relaxed);
+        // A reader that finds a key gone by this time must find the entry begun.
+        self.time.store(time.0, Release);
     }
 
     /// Publishes the floors. From now on readers ignore older eventual writes in the overlay.
