@@ -82,7 +82,7 @@ part() {
     shift
     echo "== $name: $*" >&2
     # A script that waits for a dead node must not cost the other tables.
-    timeout --kill-after 20 1800 "$@" >"$out/$name.md" || die "$name failed"
+    timeout --foreground --kill-after 20 1800 "$@" >"$out/$name.md" || die "$name failed"
     # Behind the head every row has a figure in its first column.
     awk -F' *[|] *' 'NR > 2 && ($3 == "" || /nan|NaN|inf/) { bad = 1 } END { exit bad || NR < 3 }' "$out/$name.md" ||
         die "$name lacks a figure: see $out/$name.md"
