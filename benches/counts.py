@@ -83,6 +83,8 @@ LOADS = {
 }
 
 SETUP = [
+    # The memory of valgrind looks like fragmentation.
+    ["CONFIG", "SET", "activedefrag", "no"],
     ["SCRIPT", "LOAD", LIMITER],
     ["CF.RESERVE", "filter", "510", "BUCKETSIZE", "255", "EXPANSION", "0"],
     ["TDIGEST.CREATE", "digest", "COMPRESSION", "1000"],
