@@ -148,7 +148,8 @@ pub struct Heartbeat {
     /// The `maxmemory` of a standby with tiering, whose `memory_limit` is its `maxdisk`.
     pub standby_memory_max: Option<u64>,
     /// Only in the regular heartbeats, between programs that agree to level 10.
-    pub timing: Option<Timing>,
+    /// It is boxed, because each message is as large as a heartbeat, and is moved several times.
+    pub timing: Option<Box<Timing>>,
 }
 
 /// The part of a heartbeat from which the receiver derives its timeouts.

@@ -430,7 +430,7 @@ fn take_heartbeat(reader: &mut Reader<'_>) -> Result<Heartbeat, Malformed> {
         disk_headroom: (health & 16 != 0).then(|| reader.u64("disk headroom")).transpose()?,
         serves_queries: health & 32 != 0,
         request_ticket: (health & 64 != 0).then(|| reader.u64("request ticket")).transpose()?,
-        timing: (standing & 8 != 0).then(|| Timing::take(reader)).transpose()?,
+        timing: (standing & 8 != 0).then(|| Timing::take(reader).map(Box::new)).transpose()?,
     })
 }
 

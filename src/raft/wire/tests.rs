@@ -121,11 +121,13 @@ fn heartbeat() -> impl Strategy<Value = Heartbeat> {
                 standby_is_outgrown: clock % 2 == 1,
                 standby_memory_max: founder.map(u64::reverse_bits),
                 request_ticket: answers.map(u64::reverse_bits),
-                timing: checkpoint.map(|(sent, echo)| Timing {
-                    sent,
-                    echo,
-                    sync_micros: commit as u32,
-                    quorum_round_trip_micros: last as u32,
+                timing: checkpoint.map(|(sent, echo)| {
+                    Box::new(Timing {
+                        sent,
+                        echo,
+                        sync_micros: commit as u32,
+                        quorum_round_trip_micros: last as u32,
+                    })
                 }),
                 founder,
                 answers,

@@ -58,7 +58,7 @@ impl Replica {
             serves_queries: self.beacon.serves_queries
                 && self.raft.level().rules().has_health_in_heartbeats,
             founder,
-            timing,
+            timing: timing.map(Box::new),
             clock: self.eventual.shown_clock(now),
             drained: self.floor.claim(),
             checkpoint: self.checkpoints.latest(),

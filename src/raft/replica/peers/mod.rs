@@ -85,7 +85,7 @@ impl Peer {
         self.heartbeat = Some(heartbeat.clone());
         self.heard_at = now;
         self.log_limit = log_limit;
-        self.latency.measure(now, heartbeat.timing, interval)
+        self.latency.measure(now, heartbeat.timing.as_deref().copied(), interval)
     }
 }
 
