@@ -161,6 +161,12 @@ fn of_loop(requesters: &[Requester], io_loop: usize) -> Range<usize> {
     start..requesters.partition_point(|it| it.client.io_loop <= io_loop)
 }
 
+/// The position for the next client of a loop among these requesters.
+fn end_of_loop(requesters: &[Requester], io_loop: usize) -> usize {
+    // A loop adds many clients in a row, so the search from the end is short.
+    requesters.iter().rposition(|it| it.client.io_loop <= io_loop).map_or(0, |last| last + 1)
+}
+
 /// A request that the shell has, and whose answer not all loops have taken.
 #[derive(Debug)]
 struct Waiting {
@@ -179,6 +185,11 @@ struct Waiting {
 pub struct OverdueRequests(Vec<(RequestHandle, ReplyTo)>);
 
 impl OverdueRequests {
+    /// True if there are none.
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
     /// Cancels each request, and returns the answers of that. If `cancel` has none, another answer
     /// is on its way to the inboxes.
     pub fn cancel(self, mut cancel: impl FnMut(RequestHandle) -> Option<Answer>) -> Answers {
@@ -285,7 +296,7 @@ impl Coalescer {
                 match self.coalesced.iter_mut().find(is_read) {
                     // One ReadIndex serves every read that waits when it begins (thesis §6.4).
                     Some(Coalesced { requesters, .. }) => {
-                        let at = of_loop(requesters, requester.client.io_loop).end;
+                        let at = end_of_loop(requesters, requester.client.io_loop);
                         requesters.insert(at, requester);
                     }
                     None => self.begin(Contents::Read, requester),
@@ -308,7 +319,7 @@ impl Coalescer {
             self.unsent_write(client).expect("a write is either sent or not")
         } else {
             let index = self.batch_for(&run, count);
-            (index, of_loop(&self.coalesced[index].requesters, client.io_loop).end)
+            (index, end_of_loop(&self.coalesced[index].requesters, client.io_loop))
         };
         let Coalesced { contents: Contents::Batch(batch), requesters } = &mut self.coalesced[index]
         else {

@@ -74,20 +74,34 @@ pub struct LoopMail {
     pub must_trim: bool,
 }
 
-impl Mail for LoopMail {
-    const OWNER: &str = "a loop that serves clients";
-
-    fn has_work(&self) -> bool {
-        let LoopMail { connections, answers, evicted, evictions, told, moved, relayed, must_trim } =
-            self;
+impl LoopMail {
+    /// True if it holds more than the coalescer's answers.
+    pub fn has_news_of_clients(&self) -> bool {
+        let LoopMail {
+            connections,
+            answers: _,
+            evicted,
+            evictions,
+            told,
+            moved,
+            relayed,
+            must_trim,
+        } = self;
         !(connections.is_empty()
-            && answers.is_empty()
             && evicted.is_empty()
             && evictions.is_empty()
             && told.is_empty()
             && moved.is_empty()
             && relayed.is_empty()
             && !must_trim)
+    }
+}
+
+impl Mail for LoopMail {
+    const OWNER: &str = "a loop that serves clients";
+
+    fn has_work(&self) -> bool {
+        !self.answers.is_empty() || self.has_news_of_clients()
     }
 
     fn add_answer(&mut self, ticket: Ticket, answer: Answer) {

@@ -41,6 +41,7 @@ use super::watched::Watched;
 use crate::clients::lingering::Lingers;
 use crate::clients::mailbox::{LoopMail, LoopMailbox};
 use crate::state::shared::Shared;
+use crate::threading::mailbox::Mail;
 use crate::threading::stop::Fatal;
 
 /// The token of the waker. No connection has it.
@@ -109,7 +110,8 @@ impl PollLoop {
                 }
                 _ => {}
             }
-            serving.take_mail(poll.registry());
+            mailbox.take(&mut serving.mail);
+            serving.begin_turn(poll.registry());
             events.iter().for_each(|event| serving.note(event));
             serving.check_watched();
             serving.serve(poll.registry());
@@ -182,10 +184,31 @@ impl ServingLoop<'_> {
         Some(next.saturating_duration_since(Instant::now()) + Duration::from_millis(1))
     }
 
-    /// Takes connections and answers that other threads have put into the mailbox.
-    fn take_mail(&mut self, registry: &Registry) {
+    /// Reads the clocks, and serves the mail that was taken from the mailbox.
+    fn begin_turn(&mut self, registry: &Registry) {
         self.turn = TurnTime::begin(self.shared);
-        self.mailbox.take(&mut self.mail);
+        if self.mail.has_news_of_clients() {
+            self.take_news_of_clients(registry);
+        }
+        if !self.mail.answers.is_empty() {
+            self.take_answers();
+        }
+    }
+
+    fn take_answers(&mut self) {
+        let mut answers = mem::take(&mut self.mail.answers);
+        for (ticket, answer) in answers.drain(..) {
+            let answer = self.shared.coalescer.lock().answered(self.number, ticket, answer);
+            // `None`: the request was cancelled, and its clients already have their replies.
+            if let Some(answer) = answer {
+                self.settle(answer);
+            }
+        }
+        self.mail.answers = answers; // Reuse the memory for the next mail.
+    }
+
+    /// Takes all mail but the coalescer's answers. Most turns have none.
+    fn take_news_of_clients(&mut self, registry: &Registry) {
         let evicted = mem::take(&mut self.mail.evicted);
         self.close_evicted(evicted);
         if mem::take(&mut self.mail.must_trim) {
@@ -209,15 +232,6 @@ impl ServingLoop<'_> {
         }
         self.write_answered();
         self.mail.told = told;
-        let mut answers = mem::take(&mut self.mail.answers);
-        for (ticket, answer) in answers.drain(..) {
-            let answer = self.shared.coalescer.lock().answered(self.number, ticket, answer);
-            // `None`: the request was cancelled, and its clients already have their replies.
-            if let Some(answer) = answer {
-                self.settle(answer);
-            }
-        }
-        self.mail.answers = answers; // Reuse the memory for the next mail.
     }
 
     /// Frees the buffers that clients have kept because they came to rest before memory was tight.
@@ -346,7 +360,10 @@ impl ServingLoop<'_> {
     fn ask_core(&mut self, registry: &Registry) {
         self.shared.core.ask_coalesced(&self.shared.coalescer);
         self.unasked_bytes = 0;
-        self.take_mail(registry);
+        self.mailbox.take(&mut self.mail);
+        if self.mail.has_work() {
+            self.begin_turn(registry);
+        }
     }
 
     /// Reads once from a client, if the client waits for bytes.

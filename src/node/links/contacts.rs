@@ -3,7 +3,7 @@
 //! Every read from a peer's stream is a sign of life. The reader writes its time into a table, and
 //! wakes the detector only if the peer is suspected. So the detector has no work for a busy link.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
 
 use crossbeam_channel::Sender;
@@ -44,7 +44,8 @@ struct Advertised {
 
 /// The time at which each peer was last heard, written by readers and read by the detector.
 pub struct Contacts {
-    table: Mutex<HashMap<NodeId, Contact>>,
+    /// Each read from a peer looks here, and a search of a few ids is cheaper than a hash.
+    table: Mutex<BTreeMap<NodeId, Contact>>,
     /// Apart from the table: a peer's handshake may come before the roster has entered it there.
     advertised: Mutex<HashMap<NodeId, Advertised>>,
     signs: Sender<Sign>,
@@ -59,7 +60,7 @@ impl Contacts {
     /// Replaces the peers in the table. A new one counts as heard now.
     pub fn follow(&self, now: Now, peers: &[NodeId]) {
         let mut table = self.table.lock();
-        let gone: HashMap<_, _> = table.extract_if(|peer, _| !peers.contains(peer)).collect();
+        let gone: HashMap<_, _> = table.extract_if(.., |peer, _| !peers.contains(peer)).collect();
         for peer in peers {
             let contact = Contact { heard: now, dialled: Now(0), suspected: false };
             table.entry(*peer).or_insert(contact);

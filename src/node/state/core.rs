@@ -11,7 +11,6 @@
 //! node ([`PanicWatch`](super::shared::PanicWatch)) and its cause is kept, so this state lasts only
 //! for moments.
 
-use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU8, AtomicU64, Ordering};
@@ -38,6 +37,7 @@ use nodesync_service::{
 };
 use nodesync_store::{Snapshot, Store};
 use parking_lot::Mutex;
+use smallvec::SmallVec;
 
 use super::queues::{ApplyJob, Queues, WalWork};
 use crate::clients::caches::Caches;
@@ -100,21 +100,32 @@ pub struct Core {
     clock_correction: AtomicI64,
 }
 
+/// Some peers, each once. Those of a usual group need no allocation.
+type Peers = SmallVec<[NodeId; 8]>;
+
 /// The queues during one turn, and the links that have got work in it.
 struct Turn<'a> {
     queues: &'a Queues,
     journal: &'a Journal,
     now: Now,
     /// The links that this thread flushes after the turn.
-    links: BTreeSet<NodeId>,
+    links: Peers,
     /// True to leave pulling to the links' threads, see [`CROWD`].
     links_gather: bool,
+}
+
+impl Turn<'_> {
+    fn flush_later(&mut self, peer: NodeId) {
+        if !self.links.contains(&peer) {
+            self.links.push(peer);
+        }
+    }
 }
 
 /// The work of a turn that follows the unlock.
 #[must_use = "it holds messages and answers"]
 struct RestOfTurn {
-    links: BTreeSet<NodeId>,
+    links: Peers,
     after: AfterStep,
     term: Term,
     /// The last index that each replica holds, if clients wait for that.
@@ -132,7 +143,7 @@ impl Outside for Turn<'_> {
     fn post(&mut self, envelope: Envelope) {
         self.journal.post(&envelope);
         if let Some(link) = self.queues.link(envelope.to) {
-            self.links.insert(envelope.to);
+            self.flush_later(envelope.to);
             link.post(envelope);
         }
     }
@@ -143,7 +154,7 @@ impl Outside for Turn<'_> {
         if self.links_gather {
             link.wake_thread();
         } else {
-            self.links.insert(peer);
+            self.flush_later(peer);
         }
     }
 
@@ -229,14 +240,25 @@ impl Core {
 
     fn begin_turn(&self, now: Now, links_gather: bool) -> Turn<'_> {
         let Core { queues, journal, .. } = self;
-        Turn { queues, journal, now, links: BTreeSet::new(), links_gather }
+        Turn { queues, journal, now, links: Peers::new(), links_gather }
     }
 
     /// The part of a turn that needs no lock.
     fn finish(&self, rest: RestOfTurn) {
-        let RestOfTurn { links, mut after, term, held, has_progress } = rest;
+        let RestOfTurn { links, after, term, held, has_progress } = rest;
         // Writing to a socket is I/O, and pulling takes the lock again.
         links.into_iter().for_each(|peer| self.flush(peer));
+        if !after.is_empty() {
+            self.complete(after, term);
+        }
+        held.iter().for_each(|held| self.waits.replicated(held));
+        if has_progress {
+            self.waits.progressed();
+        }
+    }
+
+    /// Delivers the answers and the events of a turn.
+    fn complete(&self, mut after: AfterStep, term: Term) {
         // An invariant is broken or the state has diverged, so this node's decisions can no longer
         // be trusted.
         if let Some(failure) = after.failure.take() {
@@ -246,10 +268,6 @@ impl Core {
         after.complete(&self.store, |writes| self.tell_caches(writes));
         // Write the log last: a log line may block, and clients wait for their answers.
         self.journal.take(&events, term);
-        held.iter().for_each(|held| self.waits.replicated(held));
-        if has_progress {
-            self.waits.progressed();
-        }
     }
 
     /// Tells the clients that cache these keys about new eventual writes.
@@ -375,7 +393,9 @@ impl Core {
     /// request is certainly not done, or may be done.
     pub fn cancel_overdue(&self, coalescer: &Mutex<Coalescer>, now: Now) {
         let overdue = coalescer.lock().take_overdue(now);
-        overdue.cancel(|handle| self.cancel(handle)).deliver();
+        if !overdue.is_empty() {
+            overdue.cancel(|handle| self.cancel(handle)).deliver();
+        }
     }
 
     /// Passes one request to the shell and waits for the answer. At `deadline` it cancels the

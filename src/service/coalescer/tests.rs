@@ -211,7 +211,7 @@ fn a_shared_request_is_cancelled_once_and_each_client_gets_one_answer() {
     let mut answers = loops.0.take_overdue(overdue).cancel(|_| Some(Answer::Unserved(refusal)));
     assert_eq!(answers.iter().count(), 1);
     answers.deliver();
-    assert!(loops.0.take_overdue(overdue).0.is_empty());
+    assert!(loops.0.take_overdue(overdue).is_empty());
     assert!(loops.take_mail(0).is_empty());
     assert_eq!(loops.take_mail(1), ["0: MayRead"]);
 }
