@@ -6,6 +6,9 @@
 //! steps that it has lately had at once. The clients work on the other half meanwhile.
 //!
 //! That peak is only an estimate of the clients' steps, so the time is bounded too.
+//!
+//! A follower also lingers after the answer to a delegated round, until its clients are back.
+//! Otherwise the first of them would leave in a round of their own, and rounds would only shrink.
 
 use std::time::Duration;
 
@@ -23,6 +26,9 @@ const PEAK_STEPS_MAX: usize = 128;
 /// A round lingers this many times as long as the latest one has run. So the time grows only while
 /// the interpreter is busy for more than an eighth of its time.
 const TIME_FACTOR: u32 = 7;
+
+/// After a delegated round, the next one lingers for at most this fraction of its round trip.
+const ROUND_TRIP_DIVISOR: u32 = 4;
 
 /// A shorter time is not worth its timer, …
 const TIME_MIN: Duration = Duration::from_micros(500);
@@ -58,6 +64,8 @@ pub(super) struct Linger {
     /// The most open steps. It falls by one with each round, because clients may have left.
     peak_steps: usize,
     time: Duration,
+    /// The number of open steps that ends the wait.
+    wanted_steps: usize,
     end: Option<Now>,
 }
 
@@ -74,6 +82,17 @@ impl Linger {
         // The first step after a pause runs alone, and says little about the load.
         self.time = (took * TIME_FACTOR).max(self.time / 2).min(TIME_MAX);
         self.end = (now < self.crowded_until && self.time >= TIME_MIN).then(|| now + self.time);
+        self.wanted_steps = self.peak_steps / 2;
+    }
+
+    /// Begins the wait for the clients of a delegated round, whose jobs are still among `open`.
+    pub fn await_clients(&mut self, now: Now, round_trip: Duration, open: OpenJobs) {
+        let time = (round_trip / ROUND_TRIP_DIVISOR).min(TIME_MAX);
+        // A wait that is under way gets no longer.
+        if open.jobs >= CROWD_JOBS_MIN && time >= TIME_MIN && self.until(open).is_none() {
+            self.wanted_steps = open.steps.min(PEAK_STEPS_MAX / 2);
+            self.end = Some(now + time);
+        }
     }
 
     /// Ends the wait if its time has come.
@@ -83,11 +102,43 @@ impl Linger {
 
     /// The number of further steps that the next round waits for.
     pub fn missing_steps(&self, open: OpenJobs) -> usize {
-        self.end.map_or(0, |_| (self.peak_steps / 2).saturating_sub(open.steps))
+        self.end.map_or(0, |_| self.wanted_steps.saturating_sub(open.steps))
     }
 
     /// The time until which the next round waits, if it does.
     pub fn until(&self, open: OpenJobs) -> Option<Now> {
         self.end.filter(|_| self.missing_steps(open) > 0)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const ROUND_TRIP: Duration = Duration::from_millis(6);
+
+    fn open(jobs: usize) -> OpenJobs {
+        OpenJobs { jobs, steps: jobs }
+    }
+
+    #[test]
+    fn a_follower_waits_for_its_answered_clients_but_not_for_long() {
+        let (mut linger, end) = (Linger::default(), Now(0) + ROUND_TRIP / ROUND_TRIP_DIVISOR);
+        linger.await_clients(Now(0), ROUND_TRIP, open(20));
+        assert_eq!((linger.missing_steps(open(13)), linger.until(open(13))), (7, Some(end)));
+        assert_eq!(linger.until(open(20)), None);
+
+        linger.await_clients(Now(1_000), ROUND_TRIP, open(13));
+        linger.advance(end);
+        assert_eq!(linger.missing_steps(open(1)), 0);
+    }
+
+    #[test]
+    fn it_waits_neither_for_few_clients_nor_beside_a_near_leader() {
+        for (jobs, round_trip) in [(CROWD_JOBS_MIN - 1, ROUND_TRIP), (20, TIME_MIN)] {
+            let mut linger = Linger::default();
+            linger.await_clients(Now(0), round_trip, open(jobs));
+            assert_eq!(linger.missing_steps(open(1)), 0);
+        }
     }
 }

@@ -76,6 +76,7 @@ impl<L> Scripts<L> {
                 }
                 if !request.delegated.is_empty() {
                     let round_trip = now.since(request.deadline - self.timeout);
+                    self.linger.await_clients(now, round_trip, self.lanes.open_jobs);
                     ran = self.take_report(now, ran, &request.delegated, round_trip, &outcomes);
                 }
                 let read_set = (!is_aborted).then_some(&read_set[..]);
