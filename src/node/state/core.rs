@@ -101,7 +101,7 @@ pub struct Core {
 }
 
 /// Some peers, each once. Those of a usual group need no allocation.
-type Peers = SmallVec<[NodeId; 8]>;
+type PeerIds = SmallVec<[NodeId; 8]>;
 
 /// The queues during one turn, and the links that have got work in it.
 struct Turn<'a> {
@@ -109,7 +109,7 @@ struct Turn<'a> {
     journal: &'a Journal,
     now: Now,
     /// The links that this thread flushes after the turn.
-    links: Peers,
+    links: PeerIds,
     /// True to leave pulling to the links' threads, see [`CROWD`].
     links_gather: bool,
 }
@@ -125,7 +125,7 @@ impl Turn<'_> {
 /// The work of a turn that follows the unlock.
 #[must_use = "it holds messages and answers"]
 struct RestOfTurn {
-    links: Peers,
+    links: PeerIds,
     after: AfterStep,
     term: Term,
     /// The last index that each replica holds, if clients wait for that.
@@ -240,7 +240,7 @@ impl Core {
 
     fn begin_turn(&self, now: Now, links_gather: bool) -> Turn<'_> {
         let Core { queues, journal, .. } = self;
-        Turn { queues, journal, now, links: Peers::new(), links_gather }
+        Turn { queues, journal, now, links: PeerIds::new(), links_gather }
     }
 
     /// The part of a turn that needs no lock.
