@@ -12,7 +12,7 @@ use nodesync_store::{StagedResults, StagedWrites};
 
 use super::claim::Claim;
 use super::lane::LaneId;
-use crate::commit_delay::DELAY_MAX;
+use crate::commit_delay::{DELAY_MAX, SIBLINGS_MIN};
 use crate::completion::{Answer, Ticket};
 use crate::shell::{Request, RequestHandle};
 
@@ -22,11 +22,8 @@ const REQUESTS_MAX: usize = 8;
 /// A round that has used up its time cannot grow, and counts only against this bound.
 const FULL_REQUESTS_MAX: usize = 32;
 
-/// While this many units are under way, …
-const SIBLINGS_MIN: usize = 8;
-
-/// … the next round waits this many times as long as the latest one has run. An entry costs the
-/// nodes as much as a few long scripts, so only a busy interpreter gains by waiting.
+/// Under load the next round waits this many times as long as the latest one has run. An entry
+/// costs the nodes as much as a few long scripts, so only a busy interpreter gains by waiting.
 const DELAY_FACTOR: u32 = 3;
 
 /// A shorter delay is not worth its timer.

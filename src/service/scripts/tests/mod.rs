@@ -63,7 +63,7 @@ fn a_mixed_pipeline_costs_one_commit_in_one_round_or_in_many() {
 
 #[test]
 fn a_round_waits_for_more_jobs_only_after_many_long_scripts() {
-    for (scripts, micros, is_delayed) in [(8, 100, true), (7, 100, false), (8, 1, false)] {
+    for (scripts, micros, is_delayed) in [(16, 100, true), (15, 100, false), (16, 1, false)] {
         let mut bench = bench();
         bench.node.script_time.set(Duration::from_micros(micros));
         bench.send(&vec!["!INCR a"; scripts].join("; "));
