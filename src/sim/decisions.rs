@@ -19,7 +19,6 @@ pub struct LogJob {
 
 /// One decision of a turn.
 #[derive(Debug)]
-#[expect(clippy::large_enum_variant, reason = "most decisions are messages")]
 pub enum Decision {
     /// Write and sync this job.
     Persist(LogJob),

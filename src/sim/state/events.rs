@@ -44,7 +44,6 @@ pub enum ReadOwner {
 /// Something that happens at a moment of virtual time. A `life` names the process that it happens
 /// to.
 #[derive(Debug)]
-#[expect(clippy::large_enum_variant, reason = "most events are packets")]
 pub enum SimEvent {
     /// A node starts, unless it runs.
     Start(usize),
