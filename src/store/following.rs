@@ -14,7 +14,7 @@ use parking_lot::RwLock;
 pub struct Following {
     source: RwLock<Option<Arc<Source>>>,
     /// True if there is a source. It is all that the writer reads if there is none.
-    is_set: AtomicBool,
+    refuses_writes: AtomicBool,
     /// True if that source is no fence.
     is_following: AtomicBool,
     /// Counts the beginnings and ends of full copies, so it is odd during one.
@@ -30,7 +30,7 @@ impl Following {
             self.copy_revision.fetch_or(1, Ordering::Release);
         }
         let result = change_records();
-        self.is_set.store(next.is_some(), Ordering::Release);
+        self.refuses_writes.store(next.is_some(), Ordering::Release);
         self.is_following.store(next.as_ref().is_some_and(|it| !it.is_fence()), Ordering::Release);
         *self.source.write() = next.map(Arc::new);
         if is_whole && self.copy_revision.load(Ordering::Relaxed) % 2 == 1 {
@@ -49,7 +49,7 @@ impl Following {
     /// True while the cluster follows a source, or is fenced.
     #[inline]
     pub fn refuses_writes(&self) -> bool {
-        self.is_set.load(Ordering::Acquire)
+        self.refuses_writes.load(Ordering::Acquire)
     }
 
     /// The source as of the last applied entry.
