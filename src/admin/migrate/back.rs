@@ -14,6 +14,7 @@ use std::time::Duration;
 use nodesync_base::types::{Level, counted};
 use nodesync_client::{Connection, Options, host_of};
 use nodesync_commands::FollowStep;
+use nodesync_commands::rdb::Reason;
 use nodesync_node::config::ConnectionInfo;
 
 use super::members::{Member, Members};
@@ -384,11 +385,8 @@ pub fn compare(
         && redis.info()?.field("valkey_version").is_none()
         && redis.setting("repl-rdb-channel").is_ok_and(|it| it != "yes")
     {
-        return Err(Failure::refused(format!(
-            "no way back: {} has fields that expire, so a replica needs Valkey 9, or Redis 8 with \
-             repl-rdb-channel",
-            key.escape_ascii()
-        )));
+        let (key, reason) = (key.escape_ascii(), Reason::ReplicaFieldExpiries);
+        return Err(Failure::refused(format!("no way back: {key}: {reason}")));
     }
     comparison.verdict()
 }

@@ -168,6 +168,12 @@ pub enum Reason {
     /// The hash is written, but its fields no longer expire.
     #[error("the expiries of its fields, which need Redis 7.4 or Valkey 9")]
     FieldExpiries,
+    /// The hash has fields that expire, and the replica has not shown that it knows them.
+    #[error(
+        "the expiries of its fields, for which a replica needs Valkey 9, or Redis 8 with \
+         repl-rdb-channel"
+    )]
+    ReplicaFieldExpiries,
     /// The stream is written without its IDMP state, and XNACK's entries get a consumer.
     #[error("the state of IDMP or XNACK, which needs Redis 8.8")]
     StreamState,

@@ -43,7 +43,8 @@ pub fn replica_loss(object: ObjectRef<'_>, format: Format) -> Option<Reason> {
         return Some(Reason::NotCore(key_type.name()));
     };
     match collection.stream() {
-        None => Writable::Collection { collection, format, now: UnixTime(0) }.loss(),
+        None => (format == Format::Redis70 && collection.next_deadline(0).is_some())
+            .then_some(Reason::ReplicaFieldExpiries),
         Some(stream) if has_released_entry(stream) => Some(Reason::ReleasedEntry),
         Some(_) => (format.pads_listpacks() && has_disputed_string(collection))
             .then_some(Reason::DisputedLength),

@@ -162,7 +162,7 @@ impl ReplicaStream {
             }
             match word(&command[0]) {
                 b"HPEXPIREAT" | b"HPERSIST" if self.format == Format::Redis70 => {
-                    return Err(lacking(change, Reason::FieldExpiries));
+                    return Err(lacking(change, Reason::ReplicaFieldExpiries));
                 }
                 b"XNACK" => return Err(lacking(change, Reason::ReleasedEntry)),
                 // The state of IDMP stays behind, as in the full copy.

@@ -171,7 +171,7 @@ fn data_that_a_replica_may_lack_stops_its_link_by_name_until_it_is_deleted() {
             ("XADD odd 1 f v, XGROUP CREATE odd g 0, XNACK odd g FAIL IDS 1 1 FORCE", "XNACK"),
         ];
         if !program.has_field_expiries() {
-            cases.push(("HSET odd f v, HEXPIRE odd 900 FIELDS 1 f", "the expiries of its fields"));
+            cases.push(("HSET odd f v, HEXPIRE odd 900 FIELDS 1 f", "a replica needs Valkey 9"));
         }
         say(client, "SELECT 2");
         for (commands, reason) in cases {
