@@ -134,6 +134,16 @@ impl Carry<'_> {
         self.create(missing)
     }
 
+    /// True if [`Carry::copy_indexes`] would create one.
+    pub fn can_copy_indexes(&mut self) -> Result<bool, Failure> {
+        Ok(self.missing_indexes()?.iter().any(|index| index.creation.is_ok()))
+    }
+
+    /// True if [`Carry::copy_users`] would create one.
+    pub fn can_copy_users(&mut self) -> Result<bool, Failure> {
+        Ok(self.missing_users()?.iter().any(|user| user.creation.is_ok() && !user.is_default_user))
+    }
+
     /// Names all that the source has beside keys and functions, and the cluster lacks.
     pub fn left_behind(&mut self) -> Result<Vec<String>, Failure> {
         let missing = self.missing_users()?.into_iter().chain(self.missing_indexes()?);

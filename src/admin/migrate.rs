@@ -119,17 +119,32 @@ pub fn run(args: &MigrateArgs) -> Result<(), Failure> {
     let timeout = Duration::from_secs(args.timeout);
     let mut target = Target::new(nodes.map_err(Failure::usage)?, timeout);
     let login = args.login.options()?;
-    let mut source = Server::connect(&args.from_redis, &login)?;
+    let mut source = Server::connect(&args.from_redis, &login).map_err(|mut failure| {
+        if args.switch_back && failure.denial.is_none() {
+            failure.text += "\nIf it is gone, start a Redis, send it REPLICAOF with a node's \
+                             address, and repeat this command.";
+        }
+        failure
+    })?;
     let with_flag = |failure: Failure| failure.with_password_flag("--from-password-file");
     // An earlier run with `--keep-replica` may have switched already.
-    let is_kept = args.keep_replica && master_of(&source.info().map_err(with_flag)?).is_some();
-    if args.switch_back || is_kept {
+    let is_replica = master_of(&source.redis_info().map_err(with_flag)?).is_some();
+    if args.switch_back || is_replica {
         let link = target.info()?;
-        let back = WayBack::new(&mut source, &target.nodes, args.node_address.as_deref());
-        return match back.map_err(with_flag)? {
-            mut back if is_kept => back.follow(timeout),
-            mut back => back.switch(&mut target, &link, timeout),
-        };
+        match WayBack::new(&mut source, &target.nodes, args.node_address.as_deref()) {
+            back if args.switch_back => return back?.switch(&mut target, &link, timeout),
+            back if args.keep_replica => return back?.follow(timeout),
+            Ok(_) => {
+                let text = format!(
+                    "nothing done: {} follows the cluster, as after a switch. --switch-back \
+                     makes it the master again",
+                    args.from_redis
+                );
+                return Err(Failure::new(INCONCLUSIVE, text));
+            }
+            // It follows another server, which the check names.
+            Err(_) => {}
+        }
     }
     source.check().map_err(with_flag)?;
 
@@ -328,11 +343,12 @@ impl Migration<'_> {
             let text = "the cluster only follows: create these by hand, or drop the flag for them";
             return Err(Failure::refused(text));
         }
-        let left = carry.left_behind()?;
-        left.iter().for_each(|text| eprintln!("stays behind: {text}"));
-        let copies_all = self.args.users && self.args.indexes;
-        if !left.is_empty() && !copies_all {
-            eprintln!("--users copies users, and --indexes copies indexes");
+        carry.left_behind()?.iter().for_each(|text| eprintln!("stays behind: {text}"));
+        if carry.can_copy_users()? {
+            eprintln!("--users copies users");
+        }
+        if carry.can_copy_indexes()? {
+            eprintln!("--indexes copies indexes");
         }
         Ok(())
     }

@@ -93,8 +93,8 @@ impl Server {
         Ok(())
     }
 
-    /// The end of its replication stream. Fails unless it is a master.
-    pub fn position(&mut self) -> Result<Position, Failure> {
+    /// Its INFO. Fails unless it is a Redis or Valkey that holds data.
+    pub fn redis_info(&mut self) -> Result<Info, Failure> {
         let info = self.info()?;
         let refused = |why: &str| Err(Failure::refused(format!("{} {why}", self.address)));
         if info.field("sentinel_masters").is_some() {
@@ -103,6 +103,13 @@ impl Server {
         if info.field("nodesync_version").is_some() {
             return refused("is a NodeSync node: name the cluster with --node");
         }
+        Ok(info)
+    }
+
+    /// The end of its replication stream. Fails unless it is a master.
+    pub fn position(&mut self) -> Result<Position, Failure> {
+        let info = self.redis_info()?;
+        let refused = |why: &str| Err(Failure::refused(format!("{} {why}", self.address)));
         let offset = info.field("master_repl_offset").and_then(|offset| offset.parse().ok());
         let (Some(id), Some(offset)) = (info.field("master_replid"), offset) else {
             return refused("has no replication stream: copy it with nodesync import --from-redis");

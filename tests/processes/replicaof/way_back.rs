@@ -12,7 +12,7 @@ use super::{AT_ONCE, assert_refused, empty_cluster, field};
 use crate::common::client::{Reply, Resp, ask};
 use crate::common::cluster::{Cluster, Node};
 use crate::common::tool::{command, run};
-use crate::common::{SOON, eventually, shared};
+use crate::common::{Port, SOON, eventually, shared};
 use crate::real_redis::{Program, Redis};
 use crate::transfer::sample::say;
 
@@ -131,7 +131,7 @@ fn no_switch_replaces_the_data_of_a_redis_that_could_not_follow() {
         // A node takes this server for Redis 7.0.
         let redis = newer.start(&[&AT_ONCE[..], &["--repl-rdb-channel", "no"]].concat());
         redis.call("HSETEX session EX 900 FIELDS 1 f v");
-        refused(&redis, &FEED, "session has fields that expire");
+        refused(&redis, &FEED, "session: the expiries of its fields");
     }
 
     // The source does not replicate this write, so the copy differs.
@@ -163,6 +163,7 @@ fn a_failed_switch_back_lifts_its_fence_and_a_good_one_frees_the_replicas_of_red
     assert_ends(migrate(node, &redis, ""), 0, "caught up");
     assert_ends(migrate(node, &redis, "--switch-back"), 1, "still follows");
     assert_ends(migrate(node, &redis, "--switch --keep-replica"), 0, "switched in");
+    assert_ends(migrate(node, &redis, "--switch"), 3, "follows the cluster");
 
     say(client, "JSON.SET doc $ 1");
     let tool = migrate(node, &redis, "--switch-back --timeout 2");
@@ -190,4 +191,19 @@ fn a_failed_switch_back_lifts_its_fence_and_a_good_one_frees_the_replicas_of_red
     assert_ends(migrate(node, &redis, "--switch-back --timeout 2"), 1, "have switched back before");
     assert_eq!(redis.resp().get("local").unwrap(), "2");
     say(client, "REPLICAOF NO ONE, DEL local");
+}
+
+#[test]
+fn the_way_back_needs_a_running_redis() {
+    let _shared = shared();
+    let cluster = empty_cluster(3, &FEED);
+    let (port, unused) = (cluster.nodes[0].port, Port::take());
+    let tool = |redis: u16, flags: &str| {
+        let line = format!("migrate --node {port} --from-redis 127.0.0.1:{redis} {flags}");
+        command(&line).spawn().unwrap()
+    };
+    // A follower names a master in its INFO, as a replica does.
+    assert_ends(tool(port, "--switch-back"), 1, "is a NodeSync node");
+    assert_ends(tool(port, "--switch --keep-replica"), 1, "is a NodeSync node");
+    assert_ends(tool(unused.number, "--switch-back"), 74, "If it is gone, start a Redis");
 }

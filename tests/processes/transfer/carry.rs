@@ -29,6 +29,7 @@ fn users_keep_their_passwords_and_rights_and_replace_no_user() {
             "stays behind: the user default",
             "stays behind: the setting notify-keyspace-events xE",
             "stays behind: the cached scripts",
+            "--users copies users",
         ];
         assert_ends(&migrate, 0, &named);
         let copy = format!("{migrate} --users");
@@ -36,6 +37,7 @@ fn users_keep_their_passwords_and_rights_and_replace_no_user() {
             let said = assert_ends(&copy, 0, &["stays behind: the user default"]);
             let lines: Vec<&str> = said.lines().filter(|it| it.contains("the user app")).collect();
             assert_eq!(lines, expected, "{said}");
+            assert!(!said.contains("--users") && !said.contains("--indexes"), "{said}");
         }
         let app = &mut node.resp();
         say(app, "KEYS *, AUTH app secret, STRLEN app:1, GET all:1");
@@ -59,11 +61,9 @@ fn a_migration_copies_indexes_with_synonyms_and_sounds() {
     redis.call("HSET book t tome");
     let migrate = format!("migrate --node {} --from-redis 127.0.0.1:{source}", node.port);
     let books = "stays behind: the index books";
-    assert_ends(
-        &migrate,
-        0,
-        &[books, "the synonyms of the index books", "any aliases", "the setting DEFAULT_DIALECT 2"],
-    );
+    let named = ["the synonyms of the index books", "any aliases", "the setting DEFAULT_DIALECT 2"];
+    let said = assert_ends(&migrate, 0, &named);
+    assert!(said.contains(books) && said.contains("--indexes copies indexes"), "{said}");
     assert_ends(&format!("{migrate} --indexes"), 1, &["not copied: the index shapes: "]);
     let said = assert_ends(&migrate, 0, &[]);
     assert!(!said.contains(books) && !said.contains("synonyms"), "{said}");
