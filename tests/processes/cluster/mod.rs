@@ -12,6 +12,7 @@ mod password;
 mod ready;
 mod refusals;
 mod slowness;
+mod soak;
 mod standby;
 mod unread_log;
 pub mod users;
