@@ -93,25 +93,21 @@ fn keep_files_in_memory() {
     });
 }
 
-/// Path of the program under test. Cargo builds it for the tests of its own package; the benches
-/// are a package of their own and build it here, once.
+/// Path of the program under test: the one that the variable `NODESYNC` names, or else the one that
+/// Cargo has built. The benches are a package of their own, and build it here, once.
 ///
 /// # Panics
 /// If it cannot be built.
 pub fn binary() -> &'static Path {
     static BINARY: OnceLock<PathBuf> = OnceLock::new();
-    BINARY.get_or_init(|| match option_env!("CARGO_BIN_EXE_nodesync") {
-        Some(path) => path.into(),
-        None => built(),
+    BINARY.get_or_init(|| {
+        let named = std::env::var_os("NODESYNC").map(PathBuf::from);
+        named.or(option_env!("CARGO_BIN_EXE_nodesync").map(PathBuf::from)).unwrap_or_else(built)
     })
 }
 
-/// The program that the variable `NODESYNC` names, as for all benches. Without it, builds the
-/// release program, which lies beside the directory `deps`, which holds this executable.
+/// Builds the release program, which lies beside the directory `deps`, which holds this executable.
 fn built() -> PathBuf {
-    if let Some(path) = std::env::var_os("NODESYNC") {
-        return path.into();
-    }
     let mut cargo = Command::new(env!("CARGO"));
     cargo.args(["build", "--release", "--package", "nodesync"]);
     let status = cargo.current_dir(env!("CARGO_MANIFEST_DIR")).status().unwrap();
