@@ -7,7 +7,7 @@ use nodesync_sim::linearizability::Seen;
 use nodesync_sim::serializability::End;
 use parking_lot::Mutex;
 
-use crate::tools::verify::history::{Fate, Tickets};
+use crate::tools::verify::history::{Fate, Tickets, as_contract_error};
 
 /// A client of the bank.
 pub struct Teller<'a> {
@@ -26,7 +26,7 @@ pub fn convert(reply: nodesync_client::Reply) -> Reply {
         nodesync_client::Reply::Array(items) => {
             Seen::List(items.into_iter().map(convert).collect::<Result<_, _>>()?)
         }
-        nodesync_client::Reply::Error(text) => return Err(text),
+        nodesync_client::Reply::Error(text) => return Err(as_contract_error(text)),
         other => return Err(format!("{other:?}")),
     })
 }

@@ -8,7 +8,7 @@
 //! The fate of a request ([`Fate`]) follows the error contract: after `CLUSTERDOWN`, `TRYAGAIN`,
 //! `LOADING`, `MISCONF`, `OOM` and `EXECABORT` it is certainly not done; after `UNKNOWN`, a lost
 //! connection or a time-out it may take effect at any later moment. Any other error is itself a
-//! finding.
+//! finding, except that of a script's [time limit](as_contract_error).
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -41,11 +41,17 @@ pub enum Fate<T> {
     Unexpected(String),
 }
 
+/// An error in the words of the contract. Even the shortest script reaches its time limit if its
+/// node is paused meanwhile, and then has no effect, as after `TRYAGAIN`.
+pub fn as_contract_error(text: String) -> String {
+    if text.contains("(script-time-limit)") { format!("TRYAGAIN {text}") } else { text }
+}
+
 impl<T> Fate<T> {
     /// The fate that follows from the answer. `read` turns a reply that is no error into a result.
     pub fn of(answer: Result<Reply, Error>, read: impl FnOnce(&Reply) -> Option<T>) -> Fate<T> {
         match answer {
-            Ok(Reply::Error(text)) => match text.split(' ').next() {
+            Ok(Reply::Error(text)) => match as_contract_error(text.clone()).split(' ').next() {
                 // EXECABORT: a command of a transaction was refused, so none was done.
                 Some(
                     "CLUSTERDOWN" | "TRYAGAIN" | "LOADING" | "MISCONF" | "OOM" | "EXECABORT"
@@ -210,6 +216,7 @@ mod tests {
     use std::io::ErrorKind;
 
     use super::*;
+    use crate::tools::verify::bank::convert;
     use crate::tools::verify::requests::seen;
 
     fn fate(answer: Result<Reply, Error>) -> Fate<Seen> {
@@ -228,6 +235,16 @@ mod tests {
         for strange in [Reply::Error("ERR no".into()), Reply::Integer(1)] {
             assert!(matches!(fate(Ok(strange)), Fate::Unexpected(_)));
         }
+    }
+
+    #[test]
+    fn a_script_at_its_time_limit_is_not_done_in_any_workload() {
+        let text = "ERR the script has run for more than 5000 ms (script-time-limit): nothing of \
+                    it was done";
+        let error = Reply::Error(text.into());
+        assert_eq!(fate(Ok(error.clone())), Fate::Refused);
+        let in_transaction = convert(Reply::Array(vec![Reply::Nil, error]));
+        assert!(in_transaction.is_err_and(|text| text.starts_with("TRYAGAIN ")));
     }
 
     #[test]
