@@ -4,6 +4,7 @@
 //! | file | content |
 //! |---|---|
 //! | `side` | one of the two servers, with a connection to each of its masters |
+//! | `pages` | the keys of a database that need a comparison |
 //! | `keys` | compares types and expiries, and the first page of each value |
 //! | `values` | the further pages of a long value |
 //! | `series` | the settings, rules and samples of a time series |
@@ -11,9 +12,11 @@
 //! | `streams` | the head and the groups of a stream |
 //!
 //! Encodings differ between servers and versions, so it compares what clients can read. It holds
-//! one page of keys and one page of a value at a time.
+//! one page of keys and one page of a value at a time, and after a baseline the names of the keys
+//! that need another look.
 
 mod keys;
+mod pages;
 mod series;
 mod side;
 mod sketches;
@@ -26,14 +29,14 @@ use std::time::Duration;
 
 use clap::Args;
 use nodesync_base::types::{counted, counted_keys};
-use nodesync_client::Reply;
 use nodesync_commands::rdb::Reason;
 use nodesync_node::config::{ConnectionArgs, ConnectionInfo, NodeList, millis};
 
 use super::failure::{Failure, named_nodes};
 use super::indexes::UNSEEN;
 use super::servers::login;
-use side::{Key, Pair, Request, Side};
+use pages::Pages;
+use side::{Key, Pair, Side};
 
 /// The comparison stops once it has named this many differences.
 const DIFFERENCES_MAX: usize = 20;
@@ -94,7 +97,7 @@ pub struct CompareArgs {
 /// Runs the command.
 pub fn run(args: &CompareArgs) -> Result<(), Failure> {
     let mut comparison = connect(args).map_err(without_verdict)?;
-    comparison.compare_all(Scope::Everything, &|| Ok(())).map_err(without_verdict)?;
+    comparison.compare_all(Scope::Everything, &mut || Ok(())).map_err(without_verdict)?;
     comparison.verdict()
 }
 
@@ -128,6 +131,16 @@ pub(super) struct Comparison {
     indexes: usize,
     /// The keys, libraries and indexes that have been named. SCAN may return a key twice.
     differences: BTreeSet<String>,
+    baseline: Baseline,
+}
+
+/// The result of a pass over servers that were being written.
+#[derive(Default)]
+struct Baseline {
+    /// The pass has seen all changes up to this index of the first side's feed.
+    index: u64,
+    /// The keys that differed in each database. One that is missing here was not compared.
+    differing: BTreeMap<u32, BTreeSet<Key>>,
 }
 
 impl Comparison {
@@ -143,14 +156,45 @@ impl Comparison {
         let (unverified, outside_core, expiring_fields) = Default::default();
         let pair =
             Pair { sides: [node, other], tolerance_ms, unverified, outside_core, expiring_fields };
-        Ok(Comparison { pair, keys: 0, libraries: 0, indexes: 0, differences: BTreeSet::new() })
+        let (differences, baseline) = Default::default();
+        Ok(Comparison { pair, keys: 0, libraries: 0, indexes: 0, differences, baseline })
+    }
+
+    /// The index of the latest change at the first side, which must be one group with a feed.
+    pub fn feed_index(&mut self) -> Result<u64, Failure> {
+        self.pair.sides[0].feed_index()
+    }
+
+    /// Compares the keys, and only notes those that differ. Both sides must have the changes up to
+    /// `index`. The next pass leaves out the equal keys that the feed has not named since.
+    pub fn take_baseline(
+        &mut self,
+        index: u64,
+        may_go_on: &mut dyn FnMut() -> Result<(), Failure>,
+    ) -> Result<(), Failure> {
+        let mut differing = BTreeMap::new();
+        for database in self.databases()? {
+            let (mut pages, mut noted) = (self.pages_of(database)?, BTreeSet::new());
+            while let Some(keys) = pages.next_page(&mut self.pair)? {
+                may_go_on()?;
+                noted.extend(keys::differences(&mut self.pair, &keys)?.into_iter().map(|it| it.0));
+            }
+            differing.insert(database, noted);
+        }
+        self.baseline = Baseline { index, differing };
+        self.pair.select(0)
+    }
+
+    /// Lets the next pass compare all keys again.
+    pub fn forget_baseline(&mut self) {
+        self.baseline = Baseline::default();
     }
 
     /// Prints each difference. `may_go_on` is asked before each page of keys.
     pub fn compare_all(
         &mut self,
         scope: Scope,
-        may_go_on: &dyn Fn() -> Result<(), Failure>,
+        may_go_on: &mut dyn FnMut() -> Result<(), Failure>,
     ) -> Result<(), Failure> {
         let [first, second] = &mut self.pair.sides;
         let libraries = [first.libraries()?, second.libraries()?];
@@ -163,12 +207,8 @@ impl Comparison {
         self.compare_by_name("library", &libraries, "the code differs");
         self.compare_by_name("index", &indexes, "the definitions differ");
         self.compare_by_name("synonyms of the index", &synonyms, "the groups differ");
-        let [first, second] = &mut self.pair.sides;
-        for database in &first.databases()? | &second.databases()? {
-            self.pair.sides.iter_mut().try_for_each(|side| side.select(database))?;
-            for side in 0..2 {
-                self.compare_keys_of(side, database, may_go_on)?;
-            }
+        for database in self.databases()? {
+            self.compare_database(database, may_go_on)?;
         }
         self.pair.sides.iter().try_for_each(Side::check_slots)
     }
@@ -229,32 +269,41 @@ impl Comparison {
         }
     }
 
-    /// Goes through the keys of one side in the selected database.
-    fn compare_keys_of(
+    /// Database 0, and the others in which a side has keys.
+    fn databases(&mut self) -> Result<BTreeSet<u32>, Failure> {
+        let [first, second] = &mut self.pair.sides;
+        Ok(&first.databases()? | &second.databases()?)
+    }
+
+    /// Selects a database, and finds those of its keys that the baseline does not prove equal.
+    fn pages_of(&mut self, database: u32) -> Result<Pages, Failure> {
+        self.pair.select(database)?;
+        if let Some(mut differing) = self.baseline.differing.remove(&database)
+            && let Some(mut changed) = self.pair.sides[0].changed_since(self.baseline.index)?
+        {
+            changed.append(&mut differing);
+            return Pages::listed(&mut self.pair, changed);
+        }
+        Ok(Pages::all(&self.pair))
+    }
+
+    fn compare_database(
         &mut self,
-        side: usize,
         database: u32,
-        may_go_on: &dyn Fn() -> Result<(), Failure>,
+        may_go_on: &mut dyn FnMut() -> Result<(), Failure>,
     ) -> Result<(), Failure> {
-        let mut scan = self.pair.sides[side].scan();
+        let mut pages = self.pages_of(database)?;
         while self.differences.len() < DIFFERENCES_MAX
-            && let Some(mut keys) = self.pair.sides[side].next_page(&mut scan)?
+            && let Some(keys) = pages.next_page(&mut self.pair)?
         {
             may_go_on()?;
-            if side == 0 {
-                self.keys += keys.len() as u64;
-            } else {
-                // The keys that both sides have are compared already.
-                let requests: Vec<_> = keys.iter().map(|key| Request::new("EXISTS", key)).collect();
-                let mut counts = self.pair.sides[0].ask_all(&requests)?.into_iter();
-                keys.retain(|_| counts.next() != Some(Reply::Integer(1)));
-            }
             for (key, how) in self.lasting_differences(keys)? {
                 let place =
                     if database > 0 { format!(" (database {database})") } else { "".into() };
                 self.report(format!("{}{place}", key.escape_ascii()), &how);
             }
         }
+        self.keys += pages.keys;
         Ok(())
     }
 

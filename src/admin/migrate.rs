@@ -17,9 +17,11 @@
 //! | `target` | the cluster: starts the link, waits for an offset, ends the link |
 //! | `members` | a connection to each of its nodes |
 //! | `wait` | the waits for a replica, and the pause of the writers |
+//! | `comparison` | compares both sides, for the most part before that pause |
 //! | `back` | `--keep-replica` and `--switch-back` |
 
 mod back;
+mod comparison;
 mod fence;
 mod members;
 mod source;
@@ -34,6 +36,7 @@ use nodesync_node::config::{ConnectionArgs, seconds_up_to, server_address};
 use nodesync_protocol::psync::Position;
 
 use self::back::WayBack;
+use self::comparison::LiveComparison;
 use self::fence::Fences;
 use self::members::Members;
 use self::source::{Server, master_of};
@@ -392,6 +395,13 @@ impl Migration<'_> {
 
     /// Stops all writers, and waits for their last write.
     fn fence_and_drain(&mut self, fences: &mut Fences) -> Result<Pause, Failure> {
+        let timeout = self.timeout;
+        // The full copy of a replica replaces the only other copy of the data.
+        let connect = || LiveComparison::connect(&self.target.nodes, &self.source);
+        let mut comparison = self.args.keep_replica.then(connect).transpose()?;
+        if let Some(comparison) = &mut comparison {
+            comparison.prepare(self, timeout)?;
+        }
         if self.args.fence == FenceScope::All {
             self.guard_against_failover(fences).map_err(|failure| {
                 let text =
@@ -399,16 +409,14 @@ impl Migration<'_> {
                 Failure { text, ..failure }
             })?;
         }
-        let timeout = self.timeout;
         wait::catch_up(self, timeout)?;
         let (pause, needs_fence) = (Pause::begin(timeout), self.args.fence != FenceScope::None);
         if needs_fence {
             fences.set(&mut self.source)?;
         }
         let last = pause.drain(self)?;
-        // The full copy of a replica replaces the only other copy of the data.
-        if self.args.keep_replica {
-            back::compare(&self.target.nodes, &mut self.source, pause, Scope::Everything)?;
+        if let Some(comparison) = comparison {
+            comparison.finish(pause, Scope::Everything)?;
         }
         // A failover or an operator may have come between. A restart breaks the connection.
         let lacks_fence = needs_fence && fence::command_to_lift(&mut self.source)?.is_none();

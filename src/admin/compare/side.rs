@@ -11,11 +11,14 @@ use nodesync_node::config::ConnectionInfo;
 use crate::admin::Failure;
 use crate::admin::contents::{self, Libraries, ask, refuses};
 use crate::admin::indexes::{self, Indexes};
-use crate::admin::reply::{is_wrong_type, page, strings};
+use crate::admin::reply::{bytes, is_wrong_type, items, number, page, strings};
 use crate::admin::servers::Servers;
 
 /// The longest wait for the replies to one pipeline, which may hold a page of each of many values.
 const TIMEOUT: Duration = Duration::from_secs(120);
+
+/// About the number of keys that are compared at a time.
+pub const PAGE_KEYS: usize = 512;
 
 pub type Key = Vec<u8>;
 
@@ -56,6 +59,8 @@ pub struct Side {
     pub has_field_expiries: bool,
     servers: Servers,
     masters: Vec<Master>,
+    /// The selected database.
+    database: u32,
     /// False if it lacks the selected database. Then every reply is null.
     has_database: bool,
 }
@@ -73,7 +78,7 @@ impl Side {
             let mut connection = servers.connect(&address)?;
             // A node's sessions may be eventual. Redis does not know the command.
             connection.call(&["CONSISTENCY", "STRONG"]).map_err(Failure::connection(&address))?;
-            // After a strong read, a node's INFO lists all databases that have keys.
+            // A server that demands a login or is loading refuses this.
             ask(&address, &mut connection, &["DBSIZE"])?;
             masters.push(Master { address, slots, connection });
         }
@@ -84,11 +89,22 @@ impl Side {
             Ok::<_, Failure>(reply.error().is_none_or(|text| !text.contains("unknown command")))
         };
         let (has_expire_time, has_field_expiries) = (knows("PEXPIRETIME")?, knows("HPEXPIRETIME")?);
-        Ok(Side { name, has_expire_time, has_field_expiries, servers, masters, has_database: true })
+        let (database, has_database) = (0, true);
+        Ok(Side {
+            name,
+            has_expire_time,
+            has_field_expiries,
+            servers,
+            masters,
+            database,
+            has_database,
+        })
     }
 
     /// Database 0, and the others that have keys.
     pub fn databases(&mut self) -> Result<BTreeSet<u32>, Failure> {
+        // After a strong read, a node's INFO lists all databases that have keys.
+        self.count_keys()?;
         let mut databases = BTreeSet::new();
         for Master { address, connection, .. } in &mut self.masters {
             databases.extend(contents::databases(address, connection)?);
@@ -124,9 +140,12 @@ impl Side {
         Ok((all, synonyms))
     }
 
-    /// Selects a database. Database 0 must come first: a Redis Cluster may refuse SELECT.
-    pub fn select(&mut self, database: u32) -> Result<(), Failure> {
-        for Master { address, connection, .. } in self.masters.iter_mut().filter(|_| database > 0) {
+    fn select(&mut self, database: u32) -> Result<(), Failure> {
+        // A proxy may refuse even SELECT 0.
+        if std::mem::replace(&mut self.database, database) == database {
+            return Ok(());
+        }
+        for Master { address, connection, .. } in &mut self.masters {
             let reply = connection.call(&["SELECT", &database.to_string()]);
             self.has_database = match reply.map_err(Failure::connection(address))?.error() {
                 None => true,
@@ -139,6 +158,48 @@ impl Side {
         Ok(())
     }
 
+    /// The number of keys in the selected database, by a strong read.
+    pub fn count_keys(&mut self) -> Result<u64, Failure> {
+        let mut count = 0;
+        for Master { address, connection, .. } in &mut self.masters {
+            count += number(Some(&ask(address, connection, &["DBSIZE"])?)).unwrap_or(0);
+        }
+        Ok(count)
+    }
+
+    /// The index of the latest change in the feed of a cluster of one group.
+    pub fn feed_index(&mut self) -> Result<u64, Failure> {
+        // A node answers CHANGES from its own memory, which a strong read brings up to date.
+        self.count_keys()?;
+        let Master { address, connection, .. } = &mut self.masters[0];
+        next_index(address, &ask(address, connection, &["CHANGES", "SINCE", "$"])?)
+    }
+
+    /// The keys of the selected database that have changed after an index of that feed. `None` if
+    /// any key may have changed.
+    pub fn changed_since(&mut self, mut index: u64) -> Result<Option<BTreeSet<Key>>, Failure> {
+        let (end, mut keys) = (self.feed_index()?, BTreeSet::new());
+        let Master { address, connection, .. } = &mut self.masters[0];
+        while index < end {
+            let reply = connection.call(&["CHANGES", "SINCE", &index.to_string()]);
+            let reply = match reply.map_err(Failure::connection(address))? {
+                Reply::Error(text) if text.starts_with("COMPACTED") => {
+                    eprintln!("the changes exceed --feed-memory, so all keys are compared again");
+                    return Ok(None);
+                }
+                Reply::Error(text) => return Err(refuses(address, &text)),
+                reply => reply,
+            };
+            for change in items(&reply).get(1).map(items).unwrap_or_default() {
+                // A flush has no key.
+                let Some(key) = bytes(items(change).get(2)) else { return Ok(None) };
+                keys.insert(key.to_vec());
+            }
+            index = next_index(address, &reply)?;
+        }
+        Ok(Some(keys))
+    }
+
     /// The beginning of a scan of the selected database.
     pub fn scan(&self) -> Scan {
         Scan(if self.has_database { 0 } else { self.masters.len() }, b"0".to_vec())
@@ -149,7 +210,8 @@ impl Side {
         let Some(Master { address, connection, .. }) = self.masters.get_mut(scan.0) else {
             return Ok(None);
         };
-        let reply = ask(address, connection, &[&b"SCAN"[..], &scan.1, b"COUNT", b"512"])?;
+        let count = PAGE_KEYS.to_string();
+        let reply = ask(address, connection, &[&b"SCAN"[..], &scan.1, b"COUNT", count.as_bytes()])?;
         let (cursor, keys) = page(&reply);
         *scan = Scan(scan.0 + usize::from(cursor.is_none()), cursor.unwrap_or(b"0").to_vec());
         Ok(Some(strings(keys).map(Vec::from).collect()))
@@ -204,6 +266,12 @@ impl Side {
     }
 }
 
+/// The index to continue from, in a reply to CHANGES.
+fn next_index(address: &str, reply: &Reply) -> Result<u64, Failure> {
+    let unexpected = || Failure::io(format!("{address} gives an unexpected answer"));
+    number(items(reply).first()).ok_or_else(unexpected)
+}
+
 /// True for the error of a key that has been deleted or replaced since its type was read.
 fn has_changed(error: &str) -> bool {
     is_wrong_type(error) || ["NOGROUP", "ERR no such key"].iter().any(|it| error.starts_with(it))
@@ -223,6 +291,11 @@ pub struct Pair {
 }
 
 impl Pair {
+    /// Selects a database at both sides.
+    pub fn select(&mut self, database: u32) -> Result<(), Failure> {
+        self.sides.iter_mut().try_for_each(|side| side.select(database))
+    }
+
     /// Sends a pipeline to both sides. [`Pair::receive`] returns the replies one by one, so that
     /// they need not fit into memory together.
     pub fn send(&mut self, requests: &[Request]) -> Result<(), Failure> {

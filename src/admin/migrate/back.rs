@@ -1,8 +1,8 @@
 //! The way back: the former source as a replica of one node, and the switch to it.
 //!
 //! ```text
-//! --keep-replica: … fence the source ─▶ catch up ─▶ compare ─▶ switch ─▶ REPLICAOF at the source
-//! --switch-back:  catch up ─▶ fence the cluster ─▶ catch up ─▶ compare ─▶ promote the source
+//! --keep-replica: compare ─▶ fence the source ─▶ catch up ─▶ compare ─▶ switch ─▶ REPLICAOF there
+//! --switch-back:  compare ─▶ fence the cluster ─▶ catch up ─▶ compare ─▶ promote the source
 //! ```
 //!
 //! As on the way there, a run that fails before the promotion lifts its fence. Once the promotion
@@ -14,15 +14,15 @@ use std::time::Duration;
 use nodesync_base::types::{Level, counted};
 use nodesync_client::{Connection, Options, host_of};
 use nodesync_commands::FollowStep;
-use nodesync_commands::rdb::Reason;
 use nodesync_node::config::ConnectionInfo;
 
+use super::comparison::LiveComparison;
 use super::members::{Member, Members};
 use super::source::{Server, master_of, port_of};
 use super::target::{Target, source_address};
 use super::wait::{self, LinkState, POLL_INTERVAL, Pause, Replication};
 use super::{INCONCLUSIVE, fence};
-use crate::admin::compare::{Comparison, Scope, TTL_TOLERANCE_MS};
+use crate::admin::compare::Scope;
 use crate::admin::failure::Failure;
 use crate::admin::indexes;
 use crate::admin::info::{Info, part};
@@ -202,15 +202,14 @@ impl<'a> WayBack<'a> {
         })?;
         self.name_what_stays();
         wait::catch_signals()?;
-        let pause = Pause::begin(timeout);
-        if let Err(failure) = self.fence_and_drain(target, pause) {
+        let pause = self.fence_and_drain(target, timeout).map_err(|failure| {
             // The promotion of an earlier run may still take effect.
             let is_lifted = !was_fenced && target.end_link().is_ok();
             let state =
                 if is_lifted { "is not fenced" } else { "stays fenced until `REPLICAOF NO ONE`" };
             eprintln!("the cluster {state}");
-            return Err(Failure::new(failure.code, format!("not switched: {}", failure.text)));
-        }
+            Failure::new(failure.code, format!("not switched: {}", failure.text))
+        })?;
         self.redis.call(&["REPLICAOF", "NO", "ONE"]).map_err(|Failure { text, .. }| {
             let next = "Redis may be a master, so the cluster stays fenced: repeat this command.";
             Failure::new(INCONCLUSIVE, format!("{text}\n{next}"))
@@ -268,17 +267,25 @@ impl<'a> WayBack<'a> {
     }
 
     /// Stops all writers, waits for their last write, compares, and readies the Redis.
-    fn fence_and_drain(&mut self, target: &mut Target, pause: Pause) -> Result<(), Failure> {
+    fn fence_and_drain(
+        &mut self,
+        target: &mut Target,
+        timeout: Duration,
+    ) -> Result<Pause, Failure> {
+        let mut comparison = LiveComparison::connect(&self.node().named(), self.redis)?;
+        comparison.prepare(self, timeout)?;
+        let pause = Pause::begin(timeout);
         target.fence(&self.redis.address)?;
         eprintln!("fenced the cluster (to undo: REPLICAOF NO ONE)");
         self.drain(pause)?;
         // The full copy of a replica has no indexes.
-        compare(&self.node().named(), self.redis, pause, Scope::WithoutIndexes)?;
+        comparison.finish(pause, Scope::WithoutIndexes)?;
         // An eventual write may have been on its way between two nodes. An operator may have lifted
         // the fence, or given the Redis another master.
         self.drain(pause)?;
         wait::check_interrupt()?;
-        self.lift_fences()
+        self.lift_fences()?;
+        Ok(pause)
     }
 
     /// Waits until each member has the fence and no eventual write, and the Redis has all entries.
@@ -366,29 +373,6 @@ impl Replication for WayBack<'_> {
         }
         text
     }
-}
-
-/// Compares the cluster with a Redis while writers wait.
-pub fn compare(
-    nodes: &ConnectionInfo,
-    redis: &mut Server,
-    pause: Pause,
-    scope: Scope,
-) -> Result<(), Failure> {
-    let mut comparison = Comparison::connect(nodes, &redis.named(), TTL_TOLERANCE_MS)?;
-    comparison.compare_all(scope, &|| pause.check("the comparison needs more time"))?;
-    if let Some(left_out) = comparison.outside_core() {
-        return Err(Failure::refused(format!("no way back: {left_out}")));
-    }
-    // Only these servers show a node that they have the expiries of fields: see `psync::requests`.
-    if let Some(key) = comparison.expiring_fields()
-        && redis.info()?.field("valkey_version").is_none()
-        && redis.setting("repl-rdb-channel").is_ok_and(|it| it != "yes")
-    {
-        let (key, reason) = (key.escape_ascii(), Reason::ReplicaFieldExpiries);
-        return Err(Failure::refused(format!("no way back: {key}: {reason}")));
-    }
-    comparison.verdict()
 }
 
 /// The replication id of a Redis, and its line in a node's INFO, if their link is up.

@@ -242,7 +242,7 @@ fn a_failed_switch_lifts_its_fences_and_a_killed_one_can_be_repeated() {
 
 /// Starts a proxy of a server, and returns its port. It reports each fence with a sender, and holds
 /// the fence back until that sender is dropped.
-fn proxy_that_holds_fences(server: u16, held: mpsc::Sender<mpsc::Sender<()>>) -> u16 {
+pub fn proxy_that_holds_fences(server: u16, held: mpsc::Sender<mpsc::Sender<()>>) -> u16 {
     let relay = move |mut client: TcpStream| -> io::Result<()> {
         let mut server = TcpStream::connect(("127.0.0.1", server))?;
         let (mut replies, mut reader) = (server.try_clone()?, client.try_clone()?);

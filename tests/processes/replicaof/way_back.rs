@@ -3,15 +3,16 @@
 
 use std::fs;
 use std::process::Child;
+use std::sync::mpsc;
 use std::thread::{self, JoinHandle};
 
 use super::failovers::start_sentinel;
-use super::migrate::{address, assert_ends, migrate, replica_of};
+use super::migrate::{address, assert_ends, migrate, proxy_that_holds_fences, replica_of};
 use super::psync::FEED;
 use super::{AT_ONCE, assert_refused, empty_cluster, field};
 use crate::common::client::{Reply, Resp, ask};
 use crate::common::cluster::{Cluster, Node};
-use crate::common::tool::{command, run};
+use crate::common::tool::{command, output_of, result_of, run};
 use crate::common::{Port, SOON, eventually, shared};
 use crate::real_redis::{Program, Redis};
 use crate::transfer::sample::say;
@@ -149,6 +150,50 @@ fn no_switch_replaces_the_data_of_a_redis_that_could_not_follow() {
             .then_some(())
     });
     refused(&redis, &FEED, "SENTINEL REMOVE");
+}
+
+#[test]
+fn writers_wait_only_for_the_comparison_of_the_keys_that_have_just_changed() {
+    let _shared = shared();
+    let Some(redis) = Redis::start(&AT_ONCE) else { return };
+    let cluster = empty_cluster(1, &["--feed-memory", "1mb"]);
+    let (node, (held, fences)) = (&cluster.nodes[0], mpsc::channel());
+    let proxy = proxy_that_holds_fences(redis.port.number, held);
+    let script = |code: &str| {
+        let reply = redis.resp().call(&["EVAL", code, "0"]).unwrap();
+        assert!(reply.error().is_none(), "{reply:?}");
+    };
+    // The script runs after the passes that writers do not wait for.
+    let switch_after = |code: &str| {
+        let line = format!("migrate --node {} --from-redis 127.0.0.1:{proxy}", node.port);
+        let tool = command(&format!("{line} --switch --keep-replica")).spawn().unwrap();
+        let hold = fences.recv_timeout(SOON).unwrap();
+        script(code);
+        redis.call("CONFIG RESETSTAT");
+        drop(hold);
+        result_of(output_of(tool))
+    };
+    script("for i = 1, 2000 do redis.call('SET', i, 'v') end");
+    script("redis.call('SELECT', 3) redis.call('SET', 'other', 'v')");
+
+    let unreplicated = "redis.set_repl(redis.REPL_NONE) redis.call('SET', 7, 'local')";
+    for (writes, place) in [
+        ("redis.call('APPEND', 7, '+')", ""),
+        ("redis.call('SELECT', 3) redis.call('SET', 7, 'v')", " (database 3)"),
+        ("redis.call('SELECT', 5) redis.call('SET', 7, 'v')", " (database 5)"),
+        ("redis.call('SELECT', 3) redis.call('FLUSHDB')", " (database 3)"),
+        ("for i = 1, 30 do redis.call('SET', 'long', string.rep('x', 99999)) end", ""),
+    ] {
+        let (code, out, said) = switch_after(&format!("{writes} {unreplicated}"));
+        assert!(code == Some(1) && out.starts_with(&format!("7{place}: ")), "{out}{said}");
+        assert_eq!(said.contains("exceed --feed-memory"), writes.contains("long"), "{said}");
+        say(&mut redis.resp(), "SET 7 v, SELECT 3, SET 7 v, SELECT 5, SET 7 v");
+    }
+
+    let (code, out, said) = switch_after("redis.call('SET', 1, 'new') redis.call('DEL', 2)");
+    assert!(code == Some(0) && out.starts_with("equal: 2002 keys"), "{out}{said}");
+    let calls = redis.call("INFO commandstats").text();
+    assert!(calls.contains("cmdstat_type:calls=2,") && !calls.contains("cmdstat_scan"), "{calls}");
 }
 
 #[test]
