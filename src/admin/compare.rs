@@ -36,7 +36,7 @@ use super::failure::{Failure, named_nodes};
 use super::indexes::UNSEEN;
 use super::servers::login;
 use pages::Pages;
-use side::{Key, Pair, Side};
+use side::{Changed, Key, Pair, Side};
 
 /// The comparison stops once it has named this many differences.
 const DIFFERENCES_MAX: usize = 20;
@@ -97,7 +97,7 @@ pub struct CompareArgs {
 /// Runs the command.
 pub fn run(args: &CompareArgs) -> Result<(), Failure> {
     let mut comparison = connect(args).map_err(without_verdict)?;
-    comparison.compare_all(Scope::Everything, &mut || Ok(())).map_err(without_verdict)?;
+    comparison.compare_all(Scope::Everything, &|| Ok(())).map_err(without_verdict)?;
     comparison.verdict()
 }
 
@@ -162,21 +162,25 @@ impl Comparison {
 
     /// The index of the latest change at the first side, which must be one group with a feed.
     pub fn feed_index(&mut self) -> Result<u64, Failure> {
+        self.pair.reconnect()?;
         self.pair.sides[0].feed_index()
     }
 
     /// Compares the keys, and only notes those that differ. Both sides must have the changes up to
     /// `index`. The next pass leaves out the equal keys that the feed has not named since.
+    /// `may_go_on` gets the number of keys so far before each page.
     pub fn take_baseline(
         &mut self,
         index: u64,
-        may_go_on: &mut dyn FnMut() -> Result<(), Failure>,
+        may_go_on: &mut dyn FnMut(usize) -> Result<(), Failure>,
     ) -> Result<(), Failure> {
-        let mut differing = BTreeMap::new();
+        self.pair.reconnect()?;
+        let (mut differing, mut count) = (BTreeMap::new(), 0);
         for database in self.databases()? {
             let (mut pages, mut noted) = (self.pages_of(database)?, BTreeSet::new());
             while let Some(keys) = pages.next_page(&mut self.pair)? {
-                may_go_on()?;
+                may_go_on(count)?;
+                count += keys.len();
                 noted.extend(keys::differences(&mut self.pair, &keys)?.into_iter().map(|it| it.0));
             }
             differing.insert(database, noted);
@@ -194,8 +198,9 @@ impl Comparison {
     pub fn compare_all(
         &mut self,
         scope: Scope,
-        may_go_on: &mut dyn FnMut() -> Result<(), Failure>,
+        may_go_on: &dyn Fn() -> Result<(), Failure>,
     ) -> Result<(), Failure> {
+        self.pair.reconnect()?;
         let [first, second] = &mut self.pair.sides;
         let libraries = [first.libraries()?, second.libraries()?];
         let (first, second) = match scope {
@@ -278,11 +283,20 @@ impl Comparison {
     /// Selects a database, and finds those of its keys that the baseline does not prove equal.
     fn pages_of(&mut self, database: u32) -> Result<Pages, Failure> {
         self.pair.select(database)?;
-        if let Some(mut differing) = self.baseline.differing.remove(&database)
-            && let Some(mut changed) = self.pair.sides[0].changed_since(self.baseline.index)?
-        {
-            changed.append(&mut differing);
-            return Pages::listed(&mut self.pair, changed);
+        if let Some(mut differing) = self.baseline.differing.remove(&database) {
+            let changed = self.pair.sides[0].changed_since(self.baseline.index)?;
+            self.pair.reconnect()?;
+            match changed {
+                Changed::Keys(mut keys) => {
+                    keys.append(&mut differing);
+                    return Pages::listed(&mut self.pair, keys);
+                }
+                Changed::All => {}
+                Changed::Unknown => {
+                    eprintln!("the changes exceed --feed-memory, so all keys are compared again");
+                    self.forget_baseline();
+                }
+            }
         }
         Ok(Pages::all(&self.pair))
     }
@@ -290,7 +304,7 @@ impl Comparison {
     fn compare_database(
         &mut self,
         database: u32,
-        may_go_on: &mut dyn FnMut() -> Result<(), Failure>,
+        may_go_on: &dyn Fn() -> Result<(), Failure>,
     ) -> Result<(), Failure> {
         let mut pages = self.pages_of(database)?;
         while self.differences.len() < DIFFERENCES_MAX

@@ -418,7 +418,7 @@ impl Migration<'_> {
         if let Some(comparison) = comparison {
             comparison.finish(pause, Scope::Everything)?;
         }
-        // A failover or an operator may have come between. A restart breaks the connection.
+        // A failover or an operator may have come between. After a restart, calls fail.
         let lacks_fence = needs_fence && fence::command_to_lift(&mut self.source)?.is_none();
         if self.source.position()?.id != last.id || lacks_fence {
             return Err(Failure::refused("the source has lost its fence or its role meanwhile"));

@@ -68,6 +68,15 @@ pub struct Side {
 /// The place of a scan through all masters: the number of a master, and its cursor.
 pub struct Scan(usize, Vec<u8>);
 
+/// What a feed says about one database.
+pub enum Changed {
+    Keys(BTreeSet<Key>),
+    /// The database was flushed.
+    All,
+    /// The feed no longer has those changes, for any database.
+    Unknown,
+}
+
 impl Side {
     /// Connects to all masters.
     pub fn connect(info: &ConnectionInfo) -> Result<Side, Failure> {
@@ -75,11 +84,7 @@ impl Side {
         let servers = Servers::find(&name, Options { timeout: TIMEOUT, ..info.options.clone() })?;
         let mut masters = Vec::new();
         for (address, slots) in servers.shards() {
-            let mut connection = servers.connect(&address)?;
-            // A node's sessions may be eventual. Redis does not know the command.
-            connection.call(&["CONSISTENCY", "STRONG"]).map_err(Failure::connection(&address))?;
-            // A server that demands a login or is loading refuses this.
-            ask(&address, &mut connection, &["DBSIZE"])?;
+            let connection = open(&servers, &address)?;
             masters.push(Master { address, slots, connection });
         }
         // With a key, a node of a Redis Cluster would redirect. Any arity error proves the command.
@@ -99,6 +104,19 @@ impl Side {
             database,
             has_database,
         })
+    }
+
+    /// Replaces the connections that a server with a `timeout` has closed while they were idle.
+    fn reconnect(&mut self) -> Result<(), Failure> {
+        let mut is_new = false;
+        for Master { address, connection, .. } in &mut self.masters {
+            if connection.call(&["PING"]).is_err() {
+                (*connection, is_new) = (open(&self.servers, address)?, true);
+            }
+        }
+        let database = self.database;
+        self.database = if is_new { 0 } else { database };
+        self.select(database)
     }
 
     /// Database 0, and the others that have keys.
@@ -175,29 +193,24 @@ impl Side {
         next_index(address, &ask(address, connection, &["CHANGES", "SINCE", "$"])?)
     }
 
-    /// The keys of the selected database that have changed after an index of that feed. `None` if
-    /// any key may have changed.
-    pub fn changed_since(&mut self, mut index: u64) -> Result<Option<BTreeSet<Key>>, Failure> {
+    /// The keys of the selected database that have changed after an index of that feed.
+    pub fn changed_since(&mut self, mut index: u64) -> Result<Changed, Failure> {
         let (end, mut keys) = (self.feed_index()?, BTreeSet::new());
         let Master { address, connection, .. } = &mut self.masters[0];
         while index < end {
             let reply = connection.call(&["CHANGES", "SINCE", &index.to_string()]);
             let reply = match reply.map_err(Failure::connection(address))? {
-                Reply::Error(text) if text.starts_with("COMPACTED") => {
-                    eprintln!("the changes exceed --feed-memory, so all keys are compared again");
-                    return Ok(None);
-                }
+                Reply::Error(text) if text.starts_with("COMPACTED") => return Ok(Changed::Unknown),
                 Reply::Error(text) => return Err(refuses(address, &text)),
                 reply => reply,
             };
             for change in items(&reply).get(1).map(items).unwrap_or_default() {
-                // A flush has no key.
-                let Some(key) = bytes(items(change).get(2)) else { return Ok(None) };
+                let Some(key) = bytes(items(change).get(2)) else { return Ok(Changed::All) };
                 keys.insert(key.to_vec());
             }
             index = next_index(address, &reply)?;
         }
-        Ok(Some(keys))
+        Ok(Changed::Keys(keys))
     }
 
     /// The beginning of a scan of the selected database.
@@ -266,6 +279,16 @@ impl Side {
     }
 }
 
+/// A connection to a master whose reads are strong.
+fn open(servers: &Servers, address: &str) -> Result<Connection, Failure> {
+    let mut connection = servers.connect(address)?;
+    // A node's sessions may be eventual. Redis does not know the command.
+    connection.call(&["CONSISTENCY", "STRONG"]).map_err(Failure::connection(address))?;
+    // A server that demands a login or is loading refuses this.
+    ask(address, &mut connection, &["DBSIZE"])?;
+    Ok(connection)
+}
+
 /// The index to continue from, in a reply to CHANGES.
 fn next_index(address: &str, reply: &Reply) -> Result<u64, Failure> {
     let unexpected = || Failure::io(format!("{address} gives an unexpected answer"));
@@ -291,6 +314,11 @@ pub struct Pair {
 }
 
 impl Pair {
+    /// Readies both sides after a time in which they may have been idle.
+    pub fn reconnect(&mut self) -> Result<(), Failure> {
+        self.sides.iter_mut().try_for_each(Side::reconnect)
+    }
+
     /// Selects a database at both sides.
     pub fn select(&mut self, database: u32) -> Result<(), Failure> {
         self.sides.iter_mut().try_for_each(|side| side.select(database))

@@ -189,7 +189,7 @@ impl<'a> WayBack<'a> {
         }
         let info = self.redis.info()?;
         if master_of(&info).is_none() {
-            return Err(self.refusal_of_master(was_fenced));
+            return Err(self.refusal_of_master(was_fenced)?);
         }
         self.follow(timeout).map_err(|Failure { code, mut text, .. }| {
             if was_fenced {
@@ -235,7 +235,8 @@ impl<'a> WayBack<'a> {
         }
     }
 
-    fn refusal_of_master(&self, is_fenced: bool) -> Failure {
+    fn refusal_of_master(&mut self, is_fenced: bool) -> Result<Failure, Failure> {
+        let is_empty = self.node().info()?.numbered("db").next().is_none();
         let (redis, command) = (&self.redis.address, self.command_to_follow());
         // A replica that has restarted is a master too, with old data or none.
         if is_fenced {
@@ -244,11 +245,13 @@ impl<'a> WayBack<'a> {
                  back. Only if {redis} has never taken over, send the cluster `REPLICAOF NO ONE`, \
                  and {redis} `{command}`, which replaces all its data"
             );
-            return Failure::new(INCONCLUSIVE, text);
+            return Ok(Failure::new(INCONCLUSIVE, text));
         }
-        Failure::refused(format!(
-            "{redis} is no replica: send it `{command}`, which replaces all its data"
-        ))
+        Ok(Failure::refused(if is_empty {
+            format!("{redis} is no replica, and the cluster has no key to take back")
+        } else {
+            format!("{redis} is no replica: send it `{command}`, which replaces all its data")
+        }))
     }
 
     fn name_what_stays(&mut self) {

@@ -8,15 +8,12 @@ use nodesync_commands::rdb::Reason;
 use nodesync_node::config::ConnectionInfo;
 
 use super::source::Server;
-use super::wait::{self, Pause, Replication};
+use super::wait::{self, PROGRESS_INTERVAL, Pause, Replication};
 use crate::admin::compare::{Comparison, Scope, TTL_TOLERANCE_MS};
 use crate::admin::failure::Failure;
 
 /// After a pass of at most this length, writers can wait for the next one.
 const SHORT_PASS: Duration = Duration::from_millis(200);
-
-/// A pass uses the tool's other connections this often, or a server with a `timeout` closes them.
-const IDLE_MAX: Duration = Duration::from_secs(2);
 
 /// A comparison of the cluster with a Redis, of which one follows the other.
 pub struct LiveComparison {
@@ -35,6 +32,7 @@ impl LiveComparison {
     }
 
     /// Makes passes while writers go on, until a further one would shorten their pause by little.
+    /// Fails if they would then have to wait for longer than `timeout`.
     pub fn prepare(
         &mut self,
         link: &mut impl Replication,
@@ -42,14 +40,21 @@ impl LiveComparison {
     ) -> Result<(), Failure> {
         eprintln!("comparing all keys while writers go on");
         let mut previous = Duration::MAX;
-        loop {
+        let length = loop {
             let length = self.pass(link, timeout)?;
             self.check_types()?;
             if length <= SHORT_PASS || length > previous - previous / 4 {
-                return Ok(());
+                break length;
             }
             previous = length;
+        };
+        if length > timeout {
+            return Err(Failure::refused(format!(
+                "writers would wait for about {length:.0?}, because each pass takes that long: \
+                 write less, or raise --feed-memory or --timeout"
+            )));
         }
+        Ok(())
     }
 
     /// Makes one of those passes, and returns its length.
@@ -61,12 +66,11 @@ impl LiveComparison {
         // A write up to this index that reached the replica after the pass would go unchecked.
         let index = self.comparison.feed_index()?;
         wait::catch_up(link, timeout)?;
-        let (begun, mut used_at) = (Instant::now(), Instant::now());
-        self.comparison.take_baseline(index, &mut || {
-            if used_at.elapsed() > IDLE_MAX {
-                self.redis.call(&["PING"])?;
-                wait::catch_up(link, timeout)?;
-                used_at = Instant::now();
+        let (begun, mut shown_at) = (Instant::now(), Instant::now());
+        self.comparison.take_baseline(index, &mut |count| {
+            if shown_at.elapsed() > PROGRESS_INTERVAL {
+                eprintln!("compared {count} keys in this pass");
+                shown_at = Instant::now();
             }
             wait::check_interrupt()
         })?;
@@ -79,8 +83,7 @@ impl LiveComparison {
         if history_of(&mut self.redis)? != self.history {
             self.comparison.forget_baseline();
         }
-        let mut may_go_on = || pause.check("the comparison needs more time");
-        self.comparison.compare_all(scope, &mut may_go_on)?;
+        self.comparison.compare_all(scope, &|| pause.check("the comparison needs more time"))?;
         self.check_types()?;
         self.comparison.verdict()
     }

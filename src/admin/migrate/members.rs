@@ -1,7 +1,7 @@
 //! Connections to single members. Their settings, their eventual writes and their replicas of Redis
 //! are not in the log.
 
-use nodesync_client::{Connection, Options, Reply};
+use nodesync_client::Reply;
 use nodesync_node::config::ConnectionInfo;
 
 use super::source::Server;
@@ -28,7 +28,7 @@ impl Members {
     /// Connects to each member, by an address of `--node` or else by its own.
     pub fn connect(nodes: &ConnectionInfo) -> Result<Members, Failure> {
         let first = nodes.first_reachable();
-        let mut server = connect(first, &nodes.options).map_err(Failure::with_remedy)?;
+        let mut server = Server::connect(first, &nodes.options).map_err(Failure::with_remedy)?;
         let cluster = server.info()?.field("cluster_id").map(str::to_owned);
         let list = server.call(&["MEMBER", "LIST"]).map_err(Failure::with_remedy)?;
         let text = |reply: &Reply| String::from_utf8_lossy(&word(reply)).into_owned();
@@ -45,7 +45,7 @@ impl Members {
             if missing.is_empty() {
                 break;
             }
-            let Ok(mut server) = connect(&address, &nodes.options) else { continue };
+            let Ok(mut server) = Server::connect(&address, &nodes.options) else { continue };
             // From this machine, a member's address may lead to an unrelated server.
             let Ok(info) = server.info() else { continue };
             let id =
@@ -60,12 +60,4 @@ impl Members {
         }
         Ok(Members { reached, unreached: missing.into_iter().map(|[.., it]| it).collect() })
     }
-}
-
-/// A connection whose reads are strong, whatever the node's default is.
-fn connect(address: &str, options: &Options) -> Result<Server, Failure> {
-    let mut connection =
-        Connection::connect(address, options).map_err(Failure::connection(address))?;
-    connection.call(&["CONSISTENCY", "STRONG"]).map_err(Failure::connection(address))?;
-    Ok(Server { address: address.to_owned(), login: options.clone(), connection })
 }

@@ -1,9 +1,10 @@
 //! One server of a migration: the source, one of its replicas, or a member of the cluster.
 
+use std::io::ErrorKind;
 use std::time::{Duration, Instant};
 
 use nodesync_base::types::join_host_port;
-use nodesync_client::{Connection, Options, Reply};
+use nodesync_client::{Connection, Error, Options, Reply};
 use nodesync_node::config::ConnectionInfo;
 use nodesync_protocol::psync::{self, Position, without_arguments};
 
@@ -22,21 +23,48 @@ const HELLO_WAIT: Duration = Duration::from_secs(3);
 pub struct Server {
     pub address: String,
     pub login: Options,
-    /// It is never replaced: a server that has restarted has lost its fence.
     pub connection: Connection,
+    /// The id of its process. A server that has restarted has lost its fence, so the connection is
+    /// replaced only by one to this process.
+    run_id: Option<String>,
 }
 
 impl Server {
-    /// Connects and logs in.
+    /// Connects and logs in. Reads at a node are strong, whatever its default is.
     pub fn connect(address: &str, login: &Options) -> Result<Server, Failure> {
-        let connection =
+        let mut connection =
             Connection::connect(address, login).map_err(Failure::connection(address))?;
-        Ok(Server { address: address.to_owned(), login: login.clone(), connection })
+        let reply = connection.call(&["INFO", "server"]).map_err(Failure::connection(address))?;
+        let info = Info::of(&reply).unwrap_or_default();
+        if info.field("nodesync_version").is_some() {
+            connection.call(&["CONSISTENCY", "STRONG"]).map_err(Failure::connection(address))?;
+        }
+        let run_id = info.field("run_id").map(str::to_owned);
+        Ok(Server { address: address.to_owned(), login: login.clone(), connection, run_id })
+    }
+
+    /// Sends an idempotent command. A server with a `timeout` closes the connection during a long
+    /// comparison, so the command then goes over a new one.
+    fn send(&mut self, words: &[&str]) -> Result<Reply, Failure> {
+        let mut reply = self.connection.call(words);
+        let is_closed = match &reply {
+            Err(Error::NotSent(error) | Error::Lost(error)) => error.kind() != ErrorKind::TimedOut,
+            _ => false,
+        };
+        if is_closed
+            && let Ok(server @ Server { run_id: Some(_), .. }) =
+                Server::connect(&self.address, &self.login)
+            && server.run_id == self.run_id
+        {
+            *self = server;
+            reply = self.connection.call(words);
+        }
+        reply.map_err(Failure::connection(&self.address))
     }
 
     /// Sends a command. An error reply is a failure.
     pub fn call(&mut self, words: &[&str]) -> Result<Reply, Failure> {
-        match self.connection.call(words).map_err(Failure::connection(&self.address))? {
+        match self.send(words)? {
             Reply::Error(text) => {
                 let context = format!("{} refuses {}", self.address, words.join(" "));
                 Err(Failure::reply(&context, without_arguments(&text)))
@@ -61,7 +89,7 @@ impl Server {
         let [user, password] = [&login.user, &login.password].map(|it| it.as_deref().unwrap_or(""));
         let words = ["CONFIG", "SET", "masteruser", user, "masterauth", password];
         // `call` would quote the password.
-        let reply = self.connection.call(&words).map_err(Failure::connection(&self.address))?;
+        let reply = self.send(&words)?;
         let context = format!("{} refuses CONFIG SET masterauth", self.address);
         reply.error().map_or(Ok(()), |text| Err(Failure::reply(&context, without_arguments(text))))
     }
@@ -77,7 +105,7 @@ impl Server {
         self.position()?;
         // Without arguments PSYNC does nothing, and the error shows whether it exists.
         let command = "PSYNC";
-        let reply = self.connection.call(&[command]).map_err(Failure::connection(&self.address))?;
+        let reply = self.send(&[command])?;
         if reply.error().is_some_and(|text| text.starts_with("ERR unknown command")) {
             return Err(Failure::refused(psync::Error::NoReplication { command }.to_string()));
         }

@@ -12,7 +12,7 @@ pub const POLL_INTERVAL: Duration = Duration::from_millis(10);
 const LAG_MAX: Duration = Duration::from_millis(500);
 
 /// The time between two lines of progress.
-const PROGRESS_INTERVAL: Duration = Duration::from_secs(3);
+pub const PROGRESS_INTERVAL: Duration = Duration::from_secs(3);
 
 /// Set by a signal during a switch.
 static IS_INTERRUPTED: AtomicBool = AtomicBool::new(false);

@@ -240,16 +240,26 @@ fn a_failed_switch_lifts_its_fences_and_a_killed_one_can_be_repeated() {
     assert_eq!([min_replicas(&source), min_replicas(&replica)], ["99", "100"]);
 }
 
-/// Starts a proxy of a server, and returns its port. It reports each fence with a sender, and holds
-/// the fence back until that sender is dropped.
-pub fn proxy_that_holds_fences(server: u16, held: mpsc::Sender<mpsc::Sender<()>>) -> u16 {
+/// The end of the request that fences a source.
+pub const FENCE: &[u8] = b"to-write\r\n$2\r\n99\r\n";
+
+/// Starts a proxy of a server, and returns its port. It reports each request that has this end with
+/// a sender, and holds the request back until that sender is dropped.
+pub fn proxy_that_holds(
+    end: &'static [u8],
+    server: u16,
+    held: mpsc::Sender<mpsc::Sender<()>>,
+) -> u16 {
     let relay = move |mut client: TcpStream| -> io::Result<()> {
         let mut server = TcpStream::connect(("127.0.0.1", server))?;
         let (mut replies, mut reader) = (server.try_clone()?, client.try_clone()?);
-        thread::spawn(move || io::copy(&mut replies, &mut reader));
+        thread::spawn(move || {
+            _ = io::copy(&mut replies, &mut reader);
+            reader.shutdown(Shutdown::Both)
+        });
         let mut bytes = [0; 4096];
         while let Ok(len @ 1..) = client.read(&mut bytes) {
-            if bytes[..len].ends_with(b"to-write\r\n$2\r\n99\r\n") {
+            if bytes[..len].ends_with(end) {
                 let (hold, released) = mpsc::channel();
                 held.send(hold).unwrap();
                 released.recv().unwrap_err();
@@ -275,7 +285,7 @@ fn a_switch_waits_for_the_last_write_through_an_election_or_gives_up() {
     let Some(source) = Redis::start(&AT_ONCE) else { return };
     let mut cluster = empty_cluster(3, &["--max-value-size=1kb"]);
     let (held, fences) = mpsc::channel();
-    let proxy = proxy_that_holds_fences(source.port.number, held);
+    let proxy = proxy_that_holds(FENCE, source.port.number, held);
     let nodes = format!("{},{}", cluster.nodes[2].port, cluster.nodes[0].port);
     let line =
         format!("migrate --node {nodes} --from-redis 127.0.0.1:{proxy} --switch --timeout 60");
@@ -302,7 +312,7 @@ fn writers_get_their_source_back_after_the_timeout() {
     let Some(source) = Redis::start(&AT_ONCE) else { return };
     let cluster = empty_cluster(1, &[]);
     let (node, (held, fences)) = (&cluster.nodes[0], mpsc::channel());
-    let proxy = proxy_that_holds_fences(source.port.number, held);
+    let proxy = proxy_that_holds(FENCE, source.port.number, held);
     let line = format!("migrate --node {} --from-redis 127.0.0.1:{proxy}", node.port);
     assert_eq!(run(&line).0, Some(0));
     let tool = command(&format!("{line} --switch --timeout 5")).spawn().unwrap();

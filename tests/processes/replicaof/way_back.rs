@@ -7,7 +7,7 @@ use std::sync::mpsc;
 use std::thread::{self, JoinHandle};
 
 use super::failovers::start_sentinel;
-use super::migrate::{address, assert_ends, migrate, proxy_that_holds_fences, replica_of};
+use super::migrate::{FENCE, address, assert_ends, migrate, proxy_that_holds, replica_of};
 use super::psync::FEED;
 use super::{AT_ONCE, assert_refused, empty_cluster, field};
 use crate::common::client::{Reply, Resp, ask};
@@ -158,7 +158,7 @@ fn writers_wait_only_for_the_comparison_of_the_keys_that_have_just_changed() {
     let Some(redis) = Redis::start(&AT_ONCE) else { return };
     let cluster = empty_cluster(1, &["--feed-memory", "1mb"]);
     let (node, (held, fences)) = (&cluster.nodes[0], mpsc::channel());
-    let proxy = proxy_that_holds_fences(redis.port.number, held);
+    let proxy = proxy_that_holds(FENCE, redis.port.number, held);
     let script = |code: &str| {
         let reply = redis.resp().call(&["EVAL", code, "0"]).unwrap();
         assert!(reply.error().is_none(), "{reply:?}");
@@ -169,6 +169,11 @@ fn writers_wait_only_for_the_comparison_of_the_keys_that_have_just_changed() {
         let tool = command(&format!("{line} --switch --keep-replica")).spawn().unwrap();
         let hold = fences.recv_timeout(SOON).unwrap();
         script(code);
+        // As a `timeout` would, close the tool's idle connections: all but the first, which fences.
+        let clients = redis.call("CLIENT LIST TYPE normal").text();
+        for line in clients.lines().skip(1) {
+            redis.call(&format!("CLIENT KILL ID {}", &line[3..line.find(' ').unwrap()]));
+        }
         redis.call("CONFIG RESETSTAT");
         drop(hold);
         result_of(output_of(tool))
@@ -186,7 +191,8 @@ fn writers_wait_only_for_the_comparison_of_the_keys_that_have_just_changed() {
     ] {
         let (code, out, said) = switch_after(&format!("{writes} {unreplicated}"));
         assert!(code == Some(1) && out.starts_with(&format!("7{place}: ")), "{out}{said}");
-        assert_eq!(said.contains("exceed --feed-memory"), writes.contains("long"), "{said}");
+        let gaps = said.matches("exceed --feed-memory").count();
+        assert_eq!(gaps, usize::from(writes.contains("long")), "{said}");
         say(&mut redis.resp(), "SET 7 v, SELECT 3, SET 7 v, SELECT 5, SET 7 v");
     }
 
@@ -197,13 +203,34 @@ fn writers_wait_only_for_the_comparison_of_the_keys_that_have_just_changed() {
 }
 
 #[test]
+fn writers_are_not_stopped_for_a_comparison_that_would_outlast_the_timeout() {
+    let _shared = shared();
+    let Some(redis) = Redis::start(&AT_ONCE) else { return };
+    let (cluster, (held, scans)) = (empty_cluster(1, &FEED), mpsc::channel());
+    let (node, proxy) = (&cluster.nodes[0], proxy_that_holds(b"512\r\n", redis.port.number, held));
+    let line = format!("migrate --node {} --from-redis 127.0.0.1:{proxy}", node.port);
+    assert_eq!(run(&line).0, Some(0));
+    let tool = command(&format!("{line} --switch --keep-replica --timeout 5")).spawn().unwrap();
+    let port = redis.port.number;
+    // Each pass is slow, and has to scan all keys again.
+    thread::spawn(move || {
+        for _hold in scans {
+            say(&mut Resp::connect_as(port, None).unwrap(), "SET k v, FLUSHALL");
+            thread::sleep(std::time::Duration::from_millis(5100));
+        }
+    });
+    assert_ends(tool, 1, "not switched: writers would wait for about");
+    assert!(!redis.call("INFO commandstats").text().contains("config|set"));
+}
+
+#[test]
 fn a_failed_switch_back_lifts_its_fence_and_a_good_one_frees_the_replicas_of_redis() {
     let _shared = shared();
     let Some(program) = Program::on_path() else { return };
     let (redis, cluster) = (program.start(&AT_ONCE), empty_cluster(1, &FEED));
     let (second, node) = (replica_of(&redis, &program, &[]), &cluster.nodes[0]);
     let client = &mut node.resp();
-    assert_ends(migrate(node, &redis, "--switch-back"), 1, "is no replica");
+    assert_ends(migrate(node, &redis, "--switch-back"), 1, "has no key to take back");
     assert_ends(migrate(node, &second, "--switch-back"), 1, "no member of the cluster");
     assert_ends(migrate(node, &redis, ""), 0, "caught up");
     assert_ends(migrate(node, &redis, "--switch-back"), 1, "still follows");
@@ -247,6 +274,10 @@ fn the_way_back_needs_a_running_redis() {
         let line = format!("migrate --node {port} --from-redis 127.0.0.1:{redis} {flags}");
         command(&line).spawn().unwrap()
     };
+    if let Some(redis) = Redis::start(&[]) {
+        say(&mut cluster.nodes[0].resp(), "SET k 1, GET k");
+        assert_ends(tool(redis.port.number, "--switch-back"), 1, "is no replica: send it");
+    }
     // A follower names a master in its INFO, as a replica does.
     assert_ends(tool(port, "--switch-back"), 1, "is a NodeSync node");
     assert_ends(tool(port, "--switch --keep-replica"), 1, "is a NodeSync node");
