@@ -241,6 +241,14 @@ fn the_diagrams_of_the_lessons_are_those_of_the_commands_below_them() {
         let line = rest.split_once("```sh\nnodesync ").and_then(|(_, rest)| rest.split_once(" >"));
         let (code, page, lines) = run(&line.unwrap().0.replace("\\\n", ""));
         assert_eq!(code, Some(0), "{name}: {lines}");
+        // A change of the simulator may move the event out of the command's span of time.
+        let event = match name {
+            "run-election.svg" => "7003 candidate, term 1",
+            "run-leader-dies.svg" => "7002 candidate, term 2",
+            "run-partition.svg" => "arrived never",
+            _ => "append after",
+        };
+        assert!(page.contains(event), "{name} lacks `{event}`: choose another seed or time");
         let path = docs.join("images").join(name);
         if std::env::var_os("UPDATE_GOLDENFILES").is_some() {
             fs::write(path, page).unwrap();
