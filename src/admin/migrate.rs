@@ -122,16 +122,16 @@ pub fn run(args: &MigrateArgs) -> Result<(), Failure> {
     let timeout = Duration::from_secs(args.timeout);
     let mut target = Target::new(nodes.map_err(Failure::usage)?, timeout);
     let login = args.login.options()?;
+    let with_flag = |failure: Failure| failure.with_password_flag("--from-password-file");
     let mut source = Server::connect(&args.from_redis, &login).map_err(|mut failure| {
         if args.switch_back && failure.denial.is_none() {
             failure.text += "\nIf it is gone, start a Redis, send it REPLICAOF with a node's \
                              address, and repeat this command.";
         }
-        failure
+        with_flag(failure)
     })?;
-    let with_flag = |failure: Failure| failure.with_password_flag("--from-password-file");
     // An earlier run with `--keep-replica` may have switched already.
-    let is_replica = master_of(&source.redis_info().map_err(with_flag)?).is_some();
+    let is_replica = master_of(&source.redis_info()?).is_some();
     if args.switch_back || is_replica {
         let link = target.info()?;
         match WayBack::new(&mut source, &target.nodes, args.node_address.as_deref()) {

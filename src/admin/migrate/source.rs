@@ -32,15 +32,15 @@ pub struct Server {
 impl Server {
     /// Connects and logs in. Reads at a node are strong, whatever its default is.
     pub fn connect(address: &str, login: &Options) -> Result<Server, Failure> {
-        let mut connection =
+        let connection =
             Connection::connect(address, login).map_err(Failure::connection(address))?;
-        let reply = connection.call(&["INFO", "server"]).map_err(Failure::connection(address))?;
-        let info = Info::of(&reply).unwrap_or_default();
+        let (address, login) = (address.to_owned(), login.clone());
+        let mut server = Server { address, login, connection, run_id: None };
+        let info = server.info()?;
         if info.field("nodesync_version").is_some() {
-            connection.call(&["CONSISTENCY", "STRONG"]).map_err(Failure::connection(address))?;
+            server.send(&["CONSISTENCY", "STRONG"])?;
         }
-        let run_id = info.field("run_id").map(str::to_owned);
-        Ok(Server { address: address.to_owned(), login: login.clone(), connection, run_id })
+        Ok(Server { run_id: info.field("run_id").map(str::to_owned), ..server })
     }
 
     /// Sends an idempotent command. A server with a `timeout` closes the connection during a long
@@ -52,8 +52,8 @@ impl Server {
             _ => false,
         };
         if is_closed
-            && let Ok(server @ Server { run_id: Some(_), .. }) =
-                Server::connect(&self.address, &self.login)
+            && self.run_id.is_some()
+            && let Ok(server) = Server::connect(&self.address, &self.login)
             && server.run_id == self.run_id
         {
             *self = server;

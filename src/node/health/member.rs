@@ -141,8 +141,8 @@ fn removal(id: u32, report: &Report) -> Option<Condition> {
 fn redis_replica(id: u32, report: &Report) -> Option<Condition> {
     let error = Some(report.text("redis_replica_error")).filter(|it| !matches!(*it, "" | "-"))?;
     let text = format!("cannot feed a replica of Redis: {error}");
-    let remedy = "send that replica REPLICAOF NO ONE, or remove the cause to let a full copy replace \
-                  its data";
+    let remedy = "send that replica REPLICAOF NO ONE, or remove the cause to let a full copy \
+                  replace its data";
     Some(Condition::at(id, Kind::RedisReplicaFailing, &text, remedy))
 }
 
