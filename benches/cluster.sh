@@ -50,6 +50,17 @@ start() {
     pids+=($!)
 }
 
+# start_redis FOLDER: starts a Redis at `redis_port`, and waits until it has loaded the files of this folder.
+start_redis() {
+    redis_port=$(a_port)
+    redis-server --port "$redis_port" --bind 127.0.0.1 --dir "$1" --save '' >"$scratch/redis.log" &
+    extra+=($!)
+    until [ "$(redis-cli -p "$redis_port" PING 2>/dev/null)" = PONG ]; do
+        kill -0 "${extra[-1]}" 2>/dev/null || fail "redis-server has ended"
+        sleep 0.1
+    done
+}
+
 # down: ends all processes, and removes their data.
 down() {
     local all=("${pids[@]}" "${extra[@]}")

@@ -11,22 +11,11 @@ rounds=${2:-5}
 files=$(mktemp -d)
 trap 'down; rm -rf "$scratch" "$files"' EXIT
 
-# start_redis: starts a Redis on the files, and waits until it has loaded them.
-start_redis() {
-    redis_port=$(a_port)
-    redis-server --port "$redis_port" --bind 127.0.0.1 --dir "$files" --save '' >"$scratch/redis.log" &
-    extra+=($!)
-    until [ "$(redis-cli -p "$redis_port" PING 2>/dev/null)" = PONG ]; do
-        kill -0 "${extra[-1]}" 2>/dev/null || fail "redis-server has ended"
-        sleep 0.1
-    done
-}
-
 # make_file KIND: saves a dump.rdb of strings, or of hashes with ten fields. Keys have 16 bytes, and
 # a string 64 that do not compress.
 make_file() {
     rm -f "$files/dump.rdb"
-    start_redis
+    start_redis "$files"
     awk -v keys="$keys" -v kind="$1" 'BEGIN {
         for (key = 0; key < keys; key++) {
             printf "%s key:%012d ", kind == "strings" ? "SET" : "HSET", key
@@ -55,7 +44,7 @@ time_import() {
 for kind in strings hashes; do
     make_file "$kind"
     for _ in $(seq "$rounds"); do
-        start_redis
+        start_redis "$files"
         loaded=$(sed -n 's/.*DB loaded from disk: \([0-9.]*\) seconds.*/\1/p' "$scratch/redis.log")
         down
         time_import 1

@@ -10,17 +10,6 @@ set -euo pipefail
 keys=${1:-1000000}
 rounds=${2:-3}
 
-start_redis() {
-    redis_port=$(a_port)
-    redis-server --port "$redis_port" --bind 127.0.0.1 --dir "$scratch" --save '' >"$scratch/redis.log" &
-    extra+=($!)
-    until [ "$(redis-cli -p "$redis_port" PING 2>/dev/null)" = PONG ]; do
-        kill -0 "${extra[-1]}" 2>/dev/null || fail "redis-server has ended"
-        sleep 0.1
-    done
-    seq -f "SET key:%012.0f $(printf %064d 0)" 0 $((keys - 1)) | redis-cli -p "$redis_port" --pipe >/dev/null
-}
-
 migrate() {
     "$NODESYNC" migrate --node "${ports[-1]}" --from-redis "127.0.0.1:$redis_port" "$@" >"$scratch/migrate.log" 2>&1 ||
         fail "migrate $* has failed"
@@ -45,7 +34,8 @@ set_keys() {
 figures=''
 for _ in $(seq "$rounds"); do
     up --feed-memory 256mb
-    start_redis
+    start_redis "$scratch"
+    seq -f "SET key:%012.0f $(printf %064d 0)" 0 $((keys - 1)) | redis-cli -p "$redis_port" --pipe >/dev/null
     migrate
     await_idle
     figures+=$keys
