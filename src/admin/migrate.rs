@@ -124,7 +124,8 @@ pub fn run(args: &MigrateArgs) -> Result<(), Failure> {
     let login = args.login.options()?;
     let with_flag = |failure: Failure| failure.with_password_flag("--from-password-file");
     let mut source = Server::connect(&args.from_redis, &login).map_err(|mut failure| {
-        if args.switch_back && failure.denial.is_none() {
+        // A server that replies with an error, or refuses the login, is not gone.
+        if args.switch_back && failure.code == 74 && failure.denial.is_none() {
             failure.text += "\nIf it is gone, start a Redis, send it REPLICAOF with a node's \
                              address, and repeat this command.";
         }

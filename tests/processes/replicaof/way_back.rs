@@ -277,6 +277,10 @@ fn the_way_back_needs_a_running_redis() {
     if let Some(redis) = Redis::start(&[]) {
         say(&mut cluster.nodes[0].resp(), "SET k 1, GET k");
         assert_ends(tool(redis.port.number, "--switch-back"), 1, "is no replica: send it");
+        let mut only_client = redis.resp();
+        say(&mut only_client, "CONFIG SET maxclients 1");
+        let (_, _, said) = result_of(output_of(tool(redis.port.number, "--switch-back")));
+        assert!(said.contains("max number") && !said.contains("If it is gone"), "{said}");
     }
     // A follower names a master in its INFO, as a replica does.
     assert_ends(tool(port, "--switch-back"), 1, "is a NodeSync node");
