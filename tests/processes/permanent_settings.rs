@@ -66,10 +66,10 @@ fn a_percentage_for_clients_follows_a_later_maxmemory() {
     let _shared = shared();
     let cluster = Cluster::start(1, &["--maxmemory", "1gb", "--maxmemory-clients", "2%"]);
     let (node, value) = (&cluster.nodes[0], "v".repeat(5_000_000));
-    let is_served = || node.resp().call(&["SET", "key", &value]).is_ok_and(|reply| reply.is_ok());
-    assert!(is_served());
+    let set = || node.resp().call(&["SET", "key", &value]);
+    assert_eq!(set().unwrap().text(), "OK");
     assert!(ask(&mut node.resp(), "CONFIG SET maxmemory 50mb").is_ok());
-    assert!(!is_served());
+    set().expect_err("the client is closed");
     assert!(ask(&mut node.resp(), "CONFIG SET maxmemory-clients 2% maxmemory 1gb").is_ok());
-    assert!(is_served());
+    assert_eq!(set().unwrap().text(), "OK");
 }

@@ -237,7 +237,7 @@ impl Clients {
     /// below it. Their memory is freed only when their front ends close them. It counts as freed at
     /// once, so that no more clients are closed than necessary.
     pub fn evict_excess(&self) {
-        self.shrink_to(self.memory.max());
+        self.shrink_to(|| self.memory.max());
     }
 
     /// Halves the memory of the clients if it is tight and the process is near its limit. Data and
@@ -253,7 +253,8 @@ impl Clients {
         };
         let is_short = self.memory.bytes() > floor && self.memory.working.is_short();
         if is_short {
-            self.shrink_to(floor.max(self.memory.bytes() / 2));
+            let bytes_max = floor.max(self.memory.bytes() / 2);
+            self.shrink_to(|| bytes_max);
         }
         is_short
     }
@@ -290,9 +291,9 @@ impl Clients {
         !retainers.is_empty()
     }
 
-    fn shrink_to(&self, bytes_max: usize) {
+    fn shrink_to(&self, limit: impl Fn() -> usize) {
         let memory = &self.memory;
-        if memory.bytes() <= bytes_max {
+        if memory.bytes() <= limit() {
             return;
         }
         let mut closing = memory.closing.lock();
@@ -307,6 +308,8 @@ impl Clients {
         // total, and before its eviction: otherwise another client would be closed for them.
         let leaving: usize = gone.iter().map(|client| bytes_of(client)).sum();
         let mut expected = memory.bytes().saturating_sub(leaving);
+        // CONFIG SET may have raised the limit meanwhile, and clients may have grown into it.
+        let bytes_max = limit();
         if expected <= bytes_max {
             return;
         }
@@ -437,6 +440,21 @@ mod tests {
         clients.evict_excess();
         assert!(evicted(&all).is_empty());
         assert_eq!(clients.memory.evicted.load(Ordering::Relaxed), 3);
+    }
+
+    #[test]
+    fn a_thread_that_has_waited_closes_no_client_by_a_former_limit() {
+        let clients = Clients::new(MIB, Writer::new().store());
+        let ((client, mut charge), mut reader) = (client(&clients), reader(&[value(2 * MIB)]));
+        assert!(charge.update(&mut reader, true));
+        std::thread::scope(|scope| {
+            let _closing = clients.memory.closing.lock();
+            scope.spawn(|| clients.evict_excess());
+            // Time for the thread to reach the lock. A later one would see the new limit anyway.
+            std::thread::sleep(Duration::from_millis(100));
+            clients.memory.set_max(10 * MIB);
+        });
+        assert!(!client.is_evicted());
     }
 
     #[test]
