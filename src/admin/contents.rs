@@ -55,7 +55,7 @@ pub fn libraries(address: &str, server: &mut Connection) -> Result<Option<Librar
         Some((name?.to_vec(), code?.to_vec()))
     };
     let libraries: Option<Libraries> = libraries.iter().map(named_code).collect();
-    libraries.map(Some).ok_or_else(|| Failure::io(format!("{address} gives an unexpected answer")))
+    libraries.map(Some).ok_or_else(|| unexpected(address))
 }
 
 /// Asks the server at `address`; an error reply is a failure.
@@ -73,4 +73,9 @@ pub fn ask<W: AsRef<[u8]>>(
 /// The failure for an error reply.
 pub fn refuses(address: &str, error: &str) -> Failure {
     Failure::reply(&format!("{address} refuses"), error)
+}
+
+/// The failure for a reply of the wrong shape.
+pub fn unexpected(address: &str) -> Failure {
+    Failure::io(format!("{address} gives an unexpected answer"))
 }

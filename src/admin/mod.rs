@@ -17,6 +17,7 @@
 //! | `carry` | copies the users and indexes of a Redis, and names all that stays behind |
 //! | `servers`, `contents` | the masters of a running server; its databases and libraries |
 //! | `indexes` | the definitions of its indexes |
+//! | `reconnect` | replaces a connection that it has closed |
 //! | `reply` | the parts of a server's reply |
 //! | `info` | what a node or a Redis server reports in INFO |
 //! | `input`, `output` | reads a file or an object in S3; writes one completely or not at all |
@@ -50,6 +51,7 @@ mod output;
 mod past;
 mod preload;
 mod progress;
+mod reconnect;
 mod recover;
 mod reply;
 mod restore;

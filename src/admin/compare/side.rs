@@ -9,8 +9,9 @@ use nodesync_client::{Connection, Options, Reply, encode};
 use nodesync_node::config::ConnectionInfo;
 
 use crate::admin::Failure;
-use crate::admin::contents::{self, Libraries, ask, refuses};
+use crate::admin::contents::{self, Libraries, ask, refuses, unexpected};
 use crate::admin::indexes::{self, Indexes};
+use crate::admin::reconnect;
 use crate::admin::reply::{bytes, is_wrong_type, items, number, page, strings};
 use crate::admin::servers::Servers;
 
@@ -106,13 +107,12 @@ impl Side {
         })
     }
 
-    /// Replaces the connections that a server with a `timeout` has closed while they were idle.
+    /// Replaces the connections that were closed while idle. A pipeline is not sent twice.
     fn reconnect(&mut self) -> Result<(), Failure> {
         let mut is_new = false;
         for Master { address, connection, .. } in &mut self.masters {
-            if connection.call(&["PING"]).is_err() {
-                (*connection, is_new) = (open(&self.servers, address)?, true);
-            }
+            let reopen = || open(&self.servers, address).ok().inspect(|_| is_new = true);
+            reconnect::call(connection, &["PING"], reopen).map_err(Failure::connection(address))?;
         }
         let database = self.database;
         self.database = if is_new { 0 } else { database };
@@ -291,8 +291,7 @@ fn open(servers: &Servers, address: &str) -> Result<Connection, Failure> {
 
 /// The index to continue from, in a reply to CHANGES.
 fn next_index(address: &str, reply: &Reply) -> Result<u64, Failure> {
-    let unexpected = || Failure::io(format!("{address} gives an unexpected answer"));
-    number(items(reply).first()).ok_or_else(unexpected)
+    number(items(reply).first()).ok_or_else(|| unexpected(address))
 }
 
 /// True for the error of a key that has been deleted or replaced since its type was read.

@@ -512,7 +512,7 @@ impl<'a> Copying<'a> {
     }
 
     fn strange(&self) -> Failure {
-        Failure::io(format!("{} gives an unexpected answer", self.address))
+        contents::unexpected(self.address)
     }
 }
 

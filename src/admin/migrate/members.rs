@@ -29,7 +29,7 @@ impl Members {
     pub fn connect(nodes: &ConnectionInfo) -> Result<Members, Failure> {
         let first = nodes.first_reachable();
         let mut server = Server::connect(first, &nodes.options).map_err(Failure::with_remedy)?;
-        let cluster = server.info()?.field("cluster_id").map(str::to_owned);
+        let cluster = server.identity.field("cluster_id").map(str::to_owned);
         let list = server.call(&["MEMBER", "LIST"]).map_err(Failure::with_remedy)?;
         let text = |reply: &Reply| String::from_utf8_lossy(&word(reply)).into_owned();
         let row =
@@ -45,9 +45,9 @@ impl Members {
             if missing.is_empty() {
                 break;
             }
-            let Ok(mut server) = Server::connect(&address, &nodes.options) else { continue };
+            let Ok(server) = Server::connect(&address, &nodes.options) else { continue };
             // From this machine, a member's address may lead to an unrelated server.
-            let Ok(info) = server.info() else { continue };
+            let info = &server.identity;
             let id =
                 info.field("node_id").filter(|_| info.field("cluster_id") == cluster.as_deref());
             if let Some(at) = missing.iter().position(|[own, ..]| Some(&own[..]) == id) {

@@ -1,15 +1,15 @@
 //! One server of a migration: the source, one of its replicas, or a member of the cluster.
 
-use std::io::ErrorKind;
 use std::time::{Duration, Instant};
 
 use nodesync_base::types::join_host_port;
-use nodesync_client::{Connection, Error, Options, Reply};
+use nodesync_client::{Connection, Options, Reply};
 use nodesync_node::config::ConnectionInfo;
 use nodesync_protocol::psync::{self, Position, without_arguments};
 
 use crate::admin::failure::Failure;
 use crate::admin::info::{Info, part};
+use crate::admin::reconnect;
 use crate::admin::reply::{bytes, field, items, number, strings};
 use crate::admin::servers::Servers;
 
@@ -24,9 +24,8 @@ pub struct Server {
     pub address: String,
     pub login: Options,
     pub connection: Connection,
-    /// The id of its process. A server that has restarted has lost its fence, so the connection is
-    /// replaced only by one to this process.
-    run_id: Option<String>,
+    /// Its INFO at the beginning of the connection, which identifies the process.
+    pub identity: Info,
 }
 
 impl Server {
@@ -35,30 +34,23 @@ impl Server {
         let connection =
             Connection::connect(address, login).map_err(Failure::connection(address))?;
         let (address, login) = (address.to_owned(), login.clone());
-        let mut server = Server { address, login, connection, run_id: None };
-        let info = server.info()?;
-        if info.field("nodesync_version").is_some() {
+        let mut server = Server { address, login, connection, identity: Info::default() };
+        let identity = server.info()?;
+        if identity.field("nodesync_version").is_some() {
             server.send(&["CONSISTENCY", "STRONG"])?;
         }
-        Ok(Server { run_id: info.field("run_id").map(str::to_owned), ..server })
+        Ok(Server { identity, ..server })
     }
 
-    /// Sends an idempotent command. A server with a `timeout` closes the connection during a long
-    /// comparison, so the command then goes over a new one.
+    /// Sends an idempotent command. A server that has restarted has lost its fence, so a closed
+    /// connection is replaced only by one to the same process.
     fn send(&mut self, words: &[&str]) -> Result<Reply, Failure> {
-        let mut reply = self.connection.call(words);
-        let is_closed = match &reply {
-            Err(Error::NotSent(error) | Error::Lost(error)) => error.kind() != ErrorKind::TimedOut,
-            _ => false,
+        let reopen = || {
+            let run_id = self.identity.field("run_id")?;
+            let server = Server::connect(&self.address, &self.login).ok()?;
+            (server.identity.field("run_id") == Some(run_id)).then_some(server.connection)
         };
-        if is_closed
-            && self.run_id.is_some()
-            && let Ok(server) = Server::connect(&self.address, &self.login)
-            && server.run_id == self.run_id
-        {
-            *self = server;
-            reply = self.connection.call(words);
-        }
+        let reply = reconnect::call(&mut self.connection, words, reopen);
         reply.map_err(Failure::connection(&self.address))
     }
 
