@@ -50,15 +50,28 @@ start() {
     pids+=($!)
 }
 
-# start_redis FOLDER: starts a Redis at `redis_port`, and waits until it has loaded the files of this folder.
-start_redis() {
-    redis_port=$(a_port)
-    redis-server --port "$redis_port" --bind 127.0.0.1 --dir "$1" --save '' >"$scratch/redis.log" &
-    extra+=($!)
-    until [ "$(redis-cli -p "$redis_port" PING 2>/dev/null)" = PONG ]; do
-        kill -0 "${extra[-1]}" 2>/dev/null || fail "redis-server has ended"
-        sleep 0.1
+# await PID COMMAND: repeats the command until it succeeds, for a minute at most and only while the
+# process lives.
+await() {
+    local pid=$1 end=$((SECONDS + 60))
+    shift
+    until "$@"; do
+        if ! kill -0 "$pid" 2>/dev/null || ((SECONDS > end)); then fail "in vain: $*"; fi
+        sleep 0.01
     done
+}
+
+# redis_up FLAGS: starts one Redis at `redis_port`, and waits until it has loaded its data.
+redis_up() {
+    "${server:-redis-server}" --port "$redis_port" --bind 127.0.0.1 --dir "$scratch" --save '' "$@" \
+        >"$scratch/redis.log" &
+    redis=$!
+    extra+=("$redis")
+    await "$redis" redis_serves
+}
+redis_serves() {
+    local answer
+    answer=$(redis-cli -p "$redis_port" get x 2>/dev/null) && [[ $answer != *LOADING* ]]
 }
 
 # down: ends all processes, and removes their data.

@@ -15,7 +15,8 @@ trap 'down; rm -rf "$scratch" "$files"' EXIT
 # a string 64 that do not compress.
 make_file() {
     rm -f "$files/dump.rdb"
-    start_redis "$files"
+    redis_port=$(a_port)
+    redis_up --dir "$files"
     awk -v keys="$keys" -v kind="$1" 'BEGIN {
         for (key = 0; key < keys; key++) {
             printf "%s key:%012d ", kind == "strings" ? "SET" : "HSET", key
@@ -44,7 +45,8 @@ time_import() {
 for kind in strings hashes; do
     make_file "$kind"
     for _ in $(seq "$rounds"); do
-        start_redis "$files"
+        redis_port=$(a_port)
+        redis_up --dir "$files"
         loaded=$(sed -n 's/.*DB loaded from disk: \([0-9.]*\) seconds.*/\1/p' "$scratch/redis.log")
         down
         time_import 1

@@ -39,33 +39,10 @@ spread() {
 calculate() { awk "BEGIN { printf \"$1\", $2 }"; }
 grouped() { sed -E ':again; s/([0-9])([0-9]{3})(,|$)/\1,\2\3/; t again' <<<"${1%.*}"; }
 
-# await PID COMMAND: repeats the command until it succeeds, for a minute at most and only while the
-# process lives.
-await() {
-    local pid=$1 end=$((SECONDS + 60))
-    shift
-    until "$@"; do
-        if ! kill -0 "$pid" 2>/dev/null || ((SECONDS > end)); then fail "in vain: $*"; fi
-        sleep 0.01
-    done
-}
-
 # has_last_key PORT: true if a strong GET finds the last key that --keys 1000000 --seed 1 writes.
 has_last_key() {
     (exec 3<>"/dev/tcp/127.0.0.1/$1" && printf 'GET bench:000100lflr\nQUIT\n' >&3 && head -1 <&3) 2>/dev/null |
         grep -q VALUE
-}
-
-# redis_up FLAGS: starts one Redis, and waits until it has loaded its data.
-redis_up() {
-    "${server:-redis-server}" --port "$redis_port" --dir "$scratch" --save '' "$@" >"$scratch/redis.log" &
-    redis=$!
-    extra+=("$redis")
-    await "$redis" redis_serves
-}
-redis_serves() {
-    local answer
-    answer=$(redis-cli -p "$redis_port" get x 2>/dev/null) && [[ $answer != *LOADING* ]]
 }
 
 # end PID: kills one process.

@@ -34,7 +34,9 @@ set_keys() {
 figures=''
 for _ in $(seq "$rounds"); do
     up --feed-memory 256mb
-    start_redis "$scratch"
+    redis_port=$(a_port)
+    # shellcheck disable=SC2119 # it needs no flags
+    redis_up
     seq -f "SET key:%012.0f $(printf %064d 0)" 0 $((keys - 1)) | redis-cli -p "$redis_port" --pipe >/dev/null
     migrate
     await_idle
