@@ -297,25 +297,27 @@ impl Clients {
             return;
         }
         let mut closing = memory.closing.lock();
-        let (gone, mut clients): (Vec<_>, Vec<_>) =
-            self.list().into_iter().partition(|client| client.is_evicted());
-        clients.retain(|client| !client.latest().1.is_kept);
         let stored = memory.large.lock().stored_bytes();
-        let bytes_of = |client: &ConnectedClient| {
-            client.memory().saturating_sub(stored.get(&client.id).copied().unwrap_or(0))
+        let with_bytes = |client: Arc<ConnectedClient>| {
+            (client.memory().saturating_sub(stored.get(&client.id).copied().unwrap_or(0)), client)
         };
         // A front end may free an evicted client at any moment. So read a client's bytes before the
         // total, and before its eviction: otherwise another client would be closed for them.
-        let leaving: usize = gone.iter().map(|client| bytes_of(client)).sum();
-        let mut expected = memory.bytes().saturating_sub(leaving);
+        let (gone, mut clients): (Vec<_>, Vec<_>) =
+            self.list().into_iter().map(with_bytes).partition(|(_, client)| client.is_evicted());
+        let [leaving, staying]: [usize; 2] =
+            [&gone, &clients].map(|clients| clients.iter().map(|(bytes, _)| bytes).sum());
+        // The total also has the bytes of a client that has just left the list, or that is being
+        // charged right now. Closing others would not free those.
+        let mut expected = memory.bytes().saturating_sub(leaving).min(staying);
         // CONFIG SET may have raised the limit meanwhile, and clients may have grown into it.
         let bytes_max = limit();
         if expected <= bytes_max {
             return;
         }
-        clients.sort_by_cached_key(|client| std::cmp::Reverse(bytes_of(client)));
-        for client in clients {
-            let bytes = bytes_of(&client);
+        clients.retain(|(_, client)| !client.latest().1.is_kept);
+        clients.sort_by_key(|(bytes, _)| std::cmp::Reverse(*bytes));
+        for (bytes, client) in clients {
             if bytes == 0 {
                 break;
             }
@@ -440,6 +442,20 @@ mod tests {
         clients.evict_excess();
         assert!(evicted(&all).is_empty());
         assert_eq!(clients.memory.evicted.load(Ordering::Relaxed), 3);
+    }
+
+    #[test]
+    fn no_client_is_closed_for_one_that_has_left_and_is_not_freed_yet() {
+        let clients = Clients::new(MIB, Writer::new().store());
+        let mut readers = [reader(&[value(2 * MIB)]), reader(&[value(100)])];
+        let [(large, _unfreed), (small, _charge)] = readers.each_mut().map(|reader| {
+            let (client, mut charge) = client(&clients);
+            assert!(charge.update(reader, true));
+            (client, charge)
+        });
+        clients.leave(large.id);
+        clients.evict_excess();
+        assert!(!small.is_evicted());
     }
 
     #[test]
