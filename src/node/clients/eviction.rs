@@ -125,9 +125,9 @@ impl Charge {
         let (turns, commands) = (&self.read_turns, driver.profile().commands);
         let (ticket, _) = self.turn.get_or_insert_with(|| (turns.lock().ticket(upload), commands));
         if ticket.read_len_max(upload) == 0 {
-            turns.lock().join(ticket, &self.client, upload, self.memory.max());
-            begin_turns(turns, &self.memory);
-            turns.lock().extend(ticket, upload, Instant::now());
+            let (now, memory_max) = (Instant::now(), self.memory.max());
+            let begun = turns.lock().ask(ticket, &self.client, upload, now, memory_max);
+            ConnectedClient::wake_all(begun.into_iter());
         }
         Some(ticket.read_len_max(upload)).filter(|len| *len > 0)
     }
@@ -338,7 +338,7 @@ mod tests {
     use std::time::{Duration, Instant};
 
     use nodesync_base::types::{Consistency, KeyState, NodeId, Outcome, Version};
-    use nodesync_protocol::{Limits, ServerInfo, Session};
+    use nodesync_protocol::{Limits, READ_BYTES, ServerInfo, Session};
     use nodesync_store::Writer;
 
     use super::*;
@@ -471,6 +471,28 @@ mod tests {
             clients.memory.set_max(10 * MIB);
         });
         assert!(!client.is_evicted());
+    }
+
+    #[test]
+    fn a_writer_whose_turn_ends_while_it_asks_gets_the_next_one() {
+        let clients = Clients::new(MIB, Writer::new().store());
+        let (_, mut charge) = client(&clients);
+        let mut request = b"*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$99999\r\n".to_vec();
+        request.resize(READ_BYTES, b'v');
+        let later = Instant::now() + Duration::from_secs(3_600);
+        std::thread::scope(|scope| {
+            let writer = scope.spawn(|| {
+                let driver = SessionDriver::new(received(&request), Duration::from_secs(1));
+                for _ in 0..100_000 {
+                    // Nothing would wake a single writer that is told to wait.
+                    assert_eq!(charge.read_len_in_turn(&driver), Some(READ_BYTES));
+                    charge.end_turn();
+                }
+            });
+            while !writer.is_finished() {
+                clients.read_turns.lock().end_overdue(later, false, |_| true);
+            }
+        });
     }
 
     #[test]

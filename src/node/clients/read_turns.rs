@@ -90,8 +90,24 @@ impl<C: Clone> ReadTurns<C> {
         TurnTicket { number: self.latest, granted_len }
     }
 
+    /// Lets a request read on, or queues it. Returns the clients whose turns have begun. This is
+    /// one step: if its turn ended in between, a request would wait without being in a queue.
+    pub fn ask(
+        &mut self,
+        ticket: &mut TurnTicket,
+        client: &C,
+        upload: Upload,
+        now: Instant,
+        memory_max: usize,
+    ) -> Vec<C> {
+        self.join(ticket, client, upload, memory_max);
+        let begun = self.begin_next(now, memory_max);
+        self.extend(ticket, upload, now);
+        begun
+    }
+
     /// Queues a request, unless it waits or has a turn. All clients may take `memory_max` bytes.
-    pub fn join(&mut self, ticket: &TurnTicket, client: &C, upload: Upload, memory_max: usize) {
+    fn join(&mut self, ticket: &TurnTicket, client: &C, upload: Upload, memory_max: usize) {
         let number = ticket.number;
         let is_in = |lane: &Lane<C>| {
             lane.waiting.contains_key(&number) || lane.running.contains_key(&number)
@@ -104,7 +120,7 @@ impl<C: Clone> ReadTurns<C> {
     }
 
     /// Lets a request double its received part, if it has a turn.
-    pub fn extend(&mut self, ticket: &mut TurnTicket, upload: Upload, now: Instant) {
+    fn extend(&mut self, ticket: &mut TurnTicket, upload: Upload, now: Instant) {
         let turn = self.lanes.iter_mut().find_map(|lane| lane.running.get_mut(&ticket.number));
         if let Some(turn) = turn {
             (turn.since, turn.is_used) = (now, true);
@@ -208,9 +224,7 @@ mod tests {
                     if tickets[at].is_some() || bytes > MAX / 4 {
                         let ticket = tickets[at].get_or_insert_with(|| turns.ticket(upload));
                         if ticket.read_len_max(upload) == 0 {
-                            turns.join(ticket, &at, upload, MAX);
-                            turns.begin_next(now, MAX);
-                            turns.extend(ticket, upload, now);
+                            turns.ask(ticket, &at, upload, now, MAX);
                         }
                         read_len = ticket.read_len_max(upload);
                     }
