@@ -259,6 +259,28 @@ fn the_program_runs_a_cluster_without_the_script() {
 }
 
 #[test]
+fn a_cluster_with_a_password_is_ready_only_once_it_has_a_leader() {
+    let _shared = shared();
+    let place = Place { flags: &["--", "--requirepass-file", "password"], ..Place::new() };
+    fs::write(place.path("password"), "secret").unwrap();
+    let _script = place.ready();
+    for port in &place.ports {
+        let mut client = Resp::connect_as(port.number, Some("secret")).unwrap();
+        let leader = client.info("raft_leader_id");
+        assert!(place.ports.iter().any(|it| it.number.to_string() == leader), "leader: {leader}");
+    }
+}
+
+#[test]
+fn the_script_does_not_wait_for_a_probe_that_is_turned_off() {
+    let _shared = shared();
+    let flags = &["--", "--requirepass-file", "password", "--http", "off"];
+    let place = Place { flags, ..Place::new() };
+    fs::write(place.path("password"), "secret").unwrap();
+    assert!(place.ready().end(Signal::INT).success(), "{}", place.said());
+}
+
+#[test]
 fn start_and_stop_are_quiet_but_warnings_and_later_elections_are_shown() {
     let _shared = shared();
     let place = Place::new();

@@ -223,16 +223,18 @@ fn wait_until_ready(
 /// be one that has joined by hand.
 fn is_ready(port: u16, highest: u16) -> bool {
     let Ok(answer) = ask(port, "LEADER") else { return false };
-    // Such a node tells its state only to clients with a password or with TLS.
+    // Such a node tells its state only to clients with a password or with TLS. Its probe needs no
+    // password, but this port may not serve it.
     if answer.contains("uthentication") || answer.contains("TLS") {
-        return true;
+        let status = ask(port, "GET /readyz HTTP/1.0\r\n\r");
+        return !status.is_ok_and(|status| status.starts_with("HTTP/1.1 503"));
     }
     let leader = answer.strip_prefix("LEADER ").and_then(|id| id.parse::<u32>().ok());
     leader.is_some_and(|leader| leader >= u32::from(highest))
         && ask(port, "GET hello").is_ok_and(|answer| !answer.starts_with("FAIL:"))
 }
 
-/// Asks a node over the line protocol.
+/// Sends a node a line, and returns the first line of its answer.
 fn ask(port: u16, line: &str) -> io::Result<String> {
     let mut stream = TcpStream::connect(("127.0.0.1", port))?;
     stream.set_read_timeout(Some(ANSWER_MAX))?;
