@@ -16,7 +16,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Instant;
 
-use nodesync_base::types::{Consumer, Reserved, Value};
+use nodesync_base::types::{Consumer, REQUEST_COPIES, Reserved, Value};
 use nodesync_service::SessionDriver;
 
 use super::large_values::LargeValue;
@@ -244,17 +244,20 @@ impl Clients {
     /// clients may not fit although both keep to their limits, because the allocator leaves gaps.
     /// Returns true if it may have evicted clients.
     pub fn relieve_process(&self) -> bool {
+        let (memory, working) = (&self.memory, &self.memory.working);
         // A full cache is short all the time, and clients that merely take turns may have half of
         // their limit. Only under `ulimit`, where an allocation can fail, they must give way too.
-        let floor = if self.memory.working.has_address_limit() {
-            self.memory.tight_bytes()
-        } else {
-            self.memory.max() / 2
-        };
-        let is_short = self.memory.bytes() > floor && self.memory.working.is_short();
+        let floor =
+            if working.has_address_limit() { memory.tight_bytes() } else { memory.max() / 2 };
+        if memory.bytes() <= floor {
+            return false;
+        }
+        // The pool has found memory for the long requests, even if that has made the process short.
+        let admitted = working.used_by(Consumer::Request) / REQUEST_COPIES;
+        let others = memory.bytes().saturating_sub(admitted);
+        let is_short = others > floor && working.is_short();
         if is_short {
-            let bytes_max = floor.max(self.memory.bytes() / 2);
-            self.shrink_to(|| bytes_max);
+            self.shrink_to(|| admitted + floor.max(others / 2));
         }
         is_short
     }
@@ -335,10 +338,11 @@ impl Clients {
 
 #[cfg(test)]
 mod tests {
+    use std::task::Waker;
     use std::time::{Duration, Instant};
 
-    use nodesync_base::types::{Consistency, KeyState, NodeId, Outcome, Version};
-    use nodesync_protocol::{Limits, READ_BYTES, ServerInfo, Session};
+    use nodesync_base::types::{Consistency, FreeMemory, KeyState, NodeId, Outcome, Version};
+    use nodesync_protocol::{Limits, READ_BYTES, ServerInfo, Session, Work};
     use nodesync_store::Writer;
 
     use super::*;
@@ -561,5 +565,38 @@ mod tests {
             received += len;
         }
         assert!(received > 4 * MIB);
+    }
+
+    #[test]
+    fn a_short_process_closes_a_long_request_only_without_its_reservation() {
+        let clients = Clients::new(10 * MIB, Writer::new().store());
+        let working_memory = Arc::clone(&clients.memory.working);
+        working_memory.set_max(64 * MIB);
+        let limits = Limits { working_memory, ..Limits::default() };
+        let long_requests = Arc::clone(&limits.long_requests);
+        let server_info = ServerInfo { limits, ..ServerInfo::new(NodeId(1), "1") };
+        let mut session = Session::new(1, Arc::new(server_info));
+        let begin = format!("*3\r\n$3\r\nSET\r\n$1\r\nk\r\n${}\r\n", 6 * MIB);
+        session.space()[..begin.len()].copy_from_slice(begin.as_bytes());
+        session.filled(begin.len());
+        while !matches!(session.next(), Work::AwaitMemory) {
+            session.space()[..READ_BYTES / 2].fill(b'v');
+            session.filled(READ_BYTES / 2);
+        }
+        assert!(session.reserve_request(Waker::noop()));
+        let (client, mut charge) = client(&clients);
+        let mut driver = SessionDriver::new(session, Duration::from_secs(1));
+        while driver.input_len() < 5 * MIB {
+            let len = driver.space().len().min(64 << 10);
+            driver.filled(len);
+        }
+        charge.update(&mut driver, false);
+
+        clients.memory.working.set_gauge(Box::new(|| FreeMemory::exactly(0)));
+        clients.relieve_process();
+        assert!(!client.is_evicted());
+        (0..3).for_each(|_| long_requests.drop_stalled());
+        clients.relieve_process();
+        assert!(client.is_evicted());
     }
 }
