@@ -237,19 +237,7 @@ impl Board {
 
 /// Runs one client until the board says stop. Returns its part of the history.
 pub fn run(board: &Board, client: usize, rng: Rng) -> History {
-    let home = client % board.addresses.len();
-    let mut client_thread = VerifyClient {
-        board,
-        client,
-        home,
-        at: home,
-        rng,
-        connection: None,
-        since: Instant::now(),
-        sessions: 0,
-        work: None,
-        history: History::default(),
-    };
+    let mut client_thread = VerifyClient::new(board, client, rng);
     let eventual = client % 4 == 3;
     while !board.stopped() {
         if client_thread.connect(eventual) {
@@ -277,7 +265,23 @@ struct VerifyClient<'a> {
     history: History,
 }
 
-impl VerifyClient<'_> {
+impl<'a> VerifyClient<'a> {
+    fn new(board: &'a Board, client: usize, rng: Rng) -> Self {
+        let home = client % board.addresses.len();
+        VerifyClient {
+            board,
+            client,
+            home,
+            at: home,
+            rng,
+            connection: None,
+            since: Instant::now(),
+            sessions: 0,
+            work: None,
+            history: History::default(),
+        }
+    }
+
     /// Pauses for a random time, from zero to twice the mean.
     fn pause(&mut self) {
         let micros = self.rng.below(2 * self.board.pause.as_micros() as u64);
@@ -382,7 +386,11 @@ impl VerifyClient<'_> {
         let old = match self.ask(vec![(key.clone(), Action::Get)]) {
             Some(Seen::Value(value)) => Some(value),
             Some(_) => None,
-            None => return,
+            // The WATCH must end, or it would abort the next transaction, whatever its keys.
+            None => {
+                self.connection = None;
+                return;
+            }
         };
         self.ask(vec![(key, Action::Exchange { old, new: self.board.value() })]);
     }
@@ -558,5 +566,28 @@ fn action(board: &Board, rng: &mut Rng) -> Action {
         77..90 => Action::Increment(1),
         90..95 => Action::Take,
         _ => Action::Delete,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::Write;
+    use std::net::TcpListener;
+
+    use super::*;
+
+    #[test]
+    fn a_read_of_unknown_fate_leaves_no_watch_behind() {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let addresses = vec![listener.local_addr().unwrap().to_string()];
+        let board = Board::new(addresses, String::new(), Options::default(), 1, SESSION);
+        let mut client = VerifyClient::new(&board, 0, Rng::new(1));
+        assert!(client.connect(false));
+        let (mut node, _) = listener.accept().unwrap();
+        node.write_all(b"+OK\r\n-UNKNOWN the link has broken\r\n").unwrap();
+
+        client.exchange();
+        assert_eq!(client.history.fates.unknown, 1);
+        assert!(client.connection.is_none(), "the next transaction is behind the WATCH");
     }
 }
