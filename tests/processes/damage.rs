@@ -29,7 +29,7 @@ fn write(node: &Node, keys: Range<usize>) {
     keys.for_each(|key| client.set(&key.to_string(), &value(key, 0)));
 }
 
-fn take_snapshot(node: &Node) {
+pub fn take_snapshot(node: &Node) {
     let index = node.info_number("raft_commit_index");
     eventually("the snapshot", SOON, || {
         ask(&mut node.resp(), "BGREWRITEAOF");

@@ -4,6 +4,7 @@ use crate::common::client::{Resp, ask};
 use crate::common::cluster::Cluster;
 use crate::common::groups::Groups;
 use crate::common::{SOON, eventually, shared};
+use crate::damage::take_snapshot;
 use crate::groups::{assert_error, expect, transaction};
 use crate::search::{fill, found};
 
@@ -41,7 +42,7 @@ fn skipped_and_later_documents_outlast_a_restart_and_a_drop() {
     let skipping = create("SKIPINITIALSCAN");
     transaction(client, &["HSET doc:0 n 1", &skipping, "HSET doc:1 n 1", "HSET doc:2 n 1"]);
     assert_eq!(found(client, "*"), ["doc:1", "doc:2"]);
-    expect(client, "SAVE", "+OK");
+    take_snapshot(&cluster.nodes[0]);
     cluster.nodes[0].kill();
     cluster.start_all();
     cluster.wait_until_ready();
@@ -69,7 +70,7 @@ fn late_synonyms_reach_an_older_document_by_its_next_write_or_a_new_scan() {
     let [first, second, third] = [0, 1, 2].map(|n| format!("HSET doc:{n} n {n} t boy"));
     transaction(client, &[&first, &second, update, &third, update]);
     assert_eq!(found(client, "child"), ["doc:2"]);
-    expect(client, "SAVE", "+OK");
+    take_snapshot(&cluster.nodes[0]);
     cluster.nodes[0].kill();
     cluster.start_all();
     cluster.wait_until_ready();

@@ -6,6 +6,7 @@ use crate::common::client::{Reply, Resp, ask};
 use crate::common::cluster::{Cluster, Node};
 use crate::common::groups::Groups;
 use crate::common::{SOON, busy, eventually, shared};
+use crate::damage::take_snapshot;
 
 fn number(client: &mut Resp, field: &str) -> u64 {
     client.info(field).parse().unwrap()
@@ -187,7 +188,7 @@ fn watch_notices_a_key_whose_tombstone_is_gone_and_no_other_key() {
     }
     groups.nodes().for_each(|node| await_fewer_tombstones(node, 1));
     // The history must be in the snapshot.
-    assert!(ask(&mut groups.node(2).resp(), "SAVE").is_ok());
+    take_snapshot(groups.node(2));
     groups.second.nodes[0].kill();
     groups.second.nodes[0].start();
     eventually("group 2 serves", SOON, || {

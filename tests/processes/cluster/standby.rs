@@ -6,6 +6,7 @@ use crate::common::cluster::{Cluster, Node, run_to_end};
 use crate::common::counting::{Counter, Counting};
 use crate::common::groups::{Groups, UPPER, key_in};
 use crate::common::{SOON, eventually, shared, tool};
+use crate::damage::take_snapshot;
 
 /// A voter, and a standby with a higher port and these flags.
 fn voter_and_standby(flags: &[&str]) -> Cluster {
@@ -124,7 +125,7 @@ fn join_with_too_little_memory(standby_flag: Option<&str>) {
     cluster.nodes[0].wait_until_ready();
     let mut near = cluster.nodes[0].resp();
     (0..32).for_each(|number| near.set(&format!("key{number}"), &"x".repeat(1 << 20)));
-    assert!(ask(&mut near, "SAVE").is_ok());
+    take_snapshot(&cluster.nodes[0]);
     cluster.nodes[1].flags.extend(standby_flag.map(String::from));
     cluster.nodes[1].flags.extend(["--standby=yes".into(), "--maxmemory=8mb".into()]);
     cluster.nodes[1].start();
@@ -152,7 +153,7 @@ fn a_new_standby_with_tiering_gets_a_snapshot_only_if_the_fixed_data_fit_its_mem
     voter.wait_until_ready();
     let mut near = voter.resp();
     (0..32).for_each(|number| near.set(&format!("key{number}"), &"x".repeat(1 << 20)));
-    assert!(ask(&mut near, "SAVE").is_ok());
+    take_snapshot(voter);
     early.flags.extend(flags.clone());
     early.start();
     early.wait_until_ready();
@@ -161,7 +162,7 @@ fn a_new_standby_with_tiering_gets_a_snapshot_only_if_the_fixed_data_fit_its_mem
     // The names of keys never leave the memory.
     let name = "k".repeat(32 << 10);
     (0..1_024).for_each(|number| near.set(&format!("{number}{name}"), "1"));
-    assert!(ask(&mut near, "SAVE").is_ok());
+    take_snapshot(voter);
     early.kill();
     late.flags.extend(flags);
     late.start();
