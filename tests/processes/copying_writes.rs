@@ -1,8 +1,10 @@
 //! Short writes that copy or keep much stored data, at a node under `ulimit -d`.
 
 use crate::common::client::{Resp, ask};
+use crate::common::cluster::Node;
 use crate::common::tool::limited;
 use crate::common::{SOON, eventually, shared};
+use crate::damage::take_snapshot;
 use crate::streamed_replies::{CAP_MB, MB, single_node, write};
 
 #[test]
@@ -59,11 +61,11 @@ const HUGE_FLAGS: &[&str] =
     &["--max-value-size", "512mb", "--max-client-memory", "0", "--feed-memory", "1mb"];
 
 /// Adds keys until the node is full, and deletes a few.
-fn fill_up(client: &mut Resp) {
+fn fill_up(node: &Node, client: &mut Resp) {
     let mut count = 0;
     // Each snapshot frees the log for more data.
     for _ in 0..4 {
-        assert!(ask(client, "SAVE").is_ok());
+        take_snapshot(node);
         while ask(client, &format!("SET {count} {count:050000}")).is_ok() {
             count += 1;
         }
@@ -85,7 +87,7 @@ fn a_node_serves_a_huge_element_and_restarts_with_it() {
                 (&mut node.resp(), if add.starts_with('Z') { 45 } else { 54 });
             write(client, &format!("{add} {}", "v".repeat(megabytes * MB)));
             if is_full {
-                fill_up(client);
+                fill_up(node, client);
             }
             commands.iter().for_each(|line| write(client, line));
             let keys = ask(client, "DBSIZE");
@@ -186,7 +188,7 @@ fn changes_and_replies_keep_no_more_old_values_than_the_process_can_hold() {
     let cluster = single_node(&["--feed-memory", "1mb"]);
     let client = &mut cluster.nodes[0].resp();
     write(client, "SETRANGE a 30000 a");
-    fill_up(client);
+    fill_up(&cluster.nodes[0], client);
     let renames = "RENAME a b\r\nRENAME b a\r\n".repeat(2_000);
     client.send_bytes(format!("MULTI\r\n{renames}EXEC\r\n").as_bytes()).unwrap();
     (0..4_002).for_each(|_| assert_eq!(client.receive().unwrap().error(), None));
@@ -259,7 +261,7 @@ fn a_transaction_reads_a_list_that_exceeds_the_free_memory() {
     (0..135).for_each(|_| write(client, &push));
     for limit in ["150mb", "220mb", "0"] {
         write(client, &format!("CONFIG SET maxmemory {limit}"));
-        write(client, "SAVE");
+        take_snapshot(&cluster.nodes[0]);
         let lines = ["MULTI", "LPOP key", "LRANGE key 0 0", "LRANGE key 1 1", "EXEC"];
         let [.., exec] = lines.map(|line| ask(client, line));
         assert_eq!(exec.items()[2].error(), None, "{limit}");
