@@ -100,7 +100,7 @@ spec:
                     - { key: apps.kubernetes.io/pod-index, operator: In, values: ["1", "2", "3"] }
       containers:
         - name: nodesync
-          image: nodesync:0.4.0
+          image: nodesync:0.5.0
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true

@@ -45,7 +45,7 @@ const THIRD_RELEASE: Release =
     Release { commit: "57783fee", level: Level::SEARCH, counters: COUNTERS.split_at(10).0 };
 
 const LAST_RELEASE: Release =
-    Release { commit: "63266635", level: Level::RELEASED, counters: COUNTERS };
+    Release { commit: "63266635", level: Level::BUDGETS, counters: COUNTERS };
 
 /// In the order of the releases that have brought their types.
 const COUNTERS: &[Counter] = &[

@@ -179,10 +179,10 @@ impl Level {
     pub const FENCE: Level = Level(10);
 
     /// The newest level of the last release.
-    pub const RELEASED: Level = Level(9);
+    pub const RELEASED: Level = Level(10);
 
     /// The newest level that this program knows.
-    pub const NEWEST: Level = Level(10);
+    pub const NEWEST: Level = Level(11);
 }
 
 impl Default for Level {
