@@ -9,6 +9,8 @@
 //!
 //! No variant can be forgotten, because a second test tries all 256 values of each tag in these
 //! lines. It prints the lines that are missing, which are those for the file of the next release.
+//! It cannot find a new field, a new step of a job or a new section of a snapshot: add those lines
+//! yourself.
 
 use std::collections::BTreeSet;
 use std::fmt::{self, Debug};
@@ -33,22 +35,7 @@ use nodesync::wire::{self, Frame, LongMessage};
 
 /// Variants outside of commands that came after the last release, each with the file that guards
 /// it: a node may write one only above [`Level::RELEASED`]. (A command states its level itself.)
-const UNRELEASED: &[&str] = &[
-    "CrossesGroups",         // service/groups/compat/responses.rs
-    "KeyLocked",             // service/groups/compat/responses.rs
-    "AwaitsEviction",        // service/groups/compat/responses.rs
-    "BudgetSpent",           // service/groups/compat/responses.rs
-    "PredecessorIncomplete", // service/groups/compat/responses.rs
-    "Stopped(Unstated)",     // only a command has this reason
-    "Timing",                // raft/replica/dispatch/heartbeats.rs
-    "DescribeInDetail",      // service/groups/compat/older_calls.rs
-    "Detailed",              // only that call gets it
-    "Progress",              // service/groups/calls.rs
-    "WithMessages",          // only a job that returns its messages
-    "mark",                  // store/apply/keyspace.rs
-    "Fenced",                // only the step `Fence` sets this status, …
-    "Own",                   // … and this progress
-];
+const UNRELEASED: &[&str] = &[];
 
 /// Bytes of a frame's length and checksum.
 const FRAME_HEAD_LEN: usize = 8;
@@ -185,7 +172,7 @@ fn recode_snapshot(mut bytes: &[u8]) -> Sample {
     drop(writer.restore(Snapshot::read(&mut bytes).unwrap()));
     writer.snapshot().write(&mut again).unwrap();
     let store = writer.store();
-    let copies = [Level(6), Level(7), Level(8), Level(9)].map(|level| {
+    let copies = [Level(6), Level(7), Level(8), Level(9), Level(10)].map(|level| {
         let copy = store.metadata().snapshot().encode_copy(level);
         (store.metadata().copy_digest(level), crc32fast::hash(&copy))
     });

@@ -23,6 +23,9 @@
 //! directory with an open `default` and a kept flush, and a tiered directory with a saved index and
 //! its archive. `COMMIT.tiered` has the replies for the tiered data.
 //!
+//! Since d8c64a0a it also has an encrypted archive and backup with their secret key, a directory
+//! with a declared eviction policy, and a fenced directory.
+//!
 //! Its entries keep their results. `COMMIT.results` has commands that compute, with that program's
 //! replies, and `COMMIT.log` the flag of its level and the directory that they have left.
 //! `record.py` writes these too.
@@ -45,7 +48,7 @@ use nodesync::types::{Level, Record, Version};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use crate::common::client::{Reply, Resp};
+use crate::common::client::{Reply, Resp, ask};
 use crate::common::cluster::{Cluster, Node};
 use crate::common::groups::{ALL, Groups};
 use crate::common::tool::run;
@@ -346,6 +349,64 @@ fn a_password_closes_a_directory_that_a_release_has_left_open() {
         node.dir = scratch.path().join("flushed");
         node.start();
         assert_closed(node);
+    }
+}
+
+#[test]
+fn a_released_archive_and_backup_open_with_their_secret_key() {
+    let _shared = shared();
+    for (data, scratch) in data_with("secret.key") {
+        let [key, archive, backup] = ["secret.key", "encrypted.archive", "encrypted.backup"]
+            .map(|name| scratch.path().join(name).display().to_string());
+        succeed(&format!("archive verify {archive} --decrypt-with {key}"));
+        let expected = sorted(&fs::read_to_string(data.with_extension("jsonl")).unwrap());
+        for source in [format!("--archive {archive}"), backup] {
+            let mut cluster = Cluster::new(1, &[]);
+            let node = &mut cluster.nodes[0];
+            let restore = format!("restore {source} {} --dir {}", node.port, node.dir.display());
+            assert_eq!(run(&restore).0, Some(78), "{restore}");
+            succeed(&format!("{restore} --decrypt-with {key}"));
+            node.start();
+            wait_until_it_serves(node);
+            assert_eq!(exported(node), expected, "{source}");
+        }
+    }
+}
+
+/// The node has started with `allkeys-lru`, and CONFIG SET has then protected database 3.
+#[test]
+fn a_released_declaration_tells_an_edited_policy_from_an_unchanged_one() {
+    let _shared = shared();
+    for (flag, expected) in [("allkeys-lru", "noeviction"), ("volatile-ttl", "volatile-ttl")] {
+        for (_, scratch) in data_with("declared") {
+            let mut cluster = Cluster::new(1, &["--id=22001", "--maxmemory-policy", flag]);
+            let node = &mut cluster.nodes[0];
+            node.dir = scratch.path().join("declared");
+            node.start();
+            wait_until_it_serves(node);
+            let mut client = node.resp();
+            let has_flag = || (client.info("maxmemory_policy") == flag).then_some(());
+            eventually("database 0 has the policy of the flag", SOON, has_flag);
+            assert!(ask(&mut client, "SELECT 3").is_ok());
+            assert_eq!(client.info("maxmemory_policy"), expected);
+        }
+    }
+}
+
+#[test]
+fn a_released_fence_refuses_writes_until_it_is_lifted() {
+    let _shared = shared();
+    for (_, scratch) in data_with("fenced") {
+        let mut cluster = Cluster::new(1, &["--id=22001"]);
+        let node = &mut cluster.nodes[0];
+        node.dir = scratch.path().join("fenced");
+        node.start();
+        wait_until_it_serves(node);
+        let mut client = node.resp();
+        let reply = ask(&mut client, "DEL plain");
+        assert!(reply.error().is_some_and(|text| text.starts_with("READONLY")), "{reply:?}");
+        assert!(ask(&mut client, "REPLICAOF NO ONE").is_ok());
+        assert_eq!(ask(&mut client, "DEL plain"), Reply::Integer(1));
     }
 }
 

@@ -28,6 +28,9 @@ SINGLE_PORT, FIRST_PORT, SECOND_PORT = 22001, 22101, 22102
 # A test listens here while it uses the ports of the groups.
 LOCK_PORT = 22100
 EXTEND = f"--extend=127.0.0.1:{FIRST_PORT}"
+# A key of age that protects nothing: each byte of its secret is 0x42.
+SECRET_KEY = "AGE-SECRET-KEY-1GFPYYSJZGFPYYSJZGFPYYSJZGFPYYSJZGFPYYSJZGFPYYSJZGFPQ4EGAEX"
+ENCRYPT = "--encrypt-to=age1zvkyg2lqzraa2lnjvqej32nkuu0ues2s82hzrye869xeexvn73equnujwj"
 
 
 def section(name: str) -> list[list[str]]:
@@ -213,6 +216,40 @@ def open_and_flushed(root: Path) -> str:
     return packed(root, "flushed")
 
 
+def encrypted(root: Path) -> str:
+    """An encrypted archive with a snapshot and later entries, an encrypted backup, and their key."""
+    (root / "secret.key").write_text(SECRET_KEY + "\n")
+    with Node(SINGLE_PORT, root / "encrypted") as node:
+        node.run("snapshot")
+        node.back_up(root / "unused")
+    # An archive that begins now needs the snapshot.
+    with Node(SINGLE_PORT, root / "encrypted", archive_in(root / "encrypted.archive"), ENCRYPT) as node:
+        node.await_archive()
+        node.run("log")
+        node.await_archive()
+        node.back_up(root / "encrypted.backup", ENCRYPT)
+    return packed(root, "encrypted.archive", "encrypted.backup", "secret.key")
+
+
+def declared_policy(root: Path) -> str:
+    """A directory whose node has declared its policy, which CONFIG SET has changed since."""
+    with Node(SINGLE_PORT, root / "declared", "--maxmemory-policy=allkeys-lru") as node:
+        eventually(lambda: node.info("maxmemory_policy") == "allkeys-lru")
+        assert node.call("CONFIG", "SET", "maxmemory-policy", "3:noeviction") == "OK"
+        assert node.call("SET", "plain", "text") == "OK"
+        node.back_up(root / "unused")
+    return packed(root, "declared")
+
+
+def fenced(root: Path) -> str:
+    """A directory that refuses writes, because its clients have gone back to Redis."""
+    with Node(SINGLE_PORT, root / "fenced") as node:
+        assert node.call("SET", "plain", "text") == "OK"
+        assert node.call("REPLICAOF", "127.0.0.1", str(LOCK_PORT), "FENCE") == "OK"
+        node.back_up(root / "unused")
+    return packed(root, "fenced")
+
+
 def in_doubt(root: Path) -> str:
     """Group 1 has committed a transaction and answered its client, and group 2 does not know."""
     with (
@@ -247,6 +284,7 @@ def main(commit: str) -> None:
         root = Path(scratch)
         text = one_group(root, commit) + two_groups(root) + in_doubt(root)
         text += tiered(root, commit) + open_and_flushed(root)
+        text += encrypted(root) + declared_policy(root) + fenced(root)
         results(root, commit)
     (HERE / f"{commit}.data").write_text(text)
 
