@@ -44,8 +44,11 @@ const SECOND_RELEASE: Release =
 const THIRD_RELEASE: Release =
     Release { commit: "57783fee", level: Level::SEARCH, counters: COUNTERS.split_at(10).0 };
 
-const LAST_RELEASE: Release =
+const FOURTH_RELEASE: Release =
     Release { commit: "63266635", level: Level::BUDGETS, counters: COUNTERS };
+
+const LAST_RELEASE: Release =
+    Release { commit: "d8c64a0a", level: Level::RELEASED, counters: COUNTERS };
 
 /// In the order of the releases that have brought their types.
 const COUNTERS: &[Counter] = &[
@@ -346,6 +349,12 @@ fn a_cluster_of_the_third_release_is_upgraded_node_by_node_and_back() {
 
 #[test]
 #[ignore = "long: .ci/release"]
+fn a_cluster_of_the_fourth_release_is_upgraded_node_by_node_and_back() {
+    upgrade_and_go_back(&FOURTH_RELEASE, check_width_of_floats);
+}
+
+#[test]
+#[ignore = "long: .ci/release"]
 fn a_cluster_of_the_last_release_is_upgraded_node_by_node_and_back() {
     upgrade_and_go_back(&LAST_RELEASE, check_width_of_floats);
 }
@@ -421,12 +430,22 @@ fn the_third_release_opens_a_retained_log_and_its_large_snapshot_is_converted() 
 
 #[test]
 #[ignore = "long: .ci/release"]
+fn the_fourth_release_and_this_program_share_value_files_and_an_archive() {
+    share_value_files_and_an_archive(&FOURTH_RELEASE);
+}
+
+#[test]
+#[ignore = "long: .ci/release"]
 fn the_last_release_and_this_program_share_value_files_and_an_archive() {
-    let Some(old) = LAST_RELEASE.program() else { return };
+    share_value_files_and_an_archive(&LAST_RELEASE);
+}
+
+fn share_value_files_and_an_archive(release: &Release) {
+    let Some(old) = release.program() else { return };
     let (_shared, archive) = (shared(), tempfile::tempdir().unwrap());
     let archive_flag = format!("--archive={}", archive.path().display());
     let mut cluster = Cluster::new(3, &["--maxmemory=64mb", "--maxdisk=1gb", &archive_flag]);
-    let hold = LAST_RELEASE.hold();
+    let hold = release.hold();
     let programs: [(&Path, &[&str]); 4] =
         [(&old, &[]), (binary(), &[&hold]), (&old, &[]), (binary(), &[])];
     for (round, (program, flags)) in programs.into_iter().enumerate() {
@@ -450,7 +469,7 @@ fn the_last_release_and_this_program_share_value_files_and_an_archive() {
 #[test]
 #[ignore = "long: .ci/release"]
 fn an_upgraded_node_requires_the_password_unless_it_is_waived() {
-    let Some(old) = LAST_RELEASE.program() else { return };
+    let Some(old) = FOURTH_RELEASE.program() else { return };
     let _shared = shared();
     let mut cluster = Cluster::new(3, &[]);
     restart_all(&mut cluster, &old, &["--acl-user=default on nopass ~* &* +@all"], 0);
@@ -492,6 +511,12 @@ fn two_groups_of_the_third_release_serve_each_other_while_they_are_upgraded() {
 
 #[test]
 #[ignore = "long: .ci/release"]
+fn two_groups_of_the_fourth_release_serve_each_other_while_they_are_upgraded() {
+    upgrade_two_groups(&FOURTH_RELEASE);
+}
+
+#[test]
+#[ignore = "long: .ci/release"]
 fn two_groups_of_the_last_release_serve_each_other_while_they_are_upgraded() {
     upgrade_two_groups(&LAST_RELEASE);
 }
@@ -499,10 +524,20 @@ fn two_groups_of_the_last_release_serve_each_other_while_they_are_upgraded() {
 /// The release sends compounds, and proposes transactions on whose SELECT later entries rely.
 #[test]
 #[ignore = "long: .ci/release"]
+fn the_fourth_release_and_this_program_serve_each_others_pipelines() {
+    serve_each_others_pipelines(&FOURTH_RELEASE);
+}
+
+#[test]
+#[ignore = "long: .ci/release"]
 fn the_last_release_and_this_program_serve_each_others_pipelines() {
-    let Some(old) = LAST_RELEASE.program() else { return };
+    serve_each_others_pipelines(&LAST_RELEASE);
+}
+
+fn serve_each_others_pipelines(release: &Release) {
+    let Some(old) = release.program() else { return };
     let _shared = shared();
-    let hold = LAST_RELEASE.hold();
+    let hold = release.hold();
     let single = Cluster::start(1, &[&hold]);
     let mut groups = Groups::new([2, 1], &[&hold]);
     start(&mut groups.first.nodes[0], &old, &[]);

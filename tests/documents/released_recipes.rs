@@ -61,6 +61,12 @@ fn the_manual_of_63266635() {
 }
 
 #[test]
+#[ignore = "long: .ci/release"]
+fn the_manual_of_d8c64a0a() {
+    with_manual("d8c64a0a", run_all_scenarios);
+}
+
+#[test]
 fn every_block_for_operators_in_the_early_manuals_is_run_or_has_a_reason() {
     for (commit, pages) in [
         ("d5cb4c7", "operations security observability"),
