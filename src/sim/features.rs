@@ -59,6 +59,9 @@ pub enum Feature {
     /// Groups stay at feature level 9 for a while, and are upgraded node by node.
     #[value(name = "upgrade-from-9")]
     UpgradeFrom9,
+    /// Groups stay at feature level 10 for a while, and are upgraded node by node.
+    #[value(name = "upgrade-from-10")]
+    UpgradeFrom10,
     /// The cluster follows a model of Redis, which writes in place of the clients.
     Replicaof,
     /// An operator drains groups and removes them.
@@ -165,7 +168,7 @@ impl Feature {
                 4
             }
             SlowScripts | Search | Eviction | UpgradeFrom8 | Removals | Tombstones | FullDisks
-            | Labels | TemporaryIndexes | UpgradeFrom9 => 5,
+            | Labels | TemporaryIndexes | UpgradeFrom9 | UpgradeFrom10 => 5,
             IndexCache | SearchBatches | GuessedDatabases | HybridSearch => 6,
             Standbys | Maintenance | Slowness => 8,
             // Many requests are refused in these runs, which leaves less for the other checks.

@@ -331,6 +331,7 @@ impl Plan {
                 Feature::Eviction,
                 Feature::UpgradeFrom8,
                 Feature::UpgradeFrom9,
+                Feature::UpgradeFrom10,
                 Feature::HeavyTransactions,
             ];
             if waiting.into_iter().any(|feature| self.has(feature)) {
@@ -338,11 +339,14 @@ impl Plan {
             }
             self.old_releases.push(release);
         }
-        if self.has(Feature::UpgradeFrom8) {
-            self.stay_at(Level(8), Feature::UpgradeFrom8.parameters(seed ^ place_bits(place)));
-        }
-        if self.has(Feature::UpgradeFrom9) {
-            self.stay_at(Level(9), Feature::UpgradeFrom9.parameters(seed ^ place_bits(place)));
+        for (feature, level) in [
+            (Feature::UpgradeFrom8, Level(8)),
+            (Feature::UpgradeFrom9, Level(9)),
+            (Feature::UpgradeFrom10, Level(10)),
+        ] {
+            if self.has(feature) {
+                self.stay_at(level, feature.parameters(seed ^ place_bits(place)));
+            }
         }
     }
 

@@ -83,6 +83,7 @@ impl Threads<'_> {
             Level(6 | 7) => self.coverage.exercise(Feature::UpgradeFrom6),
             Level(8) => self.coverage.exercise(Feature::UpgradeFrom8),
             Level(9) => self.coverage.exercise(Feature::UpgradeFrom9),
+            Level(10) => self.coverage.exercise(Feature::UpgradeFrom10),
             _ => {}
         }
     }
