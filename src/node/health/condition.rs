@@ -150,6 +150,10 @@ kinds! {
     SettingDiffers: "setting_differs", Warning;
     /// Two members differ in a setting that must be equal.
     SettingUnequal: "setting_unequal", Warning;
+    /// A member's `databases` is too low for the databases that hold keys.
+    KeysHidden: "keys_hidden", Warning;
+    /// A group has two voters, so it survives no failure.
+    TwoVoters: "two_voters", Warning;
     /// An edit has left a mistake in a member's configuration file.
     ConfigInvalid: "config_invalid", Warning;
     /// A member began without data that lies beside its directory.
@@ -211,10 +215,14 @@ pub struct Condition {
     pub group: Option<u32>,
     /// The member; `None` if it concerns the whole group.
     pub node: Option<u32>,
+    /// The id or the address with which the cause begins; empty for a whole group.
+    pub subject: String,
+    /// Tells apart the facts of one kind and one remedy, such as two settings.
+    pub topic: String,
     /// What is wrong. It names the member.
     pub cause: String,
     /// What to do.
-    pub remedy: &'static str,
+    pub remedy: String,
     /// The checks that the reporting node fails because of it.
     pub fails: Vec<ReadyCheck>,
     /// True if the node is ready nonetheless, because no peer would serve better.
@@ -223,15 +231,29 @@ pub struct Condition {
 
 impl Condition {
     /// A condition of a whole group.
-    pub fn new(kind: ConditionKind, cause: impl Into<String>, remedy: &'static str) -> Condition {
-        let (severity, cause) = (kind.severity(), cause.into());
-        let (group, node, fails, is_excused) = Default::default();
-        Condition { kind, severity, group, node, cause, remedy, fails, is_excused }
+    pub fn new(kind: ConditionKind, cause: impl Into<String>, remedy: &str) -> Condition {
+        let (severity, cause, remedy) = (kind.severity(), cause.into(), remedy.into());
+        let (group, node, subject, fails, is_excused) = Default::default();
+        let topic = cause.clone();
+        Condition { kind, severity, group, node, subject, topic, cause, remedy, fails, is_excused }
     }
 
     /// A condition of a member, whose id is the subject of `predicate`.
-    pub fn at(id: u32, kind: ConditionKind, predicate: &str, remedy: &'static str) -> Condition {
-        Condition { node: Some(id), ..Condition::new(kind, format!("{id} {predicate}"), remedy) }
+    pub fn at(id: u32, kind: ConditionKind, predicate: &str, remedy: &str) -> Condition {
+        let found = Condition::new(kind, format!("{id} {predicate}"), remedy);
+        // The members' figures differ a little, although they report the same fact.
+        Condition { node: Some(id), subject: id.to_string(), topic: String::new(), ..found }
+    }
+
+    /// Sets its topic.
+    #[must_use]
+    pub fn about(self, topic: &str) -> Condition {
+        Condition { topic: topic.into(), ..self }
+    }
+
+    /// A text that is equal for all conditions that report the same fact.
+    pub fn fact(&self) -> String {
+        [self.kind.as_str(), self.severity.as_str(), &self.topic, &self.remedy].join("/")
     }
 
     pub(super) fn failing(mut self, check: ReadyCheck) -> Condition {
@@ -266,6 +288,7 @@ impl Condition {
             "node": self.node,
             "cause": self.summary(),
             "remedy": self.remedy,
+            "topic": self.topic,
         })
     }
 }

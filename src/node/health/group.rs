@@ -26,6 +26,12 @@ pub fn leadership(has_quorum: bool, has_leader: bool) -> Option<Condition> {
     })
 }
 
+/// The condition of a group whose nodes are new, and have not all met yet.
+pub fn not_founded() -> Condition {
+    let cause = "the nodes are new, and serve once all of them have met";
+    Condition::new(Kind::NoMajority, cause, "start all members, with the same list of members")
+}
+
 /// The condition of a group in which a majority runs, but too few members may vote.
 pub fn lost_directories() -> Condition {
     let cause = "no leader can be elected: too few members have their data directories";
@@ -34,10 +40,30 @@ pub fn lost_directories() -> Condition {
     Condition::new(Kind::NoMajority, cause, remedy)
 }
 
-/// The conditions of the group's data. Ask the member that has applied the most: one that lags
-/// reports conditions that are over.
+/// The conditions of the group's replicated state. Ask the member that has applied the most: one
+/// that lags reports conditions that are over.
 pub fn of_data(report: &Report) -> impl Iterator<Item = Condition> {
-    [disks(report), source(report), doubts(report)].into_iter().flatten()
+    [disks(report), source(report), doubts(report), two_voters(report)].into_iter().flatten()
+}
+
+/// A majority of two is both of them. A single node promises no tolerance, so it gets no warning.
+fn two_voters(report: &Report) -> Option<Condition> {
+    let (standbys, others): (Vec<_>, Vec<_>) = report.peers.iter().partition(|it| it.is_standby);
+    // A member that is down or joins has a condition of its own.
+    let all_vote = others.iter().all(|peer| peer.is_alive && peer.is_voter)
+        && (report.is("raft_voter", "yes") || report.is_standby());
+    if !all_vote || others.len() + usize::from(!report.is_standby()) != 2 {
+        return None;
+    }
+    let address = &others[0].address;
+    let own = report.id().filter(|_| report.is_standby());
+    let standby = standbys.iter().filter(|it| it.is_alive).map(|it| it.id).chain(own).min();
+    let mut remedy = format!("add a third voter: start a new node with `--join {address}`");
+    if let Some(id) = standby {
+        remedy += &format!(", or run `nodesync member promote {id} --node {address}`");
+    }
+    let cause = "two voters survive no failure: a majority needs both";
+    Some(Condition::new(Kind::TwoVoters, cause, &remedy))
 }
 
 fn disks(report: &Report) -> Option<Condition> {

@@ -102,7 +102,8 @@ pub fn down(id: u32, predicate: &str) -> Condition {
 
 fn replication(id: u32, report: &Report, may_catch_up: bool) -> Option<Condition> {
     if report.is("raft_voter", "no") && !report.is_standby() {
-        let joining = |text: &str, remedy| Condition::at(id, Kind::Joining, text, remedy);
+        let joining =
+            |text: &str, remedy| Condition::at(id, Kind::Joining, text, remedy).about(text);
         let found = match report.text("raft_waits_for") {
             "-" | "none" if may_catch_up => joining("is catching up, and does not vote yet", WAIT),
             "-" | "none" => joining("has lost its data, and does not vote", "restore a majority"),
@@ -443,7 +444,7 @@ fn certificate(id: u32, report: &Report) -> Option<Condition> {
         Some(_) => return None,
     };
     let text = format!("has a certificate chain that {verb} on {}", date(expiry / DAY_SECONDS));
-    Some(Condition::at(id, kind, &text, "replace the files, which needs no restart"))
+    Some(Condition::at(id, kind, &text, "replace the files, which needs no restart").about(&text))
 }
 
 fn password(id: u32, report: &Report) -> Option<Condition> {

@@ -14,12 +14,14 @@
 //! | `leader` | the further rules for the member that leads |
 //! | `settings` | the rules for a member's settings and for Redis's files |
 //! | [`group`] | the rules for a whole group |
+//! | `merge` | one line for a fact that several members report |
 
 mod condition;
 pub mod group;
 mod group_report;
 mod leader;
 pub mod member;
+mod merge;
 mod report;
 mod settings;
 #[cfg(test)]
@@ -27,13 +29,19 @@ mod tests;
 
 pub use condition::{Condition, ConditionKind, ReadyCheck, Severity};
 pub use group_report::GroupReport;
+pub use merge::merged;
 pub use report::{PeerReport, Report, SECTIONS};
 
 /// All conditions that one node knows of, the worst first.
 pub fn conditions(report: &Report) -> Vec<Condition> {
     let has_quorum = report.is("raft_quorum_alive", "yes");
     let has_leader = report.number("raft_leader_id").is_some();
-    let mut found = Vec::from_iter(group::leadership(has_quorum, has_leader));
+    let mut found = match group::leadership(has_quorum, has_leader) {
+        Some(Condition { fails, .. }) if report.is_new() && !has_leader => {
+            vec![Condition { fails, ..group::not_founded() }]
+        }
+        leadership => Vec::from_iter(leadership),
+    };
     found.extend(member::of_itself(report, has_quorum));
     found.extend(member::of_peers(report));
     found.extend(group::of_data(report));

@@ -111,6 +111,18 @@ impl Report {
         self.is("raft_role", "standby")
     }
 
+    /// True if the node has never been a member of a founded cluster.
+    pub fn is_new(&self) -> bool {
+        self.is("cluster_id", "none") && self.is("raft_role", "joining")
+    }
+
+    /// The address at which clients reach this node.
+    pub fn address(&self) -> Option<&str> {
+        let group = self.groups.iter().find(|group| group.number == self.group())?;
+        let (_, address) = group.members.iter().find(|(id, _)| Some(*id) == self.id())?;
+        Some(address)
+    }
+
     /// The node's availability zone.
     pub fn zone(&self) -> Option<String> {
         self.fields.get("availability_zone").filter(|zone| !zone.is_empty()).cloned()

@@ -10,13 +10,16 @@ const DUMP_SECONDS_MAX: u64 = 26 * 3600;
 
 pub fn conditions(id: u32, report: &Report) -> Vec<Condition> {
     let mut found = Vec::new();
-    let mut add = |kind, text: &str, remedy| found.push(Condition::at(id, kind, text, remedy));
+    let of_setting =
+        |kind, field, remedy| Condition::at(id, kind, report.text(field), remedy).about(field);
     for field in report.names("setting_differs_") {
-        add(Kind::SettingDiffers, report.text(field), remedy(field));
+        found.push(of_setting(Kind::SettingDiffers, field, remedy(field)));
     }
     for field in report.names("setting_unequal_") {
-        add(Kind::SettingUnequal, report.text(field), "start all members with the same value");
+        found.push(of_setting(Kind::SettingUnequal, field, remedy_for_unequal(field)));
     }
+    found.extend(hidden_keys(id, report));
+    let mut add = |kind, text: &str, remedy| found.push(Condition::at(id, kind, text, remedy));
     if report.is("config_file_valid", "no") {
         let text = "would not start again: its configuration file has a mistake";
         add(Kind::ConfigInvalid, text, "`nodesync config check` names it");
@@ -51,6 +54,23 @@ fn remedy(field: &str) -> &'static str {
         "maxclients" => "edit the file, or restart the node with a higher limit on open files",
         _ => "edit the file, or restart the node to apply it",
     }
+}
+
+fn remedy_for_unequal(field: &str) -> &'static str {
+    match field.trim_start_matches("setting_unequal_") {
+        "maxmemory" | "maxdisk" => {
+            "start all members with the same value: the lowest one limits the group"
+        }
+        _ => "start all members with the same value",
+    }
+}
+
+fn hidden_keys(id: u32, report: &Report) -> Option<Condition> {
+    let keys = counted(report.number("hidden_keys").filter(|it| *it > 0)?, "key", "keys");
+    let text = format!("hides {keys}: its `databases` is too low for clients to select them");
+    let remedy =
+        format!("start all members with `--databases {}`", report.text("databases_needed"));
+    Some(Condition::at(id, Kind::KeysHidden, &text, &remedy))
 }
 
 fn age(seconds: u64) -> String {

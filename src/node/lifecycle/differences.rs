@@ -2,9 +2,9 @@
 //!
 //! Each difference is a predicate whose subject is the node. It names both values, but no secret.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-use nodesync_base::types::{AclFile, EvictionPolicies, NodeId, Users};
+use nodesync_base::types::{AclFile, EvictionPolicies, NodeId, Users, size};
 use nodesync_protocol::Parameters;
 
 use super::declared_users;
@@ -118,19 +118,35 @@ pub fn of_users(shared: &Shared) -> Option<String> {
     Some(format!("declares other users than the cluster has: {}", shown.join(", ")))
 }
 
-/// The `uniform` settings for which another member has announced another value.
+/// The `uniform` settings and the limits for which other members have announced other values.
 pub fn from_peers(shared: &Shared, uniform: &[(&str, String)]) -> Differences {
+    let peers = shared.core.peers().1.into_iter();
+    let announced: Vec<_> = peers.map(|peer| (peer, shared.contacts.settings(peer))).collect();
     let mut found = Differences::new();
-    for peer in shared.core.peers().1 {
-        let theirs = shared.contacts.settings(peer);
-        for (name, own) in uniform {
-            if let Some(other) = theirs.get(*name).filter(|other| *other != own) {
-                found.insert(
-                    (*name).into(),
-                    format!("has `{own}` for {name}, but {peer} has `{other}`"),
-                );
-            }
+    // `differing` shows a peer's value if that counts as another one.
+    let mut compare = |name: &str, own: &str, differing: &dyn Fn(&str) -> Option<String>| {
+        let of_peer = |(peer, settings): &(NodeId, HashMap<String, String>)| {
+            Some(format!("{peer} has `{}`", differing(settings.get(name)?)?))
+        };
+        let others: Vec<String> = announced.iter().filter_map(of_peer).collect();
+        if !others.is_empty() {
+            let text = format!("has `{own}` for {name}, but {}", others.join(" and "));
+            found.insert(name.into(), text);
         }
+    };
+    for (name, own) in uniform {
+        compare(name, own, &|other| (other != own).then(|| other.into()));
+    }
+    let shown = |bytes| if bytes == 0 { "0".into() } else { size(bytes) };
+    for (name, own) in shared.data_limits() {
+        let differing = |other: &str| other.parse().ok().filter(|it| !is_near(own, *it)).map(shown);
+        compare(name, &shown(own), &differing);
     }
     found
+}
+
+/// True if two limits differ by at most a tenth. The default of `maxmemory` follows the machine's
+/// memory, and machines of one type report slightly different sizes.
+fn is_near(one: u64, other: u64) -> bool {
+    one.abs_diff(other) <= one.max(other) / 10
 }

@@ -6,7 +6,7 @@ use nodesync_raft::replica::Input;
 use crate::config::redis_log_level;
 use crate::process::memory::{MemoryLimits, check_process_memory, process_limit};
 use crate::process::tiering::set_limits;
-use crate::state::pubsub::announce_zone;
+use crate::state::pubsub::{announce_settings, announce_zone};
 use crate::state::queues::SnapshotWork;
 use crate::state::shared::Shared;
 use crate::threading::stop::Stop;
@@ -177,6 +177,9 @@ fn apply(shared: &Shared, changes: &Changes) {
     }
     if setting::AVAILABILITY_ZONE.is_in(changes) {
         announce_zone(shared);
+    }
+    if setting::MAXMEMORY.is_in(changes) || setting::MAXDISK.is_in(changes) {
+        announce_settings(shared);
     }
 }
 

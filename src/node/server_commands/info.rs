@@ -398,6 +398,7 @@ fn persistence(shared: &Shared, status: &Status, out: &mut String) {
     line(out, "async_loading", 0);
     settings::saves(shared, status, out);
     settings::fields(shared, out);
+    settings::hidden_keys(shared, out);
     line(out, "aof_enabled", 1);
     line(out, "aof_rewrite_in_progress", u8::from(status.is_taking_snapshot));
     line(out, "aof_rewrite_scheduled", 0);

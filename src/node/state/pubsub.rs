@@ -152,11 +152,25 @@ pub fn note_sentinel_host(shared: &Shared, host: IpAddr, term: Term) {
 
 /// Tells the other members this node's zone after a change.
 pub fn announce_zone(shared: &Shared) {
+    send_note(shared, |shared| format!("zone {}", shared.zone_of(shared.id).unwrap_or_default()));
+}
+
+/// Tells the other members this node's settings after a change of a limit.
+pub fn announce_settings(shared: &Shared) {
+    send_note(shared, settings_note);
+}
+
+fn send_note(shared: &Shared, note: fn(&Shared) -> String) {
     // Of two concurrent changes, the later one must also be the later note.
     let _in_order = shared.pubsub.sent.lock();
-    let note = format!("zone {}", shared.zone_of(shared.id).unwrap_or_default());
-    let publication = SentinelChannel::Host.message(note);
+    let publication = SentinelChannel::Host.message(note(shared));
     shared.core.relay(&Arc::new(Relayed { boot: shared.boot, number: 0, publication }));
+}
+
+fn settings_note(shared: &Shared) -> String {
+    let limits = shared.data_limits().map(|(name, bytes)| (name, bytes.to_string()));
+    let settings = shared.config.uniform().into_iter().chain(limits);
+    format!("settings {}", serde_json::Value::from_iter(settings))
 }
 
 /// The first publications on each new stream to a peer: the ports on which this node is a Sentinel,
@@ -170,7 +184,7 @@ pub fn first_notes(shared: &Shared) -> Vec<Arc<Relayed>> {
     };
     let ports = (ports != SentinelPorts::default()).then(|| ports.note());
     let zone = shared.zone_of(shared.id).map(|zone| format!("zone {zone}"));
-    let settings = Some(format!("settings {}", serde_json::Value::from_iter(config.uniform())));
+    let settings = Some(settings_note(shared));
     // Older releases ignore a note on this channel that is no address.
     let notes =
         [ports, zone, settings].into_iter().flatten().map(|it| SentinelChannel::Host.message(it));

@@ -417,6 +417,12 @@ impl Shared {
         }
     }
 
+    /// The present `maxmemory` and `maxdisk` in bytes, with their names.
+    pub fn data_limits(&self) -> [(&'static str, u64); 2] {
+        let memory = &self.store.memory;
+        [(setting::MAXMEMORY.name(), memory.max()), (setting::MAXDISK.name(), memory.disk_max())]
+    }
+
     /// The present use of memory. `status` is the replica's.
     pub fn memory_parts(&self, status: &Status) -> MemoryParts {
         let copy_reserve = self.store.copy_reserve().saturating_sub(status.log_bytes as u64);

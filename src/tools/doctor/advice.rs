@@ -56,7 +56,7 @@ pub fn condition(condition: &Condition) -> Option<Finding> {
         kind => kind.as_str().replace('_', " "),
     };
     let is_warning = condition.severity == Severity::Warning;
-    Some(Finding { is_warning, ..finding(false, subject, condition.summary(), condition.remedy) })
+    Some(Finding { is_warning, ..finding(false, subject, condition.summary(), &condition.remedy) })
 }
 
 /// The syncs of the disk, sorted. There are none if the disk is too full to measure them.

@@ -15,6 +15,7 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant, SystemTime};
 
 use nodesync_node::config::{ConnectionArgs, NodeList};
+use nodesync_node::health::merged;
 use nodesync_raft::wal::is_full;
 
 use crate::tools::disk::sync_times;
@@ -85,7 +86,7 @@ pub fn run(args: &DoctorArgs) -> Result<u8, ToolError> {
     findings.extend(advice::time_outs(&members, &syncs));
     findings.extend(groups::findings(&view));
     findings.extend(zones::findings(&view));
-    findings.extend(view.conditions.iter().filter_map(advice::condition));
+    findings.extend(merged(&view.conditions).iter().filter_map(advice::condition));
     print!("{}", paint::verdicts(&page(&findings)));
     written.map(|()| exit_code(&findings))
 }

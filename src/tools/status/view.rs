@@ -123,7 +123,10 @@ impl ClusterView {
         let voters = members.iter().filter(|member| !member.is_standby);
         let runs = voters.clone().filter(|member| member.report.is_some()).count();
         let lacks_directories = !can_elect && (has_quorum || 2 * runs > voters.count());
-        if lacks_directories {
+        let is_new = members.iter().filter_map(|it| it.report.as_ref()).all(Report::is_new);
+        if is_new && (lacks_directories || !has_quorum) {
+            conditions.push(health::group::not_founded());
+        } else if lacks_directories {
             conditions.push(health::group::lost_directories());
         } else {
             conditions.extend(health::group::leadership(has_quorum, leader.is_some()));
@@ -163,18 +166,20 @@ impl ClusterView {
         format!("{}: cluster {}{id}, {end}", self.health.as_str(), self.name)
     }
 
-    /// What needs care: a line each, or several in a terminal of `width` columns.
+    /// What needs care: a line for each fact, or several in a terminal of `width` columns.
     pub fn concern_lines(&self, width: Option<usize>) -> String {
         let lines = |text: String| match width {
             Some(width) => wrapped(&text, width.saturating_sub(2)).join("\n  "),
             None => text,
         };
-        self.conditions.iter().map(|it| format!("- {}\n", lines(it.to_string()))).collect()
+        let facts = health::merged(&self.conditions);
+        facts.iter().map(|it| format!("- {}\n", lines(it.to_string()))).collect()
     }
 
     /// The conditions that make the cluster unhealthy, one sentence each.
     pub fn concerns(&self) -> Vec<String> {
-        let serious = self.conditions.iter().filter(|it| it.severity > Severity::Warning);
+        let facts = health::merged(&self.conditions);
+        let serious = facts.iter().filter(|it| it.severity > Severity::Warning);
         serious.map(Condition::to_string).collect()
     }
 
@@ -223,7 +228,8 @@ fn unreachable(answers: &[Answer]) -> ClusterView {
         let cause = format!("{address}: {}", text.trim_end_matches('.'));
         let remedy =
             denial.map_or("start the node, or name another one by --node", |it| it.remedy());
-        Some(Condition::new(ConditionKind::Unreachable, cause, remedy))
+        let found = Condition::new(ConditionKind::Unreachable, cause, remedy).about(text);
+        Some(Condition { subject: address.clone(), ..found })
     });
     ClusterView {
         name: String::new(),
@@ -318,10 +324,14 @@ impl Member {
             } else {
                 format!("silent, last heard {}", self.contact())
             };
-            return vec![down(&format!("is {state}: {reason}"))];
+            // Two members that went silent for one reason differ only in the time.
+            let topic = format!("{} {reason}", self.role());
+            return vec![down(&format!("is {state}: {reason}")).about(&topic)];
         };
         let mut found = health::member::of_itself(report, may_catch_up);
-        found.retain(|it| may_catch_up || it.kind != ConditionKind::CatchingUp);
+        // These only repeat that the group has no majority.
+        let follows = [ConditionKind::CatchingUp, ConditionKind::LevelPending];
+        found.retain(|it| may_catch_up || !follows.contains(&it.kind));
         if !self.is_heard && self.heard_ms.is_some() {
             found.insert(0, down("is cut off: the other members do not hear it"));
         }
@@ -408,6 +418,23 @@ last contact
         let members = ClusterView::of_all_groups(&answers).members;
         let ones = members.iter().filter(|member| member.id == 1).map(|member| member.group);
         assert_eq!(ones.collect::<Vec<_>>(), [Some(1), Some(2)]);
+    }
+
+    #[test]
+    fn a_fact_takes_one_line_but_each_member_keeps_its_condition() {
+        let flush = |until| format!("undoable_flush_keys:1\nundoable_flush_until:{until}\n");
+        let unequal = |name| format!("setting_unequal_{name}:differs in {name}\n");
+        let fields = |id| flush(id) + &unequal("databases") + &unequal("archive");
+        let view = ClusterView::new(&[1, 2, 3].map(|id| answer(id, &fields(id))));
+        let lines = view.concern_lines(None);
+        let causes = Vec::from_iter(lines.lines().map(|it| it.split(';').next().unwrap()));
+        assert!(causes[0].contains("1 can undo") && causes[0].ends_with(" (likewise 2, 3)"));
+        let expected = ["- warning: 1 differs in archive", "- warning: 1 differs in databases"];
+        assert_eq!(causes[1..], expected);
+        assert_eq!(view.conditions.len(), 9);
+
+        let view = ClusterView::new(&[silent(1), silent(2)]);
+        assert!(view.concern_lines(None).starts_with("- h:1: timed out (likewise h:2); "));
     }
 
     #[test]

@@ -1,7 +1,8 @@
-//! The fields of INFO about the dump file, and about settings that differ.
+//! The fields of INFO about the dump file, and about settings that differ or hide keys.
 
 use std::sync::atomic::Ordering;
 
+use nodesync_base::types::Database;
 use nodesync_raft::replica::Status;
 
 use super::line;
@@ -30,6 +31,22 @@ pub fn fields(shared: &Shared, out: &mut String) {
     for (name, text) in shared.settings_fields.lock().iter() {
         line(out, name, plain(text));
     }
+}
+
+/// The keys in databases that clients cannot select, and the `databases` that shows all keys.
+pub fn hidden_keys(shared: &Shared, out: &mut String) {
+    let (mut hidden, mut needed) = (0, 1);
+    for (number, database) in Database::all().enumerate() {
+        let keys = shared.store.published.stats_of(database).keys;
+        if keys > 0 {
+            needed = number + 1;
+        }
+        if number >= shared.config.databases {
+            hidden += keys;
+        }
+    }
+    line(out, "hidden_keys", hidden);
+    line(out, "databases_needed", needed);
 }
 
 /// Escapes line breaks, and the `=` at which clients split a value.

@@ -1,0 +1,47 @@
+//! One line for each fact, however many members report it.
+
+use super::condition::{Condition, ConditionKind};
+
+/// The first condition of each [fact](Condition::fact). Its cause ends with the other members that
+/// report the same.
+pub fn merged(conditions: &[Condition]) -> Vec<Condition> {
+    let mut facts: Vec<Vec<&Condition>> = Vec::new();
+    for condition in conditions {
+        let fact = condition.fact();
+        match facts.iter_mut().find(|alike| alike[0].fact() == fact) {
+            Some(alike) => alike.push(condition),
+            None => facts.push(vec![condition]),
+        }
+    }
+    facts.iter().map(|alike| joined(alike[0], &alike[1..])).collect()
+}
+
+fn joined(first: &Condition, others: &[&Condition]) -> Condition {
+    let mut parts = Vec::new();
+    for alike in others.chunk_by(|one, next| one.group == next.group) {
+        let is_other_group = alike[0].group != first.group;
+        // The cause of a difference names both sides already.
+        if !is_other_group && first.kind == ConditionKind::SettingUnequal {
+            continue;
+        }
+        let mut subjects: Vec<&str> = Vec::new();
+        for Condition { subject, .. } in alike {
+            let is_named = !is_other_group && *subject == first.subject;
+            if !subject.is_empty() && !is_named && !subjects.contains(&subject.as_str()) {
+                subjects.push(subject);
+            }
+        }
+        // Ids repeat between groups.
+        let group = alike[0].group.filter(|_| is_other_group);
+        parts.extend(match (group, subjects.join(", ")) {
+            (None, subjects) => Some(subjects).filter(|it| !it.is_empty()),
+            (Some(group), subjects) if subjects.is_empty() => Some(format!("group {group}")),
+            (Some(group), subjects) => Some(format!("{subjects} in group {group}")),
+        });
+    }
+    let mut condition = first.clone();
+    if !parts.is_empty() {
+        condition.cause += &format!(" (likewise {})", parts.join("; "));
+    }
+    condition
+}
