@@ -1,9 +1,11 @@
 //! Archives that look sound and are not: that of a copy, an outdated one, and one with wrong times.
 
 use std::fs;
+use std::path::Path;
 use std::process::Command;
 
-use nodesync::archive::Note;
+use nodesync::archive::history::IDLE_MS_MAX;
+use nodesync::archive::{Catalog, Note, StoredHead};
 use nodesync::types::UnixTime;
 
 use crate::common::cluster::{Cluster, Node};
@@ -138,4 +140,75 @@ fn an_idle_group_raises_no_alert_and_cuts_no_write_of_another_one() {
     for point in [String::new(), format!("--before 1:{end}")] {
         assert!(exported(&format!("{archive} {point}")).iter().any(|line| line.contains("wanted")));
     }
+}
+
+/// Waits until the last head of each group is idle and 4 s old. Returns a past time after them all.
+fn time_after_idle_heads(archive: &Path) -> u64 {
+    eventually("all groups rest", 2 * SOON, || {
+        let (time, all) = (now_ms() - 3_500, catalogs(archive));
+        let is_resting = |it: &Catalog| it.is_idle && it.head.time.0 + 500 < time;
+        all.iter().all(|it| is_resting(it) && !it.snapshots.is_empty()).then_some(time)
+    })
+}
+
+/// The command succeeds without waiting for a report, and warns about this many groups.
+#[track_caller]
+fn assert_presumes(line: &str, groups: usize) -> String {
+    let (code, lines, errors) = run(line);
+    assert!(code == Some(0) && !errors.contains("waiting"), "{line}: {errors}");
+    assert_eq!(errors.matches("warning: idle at").count(), groups, "{line}: {errors}");
+    lines
+}
+
+#[test]
+fn a_time_just_before_an_idle_node_was_lost_has_its_last_state_and_a_warning() {
+    let (_shared, scratch) = (shared(), tempfile::tempdir().unwrap());
+    let archive = format!("--archive={}", scratch.path().display());
+    let mut cluster = Cluster::start(1, &[&archive]);
+    cluster.nodes[0].resp().set("key", "wanted");
+    wait_until_archived(&cluster.nodes[0]);
+    let time = time_after_idle_heads(scratch.path());
+    cluster.nodes[0].kill();
+    let export = |time| format!("export {archive} --at {} -", rfc_3339(time));
+    assert!(assert_presumes(&export(time), 1).contains("wanted"));
+    let dir = cluster.scratch.path().join("new");
+    assert_presumes(
+        &format!("restore 1 --dir {} {archive} --at @{}", dir.display(), time / 1000 + 1),
+        1,
+    );
+
+    // The folder of the restored cluster makes no choice necessary.
+    let mut catalog = catalogs(scratch.path()).remove(0);
+    let node = &mut cluster.nodes[0];
+    node.dir = dir;
+    node.flags.push("--id=1".into());
+    start(node);
+    wait_until_archived(node);
+    assert!(assert_presumes(&export(time), 1).contains("wanted"));
+    let export = |time| format!("{} --from-cluster {:016x}", export(time), catalog.folder.log);
+    assert!(assert_presumes(&export(catalog.head.time.0), 0).contains("wanted"));
+    assert_fails(&export(now_ms() + 30_000), 1, "history ends");
+    // A group that has missed its next report may have done anything since.
+    catalog.head.time.0 -= IDLE_MS_MAX;
+    let late = StoredHead { head: catalog.head, number: 1_000, is_idle: true };
+    catalog.folder.put_head(&late).unwrap();
+    assert_fails(&export(time), 1, "history ends");
+}
+
+#[test]
+fn a_time_just_before_several_idle_groups_were_lost_has_their_last_states() {
+    let (_shared, scratch) = (shared(), tempfile::tempdir().unwrap());
+    let archive = format!("--archive={}", scratch.path().display());
+    let groups = Groups::halved([1, 1], &[&archive]);
+    for group in [1, 2] {
+        groups.node(group).resp().set(&groups.key_of(group, "key"), "wanted");
+    }
+    groups.nodes().for_each(wait_until_archived);
+    let at = format!("{archive} --at {}", rfc_3339(time_after_idle_heads(scratch.path())));
+    drop(groups);
+    assert_eq!(assert_presumes(&format!("export {at} -"), 2).matches("wanted").count(), 2);
+    let new = tempfile::tempdir().unwrap();
+    let restore = format!("restore 1 {at} --dir {}", new.path().display());
+    assert_presumes(&format!("{restore}/all --groups 1"), 2);
+    assert_presumes(&format!("{restore}/one --single-group 2"), 1);
 }

@@ -28,6 +28,9 @@ use crate::admin::{scratch, spill};
 static REQUESTS_MAX: LazyLock<usize> =
     LazyLock::new(|| (process_bytes() / (64 << 20)).clamp(1, 8) as usize);
 
+/// A group that runs has archived a write, and a head after it, within this time.
+const UPLOAD_MS_MAX: u64 = 3_000;
+
 /// An archived log.
 pub struct ArchivedLog {
     catalog: Catalog,
@@ -46,14 +49,17 @@ struct Download {
 }
 
 impl ArchivedLog {
-    /// Lists the folders of one cluster. It waits for the next head of an idle group, if the query
-    /// needs one.
-    pub fn open_all(folders: &[(LogFolder, Head)], query: &Query) -> io::Result<Vec<ArchivedLog>> {
+    /// Lists the folders of one cluster. It waits until each idle group has `reported` a time.
+    pub fn open_all(
+        folders: &[(LogFolder, Head)],
+        query: &Query,
+        reported: Option<UnixTime>,
+    ) -> io::Result<Vec<ArchivedLog>> {
         let period = query.period(folders)?;
         let open = || -> io::Result<Vec<_>> {
             folders.iter().map(|(folder, _)| ArchivedLog::open(folder.clone(), &period)).collect()
         };
-        let (logs, mut has_waited) = (open()?, false);
+        let (logs, mut is_outdated) = (open()?, false);
         for log in &logs {
             // A cut needs each group's history until after the beginning of all others.
             let late = logs
@@ -62,33 +68,40 @@ impl ArchivedLog {
                 .filter(|it| it.head.after > 0 && it.folder.log != log.catalog.folder.log);
             let begun =
                 late.filter_map(|it| Some(UnixTime(it.snapshots.first()?.time.0 + FIRST_SKEW_MS)));
-            has_waited |= log.await_head(begun.chain(query.at).max().unwrap_or_default())?;
+            is_outdated |= log.await_report(begun.chain(reported).max().unwrap_or_default())?;
+            // A write just before `--at` may be on its way. A lost group would never report.
+            if let Some(at) = query.at.filter(|at| log.may_report(*at)) {
+                log.await_head(at, UnixTime(at.0 + UPLOAD_MS_MAX))?;
+                is_outdated |= log.catalog.folder.head()?.head != log.catalog.head;
+            }
         }
-        if has_waited { open() } else { Ok(logs) }
+        if is_outdated { open() } else { Ok(logs) }
+    }
+
+    /// True if the group is idle, and a head that passes this past `time` may still come.
+    fn may_report(&self, time: UnixTime) -> bool {
+        let Outline { complete_until, is_idle, .. } = self.outline;
+        let is_past = time.0 <= now().0 + FIRST_SKEW_MS;
+        is_idle && complete_until < time && is_past && now() < self.outline.idle_until()
     }
 
     /// Waits until an idle group's head has this past `time`. False if there is no reason to wait.
-    fn await_head(&self, time: UnixTime) -> io::Result<bool> {
-        let deadline = self.outline.idle_until();
-        let now = || UnixTime(wall_micros() / 1000);
-        let Outline { identity, complete_until, is_idle, .. } = &self.outline;
-        if !is_idle
-            || *complete_until >= time
-            || time.0 > now().0 + FIRST_SKEW_MS
-            || now() >= deadline
-        {
+    fn await_report(&self, time: UnixTime) -> io::Result<bool> {
+        if !self.may_report(time) {
             return Ok(false);
         }
         Progress::erase();
-        let (group, seconds) = (identity.group, deadline.0.saturating_sub(now().0).div_ceil(1000));
-        eprintln!(
-            "Group {group} is idle: waiting up to {seconds} s for its next report. If its nodes \
-             are gone, take the latest state instead."
-        );
+        let (group, deadline) = (self.outline.identity.group, self.outline.idle_until());
+        let seconds = deadline.0.saturating_sub(now().0).div_ceil(1000);
+        eprintln!("Group {group} is idle: waiting up to {seconds} s for its next report.");
+        self.await_head(time, deadline).map(|()| true)
+    }
+
+    fn await_head(&self, time: UnixTime, deadline: UnixTime) -> io::Result<()> {
         while now() < deadline && self.catalog.folder.head()?.head.time < time {
             thread::sleep(Duration::from_millis(500));
         }
-        Ok(true)
+        Ok(())
     }
 
     fn open(folder: LogFolder, period: &RangeInclusive<UnixTime>) -> io::Result<ArchivedLog> {
@@ -244,6 +257,10 @@ impl FileSource for Download {
         let len = (place.end - start).min(bytes.len() as u64) as usize;
         self.file.read_at(&mut bytes[..len], start)
     }
+}
+
+fn now() -> UnixTime {
+    UnixTime(wall_micros() / 1000)
 }
 
 /// True for an error that says nothing about the archive's content.

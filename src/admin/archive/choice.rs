@@ -5,7 +5,7 @@ use std::io::{self, Cursor, Read, Seek, Write};
 use nodesync_base::clock::wall_micros;
 use nodesync_base::types::{Entry, Index, Record, UnixTime, counted_keys};
 use nodesync_storage::archive::history::{
-    CLOCK_SKEW_MS, Cut, History, Limit, RestorePoint, flushes_in, missing_group,
+    CLOCK_SKEW_MS, Cut, FIRST_SKEW_MS, History, Limit, RestorePoint, flushes_in, missing_group,
 };
 use nodesync_storage::archive::{Note, entry_time};
 use nodesync_store::{Manifest, ManifestEntry, Snapshot};
@@ -86,7 +86,9 @@ impl Choice {
             }
             if share.is_presumed {
                 let since = time::exact(outline.complete_until);
-                report += &format!("\n    warning: idle at {since}; any later write is missing");
+                report += &format!(
+                    "\n    warning: idle at {since}, its last report; any later write is missing"
+                );
             }
             expired += self.count_expired(&snapshot);
             // The last group of a cluster has the backup of a cluster that never had others.
@@ -118,6 +120,13 @@ impl Choice {
     fn find_cut(&mut self) -> io::Result<Cut> {
         let cut = Cut::find(&mut self.logs, self.point, CLOCK_SKEW_MS)?;
         let RestorePoint::At(at) = self.point else { return Ok(cut) };
+        // An idle group may yet write before a time that has not come.
+        if let Some(share) = cut.0.iter().find(|share| share.is_presumed)
+            && at.0 > wall_micros() / 1000 + FIRST_SKEW_MS
+            && self.logs.iter().all(|log| log.outline().complete_until < at)
+        {
+            return Err(self.logs[share.place].outline().ends_early());
+        }
         for share in cut.0.iter().filter(|share| share.resolution.is_some()) {
             let (log, Limit::Index(last)) = (&mut *self.logs[share.place], share.limit) else {
                 continue;

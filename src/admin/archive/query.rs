@@ -19,8 +19,10 @@ const MARGIN_MS: u64 = IDLE_MS_MAX + 4 * CLOCK_SKEW_MS;
 pub struct Query {
     pub cluster: Option<u64>,
     pub keys: Identities,
-    /// The history must reach this time.
+    /// The time of the wanted state.
     pub at: Option<UnixTime>,
+    /// Each idle group must report that its history reaches this time, if it still runs.
+    pub reported_until: Option<UnixTime>,
     pub before: Option<(Option<GroupId>, Index)>,
     /// False if only one state is needed: that of `at` or `before`, or else the latest.
     pub lists_all: bool,
@@ -31,7 +33,8 @@ impl Query {
     pub fn new(cluster: Option<&str>, keys: &SecretKeys) -> Result<Query, Failure> {
         let wrong_id = || Failure::usage("--from-cluster needs 16 hexadecimal digits");
         let cluster = cluster.map(|id| Founding::parse_id(id).ok_or_else(wrong_id)).transpose()?;
-        Ok(Query { cluster, keys: keys.read()?, at: None, before: None, lists_all: true })
+        let (at, reported_until, before) = Default::default();
+        Ok(Query { cluster, keys: keys.read()?, at, reported_until, before, lists_all: true })
     }
 
     /// Asks only for the state that the values of `--at` and `--before` name.

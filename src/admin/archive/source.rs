@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use nodesync_base::types::{GroupId, Index, Spill, UnixTime};
 use nodesync_raft::wal::DataDir;
-use nodesync_storage::archive::history::{EntryBatch, History, Outline, RestorePoint};
-use nodesync_storage::archive::{LogFolder, Note, entry_time, objects};
+use nodesync_storage::archive::history::{EntryBatch, History, IDLE_MS_MAX, Outline, RestorePoint};
+use nodesync_storage::archive::{Head, LogFolder, Note, entry_time, objects};
 use nodesync_store::Snapshot;
 
 use super::archived::{ArchivedLog, is_outage};
@@ -75,8 +75,17 @@ impl Source {
             }
         }
         found.sort_by_key(|(_, head)| head.identity.cluster);
-        for cluster in found.chunk_by(|(_, a), (_, b)| a.identity.cluster == b.identity.cluster) {
-            for log in ArchivedLog::open_all(cluster, query).map_err(Failure::history)? {
+        let clusters = found.chunk_by(|(_, a), (_, b)| a.identity.cluster == b.identity.cluster);
+        // Only their next heads tell which of several idle clusters still ran at that time.
+        let is_ambiguous = |at: &UnixTime| {
+            let may_fit = |(_, head): &(_, Head)| {
+                (head.identity.founding.at_ms..=head.time.0 + IDLE_MS_MAX).contains(&at.0)
+            };
+            clusters.clone().filter(|logs| logs.iter().any(may_fit)).count() > 1
+        };
+        let reported = query.reported_until.or(query.at.filter(is_ambiguous));
+        for cluster in clusters {
+            for log in ArchivedLog::open_all(cluster, query, reported).map_err(Failure::history)? {
                 if query.lists_all {
                     self.warnings.extend(log.stranded_entries());
                 }
@@ -150,8 +159,7 @@ impl Source {
         }
         let (at, before) = (query.at, query.before);
         let cluster = self.only_cluster(&|log| {
-            let life = UnixTime(log.identity.founding.at_ms)..=log.complete_until;
-            at.is_none_or(|time| life.contains(&time))
+            at.is_none_or(|time| self.may_have_run_at(log, time))
                 && before.is_none_or(|(group, index)| {
                     group.is_none_or(|group| group == log.identity.group) && log.has_entry(index)
                 })
@@ -166,6 +174,17 @@ impl Source {
             choice.point = RestorePoint::Before(group, index);
         }
         Ok(choice)
+    }
+
+    /// True if the group has reported this time, or was last seen idle and had no successor yet.
+    fn may_have_run_at(&self, log: &Outline, time: UnixTime) -> bool {
+        let founded = |it: &Outline| UnixTime(it.identity.founding.at_ms);
+        let is_successor = |other: &Outline| {
+            other.identity.cluster != log.identity.cluster
+                && (log.complete_until..=time).contains(&founded(other))
+        };
+        (founded(log)..=log.complete_until).contains(&time)
+            || log.is_presumed_at(time) && !self.logs.iter().any(|it| is_successor(it.outline()))
     }
 
     fn outlines_of(&self, cluster: u64) -> impl Iterator<Item = &Outline> {

@@ -57,7 +57,10 @@ struct Findings {
 /// Runs the command.
 pub fn run(args: &VerifyArgs) -> Result<(), Failure> {
     let since = args.since.as_deref().map(time::parse).transpose()?.unwrap_or_default();
-    let query = Query { at: Some(since), ..Query::new(args.from_cluster.as_deref(), &args.keys)? };
+    let query = Query {
+        reported_until: Some(since),
+        ..Query::new(args.from_cluster.as_deref(), &args.keys)?
+    };
     let open = || Source::open(&args.archive, &query);
     let mut faults = Vec::new();
     for mut log in open()?.logs {

@@ -98,6 +98,14 @@ impl Federation {
             {
                 return Err(("a restore has no part of the undone flush", how));
             }
+            let is_lost = |it: &Commit| {
+                let is_earlier = matches!(*point, RestorePoint::At(time) if it.time < time);
+                is_own(&it) && is_earlier && it.entry.index > last
+            };
+            let is_at_end = last == logs[share.place].outline().last;
+            if is_at_end && !share.is_presumed && past.commits.iter().any(is_lost) {
+                return Err(("a state after the end of its history has a warning", how));
+            }
             let records = snapshot.records().filter(|record| record.has_value());
             let records = records.map(|record| record.clone().loaded());
             keys.extend(records.map(|it| (it.key().to_vec(), it.value().map(<[u8]>::to_vec))));
@@ -124,11 +132,12 @@ fn ragged(past: &mut Past) -> Rehearsal {
         logs.extend(past.history(place, end, past.commits[end].time));
         floor = floor.min(end);
     }
-    // Each history claims to be idle. So a restore to the end of the longest takes the others too,
-    // although they lack steps.
+    // Each history claims to be idle. So a restore to the end of the longest, or a little later,
+    // takes them all, although they lack steps.
     let mut point = RestorePoint::Latest;
     let end = logs.iter().map(|log| log.outline().presumed_until(&logs)).min();
-    if let Some(time) = end.filter(|_| first.is_multiple_of(2)) {
+    if let Some(end) = end.filter(|_| first.is_multiple_of(2)) {
+        let time = UnixTime(end.0 + if first.is_multiple_of(4) { 0 } else { spread });
         point = RestorePoint::At(time);
         floor = past.commits[..floor]
             .iter()

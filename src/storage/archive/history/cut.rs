@@ -81,7 +81,8 @@ struct Candidate {
 impl CutLog {
     /// Replays the log, and ends its open transactions and its move.
     pub fn restore(&self, logs: &mut [Box<dyn History>]) -> io::Result<Snapshot> {
-        let snapshot = Replay::at(&mut *logs[self.place], self.limit)?.writer.snapshot();
+        let replay = if self.is_presumed { Replay::within } else { Replay::at };
+        let snapshot = replay(&mut *logs[self.place], self.limit)?.writer.snapshot();
         Ok(match &self.resolution {
             Some(resolution) => snapshot.resolved(resolution)?,
             None => snapshot,
@@ -99,8 +100,10 @@ impl Cut {
         let target = Target::of(logs, point, skew_ms)?;
         let places = target.choose_logs(logs)?;
         if let [place] = places[..] {
-            let limit = target.limit(place, logs[place].outline());
-            return Ok(Cut(vec![CutLog { place, limit, resolution: None, is_presumed: false }]));
+            let outline = logs[place].outline();
+            let limit = target.limit(place, outline);
+            let is_presumed = matches!(limit, Limit::Time(time) if outline.is_presumed_at(time));
+            return Ok(Cut(vec![CutLog { place, limit, resolution: None, is_presumed }]));
         }
         let mut earliest = target.time.unwrap_or(logs[places[0]].outline().complete_until);
         let mut margin_ms = skew_ms;
@@ -245,10 +248,7 @@ impl Target {
             let mut layouts = all.iter().filter_map(|it| it.window.layout_at(it.window.start));
             if !layouts.any(|layout| layout.is_removed(group)) {
                 let mut log = self.examine(place, &mut *logs[place], horizon)?;
-                if !log.is_complete
-                    && log.outline.is_idle
-                    && log.time <= log.outline.presumed_until(logs)
-                {
+                if !log.is_complete && log.outline.is_presumed_at(log.time) {
                     // It may have lost steps all the same, so examine the others from there on.
                     (log.is_presumed, log.time) = (true, log.outline.complete_until);
                 }

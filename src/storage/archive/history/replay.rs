@@ -40,9 +40,16 @@ impl<'a> Replay<'a> {
 
     /// The state at `limit`, from the nearest origin.
     pub fn at(history: &'a mut dyn History, limit: Limit) -> io::Result<Replay<'a>> {
+        let mut replay = Replay::within(history, limit)?;
+        replay.advance_to(limit)?;
+        Ok(replay)
+    }
+
+    /// The last state within `limit`, even if the history ends before.
+    pub(super) fn within(history: &'a mut dyn History, limit: Limit) -> io::Result<Replay<'a>> {
         let origin = history.outline().origins_for(limit)?.last().map_or(0, |it| it.index);
         let mut replay = Replay::begin(history, origin)?;
-        replay.advance_to(limit)?;
+        while replay.step(limit)?.is_some() {}
         Ok(replay)
     }
 

@@ -143,6 +143,12 @@ impl Outline {
         UnixTime(self.complete_until.0 + if self.is_idle { IDLE_MS_MAX } else { 0 })
     }
 
+    /// True if this time lies between the last head of an idle group and its next one. The group
+    /// has then stayed idle, unless it was lost or cut off from the archive right after a write.
+    pub fn is_presumed_at(&self, time: UnixTime) -> bool {
+        self.complete_until < time && time <= self.idle_until()
+    }
+
     /// The time until which the history counts as complete among the `logs` of its cluster. If they
     /// all end before its next head was due, an idle group is presumed to have stayed idle.
     pub fn presumed_until(&self, logs: &[Box<dyn History>]) -> UnixTime {
@@ -184,7 +190,7 @@ impl Outline {
     }
 
     /// The error for a limit after the end.
-    pub(super) fn ends_early(&self) -> io::Error {
+    pub fn ends_early(&self) -> io::Error {
         let text =
             format!("its history ends at index {}, {}", self.last, exact_time(self.complete_until));
         self.error(ErrorKind::InvalidInput, &text)
