@@ -82,6 +82,10 @@ impl LogListing {
                 self.hazards.insert(Hazard::Users);
                 return self.lines.push("LoadUsers".into());
             }
+            // The value may be derived from a secret.
+            Command::DeclareSetting(it) => {
+                return self.lines.push(format!("DeclareSetting {:?}", it.declared.setting));
+            }
             Command::ChangeUser(change) => {
                 self.hazards.insert(Hazard::Users);
                 return self.lines.push(format!("ChangeUser {}", quoted(change.name)));

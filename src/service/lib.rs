@@ -57,6 +57,7 @@
 //! | `subscriptions` | the listeners of each channel; messages come at most once and in order |
 //! | `sweeper` | expiry on the leader: brings time into the log, and removes expired keys |
 //! | `evictor` | eviction on the leader: chooses the keys that make way for new data |
+//! | `declarer` | the settings of the cluster that a node has yet to declare |
 //! | `tracking` | which client caches which key, and which clients to tell of a change |
 //! | `wait` | the command WAIT |
 
@@ -67,6 +68,7 @@ mod classifier;
 mod coalescer;
 mod commit_delay;
 mod completion;
+mod declarer;
 mod driver;
 mod evictor;
 mod feed;
@@ -109,6 +111,7 @@ pub use completion::{
     Answer, Answers, ClientAnswer, Consequence, Inbox, ReplyTo, Superseded, Ticket, consequence,
     own_request,
 };
+pub use declarer::{ClusterView, Declarer, PendingDeclaration};
 pub use driver::{InFlight, Next, SessionDriver, wrong_password_delay};
 pub use evictor::Evictor;
 pub use feed::{

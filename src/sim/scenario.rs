@@ -63,6 +63,8 @@ pub enum Scenario {
     AclFiles,
     /// Amid failovers, an edited eviction policy takes effect, and an unchanged one undoes nothing.
     PolicyEdits,
+    /// Amid failovers and after a restore, each member encrypts to the key of the latest edit.
+    KeyEdits,
     /// Synonyms and dictionaries wait for the upgrade of all groups, and then hold at each at once.
     Lexicon,
     /// TEMPORARY and SKIPINITIALSCAN tell older documents from newer ones whatever the clocks say.

@@ -36,6 +36,11 @@ impl Declarations {
         self.0.iter().rfind(|it| it.node == node).map(|it| it.digest)
     }
 
+    /// The digests of the values that were loaded, and of each node's latest one.
+    pub fn digests(&self) -> impl Iterator<Item = u64> {
+        self.0.iter().map(|it| it.digest)
+    }
+
     /// True if this value is an edit that has not taken effect yet.
     pub fn is_news(&self, node: u64, digest: u64) -> bool {
         // If the value was loaded since this node's last one, the node only follows the others. An

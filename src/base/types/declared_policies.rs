@@ -1,8 +1,10 @@
-//! The eviction policies in the settings of each node, by which a cluster recognizes an edit.
+//! The eviction policies in the settings of each node, by which a cluster recognizes an edit at
+//! feature level 10. From level 11 on, `declared_settings.rs` does that.
 
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::declarations::{Declaration, Declarations};
+use super::declared_settings::NO_VALUE;
 use super::{EvictionPolicies, Level, Metadata, PolicyChange};
 use crate::codec::{ByteForm, byte_form};
 
@@ -14,10 +16,15 @@ pub struct DeclaredPolicies(Declarations);
 byte_form!(DeclaredPolicies(Declarations));
 
 fn digest(setting: Option<&PolicyChange>) -> u64 {
-    setting.map_or(0, |_| EvictionPolicies::of(setting).digest())
+    setting.map_or(NO_VALUE, |_| EvictionPolicies::of(setting).digest())
 }
 
 impl DeclaredPolicies {
+    /// The digest of the node's latest setting, as `declared_settings.rs` would compute it.
+    pub fn latest_of(&self, node: u64) -> Option<u64> {
+        self.0.latest_of(node)
+    }
+
     /// True if the node has yet to declare its setting to a cluster with these policies.
     pub fn is_due(
         &self,

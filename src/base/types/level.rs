@@ -43,6 +43,7 @@
 //! | | a group says why it sends commands back; its description has optional fields |
 //! | | JSON paths, SWAPDB and hashes with long values count less against the memory limit |
 //! | | the memory limit has the size at which the process of a member is full |
+//! | 11 | nodes declare their settings with the members; the public keys of the cluster |
 //!
 //! **Levels up to [`Level::RELEASED`] are frozen:** their bytes and the results of their entries
 //! never change. All work for the coming release shares the next level. Each addition gets a few
@@ -177,6 +178,9 @@ impl Level {
 
     /// `REPLICAOF host port FENCE` makes the cluster refuse writes.
     pub const FENCE: Level = Level(10);
+
+    /// A missing setting counts only once all members lack it. `encrypt-to` is the cluster's.
+    pub const DECLARED_SETTINGS: Level = Level(11);
 
     /// The newest level of the last release.
     pub const RELEASED: Level = Level(10);
@@ -422,6 +426,9 @@ rules! {
 
     /// The memory limit has the size at which the process of a member is full.
     has_process_limit: Level(10),
+
+    /// A node logs each setting of the cluster that it has or lacks, with the list of members.
+    has_declared_settings: Level::DECLARED_SETTINGS,
 }
 
 impl Rules {

@@ -9,7 +9,9 @@ mod database;
 mod date;
 mod declarations;
 mod declared_policies;
+mod declared_settings;
 pub mod dump;
+mod encryption;
 mod endpoints;
 mod entry;
 pub mod error_replies;
@@ -47,6 +49,10 @@ pub use awaited::Awaited;
 pub use database::Database;
 pub use date::{Date, date};
 pub use declared_policies::DeclaredPolicies;
+pub use declared_settings::{
+    ClusterMember, ClusterSetting, DeclaredSettings, SettingDeclaration, Verdict,
+};
+pub use encryption::Encryption;
 pub use endpoints::{Endpoint, EndpointKind, Endpoints};
 pub use entry::{Entry, Payload, Proposal, Purge, SnapshotMeta};
 pub use eviction::{

@@ -39,7 +39,7 @@ impl<'a> Operation<'a> for SetEvictionPolicy {
 }
 
 /// Presents the `maxmemory-policy` of a node's settings → `Done` if that is an edit and replaces
-/// the policies, else `Nil`.
+/// the policies, else `Nil`. From feature level 11 on, `DeclareSetting` takes its place.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DeclarePolicy {
     /// The incarnation of the node's data directory.

@@ -8,6 +8,7 @@ mod groups;
 mod ordering;
 mod replication;
 mod scripted;
+mod settings;
 mod transaction;
 
 pub use cluster::{ChangeMembers, ChangeUser, Foreign, Group, GroupStepExt, LoadUsers};
@@ -18,6 +19,7 @@ pub use groups::{Put, PutStaged};
 pub use ordering::{After, Boundary};
 pub use replication::{DeleteExpired, Merge};
 pub use scripted::Scripted;
+pub use settings::DeclareSetting;
 pub use transaction::{Exec, Watch};
 
 pub(super) const ROWS: &[&[super::table::Row]] = &[];

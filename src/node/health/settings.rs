@@ -48,6 +48,7 @@ fn remedy(field: &str) -> &'static str {
     match field.trim_start_matches("setting_differs_") {
         "users" => "edit the declared users and restart; with --aclfile, run ACL LOAD or ACL SAVE",
         "maxmemory_policy" => "edit the setting and restart, or run CONFIG SET maxmemory-policy",
+        "encrypt_to" => "give the node the cluster's value and restart it",
         "password" => "edit the setting and restart, or run `ACL SETUSER default nodepass`",
         "feature_level" => "edit the setting and restart; a cluster's level never falls",
         "peers" | "standby" => "edit the setting and restart, or run `nodesync member`",

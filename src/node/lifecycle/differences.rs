@@ -4,11 +4,12 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-use nodesync_base::types::{AclFile, EvictionPolicies, NodeId, Users, size};
+use nodesync_base::types::{AclFile, Encryption, EvictionPolicies, Metadata, NodeId, Users, size};
 use nodesync_protocol::Parameters;
 
 use super::declared_users;
 use crate::config::GivenSettings;
+use crate::state::declarations::{ENCRYPT_TO, POLICY};
 use crate::state::shared::Shared;
 
 /// By the names of the settings.
@@ -16,8 +17,6 @@ pub type Differences = BTreeMap<String, String>;
 
 /// The most names of users in a difference.
 const USERS_SHOWN_MAX: usize = 5;
-
-const POLICY: &str = "maxmemory-policy";
 
 /// The settings that an edit or CONFIG SET has changed since the start, but not both alike.
 pub fn from_files(shared: &Shared, written: &GivenSettings) -> Differences {
@@ -62,6 +61,12 @@ pub fn from_cluster(shared: &Shared, written: &GivenSettings) -> Differences {
     // A file without the line stands for `noeviction`.
     if own.is_some() || !written.files.configuration.is_empty() {
         compare(POLICY, store.policies().get().to_string(), EvictionPolicies::of(own).to_string());
+    }
+    let encryption = store.metadata().encryption();
+    if !encryption.is_default() {
+        let edited = written.values.get(ENCRYPT_TO).map(|it| it.text.clone());
+        let own = Encryption::of(&edited.or_else(|| config.encrypt_to()).unwrap_or_default());
+        compare(ENCRYPT_TO, encryption.to_string(), own.to_string());
     }
     if config.level_max < core.level() {
         compare("feature-level", core.level().to_string(), config.level_max.to_string());
@@ -134,7 +139,9 @@ pub fn from_peers(shared: &Shared, uniform: &[(&str, String)]) -> Differences {
             found.insert(name.into(), text);
         }
     };
-    for (name, own) in uniform {
+    // Once the cluster has keys of its own, each node compares its file with those.
+    let has_keys = !shared.store.metadata().encryption().is_default();
+    for (name, own) in uniform.iter().filter(|(name, _)| !has_keys || *name != ENCRYPT_TO) {
         compare(name, own, &|other| (other != own).then(|| other.into()));
     }
     let shown = |bytes| if bytes == 0 { "0".into() } else { size(bytes) };

@@ -1,12 +1,11 @@
-//! The thread `settings`. It declares the node's users and eviction policy to the cluster. Then it
-//! keeps those fields of INFO current that need files, because no client may wait for a disk.
+//! The thread `settings`. It declares the node's users and settings to the cluster. Then it keeps
+//! those fields of INFO current that need files, because no client may wait for a disk.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use nodesync_base::types::AclFile;
 use nodesync_client::tls::{Stamp, stamp};
-use nodesync_commands::{Command, DeclarePolicy};
 use nodesync_service::Request;
 
 use super::{declared_users, differences, directory};
@@ -27,12 +26,9 @@ pub fn run(shared: &Shared, users: Option<AclFile>) {
     }
     let (mut watch, mut looked_at) = (Watch::new(shared), None::<Instant>);
     loop {
-        // A node that replays its log passes through old values.
-        let is_current =
-            shared.core.awaited().is_none() && !shared.is_outside() && !shared.core.awaits_level();
-        if is_current {
-            declare_policy(shared);
-        }
+        let is_current = shared.is_current();
+        // The next setting need not wait for the next look.
+        while is_current && declare(shared) {}
         if is_current || looked_at.is_none_or(|it| it.elapsed() >= INTERVAL) {
             let fields = watch.look(shared, is_current);
             (*shared.settings_fields.lock(), looked_at) = (fields, Some(Instant::now()));
@@ -43,16 +39,13 @@ pub fn run(shared: &Shared, users: Option<AclFile>) {
     }
 }
 
-fn declare_policy(shared: &Shared) {
-    let Shared { core, store, config, directory, .. } = shared;
-    let setting = config.eviction_policy.as_ref();
-    let is_due =
-        store.metadata().declared_policies().is_due(*directory, setting, &store.policies().get());
-    if is_due && core.level().rules().has_declared_policies {
-        let command = Command::from(DeclarePolicy { node: *directory, setting: setting.cloned() });
-        let deadline = shared.clock.now() + config.request_timeout;
-        core.ask_and_wait(Request::Write(command.to_vec().into()), &Arc::default(), deadline);
-    }
+/// Proposes a declaration, if one is due. Returns true if the cluster has taken it.
+fn declare(shared: &Shared) -> bool {
+    let next = || shared.declarer().next(&shared.cluster_view()?);
+    let Some(command) = next() else { return false };
+    let deadline = shared.clock.now() + shared.config.request_timeout;
+    shared.core.ask_and_wait(Request::Write(command.clone()), &Arc::default(), deadline);
+    next() != Some(command)
 }
 
 /// The results that are too dear to compute at each look.

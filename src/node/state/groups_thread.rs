@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::{fmt, io};
 
 use mio::Waker;
-use nodesync_base::types::Unknown;
+use nodesync_base::types::{GroupId, Level, Unknown};
 use nodesync_client::tls::Tls;
 use nodesync_service::groups::{GroupInput, Picture};
 use nodesync_service::{Answer, Answers, ForwardedRequest, Forwarder, ReplyTo, Ticket};
@@ -80,6 +80,13 @@ impl GroupsThread {
             links,
             picture,
         }
+    }
+
+    /// The feature level of another group. `None` before this node has heard of one.
+    pub fn level_of(&self, group: GroupId) -> Option<Level> {
+        let level = self.picture.lock().as_ref()?.others.get(&group)?.1.level;
+        // A restored group is at the first level until its leader has raised it.
+        level.rules().has_groups.then_some(level)
     }
 
     /// Gives the thread an input.

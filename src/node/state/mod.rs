@@ -15,6 +15,7 @@
 //! | `subscriptions` | the table of subscribers |
 //! | `pubsub` | sends a message to the subscribers on all nodes |
 //! | `admission` | whether there is a place for a new client |
+//! | `declarations` | the node's part in the settings of the cluster |
 //! | `defrag` | the progress of active defragmentation |
 //! | `saves` | the progress of SAVE and BGSAVE |
 //! | `backups` | the progress of `--backup-every` |
@@ -24,6 +25,7 @@ pub mod admission;
 pub mod archive;
 pub mod backups;
 pub mod core;
+pub mod declarations;
 pub mod defrag;
 pub mod groups_thread;
 pub mod member_changes;

@@ -37,6 +37,7 @@ use nodesync_service::{Marker, MessageOrder, SentinelPorts, SubscribersQuery, no
 use nodesync_store::Writer;
 use parking_lot::RwLock;
 
+use super::declarations::announced;
 use super::shared::Shared;
 use super::subscriptions::{Audience, ClientListeners, ClientSubscriptions, Sent};
 use crate::clients::pushes::Said;
@@ -169,7 +170,7 @@ fn send_note(shared: &Shared, note: fn(&Shared) -> String) {
 
 fn settings_note(shared: &Shared) -> String {
     let limits = shared.data_limits().map(|(name, bytes)| (name, bytes.to_string()));
-    let settings = shared.config.uniform().into_iter().chain(limits);
+    let settings = announced(&shared.config).into_iter().chain(limits);
     format!("settings {}", serde_json::Value::from_iter(settings))
 }
 

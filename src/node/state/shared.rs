@@ -21,7 +21,6 @@ use nodesync_raft::wal::{DataDir, FileDisk, FileWatch, LogScrubber, StartTrace};
 use nodesync_raft::wire::handshake;
 use nodesync_script::STACK_BYTES_MIN;
 use nodesync_service::{Coalescer, Feed, RedisReplicas};
-use nodesync_storage::archive::Recipients;
 use nodesync_storage::archive::flushed::KeptFlushes;
 use nodesync_storage::archive::upload::Location;
 use nodesync_store::{HeapUse, Store, StoreMemory};
@@ -197,11 +196,6 @@ impl Shared {
         Location { directory: *directory, boots: core.greeting().boots, addresses: all }
     }
 
-    /// The keys of `--encrypt-to`.
-    pub fn recipients(&self) -> Recipients {
-        self.config.encrypt_to().unwrap_or_default().parse().expect("the start has checked them")
-    }
-
     /// A file has found no space. True if other files will give way soon.
     pub fn reclaim_space(&self) -> bool {
         self.snapshots.volume.note_full()
@@ -337,14 +331,6 @@ impl Shared {
     pub fn request_change(&self, change: &MemberChange) {
         self.member_changes.add(change);
         self.sweep.wake();
-    }
-
-    /// True while the cluster has yet to take this node's edited `maxmemory-policy`.
-    pub fn awaits_policy(&self) -> bool {
-        self.store
-            .metadata()
-            .declared_policies()
-            .is_edit(self.directory, self.config.eviction_policy.as_ref())
     }
 
     /// The availability zone of a member, if this node knows of one.

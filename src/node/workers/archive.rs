@@ -11,10 +11,10 @@ use nodesync_base::types::{Entry, Founding, Index};
 use nodesync_raft::replica::Input;
 use nodesync_service::{Answer, Request};
 use nodesync_storage::Pinned;
-use nodesync_storage::archive::LogFolder;
 use nodesync_storage::archive::upload::{
     EntryUploader, LocalData, Location, MemberView, Next, Schedule, SnapshotUploader,
 };
+use nodesync_storage::archive::{LogFolder, Recipients};
 
 use crate::process::files::FileLogReader;
 use crate::state::archive::{Archive, ArchiveProgress};
@@ -136,7 +136,6 @@ impl Member<'_> {
 
     fn folder(&self, archive: &Archive) -> LogFolder {
         LogFolder::new(Arc::clone(&archive.store), self.founding.id)
-            .encrypting(self.shared.recipients())
     }
 
     fn view(&self) -> MemberView {
@@ -164,6 +163,10 @@ impl LocalData for Member<'_> {
 
     fn retention_space(&mut self) -> u64 {
         self.shared.core.retention_space()
+    }
+
+    fn recipients(&self) -> Option<Recipients> {
+        self.shared.recipients()
     }
 
     fn location(&self) -> Location {

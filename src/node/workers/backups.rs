@@ -9,6 +9,7 @@ use bytes::Bytes;
 use nodesync_raft::wal::FileDisk;
 use nodesync_service::groups::{Delivery, SnapshotBytes};
 use nodesync_service::{Answer, Request};
+use nodesync_storage::archive::Recipients;
 use nodesync_storage::archive::objects::{self, ObjectStore};
 
 use super::backup_series::Series;
@@ -136,6 +137,19 @@ fn next_delivery(shared: &Shared, cluster: &ClusterBackup) -> io::Result<Deliver
     Err(stopping())
 }
 
+/// The cluster's keys. A node that has just started learns them within a moment.
+fn await_recipients(shared: &Shared) -> io::Result<Recipients> {
+    let deadline = Instant::now() + shared.config.request_timeout;
+    loop {
+        match shared.recipients() {
+            Some(recipients) => return Ok(recipients),
+            None if shared.stop.wait_for(LOOK_INTERVAL) => return Err(stopping()),
+            None if Instant::now() < deadline => {}
+            None => return Err(io::Error::other("it is not known whether the cluster encrypts")),
+        }
+    }
+}
+
 /// Writes a backup, which appears only when it is whole. Then removes the oldest ones.
 fn back_up(shared: &Shared, series: &mut Series<'_>, waiter: &Arc<Waiter>) -> io::Result<()> {
     let mut source = Source::open(shared, waiter)?;
@@ -144,9 +158,11 @@ fn back_up(shared: &Shared, series: &mut Series<'_>, waiter: &Arc<Waiter>) -> io
         (Source::Snapshot(it), Some(layout)) => (it.total(), format!(", of {}", layout.share())),
         (Source::Snapshot(it), None) => (it.total(), String::new()),
     };
+    // After the source: the keys must be at least as new as its state.
+    let recipients = await_recipients(shared)?;
     let (store, name) = (Arc::clone(&series.store), series.next_name());
     let mut upload = store.create_long(&name, left)?;
-    shared.recipients().encrypt(&mut upload, &mut |out| {
+    recipients.encrypt(&mut upload, &mut |out| {
         while let Some(piece) = source.next(shared)? {
             series.make_space(left)?;
             out.write_all(&piece)?;

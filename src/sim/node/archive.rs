@@ -9,10 +9,10 @@ use nodesync_base::types::{Entry, Index, UnixTime};
 use nodesync_raft::replica::{Input, LogRead, Replica};
 use nodesync_service::{Answer, ReplyTo, Request};
 use nodesync_storage::Pinned;
-use nodesync_storage::archive::LogFolder;
 use nodesync_storage::archive::upload::{
     EntryUploader, LocalData, Location, MemberView, Next, SnapshotUploader,
 };
+use nodesync_storage::archive::{LogFolder, Recipients};
 use nodesync_store::Store;
 
 use super::handle::Node;
@@ -54,6 +54,11 @@ impl LocalData for Member<'_> {
 
     fn retention_space(&mut self) -> u64 {
         self.replica.retention_space()
+    }
+
+    /// Real keys would need randomness that no seed decides.
+    fn recipients(&self) -> Option<Recipients> {
+        Some(Recipients::default())
     }
 
     fn location(&self) -> Location {

@@ -7,6 +7,7 @@ use std::path::Path;
 use std::str::FromStr;
 use std::sync::Arc;
 
+use nodesync_base::types::Encryption;
 use nodesync_raft::wal::naming;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -24,13 +25,17 @@ impl FromStr for Recipients {
 
     /// Reads keys that are separated by commas. An error quotes none: it may be a secret one.
     fn from_str(text: &str) -> io::Result<Recipients> {
-        let keys = text.split(',').map(str::trim).filter(|key| !key.is_empty());
-        let recipients = Recipients(keys.map(String::from).collect());
+        let recipients = Recipients::of(&Encryption::of(text));
         recipients.encrypt(&mut io::sink(), &mut |_| Ok(())).map(|()| recipients)
     }
 }
 
 impl Recipients {
+    /// These keys, unchecked. If this build cannot use them, each encryption fails.
+    pub fn of(encryption: &Encryption) -> Recipients {
+        Recipients(encryption.keys().to_vec())
+    }
+
     /// Tells these keys from others; `None` if there are none.
     pub(super) fn digest(&self) -> Option<u64> {
         (!self.0.is_empty()).then(|| xxh3_64(self.0.concat().as_bytes()))

@@ -27,7 +27,7 @@ pub struct LogFolder {
     /// The id of the log's founding.
     pub log: u64,
     /// The keys to which new entries and pieces are encrypted.
-    pub recipients: Recipients,
+    pub(super) recipients: Recipients,
     /// The keys with which they are read.
     pub identities: Identities,
     /// The cluster's feature level, which decides the form of new objects.
@@ -39,11 +39,6 @@ impl LogFolder {
     pub fn new(store: Arc<dyn ObjectStore>, log: u64) -> LogFolder {
         let (recipients, identities, level) = Default::default();
         LogFolder { store, log, recipients, identities, level }
-    }
-
-    /// The same folder, for a member that encrypts to these keys.
-    pub fn encrypting(self, recipients: Recipients) -> LogFolder {
-        LogFolder { recipients, ..self }
     }
 
     /// The folders of all logs. Their heads tell their clusters and groups.

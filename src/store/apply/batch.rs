@@ -11,8 +11,8 @@ use nodesync_commands::{ChangeUser, Command, Foreign, LoadUsers, Records, Script
 use super::admission::{Fit, Refusal, WriteAdmission};
 use super::entry_limits::EntryLimits;
 use super::keyspace::BatchKeyspace;
-use super::policies::{declare_policy, set_policy};
 use super::purpose::{Origin, Purpose};
+use super::settings::{declare_policy, declare_setting, set_policy};
 use crate::Store;
 use crate::accounting::keyspace::Accounting;
 use crate::metadata::SharedMetadata;
@@ -258,6 +258,7 @@ impl<'a> Batch<'a> {
             Command::Evict(evict) => self.keys.evict(evict),
             Command::SetEvictionPolicy(set) => set_policy(&self.store.metadata, set),
             Command::DeclarePolicy(it) => declare_policy(&self.store.metadata, it),
+            Command::DeclareSetting(it) => declare_setting(&self.store.metadata, &it.declared),
             Command::ChangeCatalog(it) => self.keys.catalog().change(it),
             // A list of members counts only in a batch of its own: see `Writer::apply`.
             Command::ChangeMembers(_) => Outcome::Nil,

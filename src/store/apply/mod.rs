@@ -17,7 +17,7 @@
 //! | 2 | `dry_run`, `queue_bound`, `load_limit`, `work_budget`, `sizes` | the measures for those |
 //! | 3 | `keyspace`, `collections`, `fields` | the changes that commands make to records |
 //! | 3 | `linked_keys`, `series_appends`, `swap` | commands that write many keys |
-//! | 3 | `merge`, `catalog`, `policies` | eventual writes; indexes; the policies of eviction |
+//! | 3 | `merge`, `catalog`, `settings` | eventual writes; indexes; the settings of the cluster |
 //! | 3 | `copy_limit`, `page_copies`, `replies`, `throttle` | the memory of this node |
 //!
 //! The steps of groups are in `groups/steps.rs` and `groups/transactions.rs`.
@@ -40,12 +40,12 @@ mod linked_keys;
 mod load_limit;
 pub mod merge;
 mod page_copies;
-mod policies;
 pub mod purpose;
 mod queue_bound;
 mod replies;
 pub mod scratch;
 mod series_appends;
+mod settings;
 pub mod sizes;
 pub mod swap;
 pub mod throttle;

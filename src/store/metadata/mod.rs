@@ -10,7 +10,9 @@ use std::ops::RangeBounds;
 use std::sync::Arc;
 
 use nodesync_base::codec::{Malformed, Reader};
-use nodesync_base::types::{DeclaredPolicies, Level, Metadata, Replicated};
+use nodesync_base::types::{
+    DeclaredPolicies, DeclaredSettings, Encryption, Level, Metadata, Replicated,
+};
 use nodesync_search::Catalog;
 
 use copy::Framing::{self, Bare, Delimited, Marked};
@@ -76,6 +78,8 @@ kinds! {
     policies: nodesync_base::types::EvictionPolicies, section 10, Marked(0xfe);
     catalog: nodesync_search::Catalog, section 13, Delimited(0xfd);
     declared_policies: nodesync_base::types::DeclaredPolicies, section 23, Delimited(0xfc);
+    encryption: nodesync_base::types::Encryption, section 24, Delimited(0xfb);
+    declared_settings: nodesync_base::types::DeclaredSettings, section 25, Delimited(0xfa);
 }
 
 /// One kind of metadata without its type, for the code that treats all kinds alike.
@@ -103,7 +107,17 @@ impl SharedMetadata {
         kinds(levels).fold(0, |digest, kind| digest ^ (kind.digest)(self))
     }
 
-    /// The policies that the nodes have in their settings.
+    /// The public keys of the cluster.
+    pub fn encryption(&self) -> Arc<Encryption> {
+        self.encryption.get()
+    }
+
+    /// The values with which the members have started.
+    pub fn declared_settings(&self) -> Arc<DeclaredSettings> {
+        self.declared_settings.get()
+    }
+
+    /// The policies that the nodes have declared at feature level 10.
     pub fn declared_policies(&self) -> Arc<DeclaredPolicies> {
         self.declared_policies.get()
     }

@@ -3,6 +3,7 @@
 use std::sync::atomic::Ordering;
 
 use nodesync_base::types::Database;
+use nodesync_base::types::Encryption;
 use nodesync_raft::replica::Status;
 
 use super::line;
@@ -26,8 +27,10 @@ pub fn saves(shared: &Shared, status: &Status, out: &mut String) {
     }
 }
 
-/// The findings of the thread `settings`.
+/// The keys in use, and the findings of the thread `settings`.
 pub fn fields(shared: &Shared, out: &mut String) {
+    let latest = || Encryption::clone(&shared.store.metadata().encryption());
+    line(out, "encrypt_to", plain(&shared.encryption().unwrap_or_else(latest).to_string()));
     for (name, text) in shared.settings_fields.lock().iter() {
         line(out, name, plain(text));
     }

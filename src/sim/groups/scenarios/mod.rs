@@ -8,7 +8,7 @@
 //! | `failures` | deaths, outages, lost replies and restores |
 //! | `joined_writes` | MSETs of different keys that share a transaction |
 //! | `acl_files` | nodes that start with differing ACL files |
-//! | `policy_edits` | nodes that start with differing eviction policies |
+//! | `setting_edits` | nodes that start with differing eviction policies and keys |
 //! | `cutoffs` | older and newer documents at groups whose clocks differ |
 //! | `lexicon` | synonyms, dictionaries and FT.ADD at groups that lag |
 //! | `moves` | slots that move although nodes or readers are slow |
@@ -37,10 +37,10 @@ mod lexicon;
 mod memory_waits;
 mod moves;
 mod pipelines;
-mod policy_edits;
 mod removals;
 mod restores;
 mod search;
+mod setting_edits;
 mod slow_reads;
 mod slowness;
 mod stage;
@@ -98,6 +98,7 @@ impl Federation {
             Scenario::Tenants => self.keep_tenants_apart(),
             Scenario::AclFiles => self.start_with_acl_files(),
             Scenario::PolicyEdits => self.edit_policies(),
+            Scenario::KeyEdits => self.edit_keys(),
             Scenario::Deaths => self.kill_at_each_step(),
             Scenario::DeciderDown => self.take_quorum_of_decider(),
             Scenario::HotKey => self.compete_for_hot_key(),

@@ -180,7 +180,7 @@ impl EntryUploader {
             // The read finds a fork, and gives the time for the last head before a stop.
             return Ok(if view.is_leader() { Next::Read } else { Next::Pause });
         }
-        if !self.is_writer(view) {
+        if !self.is_writer(view) || local.recipients().is_none() {
             return Ok(Next::Pause);
         }
         let mut head = self.head.unwrap_or_else(|| first_head(view));
@@ -276,9 +276,13 @@ impl EntryUploader {
     ) -> io::Result<Next> {
         self.check_history(&head, local)?;
         self.check_clock(view)?;
-        let Some(entries) = self.gather(head.last + 1, view.commit, local) else {
+        let Some(recipients) = local.recipients() else { return Ok(Next::Pause) };
+        self.folder.recipients = recipients;
+        let end = view.commit.min(view.applied);
+        let Some(mut entries) = self.gather(head.last + 1, end, local) else {
             return Ok(self.lack_entries(head, view, local));
         };
+        entries.retain(|entry| entry.index <= view.applied);
         if let Some(last) = entries.last() {
             let preamble = Preamble { previous: head.newest, checkpoint: view.checkpoint };
             head.newest = Some(self.folder.put_entries(&preamble, &entries)?);
@@ -292,7 +296,7 @@ impl EntryUploader {
         if self.mark.0 <= head.last {
             head.time = head.time.max(self.plausible(self.mark.1, view));
         }
-        self.has_backlog = head.last < view.commit && !entries.is_empty();
+        self.has_backlog = head.last < end && !entries.is_empty();
         // A member that is cut off has no news, and would only overwrite those of the others.
         let stored = self.heads.stored.map(|it| it.head);
         let has_news = stored.is_none_or(|it| (it.last, it.time) != (head.last, head.time));

@@ -21,7 +21,7 @@ pub(super) struct FileUpload {
     /// The uploaded pieces of the next file.
     pieces: Vec<PieceName>,
     /// Their form, and the length of their content.
-    encoding: Encoding,
+    pub encoding: Encoding,
     offset: u64,
     /// Their hash, …
     hash: Box<Xxh3>,

@@ -10,6 +10,7 @@ use nodesync_raft::replica::Status;
 use nodesync_store::Store;
 
 use crate::Pinned;
+use crate::archive::encryption::Recipients;
 use crate::archive::format::LogIdentity;
 
 /// The clocks of members that trust each other differ by far less than this.
@@ -54,6 +55,8 @@ pub struct MemberView {
     pub level: Level,
     /// Its commit index.
     pub commit: Index,
+    /// Its last applied entry. No later one is uploaded: it may follow a change of the keys.
+    pub applied: Index,
     /// The index of its latest snapshot.
     pub snapshot: Index,
     /// True while it writes the next one.
@@ -75,6 +78,7 @@ impl MemberView {
     ) -> MemberView {
         let (cluster, group) =
             store.layout().map_or((founding.id, GroupId::FIRST), |it| (it.cluster, it.own));
+        let applied = store.applied();
         MemberView {
             now,
             wall: status.clock_trusted.then_some(wall),
@@ -84,8 +88,9 @@ impl MemberView {
             leader: status.live_leader,
             level: status.level,
             commit: status.commit,
+            applied,
             // A snapshot from the leader is ahead of the store for a moment, and so of `written`.
-            snapshot: status.snapshot.min(store.applied()),
+            snapshot: status.snapshot.min(applied),
             is_taking_snapshot: status.is_taking_snapshot,
             checkpoint: status.checkpoint,
             is_stopping: false,
@@ -175,6 +180,10 @@ pub trait LocalData {
 
     /// The bytes that pinned files may take after the member itself has no use for them.
     fn retention_space(&mut self) -> u64;
+
+    /// The keys to which new objects are encrypted. `None` while the member cannot know whether
+    /// its cluster encrypts: then it uploads no data.
+    fn recipients(&self) -> Option<Recipients>;
 
     /// The facts that tell its directory from a copy.
     fn location(&self) -> Location;

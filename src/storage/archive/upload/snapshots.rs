@@ -159,6 +159,10 @@ impl SnapshotUploader {
         {
             self.look(view, head, local)?;
         }
+        let Some(recipients) = local.recipients() else { return Ok(false) };
+        self.folder.recipients = recipients;
+        // A list names one form for all pieces of a file, so other keys need a new beginning.
+        self.upload.take_if(|it| it.encoding.recipients != self.folder.recipients.digest());
         if self.upload.is_none() {
             self.upload = self.begin(view, local)?;
         }

@@ -18,7 +18,7 @@ use crate::archive::upload::Location;
 use crate::archive::upload::{
     EntryUploader, LocalData, MemberView, Next, Schedule, SnapshotUploader,
 };
-use crate::archive::{Catalog, LogFolder, LogIdentity};
+use crate::archive::{Catalog, LogFolder, LogIdentity, Recipients};
 use crate::testing::SimObjects;
 use crate::testing::restore::restored_digest;
 use crate::{Limits, Pinned, Snapshots};
@@ -68,6 +68,10 @@ impl LocalData for Data {
 
     fn retention_space(&mut self) -> u64 {
         self.space
+    }
+
+    fn recipients(&self) -> Option<Recipients> {
+        Some(Recipients::default())
     }
 
     fn location(&self) -> Location {
@@ -210,6 +214,7 @@ impl Group {
             identity: LogIdentity { founding, cluster: LOG, group: GroupId::FIRST },
             leader: self.leader.map(NodeId),
             commit: data.log.len() as Index,
+            applied: data.log.len() as Index,
             snapshot: data.snapshot,
             is_taking_snapshot: self.is_taking_snapshot,
             checkpoint: None,

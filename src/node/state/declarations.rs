@@ -1,0 +1,80 @@
+//! The node's [`Declarer`], and its view of the cluster for it.
+
+use std::sync::Arc;
+
+use nodesync_base::types::Encryption;
+use nodesync_service::{ClusterView, Declarer};
+use nodesync_storage::archive::Recipients;
+
+use super::shared::Shared;
+use crate::config::Config;
+
+/// The name of the eviction policy among the settings.
+pub const POLICY: &str = "maxmemory-policy";
+
+/// The name of the public keys among the settings.
+pub const ENCRYPT_TO: &str = "encrypt-to";
+
+/// The settings that a node announces to its peers. A missing one is empty.
+pub fn announced(config: &Config) -> Vec<(&'static str, String)> {
+    let policy = if config.eviction_policy.is_some() { "given" } else { "" };
+    config.uniform().into_iter().chain([(POLICY, policy.into())]).collect()
+}
+
+impl Shared {
+    /// The values with which this node has started.
+    pub fn declarer(&self) -> Declarer {
+        let config = &self.config;
+        Declarer {
+            id: self.id,
+            directory: self.directory,
+            policy: config.eviction_policy.clone(),
+            encryption: Encryption::of(&config.encrypt_to().unwrap_or_default()),
+            uploads: config.archive.is_some() || config.backups.is_some(),
+        }
+    }
+
+    /// False while the node passes through old states, or lacks that of its cluster.
+    pub fn is_current(&self) -> bool {
+        self.core.awaited().is_none() && !self.is_outside() && !self.core.awaits_level()
+    }
+
+    /// The cluster as this node sees it. `None` before its founding.
+    pub fn cluster_view(&self) -> Option<ClusterView> {
+        // First, so that the level and the members are at least as new.
+        let is_current = self.is_current();
+        let facts = self.core.facts();
+        let group = facts.group?;
+        let metadata_level = match self.store.layout().filter(|it| !it.keeps_metadata()) {
+            None => Some(facts.level),
+            Some(layout) => self.groups.level_of(layout.metadata_group()),
+        };
+        let peers = group.members.iter().filter(|(id, _)| *id != self.id);
+        let peers = Vec::from_iter(peers.map(|(id, _)| self.contacts.settings(*id)));
+        let mut keys = peers.iter().filter_map(|it| Some(Encryption::of(it.get(ENCRYPT_TO)?)));
+        Some(ClusterView {
+            store: Arc::clone(&self.store),
+            level: facts.level,
+            metadata_level,
+            is_current,
+            peers_lack_policy: peers.iter().all(|it| it.get(POLICY).is_some_and(String::is_empty)),
+            peer_encryption: keys.find(Encryption::is_on).unwrap_or_default(),
+            group,
+        })
+    }
+
+    /// True while the cluster has yet to take this node's edited `maxmemory-policy`.
+    pub fn awaits_policy(&self) -> bool {
+        self.cluster_view().is_some_and(|view| self.declarer().awaits_policy(&view))
+    }
+
+    /// The keys for the archive and for backups. `None` while the node cannot know them.
+    pub fn encryption(&self) -> Option<Encryption> {
+        self.declarer().encryption(&self.cluster_view()?)
+    }
+
+    /// [`Shared::encryption`] in the form that encrypts.
+    pub fn recipients(&self) -> Option<Recipients> {
+        self.encryption().as_ref().map(Recipients::of)
+    }
+}

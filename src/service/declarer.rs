@@ -1,0 +1,191 @@
+//! A node's part in the settings that belong to its cluster: the declarations that it has yet to
+//! propose, and the values by which it acts meanwhile. `types/declared_settings.rs` has the rule.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use nodesync_base::codec::ByteForm;
+use nodesync_base::types::groups::{Group, Ownership};
+use nodesync_base::types::{
+    ClusterMember, ClusterSetting, Encryption, EvictionPolicies, Level, Metadata, NodeId,
+    PolicyChange, SettingDeclaration, Verdict,
+};
+use nodesync_commands::{Command, DeclarePolicy, DeclareSetting};
+use nodesync_store::Store;
+
+/// The values with which a node has started.
+#[derive(Clone, Debug)]
+pub struct Declarer {
+    /// The node.
+    pub id: NodeId,
+    /// The incarnation of its data directory.
+    pub directory: u64,
+    /// Its `maxmemory-policy`.
+    pub policy: Option<PolicyChange>,
+    /// Its `encrypt-to`.
+    pub encryption: Encryption,
+    /// True if it writes an archive or scheduled backups.
+    pub uploads: bool,
+}
+
+/// The cluster, as far as a node's declarations depend on it.
+#[derive(Debug)]
+pub struct ClusterView {
+    /// The node's state.
+    pub store: Arc<Store>,
+    /// Its group.
+    pub group: Group,
+    /// The feature level of that group.
+    pub level: Level,
+    /// The level of the metadata group, once the node has heard of it.
+    pub metadata_level: Option<Level>,
+    /// False while the node replays its log or fetches a state, and so passes through old values.
+    pub is_current: bool,
+    /// True if each peer has announced that it runs without `maxmemory-policy`.
+    pub peers_lack_policy: bool,
+    /// The keys that any peer has announced as its own.
+    pub peer_encryption: Encryption,
+}
+
+/// A declaration that the cluster has not recorded yet.
+#[derive(Debug)]
+pub struct PendingDeclaration {
+    /// Its meaning, if the cluster's state stays as it is.
+    pub verdict: Verdict,
+    command: Command<'static>,
+}
+
+impl ClusterView {
+    /// The level that a declaration may have.
+    fn common_level(&self) -> Level {
+        self.metadata_level.map_or(self.level, |level| level.min(self.level))
+    }
+
+    /// The members of all groups.
+    fn members(&self) -> Vec<ClusterMember> {
+        let layout = self.store.layout();
+        let others = layout.iter().flat_map(|layout| {
+            layout.remaining().filter(|it| *it != layout.own).map(|it| &layout.groups[&it])
+        });
+        let of_group = |group: &Group| {
+            let log = group.founding.id;
+            Vec::from_iter(group.members.iter().map(|(id, _)| ClusterMember { log, id: *id }))
+        };
+        others.chain([&self.group]).flat_map(of_group).collect()
+    }
+
+    /// True if [`ClusterView::members`] can be trusted. A restored group lists those of its backup
+    /// until it has heard each other group.
+    fn knows_members(&self) -> bool {
+        self.store.layout().is_none_or(|layout| layout.ownership == Ownership::Valid)
+    }
+}
+
+impl Declarer {
+    /// The next command to propose. A repeated one changes nothing.
+    pub fn next(&self, view: &ClusterView) -> Option<Bytes> {
+        if !view.is_current || view.metadata_level.is_none() || !view.knows_members() {
+            return None;
+        }
+        let pending = ClusterSetting::ALL.iter().find_map(|it| self.pending(*it, view))?;
+        Some(pending.command.to_vec().into())
+    }
+
+    /// The node's declaration of a setting, unless its state has it.
+    pub fn pending(
+        &self,
+        setting: ClusterSetting,
+        view: &ClusterView,
+    ) -> Option<PendingDeclaration> {
+        let is_policy = setting == ClusterSetting::EvictionPolicy;
+        if !view.common_level().rules().has_declared_settings {
+            return self.older_declaration(view).filter(|_| is_policy);
+        }
+        let (metadata, value) = (view.store.metadata(), self.value(setting));
+        let (all, mut dropped) = (metadata.declared_settings(), None);
+        // The older records still judge an edit that has come together with the upgrade.
+        if is_policy && !all.knows_node(setting, self.directory) {
+            let older = self.older_declaration(view).filter(|it| it.verdict == Verdict::Edit);
+            if value.is_none() {
+                dropped = metadata.declared_policies().latest_of(self.directory);
+            } else if older.is_some() {
+                return older;
+            }
+        }
+        if value.is_none() && !self.records_absence(setting, &view.store) {
+            return None;
+        }
+        let member = ClusterMember { log: view.group.founding.id, id: self.id };
+        let others = view.members().into_iter().filter(|it| *it != member).collect();
+        let directory = self.directory;
+        let declared = SettingDeclaration { setting, member, directory, value, dropped, others };
+        let verdict = all.judge(&declared)?;
+        let command = DeclareSetting { declared: Box::new(declared) }.into();
+        Some(PendingDeclaration { verdict, command })
+    }
+
+    fn value(&self, setting: ClusterSetting) -> Option<Bytes> {
+        match setting {
+            ClusterSetting::EvictionPolicy => {
+                self.policy.as_ref().map(|it| EvictionPolicies::of(Some(it)).to_bytes())
+            }
+            ClusterSetting::EncryptTo => {
+                Some(&self.encryption).filter(|it| !it.is_default()).map(ByteForm::to_bytes)
+            }
+        }
+    }
+
+    /// True if a start without the setting needs a record. An unused setting costs no entry.
+    fn records_absence(&self, setting: ClusterSetting, store: &Store) -> bool {
+        match setting {
+            ClusterSetting::EvictionPolicy => !store.policies().get().is_default(),
+            ClusterSetting::EncryptTo => {
+                // A new or restored group may lack the key only because its copy of the metadata
+                // is old. A copy that has the node's own record is not.
+                let has_copy = store.layout().is_some_and(|layout| !layout.keeps_metadata());
+                !store.metadata().encryption().is_default() || self.uploads && has_copy
+            }
+        }
+    }
+
+    /// The declaration of the policy in the form of feature level 10.
+    fn older_declaration(&self, view: &ClusterView) -> Option<PendingDeclaration> {
+        let (node, setting) = (self.directory, self.policy.as_ref());
+        let all = view.store.metadata().declared_policies();
+        let is_due = view.common_level().rules().has_declared_policies
+            && all.is_due(node, setting, &view.store.policies().get());
+        let is_edit = all.is_edit(node, setting);
+        // That level takes one missing flag for an edit. So the node withholds it until it knows
+        // that all members lack it, and it knows only those of its own group.
+        let all_lack_flag =
+            view.peers_lack_policy && view.store.layout().is_none_or(|it| it.is_last_group());
+        let is_withheld = is_edit && setting.is_none() && !all_lack_flag;
+        (is_due && !is_withheld).then(|| PendingDeclaration {
+            verdict: if is_edit { Verdict::Edit } else { Verdict::Noted },
+            command: DeclarePolicy { node, setting: setting.cloned() }.into(),
+        })
+    }
+
+    /// True while the cluster has yet to take this node's edit of `maxmemory-policy`.
+    pub fn awaits_policy(&self, view: &ClusterView) -> bool {
+        let pending = self.pending(ClusterSetting::EvictionPolicy, view);
+        pending.is_some_and(|it| matches!(it.verdict, Verdict::Edit | Verdict::Withdrawn))
+    }
+
+    /// The keys for data that leave the node. `None` while it cannot know them: then no data may
+    /// leave.
+    pub fn encryption(&self, view: &ClusterView) -> Option<Encryption> {
+        // Read the record before the keys: an entry changes the keys first.
+        let is_pending = self.pending(ClusterSetting::EncryptTo, view).is_some();
+        let cluster = view.store.metadata().encryption();
+        let is_agreed = cluster.is_on() && *cluster == self.encryption;
+        if !view.is_current || is_pending && !is_agreed {
+            return None;
+        }
+        let is_replicated = view.common_level().rules().has_declared_settings;
+        let own = if is_replicated { &*cluster } else { &self.encryption };
+        // A peer has not declared its keys yet, or cannot at this level.
+        let candidates = [own, &*cluster, &view.peer_encryption];
+        Some(candidates.into_iter().find(|it| !it.is_default()).cloned().unwrap_or_default())
+    }
+}
