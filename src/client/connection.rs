@@ -219,6 +219,16 @@ impl Connection {
         let shaken = stream.set_read_timeout(Some(options.connect_timeout));
         let shaken = shaken.and_then(|()| Wire::new(&stream, &mut tls).shake());
         shaken.map_err(|error| Error::NotSent(handshake_error(error)))?;
+        Connection::over(stream, tls, options)
+    }
+
+    /// Takes a stream whose handshakes are over, and logs in if the options have a password.
+    #[doc(hidden)] // For the node.
+    pub fn over(
+        stream: TcpStream,
+        tls: Option<Tls>,
+        options: &Options,
+    ) -> Result<Connection, Error> {
         let mut client = Connection {
             stream,
             tls,

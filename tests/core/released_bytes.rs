@@ -30,7 +30,9 @@ use nodesync::store::{Promises, Snapshot, Writer};
 use nodesync::types::{
     Entry, Founding, Level, Members, NodeId, Outcome, Payload, Proposal, RequestId, UnixTime,
 };
-use nodesync::wire::handshake::{self, Acceptor, Credentials, Dialer, HandshakeError, groups};
+use nodesync::wire::handshake::{
+    self, Acceptor, Credentials, Dialer, DialerProof, HandshakeError, groups,
+};
 use nodesync::wire::{self, Frame, LongMessage};
 
 /// Variants outside of commands that came after the last release, each with the file that guards
@@ -307,14 +309,14 @@ fn links() -> Vec<Sample> {
         let (state, hello) =
             Dialer::hello(version, dialer.clone(), acceptor.node, "host:11".into(), [12; 16]);
         let (_, welcome) = Acceptor::hello(acceptor.clone(), [13; 16], &hello).unwrap();
-        let (_, proof) = state.welcome(&welcome).unwrap();
+        let (_, DialerProof { message: proof, .. }) = state.welcome(&welcome).unwrap();
         links.push((name, [hello, welcome, proof, handshake::accepted()].concat()));
     }
     links.push(("refusal", handshake::refusal(&HandshakeError::Unsuitable("reason".into()))));
 
-    let hello = groups::hello(&dialer, [12; 16]);
+    let hello = groups::hello(&dialer, groups::Purpose::Calls, [12; 16]);
     let welcome = groups::welcome(&acceptor, &hello, [13; 16]).unwrap();
-    let proof = groups::proof(&dialer, &hello, &welcome).unwrap();
+    let proof = groups::proof(&dialer, &hello, &welcome).unwrap().message;
     links.push(("handshake of groups", [hello, welcome, proof].concat()));
 
     let mut frame = BytesMut::new();

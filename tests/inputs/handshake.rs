@@ -9,8 +9,8 @@
 use nodesync::replica::{Claim, Greeting};
 use nodesync::types::{Founding, Level, Members, NodeId};
 use nodesync::wire::handshake::{
-    Acceptor, Credentials, Dialer, HEAD_LEN, HandshakeError, VERSION, accepted, message_len,
-    refusal,
+    Acceptor, Credentials, Dialer, DialerProof, HEAD_LEN, HandshakeError, VERSION, accepted,
+    message_len, refusal,
 };
 
 use super::{Case, Seeds};
@@ -34,7 +34,7 @@ fn credentials(node: NodeId) -> Credentials {
         node,
         advertised: "[::1]:7000".to_owned(),
         greeting,
-        secrets: vec![b"secret".to_vec()],
+        secrets: vec![b"secret".into()],
     }
 }
 
@@ -60,7 +60,8 @@ impl Honest {
     fn new() -> Honest {
         let (dialer, hello) = dial(MEMBERS[0], [1; 16]);
         let (acceptor, welcome) = accept(&hello).expect("an honest hello");
-        let (_, proof) = dialer.welcome(&welcome).expect("an honest welcome");
+        let (_, DialerProof { message: proof, .. }) =
+            dialer.welcome(&welcome).expect("an honest welcome");
         acceptor.proof(&proof).expect("an honest proof");
         Honest { dialer, acceptor, hello, welcome, proof, accepted: accepted() }
     }

@@ -24,6 +24,7 @@ mod command_line;
 mod common;
 mod copying_writes;
 mod crash_loop;
+mod credentials;
 mod damage;
 mod databases;
 mod defrag;

@@ -374,12 +374,10 @@ fn pose_as(cluster: &Cluster, absent: usize, password: &str) -> Result<TcpStream
     let (dialer, hello) =
         Dialer::hello(handshake::VERSION, own, all[1 - absent], String::new(), [7; 16]);
     stream.write_all(&hello).unwrap();
-    let (_, mut proof) = match dialer.welcome(&read_message(&mut stream)) {
-        Ok(welcomed) => welcomed,
+    let mut proof = match dialer.welcome(&read_message(&mut stream)) {
+        Ok((_, proof)) => proof.message,
         // Without the password the dialer cannot check the node's proof, and goes on with a guess.
-        Err(HandshakeError::Unsuitable(_)) => {
-            (Greeting::default(), [&[0xF5, 3, 32, 0][..], &[9; 32]].concat())
-        }
+        Err(HandshakeError::OtherSecret) => [&[0xF5, 3, 32, 0][..], &[9; 32]].concat(),
         Err(error) => return Err(error),
     };
     if password == "flipped" {

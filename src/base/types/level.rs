@@ -182,6 +182,9 @@ impl Level {
     /// A missing setting counts only once all members lack it. `encrypt-to` is the cluster's.
     pub const DECLARED_SETTINGS: Level = Level(11);
 
+    /// A handshake proves each secret of the acceptor.
+    pub const ALL_PROOFS: Level = Level(11);
+
     /// The newest level of the last release.
     pub const RELEASED: Level = Level(10);
 
@@ -429,6 +432,9 @@ rules! {
 
     /// A node logs each setting of the cluster that it has or lacks, with the list of members.
     has_declared_settings: Level::DECLARED_SETTINGS,
+
+    /// A program that knows this level reads a welcome with several proofs.
+    reads_all_proofs: Level::ALL_PROOFS,
 }
 
 impl Rules {

@@ -6,6 +6,10 @@ use rustls::pki_types::CertificateDer;
 /// The tag of the version field. Certificates of version 1 do not have it.
 const VERSION: u8 = 0xA0;
 
+pub const SEQUENCE: u8 = 0x30;
+const OCTET_STRING: u8 = 0x04;
+const EXTENSIONS: u8 = 0xA3;
+
 /// The end of a certificate's validity, in UTC.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct NotAfter {
@@ -28,7 +32,7 @@ pub struct Fields<'a> {
     pub subject: &'a [u8],
     public_key: &'a [u8],
     /// The optional fields, such as the extensions.
-    pub rest: &'a [u8],
+    rest: &'a [u8],
 }
 
 impl<'a> Fields<'a> {
@@ -63,6 +67,16 @@ impl<'a> Fields<'a> {
         };
         let second = 3600 * pair(2) + 60 * pair(1) + pair(0);
         Some(NotAfter { year: 100 * century + pair(5), month: pair(4), day: pair(3), second })
+    }
+
+    /// The content of the extension with this encoded identifier, whose value is a sequence.
+    pub fn extension(&self, identifier: &'static [u8]) -> impl Iterator<Item = &'a [u8]> {
+        contents(self.rest, EXTENSIONS)
+            .flat_map(|field| contents(field, SEQUENCE))
+            .flat_map(|extensions| contents(extensions, SEQUENCE))
+            .filter_map(move |extension| extension.strip_prefix(identifier))
+            .flat_map(|extension| contents(extension, OCTET_STRING))
+            .flat_map(|value| contents(value, SEQUENCE))
     }
 
     /// True for a root: it is its own issuer.
@@ -101,6 +115,12 @@ pub fn element<'a>(bytes: &mut &'a [u8]) -> Option<(&'a [u8], &'a [u8])> {
     let (whole, rest) = bytes.split_at_checked(head_len + len)?;
     *bytes = rest;
     Some((&whole[head_len..], whole))
+}
+
+/// The contents of those successive elements that have this tag.
+pub fn contents(mut bytes: &[u8], tag: u8) -> impl Iterator<Item = &[u8]> {
+    let elements = std::iter::from_fn(move || element(&mut bytes));
+    elements.filter(move |(_, whole)| whole[0] == tag).map(|(content, _)| content)
 }
 
 /// The chain for the certificate with this public key. `None` if none of `given` has it.

@@ -10,8 +10,10 @@
 
 mod certificates;
 mod chain;
+mod files;
 mod pem;
 mod protocols;
+mod server_only;
 #[cfg(any(test, feature = "test-support"))]
 pub mod testing;
 #[cfg(test)]
@@ -23,12 +25,15 @@ use std::io::{self, BufRead, ErrorKind, IoSlice, Read, Write};
 use std::net::TcpStream;
 use std::sync::Arc;
 
-pub use certificates::{Certificates, Demand, Files, Unfit};
+pub use certificates::Certificates;
 #[doc(hidden)] // For the node.
-pub use certificates::{Stamp, stamp};
+pub use certificates::Peers;
 pub use chain::NotAfter;
+pub use files::{Demand, Files, Unfit};
+#[doc(hidden)] // For the node.
+pub use files::{Stamp, stamp};
 pub use protocols::Protocols;
-use rustls::pki_types::ServerName;
+use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::{ClientConfig, ClientConnection, Connection, ServerConfig, ServerConnection};
 pub use text::as_utf8;
 pub use user_field::UserField;
@@ -66,6 +71,12 @@ impl Tls {
     /// connection.
     pub fn has_certificate(&self) -> bool {
         self.0.peer_certificates().is_some()
+    }
+
+    /// The certificates that the other end has presented.
+    #[doc(hidden)] // For the node.
+    pub fn chain(&self) -> &[CertificateDer<'static>] {
+        self.0.peer_certificates().unwrap_or_default()
     }
 
     /// The names in a field of the other end's certificate, if it has one and the field is set.
@@ -137,7 +148,7 @@ impl Tls {
         if let Err(error) = self.0.process_new_packets() {
             // Send the alert, which tells the other end the reason.
             let _ = self.write_on(socket);
-            return Err(match certificates::worthless(&error) {
+            return Err(match files::worthless(&error) {
                 Some(why) => io::Error::new(ErrorKind::InvalidData, why),
                 None => io::Error::new(ErrorKind::InvalidData, error),
             });

@@ -8,7 +8,8 @@ use std::sync::Arc;
 
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair};
 
-use super::certificates::{Certificates, Demand, Files};
+use super::certificates::Certificates;
+use super::files::{Demand, Files};
 
 /// A certificate that may sign others.
 pub struct Authority {

@@ -2,16 +2,13 @@
 
 use std::str::FromStr;
 
-use super::chain::{Fields, element};
+use super::chain::{Fields, SEQUENCE, contents, element};
 
 /// The encoded object identifiers 2.5.4.3 and 2.5.29.17 (RFC 5280 §A.1, §4.2.1.6).
 const COMMON_NAME: &[u8] = &[0x06, 3, 0x55, 4, 3];
 const SUBJECT_ALT_NAME: &[u8] = &[0x06, 3, 0x55, 29, 17];
 
-const SEQUENCE: u8 = 0x30;
 const SET: u8 = 0x31;
-const OCTET_STRING: u8 = 0x04;
-const EXTENSIONS: u8 = 0xA3;
 const URI: u8 = 0x86;
 const UTF8_STRING: u8 = 0x0C;
 
@@ -46,7 +43,9 @@ impl UserField {
         let names = match self {
             UserField::Off => Vec::new(),
             UserField::CommonName => Vec::from_iter(common_name(fields.subject)),
-            UserField::Uri => uris(fields.rest),
+            UserField::Uri => {
+                fields.extension(SUBJECT_ALT_NAME).flat_map(|names| contents(names, URI)).collect()
+            }
         };
         names.into_iter().filter_map(|name| String::from_utf8(name.to_vec()).ok()).collect()
     }
@@ -61,12 +60,6 @@ impl FromStr for UserField {
     }
 }
 
-/// The contents of those successive elements that have this tag.
-fn contents(mut bytes: &[u8], tag: u8) -> impl Iterator<Item = &[u8]> {
-    let elements = std::iter::from_fn(move || element(&mut bytes));
-    elements.filter(move |(_, whole)| whole[0] == tag).map(|(content, _)| content)
-}
-
 fn common_name(subject: &[u8]) -> Option<&[u8]> {
     let mut values = contents(subject, SEQUENCE)
         .flat_map(|name| contents(name, SET))
@@ -77,17 +70,6 @@ fn common_name(subject: &[u8]) -> Option<&[u8]> {
     let is_utf8 = whole[0] == UTF8_STRING || ASCII_STRINGS.contains(&whole[0]) && text.is_ascii();
     // Of several names, the authority may have checked only one.
     (is_utf8 && values.next().is_none()).then_some(text)
-}
-
-fn uris(optional_fields: &[u8]) -> Vec<&[u8]> {
-    contents(optional_fields, EXTENSIONS)
-        .flat_map(|field| contents(field, SEQUENCE))
-        .flat_map(|extensions| contents(extensions, SEQUENCE))
-        .filter_map(|extension| extension.strip_prefix(SUBJECT_ALT_NAME))
-        .flat_map(|extension| contents(extension, OCTET_STRING))
-        .flat_map(|value| contents(value, SEQUENCE))
-        .flat_map(|names| contents(names, URI))
-        .collect()
 }
 
 #[cfg(test)]

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use nodesync_base::types::error_replies::TLS_ONLY;
-use nodesync_client::tls::{self, Peek, Tls, Wire};
+use nodesync_client::tls::{self, Demand, Peek, Tls, Wire};
 use nodesync_raft::wire::handshake;
 use nodesync_service::SessionDriver;
 
@@ -39,6 +39,10 @@ pub const FIRST_BYTE_TIMEOUT: Duration = Duration::from_secs(1);
 /// The most threads that serve HTTP. Few of them may wait for a request. But a thread whose
 /// connection was closed for a newer one takes a moment to end, and a flood can outrun it.
 const WEB_THREADS_MAX: usize = 512;
+
+/// The reply to a client that has presented the certificate of a server.
+const NO_CLIENT_AUTH: &str =
+    "ERR the certificate of a client needs clientAuth in its extendedKeyUsage";
 
 /// Serves a connection until either side ends it.
 pub trait Serve: FnOnce(&Shared, TcpStream, Option<Tls>, SocketAddr) + Send + 'static {}
@@ -99,9 +103,13 @@ pub fn serve_web(shared: &Shared, stream: TcpStream, tls: Option<Tls>, address: 
     web::serve(shared, &stream, tls, address);
 }
 
-/// The reply to a clear-text request on a node that only serves TLS.
-fn tls_only() -> Vec<u8> {
-    format!("-{TLS_ONLY}\r\n").into_bytes()
+/// The reason to refuse a client or a browser for its TLS, or for its lack of TLS.
+fn objection_to_client(shared: &Shared, tls: Option<&Tls>) -> Option<&'static str> {
+    let Some(tls) = tls else { return shared.config.tls.only.then_some(TLS_ONLY) };
+    // The handshake lets such a certificate pass, because it may be a peer's. Where clients need no
+    // certificate, it counts as none.
+    let is_needed = shared.config.tls.asks == Demand::Yes;
+    (is_needed && shared.certificates.is_server_only(tls.chain())).then_some(NO_CLIENT_AUTH)
 }
 
 /// True if the node can send clear text before the client has sent a byte. With a certificate it
@@ -121,16 +129,18 @@ pub fn serve_own_web(
     let _registered = shared.stop.register(&stream);
     let waiting = web::waiting(shared, &stream, address.ip());
     // The first byte and the TLS handshake must come in time.
-    match look::<Timed<'_>>(shared, &Timed::new(&stream), &mut tls, address, &mut [0]) {
-        Ok(0) | Err(_) => {}
-        Ok(_) if shared.config.tls.only && tls.is_none() => {
-            let _ = (&*stream).write(&tls_only()).and_then(|_| close_gently(&stream));
-        }
-        Ok(_) => {
-            drop(waiting);
-            web::serve(shared, &stream, tls, address);
-        }
+    let Ok(1..) = look::<Timed<'_>>(shared, &Timed::new(&stream), &mut tls, address, &mut [0])
+    else {
+        return;
+    };
+    if let Some(objection) = objection_to_client(shared, tls.as_ref()) {
+        let reply = format!("-{objection}\r\n");
+        let written = Wire::new(&*stream, &mut tls).write(reply.as_bytes());
+        let _ = written.and_then(|_| close_gently(&stream));
+        return;
     }
+    drop(waiting);
+    web::serve(shared, &stream, tls, address);
 }
 
 /// The kind of the other end of a connection.
@@ -235,8 +245,10 @@ where
         _ => Caller::Client,
     };
     // A peer in clear text gets its refusal in the handshake.
-    if shared.config.tls.only && tls.is_none() && caller != Caller::Peer {
-        let _ = { socket }.write(&tls_only());
+    if caller != Caller::Peer
+        && let Some(objection) = objection_to_client(shared, tls.as_ref())
+    {
+        let _ = Wire::<S>::new(socket, tls).write(format!("-{objection}\r\n").as_bytes());
         return Ok(None);
     }
     Ok(Some(caller))

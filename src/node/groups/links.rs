@@ -13,6 +13,7 @@ use mio::net::TcpStream;
 use mio::{Interest, Registry, Token};
 use nodesync_client::tls::{Tls, Wire};
 use nodesync_raft::wire::calls::{FrameHead, put_frame, put_head, take_frame};
+use nodesync_raft::wire::handshake::Secret;
 use nodesync_service::groups::{GroupInput, LongCall, LongCalls, Way};
 
 use crate::peers::group_handshake;
@@ -50,6 +51,8 @@ pub struct Links {
     writable: BTreeSet<Way>,
     buffer: Box<[u8]>,
     long_calls: LongCalls,
+    /// The revision of the peer secrets at which all open links were valid.
+    checked_secrets: Option<u64>,
     /// What has happened to the links.
     pub inputs: Vec<GroupInput>,
 }
@@ -57,6 +60,7 @@ pub struct Links {
 struct Link {
     stream: TcpStream,
     tls: Option<Tls>,
+    secret: Secret,
     /// The address, if this node has dialled it.
     address: Option<String>,
     input: BytesMut,
@@ -90,6 +94,7 @@ impl Links {
             writable,
             buffer,
             long_calls,
+            checked_secrets: None,
             inputs,
         }
     }
@@ -121,7 +126,10 @@ impl Links {
         }
     }
 
-    fn add(&mut self, (stream, tls): Linked, address: Option<String>) -> io::Result<Way> {
+    fn add(&mut self, linked: Linked, address: Option<String>) -> io::Result<Way> {
+        let Linked { stream, tls, secret } = linked;
+        // Its secret may have been withdrawn since the handshake.
+        self.checked_secrets = None;
         stream.set_nonblocking(true)?;
         let (mut stream, way) = (TcpStream::from_std(stream), self.last_way + 1);
         let both = Interest::READABLE | Interest::WRITABLE;
@@ -133,6 +141,7 @@ impl Links {
         let link = Link {
             stream,
             tls,
+            secret,
             address,
             input,
             output,
@@ -208,8 +217,22 @@ impl Links {
         self.open.get(&way).is_some_and(Link::may_read) && !self.long_calls.holds_up(way)
     }
 
+    /// Closes the links whose secret has been withdrawn. The next call dials again.
+    fn close_withdrawn(&mut self, shared: &Shared) {
+        let revision = shared.peer_secrets.revision();
+        if self.checked_secrets.replace(revision) == Some(revision) {
+            return;
+        }
+        for way in Vec::from_iter(self.open.keys().copied()) {
+            if let Err(error) = shared.peer_secrets.check(&self.open[&way].secret) {
+                self.close(shared, way, &error);
+            }
+        }
+    }
+
     /// Reads from the links that have bytes.
     pub fn read(&mut self, shared: &Shared) {
+        self.close_withdrawn(shared);
         for way in self.readable.clone() {
             let may_read = self.may_read(way);
             let Some(link) = self.open.get_mut(&way).filter(|_| may_read) else {
@@ -405,8 +428,9 @@ mod tests {
             (TcpListener::bind("127.0.0.1:0").unwrap(), mio::Poll::new().unwrap());
         let stream = std::net::TcpStream::connect(listener.local_addr().unwrap()).unwrap();
         let mut links = Links::new(poll.registry().try_clone().unwrap());
-        let caller = links.add((stream, None), Some("callee".into())).unwrap();
-        let callee = links.add((listener.accept().unwrap().0, None), None).unwrap();
+        let linked = |stream| Linked { stream, tls: None, secret: "".into() };
+        let caller = links.add(linked(stream), Some("callee".into())).unwrap();
+        let callee = links.add(linked(listener.accept().unwrap().0), None).unwrap();
         let call = Bytes::from(vec![7; 2 * COPIED_BYTES + 1]);
         (0..20).for_each(|number| links.put_call(caller, number, &call));
         let [mut caller, mut callee] = [caller, callee].map(|way| links.open.remove(&way).unwrap());

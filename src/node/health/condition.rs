@@ -80,6 +80,10 @@ kinds! {
     NoLeader: "no_leader", Degraded;
     /// A member is silent or cut off.
     MemberDown: "member_down", Degraded;
+    /// A node has another peer secret than the others.
+    WrongPeerSecret: "wrong_peer_secret", Degraded;
+    /// A node refuses the certificates of the others, or they refuse its own.
+    WrongCertificate: "wrong_certificate", Degraded;
     /// A node that a tool has asked belongs to another cluster.
     ForeignNode: "foreign_node", Degraded;
     /// A group without slots does not serve.

@@ -4,7 +4,7 @@ use nodesync_base::types::{UnixTime, counted, date, size};
 
 use super::condition::{Condition, ConditionKind as Kind, ReadyCheck};
 use super::report::{PeerReport, Report};
-use super::{leader, settings};
+use super::{credentials, leader, settings};
 
 /// A member further behind the leader than this needs care.
 const LAG_MS_MAX: u64 = 1000;
@@ -70,6 +70,7 @@ pub fn of_itself(report: &Report, may_catch_up: bool) -> Vec<Condition> {
     ];
     let found = rules.into_iter().filter_map(|rule| rule(id, report));
     let found = found.chain(leader::conditions(id, report)).chain(settings::conditions(id, report));
+    let found = found.chain(credentials::conditions(id, report));
     replication(id, report, may_catch_up).into_iter().chain(found).collect()
 }
 

@@ -13,10 +13,12 @@
 //! | [`member`] | the rules for one member |
 //! | `leader` | the further rules for the member that leads |
 //! | `settings` | the rules for a member's settings and for Redis's files |
+//! | `credentials` | the rules for nodes with a wrong peer secret or certificate |
 //! | [`group`] | the rules for a whole group |
 //! | `merge` | one line for a fact that several members report |
 
 mod condition;
+mod credentials;
 pub mod group;
 mod group_report;
 mod leader;
@@ -28,6 +30,7 @@ mod settings;
 mod tests;
 
 pub use condition::{Condition, ConditionKind, ReadyCheck, Severity};
+pub use credentials::drop_repeats;
 pub use group_report::GroupReport;
 pub use merge::merged;
 pub use report::{PeerReport, Report, SECTIONS};

@@ -25,10 +25,11 @@ use std::time::{Duration, Instant};
 
 use nodesync_base::codec::Reader;
 use nodesync_base::types::{Level, Members, NodeId, Unchangeable, join_host_port};
-use nodesync_client::tls::{Certificates, Demand};
-use nodesync_client::{Connection, Options, Reply};
+use nodesync_client::Reply;
+use nodesync_client::tls::Certificates;
 
 use crate::config::{Config, PeerAddress};
+use crate::peers::group_handshake::connect_as_client;
 use crate::threading::stop::Fatal;
 
 /// Within this time, a connected node learns of a change of the members.
@@ -97,12 +98,10 @@ fn ask(
     at: &PeerAddress,
     words: &[&str],
 ) -> Result<Reply, Fatal> {
-    let tls = if config.tls.peers == Demand::No { None } else { certificates.client() };
-    let options = Options { password: config.password.clone(), tls, ..Options::default() };
     let begun = Instant::now();
     let deadline = begun + JOIN_TIMEOUT;
     loop {
-        let reply = Connection::connect(&at.address(), &options).and_then(|mut at| at.call(words));
+        let reply = connect_as_client(config, certificates, at).and_then(|mut at| at.call(words));
         let why = match reply {
             // The node was removed a moment ago, and this member may not know that yet.
             Ok(Reply::Error(text))

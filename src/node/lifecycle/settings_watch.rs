@@ -77,6 +77,7 @@ impl Watch {
         let config = &shared.config;
         self.follow_edits();
         let mut differing = differences::from_files(shared, &self.written);
+        differing.extend(shared.credential_differences.lock().clone());
         if is_current {
             let file = config.users.aclfile.as_deref().and_then(stamp);
             let key = Some((shared.store.users().revision(), file));

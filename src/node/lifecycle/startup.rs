@@ -37,11 +37,12 @@ use crate::frontend::loops::PollLoop;
 use crate::frontend::unix_socket::UnixSocket;
 use crate::links::contacts::{Contacts, Sign};
 use crate::links::cuts::Cuts;
+use crate::links::refusals::Refusals;
 use crate::monitoring::executions::Executions;
 use crate::monitoring::samples::Samples;
 use crate::monitoring::statistics::Statistics;
-use crate::peers::detector;
 use crate::peers::roster::{self, Roster};
+use crate::peers::{credentials, detector};
 use crate::process::files::FileWal;
 use crate::process::gauge::Gauge;
 use crate::process::log_limiter::LogLimiter;
@@ -53,6 +54,7 @@ use crate::state::archive::Archive;
 use crate::state::core::Core;
 use crate::state::groups_thread::GroupsThread;
 use crate::state::member_changes::PendingMemberChanges;
+use crate::state::peer_secrets::PeerSecrets;
 use crate::state::queues::{ApplyJob, Queues, SnapshotWork, WalWork};
 use crate::state::repair_thread::RepairThread;
 use crate::state::saves::Saves;
@@ -150,7 +152,8 @@ pub fn start_on(
     let shared = Arc::new_cyclic(|itself| Shared {
         id: config.id,
         certificates,
-        peer_secrets: Mutex::new(std::mem::take(&mut config.peer_secrets)),
+        peer_secrets: PeerSecrets::open(&config),
+        credential_differences: Mutex::default(),
         boot: data_dir.boot(),
         directory: data_dir.incarnation(),
         named_peers: data_dir.peers().iter().filter_map(|peer| peer.parse().ok()).collect(),
@@ -175,6 +178,7 @@ pub fn start_on(
         repair: RepairThread::new(recovery.salvaged),
         sweep: SweepAlarm::new(sweep),
         contacts: Contacts::new(signs.clone()),
+        refusals: Refusals::default(),
         cuts: Cuts::default(),
         link_threads: Mutex::default(),
         founders,
@@ -419,6 +423,9 @@ fn spawn_all(
         threads.spawn("backup", move |shared| backups::run(shared, &plan))?;
     }
     threads.spawn("settings", move |shared| settings_watch::run(shared, owned.acl_file))?;
+    if credentials::are_watched(shared) {
+        threads.spawn("credentials", |shared| credentials::run(shared))?;
+    }
     if shared.start_trace.is_active() {
         threads.spawn("start", move |shared| crash_loop::run(shared, last))?;
     }

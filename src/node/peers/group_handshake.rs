@@ -1,66 +1,144 @@
 //! Both ends of the handshake with a node of another group. Threads of the pool do it, because it
 //! waits; then the stream goes to the thread `groups`.
+//!
+//! A node that joins speaks as a client. If its certificate is only valid for a server, it first
+//! proves by this handshake that it is a node; then the stream goes to a loop.
 
 use std::io::{self, ErrorKind, Write};
-use std::net::TcpStream;
+use std::net::{SocketAddr, TcpStream};
+use std::os::fd::AsFd;
 use std::sync::Arc;
 
-use nodesync_client::tls::{Tls, Wire};
-use nodesync_raft::wire::handshake::{self, Dialer, HandshakeError, groups};
+use nodesync_client::tls::{Certificates, Demand, Tls, Wire};
+use nodesync_client::{Connection, Error, Options};
+use nodesync_raft::replica::Greeting;
+use nodesync_raft::wire::handshake::groups::{self, Purpose};
+use nodesync_raft::wire::handshake::{self, Credentials, Dialer, HandshakeError, Secret};
 
 use super::dial::{HANDSHAKE_TIMEOUT, nonce, read_message, refuse};
-use crate::config::PeerAddress;
+use crate::clients::mailbox::{MovedClient, NewConnection};
+use crate::config::{Config, PeerAddress};
+use crate::state::admission::admit;
 use crate::state::groups_thread::{LinkNews, Linked};
+use crate::state::peer_secrets::PeerSecrets;
 use crate::state::shared::Shared;
 
 /// Lets a thread of the pool connect to a node. The result comes as mail.
 pub fn dial(shared: &Arc<Shared>, address: &str) {
     let (for_the_task, name) = (Arc::clone(shared), address.to_owned());
     let task = move || {
-        let linked = connect(&for_the_task, &name);
-        for_the_task.groups.link(LinkNews::Dialled(name, linked));
+        let shared = &for_the_task;
+        let linked = name.parse().map_err(io::Error::other).and_then(|peer: PeerAddress| {
+            let tls = shared.call_by_tls(peer.bare_host())?;
+            connect(shared, &peer, tls, &shared.handshake_identity())
+        });
+        shared.refusals.note(&name, &linked);
+        shared.groups.link(LinkNews::Dialled(name, linked));
     };
     if let Err(error) = shared.pool.run(Box::new(task)) {
         shared.groups.link(LinkNews::Dialled(address.to_owned(), Err(error)));
     }
 }
 
-fn connect(shared: &Shared, address: &str) -> io::Result<Linked> {
-    let refused = |error: HandshakeError| io::Error::new(ErrorKind::PermissionDenied, error);
-    let peer: PeerAddress = address.parse().map_err(io::Error::other)?;
-    let stream = Arc::new(super::dial::dial(shared, &peer.address())?);
-    let _registered = shared.stop.register(&stream);
-    stream.set_write_timeout(Some(HANDSHAKE_TIMEOUT))?;
-    stream.set_read_timeout(Some(HANDSHAKE_TIMEOUT))?;
-    let mut tls = shared.call_by_tls(peer.bare_host())?;
-    let (mut wire, own) = (Wire::new(&*stream, &mut tls), shared.handshake_identity());
-    wire.shake()?;
-    let hello = groups::hello(&own, nonce()?);
-    wire.write_all(&hello)?;
-    let welcome = read_message(&mut wire, HANDSHAKE_TIMEOUT)?;
-    let proof = groups::proof(&own, &hello, &welcome).or_else(|error| refuse(&mut wire, error))?;
-    wire.write_all(&proof)?;
-    Dialer::finish(&read_message(&mut wire, HANDSHAKE_TIMEOUT)?).map_err(refused)?;
-    Ok((stream.try_clone()?, tls))
-}
-
-/// Answers the hello of a node that wants to make calls.
+/// Connects to a node for calls.
 ///
 /// # Errors
 /// The errors of the socket, and the reason of a refusal.
-pub fn accept(shared: &Shared, wire: &mut Wire<'_, TcpStream>, hello: &[u8]) -> io::Result<()> {
+pub fn connect(
+    shared: &Shared,
+    peer: &PeerAddress,
+    mut tls: Option<Tls>,
+    own: &Credentials,
+) -> io::Result<Linked> {
+    let stream = Arc::new(super::dial::dial(shared, &peer.address())?);
+    let _registered = shared.stop.register(&stream);
+    let secret = shake_hands(&mut Wire::new(&*stream, &mut tls), own, Purpose::Calls)?;
+    Ok(Linked { stream: stream.try_clone()?, tls, secret })
+}
+
+/// Connects to a member as a client, for a node that is no member yet.
+///
+/// # Errors
+/// Those of [`Connection::connect`].
+pub fn connect_as_client(
+    config: &Config,
+    certificates: &Certificates,
+    at: &PeerAddress,
+) -> Result<Connection, Error> {
+    let tls = if config.tls.peers == Demand::No { None } else { certificates.client() };
+    let options = Options { password: config.password.clone(), tls, ..Options::default() };
+    let Some(settings) = options.tls.clone().filter(|_| certificates.lacks_client_auth()) else {
+        return Connection::connect(&at.address(), &options);
+    };
+    let own = Credentials {
+        cluster: config.cluster.clone(),
+        founders: Vec::new(),
+        node: config.id,
+        advertised: String::new(),
+        greeting: Greeting::default(),
+        secrets: PeerSecrets::given(config),
+    };
+    let stream = nodesync_client::dial(&at.address(), HANDSHAKE_TIMEOUT).map_err(Error::NotSent)?;
+    let mut tls = Some(Tls::dial(settings, at.bare_host()).map_err(Error::NotSent)?);
+    shake_hands(&mut Wire::new(&stream, &mut tls), &own, Purpose::Commands)
+        .map_err(Error::NotSent)?;
+    Connection::over(stream, tls, &options)
+}
+
+/// The dialer's part. Returns the secret that both ends know.
+fn shake_hands(
+    wire: &mut Wire<'_, TcpStream>,
+    own: &Credentials,
+    purpose: Purpose,
+) -> io::Result<Secret> {
+    let refused = |error: HandshakeError| io::Error::new(ErrorKind::PermissionDenied, error);
+    wire.socket.set_write_timeout(Some(HANDSHAKE_TIMEOUT))?;
+    wire.socket.set_read_timeout(Some(HANDSHAKE_TIMEOUT))?;
+    wire.shake()?;
+    let hello = groups::hello(own, purpose, nonce()?);
+    wire.write_all(&hello)?;
+    let welcome = read_message(wire, HANDSHAKE_TIMEOUT)?;
+    let proof = groups::proof(own, &hello, &welcome).or_else(|error| refuse(wire, error))?;
+    wire.write_all(&proof.message)?;
+    Dialer::finish(&read_message(wire, HANDSHAKE_TIMEOUT)?).map_err(refused)?;
+    Ok(proof.secret)
+}
+
+/// Answers a hello. Returns the secret that the dialer has proved.
+///
+/// # Errors
+/// The errors of the socket, and the reason of a refusal.
+pub fn accept(shared: &Shared, wire: &mut Wire<'_, TcpStream>, hello: &[u8]) -> io::Result<Secret> {
     let (own, nonce) = (shared.handshake_identity(), nonce()?);
     let welcome = groups::welcome(&own, hello, nonce).or_else(|error| refuse(wire, error))?;
     wire.write_all(&welcome)?;
     let proof = read_message(wire, HANDSHAKE_TIMEOUT)?;
-    groups::check(&own, hello, nonce, &proof).or_else(|error| refuse(wire, error))?;
-    wire.write_all(&handshake::accepted())
+    let secret = groups::check(&own, hello, nonce, &proof).or_else(|error| refuse(wire, error))?;
+    wire.write_all(&handshake::accepted())?;
+    Ok(secret)
 }
 
-/// Gives the stream of a caller that was accepted to the thread `groups`.
+/// Gives an accepted stream to the thread that serves its purpose.
 ///
 /// # Errors
-/// The system has no descriptor for it.
-pub fn hand_over(shared: &Shared, stream: &TcpStream, tls: Option<Tls>) -> io::Result<()> {
-    stream.try_clone().map(|stream| shared.groups.link(LinkNews::Accepted((stream, tls))))
+/// The errors of the socket.
+pub fn hand_over(
+    shared: &Shared,
+    purpose: Purpose,
+    linked: Linked,
+    address: SocketAddr,
+) -> io::Result<()> {
+    if purpose == Purpose::Calls {
+        shared.groups.link(LinkNews::Accepted(linked));
+        return Ok(());
+    }
+    let Linked { stream, mut tls, .. } = linked;
+    stream.set_nonblocking(true)?;
+    let wire = &mut Wire::new(&stream, &mut tls);
+    if let Some((client, driver)) = admit(shared, stream.as_fd(), wire, address, None) {
+        let connection = NewConnection { stream, tls, address, counted: shared.clients.connect() };
+        let (id, is_stranger) = (client.id, !driver.is_authenticated());
+        shared.loops.adopt(MovedClient { connection, id, driver, is_stranger, request: None });
+    }
+    Ok(())
 }

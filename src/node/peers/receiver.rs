@@ -14,7 +14,8 @@ use nodesync_client::dial;
 use nodesync_client::tls::{Demand, Tls, Wire};
 use nodesync_raft::replica::{Envelope, Input};
 use nodesync_raft::wal::is_full;
-use nodesync_raft::wire::handshake::{self, Acceptor, HandshakeError};
+use nodesync_raft::wire::handshake::groups::{self, Purpose};
+use nodesync_raft::wire::handshake::{self, Acceptor, HandshakeError, Secret};
 use nodesync_raft::wire::{Frame, FrameReader};
 
 use super::dial::{HANDSHAKE_TIMEOUT, gone, nonce, read_message, refuse};
@@ -24,6 +25,7 @@ use crate::config::NO_PEERS;
 use crate::links::link::LinkNote;
 use crate::process::files::IncomingSnapshot;
 use crate::state::admission::audit_handshake;
+use crate::state::groups_thread::Linked;
 use crate::state::pubsub;
 use crate::state::queues::SnapshotWork;
 use crate::state::shared::Shared;
@@ -48,10 +50,14 @@ pub fn serve(
     stranger: Stranger,
 ) {
     let (wire, mut claimed) = (&mut Wire::new(stream, &mut tls), None);
-    let peer = match accept(shared, wire, &mut claimed) {
-        Ok(Some(peer)) => peer,
-        // Without a descriptor the stream closes, and its caller asks another member.
-        Ok(None) => return drop(group_handshake::hand_over(shared, stream, tls)),
+    let (peer, secret) = match accept(shared, wire, &mut claimed) {
+        Ok((Accepted::Member(peer), secret)) => (peer, secret),
+        Ok((Accepted::Caller(purpose), secret)) => {
+            let linked = stream.try_clone().map(|stream| Linked { stream, tls, secret });
+            // Without a descriptor the stream closes, and its caller asks another member.
+            let _ = linked.and_then(|it| group_handshake::hand_over(shared, purpose, it, address));
+            return;
+        }
         Err(error) => return log_refusal(shared, address, claimed, &error),
     };
     drop(stranger);
@@ -62,7 +68,7 @@ pub fn serve(
         link.note(LinkNote::Reconnect);
     }
     let _name = ThreadName::set(&format!("reader-{peer}"));
-    if let Err(error) = read_frames(shared, wire, peer)
+    if let Err(error) = read_frames(shared, wire, peer, &secret)
         && !shared.stop.is_set()
     {
         shared.log_limiter.warn(&format!("Link from {peer} closed: {error}"));
@@ -91,7 +97,14 @@ impl Drop for ThreadName {
 fn log_refusal(shared: &Shared, address: SocketAddr, node: Option<NodeId>, error: &io::Error) {
     let cause = error.get_ref().and_then(|cause| cause.downcast_ref::<HandshakeError>());
     // The other causes concern versions and directories, and are no failed logins.
-    if matches!(cause, Some(HandshakeError::Refused(_) | HandshakeError::Unsuitable(_))) {
+    if matches!(
+        cause,
+        Some(
+            HandshakeError::Refused(_)
+                | HandshakeError::Unsuitable(_)
+                | HandshakeError::OtherSecret
+        )
+    ) {
         audit_handshake(shared, "peer", address, error);
     }
     let address = address.ip();
@@ -115,13 +128,19 @@ fn log_refusal(shared: &Shared, address: SocketAddr, node: Option<NodeId>, error
     }
 }
 
-/// Does the handshake, and returns the peer's id; `None` for a caller, whose stream goes to the
-/// thread `groups`. Stores in `node` the id that the peer claims.
+/// The other end of a handshake that has succeeded.
+enum Accepted {
+    Member(NodeId),
+    Caller(Purpose),
+}
+
+/// Does the handshake, and returns the other end with the secret that it has proved. Stores in
+/// `node` the id that a member claims.
 fn accept(
     shared: &Shared,
     wire: &mut Wire<'_, TcpStream>,
     node: &mut Option<NodeId>,
-) -> io::Result<Option<NodeId>> {
+) -> io::Result<(Accepted, Secret)> {
     wire.socket.set_write_timeout(Some(HANDSHAKE_TIMEOUT))?;
     let hello = read_message(wire, HANDSHAKE_TIMEOUT)?;
     *node = handshake::claimed_node(&hello);
@@ -134,14 +153,14 @@ fn accept(
     if let Some(objection) = objection_to_tls(shared.config.tls.peers, wire) {
         return refuse(wire, HandshakeError::Unsuitable(objection.into()));
     }
-    if handshake::groups::is_hello(&hello) {
-        return group_handshake::accept(shared, wire, &hello).map(|()| None);
+    if let Some(purpose) = groups::purpose(&hello) {
+        return Ok((Accepted::Caller(purpose), group_handshake::accept(shared, wire, &hello)?));
     }
     let accepted = Acceptor::hello(shared.handshake_identity(), nonce()?, &hello);
     let (acceptor, welcome) = accepted.or_else(|error| refuse(wire, error))?;
     wire.write_all(&welcome)?;
     let proof = read_message(wire, HANDSHAKE_TIMEOUT)?;
-    acceptor.proof(&proof).or_else(|error| refuse(wire, error))?;
+    let secret = acceptor.proof(&proof).or_else(|error| refuse(wire, error))?;
     if let Some(objection) = shared.core.meet(acceptor.peer(), acceptor.greeting()) {
         return refuse(wire, objection.into());
     }
@@ -152,7 +171,7 @@ fn accept(
     }
     shared.contacts.advertises(acceptor.peer(), acceptor.advertised().parse().ok());
     wire.socket.set_read_timeout(Some(SILENCE_MAX))?;
-    Ok(Some(acceptor.peer()))
+    Ok((Accepted::Member(acceptor.peer()), secret))
 }
 
 /// The reason to refuse a peer because it uses TLS, or does not.
@@ -166,7 +185,12 @@ fn objection_to_tls(demand: Demand, wire: &Wire<'_, TcpStream>) -> Option<&'stat
 
 /// Reads until the stream ends. A frame that cannot be decoded closes the stream, because the
 /// beginning of the next frame is unknown.
-fn read_frames(shared: &Shared, wire: &mut Wire<'_, TcpStream>, peer: NodeId) -> io::Result<()> {
+fn read_frames(
+    shared: &Shared,
+    wire: &mut Wire<'_, TcpStream>,
+    peer: NodeId,
+    secret: &Secret,
+) -> io::Result<()> {
     let invalid = |error| io::Error::new(ErrorKind::InvalidData, error);
     let mut frames = FrameReader::new(shared.frame_bytes_max(), &[]);
     let mut incoming: Option<IncomingSnapshot> = None;
@@ -185,6 +209,7 @@ fn read_frames(shared: &Shared, wire: &mut Wire<'_, TcpStream>, peer: NodeId) ->
         if shared.cuts.has(peer) {
             return Ok(());
         }
+        shared.peer_secrets.check(secret)?;
         frames.filled(len);
         // Any byte proves that the peer is alive, even in the middle of a long frame.
         let now = shared.clock.now();

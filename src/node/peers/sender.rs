@@ -15,7 +15,7 @@ use nodesync_base::types::{MemberChange, NodeId, SnapshotMeta};
 use nodesync_client::tls::{Tls, Wire};
 use nodesync_raft::replica::{Input, Pull, StoredAppend};
 use nodesync_raft::wire::encode_chunk;
-use nodesync_raft::wire::handshake::{self, Dialer, HandshakeError};
+use nodesync_raft::wire::handshake::{self, Dialer, HandshakeError, Secret};
 
 use super::dial::{HANDSHAKE_TIMEOUT, dial, gone, nonce, read_message, refuse};
 use crate::config::PeerAddress;
@@ -49,8 +49,11 @@ pub fn run(shared: &Shared, peer: &PeerAddress, link: &PeerLink, notes: &Receive
         // Try both addresses in turn, because the peer may just be down.
         is_second_try = !is_second_try;
         let moved = new_address(shared, peer, lost_at).filter(|_| is_second_try);
-        match connect(shared, moved.as_ref().unwrap_or(peer), handshake::VERSION) {
-            Ok(Connected { stream, tls, round_trip }) => {
+        let dialled = moved.as_ref().unwrap_or(peer);
+        let connected = connect(shared, dialled, handshake::VERSION);
+        shared.refusals.note(&dialled.address(), &connected);
+        match connected {
+            Ok(Connected { stream, tls, secret, round_trip }) => {
                 back_off = BACK_OFF_MIN;
                 if let Some(moved) = moved {
                     let address = moved.address();
@@ -59,7 +62,8 @@ pub fn run(shared: &Shared, peer: &PeerAddress, link: &PeerLink, notes: &Receive
                 }
                 log::debug!(target: "NodeSync", "Connected to {}", peer.id);
                 let since = shared.clock.now();
-                let serving = ServingLink { shared, peer: peer.id, link, since, round_trip };
+                let serving =
+                    ServingLink { shared, peer: peer.id, link, secret, since, round_trip };
                 let served = serving.run(&stream, tls, notes);
                 let snapshot_lost = link.lost();
                 lost_at = shared.clock.now();
@@ -129,6 +133,7 @@ fn wait(notes: &Receiver<LinkNote>, duration: Duration) -> Result<(), Stopped> {
 struct Connected {
     stream: Arc<TcpStream>,
     tls: Option<Tls>,
+    secret: Secret,
     /// The duration of the handshake's last exchange.
     round_trip: Duration,
 }
@@ -161,7 +166,7 @@ fn connect(shared: &Shared, peer: &PeerAddress, version: u8) -> io::Result<Conne
     let objection = shared.core.meet(peer.id, &greeting);
     // Read the peer's verdict even if this node refuses the peer. Then the peer can report this
     // node as foreign, and each of two old copies learns of it.
-    wire.write_all(&proof)?;
+    wire.write_all(&proof.message)?;
     let sent_at = Instant::now();
     let finished = Dialer::finish(&read_message(&mut wire, timeout)?);
     match finished {
@@ -173,7 +178,7 @@ fn connect(shared: &Shared, peer: &PeerAddress, version: u8) -> io::Result<Conne
         return Err(refused(objection.into()));
     }
     finished.map_err(refused)?;
-    Ok(Connected { stream: connected, tls, round_trip: sent_at.elapsed() })
+    Ok(Connected { stream: connected, tls, secret: proof.secret, round_trip: sent_at.elapsed() })
 }
 
 /// A link with a stream.
@@ -181,6 +186,8 @@ struct ServingLink<'a> {
     shared: &'a Shared,
     peer: NodeId,
     link: &'a PeerLink,
+    /// The secret that both ends have proved.
+    secret: Secret,
     /// The time at which the stream was connected.
     since: Now,
     /// The round trip of its handshake. Heartbeats measure none until the peer has connected too.
@@ -210,6 +217,7 @@ impl ServingLink<'_> {
                 Ok(LinkNote::Work | LinkNote::Reconnect) | Err(RecvTimeoutError::Timeout) => {}
                 Ok(LinkNote::Stop) | Err(RecvTimeoutError::Disconnected) => return Ok(Stopped),
             }
+            self.shared.peer_secrets.check(&self.secret)?;
             if self.is_stale() {
                 return Err(io::Error::new(ErrorKind::TimedOut, "no sign of life"));
             }

@@ -26,7 +26,9 @@ pub fn is_strange(shared: &Shared) -> bool {
 
 /// The names by which the certificate of a connection may log it in.
 pub fn certified_names(shared: &Shared, tls: Option<&Tls>) -> Option<Vec<String>> {
-    tls?.certified_names(shared.config.tls.user_field)
+    let tls = tls?;
+    let names = tls.certified_names(shared.config.tls.user_field)?;
+    (!shared.certificates.is_server_only(tls.chain())).then_some(names)
 }
 
 /// True if its certificate will log a connection in, so that it may stay silent like any client.

@@ -9,6 +9,7 @@ use std::{fmt, io};
 use mio::Waker;
 use nodesync_base::types::{GroupId, Level, Unknown};
 use nodesync_client::tls::Tls;
+use nodesync_raft::wire::handshake::Secret;
 use nodesync_service::groups::{GroupInput, Picture};
 use nodesync_service::{Answer, Answers, ForwardedRequest, Forwarder, ReplyTo, Ticket};
 use parking_lot::Mutex;
@@ -16,8 +17,13 @@ use parking_lot::Mutex;
 use crate::threading::mailbox::{Mail, Mailbox};
 use crate::threading::waker::waker;
 
-/// A stream whose handshake is over, with its TLS if it uses any.
-pub type Linked = (TcpStream, Option<Tls>);
+/// A stream whose handshake is over.
+pub struct Linked {
+    pub stream: TcpStream,
+    pub tls: Option<Tls>,
+    /// The secret that both ends have proved.
+    pub secret: Secret,
+}
 
 /// News of the threads that shake hands.
 pub enum LinkNews {

@@ -16,6 +16,7 @@
 //! | `pubsub` | sends a message to the subscribers on all nodes |
 //! | `admission` | whether there is a place for a new client |
 //! | `declarations` | the node's part in the settings of the cluster |
+//! | `peer_secrets` | the secrets that authenticate peers |
 //! | `defrag` | the progress of active defragmentation |
 //! | `saves` | the progress of SAVE and BGSAVE |
 //! | `backups` | the progress of `--backup-every` |
@@ -29,6 +30,7 @@ pub mod declarations;
 pub mod defrag;
 pub mod groups_thread;
 pub mod member_changes;
+pub mod peer_secrets;
 pub mod pubsub;
 pub mod queues;
 pub mod readers;

@@ -1,5 +1,6 @@
 //! The state that all threads of a node share.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::net::IpAddr;
 use std::str::FromStr;
@@ -32,6 +33,7 @@ use super::core::Core;
 use super::defrag::DefragState;
 use super::groups_thread::GroupsThread;
 use super::member_changes::PendingMemberChanges;
+use super::peer_secrets::PeerSecrets;
 use super::queues::SnapshotWork;
 use super::readers::Readers;
 use super::repair_thread::RepairThread;
@@ -44,9 +46,10 @@ use crate::clients::descriptors::ConnectionLimits;
 use crate::clients::mailbox::Loops;
 use crate::clients::registry::Clients;
 use crate::clients::strangers::Strangers;
-use crate::config::{AdvertisedAddress, Config, PeerAddress, read_peer_secrets};
+use crate::config::{AdvertisedAddress, Config, PeerAddress};
 use crate::links::contacts::Contacts;
 use crate::links::cuts::Cuts;
+use crate::links::refusals::Refusals;
 use crate::monitoring::executions::Executions;
 use crate::monitoring::samples::{Moment, Samples};
 use crate::monitoring::statistics::Statistics;
@@ -69,9 +72,10 @@ pub(crate) struct Shared {
     pub config: Config,
     /// The certificates for TLS. Changed files are loaded while the node runs.
     pub certificates: Certificates,
-    /// The secrets of the nodes, this node's own first. A changed file is loaded while the node
-    /// runs.
-    pub peer_secrets: Mutex<Vec<String>>,
+    pub peer_secrets: PeerSecrets,
+    /// The differences between the credentials in use and their files, by the names of settings.
+    /// The thread `credentials` writes them. No other lock is taken under this one.
+    pub credential_differences: Mutex<BTreeMap<String, String>>,
     pub id: NodeId,
     pub boot: u64,
     /// Holds the directory's lock.
@@ -100,6 +104,7 @@ pub(crate) struct Shared {
     pub repair: RepairThread,
     pub sweep: SweepAlarm,
     pub contacts: Contacts,
+    pub refusals: Refusals,
     pub cuts: Cuts,
     /// The threads of all links, including ended ones.
     pub link_threads: Mutex<Vec<JoinHandle<()>>>,
@@ -223,22 +228,9 @@ impl Shared {
         self.config.password.is_some() || self.store.users().get().need_login(None)
     }
 
-    /// The certificates for a new connection, loaded again if the files have changed.
-    fn fresh_certificates(&self) -> &Certificates {
-        match self.certificates.refresh() {
-            None => {}
-            Some(Ok(())) => log::info!(target: "NodeSync", "New certificates are in use"),
-            Some(Err(unfit)) => {
-                let text = format!("The former certificates stay in use: {unfit}");
-                log::warn!(target: "NodeSync", "{text}");
-            }
-        }
-        &self.certificates
-    }
-
     /// The time at which this node's certificate chain expires, in seconds since 1970.
     pub fn certificate_expiry(&self) -> Option<i64> {
-        let NotAfter { year, month, day, second } = self.fresh_certificates().expiry()?;
+        let NotAfter { year, month, day, second } = self.certificates.expiry()?;
         Some(Date { year, month, day }.day_number() * 86_400 + second)
     }
 
@@ -247,7 +239,7 @@ impl Shared {
     /// # Errors
     /// This node has no certificate.
     pub fn begin_tls(&self) -> io::Result<Tls> {
-        let server = self.fresh_certificates().server();
+        let server = self.certificates.server();
         server.ok_or_else(|| io::Error::other("TLS needs --tls-cert-file")).and_then(Tls::accept)
     }
 
@@ -259,7 +251,7 @@ impl Shared {
         if self.config.tls.peers == Demand::No {
             return Ok(None);
         }
-        let client = self.fresh_certificates().client();
+        let client = self.certificates.client();
         client.map(|config| Tls::dial(config, host)).transpose()
     }
 
@@ -272,27 +264,14 @@ impl Shared {
             return Ok(None);
         }
         let missing = || io::Error::other("tls-replication needs --tls-ca-cert-file");
-        Tls::dial(self.fresh_certificates().client().ok_or_else(missing)?, host).map(Some)
-    }
-
-    /// The secrets for a new handshake, loaded again if the file has changed.
-    fn fresh_peer_secrets(&self) -> Vec<Vec<u8>> {
-        let mut secrets = self.peer_secrets.lock();
-        match self.config.peer_secret_file.as_deref().map(read_peer_secrets) {
-            Some(Ok(new)) if new != *secrets => {
-                log::info!(target: "NodeSync", "New peer secrets are in use");
-                *secrets = new;
-            }
-            Some(Err(why)) => {
-                self.log_limiter.warn(&format!("The former peer secrets stay in use: {why}"))
-            }
-            _ => {}
-        }
-        secrets.iter().map(|secret| secret.clone().into_bytes()).collect()
+        Tls::dial(self.certificates.client().ok_or_else(missing)?, host).map(Some)
     }
 
     /// The credentials of this node for a handshake.
     pub fn handshake_identity(&self) -> handshake::Credentials {
+        if let Err(why) = self.peer_secrets.reread() {
+            self.log_limiter.warn(&format!("The former peer secrets stay in use: {why}"));
+        }
         handshake::Credentials {
             cluster: self.config.cluster.clone(),
             founders: self.founders.clone(),
@@ -302,7 +281,7 @@ impl Shared {
                 AdvertisedAddress { port, ..address.clone() }.to_string()
             }),
             greeting: self.core.greeting(),
-            secrets: self.fresh_peer_secrets(),
+            secrets: self.peer_secrets.list(),
         }
     }
 

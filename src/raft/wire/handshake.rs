@@ -5,7 +5,7 @@
 //!   Hello    version, name, members,     ──▶
 //!            from, to, address,
 //!            advertised, greeting, nonce
-//!                                        ◀── Welcome  greeting, nonce, proof  or  Refused  reason
+//!                                        ◀── Welcome  greeting, nonce, proofs or  Refused  reason
 //!   Proof    proof                       ──▶
 //!                                        ◀── Accepted                         or  Refused  reason
 //! ```
@@ -15,9 +15,9 @@
 //! sent back to its origin. Without a secret the key is empty. The acceptor proves itself first.
 //! Proofs are compared in constant time.
 //!
-//! A node may know several secrets. The acceptor chooses its first one, and the dialer answers by
-//! the one that fits. So a secret is replaced node by node: all must know the new one before any
-//! puts it first.
+//! A node may know several secrets. The acceptor proves each of them, and the dialer answers by one
+//! that both know. A dialer of an older release reads only the proof of the first secret. So a
+//! secret is replaced node by node: all must know the new one before any puts it first.
 //!
 //! A greeting (`replica/members/greeting.rs`) says which directory the node has. It is judged once
 //! its sender has proved itself, so nobody without the password can make a node believe that its
@@ -37,18 +37,18 @@
 
 mod credentials;
 pub mod groups;
+mod secret;
 #[cfg(test)]
 mod tests;
 
 use bytes::BufMut;
-use hmac::Mac;
 use nodesync_base::codec::{ByteForm, Malformed, Reader, byte_form};
 use nodesync_base::types::{Founding, Level, Members, NodeId};
 
 use crate::replica::greeting::Objection;
 use crate::replica::{Claim, Greeting};
 pub use credentials::Credentials;
-use credentials::mac;
+pub use secret::Secret;
 
 /// The first byte of every handshake message.
 pub const MAGIC_BYTE: u8 = 0xF5;
@@ -79,7 +79,7 @@ type ProofBytes = [u8; 32];
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum HandshakeMessage {
     Hello(Hello),
-    Welcome { greeting: Greeting, nonce: Nonce, proof: ProofBytes },
+    Welcome { greeting: Greeting, nonce: Nonce, proofs: Vec<ProofBytes> },
     Proof { proof: ProofBytes },
     Accepted,
     Refused { kind: RefusalKind, reason: String },
@@ -131,6 +131,9 @@ pub enum HandshakeError {
     /// The other end does not know the version of the wire format.
     #[error("refused by the peer: {0}")]
     OtherVersion(String),
+    /// The two ends share no secret.
+    #[error("the peer has another password, or peer secret")]
+    OtherSecret,
     /// The other end is not the node that it should be.
     #[error("{0}")]
     Unsuitable(String),
@@ -163,8 +166,27 @@ pub fn claimed_node(hello: &[u8]) -> Option<NodeId> {
     }
 }
 
-const DIALER: u8 = 1;
-const ACCEPTOR: u8 = 2;
+/// The dialer's answer to a welcome.
+#[derive(Debug)]
+pub struct DialerProof {
+    /// The bytes to send.
+    pub message: Vec<u8>,
+    /// The secret that both ends know.
+    pub secret: Secret,
+}
+
+impl DialerProof {
+    fn new(
+        own: &Credentials,
+        offered: &[ProofBytes],
+        claims: [&[u8]; 2],
+    ) -> Result<DialerProof, HandshakeError> {
+        // The acceptor proves itself before the dialer does: a false node learns no proof to try
+        // passwords on.
+        let (secret, proof) = own.dialer_proof(offered, claims)?;
+        Ok(DialerProof { message: HandshakeMessage::Proof { proof }.encode(VERSION), secret })
+    }
+}
 
 /// The end that connects.
 #[derive(Debug)]
@@ -197,9 +219,9 @@ impl Dialer {
     ///
     /// # Errors
     /// Refused, or the peer does not know the password.
-    pub fn welcome(&self, answer: &[u8]) -> Result<(Greeting, Vec<u8>), HandshakeError> {
-        let (greeting, nonce, proof) = match HandshakeMessage::decode(answer, self.version)? {
-            HandshakeMessage::Welcome { greeting, nonce, proof } => (greeting, nonce, proof),
+    pub fn welcome(&self, answer: &[u8]) -> Result<(Greeting, DialerProof), HandshakeError> {
+        let (greeting, nonce, proofs) = match HandshakeMessage::decode(answer, self.version)? {
+            HandshakeMessage::Welcome { greeting, nonce, proofs } => (greeting, nonce, proofs),
             // Not proved yet, so it has no consequence, whatever it says.
             HandshakeMessage::Refused { reason, .. } if reason.starts_with(OTHER_VERSION) => {
                 return Err(HandshakeError::OtherVersion(reason));
@@ -210,16 +232,7 @@ impl Dialer {
             _ => return Err(Malformed("answer to hello").into()),
         };
         let claims = welcome_claims(&greeting, &nonce, self.version);
-        // The acceptor proves itself before the dialer does: a false node learns no proof to try
-        // passwords on.
-        let claims = [&self.hello[..], &claims];
-        let Some(secret) = self.credentials.secret_of(&proof, claims) else {
-            return Err(HandshakeError::Unsuitable(
-                "the peer has another password, or peer secret".into(),
-            ));
-        };
-        let proof = mac(secret, DIALER, claims).finalize().into_bytes().into();
-        Ok((greeting, HandshakeMessage::Proof { proof }.encode(self.version)))
+        Ok((greeting, DialerProof::new(&self.credentials, &proofs, [&self.hello, &claims])?))
     }
 
     /// Takes the answer to the proof, which comes from a peer that has proved itself.
@@ -283,27 +296,23 @@ impl Acceptor {
         }
         let version = decoded.version;
         let claims = welcome_claims(&credentials.greeting, &nonce, version);
-        let proof = mac(credentials.own_secret(), ACCEPTOR, [hello, &claims]);
-        let proof = proof.finalize().into_bytes().into();
+        let mut proofs = credentials.acceptor_proofs([hello, &claims]);
+        if !decoded.greeting.level_known.rules().reads_all_proofs {
+            proofs.truncate(1);
+        }
         let greeting = credentials.greeting.clone();
-        let welcome = HandshakeMessage::Welcome { greeting, nonce, proof }.encode(version);
+        let welcome = HandshakeMessage::Welcome { greeting, nonce, proofs }.encode(version);
         let Hello { from, address, advertised, greeting, .. } = decoded;
         let hello = hello.to_vec();
         Ok((Acceptor { credentials, hello, claims, from, address, advertised, greeting }, welcome))
     }
 
-    /// Takes the proof. [`accepted`] or [`refusal`] is the answer to send.
+    /// Takes the proof, and returns its secret. [`accepted`] or [`refusal`] is the answer to send.
     ///
     /// # Errors
     /// The dialer does not know the password.
-    pub fn proof(&self, proof: &[u8]) -> Result<(), HandshakeError> {
-        let proof = proof_in(proof)?;
-        let mac = mac(self.credentials.own_secret(), DIALER, [&self.hello, &self.claims]);
-        let verified = mac.verify_slice(&proof);
-        let from = self.from;
-        verified.map_err(|_| {
-            HandshakeError::Unsuitable(format!("{from} has another password, or peer secret"))
-        })
+    pub fn proof(&self, proof: &[u8]) -> Result<Secret, HandshakeError> {
+        self.credentials.secret_of_dialer(proof_in(proof)?, [&self.hello, &self.claims])
     }
 
     /// The node that has connected.
@@ -387,6 +396,15 @@ fn proof_in(message: &[u8]) -> Result<ProofBytes, HandshakeError> {
     }
 }
 
+/// The proofs at the end of a welcome: at least one.
+fn take_proofs(body: &mut Reader<'_>) -> Result<Vec<ProofBytes>, Malformed> {
+    let mut proofs = vec![ProofBytes::take(body)?];
+    while !body.rest().is_empty() {
+        proofs.push(ProofBytes::take(body)?);
+    }
+    Ok(proofs)
+}
+
 /// The claims of a welcome, which its proof covers.
 fn welcome_claims(greeting: &Greeting, nonce: &Nonce, version: u8) -> Vec<u8> {
     let mut claims = Vec::new();
@@ -403,6 +421,7 @@ mod tag {
     pub const REFUSED: u8 = 5;
     pub const CALLER_HELLO: u8 = 6;
     pub const CALLER_WELCOME: u8 = 7;
+    pub const CLIENT_HELLO: u8 = 8;
 }
 
 impl HandshakeMessage {
@@ -414,9 +433,9 @@ impl HandshakeMessage {
                 hello.encode(&mut body);
                 tag::HELLO
             }
-            HandshakeMessage::Welcome { greeting, nonce, proof } => {
+            HandshakeMessage::Welcome { greeting, nonce, proofs } => {
                 body.put_slice(&welcome_claims(greeting, nonce, version));
-                body.put_slice(proof);
+                body.put_slice(proofs.as_flattened());
                 tag::WELCOME
             }
             HandshakeMessage::Proof { proof } => {
@@ -448,7 +467,7 @@ impl HandshakeMessage {
             tag::WELCOME => HandshakeMessage::Welcome {
                 greeting: take_greeting(&mut body, version)?,
                 nonce: Nonce::take(&mut body)?,
-                proof: ProofBytes::take(&mut body)?,
+                proofs: take_proofs(&mut body)?,
             },
             tag::PROOF => HandshakeMessage::Proof { proof: ProofBytes::take(&mut body)? },
             tag::ACCEPTED => HandshakeMessage::Accepted,

@@ -135,6 +135,7 @@ impl ClusterView {
         let may_catch_up = has_quorum && can_elect;
         conditions.extend(members.iter().flat_map(|it| it.conditions(answers, may_catch_up)));
         conditions.extend(latest_report(&members).into_iter().flat_map(health::group::of_data));
+        health::drop_repeats(&mut conditions);
         let health = Health::of(&conditions);
         ClusterView {
             name,

@@ -10,7 +10,7 @@ export NODESYNC_NODE=10.0.0.1:5000 NODESYNC_REQUIREPASS_FILE=password NODESYNC_T
 for id in 2 3; do
     other=$((5 - id))
     nodesync 5000 1=10.0.0.1:5000 $other=10.0.0.$other:5000 --id $id --bind 10.0.0.$id --dir $id \
-        --tls-cert-file node$id.crt --tls-key-file node$id.key --tls-only yes &
+        --peer-secret-file peer-secret --tls-cert-file node$id.crt --tls-key-file node$id.key --tls-only yes &
 done
 export NODESYNC_TLS_CERT_FILE=app.crt NODESYNC_TLS_KEY_FILE=app.key
 put greeting hello

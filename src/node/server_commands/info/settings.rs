@@ -27,12 +27,15 @@ pub fn saves(shared: &Shared, status: &Status, out: &mut String) {
     }
 }
 
-/// The keys in use, and the findings of the thread `settings`.
+/// The keys in use, the findings of the thread `settings`, and the links that are refused.
 pub fn fields(shared: &Shared, out: &mut String) {
     let latest = || Encryption::clone(&shared.store.metadata().encryption());
     line(out, "encrypt_to", plain(&shared.encryption().unwrap_or_else(latest).to_string()));
     for (name, text) in shared.settings_fields.lock().iter() {
         line(out, name, plain(text));
+    }
+    if let Some(refusals) = shared.refusals.field() {
+        line(out, "refused_links", refusals);
     }
 }
 

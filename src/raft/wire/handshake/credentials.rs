@@ -2,12 +2,20 @@
 
 use std::fmt;
 
-use hmac::{Hmac, KeyInit, Mac};
 use nodesync_base::types::NodeId;
-use sha2::Sha256;
 
-use super::{ACCEPTOR, ProofBytes};
+use super::{HandshakeError, ProofBytes, Secret};
 use crate::replica::Greeting;
+
+/// The most secrets that an acceptor proves. It limits the length of a welcome.
+const PROOFS_MAX: usize = 64;
+
+/// The first byte under each end's proofs.
+const DIALER: u8 = 1;
+const ACCEPTOR: u8 = 2;
+
+/// The hello, and the welcome without its proofs.
+type Claims<'a> = [&'a [u8]; 2];
 
 /// The credentials that one end presents and proves.
 #[derive(Clone)]
@@ -22,9 +30,9 @@ pub struct Credentials {
     pub advertised: String,
     /// Its directory.
     pub greeting: Greeting,
-    /// The secrets that this node knows. Both ends must know the first one of the acceptor, which
-    /// is empty if the nodes have no password.
-    pub secrets: Vec<Vec<u8>>,
+    /// The secrets that this node knows. Both ends must share one, which is empty if the nodes have
+    /// no password. With a dialer before feature level 11, it must be the acceptor's first.
+    pub secrets: Vec<Secret>,
 }
 
 impl fmt::Debug for Credentials {
@@ -40,26 +48,57 @@ impl fmt::Debug for Credentials {
 }
 
 impl Credentials {
-    /// The first secret, by which an acceptor proves itself.
-    pub(super) fn own_secret(&self) -> &[u8] {
-        self.secrets.first().map_or(&[], Vec::as_slice)
+    /// The proofs of an acceptor, one for each secret.
+    pub(super) fn acceptor_proofs(&self, claims: Claims<'_>) -> Vec<ProofBytes> {
+        self.secrets.iter().take(PROOFS_MAX).map(|secret| proof(secret, ACCEPTOR, claims)).collect()
     }
 
-    /// The secret by which `proof` was made, if this node knows it.
-    pub(super) fn secret_of(&self, proof: &ProofBytes, claims: [&[u8]; 2]) -> Option<&[u8]> {
-        let is_right = |secret: &&[u8]| mac(secret, ACCEPTOR, claims).verify_slice(proof).is_ok();
-        self.secrets.iter().map(Vec::as_slice).find(is_right)
+    /// The dialer's first secret that the acceptor has proved, and the dialer's proof of it.
+    pub(super) fn dialer_proof(
+        &self,
+        offered: &[ProofBytes],
+        claims: Claims<'_>,
+    ) -> Result<(Secret, ProofBytes), HandshakeError> {
+        let secret = self.secret_of(offered, ACCEPTOR, claims)?;
+        Ok((secret, proof(&secret, DIALER, claims)))
+    }
+
+    /// The secret that a dialer has proved.
+    pub(super) fn secret_of_dialer(
+        &self,
+        proof: ProofBytes,
+        claims: Claims<'_>,
+    ) -> Result<Secret, HandshakeError> {
+        self.secret_of(&[proof], DIALER, claims)
+    }
+
+    fn secret_of(
+        &self,
+        proofs: &[ProofBytes],
+        role: u8,
+        claims: Claims<'_>,
+    ) -> Result<Secret, HandshakeError> {
+        let is_proved = |secret: &&Secret| {
+            let right = proof(secret, role, claims);
+            proofs.iter().any(|proof| are_equal(proof, &right))
+        };
+        self.secrets.iter().find(is_proved).copied().ok_or(HandshakeError::OtherSecret)
     }
 }
 
-/// The proof of one end under a secret, over the hello and the claims of the welcome.
-pub(super) fn mac(secret: &[u8], role: u8, claims: [&[u8]; 2]) -> Hmac<Sha256> {
-    let mut mac = Hmac::<Sha256>::new_from_slice(secret).expect("HMAC takes keys of any length");
-    mac.update(&[role]);
+/// The proof of one end under a secret.
+fn proof(secret: &Secret, role: u8, claims: Claims<'_>) -> ProofBytes {
+    let mut message = vec![role];
     // Both are behind their lengths, so no byte can move from one to the other.
     for part in claims {
-        mac.update(&(part.len() as u64).to_le_bytes());
-        mac.update(part);
+        message.extend((part.len() as u64).to_le_bytes());
+        message.extend(part);
     }
-    mac
+    secret.sign(&message)
+}
+
+/// Compares without an early exit: the time must not tell how many leading bytes are right.
+fn are_equal(one: &ProofBytes, other: &ProofBytes) -> bool {
+    one.iter().zip(other).fold(0, |sum, (one, other)| std::hint::black_box(sum | (one ^ other)))
+        == 0
 }

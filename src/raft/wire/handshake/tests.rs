@@ -50,7 +50,7 @@ fn shake(
             return Err(error);
         }
     };
-    let (met, proof) = dialer.welcome(&welcome)?;
+    let (met, DialerProof { message: proof, .. }) = dialer.welcome(&welcome)?;
     assert_eq!(met, greeting(2));
     acceptor.proof(&proof)?;
     Dialer::finish(&accepted())?;
@@ -95,13 +95,33 @@ fn a_node_that_does_not_belong_is_refused_with_the_reason() {
 #[test]
 fn a_secret_is_replaced_node_by_node() {
     let knows = |node, secrets: &str| Credentials {
-        secrets: secrets.split(' ').map(Vec::from).collect(),
+        secrets: secrets.split(' ').map(Secret::from).collect(),
         ..credentials(node, b"")
     };
     for [one, other] in [["old", "old new"], ["old new", "new old"], ["new old", "new"]] {
         assert!(shake(knows(1, one), 2, knows(2, other)).is_ok(), "{one}, {other}");
         assert!(shake(knows(1, other), 2, knows(2, one)).is_ok(), "{other}, {one}");
     }
+}
+
+#[test]
+fn any_shared_secret_links_two_nodes_unless_the_dialer_is_older() {
+    let knows = |node, secrets: [&str; 2], level_known| Credentials {
+        secrets: secrets.map(Secret::from).into(),
+        greeting: Greeting { level_known, ..greeting(node) },
+        ..credentials(node, b"")
+    };
+    let acceptor = knows(2, ["a", "b"], Level(7));
+    let newer = knows(1, ["c", "b"], Level::NEWEST);
+    assert!(shake(newer.clone(), 2, acceptor.clone()).is_ok());
+    let older = knows(1, ["c", "b"], Level(10));
+    assert_eq!(shake(older, 2, acceptor.clone()), Err(HandshakeError::OtherSecret));
+
+    let hello = groups::hello(&newer, groups::Purpose::Calls, [1; 16]);
+    let welcome = groups::welcome(&acceptor, &hello, [2; 16]).unwrap();
+    let proof = groups::proof(&newer, &hello, &welcome).unwrap();
+    assert_eq!(proof.secret, "b".into());
+    assert_eq!(groups::check(&acceptor, &hello, [2; 16], &proof.message), Ok("b".into()));
 }
 
 #[test]
@@ -118,7 +138,7 @@ fn an_older_program_is_met_without_members_and_levels() {
     let (from, to) = (credentials(1, b"secret"), credentials(2, b"secret"));
     let (dialer, hello) = Dialer::hello(old, from, NodeId(2), "h:1".to_owned(), [1; 16]);
     let (acceptor, welcome) = Acceptor::hello(to, [2; 16], &hello).unwrap();
-    let (met, proof) = dialer.welcome(&welcome).unwrap();
+    let (met, DialerProof { message: proof, .. }) = dialer.welcome(&welcome).unwrap();
     acceptor.proof(&proof).unwrap();
     let as_before = |node| Greeting {
         members: Members::default(),
@@ -136,7 +156,7 @@ fn the_acceptor_refuses_a_dialer_that_skips_or_repeats_a_proof() {
     let accept =
         |nonce| Acceptor::hello(credentials(2, b"secret"), nonce, &hello).expect("a good hello");
     let (acceptor, welcome) = accept([2; 16]);
-    let (_, proof) = dialer.welcome(&welcome).unwrap();
+    let (_, DialerProof { message: proof, .. }) = dialer.welcome(&welcome).unwrap();
     assert!(acceptor.proof(&proof).is_ok());
     assert!(acceptor.proof(&hello).is_err(), "not a proof at all");
     // The acceptor's own proof, sent back to it.
@@ -153,7 +173,7 @@ fn no_flipped_bit_of_a_handshake_leads_to_a_link() {
     let (dialer, hello) = dialing(credentials(1, b"secret"), 2, [1; 16]);
     let accept = |hello: &[u8]| Acceptor::hello(credentials(2, b"secret"), [2; 16], hello);
     let (acceptor, welcome) = accept(&hello).unwrap();
-    let (_, proof) = dialer.welcome(&welcome).unwrap();
+    let (_, DialerProof { message: proof, .. }) = dialer.welcome(&welcome).unwrap();
     let flipped = |message: &[u8], bit: usize| {
         let mut message = message.to_vec();
         message[bit / 8] ^= 1 << (bit % 8);

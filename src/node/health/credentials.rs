@@ -1,0 +1,63 @@
+//! The conditions of nodes that refuse each other for a peer secret or a certificate.
+
+use super::condition::{Condition, ConditionKind as Kind};
+use super::report::Report;
+
+const SHARE_SECRET: &str = "give it the content of their --peer-secret-file; if they have none, \
+                            restart it with their requirepass and without that file";
+
+const SHARE_AUTHORITY: &str = "give it their --tls-ca-cert-file, and a certificate from that \
+                               authority for its address; that needs no restart";
+
+/// The conditions that follow from the failed handshakes of the member `id`.
+pub fn conditions(id: u32, report: &Report) -> Vec<Condition> {
+    // Both ends of a link see the failure. The end that hears no peer at all is the odd one.
+    let is_isolated = !report.peers.is_empty() && report.live_peers().next().is_none();
+    let mut found = Vec::new();
+    let links = report.text("refused_links").split(',').filter_map(|it| it.split_once('='));
+    for (address, cause) in links {
+        let (kind, predicate, remedy) = match cause {
+            "secret" => (Kind::WrongPeerSecret, "has another peer secret than", SHARE_SECRET),
+            _ => (Kind::WrongCertificate, "fails the check of certificates with", SHARE_AUTHORITY),
+        };
+        let condition = match report.peers.iter().find(|peer| peer.address == address) {
+            Some(peer) => {
+                // A peer whose own link works has a sound certificate.
+                let is_own = is_isolated || cause == "own_certificate" && peer.is_alive;
+                let text = format!("{predicate} the other members");
+                Condition::at(if is_own { id } else { peer.id }, kind, &text, remedy)
+            }
+            // A group that serves reports its odd member itself.
+            None if is_isolated || is_in_serving_group(report, address) => continue,
+            None => {
+                let cause = format!("{address} {predicate} the other nodes of the cluster");
+                Condition { subject: address.into(), ..Condition::new(kind, cause, remedy) }
+                    .about("groups")
+            }
+        };
+        if !found.contains(&condition) {
+            found.push(condition);
+        }
+    }
+    found
+}
+
+fn is_in_serving_group(report: &Report, address: &str) -> bool {
+    report.groups.iter().any(|group| group.has_member_at(address) && group.is_serving())
+}
+
+/// Keeps one condition for each member whose credentials do not fit. Each of its peers reports it,
+/// and its silence would send the operator to the network.
+pub fn drop_repeats(conditions: &mut Vec<Condition>) {
+    let is_refusal = |kind| matches!(kind, Kind::WrongPeerSecret | Kind::WrongCertificate);
+    let refused = Vec::from_iter(conditions.iter().filter(|it| is_refusal(it.kind)).cloned());
+    let mut kept = Vec::new();
+    conditions.retain(|it| match it.kind {
+        Kind::MemberDown => refused.iter().all(|other| other.node != it.node),
+        kind if is_refusal(kind) && kept.contains(it) => false,
+        _ => {
+            kept.push(it.clone());
+            true
+        }
+    });
+}
