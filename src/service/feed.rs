@@ -125,6 +125,17 @@ impl Feed {
         self.bytes += changes.iter().map(Change::bytes).sum::<usize>();
         self.changes.extend(changes.iter().cloned());
         self.departures.extend(changes.iter().filter_map(Change::departure).map(|it| (index, it)));
+        self.trim()
+    }
+
+    /// Changes the limit, and returns the old changes that no longer fit.
+    pub fn set_bytes_max(&mut self, bytes_max: usize) -> Vec<Change> {
+        self.bytes_max = bytes_max;
+        self.trim()
+    }
+
+    /// Takes out the oldest changes, until the others fit.
+    fn trim(&mut self) -> Vec<Change> {
         let mut old = Vec::new();
         while self.bytes > self.bytes_max {
             let Some(change) = self.changes.pop_front() else { break };

@@ -13,7 +13,7 @@
 //! snapshots that are written or installed, the allocator's gaps.
 
 use nodesync_base::platform::machine;
-use nodesync_protocol::{Limits, check_maxmemory};
+use nodesync_protocol::Limits;
 use nodesync_raft::replica::BufferBounds;
 
 use super::address_space;
@@ -27,6 +27,9 @@ const CLIENT_SHARE: u64 = 8;
 
 /// The working memory is the process's memory divided by this.
 const WORKING_SHARE: u64 = 4;
+
+/// A change feed that does not fit into `maxmemory` gets one of this many parts of it.
+const SHRUNK_FEED_PARTS: usize = 4;
 
 /// Cursors may take that divided by this, because they keep their rows for minutes.
 const CURSOR_PARTS: usize = 8;
@@ -70,7 +73,10 @@ impl MemoryLimits {
             data: config.memory_max.map_or(shares.data, |max| max as u64),
             clients: config.client_memory_max.map_or(shares.clients, |max| max as u64),
         };
-        check_maxmemory(limits.data, config.feed_bytes_max as u64)?;
+        if config.feed_bytes_max >= bound(limits.data) {
+            let (feed, data) = (config.feed_bytes_max, limits.data);
+            return Err(format!("--feed-memory {feed} leaves no memory within --maxmemory {data}"));
+        }
         Ok(limits)
     }
 
@@ -91,6 +97,14 @@ impl MemoryLimits {
         wanted.min((bound(self.data) / IN_FLIGHT_PARTS).max(IN_FLIGHT_BYTES_MIN))
     }
 
+    /// The bound on the change feed. A start refuses one that does not fit, but CONFIG SET and a
+    /// resized container may lower `maxmemory` later.
+    pub(crate) fn feed_bytes(&self, config: &Config) -> usize {
+        let (wanted, data) = (config.feed_bytes_max, bound(self.data));
+        // If the feed could fill `maxmemory`, deleting keys would free no memory for writes.
+        if wanted < data { wanted } else { data.div_ceil(SHRUNK_FEED_PARTS) }
+    }
+
     /// The replica's bounds with this `maxdisk`, at a start and after CONFIG SET.
     pub(crate) fn buffers(&self, config: &Config, disk_max: u64) -> BufferBounds {
         BufferBounds {
@@ -104,6 +118,11 @@ impl MemoryLimits {
     /// The bound on the [`WorkingMemory`](nodesync_base::types::WorkingMemory).
     pub fn working_bytes(&self) -> usize {
         bound(self.process / WORKING_SHARE)
+    }
+
+    /// The bound on the result of one read, such as ZUNION or SORT: all working memory.
+    pub fn result_bytes(&self) -> u64 {
+        self.working_bytes() as u64
     }
 
     /// The part of the process's share for data that a store of this size leaves unused.

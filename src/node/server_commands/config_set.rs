@@ -1,6 +1,6 @@
 //! CONFIG SET: the parameters that a running node can change.
 
-use nodesync_protocol::{Changes, Reply, check_maxmemory, setting};
+use nodesync_protocol::{Changes, Reply, setting};
 use nodesync_raft::replica::Input;
 
 use crate::config::redis_log_level;
@@ -67,13 +67,17 @@ fn change_limits(shared: &Shared, changes: &Changes) -> Option<Reply> {
              {data} bytes, and only {data_max} fit into memory: delete keys or raise maxmemory"
         )));
     }
+    let limits = MemoryLimits { data: memory_max, ..shared.memory_limits() };
+    // The feed shrinks first, or keys would be evicted for its old changes.
+    let old_changes = shared.feed.write().set_bytes_max(limits.feed_bytes(config));
     set_limits(config, store, &shared.snapshots, memory_max, disk_max);
     // The client's next write must be judged by the new limits.
-    let measured = (was_tiered || disk_max > 0).then(|| shared.measure_store());
+    let is_outdated = was_tiered || disk_max > 0 || !old_changes.is_empty();
+    let measured = is_outdated.then(|| shared.measure_store());
     let inputs = [Input::DiskBound(disk_max)].into_iter().chain(measured);
-    let buffers =
-        MemoryLimits { data: memory_max, ..shared.memory_limits() }.buffers(config, disk_max);
+    let buffers = limits.buffers(config, disk_max);
     core.step(inputs.chain([Input::MemoryBound(memory_max), Input::BufferBounds(buffers)]));
+    let _ = shared.snapshot_work.send(SnapshotWork::Discard(Box::new(old_changes)));
     None
 }
 
@@ -140,10 +144,7 @@ fn resize(shared: &Shared) {
     };
     let mut changes = Changes::new();
     if config.memory_max.is_none() && !is_set(setting::MAXMEMORY.name()) {
-        match check_maxmemory(shares.data, config.feed_bytes_max as u64) {
-            Ok(()) => changes.push((setting::MAXMEMORY.name(), shares.data.to_string())),
-            Err(why) => log::warn!(target: "NodeSync", "maxmemory keeps its value: {why}"),
-        }
+        changes.push((setting::MAXMEMORY.name(), shares.data.to_string()));
     }
     if config.client_memory_max.is_none() && !is_set(setting::MAXMEMORY_CLIENTS.name()) {
         changes.push((setting::MAXMEMORY_CLIENTS.name(), shares.clients.to_string()));

@@ -328,11 +328,7 @@ impl Parameters {
         };
         let own = Parameters::alias(&name).unwrap_or(&name);
         if let Some((name, kind, _)) = changeable().find(|(known, ..)| *known == own) {
-            let change = (*name, kind.parse(&value).map_err(failed)?);
-            if let Some(data) = setting::MAXMEMORY.changed(std::slice::from_ref(&change)) {
-                check_maxmemory(data, self.read(setting::FEED_MEMORY)).map_err(failed)?;
-            }
-            return Ok(change);
+            return kind.parse(&value).map(|value| (*name, value)).map_err(failed);
         }
         let values = self.0.values.lock();
         match values.get_key_value(&*name) {
@@ -351,18 +347,6 @@ impl Parameters {
             _ => Err(failed("can't set immutable config".into())),
         }
     }
-}
-
-/// Checks a `maxmemory` against `feed-memory`, for a start and for CONFIG SET.
-///
-/// # Errors
-/// The latest changes alone would fill the memory for data: in the end the node would refuse all
-/// writes, whatever its clients delete.
-pub fn check_maxmemory(data: u64, feed: u64) -> Result<(), String> {
-    if (1..=feed).contains(&data) {
-        return Err(format!("--feed-memory {feed} leaves no memory within --maxmemory {data}"));
-    }
-    Ok(())
 }
 
 #[cfg(test)]
@@ -415,10 +399,10 @@ mod tests {
 
     #[test]
     fn a_setting_of_the_start_is_read_but_not_changed() {
-        let parameters = Parameters::new(vec![("feed-memory", "1000".into())]);
-        assert_eq!(parameters.read(setting::FEED_MEMORY), 1_000);
-        assert!(parameters.parse(b"feed-memory", b"0").unwrap_err().ends_with("immutable config"));
-        assert!(parameters.parse(b"maxmemory", b"1000").unwrap_err().contains("--feed-memory"));
+        let parameters = Parameters::new(vec![("ignore-readonly", "yes".into())]);
+        assert!(parameters.read(setting::IGNORE_READONLY));
+        let refusal = parameters.parse(b"ignore-readonly", b"no").unwrap_err();
+        assert!(refusal.ends_with("immutable config"));
     }
 
     fn parse(name: &str, value: &str) -> Result<String, String> {

@@ -142,8 +142,6 @@ settings! {
         ACLFILE: bool = ("aclfile", Text, "");
         /// True if the node has a file for SAVE and BGSAVE.
         DUMP_FILE: bool = ("dump-file", Text, "");
-        /// The memory of the change feed, which counts against `maxmemory`.
-        FEED_MEMORY: u64 = ("feed-memory", Bytes, "0");
         /// True if reads stay strong after READONLY.
         IGNORE_READONLY: bool = ("ignore-readonly", YesNo, "no");
         /// The wait after which a request fails.

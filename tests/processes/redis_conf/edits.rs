@@ -128,15 +128,25 @@ fn a_condition_names_a_setting_in_which_members_differ() {
 }
 
 #[test]
-fn config_set_refuses_the_maxmemory_that_a_start_refuses() {
+fn the_feed_gives_way_to_a_maxmemory_that_a_start_refuses() {
     let _shared = shared();
     let mut cluster = Cluster::new(1, &[]);
-    let (code, said) = outcome(by_file(&cluster, "feed-memory 16mb\nmaxmemory 8mb"));
+    let (code, said) = outcome(by_file(&cluster, "feed-memory 16mb\nmaxmemory 16mb"));
     assert!(code == Some(78) && said.contains("leaves no memory"), "{said}");
     let mut client = start(&mut cluster, "feed-memory 16mb");
-    let reply = ask(&mut client, "CONFIG SET maxmemory-policy allkeys-lru maxmemory 8mb");
-    assert!(reply.error().is_some_and(|text| text.contains("leaves no memory")), "{reply:?}");
-    assert_eq!(client.info("maxmemory_policy"), "noeviction");
+    let value = "x".repeat(100_000);
+    let feed_after_20_mb = |client: &mut Resp| {
+        (0..200).for_each(|_| client.set("key", &value));
+        client.info("used_memory_feed").parse::<usize>().unwrap()
+    };
+    assert!(feed_after_20_mb(&mut client) > 15 << 20);
+    for megabytes in [16, 8] {
+        let reply = ask(&mut client, &format!("CONFIG SET maxmemory {megabytes}mb"));
+        assert!(reply.is_ok(), "{reply:?}");
+        assert!((1..=(megabytes << 20) / 4).contains(&feed_after_20_mb(&mut client)));
+    }
+    assert!(ask(&mut client, "CONFIG SET maxmemory 0").is_ok());
+    assert!(feed_after_20_mb(&mut client) > 15 << 20);
 }
 
 #[test]
