@@ -2,6 +2,8 @@
 //! every thread and descriptor that it took.
 
 mod common;
+#[path = "released/embedding.rs"]
+mod released_embedding;
 
 use std::collections::BTreeMap;
 use std::fs;

@@ -159,7 +159,8 @@ use nodesync_raft::replica::timeouts::commit_timeout;
 use crate::config::{Config, Http};
 #[doc(hidden)] // For front ends outside of this crate, such as the one of a benchmark.
 pub use frontend::external::{
-    BatcherNext, ExternalBatcher, ExternalClient, ExternalFrontEnd, ExternalNext,
+    BatcherNext, ExternalBatcher, ExternalClient, ExternalFrontEnd, ExternalNext, InboxClient,
+    InboxNext,
 };
 #[doc(hidden)] // For the program and its tools.
 pub use lifecycle::declared_users::read as read_declared_users;
@@ -319,6 +320,11 @@ impl Node {
     /// The node's side of a front end outside of this crate.
     pub fn external_front_end(&self) -> ExternalFrontEnd {
         ExternalFrontEnd::new(&self.shared)
+    }
+
+    /// A single client of a front end outside of this crate. `None` if there are too many clients.
+    pub fn external_client(&self, address: SocketAddr) -> Option<InboxClient> {
+        InboxClient::new(&self.shared, address)
     }
 
     /// Blocks until the node is asked to stop or fails, then ends it.

@@ -3,6 +3,7 @@
 //! runtime. Such a client is not woken for messages of channels, and its memory has no limit.
 
 mod batcher;
+mod inbox_client;
 
 use std::io::{self, Write};
 use std::net::SocketAddr;
@@ -17,6 +18,7 @@ use nodesync_service::{
 
 use self::batcher::{BatcherMailbox, ClientMailbox, ClientRequest};
 pub use self::batcher::{BatcherNext, ExternalBatcher};
+pub use self::inbox_client::{InboxClient, InboxNext};
 use super::connection::leave;
 use super::view::{ClientView, TurnTime};
 use crate::clients::registry::ConnectedClient;

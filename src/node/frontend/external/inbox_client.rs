@@ -1,0 +1,125 @@
+//! The client of [`Node::external_client`](crate::Node::external_client), as releases up to 0.3.0
+//! have offered it. Its caller receives the answers and watches their deadlines, so it needs no
+//! waker.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Instant;
+
+use nodesync_service::{Answer, Inbox, Next, ReplyTo, RequestHandle, SessionDriver, Ticket};
+
+use crate::clients::registry::ConnectedClient;
+use crate::frontend::connection::leave;
+use crate::frontend::view::{ClientView, TurnTime};
+use crate::state::admission::new_driver;
+use crate::state::shared::Shared;
+
+/// A client whose answers go to an inbox of its caller. Dropping it ends the client.
+pub struct InboxClient {
+    shared: Arc<Shared>,
+    client: Arc<ConnectedClient>,
+    driver: SessionDriver,
+    ticket: Ticket,
+    /// The current request, which waits for its answer.
+    open: Option<RequestHandle>,
+}
+
+/// What the client needs next.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum InboxNext {
+    /// Write the output, then read more bytes into the space.
+    Read,
+    /// Write the output, then call [`InboxClient::step`] again.
+    Flush,
+    /// Write the output and close the connection.
+    Close,
+    /// Wait for the answer in the inbox, then pass it to [`InboxClient::answered`]. If it has
+    /// not come by this time, call [`InboxClient::cancel`].
+    Answer(Instant),
+}
+
+impl InboxClient {
+    pub(crate) fn new(shared: &Arc<Shared>, address: SocketAddr) -> Option<InboxClient> {
+        let client = shared.clients.enter(address, shared.places())?;
+        let driver = new_driver(shared, &client, false, None);
+        Some(InboxClient { shared: Arc::clone(shared), client, driver, ticket: 0, open: None })
+    }
+
+    /// The space for the client's bytes. Ask for it before each read.
+    pub fn space(&mut self) -> &mut [u8] {
+        self.driver.space()
+    }
+
+    /// Adds `len` bytes that were read into the space.
+    ///
+    /// # Panics
+    /// If the space was shorter.
+    pub fn filled(&mut self, len: usize) {
+        self.driver.filled(len);
+        self.client.traffic.add_input(len);
+    }
+
+    /// Takes the output for the client.
+    pub fn take_output(&mut self) -> Vec<u8> {
+        let output = self.driver.output().take();
+        self.client.traffic.add_output(output.len());
+        output
+    }
+
+    /// Does all work that needs no waiting, then passes the next request to the core. The answer
+    /// goes to `inbox`, possibly before this returns.
+    pub fn step(&mut self, inbox: &Arc<dyn Inbox>) -> InboxNext {
+        let turn = TurnTime::begin(&self.shared);
+        let view = ClientView { shared: &self.shared, client: &self.client, turn };
+        loop {
+            match self.driver.next(&view) {
+                Next::Read => {
+                    self.driver.rest(&view);
+                    return InboxNext::Read;
+                }
+                Next::Flush => return InboxNext::Flush,
+                Next::Close => return InboxNext::Close,
+                // Its caller cannot yield, so a long run of local reads blocks that thread.
+                Next::Yield => {}
+                // It has no timer to delay a client after a wrong password either.
+                Next::Delay(_) | Next::ReadFor(_) => {}
+                Next::Wait(_) | Next::WaitWhileOpen(_) => self.shared.scripts.call(),
+                Next::Ask(request) => {
+                    self.ticket += 1;
+                    let deadline = turn.now + self.shared.config.request_timeout;
+                    let (inbox, ticket) = (Arc::clone(inbox), self.ticket);
+                    let reply_to = ReplyTo { inbox, ticket, deadline };
+                    self.open = Some(self.shared.core.ask_one(request, reply_to));
+                    return InboxNext::Answer(self.shared.clock.instant(deadline));
+                }
+            }
+        }
+    }
+
+    /// Passes an answer to the client. Drops an answer to an earlier or a cancelled request.
+    pub fn answered(&mut self, ticket: Ticket, mut answer: Answer) {
+        if ticket == self.ticket && self.open.take().is_some() {
+            let turn = TurnTime::begin(&self.shared);
+            let view = ClientView { shared: &self.shared, client: &self.client, turn };
+            self.driver.complete(&view, answer.for_one_client());
+        }
+    }
+
+    /// Cancels the current request after its deadline. False if its answer is already on its way:
+    /// then wait for that.
+    pub fn cancel(&mut self) -> bool {
+        let Some(open) = self.open else { return true };
+        let answer = self.shared.core.cancel(open);
+        answer.map(|answer| self.answered(self.ticket, answer)).is_some()
+    }
+}
+
+impl Drop for InboxClient {
+    fn drop(&mut self) {
+        // Otherwise the core would keep the request, and send it to every new leader.
+        if let Some(open) = self.open {
+            self.shared.core.cancel(open);
+        }
+        leave(&self.shared, &self.client, &mut self.driver);
+    }
+}
