@@ -44,6 +44,7 @@
 //! | | JSON paths, SWAPDB and hashes with long values count less against the memory limit |
 //! | | the memory limit has the size at which the process of a member is full |
 //! | 11 | nodes declare their settings with the members; the public keys of the cluster |
+//! | | snapshots and archived entries have the level that they need as their version |
 //!
 //! **Levels up to [`Level::RELEASED`] are frozen:** their bytes and the results of their entries
 //! never change. All work for the coming release shares the next level. Each addition gets a few
@@ -435,6 +436,9 @@ rules! {
 
     /// A program that knows this level reads a welcome with several proofs.
     reads_all_proofs: Level::ALL_PROOFS,
+
+    /// The version of a snapshot, or of archived entries, is the level that their reader must know.
+    is_format_version: Level(11),
 }
 
 impl Rules {

@@ -123,7 +123,7 @@ impl LogFolder {
 
     /// Uploads one or more successive entries.
     pub fn put_entries(&self, preamble: &Preamble, entries: &[Entry]) -> io::Result<EntriesName> {
-        let sealed = format::seal(self.log, &preamble.to_bytes(), entries);
+        let sealed = format::seal(self.level, self.log, &preamble.to_bytes(), entries);
         let earlier = preamble.previous.map_or(UnixTime(0), |previous| previous.time);
         let name = EntriesName {
             first: entries[0].index,

@@ -4,15 +4,21 @@
 //! | field | |
 //! |---|---|
 //! | magic | `NSARCHV` and a line feed |
-//! | version u8 | 1; 2 if the content ends with the fields of feature level 10 |
+//! | version u8 | 1; 2 if the content ends with the fields of feature level 10; or a level |
 //! | log id u64 | so that an object in the wrong folder is refused |
 //! | content | a [`Head`]; a [`FileList`]; or a [`Preamble`], and entries as the log has them |
 //! | checksum u32 | the CRC32 (IEEE) of all before it |
+//!
+//! From feature level 11 on, the version of entries is their group's level. An older program might
+//! decode them, but it would apply them by other rules. Heads and lists keep their versions, so
+//! that it can still restore the times before the upgrade.
 
 use bytes::Bytes;
 use nodesync_base::codec::sharing::{self, LONG_LEN};
 use nodesync_base::codec::{ByteForm, Malformed, Reader, byte_form};
-use nodesync_base::types::{Entry, Founding, GroupId, Index, NodeId, Payload, Term, UnixTime};
+use nodesync_base::types::{
+    Entry, Founding, GroupId, Index, Level, NodeId, Payload, Term, UnixTime,
+};
 
 use super::names::{EntriesName, PieceName, SnapshotName};
 
@@ -175,9 +181,10 @@ pub(super) struct Sealed {
     pub checksum: u32,
 }
 
-/// Frames encoded `fields`, and the `entries` after them.
-pub(super) fn seal(log: u64, fields: &[u8], entries: &[Entry]) -> Sealed {
-    seal_as(FIRST_FORMAT, log, fields, entries)
+/// Frames encoded `fields`, and after them the `entries` of a group that has reached `level`.
+pub(super) fn seal(level: Level, log: u64, fields: &[u8], entries: &[Entry]) -> Sealed {
+    let format = if level.rules().is_format_version { level.0 } else { FIRST_FORMAT };
+    seal_as(format, log, fields, entries)
 }
 
 /// Frames `fields`, and the `further` ones of the second format.
@@ -214,8 +221,8 @@ pub(super) fn unseal(log: u64, object: &Bytes) -> Result<Bytes, &'static str> {
     }
     let (format, rest) =
         covered.strip_prefix(&MAGIC).and_then(<[u8]>::split_first).ok_or(DAMAGED)?;
-    if !(FIRST_FORMAT..=FORMAT).contains(format) {
-        return Err("a later version of this program has written it");
+    if !(FIRST_FORMAT..=Level::NEWEST.0).contains(format) {
+        return Err("a later version of this program has written it: upgrade");
     }
     let content = rest.strip_prefix(&log.to_le_bytes()).ok_or("it belongs to another log")?;
     Ok(object.slice_ref(content))

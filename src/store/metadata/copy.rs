@@ -73,6 +73,12 @@ impl MetadataSnapshot {
         copy.into()
     }
 
+    /// True if the copy for this feature level lacks nothing, so its programs can read all kinds.
+    pub(crate) fn is_whole_at(&self, level: Level) -> bool {
+        let mut newer = KINDS.iter().filter(|kind| kind.level > level);
+        newer.all(|kind| (kind.is_default)(self)) && self.downgraded(level).is_none()
+    }
+
     /// A copy with the users and the catalog for a group at this feature level, if those differ.
     fn downgraded(&self, level: Level) -> Option<MetadataSnapshot> {
         let users = self.users.downgraded(level);

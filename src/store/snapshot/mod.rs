@@ -5,7 +5,7 @@
 //! | head, 49 bytes | |
 //! |---|---|
 //! | magic | `NSIMAGE` and a line feed, which a text-mode transfer would spoil |
-//! | version u8 | 3; version 2, which has no cluster id, no deadlines and no time, is read |
+//! | version u8 | 3, or a feature level (`version.rs`); 2 has no cluster id, deadlines or time |
 //! | group u32 | the Raft group; 0 |
 //! | index u64, term u64 | of the last applied entry |
 //! | cluster id u64, time of the founding u64 | zeros if there is none |
@@ -72,6 +72,7 @@ mod reshard;
 mod salvage;
 mod section;
 mod split;
+mod version;
 
 use std::fmt;
 use std::io::{self, Read, Write};
@@ -107,6 +108,7 @@ pub use split::{SlotRecords, SnapshotBuilder};
 
 const MAGIC: [u8; 8] = *b"NSIMAGE\n";
 const FORMAT: u8 = 3;
+const FORMAT_MAX: u8 = Level::NEWEST.0;
 const FORMAT_WITHOUT_FOUNDING: u8 = 2;
 
 // `metadata/mod.rs` has the numbers of the other sections.
@@ -191,7 +193,7 @@ pub enum SnapshotError {
         what: &'static str,
     },
     /// A later version of the program wrote it.
-    #[error("snapshot format {0} is newer than this program's {FORMAT}")]
+    #[error("snapshot format {0} is newer than this program's {FORMAT_MAX}: upgrade")]
     NewerFormat(u8),
     /// A program older than the first release wrote it.
     #[error("snapshot format {0}, which no release has written (this program reads {FORMAT})")]
@@ -375,7 +377,7 @@ impl Snapshot {
     }
 
     fn write_before_records(&self, sink: &mut SectionWriter<'_>) -> io::Result<()> {
-        sink.head(self.meta, self.founding)?;
+        sink.head(self.version(), self.meta, self.founding)?;
         let mut content = Vec::new();
         self.requests.encode(&mut content);
         sink.section(REQUESTS, &mut content)?;

@@ -7,7 +7,7 @@ use nodesync_base::codec::{Malformed, Reader, pieces};
 use nodesync_base::types::{Founding, GroupId, SnapshotMeta};
 
 use super::{
-    FORMAT, FORMAT_WITHOUT_FOUNDING, MAGIC, RECORDS, SECTION_LEN, Snapshot, SnapshotError,
+    FORMAT_MAX, FORMAT_WITHOUT_FOUNDING, MAGIC, RECORDS, SECTION_LEN, Snapshot, SnapshotError,
 };
 
 pub(super) const HEAD_LEN: usize = HEAD_START_LEN + Founding::ENCODED_LEN + CHECKSUM_LEN;
@@ -40,10 +40,15 @@ pub(super) struct SectionWriter<'a> {
 }
 
 impl SectionWriter<'_> {
-    pub fn head(&mut self, meta: SnapshotMeta, founding: Option<Founding>) -> io::Result<()> {
+    pub fn head(
+        &mut self,
+        version: u8,
+        meta: SnapshotMeta,
+        founding: Option<Founding>,
+    ) -> io::Result<()> {
         let mut head = Vec::with_capacity(HEAD_LEN);
         head.put_slice(&MAGIC);
-        head.put_u8(FORMAT);
+        head.put_u8(version);
         head.put_u32_le(GroupId::default().0);
         head.put_u64_le(meta.index);
         head.put_u64_le(meta.term);
@@ -132,7 +137,7 @@ impl<'a> SectionReader<'a> {
             Ok((format, group, meta))
         }))?;
         // A newer format may have its checksum elsewhere, so its number counts before the checksum.
-        if format > FORMAT {
+        if format > FORMAT_MAX {
             return Err(SnapshotError::NewerFormat(format));
         }
         let mut founding = [0; Founding::ENCODED_LEN];

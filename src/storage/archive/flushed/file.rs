@@ -6,7 +6,7 @@
 use std::fmt;
 use std::io::{self, Write};
 
-use nodesync_base::types::{Entry, Index, SnapshotMeta, UnixTime};
+use nodesync_base::types::{Entry, Index, Level, SnapshotMeta, UnixTime};
 use nodesync_raft::wal::FLUSH_FILE;
 
 use crate::archive::format;
@@ -60,7 +60,8 @@ pub fn copy_entries(
         let mut entries = read(after + 1)?;
         entries.truncate((last - after) as usize);
         after = entries.last().ok_or(io::ErrorKind::UnexpectedEof)?.index;
-        let parts = format::seal(NO_LOG, &[], &entries).parts;
+        // The directory's identity file keeps older programs away.
+        let parts = format::seal(Level::FIRST, NO_LOG, &[], &entries).parts;
         let len: u64 = parts.iter().map(|part| part.len() as u64).sum();
         let head = [after.to_le_bytes(), len.to_le_bytes()];
         out.write_all(head.as_flattened())?;
