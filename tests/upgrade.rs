@@ -13,6 +13,8 @@ mod common;
 mod history;
 #[path = "common/other_build.rs"]
 mod other_build;
+#[path = "upgrade/tools.rs"]
+mod tools;
 
 use std::ops::Range;
 use std::path::{Path, PathBuf};
