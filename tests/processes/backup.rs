@@ -6,6 +6,9 @@ use std::process::{Command, Output, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
+use nodesync::store::Snapshot;
+use nodesync::types::Level;
+
 use crate::common::client::{Reply, Resp};
 use crate::common::cluster::{Cluster, Node, contents};
 use crate::common::tool::{output_of, result_of, run};
@@ -310,4 +313,26 @@ fn an_index_from_before_a_restore_or_a_recovery_is_refused() {
         let reply = client.call(&["CHANGES", "SINCE", oldest]).unwrap();
         assert!(matches!(reply, Reply::Array(_)), "{reply:?}");
     }
+}
+
+/// `tests/upgrade/tools.rs` gives such files to the last release's tools.
+#[test]
+fn a_backup_has_the_version_that_its_content_needs() {
+    let (_shared, scratch) = (shared(), tempfile::tempdir().unwrap());
+    let (file, version_at) = (scratch.path().join("backup"), Snapshot::MAGIC.len());
+    // From level 11 on, the nodes declare this setting in a new section.
+    let policy = "--maxmemory-policy=allkeys-lru";
+    for (flags, version) in [(&[][..], 3), (&[policy, "--feature-level=10"], 3), (&[policy], 11)] {
+        let cluster = Cluster::start(1, flags);
+        let line = format!("backup --node {} {}", cluster.nodes[0].port, file.display());
+        eventually(&format!("a backup of {flags:?} has version {version}"), SOON, || {
+            assert_eq!(run(&line).0, Some(0));
+            (fs::read(&file).unwrap()[version_at] == version).then_some(())
+        });
+    }
+    let mut later = fs::read(&file).unwrap();
+    later[version_at] = Level::NEWEST.0 + 1;
+    fs::write(&file, later).unwrap();
+    let (code, _, errors) = run(&format!("backup inspect {}", file.display()));
+    assert!(code == Some(65) && errors.contains("is newer than this program's"), "{errors}");
 }

@@ -245,3 +245,20 @@ pub(super) fn decode_entries(
     reader.finish("end of the entries")?;
     Ok((preamble, entries))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn entries_have_their_level_as_their_version_and_only_a_later_one_is_refused() {
+        let sealed = |level| Bytes::from(seal(level, 7, b"fields", &[]).parts.concat());
+        for (level, version) in [(Level(10), 1), (Level(11), 11), (Level::NEWEST, Level::NEWEST.0)]
+        {
+            assert_eq!(sealed(level)[MAGIC.len()], version);
+            assert_eq!(unseal(7, &sealed(level)).unwrap(), &b"fields"[..]);
+        }
+        let refusal = unseal(7, &sealed(Level(Level::NEWEST.0 + 1))).unwrap_err();
+        assert!(refusal.ends_with("upgrade"), "{refusal}");
+    }
+}
