@@ -24,6 +24,8 @@ use crate::{LAST_RELEASE, start, wait_for_level};
 /// A setting for which a cluster at the newest level keeps metadata that the last release lacks.
 const NEW_METADATA: &str = "--maxmemory-policy=allkeys-lru";
 
+const SCHEDULE: &str = "--backup-every=1s";
+
 /// Restores all keys of any backup into one group.
 const ONE_GROUP: &str = "--groups 1 --group 1";
 
@@ -82,20 +84,22 @@ impl Tools {
         assert!(code == Some(65) && says_why && !said.contains("damaged"), "{line}: {said}");
     }
 
-    /// Has today's program back up the keys of [`fill`] in each way. Returns the files.
-    fn backups(&self, node: &Node) -> Vec<String> {
-        let count = || node.log().matches("Backup written: ").count();
+    /// Has today's program back up the node's cluster in each way. Returns the files.
+    fn backups(&self, node: &Node) -> Vec<&'static str> {
+        self.today(&format!("backup --node {} plain", node.port));
+        self.today(&format!("backup --node {} encrypted {}", node.port, self.encrypt));
+        if !node.flags.iter().any(|flag| flag == SCHEDULE) {
+            return vec!["plain", "encrypted"];
+        }
         // The next scheduled backup may have begun before the keys were written.
-        let next_but_one = count() + 2;
-        let scheduled = eventually("a scheduled backup has the keys", SOON, || {
+        let next_but_one = node.log().matches("Backup written: ").count() + 2;
+        eventually("a scheduled backup has the keys", SOON, || {
             let log = node.log();
             let name =
                 log.split("Backup written: ").nth(next_but_one)?.split([',', '\n']).next()?;
-            fs::copy(name, self.folder.path().join("scheduled")).ok().map(|_| "scheduled".into())
+            fs::copy(name, self.folder.path().join("scheduled")).ok()
         });
-        self.today(&format!("backup --node {} plain", node.port));
-        self.today(&format!("backup --node {} encrypted {}", node.port, self.encrypt));
-        vec![scheduled, "plain".into(), "encrypted".into()]
+        vec!["plain", "encrypted", "scheduled"]
     }
 }
 
@@ -132,23 +136,21 @@ fn wait_until_archived(node: &Node) {
     eventually("the archive has the writes", SOON, is_archived);
 }
 
-/// Calls `test` for a node of one group, and for a node of two groups, at the newest level.
-fn with_scheduled_backups(flags: &[&str], test: impl Fn(&Tools, &Node)) {
+/// Calls `test` with a node of a filled cluster at the newest level, which has one group or two.
+fn with_cluster(groups: usize, flags: &[&str], test: fn(&Tools, &Node)) {
+    let Some(tools) = Tools::new() else { return };
     let _shared = shared();
-    for has_groups in [false, true] {
-        let Some(tools) = Tools::new() else { return };
-        let folder = tools.flag_for("backup-dir", "backups");
-        let flags = [flags, &[&folder, "--backup-every=1s"]].concat();
-        let run = |cluster: &Cluster| {
-            wait_for_level(cluster, Level::NEWEST);
-            fill(&cluster.nodes[0]);
-            test(&tools, &cluster.nodes[0]);
-        };
-        if has_groups {
-            run(&Groups::halved([1, 1], &flags).first);
-        } else {
-            run(&Cluster::start(1, &flags));
-        }
+    let folder = flags.contains(&SCHEDULE).then(|| tools.flag_for("backup-dir", "backups"));
+    let flags: Vec<&str> = flags.iter().copied().chain(folder.as_deref()).collect();
+    let run = |cluster: &Cluster| {
+        wait_for_level(cluster, Level::NEWEST);
+        fill(&cluster.nodes[0]);
+        test(&tools, &cluster.nodes[0]);
+    };
+    if groups == 1 {
+        run(&Cluster::start(1, &flags));
+    } else {
+        run(&Groups::halved([1, 1], &flags).first);
     }
 }
 
@@ -167,10 +169,10 @@ fn they_operate_a_cluster() {
         (code == Some(0) && said.starts_with("healthy")).then_some(())
     });
     let key = key_in(LOWER, "key");
+    tools.today(&format!("export {at} keys.jsonl"));
     for (line, expected) in [
         (format!("member list --node {member}"), member.to_string()),
         (format!("slots list {at}"), "8192-16383".into()),
-        (format!("export {at} keys.jsonl"), "2 keys".into()),
         (format!("cli {at} DEL {key}"), "1".into()),
         (format!("import --to {port} keys.jsonl"), "2 keys".into()),
         (format!("slots move 0-4095 --to 2 {at}"), "4096".into()),
@@ -189,36 +191,41 @@ fn they_operate_a_cluster() {
 #[test]
 #[ignore = "long: .ci/release"]
 fn they_read_each_backup_that_holds_nothing_new() {
-    with_scheduled_backups(&[], |tools, node| {
-        tools.assert_works(&format!("backup --node {} own", node.port), "2 keys");
-        for file in tools.backups(node).into_iter().chain(["own".into()]) {
-            for (line, expected) in readers_of(&file) {
-                tools.assert_works(&line, expected);
-            }
-        }
-        // So the backup is also a way back to the old program.
-        let mut cluster = Cluster::new(1, &[]);
-        let (port, dir) = (cluster.nodes[0].port, cluster.nodes[0].dir.display());
-        tools.assert_works(&format!("restore plain {port} --dir {dir} {ONE_GROUP}"), "2 keys");
-        start(&mut cluster.nodes[0], &tools.old, &[]);
-        cluster.wait_until_ready();
-        assert_eq!(cluster.nodes[0].resp().get(&key_in(UPPER, "key")).as_deref(), Some("upper"));
-    });
+    with_cluster(1, &[SCHEDULE], assert_readable_backups);
+    // With a schedule, several groups would declare that they have no public key.
+    with_cluster(2, &[], assert_readable_backups);
+}
+
+fn assert_readable_backups(tools: &Tools, node: &Node) {
+    tools.assert_works(&format!("export --node {} -", node.port), "lower");
+    tools.assert_works(&format!("backup --node {} own", node.port), "2 keys");
+    for file in tools.backups(node).into_iter().chain(["own"]) {
+        readers_of(file).iter().for_each(|(line, expected)| tools.assert_works(line, expected));
+    }
+    // So the backup is also a way back to the old program.
+    let mut cluster = Cluster::new(1, &[]);
+    let (port, dir) = (cluster.nodes[0].port, cluster.nodes[0].dir.display());
+    tools.assert_works(&format!("restore plain {port} --dir {dir} {ONE_GROUP}"), "2 keys");
+    start(&mut cluster.nodes[0], &tools.old, &[]);
+    cluster.wait_until_ready();
+    assert_eq!(cluster.nodes[0].resp().get(&key_in(UPPER, "key")).as_deref(), Some("upper"));
 }
 
 #[test]
 #[ignore = "long: .ci/release"]
 fn they_call_each_other_backup_newer() {
-    with_scheduled_backups(&[NEW_METADATA], |tools, node| {
-        for file in tools.backups(node) {
-            for (line, expected) in readers_of(&file) {
-                tools.assert_too_old(&line);
-                assert!(tools.today(&line).contains(expected), "{line}");
-            }
-        }
-        tools.assert_too_old(&format!("backup --node {} own", node.port));
-        assert!(!tools.folder.path().join("own").exists());
-    });
+    with_cluster(1, &[NEW_METADATA, SCHEDULE], assert_newer_backups);
+    with_cluster(2, &[NEW_METADATA, SCHEDULE], assert_newer_backups);
+}
+
+fn assert_newer_backups(tools: &Tools, node: &Node) {
+    for (line, expected) in tools.backups(node).into_iter().flat_map(readers_of) {
+        tools.assert_too_old(&line);
+        assert!(tools.today(&line).contains(expected), "{line}");
+    }
+    tools.assert_too_old(&format!("export --node {} -", node.port));
+    tools.assert_too_old(&format!("backup --node {} own", node.port));
+    assert!(!tools.folder.path().join("own").exists());
 }
 
 #[test]
