@@ -138,7 +138,7 @@ type Path = (&'static str, fn(&Coverage) -> u64);
 
 /// Paths that a later change must not lose unnoticed: without them the simulator would still pass,
 /// and try less.
-const PATHS: [Path; 16] = [
+const PATHS: [Path; 17] = [
     ("a node has woken a client", |c| c.wake_ups),
     ("a read has waited for a tick", |c| c.reads_after_ticks),
     ("a leader has broadcast its commit index", |c| c.commit_broadcasts),
@@ -151,6 +151,7 @@ const PATHS: [Path; 16] = [
     ("a node has popped for a client that waits", |c| c.popped),
     ("a script has ended", |c| c.scripts),
     ("requests of several clients were coalesced", |c| c.coalesced),
+    ("a node with peers has asked to be added", |c| c.newcomer_requests),
     ("a loop has answered its clients", |c| c.answered_by_loops),
     ("a thread has answered its client", |c| c.answered_by_threads),
     ("eventual writes were stamped in parts", |c| c.stamped_in_parts),

@@ -88,6 +88,7 @@ fn fill(
         _ => Failure::at(dir)(error),
     })?;
     data_dir.note_cluster(founding, level);
+    data_dir.note_peers(config.peers.iter().map(ToString::to_string).collect());
     Ok(data_dir.begin()?)
 }
 
@@ -155,6 +156,13 @@ pub fn next_steps(config: &Config, founding: Founding, group: Option<GroupId>) -
         None => format!("cluster {founding}"),
     };
     let start = format!("{dir} now founds {founded}.\nNext: start node {id} {how}.");
+    if config.join.is_some() {
+        return format!(
+            "{start}\nIts settings have `join` and no peers, so it begins as the only member. \
+             Start the others with EMPTY data directories: they join it. Each of them must name \
+             node {id} in its `peers`, or have `join`. Otherwise they found an empty cluster."
+        );
+    }
     if peers.is_empty() {
         return start;
     }

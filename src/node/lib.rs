@@ -67,6 +67,7 @@
 //! | `load` | the disk | merges the key files at a start, ends | `lifecycle/recovery.rs` |
 //! | `settings` | time | declares settings, compares files | `lifecycle/settings_watch.rs` |
 //! | `credentials` | time | renews secrets and certificates | `peers/credentials.rs` |
+//! | `join` | its peers' greetings | asks to add an empty node, ends | `lifecycle/join.rs` |
 //! | `start` | the node to catch up | forgets earlier crashes, ends | `lifecycle/crash_loop.rs` |
 //! | `watchdog` | time | feeds systemd's until `apply` does, ends | `process/supervisor.rs` |
 //! | `log` | lines of the log | writes them to standard error | `process/logging.rs` |

@@ -161,6 +161,8 @@ pub struct Coverage {
     pub foreign: u64,
     /// Changes of the members that an operator has asked for.
     pub changes: u64,
+    /// Requests to be added, by nodes that were started with their peers.
+    pub newcomer_requests: u64,
     /// Clusters that were founded from a state.
     pub sown: u64,
     /// Connections on which a source has continued its stream.

@@ -1,5 +1,5 @@
 //! `nodesync member`: shows who belongs to a cluster, and changes its members and their roles. A
-//! newcomer joins by itself: `nodesync PORT --join HOST:PORT`.
+//! newcomer joins by itself, through its peers or through `--join`.
 
 use std::thread;
 use std::time::{Duration, Instant};
@@ -96,8 +96,8 @@ fn request(action: &Action, address: &str) -> (Vec<String>, String) {
         Action::Add => (
             Vec::new(),
             format!(
-                "A new node joins by itself. Start it with an empty data directory:\n\n  \
-                 nodesync PORT --join {address}\n"
+                "A new node joins by itself. Start it with an empty data directory, and with the \
+                 members as its peers or with --join:\n\n  nodesync PORT --join {address}\n"
             ),
         ),
         Action::List => (vec!["LIST".into()], String::new()),
@@ -106,8 +106,9 @@ fn request(action: &Action, address: &str) -> (Vec<String>, String) {
             vec!["REMOVE".into(), word(id)],
             format!(
                 "{id} is no longer a member. To add it again, wait until its process has exited, \
-                 move its data directory away, and start it with --join in place of its \
-                 peers:\n\n  nodesync … --join {address}\n"
+                 move its data directory away, and start it as usual. Its peers then let it in. \
+                 A node whose settings have no peers needs --join:\n\n  \
+                 nodesync … --join {address}\n"
             ),
         ),
         Action::Remove { id } => {

@@ -57,6 +57,11 @@ impl Node {
         self.peers.clear();
     }
 
+    /// Starts the node with these members as its peers from now on. The list may have the node.
+    pub fn name_peers(&mut self, members: &[u16]) {
+        self.peers = members.iter().copied().filter(|peer| *peer != self.port).collect();
+    }
+
     /// Has the node join the cluster of another one at its next start, with a new directory.
     pub fn join(&mut self, port: u16) {
         self.peers.clear();

@@ -105,7 +105,11 @@ fn replication(id: u32, report: &Report, may_catch_up: bool) -> Option<Condition
     if report.is("raft_voter", "no") && !report.is_standby() {
         let joining =
             |text: &str, remedy| Condition::at(id, Kind::Joining, text, remedy).about(text);
+        let obstacle = report.text("raft_join_obstacle");
         let found = match report.text("raft_waits_for") {
+            _ if obstacle != "-" => {
+                joining(&format!("is no member yet: {obstacle}"), "it keeps asking to be added")
+            }
             "-" | "none" if may_catch_up => joining("is catching up, and does not vote yet", WAIT),
             "-" | "none" => joining("has lost its data, and does not vote", "restore a majority"),
             awaited => joining(&format!("is new and waits for {awaited}"), "start all members"),

@@ -53,7 +53,11 @@ fn remedy(field: &str) -> &'static str {
         "peer_secret" => "restart that node with the new password, or remove it from the cluster",
         "peer_secret_file" | "tls_files" => "mend the files; the node reads them again by itself",
         "feature_level" => "edit the setting and restart; a cluster's level never falls",
-        "peers" | "standby" => "edit the setting and restart, or run `nodesync member`",
+        "peers" => {
+            "list the other members under `peers` in its file, in place of any `join`; this \
+                    needs no restart"
+        }
+        "standby" => "edit the setting and restart, or run `nodesync member`",
         "maxclients" => "edit the file, or restart the node with a higher limit on open files",
         _ => "edit the file, or restart the node to apply it",
     }

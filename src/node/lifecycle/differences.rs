@@ -4,11 +4,13 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-use nodesync_base::types::{AclFile, Encryption, EvictionPolicies, Metadata, NodeId, Users, size};
+use nodesync_base::types::{
+    AclFile, Encryption, EvictionPolicies, Members, Metadata, NodeId, Users, size,
+};
 use nodesync_protocol::Parameters;
 
 use super::declared_users;
-use crate::config::GivenSettings;
+use crate::config::{GivenSettings, PeerAddress};
 use crate::state::declarations::{ENCRYPT_TO, POLICY};
 use crate::state::shared::Shared;
 
@@ -45,7 +47,9 @@ pub fn from_files(shared: &Shared, written: &GivenSettings) -> Differences {
         };
         (running != now).then(|| (name.clone(), text))
     };
-    started.values.keys().chain(written.values.keys()).filter_map(differ).collect()
+    // Only an empty node goes by these two. `from_cluster` compares them with the members.
+    let names = started.values.keys().chain(written.values.keys());
+    names.filter(|name| !["peers", "join"].contains(&name.as_str())).filter_map(differ).collect()
 }
 
 /// The settings for which the log has other values.
@@ -72,11 +76,8 @@ pub fn from_cluster(shared: &Shared, written: &GivenSettings) -> Differences {
         compare("feature-level", core.level().to_string(), config.level_max.to_string());
     }
     let members = core.latest_members();
-    // Members that have joined later need not be listed.
-    let is_stranger = |id: &NodeId| members.ids().all(|member| member != *id);
-    if written.is_in_file("peers") && config.members().iter().any(is_stranger) {
-        let list = |ids: Vec<NodeId>| Vec::from_iter(ids.iter().map(NodeId::to_string)).join(" ");
-        compare("peers", list(members.ids().collect()), list(config.members()));
+    if let Some((running, own)) = stale_peers(shared.id, &members, written) {
+        compare("peers", running, own);
     }
     if config.joins_as_standby && members.is_voter(shared.id) && !core.is_standby() {
         compare("standby", "no".into(), "yes".into());
@@ -94,6 +95,27 @@ pub fn from_cluster(shared: &Shared, written: &GivenSettings) -> Differences {
         );
     }
     found
+}
+
+/// The members and the ids in a configuration file, if an empty directory with that file could not
+/// meet these members, or could found a cluster without some of them.
+fn stale_peers(id: NodeId, members: &Members, written: &GivenSettings) -> Option<(String, String)> {
+    let peers = written.values.get("peers");
+    let is_from_file = peers.is_none_or(|given| given.file.is_some());
+    // A standby needs `join`. A voter with it depends on one address, which may be gone by then.
+    let join = written.values.get("join");
+    let may_join = join.is_some_and(|given| given.file.is_none() || !members.is_voter(id));
+    if written.files.configuration.is_empty() || !is_from_file || may_join {
+        return None;
+    }
+    let peers = peers.into_iter().flat_map(|given| given.text.split([' ', ',']));
+    let peers = peers.filter_map(|peer| peer.parse::<PeerAddress>().ok());
+    let given: BTreeSet<NodeId> = peers.map(|peer| peer.id).chain([id]).collect();
+    // The voters need not name a standby.
+    let expected = members.ids().filter(|it| given.contains(it) || !members.is_demoted(*it));
+    let expected: BTreeSet<NodeId> = expected.collect();
+    let list = |ids: &BTreeSet<NodeId>| Vec::from_iter(ids.iter().map(NodeId::to_string)).join(" ");
+    (given != expected).then(|| (list(&expected), list(&given)))
 }
 
 /// The difference between the cluster's users and those that the node declares.

@@ -9,7 +9,7 @@
 //! | `directory` | decides what to do about data that is not the node's own |
 //! | `settings_watch` | the thread that declares settings to the cluster, and watches their files |
 //! | `differences` | compares running values with the files, and with the other members |
-//! | `join` | `--join`: asks a member of the cluster to add this node |
+//! | `join` | asks a member of the cluster to add this empty node |
 //! | `maintenance` | tells clients to connect to another node |
 
 mod crash_loop;

@@ -144,6 +144,35 @@ impl Recovery {
             trace,
         })
     }
+
+    /// True if the directory has no state, and has promised nothing.
+    pub fn is_empty(&self) -> bool {
+        self.recovered.hard.standing == Standing::Blank && !self.is_seed()
+    }
+
+    /// True if the directory was restored or recovered, and has yet to found its cluster.
+    pub fn is_seed(&self) -> bool {
+        self.recovered.hard.standing == Standing::Blank && self.recovered.snapshot.index > 0
+    }
+
+    /// Makes these peers and the node `id` the founders of an empty directory, in place of those of
+    /// an earlier start.
+    ///
+    /// # Errors
+    /// The identity cannot be written.
+    pub fn found_with(&mut self, id: NodeId, peers: &[PeerAddress]) -> Result<(), Fatal> {
+        assert!(self.is_empty(), "the founders of a cluster never change");
+        let mut founders = Vec::from_iter(peers.iter().map(|peer| peer.id).chain([id]));
+        founders.sort_unstable();
+        let peers = Vec::from_iter(peers.iter().map(PeerAddress::to_string));
+        if founders == self.founders && peers == self.data_dir.peers() {
+            return Ok(());
+        }
+        self.data_dir.note_founders(&founders);
+        self.data_dir.note_peers(peers);
+        self.founders = founders;
+        self.data_dir.claim().map_err(|error| data_dir_error(&error))
+    }
 }
 
 /// A node that has lost its whole log may learn from its peers, but never found an empty cluster.

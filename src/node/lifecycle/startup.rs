@@ -18,12 +18,13 @@ use nodesync_protocol::{
     ServerInfo, parse_renames,
 };
 use nodesync_raft::replica::detector::FailureDetector;
-use nodesync_raft::replica::{Alarm, Input, RepairInput, Replica, RoleName, Settings, Standing};
+use nodesync_raft::replica::{Alarm, Input, RepairInput, Replica, RoleName, Settings};
 use nodesync_raft::wal::PreloadMark;
 use nodesync_service::{Coalescer, CommandClassifier, Feed, RedisReplicas, Shell};
 use nodesync_store::Writer;
 use parking_lot::{Mutex, RwLock};
 
+use super::join::Entrance;
 use super::recovery::Recovery;
 use super::{crash_loop, declared_users, directory, join, settings_watch};
 use crate::clients::caches::Caches;
@@ -125,7 +126,8 @@ pub fn start_on(
         directory::note_unloaded(&config, &path);
     }
     let ((queues, queue_ends), (loops, idle_loops)) = (queues(), loops(&config)?);
-    let heard_members = let_in(&config, &certificates, &recovery)?;
+    let heard_members = let_in(&config, &certificates, &mut recovery)?;
+    let empty_directory = recovery.is_empty().then_some(recovery.incarnation);
     let clock = Clock::start();
     let (mut shell, groups_poll, groups) =
         shell(&config, heard_members, &memory, clock, &mut recovery)?;
@@ -182,6 +184,7 @@ pub fn start_on(
         cuts: Cuts::default(),
         link_threads: Mutex::default(),
         founders,
+        join_obstacle: Mutex::default(),
         member_changes: PendingMemberChanges::default(),
         clients,
         scripts,
@@ -222,6 +225,7 @@ pub fn start_on(
         web_listener,
         unix_socket,
         acl_file,
+        empty_directory,
         idle_loops,
         further_listeners,
         groups_poll,
@@ -318,6 +322,8 @@ struct Owned {
     web_listener: Option<TcpListener>,
     unix_socket: Option<UnixSocket>,
     acl_file: Option<AclFile>,
+    /// The incarnation of the directory, if it is empty.
+    empty_directory: Option<u64>,
     idle_loops: Vec<PollLoop>,
     further_listeners: Vec<TcpListener>,
     groups_poll: Poll,
@@ -425,6 +431,9 @@ fn spawn_all(
     threads.spawn("settings", move |shared| settings_watch::run(shared, owned.acl_file))?;
     if credentials::are_watched(shared) {
         threads.spawn("credentials", |shared| credentials::run(shared))?;
+    }
+    if let Some(directory) = owned.empty_directory {
+        threads.spawn("join", move |shared| join::run(shared, directory))?;
     }
     if shared.start_trace.is_active() {
         threads.spawn("start", move |shared| crash_loop::run(shared, last))?;
@@ -551,26 +560,28 @@ fn replica(
     Ok(replica)
 }
 
-/// With `--join`, asks the members to add this node. Returns the members.
+/// Gives an empty directory its peers, or with `--join` lets the cluster add it. Returns the
+/// members in that case.
 fn let_in(
     config: &Config,
     certificates: &Certificates,
-    recovery: &Recovery,
+    recovery: &mut Recovery,
 ) -> Result<Members, Fatal> {
-    let is_new = recovery.recovered.hard.standing == Standing::Blank;
-    // A recovered directory is blank too, but it has a state, and this node as its only founder.
-    let is_seed = recovery.recovered.snapshot.index > 0 && recovery.founders == [config.id];
     match &config.join {
-        Some(_) if is_new && is_seed => {
-            log::warn!(
-                target: "NodeSync",
-                "Ignoring --join: this directory was recovered or restored, and founds a cluster"
-            );
-            Ok(Members::default())
-        }
-        Some(at) if is_new => join::join(config, certificates, at, recovery.incarnation),
-        _ => Ok(Members::default()),
+        Some(_) if recovery.is_seed() => log::warn!(
+            target: "NodeSync",
+            "Ignoring --join: this directory was recovered or restored, and founds a cluster"
+        ),
+        _ if !recovery.is_empty() => {}
+        Some(at) => match join::enter(config, certificates, at, recovery.incarnation)? {
+            Entrance::Added(members) => return Ok(members),
+            Entrance::Listed(peers) => recovery.found_with(config.id, &peers)?,
+        },
+        // Without peers, an earlier start's list keeps the node from founding a cluster alone.
+        None if config.peers.is_empty() => {}
+        None => recovery.found_with(config.id, &config.peers)?,
     }
+    Ok(Members::default())
 }
 
 /// The number of loops that serve clients. The default is one for two cores, because the log, the

@@ -43,12 +43,12 @@ fn remedy(unusable: &Unusable) -> &'static str {
              or an empty one"
         }
         Unusable::Stray { .. } => {
-            "its directory was lost. Move the new one away, ask the cluster for `nodesync member \
-             replace`, and start this node with an empty directory and --join"
+            "its directory was lost. Move the new one away, and start this node with an empty one \
+             and its peers, or --join"
         }
         Unusable::Removed(_) => {
             "its directory is of no use any more. To let it in again, start it with an empty one \
-             and --join"
+             and its peers, or --join"
         }
         Unusable::Foreign { .. } => {
             "start this node with its own directory (--dir), or move this one away and start it \

@@ -630,6 +630,9 @@ fn raft(shared: &Shared, status: &Status, out: &mut String) {
     }
     let awaited = shared.server_info.awaited.ids();
     line(out, "raft_waits_for", awaited.as_deref().unwrap_or("none"));
+    if let Some(obstacle) = &*shared.join_obstacle.lock() {
+        line(out, "raft_join_obstacle", obstacle);
+    }
     let has_caught_up = yes_or_no(shared.has_caught_up(status));
     line(out, "raft_caught_up", has_caught_up);
     let quorum = yes_or_no(status.quorum);

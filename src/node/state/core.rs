@@ -27,8 +27,8 @@ use nodesync_base::types::{
 use nodesync_raft::replica::greeting::Objection;
 use nodesync_raft::replica::timeouts::Timeouts;
 use nodesync_raft::replica::{
-    Alarm, Envelope, Greeting, Input, JobNo, LogRead, MemoryPressure, Pull, RepairStatus, Status,
-    WalRecord,
+    Alarm, Envelope, Greeting, Input, JobNo, LogRead, MemoryPressure, Newcomer, Pull, RepairStatus,
+    Status, WalRecord,
 };
 use nodesync_service::groups::Facts;
 use nodesync_service::{
@@ -638,6 +638,16 @@ impl Core {
     /// The members that a node with an empty directory still waits to hear from.
     pub fn unanswered(&self) -> Vec<NodeId> {
         self.shell.lock().replica().unanswered()
+    }
+
+    /// True while this node has neither founded a cluster nor begun to catch up.
+    pub fn is_blank(&self) -> bool {
+        self.shell.lock().replica().is_blank()
+    }
+
+    /// The next step of this node, if it is empty and the cluster of its peers does not list it.
+    pub fn newcomer(&self) -> Option<Newcomer> {
+        self.shell.lock().replica().newcomer()
     }
 
     /// True if this node has no unfinished work.

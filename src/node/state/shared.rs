@@ -110,6 +110,8 @@ pub(crate) struct Shared {
     pub link_threads: Mutex<Vec<JoinHandle<()>>>,
     /// The members that the cluster was founded with.
     pub founders: Vec<NodeId>,
+    /// Why the cluster of this empty node's peers has not added it yet.
+    pub join_obstacle: Mutex<Option<String>>,
     /// The other members, as named by the latest command line that has any.
     pub named_peers: Vec<PeerAddress>,
     /// Changes of the members that clients wait for.

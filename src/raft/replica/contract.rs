@@ -114,6 +114,8 @@ pub enum Input {
     RolledBack(NodeId),
     /// This peer has turned this node away: it is no member any more.
     Removed(NodeId),
+    /// A member has answered this node's request to be added with this committed list.
+    Added(Box<Members>),
     /// A new link to this peer is up. Messages on the old link may be lost.
     LinkUp(NodeId),
     /// Everything up to and including this job is durable.

@@ -61,6 +61,7 @@ pub use dispatch::Replica;
 pub use evicted::{EvictedEntries, StoredEntries, StoredLog};
 pub use leadership::election_history::ELECTIONS_WINDOW;
 pub use log::LogRead;
+pub use members::newcomer::Newcomer;
 pub use members::state_fetch::RepairStatus;
 pub use members::{greeting, joining};
 pub use message::*;

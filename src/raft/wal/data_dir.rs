@@ -197,6 +197,12 @@ impl DataDir {
         self.file.founders()
     }
 
+    /// Notes other founders, to be written by the next write. Only a directory that has made no
+    /// promise may get them: a vote counts among the members of one list.
+    pub fn note_founders(&mut self, founders: &[NodeId]) {
+        self.file.set_founders(founders);
+    }
+
     /// Notes the addresses of the other members, one word each, to be written by the next write.
     pub fn note_peers(&mut self, peers: Vec<String>) {
         self.file.peers = peers;

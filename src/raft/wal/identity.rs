@@ -83,16 +83,20 @@ pub(super) enum Unusable {
     Damaged,
 }
 
+/// The ids in ascending order, separated by spaces.
+fn ascending(ids: &[NodeId]) -> String {
+    let mut ids = ids.to_vec();
+    ids.sort_unstable();
+    Vec::from_iter(ids.iter().map(NodeId::to_string)).join(" ")
+}
+
 impl IdentityFile {
     /// The file of a new directory, before its first start.
     pub fn new(identity: &Identity, incarnation: u64) -> IdentityFile {
-        let mut members = identity.members.clone();
-        members.sort_unstable();
-        let members: Vec<String> = members.iter().map(NodeId::to_string).collect();
         IdentityFile {
             format: format_at(Level::FIRST),
             cluster: identity.cluster.escape_debug().to_string(),
-            members: members.join(" "),
+            members: ascending(&identity.members),
             node: identity.node,
             peers: Vec::new(),
             incarnation,
@@ -116,6 +120,11 @@ impl IdentityFile {
     pub fn founders(&self) -> Vec<NodeId> {
         let ids = self.members.split_whitespace().filter_map(|id| id.parse().ok());
         ids.map(NodeId).collect()
+    }
+
+    /// Replaces the founders.
+    pub fn set_founders(&mut self, founders: &[NodeId]) {
+        self.members = ascending(founders);
     }
 
     /// True if no program can have run here that ignores the recorded range of segments.

@@ -63,6 +63,7 @@ impl Node<'_> {
         machine.ghosts.clear();
         machine.is_out = true;
         machine.founded = false;
+        (machine.named_members, machine.is_newcomer) = (None, false);
         machine.members = Members::default();
         self.oracle.elections.forget_voter(machine.id);
     }

@@ -64,7 +64,7 @@ impl Node<'_> {
         let settings = Settings {
             id,
             members: self.snapshot_members(&writer),
-            heard_members: self.oracle.members().clone(),
+            heard_members: self.heard_members(),
             boot,
             boots: self.machine.boots.clone(),
             directory: self.machine.incarnation,
@@ -164,7 +164,18 @@ impl Node<'_> {
         }
     }
 
+    /// The list that a start knows from `--join`. A node with peers learns it from their greetings.
+    fn heard_members(&self) -> Members {
+        match self.machine.named_members {
+            Some(_) => Members::default(),
+            None => self.oracle.members().clone(),
+        }
+    }
+
     fn founders(&self) -> Members {
+        if let Some(named) = &self.machine.named_members {
+            return named.clone();
+        }
         let founders = (0..self.peers.group_size()).take(self.plan.founders).map(id_of);
         Members::founders(&founders.collect::<Vec<_>>())
     }

@@ -55,6 +55,10 @@ pub struct SimNode {
     pub started_at: Now,
     /// No member, and without a process.
     pub is_out: bool,
+    /// The members in its settings, if it was started as a founder is, after the founding.
+    pub named_members: Option<Members>,
+    /// It runs with such settings, and has yet to begin catching up.
+    pub is_newcomer: bool,
     /// The role that operators give it in calm.
     pub duty: Duty,
     /// The members by its replica, at its latest step.

@@ -23,7 +23,7 @@ fn members(client: &mut Resp) -> (Vec<u16>, Vec<u16>) {
 }
 
 #[track_caller]
-fn wait_for_voters(node: &Node, expected: &[u16]) {
+pub(super) fn wait_for_voters(node: &Node, expected: &[u16]) {
     let mut client = node.resp();
     let what = format!("{} sees {expected:?} vote", node.port);
     eventually(&what, SOON, || {

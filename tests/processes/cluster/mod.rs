@@ -4,6 +4,7 @@ mod addresses;
 mod directories;
 mod disk_full;
 mod doors;
+mod empty_nodes;
 mod links;
 mod long_values;
 mod maintenance;

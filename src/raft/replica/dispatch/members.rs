@@ -11,7 +11,7 @@ use super::Replica;
 use crate::replica::members::greeting::Objection;
 use crate::replica::members::joining::Joining;
 use crate::replica::members::member_changes::{ChangePlanner, ListVerdict};
-use crate::replica::{Cause, Effects, Event, Greeting, Standing, Unusable};
+use crate::replica::{Cause, Effects, Event, Greeting, Newcomer, Standing, Unusable};
 
 impl Replica {
     pub(super) fn planner(&self) -> ChangePlanner<'_> {
@@ -119,6 +119,16 @@ impl Replica {
         Greeting::own(&self.raft, &self.settings)
     }
 
+    /// True while this node has neither founded a cluster nor begun to catch up.
+    pub fn is_blank(&self) -> bool {
+        self.raft.hard().standing == Standing::Blank
+    }
+
+    /// The next step of this node, if it is empty and the cluster of its peers does not list it.
+    pub fn newcomer(&self) -> Option<Newcomer> {
+        Newcomer::of(&self.raft, &self.greetings)
+    }
+
     /// The reason for turning `peer` away, if there is one. The two exchange no message until a
     /// greeting was accepted and stepped as `Input::Greeted`.
     pub fn objection(&self, peer: NodeId, greeting: &Greeting) -> Option<Objection> {
@@ -157,7 +167,7 @@ impl Replica {
     /// At each heartbeat: lets a blank node in, if the committed list shows that it needs no
     /// answers.
     pub(super) fn join_by_list(&mut self, now: Now, effects: &mut Effects) {
-        if self.raft.hard().standing != Standing::Blank {
+        if !self.is_blank() {
             return;
         }
         if self.joining.join_as_newcomer(now, &mut self.raft, effects) {

@@ -202,6 +202,7 @@ impl Replica {
                 greetings.meet_foreigner(peer, founding, counts_on_us, raft, peers, effects);
             }
             Input::RolledBack(peer) => self.rolled_back(now, peer, effects),
+            Input::Added(members) => self.raft.hear_members(&members),
             Input::Removed(peer) => self.removed(peer, effects),
             Input::LinkUp(peer) => self.link_up(now, peer, effects),
             Input::Persisted(job) => self.persisted(now, job, effects),

@@ -289,6 +289,11 @@ impl Greetings {
         (met != known).then_some(met)
     }
 
+    /// The greetings from founded clusters, while this node does not know which one is its own.
+    pub fn early(&self) -> &BTreeMap<NodeId, Greeting> {
+        &self.early
+    }
+
     /// The clusters of the peers that have greeted before this node has learnt its own.
     pub fn early_foundings(&self) -> Vec<(NodeId, Founding)> {
         self.early.iter().filter_map(|(peer, it)| Some((*peer, it.founding?))).collect()

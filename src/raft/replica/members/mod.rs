@@ -7,6 +7,7 @@
 //! |---|---|
 //! | [`greeting`] | finds foreign directories and older copies |
 //! | [`joining`] | lets an empty directory found the cluster, or catch up |
+//! | `newcomer` | decides when an empty node asks the cluster of its peers to add it |
 //! | `restart` | names the entries that a started node applies before it serves clients |
 //! | `member_changes` | plans and checks the changes of the list |
 //! | `standby` | follows this node's demotion and promotion |
@@ -15,6 +16,7 @@
 pub mod greeting;
 pub mod joining;
 pub mod member_changes;
+pub mod newcomer;
 pub mod restart;
 pub mod standby;
 pub mod state_fetch;
