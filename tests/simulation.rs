@@ -269,8 +269,9 @@ fn a_fatal_script_ends_only_the_leader() {
 
 #[test]
 fn an_archive_that_fails_restores_each_state_that_it_offers() {
-    let paths: [Path; 2] = [
+    let paths: [Path; 3] = [
         ("an outage has left a gap", |c| c.archive_gaps),
+        ("a retention lock has refused a call", |c| c.archive_refusals),
         ("old entries have expired", |c| c.archive_expiries),
     ];
     take_paths("archive", &paths);

@@ -131,6 +131,8 @@ pub struct Coverage {
     pub archive_gaps: u64,
     /// Restores from an archive whose first entries have expired.
     pub archive_expiries: u64,
+    /// Deletions and writes that the retention lock of an archive has refused.
+    pub archive_refusals: u64,
     /// Claims of keys for scripts, once for each node that applies one.
     pub claims: u64,
     /// Rounds that a leader has taken from a follower.

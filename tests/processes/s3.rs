@@ -28,6 +28,7 @@ fn check_contract(store: &dyn ObjectStore) {
         for after in ["", "a-1", "a/1", "a/11", "a/b/3", "b"] {
             let wanted = all.into_iter().filter(|name| name.starts_with(prefix) && *name > after);
             assert_eq!(names(store, prefix, after), wanted.collect::<Vec<_>>(), "{prefix} {after}");
+            assert_eq!(store.first_names(prefix, after).unwrap(), names(store, prefix, after));
         }
     }
     assert_eq!(store.list_between("a", "a/1", "a/b/3").unwrap(), store.list("a/2", "").unwrap());
@@ -78,6 +79,7 @@ fn a_listing_of_minio_goes_beyond_one_page() {
     let all: Vec<_> = (0..1_010).map(|number| format!("{number:04}")).collect();
     all.iter().for_each(|name| store.put(name, &mut &b""[..]).unwrap());
     assert_eq!(names(&*store, "", "0002"), all[3..]);
+    assert_eq!(store.first_names("", "0002").unwrap(), all[3..1_003]);
     assert_eq!(store.children("").unwrap(), all);
 }
 

@@ -35,6 +35,8 @@ const OBJECT_BYTES: (u64, u64) = (1 << 20, 8 << 20);
 pub fn run_entries(shared: &Shared, archive: &Archive) {
     let Some(mut member) = Member::await_founding(shared) else { return };
     let mut uploader = EntryUploader::new(member.folder(archive), schedule(shared, archive));
+    // A new cluster would overwrite its head before it has its level, which a locked store refuses.
+    while shared.core.awaits_level() && !shared.stop.wait_for(PAUSE) {}
     let (waiter, mut is_stopping) = (Arc::<Waiter>::default(), false);
     // The log of a node that has failed may be wrong.
     while !shared.stop.is_set() && !shared.stop.has_failed() {
@@ -111,6 +113,9 @@ fn publish(shared: &Shared, archive: &Archive, change: &dyn Fn(&mut ArchiveProgr
     let (old, new) = (old.snapshots, new.snapshots);
     if let Some((_, loss)) = new.loss.as_ref().filter(|_| new.loss != old.loss) {
         log::error!(target: "FAILURE", "The archive needs a new snapshot: {loss}");
+    }
+    if let (None, Some(reason)) = (old.refused_deletion, new.refused_deletion) {
+        log::warn!(target: "NodeSync", "Expired objects stay in the archive for now: {reason}");
     }
     if let Some(name) = new.newest.filter(|it| it.node == shared.id && old.newest != new.newest) {
         log::info!(target: "NodeSync", "The archive has the snapshot at index {}", name.index);

@@ -16,7 +16,7 @@ use nodesync_storage::archive::{LogFolder, Recipients};
 use nodesync_store::Store;
 
 use super::handle::Node;
-use crate::oracle::archive::check_archived_entries;
+use crate::oracle::archive::{check_archived_entries, check_errors};
 use crate::state::archive::ArchiveThreads;
 use crate::state::node::SimNode;
 use crate::state::{LoopInbox, SimDisk, SimEvent};
@@ -119,6 +119,7 @@ impl Node<'_> {
         let is_down =
             self.scheduler.now() < archive.outage.0 && archive.outage.1.is_none_or(|it| it == node);
         archive.objects.set_down(is_down && !self.nemesis.is_calm());
+        archive.objects.set_lock(self.scheduler.now(), archive.lock);
         archive.objects.set_failures(
             rng.bits(),
             if self.nemesis.is_calm() { 0 } else { archive.failure_percent },
@@ -171,6 +172,7 @@ impl Node<'_> {
         archive.has_reported_gap |= head.is_some_and(|head| head.gap_time.is_some())
             || threads.snapshots.progress().loss.is_some();
         let inputs = member.inputs;
+        self.journal.check(check_errors(threads));
         if has_uploaded {
             archive.log = Some(log);
             let after = before.map_or(0, |head| head.last);

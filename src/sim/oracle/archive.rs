@@ -1,5 +1,6 @@
 //! The promises of the archive: it holds only committed entries, a restore gives the state that the
-//! nodes had, retention leaves the recent states, and no gap goes unreported.
+//! nodes had, retention leaves the recent states, no gap goes unreported, and a retention lock
+//! fails nothing.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -8,6 +9,7 @@ use nodesync_base::clock::Now;
 use nodesync_base::rng::Rng;
 use nodesync_base::types::Index;
 use nodesync_storage::archive::{Catalog, Span};
+use nodesync_storage::testing::SimObjects;
 use nodesync_storage::testing::restore::restored_digest;
 use nodesync_store::Writer;
 
@@ -16,7 +18,7 @@ use super::states::StateHistory;
 use crate::features::Feature;
 use crate::journal::Checked;
 use crate::report::Coverage;
-use crate::state::archive::SimArchive;
+use crate::state::archive::{ArchiveThreads, SimArchive};
 use crate::state::clock::SKEW_MICROS;
 
 const KEEPS: &str = "the archive keeps each state for its retention";
@@ -101,6 +103,11 @@ impl ArchiveHistory {
     pub fn check_final(&self, archive: &SimArchive, coverage: &mut Coverage) -> Checked {
         let Some(catalog) = archive.catalog() else { return Ok(()) };
         self.check_restore(&catalog, catalog.last(), coverage)?;
+        coverage.archive_refusals += archive.objects.refusals();
+        // Retention that a lock has stopped halfway must have left the older snapshots whole.
+        for snapshot in &catalog.snapshots {
+            self.check_restore(&catalog, snapshot.index, coverage)?;
+        }
         if has_gap(&catalog) && !archive.has_reported_gap {
             return Err(("a gap in the archive is reported", format!("{:?}", catalog.spans())));
         }
@@ -128,6 +135,16 @@ pub fn check_archived_entries(
         }
     }
     Ok(())
+}
+
+/// The store's lock makes neither uploader fail.
+pub fn check_errors(threads: &ArchiveThreads) -> Checked {
+    let snapshots = threads.snapshots.progress().error;
+    let mut errors = threads.entries.error().into_iter().chain(snapshots.as_deref());
+    match errors.find(|error| error.ends_with(SimObjects::LOCKED)) {
+        Some(error) => Err(("a retention lock fails no archive", error.into())),
+        None => Ok(()),
+    }
 }
 
 fn holds(span: &Span, index: Index) -> bool {

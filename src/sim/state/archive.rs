@@ -21,6 +21,8 @@ pub struct SimArchive {
     pub schedule: Schedule,
     /// The share of calls that fail before the calm, in percent.
     pub failure_percent: u64,
+    /// The period of its retention lock. Half of all archives have none.
+    pub lock: Duration,
     /// The end of the latest outage, and its node. Without a node it concerns all.
     pub outage: (Now, Option<usize>),
     /// The id of the log, once a node has uploaded anything.
@@ -42,6 +44,8 @@ impl SimArchive {
             objects: SimObjects::default(),
             schedule,
             failure_percent: 5 * rng.below(3),
+            // Locks that end before the retention, soon after it, and never.
+            lock: schedule.keep / 2 * [0, 0, 0, 1, 3, 1_000][rng.below(6) as usize],
             rng,
             outage: (Now(0), None),
             log: None,

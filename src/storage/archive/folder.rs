@@ -16,7 +16,7 @@ use super::format::{self, Encoding, FileList, Preamble, StoredHead};
 use super::names::{
     self, ENTRIES, EntriesName, HEADS, NOTES, Note, PieceName, SNAPSHOTS, SnapshotName,
 };
-use super::objects::{Object, ObjectStore};
+use super::objects::{Object, ObjectStore, PAGE_NAMES, is_refusal};
 use super::payload;
 
 /// The folder of one log in an archive.
@@ -50,13 +50,41 @@ impl LogFolder {
 
     /// The progress of the log's archive.
     pub fn head(&self) -> io::Result<StoredHead> {
-        self.head_at(self.list_heads(0)?.pop().unwrap_or(0))
+        self.head_at(self.newest_head(0)?.unwrap_or(0))
     }
 
     /// The numbers of the heads from `first` on, ascending. Number 0 is never among them.
     pub fn list_heads(&self, first: u64) -> io::Result<Vec<u64>> {
         let objects = self.list(HEADS, first.saturating_sub(1)..u64::MAX)?;
-        Ok(objects.iter().filter_map(|it| it.name.rsplit_once('/')?.1.parse().ok()).collect())
+        Ok(objects.iter().filter_map(|it| names::head_number(&it.name)).collect())
+    }
+
+    /// The first page of [`LogFolder::list_heads`], and whether it is full.
+    pub(super) fn first_heads(&self, first: u64) -> io::Result<(Vec<u64>, bool)> {
+        let after = names::at_index(self.log, HEADS, first.saturating_sub(1));
+        let page = self.store.first_names(&names::in_log(self.log, HEADS), &after)?;
+        Ok((
+            page.iter().filter_map(|it| names::head_number(it)).collect(),
+            page.len() == PAGE_NAMES,
+        ))
+    }
+
+    /// The last of [`LogFolder::list_heads`]. A retention lock keeps millions of them.
+    pub(super) fn newest_head(&self, first: u64) -> io::Result<Option<u64>> {
+        let (mut page, is_full) = self.first_heads(first)?;
+        if !is_full {
+            return Ok(page.pop());
+        }
+        // The numbers are successive, so an exponential search skips all but the last page.
+        let (mut found, mut step) = (page.pop().unwrap_or(first), PAGE_NAMES as u64);
+        while step >= PAGE_NAMES as u64 {
+            if self.exists(&names::head(self.log, found + step))? {
+                (found, step) = (found + step, 2 * step);
+            } else {
+                step /= 2;
+            }
+        }
+        Ok(self.list_heads(found)?.pop())
     }
 
     pub(super) fn head_at(&self, number: u64) -> io::Result<StoredHead> {
@@ -131,9 +159,12 @@ impl LogFolder {
             time: entries.iter().filter_map(format::entry_time).max().unwrap_or(earlier),
             checksum: sealed.checksum,
         };
-        let mut upload = self.store.create(&name.path(self.log))?;
-        self.encode(self.encoding(), &sealed.parts, &mut upload)?;
-        upload.finish().map(|()| name)
+        let path = name.path(self.log);
+        match self.write(&path, &|out| self.encode(self.encoding(), &sealed.parts, out)) {
+            // As in `put`. Encryption gives other bytes each time, but the name has their checksum.
+            Err(error) if is_refusal(&error) && self.exists(&path)? => Ok(name),
+            written => written.map(|()| name),
+        }
     }
 
     /// Completes a snapshot whose pieces are uploaded.
@@ -142,9 +173,30 @@ impl LogFolder {
     }
 
     pub(super) fn put(&self, path: &str, parts: &[Bytes]) -> io::Result<()> {
+        let is_stored = || Ok::<_, io::Error>(self.store.read(path)? == parts.concat());
+        match self.write(path, &|out| parts.iter().try_for_each(|part| out.write_all(part))) {
+            // A locked object cannot be replaced. Another member has written it, or an attempt
+            // whose reply was lost.
+            Err(error) if is_refusal(&error) && self.exists(path)? && is_stored()? => Ok(()),
+            written => written,
+        }
+    }
+
+    fn write(
+        &self,
+        path: &str,
+        fill: &dyn Fn(&mut dyn io::Write) -> io::Result<()>,
+    ) -> io::Result<()> {
         let mut upload = self.store.create(path)?;
-        parts.iter().try_for_each(|part| upload.write_all(part))?;
+        fill(&mut upload)?;
         upload.finish()
+    }
+
+    fn exists(&self, path: &str) -> io::Result<bool> {
+        match self.store.get(path, 0) {
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(false),
+            opened => opened.map(|_| true),
+        }
     }
 
     /// The objects of one kind whose names have these indexes.

@@ -15,6 +15,11 @@ pub(super) fn head(log: u64, number: u64) -> String {
     if number == 0 { in_log(log, "head") } else { at_index(log, HEADS, number) }
 }
 
+/// The number in the whole name of a head.
+pub(super) fn head_number(path: &str) -> Option<u64> {
+    path.rsplit_once('/')?.1.parse().ok()
+}
+
 /// The whole name of an object of this log, or a prefix of such names.
 pub(super) fn in_log(log: u64, name: &str) -> String {
     format!("{log:016x}/{name}")

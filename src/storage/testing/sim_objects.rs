@@ -3,13 +3,15 @@
 use std::collections::BTreeMap;
 use std::io::{self, Cursor, ErrorKind, Read, Write};
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
+use nodesync_base::clock::Now;
 use nodesync_base::rng::Rng;
 use nodesync_base::types::UnixTime;
 use parking_lot::Mutex;
 
-use crate::archive::objects::{Object, ObjectStore, Upload};
+use crate::archive::objects::{Object, ObjectStore, PAGE_NAMES, Upload};
 
 /// A simulated object store. Clones share the objects and the faults.
 #[derive(Clone, Debug, Default)]
@@ -26,9 +28,21 @@ struct State {
     writes: BTreeMap<String, usize>,
     /// Writes to names with this part fail.
     refused: Option<&'static str>,
+    /// The present, and the period of the retention lock.
+    now: Now,
+    lock: Duration,
+    /// The end of the lock on each object.
+    locked_until: BTreeMap<String, Now>,
+    /// The calls that the lock has refused.
+    refusals: u64,
+    /// The names that listings have returned.
+    listed_names: usize,
 }
 
 impl SimObjects {
+    /// The end of the error of a call that the lock refuses.
+    pub const LOCKED: &str = "it is locked";
+
     /// Begins or ends an outage, in which each call fails without an effect.
     pub fn set_down(&self, is_down: bool) {
         self.0.lock().is_down = is_down;
@@ -60,6 +74,62 @@ impl SimObjects {
     /// Refuses writes to the names that have this part.
     pub fn refuse(&self, part: Option<&'static str>) {
         self.0.lock().refused = part;
+    }
+
+    /// Sets the time. New objects can be neither deleted nor replaced for the period `lock`.
+    pub fn set_lock(&self, now: Now, lock: Duration) {
+        let mut state = self.0.lock();
+        (state.now, state.lock) = (now, lock);
+    }
+
+    /// The number of calls that the lock has refused.
+    pub fn refusals(&self) -> u64 {
+        self.0.lock().refusals
+    }
+
+    /// The number of names in all listings since the previous call.
+    pub fn take_listed_names(&self) -> usize {
+        std::mem::take(&mut self.0.lock().listed_names)
+    }
+
+    /// A call that the lock on this object refuses.
+    fn change(&self, name: &str, effect: impl FnOnce(&mut State)) -> io::Result<()> {
+        self.call(name, |state| {
+            if state.locked_until.get(name).is_some_and(|end| state.now < *end) {
+                state.refusals += 1;
+                return Err(io::Error::new(
+                    ErrorKind::PermissionDenied,
+                    format!("{name}: {}", Self::LOCKED),
+                ));
+            }
+            effect(state);
+            Ok(())
+        })?
+    }
+
+    /// At most `count` objects of a listing.
+    fn page(
+        &self,
+        prefix: &str,
+        after: &str,
+        before: &str,
+        count: usize,
+    ) -> io::Result<Vec<Object>> {
+        self.call(prefix, |state| {
+            let onward = state.objects.range(prefix.max(after).to_owned()..);
+            let objects: Vec<Object> = onward
+                .take_while(|(name, _)| name.starts_with(prefix) && name.as_str() < before)
+                .filter(|(name, _)| name.as_str() > after)
+                .take(count)
+                .map(|(name, bytes)| Object {
+                    name: name.clone(),
+                    len: bytes.len() as u64,
+                    modified: UnixTime(0),
+                })
+                .collect();
+            state.listed_names += objects.len();
+            objects
+        })
     }
 
     fn call<T>(&self, name: &str, effect: impl FnOnce(&mut State) -> T) -> io::Result<T> {
@@ -101,18 +171,12 @@ impl ObjectStore for SimObjects {
     }
 
     fn list_between(&self, prefix: &str, after: &str, before: &str) -> io::Result<Vec<Object>> {
-        self.call(prefix, |state| {
-            let onward = state.objects.range(prefix.max(after).to_owned()..);
-            onward
-                .take_while(|(name, _)| name.starts_with(prefix) && name.as_str() < before)
-                .filter(|(name, _)| name.as_str() > after)
-                .map(|(name, bytes)| Object {
-                    name: name.clone(),
-                    len: bytes.len() as u64,
-                    modified: UnixTime(0),
-                })
-                .collect()
-        })
+        self.page(prefix, after, before, usize::MAX)
+    }
+
+    fn first_names(&self, prefix: &str, after: &str) -> io::Result<Vec<String>> {
+        let objects = self.page(prefix, after, &char::MAX.to_string(), PAGE_NAMES)?;
+        Ok(objects.into_iter().map(|object| object.name).collect())
     }
 
     fn children(&self, folder: &str) -> io::Result<Vec<String>> {
@@ -125,7 +189,7 @@ impl ObjectStore for SimObjects {
     }
 
     fn delete(&self, name: &str) -> io::Result<()> {
-        self.call(name, |state| _ = state.objects.remove(name))
+        self.change(name, |state| _ = state.objects.remove(name))
     }
 }
 
@@ -151,7 +215,11 @@ impl Upload for SimUpload<'_> {
         if store.0.lock().refused.is_some_and(|part| name.contains(part)) {
             return Err(store.error(&name, ErrorKind::PermissionDenied));
         }
-        store.call(&name, |state| {
+        store.change(&name, |state| {
+            // A locked store needs feature level 10, but simulated clusters may begin below it.
+            if !name.ends_with("/head") {
+                state.locked_until.insert(name.clone(), state.now + state.lock);
+            }
             *state.writes.entry(name.clone()).or_default() += 1;
             state.uploaded_bytes += bytes.len() as u64;
             state.objects.insert(name.clone(), bytes.into());

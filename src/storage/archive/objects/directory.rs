@@ -1,5 +1,7 @@
 //! An object store in a directory. Several nodes may share it, also over a network.
 
+use std::cell::RefCell;
+use std::collections::BTreeSet;
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, ErrorKind, Read, Seek, SeekFrom, Write};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
@@ -8,7 +10,7 @@ use std::path::{Path, PathBuf};
 use nodesync_base::types::UnixTime;
 use nodesync_raft::wal::naming;
 
-use super::store::{Object, ObjectStore, Upload, check_name};
+use super::store::{Object, ObjectStore, PAGE_NAMES, Upload, check_name, is_refusal};
 
 /// The end of the name of an unfinished upload.
 const UNFINISHED: &str = ".part";
@@ -134,6 +136,22 @@ impl ObjectStore for Directory {
         self.walk(prefix, &|name| after < name && name < before && !name.ends_with(UNFINISHED))
     }
 
+    fn first_names(&self, prefix: &str, after: &str) -> io::Result<Vec<String>> {
+        // A directory has no order, so keep the lowest names while all pass by.
+        let lowest = RefCell::new(BTreeSet::new());
+        self.walk(prefix, &|name| {
+            let mut lowest = lowest.borrow_mut();
+            if after < name && !name.ends_with(UNFINISHED) {
+                lowest.insert(name.to_owned());
+            }
+            if lowest.len() > PAGE_NAMES {
+                lowest.pop_last();
+            }
+            false
+        })?;
+        Ok(lowest.into_inner().into_iter().collect())
+    }
+
     fn children(&self, folder: &str) -> io::Result<Vec<String>> {
         self.entries(folder, &|name| !name.ends_with(UNFINISHED))
     }
@@ -175,7 +193,14 @@ impl Write for FileUpload {
 
 impl Upload for FileUpload {
     fn finish(self: Box<Self>) -> io::Result<()> {
-        let renamed = self.file.sync_all().and_then(|()| fs::rename(&self.part, &self.path));
+        let rename = || match fs::rename(&self.part, &self.path) {
+            // An append-only directory (`chattr +a`) gives up no name, but takes a second one.
+            Err(error) if is_refusal(&error) => {
+                fs::hard_link(&self.part, &self.path).or(Err(error))
+            }
+            renamed => renamed,
+        };
+        let renamed = self.file.sync_all().and_then(|()| rename());
         let synced = renamed.and_then(|()| sync_parent(&self.path));
         synced.map_err(|error| naming(&self.path, error))
     }
@@ -183,7 +208,7 @@ impl Upload for FileUpload {
 
 impl Drop for FileUpload {
     fn drop(&mut self) {
-        // After `finish` no file has this name.
+        // After a rename no file has this name.
         let _ = fs::remove_file(&self.part);
     }
 }

@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 #[cfg(feature = "s3")]
 pub use s3::S3;
-pub use store::{Interrupt, Object, ObjectStore, Upload};
+pub use store::{Interrupt, Object, ObjectStore, PAGE_NAMES, Upload, is_refusal};
 
 /// True if the location is in S3.
 pub fn is_s3(location: &Path) -> bool {

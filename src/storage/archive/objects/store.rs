@@ -8,6 +8,9 @@ use nodesync_base::types::UnixTime;
 /// Returns true once a store should stop waiting for the network. Its calls then fail promptly.
 pub type Interrupt = Arc<dyn Fn() -> bool + Send + Sync>;
 
+/// The number of names in a full page of a listing, as in S3.
+pub const PAGE_NAMES: usize = 1_000;
+
 /// An object in a listing.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Object {
@@ -23,7 +26,8 @@ pub struct Object {
 ///
 /// A name is a relative path with `/` between its components, and does not end in `.part`. Calls
 /// block. Each error begins with [`ObjectStore::locate`] of its object. A failed write or deletion
-/// may have taken effect all the same.
+/// may have taken effect all the same. A store with a retention lock [refuses](is_refusal) to
+/// delete or replace an object until that is old enough.
 pub trait ObjectStore: Send + Sync {
     /// The path or URL of an object, for messages. The empty name gives that of the store.
     fn locate(&self, name: &str) -> String;
@@ -64,6 +68,9 @@ pub trait ObjectStore: Send + Sync {
     /// memory.
     fn list_between(&self, prefix: &str, after: &str, before: &str) -> io::Result<Vec<Object>>;
 
+    /// The first [`PAGE_NAMES`] names of [`ObjectStore::list`]. Later ones take no memory.
+    fn first_names(&self, prefix: &str, after: &str) -> io::Result<Vec<String>>;
+
     /// The sorted names of the objects and folders directly in `folder`, which is empty or ends in
     /// `/`. They lack that prefix, and those of folders end in `/`. A folder may be empty.
     fn children(&self, folder: &str) -> io::Result<Vec<String>>;
@@ -82,6 +89,11 @@ pub trait ObjectStore: Send + Sync {
 pub trait Upload: Write {
     /// Makes the object durable and visible. It replaces one of the same name.
     fn finish(self: Box<Self>) -> io::Result<()>;
+}
+
+/// True if the store forbids the call, so that repeating it soon is of no use.
+pub fn is_refusal(error: &io::Error) -> bool {
+    matches!(error.kind(), ErrorKind::PermissionDenied | ErrorKind::ReadOnlyFilesystem)
 }
 
 /// Refuses a name that would lead out of the store. Names also come from archived manifests.

@@ -388,8 +388,10 @@ impl EntryUploader {
         local: &mut dyn LocalData,
     ) -> io::Result<Next> {
         let is_idle = head.last >= view.commit && self.head.is_some_and(|it| it.last == head.last);
-        self.heads.put(&self.folder, head, is_idle)?;
-        self.learn(head, view, local);
+        let stored = self.heads.put(&self.folder, head, is_idle)?;
+        self.learn(stored, view, local);
+        // The head of another member may show less, so begin the next round at once.
+        self.has_backlog |= stored != head;
         Ok(if self.has_backlog { Next::Step } else { Next::Pause })
     }
 }

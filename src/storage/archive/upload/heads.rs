@@ -11,6 +11,7 @@ use super::audit::unless_lost;
 use super::member::Schedule;
 use crate::archive::folder::LogFolder;
 use crate::archive::format::{Head, StoredHead};
+use crate::archive::objects::is_refusal;
 
 /// The rounds between two listings, which find lost and overwritten heads.
 pub(super) const LIST_ROUNDS: u32 = 60;
@@ -36,8 +37,8 @@ impl HeadCursor {
         }
         // This fails if the whole directory or bucket is missing.
         if is_listing_due || self.is_numbered(folder) {
-            self.number = match folder.list_heads(self.number)?.pop() {
-                None if self.number > 0 => folder.list_heads(0)?.pop().unwrap_or(0),
+            self.number = match folder.newest_head(self.number)? {
+                None if self.number > 0 => folder.newest_head(0)?.unwrap_or(0),
                 newest => newest.unwrap_or(0),
             };
             self.next_listing = now + LIST_ROUNDS * schedule.round;
@@ -75,12 +76,18 @@ impl HeadCursor {
         self.number > 0 || folder.level.rules().has_numbered_heads
     }
 
-    /// Writes the next head.
-    pub fn put(&mut self, folder: &LogFolder, head: Head, is_idle: bool) -> io::Result<()> {
+    /// Writes the next head. Returns the one that the archive has now.
+    pub fn put(&mut self, folder: &LogFolder, head: Head, is_idle: bool) -> io::Result<Head> {
         let number = self.number + u64::from(self.is_numbered(folder));
-        let stored = StoredHead { head, number, is_idle: is_idle && number > 0 };
-        folder.put_head(&stored)?;
+        let own = StoredHead { head, number, is_idle: is_idle && number > 0 };
+        let stored = match folder.put_head(&own) {
+            // Another member has taken this number, and a retention lock keeps its head.
+            Err(error) if is_refusal(&error) && number > 0 => {
+                unless_lost(folder.head_at(number))?.ok_or(error)?
+            }
+            written => written.map(|()| own)?,
+        };
         (self.stored, self.number) = (Some(stored), number);
-        Ok(())
+        Ok(stored.head)
     }
 }

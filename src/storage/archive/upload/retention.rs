@@ -6,9 +6,13 @@
 //!
 //! A wall clock alone never makes a snapshot old, because one that is ahead would delete all
 //! history. Either the monotonic clock proves the age, or the number of later snapshots does.
+//!
+//! A store may refuse a deletion, because the object is locked or the member lacks the right. That
+//! is no failure. Objects of one kind go oldest first, so the rest of that kind waits as well.
 
 use std::collections::VecDeque;
 use std::io;
+use std::ops::Range;
 
 use nodesync_base::clock::Now;
 use nodesync_base::types::{Index, UnixTime};
@@ -18,6 +22,7 @@ use super::heads::LIST_ROUNDS;
 use super::member::{MemberView, Schedule};
 use crate::archive::folder::LogFolder;
 use crate::archive::names::{self, ENTRIES, EntriesName, PIECES, SnapshotName};
+use crate::archive::objects::is_refusal;
 
 /// An unfinished upload of this age belongs to no living process.
 const UNFINISHED_MS_MAX: u64 = 24 * 3_600_000;
@@ -32,19 +37,100 @@ pub(super) struct Retention {
     seen: VecDeque<(Now, Index)>,
     /// The heads before this number may go from this moment on.
     outdated_heads: (u64, Now),
-    /// The base of the latest deletions.
+    /// The base of the latest deletions, unless one was refused.
     base: Index,
-    /// The objects to delete. Snapshots come first, so that no listed one lacks its pieces.
-    doomed: VecDeque<String>,
+    /// After a refusal, the history stays until this moment.
+    history_due: Now,
+    /// The deletions to do, the next one first.
+    tasks: VecDeque<Task>,
+    /// This member has deleted the heads before this number.
+    first_head: u64,
+    /// The latest refusal, until the store has taken all deletions again.
+    pub refusal: Option<String>,
+}
+
+/// Objects of one kind that are to be deleted, oldest first.
+enum Task {
+    /// The snapshots before this base. They go first, so that no listed one lacks its pieces.
+    Snapshots(VecDeque<SnapshotName>, Index),
+    /// Entries, or pieces.
+    Objects(VecDeque<String>),
+    /// The unfinished uploads before this time.
+    Unfinished(UnixTime),
+    /// The listed heads, and the numbers that are yet to be listed.
+    Heads(VecDeque<u64>, Range<u64>),
 }
 
 impl Retention {
-    /// Deletes one object. False if there is none to delete.
-    pub fn delete_next(&mut self, folder: &LogFolder) -> io::Result<bool> {
-        let Some(name) = self.doomed.front() else { return Ok(false) };
-        folder.store.delete(name)?;
-        self.doomed.pop_front();
+    /// Deletes one object, or lists the next ones. False if there is nothing to do.
+    pub fn delete_next(
+        &mut self,
+        folder: &LogFolder,
+        schedule: &Schedule,
+        now: Now,
+    ) -> io::Result<bool> {
+        if self.tasks.is_empty() {
+            return Ok(false);
+        }
+        match self.work(folder) {
+            Err(error) if is_refusal(&error) => self.refusal = Some(error.to_string()),
+            worked => return worked.map(|()| true),
+        }
+        match self.tasks.pop_front() {
+            // The next pass tries the oldest head again.
+            Some(Task::Heads(..)) => return Ok(true),
+            // This snapshot stays, and so must all that it needs.
+            Some(Task::Snapshots(left, _)) if !left.is_empty() => {
+                self.tasks.push_front(Task::Snapshots(VecDeque::new(), left[0].index));
+            }
+            _ => {}
+        }
+        (self.base, self.history_due) = (0, now + schedule.snapshot_every);
         Ok(true)
+    }
+
+    /// Makes one step of the first task.
+    fn work(&mut self, folder: &LogFolder) -> io::Result<()> {
+        let LogFolder { store, log, .. } = folder;
+        match &mut self.tasks[0] {
+            Task::Snapshots(left, _) if !left.is_empty() => {
+                store.delete(&left[0].path(*log))?;
+                left.pop_front();
+            }
+            Task::Snapshots(_, base) => {
+                let (entries, pieces) = objects_before(folder, *base)?;
+                self.tasks[0] = Task::Objects(pieces);
+                self.tasks.push_front(Task::Objects(entries));
+            }
+            Task::Objects(left) if !left.is_empty() => {
+                store.delete(&left[0])?;
+                left.pop_front();
+            }
+            Task::Objects(_) => _ = self.tasks.pop_front(),
+            Task::Unfinished(before) => {
+                store.delete_unfinished(&names::in_log(*log, ""), *before)?;
+                self.tasks.pop_front();
+            }
+            Task::Heads(left, _) if !left.is_empty() => {
+                store.delete(&names::head(*log, left[0]))?;
+                self.first_head = left[0] + 1;
+                left.pop_front();
+            }
+            Task::Heads(left, unlisted) if !unlisted.is_empty() => {
+                let (page, is_full) = folder.first_heads(unlisted.start)?;
+                // No listing has the head from before feature level 10.
+                if unlisted.start == 0 && page.first() == Some(&1) {
+                    left.push_back(0);
+                }
+                left.extend(page.iter().filter(|number| **number < unlisted.end));
+                unlisted.start = page.last().filter(|_| is_full).map_or(unlisted.end, |it| it + 1);
+            }
+            Task::Heads(..) => {
+                self.tasks.pop_front();
+                self.refusal.take_if(|_| self.history_due == Now(0));
+            }
+        }
+        Ok(())
     }
 
     /// Looks for objects to delete, if it is time.
@@ -54,17 +140,19 @@ impl Retention {
         schedule: &Schedule,
         view: &MemberView,
     ) -> io::Result<()> {
-        let is_due = view.now >= self.next_pass && self.doomed.is_empty();
+        let is_due = view.now >= self.next_pass && self.tasks.is_empty();
         let Some(wall) = view.wall.filter(|_| is_due) else { return Ok(()) };
         let snapshots = folder.list_snapshots()?;
         let old = &snapshots[..self.count_old(&snapshots, schedule, view.now, wall)];
         let candidates = self.base + 1..=self.expired;
-        for base in old.iter().rev().filter(|name| candidates.contains(&name.index)) {
+        let may_delete = view.now >= self.history_due;
+        for base in old.iter().rev().filter(|name| may_delete && candidates.contains(&name.index)) {
             if audit_snapshot(folder, base)?.loss.is_none() {
-                self.doomed = objects_before(folder, &snapshots, base.index)?;
-                self.base = base.index;
+                let older = snapshots.iter().filter(|name| name.index < base.index).copied();
                 let before = UnixTime(wall.0.saturating_sub(UNFINISHED_MS_MAX));
-                folder.store.delete_unfinished(&names::in_log(folder.log, ""), before)?;
+                self.tasks =
+                    [Task::Snapshots(older.collect(), base.index), Task::Unfinished(before)].into();
+                (self.base, self.history_due) = (base.index, Now(0));
                 break;
             }
         }
@@ -102,33 +190,33 @@ impl Retention {
         if now < due {
             return Ok(());
         }
-        let mut numbers = folder.list_heads(0)?;
-        let newest = numbers.pop().unwrap_or(0);
-        if numbers.first() == Some(&1) {
-            numbers.insert(0, 0);
+        let newest = folder.newest_head(end)?.unwrap_or(0);
+        // The numbers begin again if the operator moves the folder away.
+        if newest < end {
+            self.first_head = 0;
+        } else if self.first_head < end {
+            self.tasks.push_back(Task::Heads(VecDeque::new(), self.first_head..end));
         }
-        self.doomed
-            .extend(numbers.iter().filter(|it| **it < end).map(|it| names::head(folder.log, *it)));
         self.outdated_heads = (newest, now + 2 * LIST_ROUNDS * schedule.round);
         Ok(())
     }
 }
 
-/// The objects that no restore to `base` or a later index needs.
+/// The entries and the pieces that no restore to `base` or a later index needs.
 fn objects_before(
     folder: &LogFolder,
-    snapshots: &[SnapshotName],
     base: Index,
-) -> io::Result<VecDeque<String>> {
-    let (older, kept) = snapshots.split_at(snapshots.partition_point(|name| name.index < base));
-    let mut doomed: VecDeque<String> = older.iter().map(|name| name.path(folder.log)).collect();
+) -> io::Result<(VecDeque<String>, VecDeque<String>)> {
+    let kept = folder.list_snapshots()?;
     let entries = folder.list(ENTRIES, 0..base + 1)?.into_iter().map(|object| object.name);
-    doomed.extend(entries.filter(|name| EntriesName::parse(folder.log, name).is_some()));
+    let entries = entries.filter(|name| EntriesName::parse(folder.log, name).is_some()).collect();
     let pieces = folder.list(PIECES, 0..base)?;
     let mut is_needed = vec![false; pieces.len()];
-    for name in kept {
+    for name in kept.iter().filter(|_| !pieces.is_empty()) {
         // An operator may bring a damaged list back from a copy, so any piece may be needed.
-        let Some(list) = unless_lost(folder.file_list(name))? else { return Ok(doomed) };
+        let Some(list) = unless_lost(folder.file_list(name))? else {
+            return Ok((entries, VecDeque::new()));
+        };
         for path in list.pieces().filter(|it| it.index < base).map(|it| it.path(folder.log)) {
             if let Ok(at) = pieces.binary_search_by(|piece| piece.name.cmp(&path)) {
                 is_needed[at] = true;
@@ -136,6 +224,5 @@ fn objects_before(
         }
     }
     let unused = pieces.into_iter().zip(is_needed).filter(|(_, is_needed)| !is_needed);
-    doomed.extend(unused.map(|(piece, _)| piece.name));
-    Ok(doomed)
+    Ok((entries, unused.map(|(piece, _)| piece.name).collect()))
 }

@@ -35,6 +35,8 @@ pub struct SnapshotProgress {
     pub loss: Option<(UnixTime, String)>,
     /// The latest failure, until that work succeeds or is not needed any more.
     pub error: Option<String>,
+    /// The store's reason for keeping an expired object, such as a retention lock.
+    pub refused_deletion: Option<String>,
 }
 
 /// A snapshot that is due.
@@ -99,7 +101,8 @@ impl SnapshotUploader {
     /// The state of the archive's snapshots.
     pub fn progress(&self) -> SnapshotProgress {
         let error = self.errors.iter().flatten().next().map(|failure| failure.text.clone());
-        SnapshotProgress { error, ..self.progress.clone() }
+        let refused_deletion = self.retention.refusal.clone();
+        SnapshotProgress { error, refused_deletion, ..self.progress.clone() }
     }
 
     /// Does a little of the work that is due. `head` is that of the member's entry uploader.
@@ -140,7 +143,7 @@ impl SnapshotUploader {
         if view.is_leader() || head.writer == view.id {
             self.retention.plan(&self.folder, &self.schedule, view)?;
         }
-        self.retention.delete_next(&self.folder)
+        self.retention.delete_next(&self.folder, &self.schedule, view.now)
     }
 
     /// A step towards the next snapshot. True if there is more to do.

@@ -27,8 +27,8 @@ pub struct RequestError {
     pub text: String,
     /// True if the same request may succeed later.
     pub is_transient: bool,
-    /// True if the server has sent it, so the endpoint is right.
-    pub is_reply: bool,
+    /// The status of the reply. If there is one, the endpoint is right.
+    pub status: Option<u16>,
 }
 
 impl RequestError {
@@ -41,7 +41,7 @@ impl RequestError {
             code: String::new(),
             text: text.to_string(),
             is_transient: false,
-            is_reply: false,
+            status: None,
         }
     }
 
@@ -66,7 +66,7 @@ impl RequestError {
                     | "SlowDown"
                     | "Throttling"
             );
-        RequestError { code, text, is_transient, is_reply: true }
+        RequestError { code, text, is_transient, status: Some(status) }
     }
 
     /// True if newer credentials may help.
@@ -82,10 +82,21 @@ impl RequestError {
         )
     }
 
+    /// True if the server forbids this request. Locks have no common code: Google answers 403, and
+    /// R2 409 `ObjectLockedByBucketPolicy`.
+    fn is_refusal(&self) -> bool {
+        let is_client_error = matches!(self.status, Some(400..=403 | 405..500));
+        is_client_error && !self.is_transient && !self.rejects_credentials()
+    }
+
     /// The error for the caller of a store. A missing bucket must not look like a missing object,
     /// nor a broken connection like a cut one.
     pub fn at(self, location: &str) -> io::Error {
-        let kind = if self.code == "NoSuchKey" { ErrorKind::NotFound } else { ErrorKind::Other };
+        let kind = match self.code.as_str() {
+            "NoSuchKey" => ErrorKind::NotFound,
+            _ if self.is_refusal() => ErrorKind::PermissionDenied,
+            _ => ErrorKind::Other,
+        };
         io::Error::new(kind, format!("{location}: {}", self.text))
     }
 }

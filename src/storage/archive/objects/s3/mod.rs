@@ -19,7 +19,7 @@ use std::sync::Arc;
 use nodesync_raft::wal::naming;
 use rusty_s3::Method;
 
-use super::store::{Interrupt, Object, ObjectStore, Upload, check_name};
+use super::store::{Interrupt, Object, ObjectStore, PAGE_NAMES, Upload, check_name};
 use client::{Client, Request};
 use download::Download;
 use listing::ListPage;
@@ -64,13 +64,32 @@ impl S3 {
         Ok(format!("{}{name}", self.root))
     }
 
-    /// The pages of a listing, joined, up to the one that reaches `before`.
+    /// The objects of [`ObjectStore::list`], up to the page with which they are enough.
+    fn objects(
+        &self,
+        prefix: &str,
+        after: &str,
+        is_enough: &dyn Fn(&[Object]) -> bool,
+    ) -> io::Result<Vec<Object>> {
+        // No name can match, and not every server accepts a start outside of the prefix.
+        if after > prefix && !after.starts_with(prefix) {
+            return Ok(Vec::new());
+        }
+        let mut objects = self.pages(prefix, after, "", is_enough)?.objects;
+        objects.retain(|object| object.name.as_str() > after);
+        if !objects.is_sorted_by(|one, next| one.name < next.name) {
+            return Err(http::lacks("order of keys").at(&self.locate(prefix)));
+        }
+        Ok(objects)
+    }
+
+    /// The pages of a listing, joined, until their objects are enough.
     fn pages(
         &self,
         prefix: &str,
         after: &str,
-        before: &str,
         delimiter: &str,
+        is_enough: &dyn Fn(&[Object]) -> bool,
     ) -> io::Result<ListPage> {
         let mut all = ListPage::default();
         let start = if after < prefix || after.is_empty() {
@@ -101,8 +120,7 @@ impl S3 {
             let mut page = page.map_err(|error| error.at(&self.client.locate(&prefix)))?;
             all.objects.append(&mut page.objects);
             all.folders.append(&mut page.folders);
-            let is_complete = all.objects.last().is_some_and(|last| last.name.as_str() >= before);
-            let Some(next) = page.next.filter(|_| !is_complete) else { return Ok(all) };
+            let Some(next) = page.next.filter(|_| !is_enough(&all.objects)) else { return Ok(all) };
             token = next;
         }
     }
@@ -127,21 +145,21 @@ impl ObjectStore for S3 {
     }
 
     fn list_between(&self, prefix: &str, after: &str, before: &str) -> io::Result<Vec<Object>> {
-        // No name can match, and not every server accepts a start outside of the prefix.
-        if after > prefix && !after.starts_with(prefix) {
-            return Ok(Vec::new());
-        }
-        let mut objects = self.pages(prefix, after, before, "")?.objects;
-        objects.retain(|object| object.name.as_str() > after && object.name.as_str() < before);
-        if !objects.is_sorted_by(|one, next| one.name < next.name) {
-            return Err(http::lacks("order of keys").at(&self.locate(prefix)));
-        }
+        let has_reached = |all: &[Object]| all.last().is_some_and(|it| it.name.as_str() >= before);
+        let mut objects = self.objects(prefix, after, &has_reached)?;
+        objects.retain(|object| object.name.as_str() < before);
         Ok(objects)
     }
 
+    fn first_names(&self, prefix: &str, after: &str) -> io::Result<Vec<String>> {
+        let is_full =
+            |all: &[Object]| all.iter().filter(|it| *it.name > *after).count() >= PAGE_NAMES;
+        let objects = self.objects(prefix, after, &is_full)?;
+        Ok(objects.into_iter().take(PAGE_NAMES).map(|object| object.name).collect())
+    }
+
     fn children(&self, folder: &str) -> io::Result<Vec<String>> {
-        let ListPage { objects, folders, .. } =
-            self.pages(folder, "", &char::MAX.to_string(), "/")?;
+        let ListPage { objects, folders, .. } = self.pages(folder, "", "/", &|_| false)?;
         let all = objects.iter().map(|object| &object.name).chain(&folders);
         let mut names: Vec<_> =
             all.filter_map(|it| it.strip_prefix(folder)).map(String::from).collect();

@@ -129,7 +129,9 @@ fn a_refusal_or_a_redirect_ends_the_call_and_is_no_missing_object() {
         (reply(200, "", "<html/>"), "ETag"),
     ] {
         let error = Server::new(&[reply]).store(&KEYS).read("a").unwrap_err();
-        assert!(error.kind() == ErrorKind::Other && error.to_string().ends_with(reason), "{error}");
+        let kind =
+            if reason == "AccessDenied" { ErrorKind::PermissionDenied } else { ErrorKind::Other };
+        assert!(error.kind() == kind && error.to_string().ends_with(reason), "{error}");
     }
 }
 
@@ -338,5 +340,23 @@ fn wrong_settings_are_named_before_any_request() {
     ] {
         let error = S3::new(url, server.variables(&[variable]), None).err().unwrap();
         assert!(error.to_string().contains(reason), "{error}");
+    }
+}
+
+#[test]
+fn a_lock_or_a_missing_right_is_a_refusal_and_an_outage_is_none() {
+    for (status, code, is_refused) in [
+        (403, "AccessDenied", true),
+        (409, "ObjectLockedByBucketPolicy", true),
+        (400, "InvalidRequest", true),
+        (404, "NoSuchBucket", false),
+        (409, "OperationAborted", false),
+        (403, "SignatureDoesNotMatch", false),
+        (503, "SlowDown", false),
+    ] {
+        let server = Server::new(&[refusal(status, code), refusal(status, code)]);
+        let store = server.store(&[KEYS[0], KEYS[1], ("AWS_MAX_ATTEMPTS", "1")]);
+        let error = store.delete("name").unwrap_err();
+        assert_eq!(crate::archive::objects::is_refusal(&error), is_refused, "{error}");
     }
 }

@@ -53,7 +53,7 @@ impl<'a> S3Upload<'a> {
         &self,
         attempt: &mut dyn FnMut() -> Result<T, RequestError>,
     ) -> Result<T, RequestError> {
-        self.client.retry_longer_if(&|error| error.is_reply || self.id.is_some(), attempt)
+        self.client.retry_longer_if(&|error| error.status.is_some() || self.id.is_some(), attempt)
     }
 
     /// Sends the buffered bytes, and returns their ETag.

@@ -96,6 +96,8 @@ pub struct Group {
     /// The error of all wall clocks.
     pub clock_lead_ms: u64,
     pub level: Level,
+    /// The period of the store's retention lock.
+    pub lock: Duration,
     pub is_taking_snapshot: bool,
     /// The steps that an uploader may make in 50 ms.
     pub speed: usize,
@@ -139,6 +141,7 @@ impl Group {
             log_time: UnixTime(0),
             clock_lead_ms: 0,
             level: Level::NEWEST,
+            lock: Duration::ZERO,
             is_taking_snapshot: false,
             speed: 100,
             digests: Vec::new(),
@@ -189,6 +192,7 @@ impl Group {
     pub fn run_ms(&mut self, ms: u64) {
         for _ in 0..ms / 50 {
             self.time.0 += 50;
+            self.objects.set_lock(Now(self.time.0 * 1000), self.lock);
             for id in 0..3 {
                 (0..self.speed).find(|_| !self.step(id));
             }

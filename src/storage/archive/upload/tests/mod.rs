@@ -1,6 +1,7 @@
 //! The times that the archive promises, and the faults that the simulator does not make.
 
 mod harness;
+mod locks;
 
 use nodesync_base::types::{Level, NodeId, Payload};
 use nodesync_raft::wal::Disk;
