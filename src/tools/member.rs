@@ -10,6 +10,7 @@ use nodesync_node::config::{CallError, ConnectionArgs};
 use nodesync_node::health::Report;
 
 use super::exit::{IO, ToolError, USAGE, VIOLATION};
+use super::moved;
 use super::status::{ClusterView, ask_all_groups};
 
 /// The time in which a newcomer that is being started becomes a member.
@@ -29,7 +30,7 @@ const PAUSE: Duration = Duration::from_millis(200);
   nodesync member maintenance 5002 on          lets another member lead
   nodesync member remove 5003 --node 5001
 
-A change concerns the group of the asked node.
+A change concerns the group of the asked node; confirm-move concerns all groups.
 
 Exit codes: 0 done; 1 refused by the cluster; 2 usage; 74 no node is reachable")]
 pub struct MemberArgs {
@@ -81,6 +82,8 @@ enum Action {
         /// Its new address, as HOST:PORT
         address: String,
     },
+    /// Lets a cluster whose addresses have all changed continue its archive and its backups
+    ConfirmMove,
 }
 
 /// Runs the tool. Returns the exit code of the process.
@@ -101,6 +104,7 @@ fn request(action: &Action, address: &str) -> (Vec<String>, String) {
             ),
         ),
         Action::List => (vec!["LIST".into()], String::new()),
+        Action::ConfirmMove => Default::default(),
         Action::Promote { id } => (vec!["PROMOTE".into(), word(id)], format!("{id} is a voter\n")),
         Action::Replace { id } => (
             vec!["REMOVE".into(), word(id)],
@@ -128,6 +132,9 @@ fn request(action: &Action, address: &str) -> (Vec<String>, String) {
 fn act(args: &MemberArgs) -> Result<String, ToolError> {
     let info = args.connection.resolve(&[]).map_err(|error| (USAGE, error))?;
     let (address, options) = (info.first_reachable(), &info.options);
+    if matches!(args.action, Action::ConfirmMove) {
+        return moved::confirm(address, options);
+    }
     let (words, mut done) = request(&args.action, address);
     if words.is_empty() {
         return Ok(done);

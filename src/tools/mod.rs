@@ -20,6 +20,7 @@ mod exit;
 mod json;
 mod keyboard;
 pub mod member;
+mod moved;
 mod paint;
 mod running_nodes;
 mod shell_word;

@@ -82,6 +82,55 @@ impl Minio {
         Arc::new(S3::new(&self.url(prefix), variables.collect(), None).unwrap())
     }
 
+    /// Turns Object Lock on for a new bucket, which keeps each version for a day. Returns its URL.
+    pub fn locked_bucket(&self) -> Option<String> {
+        let rule = "<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled><Rule>\
+                    <DefaultRetention><Mode>COMPLIANCE</Mode><Days>1</Days></DefaultRetention>\
+                    </Rule></ObjectLockConfiguration>";
+        self.curl("s3", "locked", &["-XPUT", "-Hx-amz-bucket-object-lock-enabled: true"])?;
+        self.curl("s3", "locked?object-lock=", &["-XPUT", "-Hcontent-type: text/xml", "-d", rule])?;
+        Some("s3://locked".into())
+    }
+
+    /// The listing of all versions and delete markers in that bucket, as XML.
+    pub fn locked_versions(&self) -> String {
+        self.curl("s3", "locked?versions=", &[]).unwrap()
+    }
+
+    /// As [`Minio::env`], with temporary credentials that may not delete.
+    pub fn env_without_delete(&self) -> Option<Vec<(&'static str, String)>> {
+        let policy = r#"Policy={"Version": "2012-10-17", "Statement": [{"Effect": "Allow",
+            "Action": ["s3:ListBucket", "s3:GetObject", "s3:PutObject"],
+            "Resource": ["arn:aws:s3:::*"]}]}"#;
+        let form = ["-dAction=AssumeRole&Version=2011-06-15", "--data-urlencode", policy];
+        let reply = self.curl("sts", "", &form)?;
+        let field = |name: &str| reply.split(&format!("{name}>")).nth(1).unwrap().replace("</", "");
+        let keys = [
+            ("AWS_ACCESS_KEY_ID", field("AccessKeyId")),
+            ("AWS_SECRET_ACCESS_KEY", field("SecretAccessKey")),
+            ("AWS_SESSION_TOKEN", field("SessionToken")),
+        ];
+        Some(self.env().into_iter().chain(keys).collect())
+    }
+
+    /// A signed request that the program has no use for. Without curl, the test is skipped.
+    fn curl(&self, service: &str, path: &str, flags: &[&str]) -> Option<String> {
+        let mut curl = Command::new("curl");
+        curl.args(["-sS", "--fail-with-body", "--noproxy", "*", &format!("-u{USER}:{PASSWORD}")]);
+        curl.args(["--aws-sigv4", &format!("aws:amz:us-east-1:{service}")]).args(flags);
+        curl.args((service == "s3").then_some("-Hx-amz-content-sha256: UNSIGNED-PAYLOAD"));
+        let output =
+            match curl.arg(format!("http://127.0.0.1:{}/{path}", self.port.number)).output() {
+                Err(error) if error.kind() == ErrorKind::NotFound => {
+                    skip("curl");
+                    return None;
+                }
+                output => output.unwrap(),
+            };
+        assert!(output.status.success(), "{path}: {output:?}");
+        Some(String::from_utf8(output.stdout).unwrap())
+    }
+
     /// As [`super::tool::run`], as a client of this server.
     #[track_caller]
     pub fn run(&self, line: &str) -> (Option<i32>, String, String) {

@@ -7,7 +7,7 @@ use crate::common::cluster::Cluster;
 use crate::common::tool::run;
 use crate::common::{SOON, eventually, shared};
 
-fn names(dir: &Path) -> Vec<String> {
+pub fn names(dir: &Path) -> Vec<String> {
     let all = fs::read_dir(dir).unwrap().map(|it| it.unwrap().file_name().into_string().unwrap());
     all.filter(|name| name.ends_with(".backup")).collect()
 }

@@ -140,6 +140,8 @@ kinds! {
     BackupFailing: "backup_failing", Warning;
     /// A member keeps fewer backups than `--backup-keep`, because it needs their space.
     BackupsDropped: "backups_dropped", Warning;
+    /// All addresses of a member are new, so it leaves its earlier backups alone.
+    MoveUnconfirmed: "move_unconfirmed", Warning;
     /// A member has refused or dropped a replica of Redis within a minute.
     RedisReplicaFailing: "redis_replica_failing", Warning;
     /// A member still has the state before a flush.

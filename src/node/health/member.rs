@@ -261,6 +261,13 @@ fn backups(id: u32, report: &Report) -> Option<Condition> {
             remedy,
         ));
     }
+    // The archive's condition names the same move.
+    if report.is("backup_move", "unconfirmed") && archive_move(report).is_none() {
+        let text = "has new addresses, and leaves the backups from its former ones alone";
+        let remedy = "if the cluster has moved, run `nodesync member confirm-move`; if it is a \
+                      copy, give it another --backup-dir";
+        return Some(Condition::at(id, Kind::MoveUnconfirmed, text, remedy));
+    }
     (dropped > 0).then(|| {
         let text =
             format!("has deleted {} for lack of space", counted(dropped, "backup", "backups"));
@@ -465,7 +472,12 @@ fn archive(id: u32, report: &Report) -> Option<Condition> {
     // The archive's time stands still while a whole cluster is down, or has no majority.
     let has_settled = report.number("uptime_in_seconds")? > ARCHIVE_LAG_SECONDS_MAX
         && report.is("raft_quorum_alive", "yes");
-    if has_settled && lag > ARCHIVE_LAG_SECONDS_MAX {
+    let is_behind = has_settled && lag > ARCHIVE_LAG_SECONDS_MAX;
+    if let Some((text, remedy)) = archive_move(report) {
+        let kind = if is_behind { Kind::ArchiveBehind } else { Kind::ArchiveFailing };
+        return Some(Condition::at(id, kind, text, remedy));
+    }
+    if is_behind {
         let reason = if error.is_empty() { "no member's uploads keep up" } else { error };
         let text = format!("sees the archive {lag} s behind: {reason}");
         return Some(Condition::at(id, Kind::ArchiveBehind, &text, REPAIR));
@@ -478,6 +490,22 @@ fn archive(id: u32, report: &Report) -> Option<Condition> {
         let text = "finds no snapshot in the archive for its latest entries";
         Condition::at(id, Kind::ArchiveIncomplete, text, "wait for the upload, or make a backup")
     })
+}
+
+/// The cause and the remedy, if the member keeps out of the archive as a copy.
+fn archive_move(report: &Report) -> Option<(&'static str, &'static str)> {
+    match report.text("archive_move") {
+        "unconfirmed" => Some((
+            "has none of the addresses that the archive knows, and archives nothing",
+            "if the cluster has moved, run `nodesync member confirm-move`; if it is a copy, give \
+             it another --archive",
+        )),
+        "diverged" => Some((
+            "runs on an old or copied directory, and archives nothing: the original has gone on",
+            "stop this copy, or give it another --archive",
+        )),
+        _ => None,
+    }
 }
 
 fn archive_gap(id: u32, report: &Report) -> Option<Condition> {

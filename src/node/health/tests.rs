@@ -56,6 +56,8 @@ fn fields_raise_their_conditions_and_only_some_block_readiness() {
         ("uptime_in_seconds:0 archive_lag_ms:0 archive_status:err", "archive_failing", true),
         ("uptime_in_seconds:11 archive_lag_ms:0 archive_restorable:no", "archive_incomplete", true),
         ("archive_gap_time:1", "archive_gap", true),
+        ("backups_dropped:0 backup_move:unconfirmed", "move_unconfirmed", true),
+        ("backups_dropped:0 backup_move:none backup_delete_error:locked", "", true),
         ("archive_gap_time:1 server_time_usec:86401000000", "", true),
         ("requirepass_waived:no", "", true),
         ("requirepass_waived:yes", "password_waived", true),

@@ -162,6 +162,7 @@ pub fn start_on(
         data_dir: Mutex::new(data_dir),
         port,
         found_at: Mutex::default(),
+        is_move_confirmed: false.into(),
         clock,
         started,
         recovery: took,

@@ -42,19 +42,35 @@ struct Advertised {
     settings: HashMap<String, String>,
 }
 
+/// The addresses at both ends of the links that this process has had, also to former members.
+#[derive(Clone, Default)]
+pub struct LinkAddresses {
+    /// The address at which it has last reached each peer.
+    pub peers: BTreeMap<NodeId, String>,
+    /// The address at which each peer has last reached it.
+    pub own: BTreeMap<NodeId, String>,
+}
+
 /// The time at which each peer was last heard, written by readers and read by the detector.
 pub struct Contacts {
     /// Each read from a peer looks here, and a search of a few ids is cheaper than a hash.
     table: Mutex<BTreeMap<NodeId, Contact>>,
     /// Apart from the table: a peer's handshake may come before the roster has entered it there.
     advertised: Mutex<HashMap<NodeId, Advertised>>,
+    /// No other lock is taken under this one.
+    pub addresses: Mutex<LinkAddresses>,
     signs: Sender<Sign>,
 }
 
 impl Contacts {
     /// A table without peers.
     pub fn new(signs: Sender<Sign>) -> Contacts {
-        Contacts { table: Mutex::default(), advertised: Mutex::default(), signs }
+        Contacts {
+            table: Mutex::default(),
+            advertised: Mutex::default(),
+            addresses: Mutex::default(),
+            signs,
+        }
     }
 
     /// Replaces the peers in the table. A new one counts as heard now.

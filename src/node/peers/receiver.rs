@@ -21,7 +21,7 @@ use nodesync_raft::wire::{Frame, FrameReader};
 use super::dial::{HANDSHAKE_TIMEOUT, gone, nonce, read_message, refuse};
 use super::group_handshake;
 use crate::clients::strangers::Stranger;
-use crate::config::NO_PEERS;
+use crate::config::{NO_PEERS, PeerAddress};
 use crate::links::link::LinkNote;
 use crate::process::files::IncomingSnapshot;
 use crate::state::admission::audit_handshake;
@@ -166,7 +166,8 @@ fn accept(
     }
     wire.write_all(&handshake::accepted())?;
     // Trust the address only now, after the peer has proved that it knows the secret.
-    if let Ok(address) = acceptor.address().parse() {
+    if let Ok(address) = acceptor.address().parse::<PeerAddress>() {
+        shared.contacts.addresses.lock().own.insert(acceptor.peer(), address.address());
         *shared.found_at.lock() = Some(address);
     }
     shared.contacts.advertises(acceptor.peer(), acceptor.advertised().parse().ok());

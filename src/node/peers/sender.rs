@@ -55,6 +55,8 @@ pub fn run(shared: &Shared, peer: &PeerAddress, link: &PeerLink, notes: &Receive
         match connected {
             Ok(Connected { stream, tls, secret, round_trip }) => {
                 back_off = BACK_OFF_MIN;
+                let address = moved.as_ref().unwrap_or(peer).address();
+                shared.contacts.addresses.lock().peers.insert(peer.id, address);
                 if let Some(moved) = moved {
                     let address = moved.address();
                     log::info!(target: "NodeSync", "{} has moved to {address}", peer.id);

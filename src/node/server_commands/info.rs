@@ -405,9 +405,18 @@ fn persistence(shared: &Shared, status: &Status, out: &mut String) {
     line(out, "aof_last_bgrewrite_status", if status.snapshot_failed { "err" } else { "ok" });
     line(out, "aof_last_write_status", if status.disk_full { "err" } else { "ok" });
     if let Some(plan) = &shared.config.backups {
-        let BackupProgress { last_time: last, error, local_bytes, dropped } =
-            shared.backups.lock().clone();
-        line(out, "backup_error", error.unwrap_or_default().replace(['\r', '\n'], " "));
+        let BackupProgress {
+            last_time: last,
+            error,
+            delete_error,
+            move_status,
+            local_bytes,
+            dropped,
+        } = shared.backups.lock().clone();
+        let one_line = |text: Option<String>| text.unwrap_or_default().replace(['\r', '\n'], " ");
+        line(out, "backup_error", one_line(error));
+        line(out, "backup_delete_error", one_line(delete_error));
+        line(out, "backup_move", move_status.as_str());
         line(out, "backup_local_bytes", local_bytes);
         line(out, "backups_dropped", dropped);
         let age = (wall_micros() / 1_000_000).saturating_sub(last);

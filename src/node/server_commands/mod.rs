@@ -150,6 +150,7 @@ pub fn answer(shared: &Shared, client: &Arc<ConnectedClient>, question: &Questio
             Reply::Array(memory.map(|bytes| Reply::Integer(bytes.cast_signed())).collect())
         }
         Question::Founders => members::founders(shared),
+        Question::ConfirmMove => members::confirm_move(shared),
         question => describe(shared, question).unwrap_or_else(|| {
             debug_assert!(false, "the driver answers this itself");
             Reply::Integer(0)

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use nodesync_base::types::{Index, UnixTime};
 use nodesync_storage::archive::Head;
 use nodesync_storage::archive::objects::{self, ObjectStore};
-use nodesync_storage::archive::upload::SnapshotProgress;
+use nodesync_storage::archive::upload::{MoveStatus, SnapshotProgress};
 use parking_lot::Mutex;
 
 use crate::config::{ArchivePlan, Config};
@@ -28,6 +28,7 @@ pub struct ArchiveProgress {
     pub has_unsaved_mark: bool,
     /// The failure of the latest round of entries.
     pub error: Option<String>,
+    pub move_status: MoveStatus,
     pub snapshots: SnapshotProgress,
 }
 

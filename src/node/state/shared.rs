@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::net::IpAddr;
 use std::str::FromStr;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::thread::{Builder, JoinHandle};
 use std::time::{Duration, Instant};
@@ -101,6 +101,8 @@ pub(crate) struct Shared {
     pub backups: Mutex<BackupProgress>,
     pub snapshot_work: Sender<SnapshotWork>,
     pub archive: Option<Arc<Archive>>,
+    /// Set by MEMBER CONFIRMMOVE, for the threads of the archive and of the backups.
+    pub is_move_confirmed: AtomicBool,
     pub repair: RepairThread,
     pub sweep: SweepAlarm,
     pub contacts: Contacts,
@@ -193,14 +195,28 @@ impl Shared {
     pub fn location(&self) -> Location {
         let Shared { config, core, directory, id, .. } = self;
         let members = core.latest_members();
-        let peers = members.ids().filter(|it| it != id).filter_map(|it| self.address_of(it));
-        let mut all: Vec<String> = peers.map(|peer| peer.address()).collect();
+        let links = self.contacts.addresses.lock().clone();
+        let mut proven: Vec<_> = links.peers.values().chain(links.own.values()).cloned().collect();
+        let mut addresses = Vec::new();
+        for peer in members.ids().filter(|it| it != id) {
+            if let Some(reached) = links.peers.get(&peer) {
+                addresses.push(reached.clone());
+            } else if let Some(listed) = self.address_of(peer) {
+                // After a move the log has the old address, until a link has found the new one.
+                proven.extend(config.peers.contains(&listed).then(|| listed.address()));
+                addresses.push(listed.address());
+            }
+        }
         // The machine's name would not do: a container gets a new one with each upgrade.
         let is_specific = !config.bind.is_loopback() && !config.bind.is_unspecified();
         let host = config.advertise.as_ref().map(|it| it.host.clone());
         let host = host.or(is_specific.then(|| config.bind.to_string()));
-        all.push(format!("{}:{}", host.as_deref().unwrap_or("*"), config.port));
-        Location { directory: *directory, boots: core.greeting().boots, addresses: all }
+        let own = format!("{}:{}", host.as_deref().unwrap_or("*"), config.port);
+        proven.push(own.clone());
+        addresses.push(own);
+        let (directory, boots) = (*directory, core.greeting().boots);
+        let is_move_confirmed = self.is_move_confirmed.load(Ordering::Relaxed);
+        Location { directory, boots, addresses, proven, is_move_confirmed }
     }
 
     /// A file has found no space. True if other files will give way soon.

@@ -43,6 +43,7 @@ pub fn run_entries(shared: &Shared, archive: &Archive) {
         let next = uploader.step(&MemberView { is_stopping, ..member.view() }, &mut member);
         publish(shared, archive, &|progress| {
             progress.current_until = uploader.current_until();
+            progress.move_status = uploader.move_status();
             progress.has_unsaved_mark = uploader.has_unsaved_mark();
             (progress.head, progress.error) = (uploader.head(), uploader.error().map(String::from));
         });

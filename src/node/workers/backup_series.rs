@@ -1,13 +1,12 @@
 //! One node's scheduled backups, among those of other nodes and clusters in the same place.
-//!
-//! A name is `<time>-<log id>-<node>.backup`. Earlier releases left the log id out, so only the
-//! content of such a file tells its cluster. A copy of the directory at other addresses takes a
-//! random id instead, or its backups would displace those of the original.
+//! `backup_names.rs` has the rules that tell them apart.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Write};
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use nodesync_base::clock::wall_micros;
@@ -15,16 +14,25 @@ use nodesync_base::types::groups::Layout;
 use nodesync_base::types::{Founding, UnixTime};
 use nodesync_raft::wal::{Disk, FileDisk, UNFINISHED};
 use nodesync_storage::Expendable;
-use nodesync_storage::archive::objects::{self, Object, ObjectStore};
-use nodesync_storage::archive::upload::LocationRecord;
+use nodesync_storage::archive::objects::{self, Object, ObjectStore, is_refusal};
+use nodesync_storage::archive::upload::{LocationRecord, MoveStatus};
 use nodesync_store::BackupFile;
 
+use super::backup_names::{BackupNames, has_ended, series_of};
 use crate::config::BackupPlan;
 use crate::process::atomic_file::replace;
+use crate::server_commands::backup_writer::stopping;
 use crate::state::shared::Shared;
 
-/// The file in the data directory with the id in the names, and then the latest addresses.
+/// The file in the data directory with the id of the series, and then the latest addresses.
 const RECORD: &str = "backup-series";
+
+/// Its last line if the series may inherit. Release 0.4.0 takes that for a further address.
+const INHERITS: &str = "inherits";
+
+/// The pause between two looks at the links, and the number of looks while there is a leader.
+const LINK_PAUSE: Duration = Duration::from_millis(100);
+const LINK_LOOKS: u32 = 100;
 
 /// The backups of this node.
 pub struct Series<'a> {
@@ -33,10 +41,16 @@ pub struct Series<'a> {
     pub store: Arc<dyn ObjectStore>,
     founding: Founding,
     id: u64,
-    /// The addresses in its record.
-    addresses: Vec<String>,
-    /// The oldest first.
+    /// False from a move until its confirmation.
+    may_inherit: bool,
+    /// The lines after the id in its record.
+    recorded: Vec<String>,
+    /// In the order of their deletion: the inherited ones, and then its own from the oldest on.
     files: Vec<Object>,
+    /// True if the place has backups of a predecessor.
+    has_predecessor: bool,
+    /// The names without ids whose content is of this cluster.
+    verified: BTreeSet<String>,
     /// True if they share the volume of the data directory.
     is_local: bool,
 }
@@ -50,47 +64,65 @@ impl<'a> Series<'a> {
         founding: Founding,
     ) -> io::Result<Series<'a>> {
         let record = FileDisk::new(&shared.config.dir).read(RECORD).unwrap_or_default();
-        let LocationRecord { number, addresses } = LocationRecord::parse(&record);
-        let mut id = number.unwrap_or(founding.id);
-        if shared.location().has_left(&addresses) {
-            log::warn!(target: "NodeSync", "This node has moved, and keeps its earlier backups");
-            id = getrandom::u64().map_err(io::Error::other)?;
-        }
+        let LocationRecord { number, addresses: recorded } = LocationRecord::parse(&record);
+        let id = number.unwrap_or(founding.id);
+        let addresses = recorded.strip_suffix(&[INHERITS.to_owned()]).unwrap_or(&recorded);
+        let has_moved = has_moved(shared, addresses)?;
+        let may_inherit = !has_moved && (id == founding.id || addresses.len() < recorded.len());
+        let (files, has_predecessor, verified, is_local) = Default::default();
         let mut series = Series {
             shared,
             plan,
             store,
             founding,
             id,
-            addresses,
-            files: Vec::new(),
-            is_local: false,
+            may_inherit,
+            recorded,
+            files,
+            has_predecessor,
+            verified,
+            is_local,
         };
-        if !objects::is_s3(&plan.dir) {
-            let (disk, own) = (FileDisk::new(&plan.dir), series.name_end());
-            for (name, _) in disk.list()? {
-                if name.contains(&own) && name.ends_with(UNFINISHED) {
-                    disk.remove(&name)?;
-                }
-            }
+        if has_moved {
+            log::warn!(target: "NodeSync", "This node has moved, and keeps its earlier backups");
         }
-        series.record_addresses();
-        // A bucket that only takes uploads still gets its backups. `remove_oldest` reports this.
-        let _ = series.list();
+        if has_moved || number.is_none() && series.is_id_taken()? {
+            series.id = getrandom::u64().map_err(io::Error::other)?;
+        }
+        series.remove_unfinished()?;
+        // A bucket that only takes uploads still gets its backups. `add` reports this.
+        if series.list().is_err() {
+            series.publish();
+        }
+        series.update_record();
         Ok(series)
     }
 
-    /// Records the addresses if they have changed. Otherwise the next start could look like a move.
-    pub fn record_addresses(&mut self) {
-        let addresses = self.shared.location().addresses;
-        if addresses == self.addresses {
+    /// True if another directory has written backups under this node's id.
+    fn is_id_taken(&self) -> io::Result<bool> {
+        let names = self.names();
+        let is_taken = |name: &String| names.writer_of(name).is_some_and(|it| it.0 == names.node);
+        match self.store.children("") {
+            Err(error) if is_refusal(&error) => Ok(false),
+            found => Ok(found?.iter().any(is_taken)),
+        }
+    }
+
+    /// Records the addresses if they have changed, or the next start could look like a move. Also
+    /// records the confirmation of a move.
+    pub fn update_record(&mut self) {
+        let may_inherit = self.may_inherit || self.shared.is_move_confirmed.load(Ordering::Relaxed);
+        let mut lines = self.shared.location().addresses;
+        lines.extend((may_inherit && self.id != self.founding.id).then(|| INHERITS.into()));
+        if lines == self.recorded {
             return;
         }
         let path = self.shared.config.dir.join(RECORD);
-        let record = LocationRecord::format(self.id, &addresses);
+        let record = LocationRecord::format(self.id, &lines);
         // A full disk must not prevent a backup, so the next call tries again.
         if replace(&path, 0, 0o600, |file| file.write_all(record.as_bytes())).is_ok() {
-            self.addresses = addresses;
+            (self.recorded, self.may_inherit) = (lines, may_inherit);
+            self.publish_move();
         }
     }
 
@@ -98,22 +130,44 @@ impl<'a> Series<'a> {
     fn list(&mut self) -> io::Result<()> {
         let device = |path: &Path| path.metadata().ok().map(|it| it.dev());
         self.is_local = device(&self.plan.dir) == device(&self.shared.config.dir);
-        let (own, released) = (self.name_end(), format!("UTC{}", self.node_part()));
-        let mut files = Vec::new();
-        for name in self.store.children("")? {
-            if let Some(known) = self.files.iter().find(|it| it.name == name) {
-                files.push(known.clone());
-            } else if name.ends_with(&own) || name.ends_with(&released) && self.is_of_cluster(&name)
-            {
-                files.extend(self.store.list(&name, "")?.into_iter().find(|it| it.name == name));
+        let (names, now) = (self.names(), UnixTime(wall_micros() / 1000));
+        let (mut own, mut earlier) = (Vec::new(), BTreeMap::<String, Vec<Object>>::new());
+        for file in self.objects()? {
+            // Earlier releases left the ids out, so only the content of a file tells its cluster.
+            let is_released = names.lacks_ids(&file.name)
+                && (self.verified.contains(&file.name) || self.is_of_cluster(&file.name));
+            self.verified.extend(is_released.then(|| file.name.clone()));
+            if file.name.ends_with(&names.own_end()) || is_released && self.id == self.founding.id {
+                own.push(file);
+            } else if is_released || names.is_of_predecessor(&file.name) {
+                earlier.entry(series_of(&file.name).unwrap_or("").into()).or_default().push(file);
             }
         }
+        self.has_predecessor = !earlier.is_empty();
+        earlier.retain(|_, it| self.may_inherit && has_ended(it, &own, self.plan.every, now));
+        self.files = earlier.into_values().flatten().collect();
+        self.files.sort_by(|one, other| one.name.cmp(&other.name));
         // A file from a clock that was ahead must not outlive the later ones.
-        let now = self.next_name();
-        files.sort_by_key(|file| file.name <= now);
-        self.files = files;
+        let latest = self.next_name();
+        own.sort_by_key(|file| file.name <= latest);
+        self.files.append(&mut own);
         self.publish();
         Ok(())
+    }
+
+    /// The backups of all nodes, by name. The place may also hold an archive, which is not listed.
+    fn objects(&self) -> io::Result<Vec<Object>> {
+        let children = self.store.children("")?;
+        let backups = children.iter().filter(|name| series_of(name).is_some());
+        let years: BTreeSet<&str> =
+            backups.filter_map(|it| it.split_inclusive('-').next()).collect();
+        let mut objects = Vec::new();
+        for year in years {
+            objects.append(&mut self.store.list(year, "")?);
+        }
+        // A folder may hold copies that the operator wants to keep.
+        objects.retain(|object| !object.name.contains('/'));
+        Ok(objects)
     }
 
     fn is_of_cluster(&self, name: &str) -> bool {
@@ -121,9 +175,7 @@ impl<'a> Series<'a> {
             || BackupFile::open(&mut self.store.get(name, 0).ok()?).ok()?.first_founding().ok()?;
         let layout = self.shared.store.layout();
         let groups = layout.iter().flat_map(|it| it.groups.values()).map(|group| group.founding);
-        self.id == self.founding.id
-            && read()
-                .is_some_and(|found| groups.chain([self.founding]).any(|own| own.id == found.id))
+        read().is_some_and(|found| groups.chain([self.founding]).any(|own| own.id == found.id))
     }
 
     /// The age of the newest backup. Without any, it is that of the cluster.
@@ -133,35 +185,66 @@ impl<'a> Series<'a> {
         Duration::from_millis((wall_micros() / 1000).abs_diff(since))
     }
 
-    /// The name for a new backup. The time comes first, so that the names sort by it.
+    /// The name for a new backup.
     pub fn next_name(&self) -> String {
-        UnixTime(wall_micros() / 1000).to_string().replace([' ', ':'], "-") + &self.name_end()
+        self.names().at(UnixTime(wall_micros() / 1000))
     }
 
-    fn name_end(&self) -> String {
-        format!("-{:016x}{}", self.id, self.node_part())
-    }
-
-    fn node_part(&self) -> String {
-        let id = self.shared.id;
+    fn names(&self) -> BackupNames {
+        let node = self.shared.id;
         // Ids may repeat between groups. The node in the later group then adds its group.
         let has_namesake = |layout: &Arc<Layout>| {
             let mut members = layout.groups.range(..layout.own).flat_map(|(_, it)| &it.members);
-            members.any(|(other, _)| *other == id)
+            members.any(|(other, _)| *other == node)
         };
-        let layout = self.shared.store.layout().filter(has_namesake);
-        format!("-{id}{}.backup", layout.map(|it| format!("-group{}", it.own)).unwrap_or_default())
+        let group = self.shared.store.layout().filter(has_namesake).map(|layout| layout.own);
+        let members = self.shared.core.latest_members().ids().collect();
+        BackupNames { log: self.founding.id, series: self.id, node, group, members }
     }
 
-    /// Removes the backups beyond `--backup-keep`.
-    pub fn remove_oldest(&mut self) -> io::Result<()> {
-        // Within the same second, the new backup has replaced this one.
-        self.files.pop();
-        self.list()?;
+    /// Takes in a new backup, and removes those beyond `--backup-keep`. If one must stay, as under
+    /// a retention lock, so do the younger ones until the next backup.
+    pub fn add(&mut self, name: String) {
+        let error = self.remove_oldest(name).err().map(|error| error.to_string());
+        let former = std::mem::replace(&mut self.shared.backups.lock().delete_error, error.clone());
+        if let (None, Some(error)) = (former, error) {
+            log::warn!(target: "NodeSync", "Expired backups stay for now: {error}");
+        }
+    }
+
+    fn remove_oldest(&mut self, newest: String) -> io::Result<()> {
+        if let Err(error) = self.list() {
+            let modified = UnixTime(wall_micros() / 1000);
+            self.files = vec![Object { name: newest, len: 0, modified }];
+            self.publish();
+            return Err(error);
+        }
         if self.files.len() >= self.plan.keep {
             self.shared.backups.lock().dropped = 0;
         }
+        self.remove_unfinished()?;
         (self.plan.keep..self.files.len()).try_for_each(|_| self.remove_first())
+    }
+
+    /// Removes the unfinished files of its own series, and of those that it has inherited.
+    fn remove_unfinished(&self) -> io::Result<()> {
+        if objects::is_s3(&self.plan.dir) {
+            return Ok(());
+        }
+        let (disk, own) = (FileDisk::new(&self.plan.dir), self.names().own_end());
+        // Another cluster may be writing under a name without ids.
+        let with_ids = self.files.iter().filter(|file| !self.verified.contains(&file.name));
+        let mut ends: BTreeSet<&str> = with_ids.filter_map(|it| series_of(&it.name)).collect();
+        ends.insert(&own);
+        for (name, _) in disk.list()? {
+            if name.ends_with(UNFINISHED) && ends.iter().any(|end| name.contains(end)) {
+                match disk.remove(&name) {
+                    Err(error) if is_refusal(&error) => break,
+                    removed => removed?,
+                }
+            }
+        }
+        Ok(())
     }
 
     fn remove_first(&mut self) -> io::Result<()> {
@@ -185,9 +268,11 @@ impl<'a> Series<'a> {
             self.publish();
         }
         while must_go(self) {
-            backups.lock().dropped += 1;
             match self.remove_first() {
-                Ok(()) => log_limiter.warn("An old backup is deleted: the disk is short of space"),
+                Ok(()) => {
+                    backups.lock().dropped += 1;
+                    log_limiter.warn("An old backup is deleted: the disk is short of space");
+                }
                 Err(error) => log_limiter.warn(&format!("Cannot delete an old backup: {error}")),
             }
         }
@@ -195,6 +280,10 @@ impl<'a> Series<'a> {
 
     /// Fails unless the volume can afford `len` more bytes of a new backup.
     pub fn make_space(&mut self, len: u64) -> io::Result<()> {
+        // A long backup must not delay the confirmation of a move.
+        if !self.may_inherit {
+            self.update_record();
+        }
         self.give_way();
         if self.is_local && !self.shared.snapshots.volume.has_space_for(len) {
             let dir = self.plan.dir.display();
@@ -203,11 +292,34 @@ impl<'a> Series<'a> {
         Ok(())
     }
 
+    fn publish_move(&self) {
+        let is_waiting = self.has_predecessor && !self.may_inherit;
+        self.shared.backups.lock().move_status =
+            if is_waiting { MoveStatus::Unconfirmed } else { MoveStatus::None };
+    }
+
     fn publish(&self) {
+        self.publish_move();
         let local = self.files.iter().rev().filter(|_| self.is_local).map(|file| file.len);
         self.shared.snapshots.volume.set_held(Expendable::OldBackups, local.clone().skip(1).sum());
         let mut progress = self.shared.backups.lock();
         progress.local_bytes = local.sum();
         progress.last_time = self.files.last().map_or(0, |file| file.modified.0 / 1000);
+    }
+}
+
+/// True if the node has none of these addresses any more. It first waits for the links that may
+/// still lead to one of them.
+fn has_moved(shared: &Shared, former: &[String]) -> io::Result<bool> {
+    let mut looks = 0;
+    loop {
+        let location = shared.location();
+        if !location.has_left(former) || location.is_proven() || looks == LINK_LOOKS {
+            return Ok(location.has_left(former));
+        }
+        if shared.stop.wait_for(LINK_PAUSE) {
+            return Err(stopping());
+        }
+        looks += u32::from(shared.core.status().live_leader.is_some());
     }
 }

@@ -62,7 +62,7 @@ pub fn run(shared: &Shared, plan: &BackupPlan) {
             }
             if let Some(series) = &mut series {
                 series.give_way();
-                series.record_addresses();
+                series.update_record();
             }
         }
     }
@@ -174,7 +174,7 @@ fn back_up(shared: &Shared, series: &mut Series<'_>, waiter: &Arc<Waiter>) -> io
         Ok(())
     })?;
     upload.finish()?;
-    series.remove_oldest()?;
+    series.add(name.clone());
     log::info!(target: "NodeSync", "Backup written: {}{scope}", store.locate(&name));
     Ok(())
 }

@@ -12,7 +12,8 @@
 //! | `repair` | scrubs, heals damaged keys, catches up by digests |
 //! | `flushes` | for `apply` and `snapshot`: logs flushes, and keeps the states before them |
 //! | `backups` | writes backups into another directory now and then |
-//! | `backup_series` | the files of that thread: their names, their age and their space |
+//! | `backup_series` | the files of that thread: their age, their space and their deletion |
+//! | `backup_names` | their names, and which of them a node may delete |
 //! | `archive` | uploads entries and snapshots to the archive |
 //! | `audit` | appends to the audit log |
 //! | `sweep` | on the leader: time for the log, and removal of expired keys |
@@ -25,6 +26,7 @@
 pub mod apply;
 pub mod archive;
 pub mod audit;
+mod backup_names;
 mod backup_series;
 pub mod backups;
 mod defrag;

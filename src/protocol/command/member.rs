@@ -38,6 +38,11 @@ pub fn founders(_: Args<'_>, _: &mut ConnState) -> Handled {
     ask(Question::Founders)
 }
 
+/// `MEMBER CONFIRMMOVE`
+pub fn confirm_move(_: Args<'_>, _: &mut ConnState) -> Handled {
+    ask(Question::ConfirmMove)
+}
+
 /// `MEMBER JOIN|JOINSTANDBY id directory address`: a new node asks to become a member. `directory`
 /// is the random number of its data directory.
 pub fn join(args: Args<'_>, _: &mut ConnState) -> Handled {

@@ -109,6 +109,8 @@ pub enum Question {
     Members,
     /// MEMBER FOUNDERS. The answer is an `Array`: the cluster's name, then the ids.
     Founders,
+    /// MEMBER CONFIRMMOVE. The answer is `OK`.
+    ConfirmMove,
     /// MEMBER JOIN, PROMOTE, REMOVE and MOVE. The answer is `OK`, for JOIN the members in their
     /// byte form, or an error.
     ChangeMembers(MemberChange),

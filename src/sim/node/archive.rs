@@ -62,8 +62,12 @@ impl LocalData for Member<'_> {
     }
 
     fn location(&self) -> Location {
-        let id = self.replica.status().id;
-        Location { directory: id.0.into(), boots: Vec::new(), addresses: vec![id.to_string()] }
+        // An id stands for an address, so a run may replace all of them, one at a time.
+        let own = self.replica.status().id;
+        let peers = self.replica.members().ids().filter(|id| *id != own);
+        let addresses: Vec<String> = peers.chain([own]).map(|id| id.to_string()).collect();
+        let proven = addresses.clone();
+        Location { directory: own.0.into(), addresses, proven, ..Location::default() }
     }
 }
 

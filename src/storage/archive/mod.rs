@@ -6,7 +6,7 @@
 //! <log id>/entries/to-<last>-from-<first>-<time>-<checksum>  about a second of the log
 //! <log id>/snapshots/<index>-<time>-<node>                   the list of a snapshot's files
 //! <log id>/pieces/<index>-<number>-<checksum>                up to 8 MB of such a file
-//! <log id>/members/<directory>                               the addresses that a member knows
+//! <log id>/members/<directory>[-<number>]                    the addresses that a member knows
 //! <log id>/notes/…                                           a fork, or a wrong clock
 //! ```
 //!

@@ -8,6 +8,7 @@ pub(super) const ENTRIES: &str = "entries/to-";
 pub(super) const SNAPSHOTS: &str = "snapshots/";
 pub(super) const PIECES: &str = "pieces/";
 pub(super) const HEADS: &str = "heads/";
+pub(super) const MEMBERS: &str = "members/";
 pub(super) const NOTES: &str = "notes/";
 
 /// The whole name of a head. Number 0 is the one that is overwritten, below feature level 10.
@@ -115,6 +116,29 @@ impl PieceName {
     /// The whole name.
     pub fn path(&self, log: u64) -> String {
         format!("{}-{}-{:016x}", at_index(log, PIECES, self.index), self.number, self.checksum)
+    }
+}
+
+/// The name of a record of the addresses that a member knows.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct RecordName {
+    /// Its place among the records of all members. Release 0.4.0 knows only number 0.
+    pub number: u64,
+    /// The incarnation of the member's data directory.
+    pub directory: u64,
+}
+
+impl RecordName {
+    pub fn path(self, log: u64) -> String {
+        let suffix = if self.number == 0 { String::new() } else { format!("-{}", self.number) };
+        format!("{}{:016x}{suffix}", in_log(log, MEMBERS), self.directory)
+    }
+
+    pub fn parse(log: u64, path: &str) -> Option<RecordName> {
+        let mut fields = path.rsplit_once('/')?.1.split('-');
+        let directory = u64::from_str_radix(fields.next()?, 16).ok()?;
+        let name = RecordName { number: fields.next().unwrap_or("0").parse().ok()?, directory };
+        (name.path(log) == path).then_some(name)
     }
 }
 

@@ -14,6 +14,7 @@ pub(super) fn fields(out: &mut String, shared: &Shared, archive: &Archive) {
     line(out, "archive_error", progress.any_error().unwrap_or("").replace(['\r', '\n'], " "));
     let refusal = progress.snapshots.refused_deletion.as_deref().unwrap_or("");
     line(out, "archive_delete_error", refusal.replace(['\r', '\n'], " "));
+    line(out, "archive_move", progress.move_status.as_str());
     line(out, "archive_restorable", if progress.is_restorable() { "yes" } else { "no" });
     line(out, "archive_lag_ms", lag(shared, &progress).as_millis());
     line(out, "archive_last_index", head.map_or(0, |head| head.last));

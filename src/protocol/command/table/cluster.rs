@@ -46,6 +46,8 @@ pub static FAMILY: &[CommandSpec] = &[
 pub static MEMBER: &[CommandSpec] = &[
     spec("member|add", -2, ABOUT, NO_KEY, Session(member::add), "cluster",
         "Returns an error that says how a new node joins."),
+    spec("member|confirmmove", 2, ADMIN, NO_KEY, Session(member::confirm_move), "cluster",
+        "Lets a node of a moved cluster continue its archive and its backups."),
     spec("member|demote", 3, ADMIN, NO_KEY, Session(member::demote), "cluster",
         "Makes a member a standby, which serves reads and does not vote.").syntax("id"),
     spec("member|founders", 2, ABOUT, NO_KEY, Session(member::founders), "cluster",

@@ -11,8 +11,8 @@ use nodesync_base::clock::Now;
 use nodesync_base::types::{Entry, Index, NodeId, Payload, UnixTime};
 
 use super::copies::AddressRecord;
-use super::heads::HeadCursor;
-use super::member::{LocalData, MemberView, Next, Schedule};
+use super::heads::{HeadCursor, fingerprint, is_foreign};
+use super::member::{LocalData, MemberView, MoveStatus, Next, Schedule};
 use crate::archive::folder::LogFolder;
 use crate::archive::format::{Head, Preamble, entry_time};
 use crate::archive::names::{self, Note};
@@ -123,6 +123,11 @@ impl EntryUploader {
         self.head().is_some_and(|head| self.mark.0 <= head.last && self.mark.1 > head.time)
     }
 
+    /// Whether the member keeps out of the archive because all its addresses are new.
+    pub fn move_status(&self) -> MoveStatus {
+        self.addresses.status
+    }
+
     /// The failure of the latest round.
     pub fn error(&self) -> Option<&str> {
         self.error.as_deref()
@@ -132,6 +137,7 @@ impl EntryUploader {
     pub fn read_granted(&mut self, commit: Index) {
         // The head was read first, so its entries were committed before the read began.
         self.is_forked |= self.head.is_some_and(|head| commit < head.last);
+        self.addresses.read_granted(commit);
         self.mark = (commit, self.round_time.unwrap_or_default());
     }
 
@@ -172,6 +178,11 @@ impl EntryUploader {
         self.next_round = view.now + self.schedule.round;
         (self.leader, self.round_time) = (view.leader, view.wall);
         self.replaced_snapshot = view.is_taking_snapshot.then_some(view.snapshot);
+        if !self.addresses.check(&self.folder, view, local)? {
+            let may_read =
+                self.addresses.needs_read() && view.leader.is_some() && !view.is_stopping;
+            return Ok(if may_read { Next::Read } else { Next::Pause });
+        }
         if !self.is_idle(view) || view.now >= self.next_idle_read || self.error.is_some() {
             self.read_head(view, local)?;
         }
@@ -203,7 +214,6 @@ impl EntryUploader {
     }
 
     fn read_head(&mut self, view: &MemberView, local: &mut dyn LocalData) -> io::Result<()> {
-        self.addresses.check(&self.folder, local)?;
         if self.error.is_some() {
             self.heads.distrust();
         }
@@ -309,10 +319,10 @@ impl EntryUploader {
 
     /// Refuses to continue the entries of another history with the same log id.
     fn check_history(&mut self, head: &Head, local: &mut dyn LocalData) -> io::Result<()> {
-        if let Some(archived) = head.fingerprint.filter(|_| self.verified != head.last)
-            && let Some(own) = local.read_committed(head.last, 1).unwrap_or_default().first()
+        if self.verified != head.last
+            && let Some(is_foreign) = is_foreign(head, local)
         {
-            self.is_forked |= fingerprint(own) != archived;
+            self.is_forked |= is_foreign;
             self.verified = head.last;
         }
         if self.is_forked {
@@ -421,13 +431,4 @@ fn merge(known: Head, stored: Head) -> Head {
         gap_time: ahead.gap_time.max(behind.gap_time),
         ..ahead
     }
-}
-
-/// Two clusters that go on from copies of one log can reach equal terms, but hardly at equal times.
-fn fingerprint(entry: &Entry) -> u64 {
-    let time = match entry.payload {
-        Payload::Checkpoint { floor, .. } => floor.time(),
-        _ => entry_time(entry).unwrap_or_default(),
-    };
-    entry.term.rotate_right(16) ^ time.0
 }

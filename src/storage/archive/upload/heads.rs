@@ -6,11 +6,12 @@
 use std::io::{self, ErrorKind};
 
 use nodesync_base::clock::Now;
+use nodesync_base::types::{Entry, Payload};
 
 use super::audit::unless_lost;
-use super::member::Schedule;
+use super::member::{LocalData, Schedule};
 use crate::archive::folder::LogFolder;
-use crate::archive::format::{Head, StoredHead};
+use crate::archive::format::{Head, StoredHead, entry_time};
 use crate::archive::objects::is_refusal;
 
 /// The rounds between two listings, which find lost and overwritten heads.
@@ -90,4 +91,20 @@ impl HeadCursor {
         (self.stored, self.number) = (Some(stored), number);
         Ok(stored.head)
     }
+}
+
+/// True if the head ends with another entry than the member has committed there. `None` if the
+/// member cannot compare them.
+pub(super) fn is_foreign(head: &Head, local: &mut dyn LocalData) -> Option<bool> {
+    let archived = head.fingerprint?;
+    Some(fingerprint(local.read_committed(head.last, 1)?.first()?) != archived)
+}
+
+/// Two clusters that go on from copies of one log can reach equal terms, but hardly at equal times.
+pub(super) fn fingerprint(entry: &Entry) -> u64 {
+    let time = match entry.payload {
+        Payload::Checkpoint { floor, .. } => floor.time(),
+        _ => entry_time(entry).unwrap_or_default(),
+    };
+    entry.term.rotate_right(16) ^ time.0
 }

@@ -121,9 +121,19 @@ pub struct Location {
     pub boots: Vec<u64>,
     /// The addresses of its group. The host `*` stands for an unknown one.
     pub addresses: Vec<String>,
+    /// The addresses that hold for this process: those of its settings and of its links. The others
+    /// come from its log, which a copy has too.
+    pub proven: Vec<String>,
+    /// True once the operator has told this process that its cluster has moved.
+    pub is_move_confirmed: bool,
 }
 
 impl Location {
+    /// True if no further link can change the result of [`Location::has_left`].
+    pub fn is_proven(&self) -> bool {
+        self.addresses.iter().all(|address| self.proven.contains(address))
+    }
+
     /// True if it has none of these `former` addresses, as a copy. Members move one at a time.
     pub fn has_left(&self, former: &[String]) -> bool {
         // A copy is likely to have the same port, so that counts only for a single node.
@@ -132,8 +142,34 @@ impl Location {
             Some(port) => is_single && other.ends_with(port),
             None => one == other,
         };
-        let is_kept = |old| self.addresses.iter().any(|new| covers(old, new) || covers(new, old));
+        let is_kept = |old| self.proven.iter().any(|new| covers(old, new) || covers(new, old));
         !former.is_empty() && !former.iter().any(is_kept)
+    }
+}
+
+/// Whether a member uses the archive or the backups of its cluster's former addresses.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum MoveStatus {
+    /// It does not know yet whether it has moved.
+    #[default]
+    Unknown,
+    /// It uses them: it has not moved, or the operator has confirmed the move.
+    None,
+    /// It leaves them alone, because it may be a copy.
+    Unconfirmed,
+    /// It is a copy: the archive has entries that its cluster never committed.
+    Diverged,
+}
+
+impl MoveStatus {
+    /// Its name in INFO.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            MoveStatus::Unknown => "unknown",
+            MoveStatus::None => "none",
+            MoveStatus::Unconfirmed => "unconfirmed",
+            MoveStatus::Diverged => "diverged",
+        }
     }
 }
 

@@ -8,7 +8,7 @@
 //! |---|---|
 //! | `entries` | the leader uploads entries and the head; others step in if that stalls |
 //! | `heads` | finds the newest head, and writes the next one |
-//! | `copies` | refuses the archive to a copy of a directory at other addresses |
+//! | `copies` | refuses the archive to a cluster at other addresses, until its move is confirmed |
 //! | `snapshots` | the member with the newest snapshot uploads the next one |
 //! | `files` | one such upload, of the files that the archive lacks |
 //! | `audit` | can the present state be restored? If not, a snapshot is due at once |
@@ -28,5 +28,5 @@ mod tests;
 
 pub use audit::unless_lost;
 pub use entries::EntryUploader;
-pub use member::{LocalData, Location, LocationRecord, MemberView, Next, Schedule};
+pub use member::{LocalData, Location, LocationRecord, MemberView, MoveStatus, Next, Schedule};
 pub use snapshots::{SnapshotProgress, SnapshotUploader};

@@ -38,6 +38,7 @@ pub struct Data {
     pub dropped: Index,
     pub held: Option<Index>,
     pub space: u64,
+    pub location: Location,
     pub snapshot: Index,
     pub disk: Arc<MemoryDisk>,
     pub snapshots: Snapshots<MemoryDisk>,
@@ -75,7 +76,7 @@ impl LocalData for Data {
     }
 
     fn location(&self) -> Location {
-        Location::default()
+        self.location.clone()
     }
 }
 
@@ -123,6 +124,7 @@ impl Group {
                     dropped,
                     held,
                     space: u64::MAX,
+                    location: Location::default(),
                     snapshot,
                     disk,
                     snapshots,

@@ -2,6 +2,7 @@
 
 mod harness;
 mod locks;
+mod moves;
 
 use nodesync_base::types::{Level, NodeId, Payload};
 use nodesync_raft::wal::Disk;
@@ -388,7 +389,7 @@ fn a_member_has_left_only_if_none_of_its_addresses_remains() {
         ("b:1 c:1 *:1", "b:1 d:1 *:1", false),
         ("b:1 c:1 *:1", "x:1 y:1 *:1", true),
     ] {
-        let location = Location { addresses: list(now), ..Location::default() };
+        let location = Location { addresses: list(now), proven: list(now), ..Location::default() };
         assert_eq!(location.has_left(&list(former)), has_left, "{former} to {now}");
     }
 }
