@@ -8,7 +8,7 @@
 //! | `directory` | the history in a node's data directory |
 //! | `log`, `events` | `nodesync archive log`; the deletions and changes that it lists |
 //! | `choice` | replays a past state into the form of a backup |
-//! | `verify` | `nodesync archive verify` |
+//! | `verify`, `plain_text` | `nodesync archive verify`; its search for unencrypted objects |
 //! | `time` | the times on the command line |
 
 mod archived;
@@ -16,6 +16,7 @@ mod choice;
 mod directory;
 mod events;
 mod log;
+mod plain_text;
 mod query;
 mod source;
 mod time;

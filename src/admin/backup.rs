@@ -20,7 +20,7 @@ use clap::{Args, Subcommand};
 use nodesync_base::clock::wall_micros;
 use nodesync_base::types::error_replies::NO_CLUSTER_BACKUP;
 use nodesync_base::types::groups::{Layout, SlotSet, key_slot};
-use nodesync_base::types::{GroupId, Record, UnixTime, counted, counted_keys};
+use nodesync_base::types::{Encryption, GroupId, Record, UnixTime, counted, counted_keys};
 use nodesync_client::{Connection, Options, Reply, encode};
 use nodesync_node::config::ConnectionArgs;
 use nodesync_storage::archive::{Identities, Recipients};
@@ -97,7 +97,7 @@ pub fn run(args: BackupArgs) -> Result<(), Failure> {
     if let Some(Inspect::Inspect { file, keys }) = inspect {
         return describe(&file, &keys.read()?);
     }
-    let recipients = encrypt_to.unwrap_or_default().parse::<Recipients>();
+    let recipients = encrypt_to.as_deref().unwrap_or_default().parse::<Recipients>();
     let recipients = recipients.map_err(|it| Failure::config(format!("--encrypt-to: {it}")))?;
     let file = file.expect("clap requires it without a subcommand");
     let info = named_nodes(&connection)?;
@@ -113,6 +113,10 @@ pub fn run(args: BackupArgs) -> Result<(), Failure> {
         }
         failure
     })?;
+    let given = encrypt_to.as_deref().map(Encryption::of);
+    if !given.as_ref().is_some_and(Encryption::is_on) {
+        check_plain_text(given.as_ref(), &stream.encryption)?;
+    }
     let contents = write_whole(&file, stream.total, |out| {
         recipients.encrypt(out, &mut |out| {
             Contents::read(&mut Copying { stream: &mut stream, out }, Path::new("backup"), None)
@@ -127,6 +131,41 @@ pub fn run(args: BackupArgs) -> Result<(), Failure> {
     eprintln!("{now}: backup of {keys}, {bytes} bytes, {extent}");
     contents.caveats().iter().for_each(|caveats| eprintln!("{caveats}"));
     Ok(())
+}
+
+/// Warns of a backup in plain text, or refuses it. `given` is the value of `--encrypt-to`.
+fn check_plain_text(given: Option<&Encryption>, cluster: &Encryption) -> Result<(), Failure> {
+    // Most likely the variable of a script is not set.
+    let is_empty = given == Some(&Encryption::Unset);
+    if is_empty && cluster.is_on() {
+        return Err(Failure::config(format!(
+            "--encrypt-to is empty, but the cluster encrypts: pass --encrypt-to {cluster}"
+        )));
+    }
+    if is_empty {
+        eprintln!("warning: --encrypt-to is empty, so this backup is not encrypted");
+    } else if cluster.is_on() {
+        eprintln!(
+            "warning: the cluster encrypts, but this backup is not encrypted: pass --encrypt-to \
+             {cluster}"
+        );
+    }
+    Ok(())
+}
+
+/// The keys that the node encrypts to. A user who may ask neither way learns of none.
+fn encryption_of(client: &mut Connection) -> Result<Encryption, Failure> {
+    if let Some(keys) = Info::ask(client)?.unwrap_or_default().field("encrypt_to") {
+        return Ok(Encryption::of(keys));
+    }
+    // Before 0.5.0 the keys were a setting of each node.
+    let Reply::Array(pair) = client.call(&["CONFIG", "GET", "encrypt-to"])? else {
+        return Ok(Encryption::Unset);
+    };
+    Ok(match pair.last() {
+        Some(Reply::Bulk(keys)) => Encryption::of(&String::from_utf8_lossy(keys)),
+        _ => Encryption::Unset,
+    })
 }
 
 /// The facts about a backup that has been read to its end.
@@ -295,6 +334,8 @@ pub struct SnapshotStream {
     pub is_current: bool,
     /// True if it has the snapshots of all groups, and not the one of the node.
     pub is_cluster: bool,
+    /// The keys of its cluster. The stream itself is plain text.
+    encryption: Encryption,
     total: u64,
     received: u64,
     /// The bytes that are received and not read yet.
@@ -312,8 +353,14 @@ impl SnapshotStream {
     ) -> Result<SnapshotStream, Failure> {
         let mut client = Connection::connect(from, options).map_err(Failure::connection(from))?;
         let is_current = scope != BackupScope::Node && catch_up(&mut client)?;
+        let encryption = encryption_of(&mut client)?;
         let (total, is_cluster) = prepare(&mut client, scope)?;
-        Ok(SnapshotStream { is_current, is_cluster, ..SnapshotStream::new(client, total)? })
+        Ok(SnapshotStream {
+            is_current,
+            is_cluster,
+            encryption,
+            ..SnapshotStream::new(client, total)?
+        })
     }
 
     fn new(mut client: Connection, total: u64) -> Result<SnapshotStream, Failure> {
@@ -324,6 +371,7 @@ impl SnapshotStream {
             client,
             is_current,
             is_cluster,
+            encryption: Encryption::Unset,
             total,
             received,
             piece,

@@ -490,3 +490,39 @@ fn a_group_of_a_full_cache_can_be_drained() {
     groups.move_slots(UPPER, 1);
     assert_eq!(lasting.map(|key| client.get(&key).unwrap()), ["kept"; 2]);
 }
+
+#[test]
+fn a_missing_policy_flag_is_an_edit_only_once_every_member_lacks_it() {
+    const FLAG: &str = "--maxmemory-policy=allkeys-lru";
+    const PROTECTED: &str = "allkeys-lru,3:noeviction";
+    let _shared = shared();
+    let restart = |cluster: &mut Cluster, at: usize, has_flag: bool| {
+        let node = &mut cluster.nodes[at];
+        node.stop();
+        node.flags.retain(|flag| flag != FLAG);
+        node.flags.extend(has_flag.then(|| FLAG.into()));
+        node.start();
+        cluster.wait_until_ready();
+    };
+    // A node makes its declarations before it compares its settings with the cluster's.
+    let await_look = |node: &Node| {
+        let has_looked = || ask(&mut node.resp(), "INFO").text().contains("setting_differs_");
+        eventually("a look at the settings", SOON, || has_looked().then_some(()));
+    };
+    for level in [&["--feature-level=10"][..], &[]] {
+        let mut cluster = Cluster::start(3, &[level, &[FLAG]].concat());
+        await_policies(&cluster.nodes[2], "allkeys-lru");
+        configure(&mut cluster.nodes[2].resp(), "maxmemory-policy 3:noeviction");
+        cluster.nodes.iter().for_each(await_look);
+        restart(&mut cluster, 0, false);
+        restart(&mut cluster, 1, false);
+        restart(&mut cluster, 0, true);
+        await_look(&cluster.nodes[0]);
+        cluster.nodes.iter().for_each(|node| await_policies(node, PROTECTED));
+        restart(&mut cluster, 2, false);
+        restart(&mut cluster, 0, false);
+        cluster.nodes.iter().for_each(|node| await_policies(node, "noeviction"));
+        (0..3).for_each(|at| restart(&mut cluster, at, true));
+        cluster.nodes.iter().for_each(|node| await_policies(node, "allkeys-lru"));
+    }
+}

@@ -14,9 +14,11 @@ use nodesync_base::types::{Founding, GroupId, Index, NodeId, SnapshotMeta, Spill
 use nodesync_node::process_bytes;
 use nodesync_storage::FileSource;
 use nodesync_storage::archive::history::{
-    EntryBatch, FIRST_SKEW_MS, History, Limit, Outline, Replay,
+    EntryBatch, FIRST_SKEW_MS, History, Limit, ObjectForm, Outline, Replay,
 };
-use nodesync_storage::archive::{Catalog, EntriesName, FileList, Head, LogFolder, LogIdentity};
+use nodesync_storage::archive::{
+    Catalog, EntriesName, FileList, Head, LogFolder, LogIdentity, StoredEntries,
+};
 use nodesync_store::Snapshot;
 
 use super::query::Query;
@@ -36,7 +38,9 @@ pub struct ArchivedLog {
     catalog: Catalog,
     outline: Outline,
     /// The objects that are being read, in the order of the log.
-    ahead: VecDeque<(EntriesName, JoinHandle<io::Result<EntryBatch>>)>,
+    ahead: VecDeque<(EntriesName, JoinHandle<io::Result<StoredEntries>>)>,
+    /// For each object of entries that was read, by its path: whether it is encrypted.
+    are_encrypted: HashMap<String, bool>,
     /// The latest snapshot that was loaded. A cut across groups loads it twice.
     download: Option<Arc<Download>>,
 }
@@ -148,7 +152,8 @@ impl ArchivedLog {
 
     fn of(catalog: Catalog) -> ArchivedLog {
         let outline = Outline::of(&catalog);
-        ArchivedLog { catalog, outline, ahead: VecDeque::new(), download: None }
+        let (ahead, are_encrypted, download) = Default::default();
+        ArchivedLog { catalog, outline, ahead, are_encrypted, download }
     }
 
     /// A sentence on the entries that no replay reaches, because they precede the first origin.
@@ -167,10 +172,7 @@ impl ArchivedLog {
 
     fn request(&mut self, name: EntriesName) -> io::Result<()> {
         let folder = self.catalog.folder.clone();
-        let reader = thread::Builder::new().spawn(move || -> io::Result<EntryBatch> {
-            let (preamble, entries) = folder.entries(&name)?;
-            Ok(EntryBatch { entries, checkpoint: preamble.checkpoint })
-        })?;
+        let reader = thread::Builder::new().spawn(move || folder.stored_entries(&name))?;
         self.ahead.push_back((name, reader));
         Ok(())
     }
@@ -212,8 +214,38 @@ impl History for ArchivedLog {
         {
             self.request(name)?;
         }
-        let (_, reader) = self.ahead.pop_front().expect("it was requested above");
-        reader.join().expect("a reader does not panic")
+        let (name, reader) = self.ahead.pop_front().expect("it was requested above");
+        let stored = reader.join().expect("a reader does not panic")?;
+        self.are_encrypted.insert(name.path(self.catalog.folder.log), stored.is_encrypted);
+        Ok(EntryBatch { entries: stored.entries, checkpoint: stored.preamble.checkpoint })
+    }
+
+    fn object_forms(&mut self, first: Index) -> io::Result<Vec<ObjectForm>> {
+        let (Catalog { folder, snapshots, entries, .. }, mut forms) = (&self.catalog, Vec::new());
+        let mut add = |index, path: String, is_snapshot, found: io::Result<bool>| match found {
+            Ok(is_encrypted) => {
+                let location = folder.store.locate(&path);
+                forms.push(ObjectForm { index, location, is_snapshot, is_encrypted });
+                Ok(())
+            }
+            Err(error) if is_outage(&error) => Err(error),
+            // It has expired meanwhile, or a replay that needs it reports it.
+            Err(_) => Ok(()),
+        };
+        for name in entries.iter().filter(|it| it.last >= first) {
+            let path = name.path(folder.log);
+            // Objects may overlap, and a replay reads only one of them.
+            let read = || folder.stored_entries(name).map(|it| it.is_encrypted);
+            let found = self.are_encrypted.get(&path).copied().map_or_else(read, Ok);
+            add(name.last, path, false, found)?;
+        }
+        for name in snapshots.iter().filter(|it| it.index >= first) {
+            let list = folder.file_list(name);
+            let found = list.map(|it| it.files.iter().all(|it| it.encoding.recipients.is_some()));
+            add(name.index, name.path(folder.log), true, found)?;
+        }
+        forms.sort_by_key(|it| it.index);
+        Ok(forms)
     }
 }
 

@@ -6,7 +6,9 @@ use std::sync::Arc;
 
 use nodesync_base::types::{GroupId, Index, Spill, UnixTime};
 use nodesync_raft::wal::DataDir;
-use nodesync_storage::archive::history::{EntryBatch, History, IDLE_MS_MAX, Outline, RestorePoint};
+use nodesync_storage::archive::history::{
+    EntryBatch, History, IDLE_MS_MAX, ObjectForm, Outline, RestorePoint,
+};
 use nodesync_storage::archive::{Head, LogFolder, Note, entry_time, objects};
 use nodesync_store::Snapshot;
 
@@ -227,6 +229,10 @@ impl History for ShownHistory {
 
     fn spill(&self) -> Option<Arc<dyn Spill>> {
         self.log.spill()
+    }
+
+    fn object_forms(&mut self, first: Index) -> io::Result<Vec<ObjectForm>> {
+        self.log.object_forms(first)
     }
 
     fn read(&mut self, first: Index) -> io::Result<EntryBatch> {

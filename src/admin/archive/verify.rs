@@ -2,9 +2,10 @@
 //!
 //! The entries after each snapshot must lead to the digest of the next one, and to the digests that
 //! the cluster has recorded at its checkpoints. A fault ends only the stretch up to that snapshot.
+//! No object may be plain text if the cluster encrypted at its time.
 
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::Args;
 use nodesync_base::clock::wall_micros;
@@ -14,6 +15,7 @@ use nodesync_storage::archive::history::{
 };
 
 use super::archived::is_outage;
+use super::plain_text::{KeyHistory, PlainText};
 use super::query::Query;
 use super::source::Source;
 use super::time;
@@ -52,6 +54,7 @@ struct Findings {
     equal_digests: u64,
     /// Each with the index of the origin from which its replay began.
     faults: Vec<(Index, io::Error)>,
+    keys: KeyHistory,
 }
 
 /// Runs the command.
@@ -62,9 +65,10 @@ pub fn run(args: &VerifyArgs) -> Result<(), Failure> {
         ..Query::new(args.from_cluster.as_deref(), &args.keys)?
     };
     let open = || Source::open(&args.archive, &query);
-    let mut faults = Vec::new();
+    let (mut faults, mut plain) = (Vec::new(), Vec::new());
     for mut log in open()?.logs {
         let mut findings = verify_log(&mut *log, since)?;
+        plain.extend(findings.keys.judge(&log.object_forms(findings.first)?));
         let Outline { identity, location, last, .. } = log.outline();
         // The cluster may have deleted its oldest history meanwhile.
         if !findings.faults.is_empty() {
@@ -112,14 +116,34 @@ pub fn run(args: &VerifyArgs) -> Result<(), Failure> {
         let archive = args.archive.display();
         return Err(Failure::refused(format!("{archive}: its history ends before --since")));
     }
-    if faults.is_empty() {
-        println!("{}: sound", args.archive.display());
-        return Ok(());
-    }
+    conclude(&args.archive, faults, &plain)
+}
+
+/// Prints the result for a sound archive, and otherwise returns all that is wrong with it.
+fn conclude(archive: &Path, mut faults: Vec<String>, plain: &[PlainText]) -> Result<(), Failure> {
     // Several snapshots may share a damaged piece.
     faults.sort();
     faults.dedup();
-    Err(Failure::data(format!("some states cannot be restored:\n  {}", faults.join("\n  "))))
+    let mut failures = Vec::new();
+    if !faults.is_empty() {
+        failures.push(format!("some states cannot be restored:\n  {}", faults.join("\n  ")));
+    }
+    for found in plain {
+        match found {
+            PlainText::Leaked(text) => failures.push(format!(
+                "{text}. Treat those data as disclosed; --since verifies only later states"
+            )),
+            PlainText::Unexplained(text) => {
+                eprintln!("warning: {text}. If that is not meant, give all nodes --encrypt-to");
+            }
+        }
+    }
+    if !failures.is_empty() {
+        return Err(Failure::data(failures.join("\n")));
+    }
+    let result = if plain.is_empty() { "sound" } else { "restorable, but partly plain text" };
+    println!("{}: {result}", archive.display());
+    Ok(())
 }
 
 fn verify_log(log: &mut dyn History, since: UnixTime) -> io::Result<Findings> {
@@ -165,9 +189,19 @@ impl Findings {
             Some(_) => self.faults.push((origin, mismatch)),
             None => {}
         }
-        let result = replay.advance_to(Limit::Index(end));
+        let result = self.advance(&mut replay, Limit::Index(end));
         self.entries += replay.index() - origin;
         self.equal_digests += replay.equal_digests;
         result.map(|()| replay.writer.digest())
+    }
+
+    /// Advances a replay, and notes each change of the cluster's keys.
+    fn advance(&mut self, replay: &mut Replay<'_>, end: Limit) -> io::Result<()> {
+        self.keys.note(replay);
+        while replay.step(end)?.is_some() {
+            self.keys.note(replay);
+        }
+        // This fails if the history has ended early.
+        replay.advance_to(end)
     }
 }

@@ -439,9 +439,9 @@ pub struct FurtherArgs {
     #[arg(long, env = "NODESYNC_DUMP_FILE", value_name = "FILE", help_heading = heading::STORAGE)]
     dump_file: Option<OsString> => dump_file: Option<PathBuf> as File;
 
-    /// Public keys of age that encrypt the archive and backups
+    /// The cluster's public keys of age for archive and backups, or `none`
     #[arg(long, env = "NODESYNC_ENCRYPT_TO", value_name = "KEYS", help_heading = heading::STORAGE)]
-    encrypt_to: Option<String> => encrypt_to: Option<String> as Optional, Uniform
+    encrypt_to: Option<String> => encrypt_to: Option<String> as Optional, Cluster
         where |keys| keys.iter().all(|it| it.parse::<Recipients>().is_ok())
             => "needs public keys of one kind (`age1…`), and a build with the feature `encryption`";
 

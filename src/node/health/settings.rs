@@ -48,7 +48,9 @@ fn remedy(field: &str) -> &'static str {
     match field.trim_start_matches("setting_differs_") {
         "users" => "edit the declared users and restart; with --aclfile, run ACL LOAD or ACL SAVE",
         "maxmemory_policy" => "edit the setting and restart, or run CONFIG SET maxmemory-policy",
-        "encrypt_to" => "give the node the cluster's value and restart it",
+        "encrypt_to" => {
+            "restart the node with the cluster's value, or with a new one to change that"
+        }
         "password" => "write the cluster's present password into the setting, and restart",
         "peer_secret" => "restart that node with the new password, or remove it from the cluster",
         "peer_secret_file" | "tls_files" => "mend the files; the node reads them again by itself",

@@ -161,9 +161,10 @@ pub fn from_peers(shared: &Shared, uniform: &[(&str, String)]) -> Differences {
             found.insert(name.into(), text);
         }
     };
-    // Once the cluster has keys of its own, each node compares its file with those.
-    let has_keys = !shared.store.metadata().encryption().is_default();
-    for (name, own) in uniform.iter().filter(|(name, _)| !has_keys || *name != ENCRYPT_TO) {
+    // Once the cluster has keys of its own, each node compares its file with those instead.
+    let lacks_keys = shared.store.metadata().encryption().is_default();
+    let keys = lacks_keys.then(|| (ENCRYPT_TO, shared.config.encrypt_to().unwrap_or_default()));
+    for (name, own) in uniform.iter().chain(&keys) {
         compare(name, own, &|other| (other != own).then(|| other.into()));
     }
     let shown = |bytes| if bytes == 0 { "0".into() } else { size(bytes) };

@@ -18,7 +18,8 @@ pub const ENCRYPT_TO: &str = "encrypt-to";
 /// The settings that a node announces to its peers. A missing one is empty.
 pub fn announced(config: &Config) -> Vec<(&'static str, String)> {
     let policy = if config.eviction_policy.is_some() { "given" } else { "" };
-    config.uniform().into_iter().chain([(POLICY, policy.into())]).collect()
+    let own = [(POLICY, policy.into()), (ENCRYPT_TO, config.encrypt_to().unwrap_or_default())];
+    config.uniform().into_iter().chain(own).collect()
 }
 
 impl Shared {

@@ -65,7 +65,7 @@ impl Identities {
     pub fn decrypt(&self, mut input: Input) -> io::Result<Input> {
         let mut start = Vec::new();
         input.by_ref().take(MAGIC.len() as u64).read_to_end(&mut start)?;
-        let is_encrypted = start == MAGIC;
+        let is_encrypted = is_encrypted(&start);
         let input = Box::new(Cursor::new(start).chain(input));
         if is_encrypted && self.0.is_empty() {
             return Err(unsupported(
@@ -74,6 +74,11 @@ impl Identities {
         }
         if is_encrypted { cipher::decrypt(&self.0, input) } else { Ok(input) }
     }
+}
+
+/// True if these bytes begin a file of age.
+pub(super) fn is_encrypted(stored: &[u8]) -> bool {
+    stored.starts_with(MAGIC)
 }
 
 fn unsupported(text: &str) -> io::Error {

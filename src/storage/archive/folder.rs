@@ -11,7 +11,7 @@ use nodesync_base::codec::ByteForm;
 use nodesync_base::types::{Entry, Founding, Index, Level, UnixTime};
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::encryption::{Identities, Recipients};
+use super::encryption::{Identities, Recipients, is_encrypted};
 use super::format::{self, Encoding, FileList, Preamble, StoredHead};
 use super::names::{
     self, ENTRIES, EntriesName, HEADS, NOTES, Note, PieceName, SNAPSHOTS, SnapshotName,
@@ -32,6 +32,16 @@ pub struct LogFolder {
     pub identities: Identities,
     /// The cluster's feature level, which decides the form of new objects.
     pub(super) level: Level,
+}
+
+/// An object of entries that has been read.
+pub struct StoredEntries {
+    /// The fields before its entries.
+    pub preamble: Preamble,
+    /// Its entries.
+    pub entries: Vec<Entry>,
+    /// False for plain text.
+    pub is_encrypted: bool,
 }
 
 impl LogFolder {
@@ -116,12 +126,19 @@ impl LogFolder {
 
     /// All entries of an object.
     pub fn entries(&self, name: &EntriesName) -> io::Result<(Preamble, Vec<Entry>)> {
+        self.stored_entries(name).map(|it| (it.preamble, it.entries))
+    }
+
+    /// All entries of an object, and the form in which it is stored.
+    pub fn stored_entries(&self, name: &EntriesName) -> io::Result<StoredEntries> {
         let path = name.path(self.log);
         let stored = self.store.read(&path)?;
+        let is_encrypted = is_encrypted(&stored);
         let object =
             if stored.starts_with(&format::MAGIC) { stored } else { self.decode(&path, stored)? };
-        format::decode_entries(name, &self.unseal(&path, object)?)
-            .map_err(|error| self.invalid(&path, &error))
+        let (preamble, entries) = format::decode_entries(name, &self.unseal(&path, object)?)
+            .map_err(|error| self.invalid(&path, &error))?;
+        Ok(StoredEntries { preamble, entries, is_encrypted })
     }
 
     /// The files of a snapshot.

@@ -27,7 +27,7 @@ pub mod upload;
 
 pub use catalog::{Catalog, Span};
 pub use encryption::{Identities, Recipients};
-pub use folder::LogFolder;
+pub use folder::{LogFolder, StoredEntries};
 pub use format::{
     ArchivedFile, Encoding, FileList, Head, LogIdentity, Preamble, StoredHead, entry_time,
 };

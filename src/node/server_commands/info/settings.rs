@@ -29,8 +29,12 @@ pub fn saves(shared: &Shared, status: &Status, out: &mut String) {
 
 /// The keys in use, the findings of the thread `settings`, and the links that are refused.
 pub fn fields(shared: &Shared, out: &mut String) {
-    let latest = || Encryption::clone(&shared.store.metadata().encryption());
-    line(out, "encrypt_to", plain(&shared.encryption().unwrap_or_else(latest).to_string()));
+    // Until the node knows its keys, it must not tell `nodesync backup` that there are none.
+    let likely = || match shared.store.metadata().encryption() {
+        cluster if cluster.is_on() => Encryption::clone(&cluster),
+        _ => shared.declarer().encryption,
+    };
+    line(out, "encrypt_to", plain(&shared.encryption().unwrap_or_else(likely).to_string()));
     for (name, text) in shared.settings_fields.lock().iter() {
         line(out, name, plain(text));
     }

@@ -63,11 +63,11 @@ impl Federation {
         self.await_policy(files, "noeviction");
         self.restart_by(files, follower(C), lfu);
         self.await_policy(files, "allkeys-lfu");
-        // The removal of a member counts as its start without the flag.
+        // The last member with the flag is replaced by one without it.
         self.restart_by(files, follower(B), lfu);
         self.restart_by(files, follower(B), none);
         self.await_policy(files, "allkeys-lfu");
-        self.remove_member(files, follower(C));
+        self.replace_member(files, follower(C), none);
         self.await_policy(files, "noeviction");
     }
 
@@ -110,12 +110,11 @@ impl Federation {
         self.declare_all(files, false);
     }
 
-    fn remove_member(&mut self, files: &mut Files, at: Address) {
-        // A simulated node that runs would join again.
-        self.kill(at);
+    /// Removes a member. The simulator lets its node join again, with a new directory.
+    fn replace_member(&mut self, files: &mut Files, at: Address, file: File) {
         let removal = MemberChange::Remove(self.worlds[at.group].nodes()[at.node].id);
         self.act(at.group, |world| world.node(LEADER).ask_for_change(&removal));
-        files.remove(&at);
+        files.insert(at, file);
         self.pass(4 * RETRY_AFTER);
         self.declare_all(files, false);
     }

@@ -22,5 +22,7 @@ mod window;
 pub use cut::{CLOCK_SKEW_MS, Cut, CutLog, FIRST_SKEW_MS, RestorePoint, missing_group};
 pub use entry_file::EntryFile;
 pub use replay::Replay;
-pub use source::{EntryBatch, History, IDLE_MS_MAX, Limit, Origin, Outline, exact_time};
+pub use source::{
+    EntryBatch, History, IDLE_MS_MAX, Limit, ObjectForm, Origin, Outline, exact_time,
+};
 pub use window::flushes_in;

@@ -30,6 +30,11 @@ pub trait History {
     /// Reads the entry `first`, which is at most [`Outline::last`], and any number of neighbours.
     fn read(&mut self, first: Index) -> io::Result<EntryBatch>;
 
+    /// The stored objects with data from this index on, ascending. A data directory has none.
+    fn object_forms(&mut self, _first: Index) -> io::Result<Vec<ObjectForm>> {
+        Ok(Vec::new())
+    }
+
     /// The first entry from `first` on that has a time, and that time. The others change no key.
     fn next_dated(&mut self, first: Index) -> io::Result<Option<(Entry, UnixTime)>> {
         for next in first..=self.outline().last {
@@ -40,6 +45,19 @@ pub trait History {
         }
         Ok(None)
     }
+}
+
+/// Whether an object of entries, or a snapshot, is stored encrypted.
+#[derive(Debug)]
+pub struct ObjectForm {
+    /// Its last entry.
+    pub index: Index,
+    /// Its path or URL.
+    pub location: String,
+    /// True for a snapshot.
+    pub is_snapshot: bool,
+    /// False if any part of it is plain text.
+    pub is_encrypted: bool,
 }
 
 /// Successive entries.
