@@ -640,6 +640,7 @@ fn broken_by(row: &Row, seed: u64) -> Option<String> {
         Mutant::ForgottenVote => Some(Scenario::PowerCuts),
         Mutant::ForgottenRequests => Some(Scenario::PowerCuts),
         Mutant::ForgottenWrites => Some(Scenario::PowerCuts),
+        Mutant::SyncRetried => Some(Scenario::CopyOnWrite),
         Mutant::PlaceKept => Some(Scenario::AbandonedPop),
         Mutant::DemotedWithoutDraining => Some(Scenario::UndrainedDemotion),
         Mutant::BackupCutsTransaction => Some(Scenario::BackupInDoubt),

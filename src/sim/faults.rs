@@ -46,7 +46,7 @@ pub enum Fault {
     RollBack,
     /// Power loss of one node or of all; then one has the directory of another cluster.
     Foreign,
-    /// The disk is full, or nearly so.
+    /// The disk is full, or nearly so. If it copies on write, overwrites fail too.
     DiskFull,
     /// The wall clock jumps.
     ClockJump,

@@ -16,6 +16,8 @@ pub enum Mutant {
     ForgottenVote,
     /// The disk says that it has synced, and has not.
     LyingDisk,
+    /// After a sync that has found no space, the log syncs again without writing again.
+    SyncRetried,
     /// Names of files are not synced.
     UnsyncedDirectory,
     /// The table of applied requests is not consulted.

@@ -157,6 +157,8 @@ pub enum Scenario {
     AbandonedPop,
     /// Votes, snapshots and synced eventual writes survive power cuts. No start shows an old state.
     PowerCuts,
+    /// A node outlasts a full disk that refuses overwrites, and keeps its log in a power cut.
+    CopyOnWrite,
     /// A script whose entry times out does not run again.
     ScriptTimeOut,
     /// An eventual INCR counts on from its session's write, which is not in the log yet.

@@ -127,7 +127,8 @@ impl<D: Disk> Read for Drain<D> {
         let len = disk.read_at(file, self.offset, bytes)?;
         self.offset += len as u64;
         if self.offset % DISCARD_BYTES < len as u64 {
-            disk.discard(file, self.offset);
+            // Otherwise the space is freed with the file.
+            let _ = disk.discard(file, 0..self.offset);
         }
         Ok(len)
     }

@@ -323,7 +323,8 @@ fn wal_error(config: &Config, error: &WalError) -> Fatal {
             Fatal::Data(format!("{text}. Acknowledged data may be lost here. {DAMAGE_REMEDY}"))
         }
         WalError::NewerFormat { .. } | WalError::OlderFormat { .. } => Fatal::Data(text),
-        WalError::Full | WalError::Io(_) => Fatal::Io(text),
+        WalError::Full => Fatal::Io(format!("{text}; free some space and start the node again")),
+        WalError::Io(_) => Fatal::Io(text),
     }
 }
 

@@ -6,7 +6,7 @@
 //! |---|---|---|
 //! | a write fails | the disk may hold a part of it | the node stops |
 //! | a sync fails | unsynced pages may be lost, though a later sync succeeds | the node stops |
-//! | the disk is full | nothing is lost: the log keeps its records | refuse writes, try again |
+//! | the disk is full | the log keeps its records in memory | refuse writes, write them again |
 //!
 //! In all three cases no message is released and no job is reported. So a record that is not
 //! durable is neither promised to a peer nor counted.
@@ -227,8 +227,14 @@ fn commit(shared: &Shared, log: &mut FileWal) -> Result<(), Fatal> {
             }
             Err(WalError::Full) => {
                 if !was_full {
-                    // Log and report it once. The replica refuses new writes meanwhile.
-                    log::error!(target: "FAILURE", "Disk full: no space for another log segment");
+                    log::error!(
+                        target: "FAILURE",
+                        "Disk full: no space for another log segment, or to overwrite this one"
+                    );
+                }
+                // The replica refuses new writes meanwhile. The snapshot thread may have reported
+                // space that another program has taken since.
+                if !was_full || !shared.core.status().disk_full {
                     shared.core.step([Input::DiskFull(true)]);
                 }
                 was_full = true;

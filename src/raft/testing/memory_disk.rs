@@ -11,6 +11,7 @@
 use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind};
+use std::ops::Range;
 use std::sync::Arc;
 
 use nodesync_base::rng::Rng;
@@ -27,16 +28,37 @@ const SECTOR_BYTES: usize = 512;
 #[derive(Debug, Default)]
 pub struct MemoryDisk(Mutex<DiskState>);
 
+/// The moment at which a file system that copies on write finds that it lacks space.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Shortage {
+    /// An overwrite fails, after the part of it that has space.
+    AtWrite,
+    /// The sync fails. Some of its sectors leave the page cache, and the others count as clean.
+    AtSync,
+    /// As `AtWrite`. Without any free byte, each change of a name fails too.
+    AtNames,
+}
+
+impl Shortage {
+    /// All kinds.
+    pub const ALL: [Shortage; 3] = [Shortage::AtWrite, Shortage::AtSync, Shortage::AtNames];
+}
+
 #[derive(Clone, Debug, Default)]
 struct DiskState {
     names: BTreeMap<String, u64>,
     files: BTreeMap<u64, FileContent>,
     next_file: u64,
     capacity_bytes: Option<u64>,
+    /// `None` if the disk overwrites in place.
+    shortage: Option<Shortage>,
+    /// The capacity falls to zero with the change of this number.
+    fill_after: Option<u64>,
     /// The sum of all file lengths, until the names change. The simulator asks at each step.
     used_bytes: OnceCell<u64>,
     sync_fails: bool,
     sync_lies: bool,
+    skips_rewrites: bool,
     write_fails: bool,
     bad_sectors: BadSectors,
     /// Set once the disk has been told to forget directory syncs: the durable names, and the
@@ -82,6 +104,8 @@ struct Sector {
     versions: Vec<Vec<u8>>,
     /// True if a sync of it has failed and no write has followed.
     forgotten: bool,
+    /// True if it was discarded, and so needs no space.
+    is_hole: bool,
 }
 
 /// While it exists, its disk has no [`ReadFault`].
@@ -109,6 +133,17 @@ impl MemoryDisk {
     /// Limits the sum of all file lengths, in bytes.
     pub fn set_capacity(&self, capacity_bytes: Option<u64>) {
         self.0.lock().capacity_bytes = capacity_bytes;
+    }
+
+    /// Lets the disk copy on write, so that an overwrite needs free space too; `None` ends that.
+    pub fn set_shortage(&self, shortage: Option<Shortage>) {
+        self.0.lock().shortage = shortage;
+    }
+
+    /// Lets another program take all space, also that which is freed later, from the change number
+    /// `changes` on.
+    pub fn fill_after(&self, changes: u64) {
+        self.0.lock().fill_after = Some(changes);
     }
 
     /// Makes the next sync fail.
@@ -148,6 +183,7 @@ impl MemoryDisk {
     pub fn heal(&self) {
         let state = &mut *self.0.lock();
         (state.sync_fails, state.write_fails, state.capacity_bytes) = (false, false, None);
+        state.shortage = None;
         state.bad_sectors.keep_lasting();
     }
 
@@ -155,6 +191,12 @@ impl MemoryDisk {
     /// test code that relies on it.
     pub fn forget_to_sync(&self) {
         self.0.lock().sync_lies = true;
+    }
+
+    /// From now on a write has no effect on a sector that it does not change. So a program that
+    /// repeats its writes after a failed sync fares like one that only syncs again.
+    pub fn skip_rewrites(&self) {
+        self.0.lock().skips_rewrites = true;
     }
 
     /// From now on creations, renames and removals return before they are durable: another broken
@@ -240,6 +282,9 @@ impl MemoryDisk {
 impl DiskState {
     /// Counts a change; fails if the disk has stopped, and remembers the change if it stops now.
     fn change(&mut self, in_doubt: Option<InDoubt>) -> io::Result<()> {
+        if self.fill_after.take_if(|changes| *changes <= self.changes).is_some() {
+            self.capacity_bytes = Some(0);
+        }
         if let Some(limit) = self.stop_after
             && self.changes >= limit
         {
@@ -263,6 +308,24 @@ impl DiskState {
             return Err(io::Error::new(ErrorKind::StorageFull, "the disk is full"));
         }
         Ok(())
+    }
+
+    fn free_bytes(&self) -> Option<u64> {
+        Some(self.capacity_bytes?.saturating_sub(self.used_bytes()))
+    }
+
+    /// The part of an overwrite of `len` bytes that the disk takes. It ends with a sector.
+    fn overwritable(&self, offset: u64, len: usize) -> usize {
+        let is_checked = matches!(self.shortage, Some(Shortage::AtWrite | Shortage::AtNames));
+        let Some(free) = self.free_bytes().filter(|_| is_checked) else { return len };
+        let sectors_bytes = free as usize / SECTOR_BYTES * SECTOR_BYTES;
+        len.min(sectors_bytes.saturating_sub(offset as usize % SECTOR_BYTES))
+    }
+
+    /// Counts a change of a name, unless the disk has no space for it.
+    fn change_name(&mut self, in_doubt: Option<InDoubt>) -> io::Result<()> {
+        self.change(in_doubt)?;
+        self.has_space(u64::from(self.shortage == Some(Shortage::AtNames)))
     }
 
     /// Closes all files: those without a name are gone.
@@ -329,7 +392,7 @@ impl DiskState {
 }
 
 impl FileContent {
-    fn write(&mut self, start: usize, bytes: &[u8]) {
+    fn write(&mut self, start: usize, bytes: &[u8], skips_rewrites: bool) {
         let end = start + bytes.len();
         self.seen.resize(self.seen.len().max(end), 0);
         self.seen[start..end].copy_from_slice(bytes);
@@ -337,9 +400,33 @@ impl FileContent {
             let from = number * SECTOR_BYTES;
             let to = self.seen.len().min(from + SECTOR_BYTES);
             let sector = self.unsynced.entry(number).or_default();
-            sector.versions.push(self.seen[from..to].to_vec());
-            sector.forgotten = false;
+            let version = self.seen[from..to].to_vec();
+            if !skips_rewrites || sector.versions.last() != Some(&version) {
+                sector.versions.push(version);
+                (sector.forgotten, sector.is_hole) = (false, false);
+            }
         }
+    }
+
+    /// The bytes that a sync would write.
+    fn dirty_bytes(&self) -> u64 {
+        let dirty = self.unsynced.values().filter(|sector| !sector.forgotten && !sector.is_hole);
+        (dirty.count() * SECTOR_BYTES) as u64
+    }
+
+    /// A sync has failed: no later one writes these sectors.
+    fn mark_clean(&mut self) {
+        self.unsynced.values_mut().for_each(|sector| sector.forgotten = true);
+    }
+
+    /// Each third overwritten sector leaves the page cache, and shows its old content again.
+    fn drop_pages(&mut self) {
+        let FileContent { seen, durable, unsynced, .. } = self;
+        unsynced.retain(|number, _| {
+            let range = number * SECTOR_BYTES..(number + 1) * SECTOR_BYTES;
+            let old = durable.get(range.clone()).filter(|_| number % 3 == 2);
+            old.inspect(|old| seen[range].copy_from_slice(old)).is_none()
+        });
     }
 
     fn sync(&mut self) {
@@ -367,8 +454,7 @@ impl Disk for MemoryDisk {
     }
 
     fn free_bytes(&self) -> Option<u64> {
-        let state = self.0.lock();
-        Some(state.capacity_bytes?.saturating_sub(state.used_bytes()))
+        self.0.lock().free_bytes()
     }
 
     fn read(&self, name: &str) -> io::Result<Vec<u8>> {
@@ -388,7 +474,7 @@ impl Disk for MemoryDisk {
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
         let mut state = self.0.lock();
         state.id(from)?;
-        state.change(Some(InDoubt::Rename(from.to_owned(), to.to_owned())))?;
+        state.change_name(Some(InDoubt::Rename(from.to_owned(), to.to_owned())))?;
         state.rename(from, to);
         Ok(())
     }
@@ -396,14 +482,14 @@ impl Disk for MemoryDisk {
     fn remove(&self, name: &str) -> io::Result<()> {
         let mut state = self.0.lock();
         state.id(name)?;
-        state.change(Some(InDoubt::Remove(name.to_owned())))?;
+        state.change_name(Some(InDoubt::Remove(name.to_owned())))?;
         state.remove(name);
         Ok(())
     }
 
     fn begin(&self, name: &str) -> io::Result<u64> {
         let mut state = self.0.lock();
-        state.change(None)?;
+        state.change_name(None)?;
         let id = state.add(name, 0);
         if let Some(content) = state.files.get_mut(&id) {
             content.grows = true;
@@ -449,11 +535,12 @@ impl Disk for MemoryDisk {
             return Err(io::Error::other("a write beyond the end of a preallocated file"));
         }
         state.has_space(end.saturating_sub(len))?;
+        let taken = if end > len { bytes.len() } else { state.overwritable(offset, bytes.len()) };
         // A write that the stop interrupts may reach the disk: `power_cut` decides.
         if (done.is_ok() || interrupted)
             && let Some(content) = state.files.get_mut(file)
         {
-            content.write(offset as usize, bytes);
+            content.write(offset as usize, &bytes[..taken], state.skips_rewrites);
             if end > len
                 && let Some(used) = state.used_bytes.get_mut()
                 && state.names.values().any(|named| named == file)
@@ -461,21 +548,44 @@ impl Disk for MemoryDisk {
                 *used += end - len;
             }
         }
-        done
+        done?;
+        if taken < bytes.len() { Err(ErrorKind::StorageFull.into()) } else { Ok(()) }
     }
 
     fn sync(&self, file: &u64) -> io::Result<()> {
         let state = &mut *self.0.lock();
         state.change(None)?;
+        let free = state.free_bytes().filter(|_| state.shortage == Some(Shortage::AtSync));
         let Some(content) = state.files.get_mut(file) else {
             return Err(ErrorKind::NotFound.into());
         };
         if std::mem::take(&mut state.sync_fails) {
-            content.unsynced.values_mut().for_each(|sector| sector.forgotten = true);
+            content.mark_clean();
             return Err(io::Error::other("sync failed"));
+        }
+        // A growing file has got its space with each write.
+        if !content.grows && free.is_some_and(|free| free < content.dirty_bytes()) {
+            content.mark_clean();
+            content.drop_pages();
+            // Quotas are often accounted this late.
+            return Err(ErrorKind::QuotaExceeded.into());
         }
         if !state.sync_lies {
             content.sync();
+        }
+        Ok(())
+    }
+
+    fn discard(&self, file: &u64, range: Range<u64>) -> io::Result<()> {
+        let state = &mut *self.0.lock();
+        state.change(None)?;
+        let content = state.files.get_mut(file).ok_or(ErrorKind::NotFound)?;
+        let zeros = vec![0; (range.end - range.start) as usize];
+        content.write(range.start as usize, &zeros, false);
+        let whole =
+            (range.start as usize).div_ceil(SECTOR_BYTES)..range.end as usize / SECTOR_BYTES;
+        for (number, sector) in &mut content.unsynced {
+            sector.is_hole |= whole.contains(number);
         }
         Ok(())
     }

@@ -4,4 +4,4 @@ mod bad_sectors;
 mod memory_disk;
 
 pub use bad_sectors::ReadFault;
-pub use memory_disk::{MemoryDisk, Observer};
+pub use memory_disk::{MemoryDisk, Observer, Shortage};

@@ -77,13 +77,26 @@ impl BlockWriter {
         BlockWriter { buffer, start, offset: 0 }
     }
 
-    /// Appends bytes. The last ones reach the file only with [`BlockWriter::flush`].
-    pub(super) fn put<D: Disk>(
+    /// Appends the pieces and syncs them. After an error the next call begins at the same offset.
+    pub(super) fn append_and_sync<'a, D: Disk>(
         &mut self,
         disk: &D,
         file: &D::File,
-        mut bytes: &[u8],
+        mut pieces: impl Iterator<Item = &'a [u8]>,
     ) -> io::Result<()> {
+        let (offset, partial_block) = (self.offset, self.buffer[self.start..].to_vec());
+        let written = pieces.try_for_each(|piece| self.put(disk, file, piece));
+        let synced = written.and_then(|()| self.flush(disk, file)).and_then(|()| disk.sync(file));
+        if synced.is_err() {
+            self.offset = offset;
+            self.buffer.truncate(self.start);
+            self.buffer.extend_from_slice(&partial_block);
+        }
+        synced
+    }
+
+    /// Appends bytes. The last ones reach the file only with [`BlockWriter::flush`].
+    fn put<D: Disk>(&mut self, disk: &D, file: &D::File, mut bytes: &[u8]) -> io::Result<()> {
         while let Some((fitting, rest)) = bytes.split_at_checked(WRITE_LEN - self.filled()) {
             self.buffer.extend_from_slice(fitting);
             self.flush(disk, file)?;
@@ -94,7 +107,7 @@ impl BlockWriter {
     }
 
     /// Writes all bytes, and keeps those of a partial block.
-    pub(super) fn flush<D: Disk>(&mut self, disk: &D, file: &D::File) -> io::Result<()> {
+    fn flush<D: Disk>(&mut self, disk: &D, file: &D::File) -> io::Result<()> {
         let (start, len) = (self.start, self.filled());
         self.buffer.resize(start + len.next_multiple_of(BLOCK_LEN), 0);
         disk.write_at(file, self.offset, &self.buffer[start..])?;

@@ -2,7 +2,8 @@
 //!
 //! Recovery relies on this contract: `create`, `rename` and `remove` return only when the change
 //! would survive a power cut; `write_at` promises nothing until `sync` has returned; a sector of
-//! 512 bytes is either written or not.
+//! 512 bytes is either written or not. Each change may fail for lack of space. After a failed sync
+//! only bytes that are written again count.
 
 mod file_reader;
 mod unlinked;
@@ -13,6 +14,7 @@ pub use unlinked::{UnlinkedFile, keep_whole};
 use std::fmt::Debug;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, ErrorKind, IoSlice, Write};
+use std::ops::Range;
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
@@ -109,8 +111,9 @@ pub trait Disk: Send + Sync {
     /// Drops these bytes from the page cache: they are synced and will not be read soon.
     fn forget(&self, _file: &Self::File, _offset: u64, _len: u64) {}
 
-    /// Frees the space of the first `len` bytes, if the file system can. They are never read again.
-    fn discard(&self, _file: &Self::File, _len: u64) {}
+    /// Frees the space of these bytes, unless the file system cannot. They read as zeros then,
+    /// which the next sync makes durable.
+    fn discard(&self, file: &Self::File, range: Range<u64>) -> io::Result<()>;
 
     /// The size of the file system; `None` if it does not tell.
     fn volume_bytes(&self) -> Option<u64> {
@@ -310,8 +313,8 @@ impl Disk for FileDisk {
         files::drop_from_cache(file, offset, len);
     }
 
-    fn discard(&self, file: &File, len: u64) {
-        files::punch_hole(file, len);
+    fn discard(&self, file: &File, range: Range<u64>) -> io::Result<()> {
+        files::punch_hole(file, range)
     }
 
     fn volume_bytes(&self) -> Option<u64> {

@@ -5,6 +5,8 @@ use std::path::Path;
 
 use thiserror::Error;
 
+use super::snapshots::is_full;
+
 /// Why the log cannot go on.
 #[derive(Debug, Error)]
 pub enum WalError {
@@ -44,13 +46,19 @@ pub enum WalError {
         /// The format known here.
         supported: u8,
     },
-    /// The disk has no space for another segment. Nothing is lost: the batch waits in memory, and
-    /// `commit` may be called again when there is space.
-    #[error("no space on the disk for another log segment")]
+    /// The disk has no space for another segment, or to overwrite one. Nothing is lost: the batch
+    /// waits in memory, and `commit` may be called again when there is space.
+    #[error("no space on the disk for the log")]
     Full,
     /// The disk failed. Only a restart can tell which bytes are on it.
     #[error("write-ahead log: {0}")]
-    Io(#[from] io::Error),
+    Io(#[source] io::Error),
+}
+
+impl From<io::Error> for WalError {
+    fn from(error: io::Error) -> WalError {
+        if is_full(&error) { WalError::Full } else { WalError::Io(error) }
+    }
 }
 
 /// The same error, its text beginning with the name of a file, or the URL of an object.

@@ -39,9 +39,9 @@
 //! - A dropped segment becomes a spare. Its old frames are invalid in its new life, because the
 //!   checksum includes the segment's number. So a log of steady length writes no zeros.
 //! - After a failed write or sync the state of the file is unknown, so the log refuses all further
-//!   work; a failed sync is never retried. A full disk is the exception: it shows while a segment
-//!   is being made, before anything depends on that segment, and `commit` may be called again.
-//!   (This holds on a file system that writes in place. Copy-on-write reserves no space.)
+//!   work. A full disk is the exception: `commit` may be called again. A file system that writes in
+//!   place lacks space only while a segment is being made, before anything depends on that segment.
+//!   With copy-on-write any write or sync may lack it, and the batch is written anew (`placed.rs`).
 //! - At most one write is in flight, from one thread.
 //!
 //! # Left out
@@ -58,6 +58,7 @@ mod frame;
 mod history;
 mod identity;
 mod offline;
+mod placed;
 mod reader;
 mod recover;
 mod retention;
@@ -90,7 +91,7 @@ pub use snapshots::{
 pub use spare::SpareJob;
 
 use std::collections::VecDeque;
-use std::io::{self, IoSlice};
+use std::io;
 use std::mem;
 use std::sync::Arc;
 
@@ -102,6 +103,7 @@ use crate::replica::{HardState, Recovered, WalRecord};
 use bulk::{BatchLengths, BlockWriter};
 use frame::{LongRecord, Place};
 use history::LogOutline;
+use placed::{Current, NewSegment, PlacedBatch};
 use retention::{Contents, Segment};
 use scrub::ScrubState;
 use segment::{FORMAT, Header};
@@ -143,7 +145,7 @@ pub struct Wal<D: Disk> {
     disk: Arc<D>,
     options: WalOptions,
     spares: Spares<D>,
-    /// All segments in order; the last one is being written.
+    /// All segments that have a synced batch, in order.
     segments: VecDeque<Segment>,
     /// The range that the disk has on record.
     recorded: Option<SegmentRange>,
@@ -156,23 +158,16 @@ pub struct Wal<D: Disk> {
     /// The last segment has the former format: the next batch begins a new one.
     is_outdated: bool,
     durable: Durable,
+    /// The batch that has found the disk full. It comes before `batch`.
+    placed: Option<PlacedBatch>,
     batch: PendingBatch,
     lengths: BatchLengths,
     /// The latest [`WalRecord::Retain`].
     retained_after: Option<Index>,
     /// `None` if the log was opened without a cache.
     indexer: Option<SegmentIndexer>,
-    /// True after a failed write or sync.
+    /// True after a write or sync that has failed for another reason than a full disk.
     failed: bool,
-}
-
-/// The segment being written.
-struct Current<F> {
-    file: F,
-    /// The offset of the next batch, in bytes.
-    end: u64,
-    /// The writer of a bulk segment.
-    blocks: Option<BlockWriter>,
 }
 
 /// The state as of the last commit, which the next segment repeats at its beginning.
@@ -203,6 +198,10 @@ struct PendingBatch {
 }
 
 impl PendingBatch {
+    fn len(&self) -> usize {
+        self.long_bytes + self.frames.len()
+    }
+
     fn push_long(&mut self, long: LongRecord) {
         self.long_bytes += long.encoded_len();
         self.long.push(long);
@@ -215,7 +214,7 @@ impl<D: Disk> Wal<D> {
     ///
     /// # Errors
     /// [`WalError::Corrupt`], [`WalError::NewerFormat`], [`WalError::OlderFormat`],
-    /// [`WalError::Io`].
+    /// [`WalError::Full`], [`WalError::Io`].
     pub fn open(disk: Arc<D>, options: WalOptions) -> Result<(Wal<D>, Recovered), WalError> {
         Wal::open_with_cache(disk, options, None, &mut |_| ())
     }
@@ -273,6 +272,7 @@ impl<D: Disk> Wal<D> {
             next_batch: found.next_batch,
             is_outdated: found.format != FORMAT,
             durable,
+            placed: None,
             batch,
             lengths: BatchLengths::default(),
             retained_after: base.filter(|base| *base < snapshot.index),
@@ -370,11 +370,12 @@ impl<D: Disk> Wal<D> {
 
     /// Bytes that wait for [`Wal::commit`].
     pub fn pending_bytes(&self) -> usize {
-        self.batch.frames.len() + self.batch.long_bytes
+        self.batch.len() + self.placed.as_ref().map_or(0, |placed| placed.len)
     }
 
     /// Writes the batch and returns when it is durable: one write (two at the beginning of a
-    /// segment, one for each megabyte in a bulk segment) and one sync.
+    /// segment, one for each megabyte in a bulk segment) and one sync. Records that were appended
+    /// after a failed commit may become a batch of their own.
     ///
     /// # Errors
     /// [`WalError::Full`]: nothing is lost, call again. [`WalError::Io`]: the log is unusable until
@@ -412,7 +413,7 @@ impl<D: Disk> Wal<D> {
         if !self.is_new() {
             self.record_range()?;
             frame::put_close(&mut self.batch.frames, self.options.group);
-            // The commit has left space for the close record: closing works on a full disk.
+            // The commit has left space for the close record, so it needs no new segment.
             self.commit_leaving(0)?;
         }
         Ok(())
@@ -439,15 +440,10 @@ impl<D: Disk> Wal<D> {
     }
 
     fn commit_batch(&mut self, reserve: usize) -> Result<(), WalError> {
-        let rolls = !self.fits(reserve) || self.leaves_bulk_segment();
-        if rolls {
-            // A commit that adds a segment must be free to drop one, or a busy log would only grow.
-            self.unlinked = UnlinkedFile::default();
-            self.roll(reserve)?;
-        }
-        self.write_batch()?;
-        if rolls {
-            self.record_range()?;
+        self.write_placed()?;
+        if self.batch.len() > 0 {
+            self.place(reserve)?;
+            self.write_placed()?;
         }
         if !self.drop_oldest()?
             && let Some(indexer) = &mut self.indexer
@@ -484,7 +480,7 @@ impl<D: Disk> Wal<D> {
         let (Some(current), Some(segment)) = (&self.current, self.segments.back()) else {
             return false;
         };
-        let need = self.pending_bytes() + reserve;
+        let need = self.batch.len() + reserve;
         let is_damaged = segment.number <= self.scrub.lock().damaged;
         !self.is_outdated && !is_damaged && current.end + need as u64 <= segment.len
     }
@@ -505,42 +501,36 @@ impl<D: Disk> Wal<D> {
         self.spares.reserve(len).ok()
     }
 
-    /// Begins a segment with space for the batch and `reserve` bytes after it, and writes the
-    /// preamble into it.
-    fn roll(&mut self, reserve: usize) -> Result<(), WalError> {
+    /// Makes the file of a segment with space for the batch and `reserve` bytes after it.
+    fn roll(&mut self, reserve: usize) -> io::Result<NewSegment> {
         let number = self.segments.back().map_or(1, |segment| segment.number + 1);
         let mut preamble = self.restated(number);
-        let need = preamble.len() + self.pending_bytes() + reserve;
-        // Making the file is the only step that needs new space. Until it has its name, nothing
-        // refers to it, so a full disk leaves the log as it was.
+        let need = preamble.len() + self.batch.len() + reserve;
+        // Nothing refers to the file before its first sync: a full disk leaves the log as it was.
         let bulk_file = self.make_bulk_file(need as u64);
         let is_bulk = bulk_file.is_some();
-        let made =
-            bulk_file.map_or_else(|| self.spares.take_or_make(need as u64, self.is_new()), Ok);
         let (file, len) =
-            made.map_err(|e| if is_full(&e) { WalError::Full } else { WalError::Io(e) })?;
+            bulk_file.map_or_else(|| self.spares.take_or_make(need as u64, self.is_new()), Ok)?;
         let WalOptions { log_id, group, .. } = self.options;
         let header =
             Header { format: FORMAT, group, log_id, number, first_batch: self.next_batch, len };
         preamble[..segment::HEADER_LEN].copy_from_slice(&header.encode());
         let name = segment::name(number);
-        self.disk.rename(&file, &name)?;
+        self.disk.rename(&file, &name).inspect_err(|_| {
+            // The next attempt makes another file. If only the sync of the directory has failed,
+            // that file replaces this one, which recovery would take as never begun.
+            let _ = self.disk.remove(&file);
+        })?;
         let file = self.disk.open(&name)?;
-        let mut blocks = is_bulk.then(BlockWriter::new);
-        // Not synced here: the first batch's sync makes header, preamble and batch durable at once,
-        // and recovery takes a segment without a whole first batch as never begun.
-        if let Some(blocks) = &mut blocks {
+        if is_bulk {
             self.disk.bypass_cache(&file);
-            blocks.put(&*self.disk, &file, &preamble)?;
-        } else {
-            self.disk.write_at(&file, 0, &preamble)?;
         }
+        let blocks = is_bulk.then(BlockWriter::new);
+        self.current = Some(Current { file, end: preamble.len() as u64, blocks });
         self.is_outdated = false;
         let mut segment = Segment::new(number, len);
         segment.is_bulk = is_bulk;
-        self.segments.push_back(segment);
-        self.current = Some(Current { file, end: preamble.len() as u64, blocks });
-        Ok(())
+        Ok(NewSegment { segment, preamble })
     }
 
     /// Space for the header of segment `number`, and the restated state, which precedes the records
@@ -558,50 +548,77 @@ impl<D: Disk> Wal<D> {
         bytes
     }
 
-    fn write_batch(&mut self) -> io::Result<()> {
-        let current = self.current.as_mut().expect("a segment has been begun");
-        let segment = self.segments.back().expect("the current segment is the last");
+    /// Gives the batch its place, with `reserve` bytes after it, and completes its frames.
+    fn place(&mut self, reserve: usize) -> io::Result<()> {
+        let mut begins = None;
+        if !self.fits(reserve) || self.leaves_bulk_segment() {
+            // A commit that adds a segment must be free to drop one, or a busy log would only grow.
+            self.unlinked = UnlinkedFile::default();
+            begins = Some(self.roll(reserve)?);
+        }
+        let segment = begins.as_ref().map(|it| &it.segment).or(self.segments.back());
+        let (segment, current) = segment.zip(self.current.as_ref()).expect("a segment is made");
         let place = Place { log_id: self.options.log_id, segment: segment.number };
-        let frames = &mut self.batch.frames;
-        let (start, count) = (current.end, self.batch.long.len());
-        for (at, long) in self.batch.long.iter_mut().enumerate() {
-            let ends_batch = at + 1 == count && frames.is_empty();
-            long.seal(place, current.end as usize, self.next_batch, ends_batch);
-            current.end += long.encoded_len() as u64;
+        let batch = &mut self.batch;
+        let (mut offset, count) = (current.end as usize, batch.long.len());
+        for (at, long) in batch.long.iter_mut().enumerate() {
+            let ends_batch = at + 1 == count && batch.frames.is_empty();
+            long.seal(place, offset, self.next_batch, ends_batch);
+            offset += long.encoded_len();
         }
-        frame::seal(frames, place, current.end as usize, self.next_batch, true);
-        let long = mem::take(&mut self.batch.long);
-        self.batch.long_bytes = 0;
-        let pieces = || long.iter().flat_map(LongRecord::pieces).chain([&frames[..]]);
-        if let Some(blocks) = &mut current.blocks {
-            for piece in pieces() {
-                blocks.put(&*self.disk, &current.file, piece)?;
-            }
-            blocks.flush(&*self.disk, &current.file)?;
-        } else if count == 0 {
-            self.disk.write_at(&current.file, start, frames)?;
-        } else {
-            let mut slices: Vec<_> = pieces().map(IoSlice::new).collect();
-            self.disk.write_slices_at(&current.file, start, &mut slices)?;
-        }
-        self.disk.sync(&current.file)?;
-        current.end += frames.len() as u64;
-        self.lengths.note(current.end - start);
-        self.scrub.lock().ends.insert(place.segment, current.end);
+        frame::seal(&mut batch.frames, place, offset, self.next_batch, true);
+        self.placed = Some(PlacedBatch {
+            begins,
+            len: batch.len(),
+            long: mem::take(&mut batch.long),
+            frames: mem::take(&mut batch.frames),
+            hard: batch.hard.take(),
+            snapshot: batch.outline.snapshot(),
+            clock: batch.clock,
+            commit: batch.commit,
+            contents: mem::take(&mut batch.contents),
+        });
+        batch.long_bytes = 0;
+        Ok(())
+    }
 
+    /// Makes the placed batch durable, if there is one.
+    fn write_placed(&mut self) -> io::Result<()> {
+        let (Some(batch), Some(current)) = (&self.placed, &mut self.current) else { return Ok(()) };
+        while let Err(error) = current.write(&*self.disk, batch) {
+            // A spare holds no space for overwrites either. Its space serves better for the votes
+            // and the deletions that the rest of a segment takes on other file systems.
+            if !(is_full(&error) && self.spares.remove_one()) {
+                return Err(error);
+            }
+        }
+        let end = current.end;
+        let batch = self.placed.take().expect("it has just been written");
+        self.note_synced(batch, end)
+    }
+
+    /// Takes in a batch that is durable, and ends at the offset `end`.
+    fn note_synced(&mut self, mut batch: PlacedBatch, end: u64) -> io::Result<()> {
+        self.segments.extend(batch.begins.as_ref().map(|it| it.segment));
+        let number = self.segments.back().expect("the batch lies in a segment").number;
+        self.scrub.lock().ends.insert(number, end);
+        self.lengths.note(batch.len as u64);
         // Only a durable record may release a segment, so retention learns of the batch after the
         // sync.
-        retention::note_durable(&mut self.segments, mem::take(&mut self.batch.contents));
+        retention::note_durable(&mut self.segments, batch.contents);
         self.next_batch += 1;
-        if let Some(hard) = self.batch.hard.take() {
+        if let Some(hard) = batch.hard {
             self.durable.hard = hard;
         }
-        self.durable.snapshot = self.batch.outline.snapshot();
-        self.durable.clock = self.batch.clock;
-        self.durable.commit = self.batch.commit;
-        frames.clear();
-        frames.shrink_to(BATCH_KEPT_BYTES);
-        Ok(())
+        self.durable.snapshot = batch.snapshot;
+        self.durable.clock = batch.clock;
+        self.durable.commit = batch.commit;
+        if self.batch.frames.is_empty() {
+            batch.frames.clear();
+            batch.frames.shrink_to(BATCH_KEPT_BYTES);
+            self.batch.frames = batch.frames;
+        }
+        if batch.begins.is_some() { postpone_if_full(self.record_range()) } else { Ok(()) }
     }
 
     /// Drops the oldest segment if recovery needs nothing of it, or frees a part of the previous
@@ -612,7 +629,7 @@ impl<D: Disk> Wal<D> {
     /// # Errors
     /// The disk's.
     pub fn drop_oldest(&mut self) -> io::Result<bool> {
-        let has_work = self.unlinked.bytes() > 0 || self.drop_segment()?;
+        let has_work = self.unlinked.bytes() > 0 || postpone_if_full(self.drop_segment())?;
         self.unlinked.shrink();
         Ok(has_work)
     }
@@ -638,9 +655,8 @@ impl<D: Disk> Wal<D> {
                 self.spares.recycle(&name, oldest.len)
             };
             self.unlinked = match dropped {
-                Err(it) if is_suspect && it.kind() == io::ErrorKind::NotFound => {
-                    UnlinkedFile::default()
-                }
+                // The scrubber has missed it, or an earlier attempt has failed only at its sync.
+                Err(it) if it.kind() == io::ErrorKind::NotFound => UnlinkedFile::default(),
                 dropped => dropped?,
             };
             if let Some(indexer) = &mut self.indexer {
@@ -650,6 +666,15 @@ impl<D: Disk> Wal<D> {
             return Ok(true);
         }
         Ok(false)
+    }
+}
+
+/// Takes a full disk for "not done", for work that is repeated later. A file system may lack space
+/// even for a rename or a removal.
+fn postpone_if_full<T: Default>(result: io::Result<T>) -> io::Result<T> {
+    match result {
+        Err(error) if is_full(&error) => Ok(T::default()),
+        result => result,
     }
 }
 

@@ -28,9 +28,11 @@
 //! **Rewriting the last whole batch.** Its bytes may come from the page cache alone: the process
 //! was killed before the sync, or the sync failed and the kernel then took the pages for clean.
 //! State that recovery reports must be durable, so the batch is written again with the same bytes
-//! and synced with the zeros.
+//! and synced with the zeros. With copy-on-write this needs free space, which the placeholder and
+//! the spares give up.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::io;
 
 use nodesync_base::types::Entry;
 
@@ -42,8 +44,9 @@ use super::evicting::StoredLogBuilder;
 use super::frame::{LoggedRecord, Place};
 use super::history::LogReplay;
 use super::retention::{self, Segment};
-use super::segment::{self, FORMAT, HEADER_LEN, Header, InvalidRecord, Start};
+use super::segment::{self, FORMAT, FileKind, HEADER_LEN, Header, InvalidRecord, Start};
 use super::segment_index::IndexedSegments;
+use super::snapshots::{PLACEHOLDER, is_full};
 use super::{WalError, WalOptions};
 
 /// The log as recovery found it and left it.
@@ -61,8 +64,32 @@ pub(super) struct RecoveredLog {
 /// The last segment's repair, which waits until the whole log has been judged.
 struct TailRepair {
     name: String,
-    offset: usize,
+    offset: u64,
+    /// The last whole batch, and zeros for all that follows it.
     bytes: Vec<u8>,
+    /// The length of that batch.
+    batch_len: usize,
+}
+
+impl TailRepair {
+    fn run(&self, disk: &impl Disk) -> io::Result<()> {
+        let file = disk.open(&self.name)?;
+        let write =
+            |bytes| disk.write_at(&file, self.offset, bytes).and_then(|()| disk.sync(&file));
+        match write(&self.bytes) {
+            Err(error) if is_full(&error) => {}
+            written => return written,
+        }
+        for (name, _) in disk.list()? {
+            if name == PLACEHOLDER || matches!(FileKind::of(&name), FileKind::Spare(_)) {
+                disk.remove(&name)?;
+            }
+        }
+        // In a recycled file the zeros may be as long as a segment. A hole needs no space.
+        let zeros = self.offset + self.batch_len as u64..self.offset + self.bytes.len() as u64;
+        let has_hole = disk.discard(&file, zeros).is_ok();
+        write(if has_hole { &self.bytes[..self.batch_len] } else { &self.bytes })
+    }
 }
 
 /// The segments that a reading verifies.
@@ -80,7 +107,8 @@ enum LogVerdict {
     LastNeverBegan,
 }
 
-/// Reads the log on `disk`. On an error nothing has been changed, unless it is an I/O error.
+/// Reads the log on `disk`. On an error nothing has been changed, unless the disk has failed or
+/// is full.
 pub(super) fn recover<D: Disk>(
     disk: &D,
     options: &WalOptions,
@@ -93,10 +121,8 @@ pub(super) fn recover<D: Disk>(
     if let Some(number) = never_began {
         disk.remove(&segment::name(number))?;
     }
-    if let Some(TailRepair { name, offset, bytes }) = repair {
-        let file = disk.open(&name)?;
-        disk.write_at(&file, offset as u64, &bytes)?;
-        disk.sync(&file)?;
+    if let Some(repair) = repair {
+        repair.run(disk)?;
     }
     Ok(log)
 }
@@ -276,8 +302,9 @@ impl LogReading<'_> {
         let mut again = file;
         again.truncate(walk.end.max(used));
         again.drain(..walk.last_start);
-        again[walk.end - walk.last_start..].fill(0);
-        Ok(Some(TailRepair { name: segment::name(number), offset: walk.last_start, bytes: again }))
+        let (offset, batch_len) = (walk.last_start as u64, walk.end - walk.last_start);
+        again[batch_len..].fill(0);
+        Ok(Some(TailRepair { name: segment::name(number), offset, bytes: again, batch_len }))
     }
 
     /// The segment's own header; `None` if its first write has not reached the disk.

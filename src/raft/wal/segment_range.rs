@@ -50,7 +50,14 @@ impl SegmentRange {
             }
             // A full disk must still drop segments, which the former record would demand.
             Err(error) if is_full(&error) => {
-                former.map_or(Ok(()), |_| disk.remove(&from)).map(|()| None)
+                // It has the new name already if only the sync of the directory has failed.
+                for name in [from, self.name()] {
+                    match disk.remove(&name) {
+                        Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
+                        _ => {}
+                    }
+                }
+                Ok(None)
             }
             written => written.map(|()| Some(self)),
         }

@@ -10,6 +10,7 @@ use parking_lot::Mutex;
 
 use super::disk::{Disk, UnlinkedFile};
 use super::segment::{self, FileKind};
+use super::snapshots::is_full;
 
 /// The number of spares that are kept at most, unless the disk has ample space.
 pub(super) const SPARES_MAX: usize = 2;
@@ -120,9 +121,19 @@ impl<D: Disk> Spares<D> {
         }
         let spare = segment::spare_name(inventory.number());
         drop(inventory);
-        self.disk.rename(name, &spare)?;
+        match self.disk.rename(name, &spare) {
+            // A file system keeps a reserve for removals, but not for renames.
+            Err(error) if is_full(&error) => return self.disk.unlink(name),
+            renamed => renamed?,
+        }
         self.inventory.lock().ready.push(spare);
         Ok(UnlinkedFile::default())
+    }
+
+    /// Frees the space of a spare. False if there is none, or the disk refuses.
+    pub(super) fn remove_one(&self) -> bool {
+        let spare = self.inventory.lock().ready.pop();
+        spare.is_some_and(|name| self.disk.remove(&name).is_ok())
     }
 
     /// True if there is a spare.

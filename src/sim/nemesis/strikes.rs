@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use nodesync_base::clock::Now;
+use nodesync_raft::testing::Shortage;
 
 use super::directories::{place_foreign, roll_back};
 use crate::faults::{Fault, FaultStep, Slowness};
@@ -122,8 +123,13 @@ fn fill_disk(stage: &mut impl Stage, node: usize) {
     let end = stage.soon(3_000);
     stage.schedule(end, SimEvent::FaultStep(FaultStep::FreeDisk(node)));
     let space = stage.below(2 * stage.plan().segment_bytes);
+    // Half of the disks overwrite in place.
+    let shortage = Shortage::ALL.get(stage.below(2 * Shortage::ALL.len() as u64) as usize).copied();
+    // The other program may go on, and take the space that the node frees.
+    let keeps_filling = shortage.is_some() && stage.chance(2, 3);
     let files = &stage.nodes()[node].disk.files;
-    files.set_capacity(Some(files.used_bytes() + space));
+    files.set_shortage(shortage);
+    files.set_capacity(Some(if keeps_filling { 0 } else { files.used_bytes() + space }));
 }
 
 fn jump_clock(stage: &mut impl Stage, node: usize) {

@@ -208,8 +208,8 @@ impl Node<'_> {
                 let how = format!("{id}: {how}");
                 self.journal.fail("what was synced is found again, and nothing else", how);
             }
-            // An I/O error passes: try again.
-            Unreadable::Log(WalError::Io(_)) => {
+            // An I/O error passes, and so does a full disk: try again.
+            Unreadable::Log(WalError::Io(_) | WalError::Full) => {
                 self.die(Death::Killed);
                 self.threads().start_again(1_000);
             }

@@ -15,6 +15,7 @@ impl Threads<'_> {
         let files = &self.machine.disk.files;
         match self.mutant {
             Some(Mutant::LyingDisk) => files.forget_to_sync(),
+            Some(Mutant::SyncRetried) => files.skip_rewrites(),
             Some(Mutant::UnsyncedDirectory) => files.forget_to_sync_names(),
             _ => {}
         }

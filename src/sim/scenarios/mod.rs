@@ -25,7 +25,8 @@ use self::requests::{
 };
 use self::slowness::{fail_over_slowly, lose_the_lead_repeatedly, pause_again_and_again};
 use self::storage::{
-    cut_power_twice, damage_the_log, race_with_cold_values, snapshot_during_transfer,
+    cut_power_twice, damage_the_log, race_with_cold_values, refuse_overwrites,
+    snapshot_during_transfer,
 };
 use self::working_memory::run_short_of_working_memory;
 use crate::checks::ending::live;
@@ -52,6 +53,7 @@ pub fn play(stage: &mut impl Stage, scenario: Scenario, options: &Options) -> Re
         Scenario::DelegationFailover => delegate_to_dying_leader(stage),
         Scenario::AbandonedPop => leave_during_pop(stage),
         Scenario::PowerCuts => cut_power_twice(stage),
+        Scenario::CopyOnWrite => refuse_overwrites(stage),
         Scenario::ScriptTimeOut => let_script_time_out(stage),
         Scenario::UndrainedWrite => increment_undrained_write(stage),
         Scenario::RivalChanges => add_two_members_at_once(stage),

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use nodesync_base::types::TieringMode;
 use nodesync_raft::replica::Input;
+use nodesync_raft::testing::Shortage;
 use nodesync_raft::wal::{Disk, Wal, WalOptions};
 
 use super::means::{
@@ -15,6 +16,7 @@ use crate::node::repair::SHORT_SCRUB_INTERVAL;
 use crate::resp::encoded;
 use crate::scenario::HOLDS;
 use crate::stage::{SERVICE_MAX, Stage};
+use crate::state::Death;
 use crate::state::residency::TierSettings;
 use crate::view::View;
 
@@ -40,6 +42,29 @@ pub(super) fn cut_power_twice(stage: &mut impl Stage) {
     expect(stage, FOLLOWER, "WITH eventual SET key 1", "OK");
     stage.pass(ELECTIONS);
     stage.node(FOLLOWER).cut_power();
+}
+
+pub(super) fn refuse_overwrites(stage: &mut impl Stage) {
+    // The entry gets a segment of its own, and covers many sectors.
+    let write = format!("SET long {}", "x".repeat(stage.plan().segment_bytes as usize + 6_000));
+    for shortage in Shortage::ALL {
+        let life = stage.nodes()[FOLLOWER].life();
+        let files = &stage.nodes()[FOLLOWER].disk.files;
+        files.set_shortage(Some(shortage));
+        // The disk fills once it has made the file of that segment.
+        files.fill_after(files.changes() + 1);
+        expect(stage, LEADER, &write, "OK");
+        stage.wait("the node reports its full disk", SERVICE_MAX, |view| {
+            let process = view.nodes[FOLLOWER].process.as_ref();
+            process.is_some_and(|it| it.shell.replica().status().disk_full)
+        });
+        stage.nodes()[FOLLOWER].disk.files.heal();
+        stage.wait_for_idle_logs();
+        demand_case(stage, "the node still runs", stage.nodes()[FOLLOWER].life() == life);
+        stage.node(FOLLOWER).crash(Death::PowerCut);
+        stage.node(FOLLOWER).start();
+        stage.pass(ELECTIONS);
+    }
 }
 
 pub(super) fn damage_the_log(stage: &mut impl Stage) {

@@ -68,7 +68,7 @@ fn inside(node: &Node) -> PathBuf {
 }
 
 /// Fills a file until the disk has no room for another byte.
-fn fill(path: &Path) {
+pub fn fill(path: &Path) {
     let mut file = File::options().create(true).append(true).open(path).unwrap();
     for len in [1 << 16, 1 << 12, 1] {
         let error = loop {
@@ -307,7 +307,7 @@ fn wait_for_spare_segments(cluster: &Cluster) {
     }
 }
 
-fn is_refused(reply: &Reply) -> bool {
+pub fn is_refused(reply: &Reply) -> bool {
     reply.error().is_some_and(|error| error.starts_with("MISCONF "))
 }
 
@@ -609,7 +609,7 @@ fn a_move_that_fills_its_destination_ends_and_leaves_it_healthy() {
 }
 
 /// Writes a key. The snapshots that make space for it may take a while.
-fn insist(client: &mut Resp, key: &str, value: &str) {
+pub fn insist(client: &mut Resp, key: &str, value: &str) {
     eventually("a write is accepted", SOON, || {
         client.call(&["SET", key, value]).unwrap().is_ok().then_some(())
     });

@@ -1,6 +1,7 @@
 //! Clusters of real processes: their members, addresses, users and disks.
 
 mod addresses;
+mod copy_on_write;
 mod directories;
 mod disk_full;
 mod doors;

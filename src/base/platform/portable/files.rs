@@ -2,6 +2,7 @@
 
 use std::fs::File;
 use std::io::{self, ErrorKind};
+use std::ops::Range;
 use std::path::Path;
 
 /// Always fails, so that the caller writes zeros instead.
@@ -9,8 +10,10 @@ pub fn allocate(_file: &File, _len: u64) -> io::Result<()> {
     Err(ErrorKind::Unsupported.into())
 }
 
-/// Leaves the blocks to the file until it is removed.
-pub fn punch_hole(_file: &File, _len: u64) {}
+/// Always fails, and leaves the blocks to the file until it is removed.
+pub fn punch_hole(_file: &File, _range: Range<u64>) -> io::Result<()> {
+    Err(ErrorKind::Unsupported.into())
+}
 
 /// Leaves all writes to the page cache.
 pub fn set_direct(_file: &File, _is_direct: bool) {}

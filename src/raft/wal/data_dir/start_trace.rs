@@ -8,7 +8,8 @@
 //! memory of other processes. So each such end counts as a crash.
 //!
 //! The file is a hint. It is never synced, because the page cache outlives a process, and no error
-//! of it stops a node. It is overwritten in place, so a full disk takes its writes too.
+//! of it stops a node. It is overwritten in place, so a full disk takes its writes too, unless it
+//! copies on write.
 
 use std::fmt;
 use std::fs::{self, File};

@@ -61,6 +61,25 @@ fn a_power_cut_at_any_step_into_a_bulk_segment_loses_no_commit() {
 }
 
 #[test]
+fn a_batch_that_finds_no_space_in_a_bulk_segment_is_written_again() {
+    // The fifth batch begins a bulk segment, and the sixth continues its partial block.
+    for (count, shortage) in [4, 5].into_iter().flat_map(|it| Shortage::ALL.map(|kind| (it, kind)))
+    {
+        let disk = disk_for(100);
+        let (mut wal, _) = commit_all(&disk, &[LONG; 5][..count]);
+        disk.set_shortage(Some(shortage));
+        disk.fill_after(disk.changes() + u64::from(count == 4) * 2);
+        wal.append(&[entry(count as Index + 1, 1, LONG)]);
+        assert!(matches!(wal.commit(), Err(WalError::Full)));
+        disk.set_capacity(None);
+        wal.commit().unwrap();
+        assert_eq!(which_are_bulk(&wal), [false, false, true]);
+        disk.power_cut(&mut Rng::new(1));
+        assert_eq!(open(&disk, SEGMENT_BYTES).1.entries.len(), count + 1, "{shortage:?}");
+    }
+}
+
+#[test]
 fn a_real_file_has_all_flushed_bytes_and_then_zeros() {
     let dir = tempfile::tempdir().unwrap();
     let disk = FileDisk::new(dir.path());
@@ -70,8 +89,7 @@ fn a_real_file_has_all_flushed_bytes_and_then_zeros() {
     let (mut blocks, mut expected, mut end) = (BlockWriter::new(), vec![0_u8; 4 << 20], 0_usize);
     for len in [4_095_usize, 1, 1 << 20, 0, 9, (2 << 20) + 5_000, 3] {
         let bytes: Vec<u8> = (end..end + len).map(|at| (at % 251) as u8).collect();
-        blocks.put(&disk, &file, &bytes).unwrap();
-        blocks.flush(&disk, &file).unwrap();
+        blocks.append_and_sync(&disk, &file, [&bytes[..]].into_iter()).unwrap();
         expected[end..end + len].copy_from_slice(&bytes);
         end += len;
         assert!(disk.read("a").unwrap() == expected, "after {len} bytes");

@@ -1,6 +1,7 @@
 //! Random histories of a log, and a plain model of the state that they add up to.
 
 mod bulk;
+mod copy_on_write;
 mod crash;
 mod damage;
 mod eventual;
@@ -17,7 +18,7 @@ use nodesync_base::types::{
 
 use super::*;
 use crate::replica::Standing;
-use crate::testing::MemoryDisk;
+use crate::testing::{MemoryDisk, Shortage};
 
 const LOG_ID: u64 = 0x5eed;
 
