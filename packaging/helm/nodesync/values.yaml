@@ -76,6 +76,9 @@ restore:
   at: ""
   before: ""
   fromCluster: ""
+  # For an encrypted one: a Secret whose key "secret.key" holds the secret keys of age. Only the
+  # container that restores mounts it.
+  secret: ""
 
 # Objects for the Prometheus Operator and for Grafana's sidecar.
 metrics:

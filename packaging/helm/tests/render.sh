@@ -78,6 +78,8 @@ archive.location=/shared/../data               location
 archive.location=/shared                       needs storage.sharedClaim
 restore.backup=s3://a/b,restore.archive=s3://a either restore.backup
 restore.backup=s3://a/b,restore.before=7       need restore.archive
+restore.secret=key                             restore.secret needs
+restore.backup=s3://a/b,restore.secret=A_KEY   secret
 restore.archive=s3://a,restore.at=yesterday    yesterday
 restore.at=2026-12-31T14:05:00Z,restore.before=7 either restore.at
 groups=2,restore.archive=s3://a,archive.location=s3://a/ set restore.fromCluster
@@ -89,13 +91,30 @@ everything=(--set 'groups=2,tls.mode=only,tls.issuerRef.name=ca,metrics.secret=m
     'metrics.rules=../../contrib/prometheus-alerts.yml,metrics.dashboard=../../contrib/grafana-dashboard.json')
 [[ -z $(render "${everything[@]}" --set enabled=false) ]] || fail "a disabled chart renders objects"
 # `--reuse-values` leaves out the values that the former chart lacked.
-absent=enabled=null,fullnameOverride=null,image.pullPolicy=null,affinity=null,jobLabels=null
+absent=enabled=null,fullnameOverride=null,image.pullPolicy=null,affinity=null,jobLabels=null,restore.secret=null
 diff <(render "${everything[@]}") <(render "${everything[@]}" --set "$absent") ||
     fail "an upgrade from 0.3.0 would differ from an installation"
 # Argo CD names the release after its application, which may break the chart's rule for names.
 diff <(RELEASE=store render "${everything[@]}" | sed 's/instance":"store"/instance":"1.eu"/') \
     <(RELEASE=1.eu render "${everything[@]}" --set fullnameOverride=store) ||
     fail "fullnameOverride must replace the release's name in all objects"
+
+for state in backup=s3://a/b archive=s3://a; do
+    encrypted=$(render --set "groups=2,restore.$state,restore.secret=age")
+    # Each group has one volume and one mount, so no Job and no node sees the key.
+    objects=$encrypted
+    renders 2 'secretName: "age"'
+    renders 2 "name: restore-key, mountPath:"
+    renders 0 --secret
+    objects=$(sed -n '/^      initContainers:$/,/^      containers:$/p' <<<"$encrypted")
+    renders 2 "name: restore-key, mountPath: /etc/nodesync-restore,"
+    renders 2 '"--decrypt-with=/etc/nodesync-restore/secret.key"'
+    objects=$(render --set "restore.$state")
+    renders 0 restore-key
+    renders 0 --decrypt-with
+done
+# The chart would take the upgrade of a restored 0.4.0 for another restore.
+renders 1 'RESTORE: "{\"archive\":\"s3://a\",\"at\":\"\",\"backup\":\"\",\"before\":\"\",\"fromCluster\":\"\"}"'
 
 scratch=$(mktemp -d)
 trap 'rm -r "$scratch"' EXIT

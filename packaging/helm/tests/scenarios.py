@@ -23,6 +23,8 @@ from pod import Pod
 from release import CHART, Release, refused
 
 TLS = "tls.mode=only,tls.issuerRef.name=ca"
+PUBLIC_KEY = "age1zvkyg2lqzraa2lnjvqej32nkuu0ues2s82hzrye869xeexvn73equnujwj"
+SECRET_KEY = "AGE-SECRET-KEY-1GFPYYSJZGFPYYSJZGFPYYSJZGFPYYSJZGFPYYSJZGFPYYSJZGFPQ4EGAEX"
 
 
 def delete_unused_volumes(release: Release, count: int) -> None:
@@ -155,7 +157,7 @@ def provide_storage(release: Release) -> None:
 
 
 def restore(release: Release) -> None:
-    """A monitored, archived cluster is flushed. New ones start from its archive and from its backup."""
+    """A monitored, archived cluster is flushed. New ones start from its archive and from its encrypted backup."""
     provide_storage(release)
     archive = "s3://backups/nodesync"
     values = f"{TLS},groups=2,s3.secret=s3,archive.location={archive},storage.sharedClaim=shared"
@@ -171,7 +173,7 @@ def restore(release: Release) -> None:
     assert dashboard == Path("contrib/grafana-dashboard.json").read_text()
 
     eventually("an archive", lambda: all(release.info(it)["archive_restorable"] == "yes" for it in ("1", "b-1")))
-    release.nodesync("backup", "--node", "nodesync-clients:5000", "/shared/monday.backup")
+    release.nodesync("backup", "--node", "nodesync-clients:5000", "--encrypt-to", PUBLIC_KEY, "/shared/monday.backup")
     release.nodesync("cli", "FLUSHALL")
     eventually("the flush is archived", lambda: release.nodesync("archive", "log", archive).count("FLUSHALL") == 2)
     log = release.nodesync("archive", "log", archive)
@@ -194,13 +196,15 @@ def restore(release: Release) -> None:
     monday = Release(release.machines, release.namespace, "monday")
     monday.keys = list(release.keys)
     shared = "storage.sharedClaim=shared,archive.location=/shared,settings.archive-keep=30d"
-    monday.install(f"{shared},restore.backup=/shared/monday.backup")
+    monday.secret("age", {"secret.key": SECRET_KEY})
+    monday.install(f"{shared},restore.backup=/shared/monday.backup,restore.secret=age")
+    monday.kubectl("delete", "secret", "age")
     monday.write(10)
     monday.replace_volumes("1")
     monday.wait()
     assert "nothing is restored" in monday.pod("1").log.read_text()
     with monday.writing():
-        monday.upgrade("restore.backup=")
+        monday.upgrade("restore.backup=,restore.secret=")
     monday.uninstall()
     monday.install("members=3")
     monday.check_keys()

@@ -135,7 +135,7 @@ a Certificate's Secret, or the Secrets, ConfigMaps and claims of a parent chart.
 {{- end }}
 {{- end }}
 
-{{/* The fields that a node shares with the container that restores its directory. */}}
+{{/* The fields that a node shares with the container that restores its directory. Only that one `decrypts`. */}}
 {{- define "nodesync.member" -}}
 {{- $values := .root.Values -}}
 {{- $name := include "nodesync.fullname" .root -}}
@@ -182,6 +182,9 @@ volumeMounts:
   {{- include "nodesync.mounts" .root | nindent 2 }}
   {{- if $values.storage.sharedClaim }}
   - { name: shared, mountPath: /shared }
+  {{- end }}
+  {{- if .decrypts }}
+  - { name: restore-key, mountPath: /etc/nodesync-restore, readOnly: true }
   {{- end }}
 {{- end }}
 

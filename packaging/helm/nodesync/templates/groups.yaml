@@ -103,7 +103,7 @@ spec:
       {{- if or $restore.backup $restore.archive }}
       initContainers:
         - name: restore
-          {{- include "nodesync.member" $member | nindent 10 }}
+          {{- include "nodesync.member" (merge (dict "decrypts" $restore.secret) $member) | nindent 10 }}
           command: [sh, -c]
           args:
             - |
@@ -114,8 +114,11 @@ spec:
             - {{ include "nodesync.literal" . }}
             {{- end }}
             {{- $flags := merge (dict "groups" $.Values.groups "group" (add1 $index)) $.Values.settings }}
-            {{- range $name, $value := omit $restore "backup" }}
+            {{- range $name, $value := omit $restore "backup" "secret" }}
               {{- if $value }}{{ $_ := set $flags (kebabcase $name) $value }}{{ end }}
+            {{- end }}
+            {{- if $restore.secret }}
+              {{- $_ := set $flags "decrypt-with" "/etc/nodesync-restore/secret.key" }}
             {{- end }}
             {{- include "nodesync.flags" $flags | trim | nindent 12 }}
       {{- end }}
@@ -169,6 +172,11 @@ spec:
         {{- with $.Values.storage.sharedClaim }}
         - name: shared
           persistentVolumeClaim: { claimName: {{ quote . }} }
+        {{- end }}
+        {{- with $restore.secret }}
+        # Optional, so that a pod still starts if the Secret is deleted after the restore.
+        - name: restore-key
+          secret: { secretName: {{ quote . }}, defaultMode: 0440, optional: true }
         {{- end }}
   volumeClaimTemplates:
     - metadata:

@@ -10,7 +10,8 @@ data:
   GROUP_NAMES: {{ include "nodesync.groups" . }}
   MEMBERS: {{ quote .Values.members }}
   TLS_MODE: {{ .Values.tls.mode }}
-  RESTORE: {{ toJson .Values.restore | quote }}
+  {{- /* The state to restore. Another Secret, or none, does not make it another one. */}}
+  RESTORE: {{ toJson (omit .Values.restore "secret") | quote }}
 ---
 {{- $flags := deepCopy .Values.settings }}
 {{- with .Values.archive.location }}{{ $_ := set $flags "archive" . }}{{ end }}

@@ -65,6 +65,9 @@
 {{- if and (or $restore.at $restore.before $restore.fromCluster) (not $restore.archive) }}
   {{- fail "restore.at, restore.before and restore.fromCluster need restore.archive" }}
 {{- end }}
+{{- if and $restore.secret (not $restores) }}
+  {{- fail "restore.secret needs restore.backup or restore.archive" }}
+{{- end }}
 {{- $sharesArchive := eq (trimSuffix "/" $restore.archive) (trimSuffix "/" .Values.archive.location) }}
 {{- if and $restore.archive $sharesArchive (gt (int .Values.groups) 1) (not $restore.fromCluster) }}
   {{- fail "set restore.fromCluster: the first restored group adds a new cluster to the archive that the others read" }}
@@ -114,7 +117,7 @@
       {{- end }}
     {{- end }}
   {{- end }}
-  {{- if and $restores (ne (toJson $restore) ($deployed.RESTORE | default "")) }}
+  {{- if and $restores (ne (toJson (omit $restore "secret")) ($deployed.RESTORE | default "")) }}
     {{- range $id := untilStep 1 (int (add1 $membersMax)) 1 }}
       {{- with lookup "v1" "PersistentVolumeClaim" $.Release.Namespace (printf "data-%s-%d" $group $id) }}
         {{- fail (printf "a restore needs new volumes, but %s exists: install under another name" .metadata.name) }}
