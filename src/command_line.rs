@@ -5,10 +5,7 @@
 
 use std::ffi::OsString;
 #[cfg(feature = "tools")]
-use std::{
-    io::Write,
-    path::{Path, PathBuf},
-};
+use std::path::{Path, PathBuf};
 
 use clap::builder::Resettable;
 use clap::{Arg, CommandFactory, FromArgMatches, Subcommand};
@@ -18,6 +15,7 @@ use nodesync::config::{
     without_empty_variables, without_secrets,
 };
 use nodesync::node::full_version;
+use nodesync::stdio::{self, complain};
 #[cfg(feature = "console")]
 use nodesync::tools::Tool;
 use nodesync::types::RedisVersion;
@@ -111,8 +109,9 @@ pub fn read(mut words: Vec<OsString>) -> Result<Wish, String> {
     let is_redis = words.first().is_some_and(|program| is_redis_server(program));
     if is_redis && words.get(1).is_some_and(|word| word == "-v" || word == "--version") {
         // Test fixtures read the version from this form.
-        println!("Redis server v={} is nodesync {}", RedisVersion::DEFAULT, full_version());
-        std::process::exit(0);
+        let (redis, own) = (RedisVersion::DEFAULT, full_version());
+        stdio::print(format!("Redis server v={redis} is nodesync {own}\n"));
+        std::process::exit(stdio::exit_code(0).into());
     }
     // Clap's own short help would make `--help` spread each flag over several lines.
     let is_brief = words.len() <= 1 || words[1] == "-h";
@@ -153,7 +152,7 @@ pub fn read(mut words: Vec<OsString>) -> Result<Wish, String> {
     });
     read.or_else(|error| {
         if let Some(note) = note.filter(|_| error.use_stderr()) {
-            eprintln!("nodesync: {note}");
+            complain(note);
         }
         explained(without_secrets(error, &words), &mut line.clone(), is_node).exit()
     })
@@ -229,8 +228,7 @@ fn named_by<'a>(line: &'a clap::Command, words: &[OsString]) -> (&'a clap::Comma
 pub fn print_completions(shell: clap_complete::Shell) {
     let mut script = Vec::new();
     clap_complete::generate(shell, &mut whole(), "nodesync", &mut script);
-    // Fails if the reader has seen enough.
-    let _ = std::io::stdout().write_all(&script);
+    stdio::print(script);
 }
 
 /// Writes a manual page for each command.

@@ -41,12 +41,13 @@
 //! | `node` | threads, channels, sockets, settings, health | `service`, `storage` |
 //! | `sim` | the simulator and the checkers of histories | `service`, `storage` |
 //!
-//! This crate stands on `node` and `sim`. It has the program, and two modules of its commands:
+//! This crate stands on `node` and `sim`. It has the program, and the modules of its commands:
 //!
 //! | module | holds |
 //! |---|---|
 //! | `admin` | `nodesync backup`, `restore`, `check`, `recover`, `export`, `import`, `migrate`, … |
 //! | `tools` | `nodesync up`, `status`, `member`, `slots`, `bench`, `verify`, `sim`, `lab`, … |
+//! | `stdio` | their standard output and standard error, which may be closed or full |
 //!
 //! The simulator runs the very code of the server, so the crates below `node` start no threads.
 //! They reach disks and object stores through traits, and take the time as an input. The compiler
@@ -93,6 +94,12 @@ pub use nodesync_client as client;
 pub use nodesync_node::{self as node, config};
 
 // The rest is public for the program and for the project's own tests and benches alone.
+// `stdio` comes first, because its macros replace `println!` in the modules after it.
+#[cfg(feature = "server")]
+#[cfg_attr(not(house), doc(hidden))]
+#[macro_use]
+pub mod stdio;
+
 #[cfg(feature = "server")]
 #[cfg_attr(not(house), doc(hidden))]
 pub mod admin;

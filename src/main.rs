@@ -7,7 +7,6 @@
 
 mod command_line;
 
-use std::io::Write;
 use std::os::unix::process::CommandExt;
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -24,6 +23,7 @@ use nodesync::config::{
 use nodesync::node::daemon::{self, PidFile};
 use nodesync::node::{Fatal, Log, LogStyle, Node, Stop, address_limit, heap, serve_if_interpreter};
 use nodesync::platform::own_process::is_ignored;
+use nodesync::stdio::{self, complain};
 
 // mimalloc keeps blocks of one size together, so a look-up touches fewer pages, and it gives the
 // pages of a compacted log back. Beside glibc's allocator a push or a pop costs a leader a fifth to
@@ -43,20 +43,22 @@ fn main() -> ExitCode {
     heap::prepare();
     let (args, warnings) = match command_line::read(std::env::args_os().collect()) {
         Ok(Wish::Node(args, warnings)) => (*args, warnings),
-        Ok(Wish::Command(command)) => return ExitCode::from(run_command(*command)),
+        Ok(Wish::Command(command)) => {
+            return ExitCode::from(stdio::exit_code(run_command(*command)));
+        }
         Err(error) => {
-            eprintln!("nodesync: {error}");
+            complain(error);
             return ExitCode::from(78);
         }
     };
     if args.process.daemonizes() && !daemon::is_child() {
         return ExitCode::from(daemon::spawn(own_command()).unwrap_or_else(|error| {
-            eprintln!("nodesync: cannot start in the background: {error}");
+            complain(format_args!("cannot start in the background: {error}"));
             74
         }));
     }
     if let Err(error) = keep_ignored_signals() {
-        eprintln!("nodesync: cannot block signals: {error}");
+        complain(format_args!("cannot block signals: {error}"));
         return ExitCode::from(74);
     }
     let has_colours = args.process.logfile().is_none()
@@ -70,7 +72,7 @@ fn main() -> ExitCode {
     let log = match Log::start(args.parameters.log_level().unwrap_or(args.log_level), style) {
         Ok(log) => log,
         Err(error) => {
-            eprintln!("nodesync: cannot start a thread: {error}");
+            complain(format_args!("cannot start a thread: {error}"));
             return ExitCode::from(74);
         }
     };
@@ -87,7 +89,7 @@ fn main() -> ExitCode {
                 return ExitCode::SUCCESS;
             }
             let error = restart(&[(KEPT_SETTINGS, stop.settings.encode().as_str())]);
-            eprintln!("nodesync: cannot restart: {error}");
+            complain(format_args!("cannot restart: {error}"));
             ExitCode::from(fatal.exit_code())
         }
         Err(fatal) => {
@@ -114,7 +116,7 @@ fn restart_if_addresses_are_limited() {
     let commit_on_use = ("MIMALLOC_ARENA_EAGER_COMMIT", "0");
     let reserve = heap::arena_reserve();
     let error = restart(&[(RESERVE, &reserve), commit_on_use, ("MALLOC_ARENA_MAX", "1")]);
-    eprintln!("nodesync: cannot restart with smaller reservations of addresses: {error}");
+    complain(format_args!("cannot restart with smaller reservations of addresses: {error}"));
 }
 
 /// Replaces this process by the same command with further variables. Returns only if that fails.
@@ -152,7 +154,7 @@ fn run_command(command: Command) -> u8 {
         Command::Man { dir } => match command_line::write_manual(&dir) {
             Ok(()) => 0,
             Err(error) => {
-                eprintln!("nodesync: {}: {error}", dir.display());
+                complain(format_args!("{}: {error}", dir.display()));
                 74
             }
         },
@@ -207,7 +209,7 @@ fn run(args: NodeArgs, warnings: &[String], log: &Log, stop: Arc<Stop>) -> Resul
     let is_redis = std::env::args_os().next().is_some_and(|program| is_redis_server(&program));
     if is_redis && node.wait_until_loaded() {
         // Test fixtures wait for these words on standard output.
-        let _ = writeln!(std::io::stdout(), "Ready to accept connections");
+        stdio::print("Ready to accept connections\n");
     }
     if daemon::is_child() && node.wait_until_loaded() {
         daemon::detach();

@@ -43,8 +43,9 @@ const LAYERS: &[(&str, &str)] = &[
     ("raft/replica", ""),
     ("raft/wal", "replica"),
     ("raft/wire", "replica"),
-    ("admin", ""),
-    ("tools", ""),
+    ("stdio", ""),
+    ("admin", "stdio"),
+    ("tools", "stdio"),
 ];
 
 /// Names that belong to some places. A place is a file, or a folder with a slash behind it.
@@ -53,6 +54,11 @@ struct Reserved {
     paths: &'static [&'static str],
     places: &'static [&'static str],
 }
+
+const CLOSED_PIPES: &str = "it panics at a closed pipe: use src/stdio.rs";
+
+/// These count as paths, although they have only one segment.
+const PRINT_MACROS: &[&str] = &["print!", "println!", "eprint!", "eprintln!"];
 
 const RESERVED: &[Reserved] = &[
     Reserved {
@@ -103,6 +109,17 @@ const RESERVED: &[Reserved] = &[
             "sysinfo",
         ],
         places: &[PLATFORM],
+    },
+    Reserved {
+        // In these places the macros are those of `src/stdio.rs`.
+        rule: CLOSED_PIPES,
+        paths: PRINT_MACROS,
+        places: &["src/admin/", "src/tools/", "src/stdio.rs"],
+    },
+    Reserved {
+        rule: CLOSED_PIPES,
+        paths: &["std::print", "std::println", "std::eprint", "std::eprintln"],
+        places: &[],
     },
     Reserved {
         // Unlike `File::sync_all`, these do not reach the disk on macOS.
@@ -240,6 +257,7 @@ const EXCEPTIONS: &[Exception] = &[
         "std::thread::sleep",
         "the caller's own thread pauses between two attempts",
     ),
+    except(CLOSED_PIPES, "src/sim/groups/scenarios/costs.rs", "println!", "a module of tests"),
     except("files", "src/node/process/daemon.rs", "std::fs", "the pidfile holds no state"),
     except("files", "src/node/process/logging.rs", "std::fs::File", "--logfile holds no state"),
     except("files", "src/node/lifecycle/declared_users.rs", "std::fs", "a mark about settings"),
@@ -448,7 +466,10 @@ fn collect_path(
         path += "::";
         at += 2;
     }
-    if path.contains("::") {
+    let as_macro = format!("{path}!");
+    if is_punct(tokens.get(at), '!') && PRINT_MACROS.contains(&as_macro.as_str()) {
+        paths.push((line, as_macro));
+    } else if path.contains("::") {
         paths.push((line, path));
     }
     // In a group, the new name of `old as new` is no path.
@@ -698,6 +719,9 @@ fn the_rules_find_what_breaks_them() {
         !wrong_names(&Source::new(name, text), &mut BTreeSet::new()).is_empty()
     };
     assert!(names("src/store/lib.rs", "use std::time::{Duration, Instant};"));
+    assert!(names("src/main.rs", "fn f() { eprintln!(); }"));
+    assert!(names("src/admin/check.rs", "fn f() { std::println!(); }"));
+    assert!(!names("src/admin/check.rs", "fn f() { println!(); }"));
     assert!(!names("src/store/lib.rs", "use std::time::Duration; use crate::clock::Instant;"));
     assert!(names("src/store/lib.rs", "use std::time::*;"));
     assert!(names("src/node/config/table.rs", "use std::net::{IpAddr, TcpStream};"));

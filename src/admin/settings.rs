@@ -8,7 +8,6 @@
 
 use std::ffi::OsString;
 use std::fmt::Write as _;
-use std::io::Write as _;
 use std::path::Path;
 
 use clap::parser::ValueSource;
@@ -69,12 +68,7 @@ pub fn run(action: Action) -> Result<(), Failure> {
             let description = check_all(args, &mut problems);
             println!("{}", problems.into_result(description).map_err(Failure::config)?);
         }
-        Action::Show(_) => {
-            let page = page(&command, &matches, &completed);
-            std::io::stdout()
-                .write_all(page.as_bytes())
-                .map_err(|error| Failure::io(error.to_string()))?;
-        }
+        Action::Show(_) => print!("{}", page(&command, &matches, &completed)),
     }
     Ok(())
 }

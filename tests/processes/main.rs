@@ -17,6 +17,7 @@ mod changes;
 mod cli;
 mod client;
 mod client_memory;
+mod closed_pipes;
 mod cluster;
 mod cluster_script;
 mod command_line;

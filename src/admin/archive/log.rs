@@ -82,7 +82,7 @@ pub fn run(args: &LogArgs) -> Result<(), Failure> {
         faults: Vec::new(),
         archived_groups: None,
     };
-    for cluster in source.clusters().into_iter().rev() {
+    'clusters: for cluster in source.clusters().into_iter().rev() {
         let outlines =
             source.logs.iter().map(|log| log.outline()).filter(|it| it.identity.cluster == cluster);
         let groups: Vec<GroupId> = outlines.clone().map(|it| it.identity.group).collect();
@@ -93,7 +93,7 @@ pub fn run(args: &LogArgs) -> Result<(), Failure> {
                 (Some(log.outline().complete_until) == latest).then(|| groups.clone());
             match listing.print_log(&mut **log) {
                 // A reader such as `head` has seen enough.
-                Err(error) if error.kind() == ErrorKind::BrokenPipe => return Ok(()),
+                Err(error) if error.kind() == ErrorKind::BrokenPipe => break 'clusters,
                 result => result?,
             }
         }

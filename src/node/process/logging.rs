@@ -9,7 +9,7 @@
 //!
 //! At the end of the process the queue is written, for at most [`FLUSH_MAX`].
 //!
-//! `eprintln!` is still used by the tools and before the start: there is no node to block.
+//! The tools, and the program before the start, write directly: there is no node to block.
 
 use std::collections::VecDeque;
 use std::fs::File;

@@ -33,11 +33,11 @@ mod scan;
 mod shared;
 mod tally;
 
-use std::io::Write;
 use std::path::Path;
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
+use crate::stdio;
 use crate::tools::exit::{IO, ToolError, USAGE, VIOLATION};
 use crate::tools::machine::Machine;
 use crate::tools::watch::Watch;
@@ -153,7 +153,7 @@ fn write_results(
     let quiet = [&plan.json, &plan.csv].iter().any(|path| path.as_deref().is_some_and(is_stdout));
     if !quiet {
         let lines: String = notes.iter().map(|note| format!("{note}\n")).collect();
-        print_page(&format!(
+        stdio::print(format!(
             "\n{}\n{}\n{lines}",
             results::block(&rows),
             results::screen(plan, &rows)
@@ -178,7 +178,7 @@ fn write_results(
         report::write(dir, plan, measured)
             .map_err(|error| (IO, format!("{}: {error}", dir.display())))?;
         if !quiet {
-            print_page(&format!("report: {}\n", dir.join("RESULTS.md").display()));
+            stdio::print(format!("report: {}\n", dir.join("RESULTS.md").display()));
         }
     }
     Ok(())
@@ -190,14 +190,8 @@ fn is_stdout(path: &Path) -> bool {
 
 fn write_page(path: &Path, page: &str) -> Result<(), ToolError> {
     if is_stdout(path) {
-        print_page(page);
+        stdio::print(page);
         return Ok(());
     }
     std::fs::write(path, page).map_err(|error| (IO, format!("{}: {error}", path.display())))
-}
-
-/// Prints a page. A closed standard output is no error.
-fn print_page(page: &str) {
-    let mut out = std::io::stdout().lock();
-    let _ = out.write_all(page.as_bytes()).and_then(|()| out.flush());
 }

@@ -18,7 +18,7 @@ mod print;
 mod session;
 mod shell;
 
-use std::io::{IsTerminal, Read, Write, stdin, stdout};
+use std::io::{IsTerminal, Read, stdin, stdout};
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::thread;
@@ -27,6 +27,7 @@ use nodesync_client::Reply;
 use nodesync_node::config::CallError;
 use nodesync_protocol::split_words;
 
+use crate::stdio;
 use crate::tools::exit::{IO, ToolError, USAGE, VIOLATION};
 pub use args::CliArgs;
 use print::{Format, is_page, printed};
@@ -134,8 +135,7 @@ fn shown(words: &[Vec<u8>], reply: &Reply, format: Format) -> Vec<u8> {
 
 /// Writes to standard output. Ends the process if nobody reads it any more.
 fn write(bytes: &[u8]) {
-    let mut out = stdout().lock();
-    if out.write_all(bytes).and_then(|()| out.flush()).is_err() {
-        std::process::exit(IO.into());
+    if !stdio::print(bytes) {
+        std::process::exit(stdio::exit_code(IO).into());
     }
 }

@@ -10,7 +10,7 @@ mod local;
 mod start;
 
 use std::collections::BTreeMap;
-use std::io::{self, ErrorKind, Write};
+use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -91,7 +91,8 @@ struct Chosen {
 
 /// Runs the tool. Returns the exit code of the process.
 pub fn run(args: &ClusterArgs) -> Result<u8, ToolError> {
-    Ok(io::stdout().write_all(act(args)?.as_bytes()).map_or(IO, |()| 0))
+    print!("{}", act(args)?);
+    Ok(0)
 }
 
 /// Does what is asked; returns the words for the user.
@@ -186,11 +187,11 @@ fn start_all(parts: &[Part]) -> Result<(), ToolError> {
     }
     let missing: Vec<u32> = parts.iter().flat_map(Part::missing).collect();
     if down.is_empty() && missing.is_empty() {
-        say("all nodes run already");
+        println!("all nodes run already");
     }
     let mut result = Ok(());
     for id in missing {
-        say(&format!("cannot start node {id}: it is a member, but has no directory here"));
+        println!("cannot start node {id}: it is a member, but has no directory here");
         result = Err((VIOLATION, "not all members run: see `nodesync status`".to_owned()));
     }
     for (part, node) in down {
@@ -198,9 +199,9 @@ fn start_all(parts: &[Part]) -> Result<(), ToolError> {
         // Without an answer the members are unknown, and the node finds out by itself.
         let knows_members = members.iter().any(|member| member.report.is_some());
         if knows_members && members.iter().all(|member| member.id != id) {
-            say(&format!("skipped node {id}: it is not a member any more"));
+            println!("skipped node {id}: it is not a member any more");
         } else if is_any_running && !part.is_running() && part.group.is_none() {
-            say(&format!("skipped node {id}: it is not a member of a running cluster"));
+            println!("skipped node {id}: it is not a member of a running cluster");
         } else {
             // One damaged directory must not keep the other nodes down.
             result = start_among(node, &part.nodes).and(result);
@@ -221,13 +222,8 @@ fn start_among(node: &LocalNode, cluster: &[&LocalNode]) -> Result<(), ToolError
     };
     let started = start::start(node, model, process);
     let pid = started.map_err(|error| (IO, format!("node {id}: {error}")))?;
-    say(&format!("started node {id} (process {pid})"));
+    println!("started node {id} (process {pid})");
     Ok(())
-}
-
-/// Prints a line. A closed output does not stop the work.
-fn say(line: &str) {
-    let _ = writeln!(io::stdout(), "{line}");
 }
 
 /// The nodes with these names, all of which must run. They are looked up before anything is done: a

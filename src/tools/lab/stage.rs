@@ -1,7 +1,7 @@
 //! The reader's terminal: paragraphs, the Enter key, and Ctrl-C.
 
 use std::cell::Cell;
-use std::io::{self, BufRead, IsTerminal, Write};
+use std::io::{self, BufRead, IsTerminal};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use anstream::{AutoStream, ColorChoice};
 use crossbeam_channel::{Receiver, RecvTimeoutError, bounded};
 
+use crate::stdio;
 use crate::tools::exit::{INCONCLUSIVE, ToolError, VIOLATION};
 use crate::tools::wrap::wrapped;
 
@@ -179,8 +180,7 @@ impl Stage {
 
     /// Prints a text. A reader that has closed its end of a pipe has seen enough.
     fn print(&self, text: &str) {
-        let mut out = io::stdout().lock();
-        if out.write_all(text.as_bytes()).and_then(|()| out.flush()).is_err() {
+        if !stdio::print(text) {
             self.must_stop.store(true, Ordering::Relaxed);
         }
     }

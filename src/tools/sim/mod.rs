@@ -12,7 +12,6 @@ mod diagram;
 mod runs;
 
 use std::fmt::Write as _;
-use std::io::Write as _;
 
 pub use args::SimArgs;
 
@@ -93,10 +92,8 @@ fn carry_out(plan: &SimPlan, signals: &Signals) -> u8 {
     code
 }
 
-/// Prints a page. A closed standard output is no error.
 fn print_page(page: &str) {
-    let mut out = std::io::stdout().lock();
-    let _ = out.write_all(paint::verdicts(page).as_bytes()).and_then(|()| out.flush());
+    print!("{}", paint::verdicts(page));
 }
 
 /// Writes the summary and the verdict. Returns the exit code.

@@ -1,7 +1,7 @@
 //! `nodesync slots balance` and `drain`: measure the slots, show a plan, and order one move of it
 //! after the other. The cluster knows only the current move, so the plan ends with the tool.
 
-use std::io::{IsTerminal, Write, stdin, stdout};
+use std::io::{IsTerminal, stdin, stdout};
 
 use clap::Args;
 use nodesync_base::types::groups::{SLOTS, SlotRange};
@@ -58,7 +58,7 @@ pub fn run(
     let after = if drained.is_empty() { before.balanced() } else { before.drained(drained) };
     let moves = before.moves_to(&after);
     if !moves.is_empty() {
-        show(&plan(&before, &after, &moves))?;
+        print!("{}", plan(&before, &after, &moves));
         if args.dry_run {
             return Ok(String::new());
         }
@@ -77,7 +77,7 @@ pub fn run(
         let progress =
             |(code, text)| (code, format!("{text}; {done} of {} moves done", moves.len()));
         mover(nodes, *planned, args.rate.map_or(0, |rate| rate.0)).map_err(progress)?;
-        show(&format!("group {} owns slots {}\n", planned.to, planned.slots))?;
+        println!("group {} owns slots {}", planned.to, planned.slots);
     }
     let is_drained = |group| {
         format!("group {group} owns no slots; `nodesync slots remove {group}` removes it\n")
@@ -170,17 +170,12 @@ fn plan(before: &Distribution, after: &Distribution, moves: &[PlannedMove]) -> S
     format!("{moves}\n{groups}\n")
 }
 
-fn show(text: &str) -> Result<(), ToolError> {
-    let written = stdout().write_all(text.as_bytes()).and_then(|()| stdout().flush());
-    written.map_err(|error| (IO, error.to_string()))
-}
-
 /// Asks the user, if there is one. A move loses nothing, so a script need not confirm it.
 fn is_confirmed() -> Result<bool, ToolError> {
     if !stdin().is_terminal() || !stdout().is_terminal() {
         return Ok(true);
     }
-    show("Move these slots? [y/N] ")?;
+    print!("Move these slots? [y/N] ");
     let mut answer = String::new();
     stdin().read_line(&mut answer).map_err(|error| (IO, error.to_string()))?;
     Ok(["y", "yes"].contains(&answer.trim().to_ascii_lowercase().as_str()))

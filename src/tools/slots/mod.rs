@@ -9,7 +9,7 @@ mod plan;
 mod progress;
 mod removal;
 
-use std::io::{IsTerminal, Write, stderr, stdout};
+use std::io::{IsTerminal, stderr};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -18,7 +18,7 @@ use nodesync_base::types::groups::{SlotRange, SlotSet};
 use nodesync_node::config::{ByteSize, ConnectionArgs, NodeList};
 use nodesync_node::health::GroupReport;
 
-use super::exit::{INTERRUPTED, IO, ToolError, USAGE, VIOLATION};
+use super::exit::{INTERRUPTED, ToolError, USAGE, VIOLATION};
 use super::status::{group_table, ranges};
 use super::table::terminal_width;
 use balance::PlanArgs;
@@ -106,7 +106,8 @@ enum Action {
 
 /// Runs the tool. Returns the exit code of the process.
 pub fn run(args: &SlotsArgs) -> Result<u8, ToolError> {
-    Ok(stdout().write_all(act(args)?.as_bytes()).map_or(IO, |()| 0))
+    print!("{}", act(args)?);
+    Ok(0)
 }
 
 fn act(args: &SlotsArgs) -> Result<String, ToolError> {
@@ -212,8 +213,7 @@ impl ProgressLine {
     fn show(&mut self, text: String) {
         if text != self.0 {
             let (begin, end) = if stderr().is_terminal() { (CLEAR_LINE, "") } else { ("", "\n") };
-            // A reader that has left is no reason to stop waiting.
-            let _ = write!(stderr(), "{begin}{text}{end}");
+            eprint!("{begin}{text}{end}");
             self.0 = text;
         }
     }
@@ -222,7 +222,7 @@ impl ProgressLine {
 impl Drop for ProgressLine {
     fn drop(&mut self) {
         if !self.0.is_empty() && stderr().is_terminal() {
-            let _ = write!(stderr(), "{CLEAR_LINE}");
+            eprint!("{CLEAR_LINE}");
         }
     }
 }

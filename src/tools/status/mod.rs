@@ -11,12 +11,13 @@ mod page;
 mod source;
 mod view;
 
-use std::io::{IsTerminal, Write, stdout};
+use std::io::{IsTerminal, stdout};
 use std::time::Duration;
 
 use clap::ValueEnum;
 use nodesync_node::config::{ConnectionArgs, ConnectionInfo, NodeList, seconds_up_to};
 
+use crate::stdio;
 use crate::tools::exit::{INCONCLUSIVE, IO, ToolError, USAGE, VIOLATION};
 use crate::tools::keyboard::Keyboard;
 use crate::tools::paint;
@@ -82,8 +83,8 @@ pub fn run(args: &StatusArgs) -> Result<u8, ToolError> {
     let keyboard = args.watch.map(|_| Keyboard::new());
     loop {
         let view = ClusterView::of_all_groups(&ask_all_groups(&addresses, &options, &[]));
-        let shown = show(args, &view);
-        let Some(seconds) = args.watch.filter(|_| shown.is_ok()) else {
+        let is_read = show(args, &view);
+        let Some(seconds) = args.watch.filter(|_| is_read) else {
             return Ok(code(view.health));
         };
         view.complete(&mut addresses);
@@ -93,21 +94,19 @@ pub fn run(args: &StatusArgs) -> Result<u8, ToolError> {
     }
 }
 
-/// Writes the state. An error means that nobody reads it any more.
-fn show(args: &StatusArgs, view: &ClusterView) -> std::io::Result<()> {
-    let mut out = stdout().lock();
-    match args.output {
-        Output::Json => out.write_all(page::json(view).as_bytes())?,
+/// Writes the state. False if nobody reads it any more.
+fn show(args: &StatusArgs, view: &ClusterView) -> bool {
+    stdio::print(match args.output {
+        Output::Json => page::json(view),
         Output::Table => {
             let begin = match args.watch {
                 None => "",
-                Some(_) if out.is_terminal() => CLEAR,
+                Some(_) if stdout().is_terminal() => CLEAR,
                 Some(_) => "\n",
             };
-            write!(out, "{begin}{}", paint::verdicts(&page::page(view, terminal_width())))?;
+            format!("{begin}{}", paint::verdicts(&page::page(view, terminal_width())))
         }
-    }
-    out.flush()
+    })
 }
 
 fn code(health: Health) -> u8 {

@@ -4,7 +4,7 @@
 mod rates;
 
 use std::collections::{BTreeMap, VecDeque};
-use std::io::{IsTerminal, Write, stdout};
+use std::io::{IsTerminal, stdout};
 use std::thread;
 use std::time::Duration;
 
@@ -12,6 +12,7 @@ use nodesync_base::types::size;
 use nodesync_node::config::{ConnectionArgs, ConnectionInfo, NodeList, seconds_up_to};
 use nodesync_node::health::Report;
 
+use crate::stdio;
 use crate::tools::exit::{IO, ToolError, USAGE};
 use crate::tools::keyboard::Keyboard;
 use crate::tools::paint;
@@ -88,11 +89,8 @@ pub fn run(args: &TopArgs) -> Result<u8, ToolError> {
                 true => format!("{TOP}{}{REST_OF_SCREEN}", page.replace('\n', REST_OF_LINE)),
                 false => format!("{page}\n"),
             };
-            let mut out = stdout().lock();
             // Nobody reads it any more, or it was enough.
-            if out.write_all(shown.as_bytes()).and_then(|()| out.flush()).is_err()
-                || args.count == Some(views)
-            {
+            if !stdio::print(shown) || args.count == Some(views) {
                 return Ok(0);
             }
         } else if is_terminal {

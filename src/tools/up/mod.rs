@@ -19,10 +19,10 @@ use std::{env, fs};
 use clap::value_parser;
 use crossbeam_channel::Receiver;
 
+use crate::stdio::print;
 use crate::tools::exit::{IO, ToolError, VIOLATION};
 use crate::tools::shell_word::in_quotes;
 use nodes::Nodes;
-use output::print;
 
 /// Time between two looks at the nodes.
 const POLL: Duration = Duration::from_millis(50);
@@ -112,10 +112,10 @@ impl UpArgs {
         self.dir.join(format!("groups-{}", self.port))
     }
 
-    /// Writes a message. It never fails: the nodes must be stopped after their terminal has gone.
+    /// Writes a message to standard error.
     fn say(&self, text: &str) {
         for line in text.lines() {
-            let _ = writeln!(io::stderr(), "{}: {line}", self.called);
+            eprintln!("{}: {line}", self.called);
         }
     }
 }

@@ -4,10 +4,12 @@
 //! others as failed. The nodes mark these lines, and they are held back. Any other line, such as a
 //! warning or the cause of a failed start, is always shown at once.
 
-use std::io::{self, BufRead, BufReader, PipeReader, Write};
+use std::io::{BufRead, BufReader, PipeReader};
 
 use nodesync_node::config::ROUTINE_MARK;
 use parking_lot::Mutex;
+
+use crate::stdio::print;
 
 /// Standard output, shared by the threads that read the nodes' logs.
 #[derive(Default)]
@@ -42,10 +44,4 @@ impl Output {
             print(&line);
         }
     }
-}
-
-/// Writes to standard output. It never fails: the nodes must be stopped after their terminal has
-/// gone.
-pub fn print(text: impl AsRef<[u8]>) {
-    let _ = io::stdout().write_all(text.as_ref());
 }
