@@ -23,6 +23,7 @@
 //! | `input`, `output` | reads a file or an object in S3; writes one completely or not at all |
 //! | `settings` | what a node would start with, and where each setting comes from |
 //! | `seed` | the directory that `restore` and `recover` make |
+//! | `owner` | gives that directory to the user of its node, if root has made it |
 //! | `survivor` | the content of a stopped node's directory |
 //! | `spill`, `scratch` | temporary files for data that exceeds the memory |
 //! | `log_listing` | the writes in log entries, as text |
@@ -48,6 +49,7 @@ mod input;
 mod log_listing;
 mod migrate;
 mod output;
+mod owner;
 mod past;
 mod preload;
 mod progress;

@@ -24,7 +24,7 @@ use nodesync_storage::load_spilling;
 use nodesync_store::{ApplyError, ReplaySpill, Snapshot, Writer};
 
 use super::survivor::Survivor;
-use super::{Failure, input, seed, spill};
+use super::{Failure, input, owner, seed, spill};
 use cut::Cut;
 use damage::Suspects;
 
@@ -82,11 +82,13 @@ pub fn run(args: RecoverArgs) -> Result<(), Failure> {
     }
     let keys = snapshot.stats().keys;
     let (snapshot, role) = seed::among_groups(&config, snapshot, args.alone)?;
-    fs::rename(dir, &aside).map_err(Failure::at(dir))?;
     let group = snapshot.layout().map(|layout| layout.own);
-    let founding = seed::sow(&config, snapshot).inspect_err(|_| {
-        // Sowing has failed, so put the old directory back.
-        let _ = fs::rename(&aside, dir);
+    let founding = owner::keep(dir, || {
+        fs::rename(dir, &aside).map_err(Failure::at(dir))?;
+        seed::sow(&config, snapshot).inspect_err(|_| {
+            // Sowing has failed, so put the old directory back.
+            let _ = fs::rename(&aside, dir);
+        })
     })?;
     // Keep the old directory locked until here, so that no node starts from it.
     drop(survivor);
@@ -106,7 +108,7 @@ fn read(config: &Config, drops_damaged: bool) -> Result<Option<(Survivor, Salvag
     let fault = match Survivor::read_with(&config.dir, describe) {
         Ok(Some(survivor)) if survivor.last > 0 => return Ok(Some(intact(survivor))),
         Ok(Some(_)) => "the log is missing".into(),
-        Ok(None) => "the identity is missing".into(),
+        Ok(None) => return Ok(None),
         Err(failure) => failure.text,
     };
     let rest = damage::read_log(config)?;

@@ -15,7 +15,7 @@ use nodesync_store::{BackupFile, Snapshot};
 
 use super::past::PastArgs;
 use super::secret_keys::open_backup;
-use super::{Failure, seed, spill};
+use super::{Failure, owner, seed, spill};
 
 /// The flags that say what becomes of a backup of several groups.
 const CHOICES: &str = "For a new cluster add --groups 1, or --groups N --group NUMBER. To replace \
@@ -116,7 +116,7 @@ pub fn run(args: RestoreArgs) -> Result<(), Failure> {
     drop(input);
     let keys = snapshot.stats().keys;
     let group = snapshot.layout().map(|layout| layout.own);
-    let founding = seed::sow(&config, snapshot)?;
+    let founding = owner::keep(&config.dir, || seed::sow(&config, snapshot))?;
     println!("Restored {}{as_of}.", counted_keys(keys));
     println!("{}{role}", seed::next_steps(&config, founding, group));
     Ok(())

@@ -54,6 +54,7 @@ mod memory_matrix;
 mod moved_cluster;
 mod node_flag;
 mod overlap;
+mod owner;
 mod page_charts;
 mod page_data;
 mod page_socket;
