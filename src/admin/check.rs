@@ -1,19 +1,25 @@
 //! `nodesync check`: reads the directories of stopped nodes, verifies every checksum, and says what
 //! they hold. It changes nothing. A file counts as a backup.
+//!
+//! The verdict is that of a start with the node's usual settings: both ask [`Findings::judge`].
 
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use clap::Args;
-use nodesync_base::types::{Members, counted, counted_keys};
+use nodesync_base::types::{Members, Record, counted, counted_keys};
+use nodesync_node::{Findings, load_error};
 use nodesync_raft::replica::{Standing, members_by};
-use nodesync_raft::wal::{Crashes, Survey};
+use nodesync_raft::wal::{Crashes, FileDisk, PreloadMark, Survey, WalError};
 use nodesync_storage::archive::{LogFolder, objects};
+use nodesync_storage::{LoadError, find_unreadable, mendable_outline, verify};
+use nodesync_store::Summary;
 
 use super::log_listing::LogListing;
 use super::secret_keys::SecretKeys;
 use super::survivor::Survivor;
-use super::{Failure, backup};
+use super::{Failure, backup, spill};
 
 /// The most writes of a fatal entry that are shown. `recover --before` lists all.
 const WRITES_SHOWN_MAX: usize = 10;
@@ -34,13 +40,13 @@ pub struct CheckArgs {
 
 /// Runs the command. All directories are read; the first failure is the result.
 pub fn run(args: &CheckArgs) -> Result<(), Failure> {
-    let (mut sound, mut failure, mut has_damaged_keys) = (Vec::new(), None, false);
+    let (mut sound, mut failure, mut remedy) = (Vec::new(), None, None);
     let keys = args.keys.read()?;
     for dir in &args.dirs {
         let described = if is_backup(dir) {
             backup::describe(dir, &keys).map(|()| None)
         } else {
-            describe(dir, &mut has_damaged_keys)
+            describe(dir, &mut remedy)
         };
         match described {
             Ok(survivor) => sound.extend(survivor),
@@ -56,11 +62,8 @@ pub fn run(args: &CheckArgs) -> Result<(), Failure> {
             if sound.is_empty() { compare_damaged(&args.dirs) } else { compare(&sound) }
         );
     }
-    if has_damaged_keys && failure.is_none() {
-        return Err(Failure::data(
-            "some values are damaged: a started node fetches them from its peers, and `nodesync \
-             recover --drop-damaged` saves all other keys",
-        ));
+    if let Some(remedy) = remedy.filter(|_| failure.is_none()) {
+        return Err(Failure::data(remedy));
     }
     let what = if args.dirs.iter().any(|dir| is_backup(dir)) {
         "backup or directory"
@@ -80,24 +83,134 @@ fn is_archive(dir: &Path) -> bool {
     logs.is_ok_and(|logs| !logs.is_empty())
 }
 
-/// Reads a directory and describes it.
-fn describe(dir: &Path, has_damaged_keys: &mut bool) -> Result<Option<Survivor>, Failure> {
-    let Some(mut survivor) = Survivor::read(dir)? else {
+/// A directory from which a node can start.
+struct Usable {
+    survivor: Survivor,
+    summary: Option<Summary>,
+    damage: Damage,
+}
+
+/// The damage that does not keep a node from starting.
+#[derive(Default)]
+struct Damage {
+    has_lost_log: bool,
+    /// In a segment that is only kept for peers.
+    old_segment: Option<WalError>,
+    /// In the snapshot, so that the node serves nothing until a peer has mended it.
+    snapshot: Option<LoadError>,
+    /// The records whose cold values are unreadable.
+    values: Vec<Record>,
+}
+
+impl Damage {
+    /// True if the directory lacks more than single values.
+    fn needs_peers(&self) -> bool {
+        self.has_lost_log || self.snapshot.is_some()
+    }
+
+    /// The last line of the command; `None` without damage.
+    fn remedy(&self) -> Option<&'static str> {
+        if self.needs_peers() {
+            Some("a directory is damaged: its node needs a sound member to get its data back")
+        } else if !self.values.is_empty() {
+            Some(
+                "some values are damaged: a started node fetches them from its peers, and \
+                 `nodesync recover --drop-damaged` saves all other keys",
+            )
+        } else {
+            let text = "an old segment is damaged: only a peer that lags or a past state needs it";
+            self.old_segment.as_ref().map(|_| text)
+        }
+    }
+
+    fn print(&self) {
+        if self.has_lost_log {
+            println!("  DAMAGED     its log is missing, so it joins as if it were empty");
+        }
+        self.old_segment.iter().for_each(|error| println!("  DAMAGED     {error}"));
+        self.snapshot.iter().for_each(|error| println!("  DAMAGED     {error}"));
+        if !self.values.is_empty() {
+            let count = counted_keys(self.values.len() as u64);
+            println!(
+                "  DAMAGED     the values of {count}; with --maxdisk the node serves all others"
+            );
+            for record in self.values.iter().take(KEYS_SHOWN_MAX) {
+                println!("                {}", record.shown_key());
+            }
+        }
+    }
+}
+
+/// Reads a directory in the order of a start, and fails where that would. `None` if it is new.
+fn examine(dir: &Path) -> Result<Option<Usable>, Failure> {
+    let (survey, mark) = (Survey::of(dir)?, PreloadMark(dir));
+    if mark.path().exists() {
+        return Err(Failure::config(mark.refusal()));
+    }
+    let Some(survey) = survey else { return Ok(None) };
+    let mut damage = Damage::default();
+    let read = survey.log().or_else(|error| {
+        damage.old_segment = Some(error);
+        survey.log_of_start()
+    });
+    let (log, recovered) = read.map_err(Failure::log(dir))?;
+    let survivor = Survivor::new(dir, survey, log, recovered)?;
+    let summary = verify_snapshot(&survivor, &mut damage)?;
+    let survey = &survivor.survey;
+    damage.has_lost_log = survivor.log.is_new() && survey.has_begun;
+    let findings = Findings {
+        identity: survey.founding,
+        log: survivor.recovered.hard.founding,
+        snapshot: summary.as_ref().and_then(|it| it.founding),
+        has_lost_log: damage.has_lost_log,
+        is_alone: !survey.has_peers && survey.founders == [survey.node],
+    };
+    findings.judge(dir)?;
+    Ok(Some(Usable { survivor, summary, damage }))
+}
+
+/// Verifies the snapshot that the log relies on, without keeping its records.
+fn verify_snapshot(survivor: &Survivor, damage: &mut Damage) -> Result<Option<Summary>, Failure> {
+    let (disk, meta) = (Arc::new(FileDisk::new(&survivor.dir)), survivor.recovered.snapshot);
+    if meta.index == 0 {
+        return Ok(None);
+    }
+    let failed = match verify(disk.clone(), meta, spill::for_streaming()) {
+        Ok(summary) => return Ok(Some(summary)),
+        Err(failed) => failed,
+    };
+    // A start does not read cold values.
+    if let Ok((summary, values)) = find_unreadable(disk.clone(), meta, spill::for_streaming())
+        && !values.is_empty()
+    {
+        damage.values = values;
+        return Ok(Some(summary));
+    }
+    let outline = mendable_outline(disk, meta, &failed);
+    let outline = outline.ok_or_else(|| load_error(&survivor.dir, &failed))?;
+    damage.snapshot = Some(failed);
+    Ok(Some(outline.summary()))
+}
+
+/// Reads a directory and describes it. Returns it if its log and its snapshot are whole.
+fn describe(dir: &Path, remedy: &mut Option<&str>) -> Result<Option<Survivor>, Failure> {
+    let Some(Usable { mut survivor, summary, damage }) = examine(dir)? else {
         if is_archive(dir) {
             return Err(Failure::usage("this is an archive: `nodesync archive verify` checks it"));
         }
         println!("{}: can start; no node has used it yet", dir.display());
         return Ok(None);
     };
-    if survivor.has_lost_log() {
-        return Err(Failure::data("its log is missing, so it can only join as if it were empty"));
+    *remedy = remedy.or(damage.remedy());
+    if damage.needs_peers() {
+        println!("{}: can start, but needs its data from a peer", dir.display());
+        damage.print();
+        return Ok(None);
     }
     let founders = || Members::founders(&survivor.survey.founders);
-    let (keys, listed, layout, damaged) = match survivor.verify()? {
-        Some((summary, damaged)) => {
-            (summary.stats.keys, summary.members.unwrap_or_else(founders), summary.layout, damaged)
-        }
-        None => (0, founders(), None, Vec::new()),
+    let (keys, listed, layout) = match summary {
+        Some(it) => (it.stats.keys, it.members.unwrap_or_else(founders), it.layout),
+        None => (0, founders(), None),
     };
     let (recovered, (term, last)) = (&survivor.recovered, survivor.end());
     let founding = survivor.founding.map_or("not founded yet".into(), |it| it.to_string());
@@ -130,14 +243,7 @@ fn describe(dir: &Path, has_damaged_keys: &mut bool) -> Result<Option<Survivor>,
         counted(last - recovered.snapshot.index, "entry", "entries")
     );
     layout.iter().for_each(|layout| println!("              of {}", layout.share()));
-    if !damaged.is_empty() {
-        *has_damaged_keys = true;
-        let count = counted_keys(damaged.len() as u64);
-        println!("  DAMAGED     the values of {count}; with --maxdisk the node serves all others");
-        for record in damaged.iter().take(KEYS_SHOWN_MAX) {
-            println!("                {}", record.shown_key());
-        }
-    }
+    damage.print();
     if !recovered.held.is_empty() {
         println!("  eventual    {} writes that are not in the log yet", recovered.held.len());
     }

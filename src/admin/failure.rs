@@ -4,8 +4,8 @@ use std::fmt::Display;
 use std::io;
 use std::path::Path;
 
-use nodesync_node::DAMAGE_REMEDY;
 use nodesync_node::config::{CallError, ConnectionArgs, ConnectionInfo, Denial};
+use nodesync_node::{Fatal, data_dir_error, wal_error};
 use nodesync_raft::wal::{DataDirError, WalError};
 use nodesync_storage::LoadError;
 use nodesync_store::SnapshotError;
@@ -137,14 +137,7 @@ impl Failure {
 
     /// For `map_err`: the log in `dir` cannot be used.
     pub fn log(dir: &Path) -> impl FnOnce(WalError) -> Failure {
-        move |error| match error {
-            WalError::Full | WalError::Io(_) => Failure::at(dir)(error),
-            WalError::Corrupt { .. } => Failure::data(format!(
-                "{}: {error}. Acknowledged data may be lost here. {DAMAGE_REMEDY}",
-                dir.display()
-            )),
-            error => Failure::data(format!("{}: {error}", dir.display())),
-        }
+        move |error| wal_error(dir, &error).into()
     }
 }
 
@@ -153,16 +146,15 @@ pub fn named_nodes(args: &ConnectionArgs) -> Result<ConnectionInfo, Failure> {
     args.resolve(&[]).map_err(Failure::config)?.named("").map_err(Failure::usage)
 }
 
+impl From<Fatal> for Failure {
+    fn from(fatal: Fatal) -> Failure {
+        Failure::new(fatal.exit_code(), fatal.to_string())
+    }
+}
+
 impl From<DataDirError> for Failure {
     fn from(error: DataDirError) -> Failure {
-        let text = error.to_string();
-        match error {
-            DataDirError::Io { .. } => Failure::io(text),
-            DataDirError::Corrupt { .. }
-            | DataDirError::Mixed { .. }
-            | DataDirError::NewerFormat { .. } => Failure::data(text),
-            _ => Failure::config(text),
-        }
+        data_dir_error(&error).into()
     }
 }
 

@@ -4,13 +4,14 @@ use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use nodesync_base::types::{Founding, Index, Record, Term, conflict};
+use nodesync_base::types::{Founding, Index, Term};
+use nodesync_node::Findings;
 use nodesync_raft::replica::{Recovered, Standing};
-use nodesync_raft::wal::{FileDisk, OfflineLog, SalvagedLog, Survey, WalError, naming};
+use nodesync_raft::wal::{FileDisk, OfflineLog, SalvagedLog, Survey, WalError};
 use nodesync_storage::{FileSource, Snapshots};
-use nodesync_store::{Promises, Summary};
+use nodesync_store::Promises;
 
-use super::{Failure, spill};
+use super::Failure;
 
 /// A directory, with its log as far as that is undamaged.
 #[derive(Debug)]
@@ -60,47 +61,27 @@ impl Survivor {
         Ok((survivor, rest))
     }
 
-    fn new(
+    /// Takes a log that has been read. It fails if the log is of another directory.
+    pub fn new(
         dir: &Path,
         survey: Survey,
         log: OfflineLog<FileDisk>,
         recovered: Recovered,
     ) -> Result<Survivor, Failure> {
-        if let Some((log, identity)) = conflict(recovered.hard.founding, survey.founding) {
-            let text = "files of two directories are mixed";
-            return Err(Failure::data(format!(
-                "{}: {text}: its log is of cluster {log}, its identity of {identity}",
-                dir.display()
-            )));
-        }
+        let findings = Findings {
+            identity: survey.founding,
+            log: recovered.hard.founding,
+            ..Findings::default()
+        };
+        let void_entries = findings.judge(dir)?.decided();
         let founding = recovered.hard.founding.or(survey.founding);
         let last = recovered.last_index();
-        let promises = nodesync_storage::read_promises(&FileDisk::new(dir));
-        let void_entries = promises.map_err(|it| Failure::history(naming(dir, it)))?.decided();
         Ok(Survivor { dir: dir.into(), survey, recovered, log, last, void_entries, founding })
     }
 
     /// Its files, which stay readable when the directory is renamed to `later_name`.
     pub fn files(&self, later_name: &Path) -> Arc<dyn FileSource> {
         Arc::new(RenamedDir { old: FileDisk::new(&self.dir), new: FileDisk::new(later_name) })
-    }
-
-    /// Verifies its snapshot without keeping its records. Returns those with damaged cold values,
-    /// which do not keep a node from starting.
-    pub fn verify(&self) -> Result<Option<(Summary, Vec<Record>)>, Failure> {
-        let (disk, meta) = (Arc::new(FileDisk::new(&self.dir)), self.recovered.snapshot);
-        if meta.index == 0 {
-            return Ok(None);
-        }
-        match nodesync_storage::verify(disk.clone(), meta, spill::for_streaming()) {
-            Ok(summary) => Ok(Some((summary, Vec::new()))),
-            Err(error) => {
-                match nodesync_storage::find_unreadable(disk, meta, spill::for_streaming()) {
-                    Ok(found) if !found.1.is_empty() => Ok(Some(found)),
-                    _ => Err(Failure::stored(&self.dir)(error)),
-                }
-            }
-        }
     }
 
     /// The term and the index of the end of its log. Of two logs of one cluster, the one with the
@@ -112,11 +93,6 @@ impl Survivor {
     /// True if the node remembers all its promises. Only then does its log count in an election.
     pub fn is_voter(&self) -> bool {
         matches!(self.recovered.hard.standing, Standing::Voter { .. })
-    }
-
-    /// True if the log once had records, and has none now.
-    pub fn has_lost_log(&self) -> bool {
-        self.survey.has_begun && self.end() == (0, 0) && self.recovered.hard == Default::default()
     }
 }
 

@@ -168,7 +168,7 @@ pub use lifecycle::declared_users::read as read_declared_users;
 #[doc(hidden)] // For the program and its tools.
 pub use lifecycle::directory::survey;
 #[doc(hidden)] // For the program and its tools.
-pub use lifecycle::recovery::{DAMAGE_REMEDY, data_dir_error};
+pub use lifecycle::soundness::{Findings, data_dir_error, load_error, wal_error};
 #[doc(hidden)] // For the program and its tools.
 pub use lifecycle::startup::AccessFiles;
 use lifecycle::{maintenance, recovery, startup};

@@ -65,7 +65,7 @@ pub use part::{Pace, SnapshotWriter};
 pub use pin::Pinned;
 pub use promise_file::read_promises;
 pub use read::{Pieces, ReadAhead, find_unreadable, load, load_spilling, verify, visit};
-pub use salvage::{Losses, Salvaged, load_damaged};
+pub use salvage::{Losses, Salvaged, load_damaged, mendable_outline};
 pub use scrub::{Scrubbed, Scrubber};
 pub use snapshots::Snapshots;
 pub use transfer::{IncomingSnapshot, OutgoingSnapshot};

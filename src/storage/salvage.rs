@@ -33,19 +33,10 @@ pub struct Salvaged {
 
 impl<D: Disk + 'static> Snapshots<D> {
     /// Reads a snapshot at which [`Snapshots::resume`] has `failed`. `None` if the node must not
-    /// start: the root file is at fault, the failure is no damage, or no other member could help.
+    /// start: see [`mendable_outline`].
     pub fn salvage(&self, meta: SnapshotMeta, failed: &LoadError) -> Option<Salvaged> {
-        let is_damage = match &failed.error {
-            SnapshotError::Io(error) if error.kind() == ErrorKind::InvalidData => true,
-            SnapshotError::Io(error) if error.kind() == ErrorKind::PermissionDenied => false,
-            _ => is_data_file(&failed.file),
-        };
         let mut root = FileStream::root(Arc::clone(&self.directory.source), meta);
-        let mut manifest = Manifest::read(&mut root).ok().filter(|_| is_damage)??;
-        let outline = Snapshot::read_outline(&mut root).ok()?;
-        if outline.meta() != meta || outline.members()?.ids().count() < 2 {
-            return None;
-        }
+        let (mut manifest, outline) = read_mendable_root(&mut root, meta, failed)?;
         trim_extents(&mut manifest, &*root.source);
         let mut records = Vec::new();
         let mut keep = |record: &Record| {
@@ -74,6 +65,32 @@ impl<D: Disk + 'static> Snapshots<D> {
         self.spill.end_file().ok()?;
         Some(Salvaged { outline, records })
     }
+}
+
+/// The outline of a snapshot whose load has `failed`, if peers can mend it. `None` if the root file
+/// is at fault, the failure is no damage, or there is no other member.
+pub fn mendable_outline(
+    source: Arc<dyn FileSource>,
+    meta: SnapshotMeta,
+    failed: &LoadError,
+) -> Option<Snapshot> {
+    Some(read_mendable_root(&mut FileStream::root(source, meta), meta, failed)?.1)
+}
+
+fn read_mendable_root(
+    root: &mut FileStream,
+    meta: SnapshotMeta,
+    failed: &LoadError,
+) -> Option<(Manifest, Snapshot)> {
+    let is_damage = match &failed.error {
+        SnapshotError::Io(error) if error.kind() == ErrorKind::InvalidData => true,
+        SnapshotError::Io(error) if error.kind() == ErrorKind::PermissionDenied => false,
+        _ => is_data_file(&failed.file),
+    };
+    let manifest = Manifest::read(root).ok().filter(|_| is_damage)??;
+    let outline = Snapshot::read_outline(root).ok()?;
+    let has_peers = outline.members()?.ids().count() >= 2;
+    (outline.meta() == meta && has_peers).then_some((manifest, outline))
 }
 
 /// The difference between a damaged snapshot and its rest.

@@ -14,6 +14,7 @@ mod browser;
 mod budgets;
 mod caches;
 mod changes;
+mod check;
 mod cli;
 mod client;
 mod client_memory;

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `startup` | builds the shared state, and spawns the threads |
 //! | `recovery` | opens the data directory, the log and the snapshot |
+//! | `soundness` | decides whether a node may start from them |
 //! | `crash_loop` | reports repeated crashes of the start, and leaves out the indexes |
 //! | `declared_users` | the users of `--aclfile` at a start |
 //! | `directory` | decides what to do about data that is not the node's own |
@@ -20,4 +21,5 @@ mod join;
 pub mod maintenance;
 pub mod recovery;
 mod settings_watch;
+pub mod soundness;
 pub mod startup;

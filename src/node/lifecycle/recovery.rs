@@ -12,13 +12,12 @@ use nodesync_base::types::{
 use nodesync_client::tls::Certificates;
 use nodesync_commands::Command;
 use nodesync_raft::replica::{HardState, Recovered, Settings, Standing, WalRecord};
-use nodesync_raft::wal::{
-    Crashes, DataDir, DataDirError, FileDisk, Identity, StartTrace, WalError, WalOptions,
-};
+use nodesync_raft::wal::{Crashes, DataDir, FileDisk, Identity, StartTrace, WalError, WalOptions};
 use nodesync_storage::archive::flushed::KeptFlushes;
-use nodesync_storage::{LoadError, Pieces, Salvaged, read_promises};
-use nodesync_store::{SnapshotError, Writer};
+use nodesync_storage::{Pieces, Salvaged};
+use nodesync_store::Writer;
 
+use super::soundness::{Findings, data_dir_error, load_error, wal_error};
 use super::{crash_loop, join};
 use crate::config::{Config, PeerAddress};
 use crate::process::files::{FileSnapshots, FileWal};
@@ -27,11 +26,6 @@ use crate::threading::stop::Fatal;
 
 /// The pieces of key files that wait between the two threads of a start.
 const PIECES_AHEAD: usize = 16;
-
-/// The advice to an operator whose data directory is damaged.
-pub const DAMAGE_REMEDY: &str = "Move this node's data directory away and start it with an empty \
-                                 one, so that it learns from its peers. Only if no member is \
-                                 sound, `nodesync recover --drop-damaged` saves the rest";
 
 /// A node's durable state, opened.
 pub struct Recovery {
@@ -94,11 +88,7 @@ impl Recovery {
             let salvaged = restore(&mut writer, &snapshots, config, found.snapshot)?;
             Ok::<_, Fatal>((log, found, salvaged))
         })?;
-        if log.is_new() && data_dir.has_begun() {
-            recovered.hard.standing = standing_without_log(config, &data_dir)?;
-        }
-        let members = join_log_and_state(&data_dir, &mut recovered, &writer, salvaged.as_ref())?;
-        resume_promises(config, &writer, recovered.last_index())?;
+        let members = judge_and_join(config, &data_dir, &log, &mut recovered, &writer, &salvaged)?;
         // The users may have changed while this node was down, so do not use their old rights.
         let users = writer.store().users().clone();
         let are_unknown = salvaged.is_some() || users_changed_at > recovered.snapshot.index;
@@ -118,7 +108,8 @@ impl Recovery {
         snapshots.remove_unfinished().map_err(|e| Fatal::Io(e.to_string()))?;
         data_dir.claim().map_err(|e| data_dir_error(&e))?;
         log_upgrade(config, &data_dir);
-        let incarnation = incarnation(&data_dir, &mut log).map_err(|e| wal_error(config, &e))?;
+        let incarnation =
+            incarnation(&data_dir, &mut log).map_err(|e| wal_error(&config.dir, &e))?;
         if !data_dir.has_begun() {
             data_dir.begin().map_err(|e| data_dir_error(&e))?;
         }
@@ -175,36 +166,32 @@ impl Recovery {
     }
 }
 
-/// A node that has lost its whole log may learn from its peers, but never found an empty cluster.
-fn standing_without_log(config: &Config, data_dir: &DataDir) -> Result<Standing, Fatal> {
-    if config.starts_alone() && data_dir.founders() == [config.id] {
-        let dir = config.dir.display();
-        return Err(Fatal::Data(format!("{dir}: its log is missing. {DAMAGE_REMEDY}")));
-    }
-    Ok(if data_dir.founding().is_some() { Standing::RolledBack } else { Standing::Blank })
-}
-
-/// Tells the store which entries of a log that ends at `last` it must not run.
-fn resume_promises(config: &Config, writer: &Writer, last: Index) -> Result<(), Fatal> {
-    let promises = read_promises(&FileDisk::new(&config.dir));
-    let promises = promises.map_err(|e| Fatal::Data(format!("{}: {e}", config.dir.display())))?;
-    writer.store().damage.resume(promises, last, &writer.store().published);
-    Ok(())
-}
-
-/// Gives the replica and the store their facts about each other. Returns the snapshot's members.
-fn join_log_and_state(
+/// Refuses a log and a state that do not fit together. Otherwise gives the replica and the store
+/// their facts about each other, and returns the snapshot's members.
+fn judge_and_join(
+    config: &Config,
     data_dir: &DataDir,
+    log: &FileWal,
     recovered: &mut Recovered,
     writer: &Writer,
-    salvaged: Option<&Salvaged>,
+    salvaged: &Option<Salvaged>,
 ) -> Result<Option<Members>, Fatal> {
     let (founding, members, latest) = match salvaged {
         Some(Salvaged { outline, .. }) => (outline.founding(), outline.members(), outline.latest()),
         None => (writer.founding(), writer.members(), writer.latest()),
     };
-    for founding in [recovered.hard.founding, founding] {
-        data_dir.check_founding(founding).map_err(|e| data_dir_error(&e))?;
+    let findings = Findings {
+        identity: data_dir.founding(),
+        log: recovered.hard.founding,
+        snapshot: founding,
+        has_lost_log: log.is_new() && data_dir.has_begun(),
+        is_alone: config.starts_alone() && data_dir.founders() == [config.id],
+    };
+    let promises = findings.judge(&config.dir)?;
+    writer.store().damage.resume(promises, recovered.last_index(), &writer.store().published);
+    // It has lost its votes too, so it must catch up with a leader first.
+    if findings.has_lost_log && data_dir.founding().is_some() {
+        recovered.hard.standing = Standing::RolledBack;
     }
     recovered.hard.founding = recovered.hard.founding.or(founding);
     writer.store().overlays().put(&recovered.held);
@@ -239,7 +226,7 @@ fn open_log(
         }
     };
     FileWal::open_with_cache(disk, options, Some(Settings::LOG_CACHE_BYTES), &mut see)
-        .map_err(|error| wal_error(config, &error))
+        .map_err(|error| wal_error(&config.dir, &error))
 }
 
 fn log_upgrade(config: &Config, data_dir: &DataDir) {
@@ -304,30 +291,6 @@ fn incarnation(data_dir: &DataDir, log: &mut FileWal) -> Result<u64, WalError> {
     Ok(getrandom::u64().map_err(std::io::Error::other)?)
 }
 
-/// The error for a data directory that cannot be used.
-pub fn data_dir_error(error: &DataDirError) -> Fatal {
-    match error {
-        DataDirError::Io { .. } => Fatal::Io(error.to_string()),
-        DataDirError::Corrupt { .. }
-        | DataDirError::Mixed { .. }
-        | DataDirError::NewerFormat { .. } => Fatal::Data(error.to_string()),
-        _ => Fatal::Config(error.to_string()),
-    }
-}
-
-/// The error for a log that cannot be used.
-fn wal_error(config: &Config, error: &WalError) -> Fatal {
-    let text = format!("{}: {error}", config.dir.display());
-    match error {
-        WalError::Corrupt { .. } => {
-            Fatal::Data(format!("{text}. Acknowledged data may be lost here. {DAMAGE_REMEDY}"))
-        }
-        WalError::NewerFormat { .. } | WalError::OlderFormat { .. } => Fatal::Data(text),
-        WalError::Full => Fatal::Io(format!("{text}; free some space and start the node again")),
-        WalError::Io(_) => Fatal::Io(text),
-    }
-}
-
 /// Loads the snapshot that the log relies on. If it is damaged and peers can mend it, the store
 /// stays empty and applies nothing until they have.
 fn restore(
@@ -362,31 +325,11 @@ fn restore(
         }
         Err(failed) => {
             let salvaged =
-                snapshots.salvage(meta, &failed).ok_or_else(|| load_error(config, &failed))?;
+                snapshots.salvage(meta, &failed).ok_or_else(|| load_error(&config.dir, &failed))?;
             log::error!(target: "FAILURE", "{failed}. This node serves once a peer has mended it");
             writer.block_until_restore(meta.index + 1);
             Ok(Some(salvaged))
         }
-    }
-}
-
-/// The error for a snapshot that cannot be loaded. The log holds no entries from before it.
-fn load_error(config: &Config, failed: &LoadError) -> Fatal {
-    let path = config.dir.join(&failed.file);
-    let path = path.display();
-    match &failed.error {
-        _ if failed.is_missing() => {
-            Fatal::Data(format!("{path}: missing, but the log relies on it. {DAMAGE_REMEDY}"))
-        }
-        _ if failed.lacks_space() => Fatal::Io(format!(
-            "{path}: the disk has no space for a copy of its values, which --maxdisk needs. Free \
-             some space, or start without --maxdisk if the data fits into memory"
-        )),
-        SnapshotError::Io(error) => Fatal::Io(format!("{path}: {error}")),
-        error @ SnapshotError::NewerFormat(_) => {
-            Fatal::Data(format!("{path}: {error}: upgrade this program"))
-        }
-        error => Fatal::Data(format!("{path}: {error}. {DAMAGE_REMEDY}")),
     }
 }
 

@@ -28,7 +28,7 @@ use std::io::{self, ErrorKind, Read, Write};
 use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
-use nodesync_base::types::{Founding, Level, NodeId, conflict};
+use nodesync_base::types::{Founding, Level, NodeId};
 use thiserror::Error;
 
 use super::disk::{FILE_MODE, sync_dir};
@@ -246,19 +246,6 @@ impl DataDir {
         })
     }
 
-    /// Checks that the directory's log and snapshot are of the cluster that it belongs to.
-    ///
-    /// # Errors
-    /// [`DataDirError::Mixed`].
-    pub fn check_founding(&self, found: Option<Founding>) -> Result<(), DataDirError> {
-        match conflict(found, self.file.founding) {
-            Some((found, wanted)) => {
-                Err(DataDirError::Mixed { dir: self.dir.clone(), found, wanted })
-            }
-            None => Ok(()),
-        }
-    }
-
     /// Notes the cluster's id and its feature level, to be written by the next write. True if one
     /// of them is news.
     pub fn note_cluster(&mut self, founding: Founding, level: Level) -> bool {
@@ -365,10 +352,7 @@ fn is_ours(name: &str) -> bool {
 
 /// The identity in `dir` if there is one; an error if the directory is not `wanted`'s to use.
 fn inspect(dir: &Path, wanted: &Identity) -> Result<Option<IdentityFile>, DataDirError> {
-    let Some(found) = read_identity(dir)? else {
-        check_unclaimed(dir)?;
-        return Ok(None);
-    };
+    let Some(found) = identity_unless_new(dir)? else { return Ok(None) };
     let own = IdentityFile::new(wanted, found.incarnation);
     // A vote or an acknowledgement given in one cluster must not count in another. The founders
     // come from the directory, because the command line may name today's members.
@@ -382,6 +366,15 @@ fn inspect(dir: &Path, wanted: &Identity) -> Result<Option<IdentityFile>, DataDi
         return Err(DataDirError::OtherNode { dir: dir.into(), found, wanted });
     }
     Ok(Some(found))
+}
+
+/// The identity in `dir`; `None` if no node has used the directory.
+fn identity_unless_new(dir: &Path) -> Result<Option<IdentityFile>, DataDirError> {
+    let found = read_identity(dir)?;
+    if found.is_none() {
+        check_unclaimed(dir)?;
+    }
+    Ok(found)
 }
 
 /// Refuses a directory that holds a log or a snapshot but no identity: its owner is unknown.

@@ -19,6 +19,7 @@ const READ_BYTES: usize = 1 << 20;
 pub struct OfflineLog<D> {
     log: Log,
     commit: Index,
+    is_new: bool,
     reader: LogReader<D>,
 }
 
@@ -38,14 +39,21 @@ impl<D: Disk> OfflineLog<D> {
         coverage: Coverage,
     ) -> Result<(OfflineLog<D>, Recovered), WalError> {
         let found = recover::read(&*disk, &options, READ_BYTES, coverage)?;
-        Ok((OfflineLog::of(disk, options, &found), found))
+        let log = OfflineLog::of(disk, options, &found.recovered);
+        Ok((OfflineLog { is_new: found.segments.is_empty(), ..log }, found.recovered))
     }
 
     pub(super) fn of(disk: Arc<D>, options: WalOptions, found: &Recovered) -> OfflineLog<D> {
         let evicted = found.stored.as_ref().map(|it| it.evicted.clone());
         let evicted = evicted.unwrap_or_else(|| EvictedEntries::after(found.snapshot));
         let log = Log::with_evicted(found.snapshot, evicted, found.entries.clone());
-        OfflineLog { log, commit: found.commit, reader: LogReader::new(disk, options) }
+        let reader = LogReader::new(disk, options);
+        OfflineLog { log, commit: found.commit, is_new: false, reader }
+    }
+
+    /// True if there is no segment, as for [`Wal::is_new`](super::Wal::is_new).
+    pub fn is_new(&self) -> bool {
+        self.is_new
     }
 
     /// The index before the first entry.

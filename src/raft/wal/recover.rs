@@ -127,14 +127,14 @@ pub(super) fn recover<D: Disk>(
     Ok(log)
 }
 
-/// The state that the log on `disk` adds up to; changes nothing.
+/// Reads the log on `disk`; changes nothing.
 pub(super) fn read<D: Disk>(
     disk: &D,
     options: &WalOptions,
     cache_bytes: usize,
     coverage: Coverage,
-) -> Result<Recovered, WalError> {
-    Ok(judge_all(disk, options, Some(cache_bytes), coverage, &mut |_| ())?.0.recovered)
+) -> Result<RecoveredLog, WalError> {
+    Ok(judge_all(disk, options, Some(cache_bytes), coverage, &mut |_| ())?.0)
 }
 
 /// Returns the log, its repair, and the number of a last segment that never began.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use nodesync_base::types::{Founding, NodeId};
 
-use super::{DataDirError, failed, read_identity};
+use super::{DataDirError, failed, identity_unless_new, read_identity};
 use crate::replica::Recovered;
 use crate::wal::identity::{Identity, IdentityFile};
 use crate::wal::recover::Coverage;
@@ -26,6 +26,8 @@ pub struct Survey {
     pub founding: Option<Founding>,
     /// True if its log has had a record.
     pub has_begun: bool,
+    /// True if the settings of a start have named other members.
+    pub has_peers: bool,
     /// The options of its log.
     pub options: WalOptions,
     dir: PathBuf,
@@ -33,12 +35,12 @@ pub struct Survey {
 }
 
 impl Survey {
-    /// Reads the directory's identity. `None` if it has none: no node has started from it.
+    /// Reads the directory's identity. `None` if no node has started from it.
     ///
     /// # Errors
-    /// [`DataDirError::Locked`] if a node runs, and those of reading.
+    /// [`DataDirError::Locked`] if a node runs, [`DataDirError::Corrupt`], and those of reading.
     pub fn of(dir: &Path) -> Result<Option<Survey>, DataDirError> {
-        Survey::with(dir, || read_identity(dir))
+        Survey::with(dir, || identity_unless_new(dir))
     }
 
     /// Takes a directory whose own identity is damaged or missing for that of this node. `None` if
@@ -67,6 +69,7 @@ impl Survey {
             },
             node: file.node,
             founders: file.founders(),
+            has_peers: !file.peers.is_empty(),
             cluster: file.cluster,
             founding: file.founding,
             has_begun: file.log_has_begun,
@@ -84,6 +87,15 @@ impl Survey {
     pub fn log(&self) -> Result<(OfflineLog<FileDisk>, Recovered), WalError> {
         let disk = Arc::new(FileDisk::new(&self.dir));
         OfflineLog::open_with_state(disk, self.options, Coverage::All)
+    }
+
+    /// Verifies only the segments that a start reads. It skips old ones that are kept for peers.
+    ///
+    /// # Errors
+    /// Those of [`Survey::log`].
+    pub fn log_of_start(&self) -> Result<(OfflineLog<FileDisk>, Recovered), WalError> {
+        let disk = Arc::new(FileDisk::new(&self.dir));
+        OfflineLog::open_with_state(disk, self.options, Coverage::Unindexed)
     }
 
     /// The options of the log in `dir`, and the founding of its cluster, once it has one. This

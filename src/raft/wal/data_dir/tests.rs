@@ -87,11 +87,6 @@ fn a_directory_of_the_former_format_is_upgraded_by_its_next_start() {
     data_dir.found(founding, Level::MEMBERS).unwrap();
     data_dir.found(founding, Level::FIRST).unwrap();
     assert_eq!(format(), "format = 3");
-    assert!(
-        data_dir.check_founding(None).is_ok() && data_dir.check_founding(Some(founding)).is_ok()
-    );
-    let other = data_dir.check_founding(Some(Founding { id: 1, at_ms: 7 }));
-    assert!(matches!(other, Err(DataDirError::Mixed { .. })), "{other:?}");
 }
 
 #[test]
