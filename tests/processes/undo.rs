@@ -244,6 +244,9 @@ fn a_flush_or_a_transaction_is_undone_in_all_groups_whichever_part_is_named() {
         assert_eq!(exported(&format!("{archive} --at {time}")), before_flush, "{time}: {log}");
     }
     assert_eq!(exported(&archive), latest);
+    for id in catalogs.iter().map(|catalog| catalog.folder.log) {
+        assert_eq!(exported(&format!("{archive} --from-cluster {id:016x}")), latest);
+    }
     assert_fails(&format!("export {archive} --before 9 -"), 2, "GROUP:9");
     let restore = format!("restore {archive} 1 --dir {}/new", scratch.path().display());
     assert_fails(&restore, 2, "--groups");

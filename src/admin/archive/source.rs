@@ -9,7 +9,7 @@ use nodesync_raft::wal::DataDir;
 use nodesync_storage::archive::history::{
     EntryBatch, History, IDLE_MS_MAX, ObjectForm, Outline, RestorePoint,
 };
-use nodesync_storage::archive::{Head, LogFolder, Note, entry_time, objects};
+use nodesync_storage::archive::{Head, LogFolder, LogIdentity, Note, entry_time, objects};
 use nodesync_store::Snapshot;
 
 use super::archived::{ArchivedLog, is_outage};
@@ -34,10 +34,16 @@ pub struct Source {
     location: PathBuf,
 }
 
+/// The cluster of `--from-cluster`, which may give the id of any of its groups. INFO and `status`
+/// show such an id, which is not the cluster's after a restore, or without the first group.
+fn chosen_cluster(query: &Query, mut logs: impl Iterator<Item = LogIdentity>) -> Option<u64> {
+    let id = query.cluster?;
+    Some(logs.find(|log| log.founding.id == id).map_or(id, |log| log.cluster))
+}
+
 impl Source {
     /// Opens the logs that a command needs.
     pub fn open(location: &Path, query: &Query) -> Result<Source, Failure> {
-        let cluster = query.cluster;
         let _line = Progress::with(&format!("listing {}", location.display()));
         let has_all_groups = !DataDir::exists(location);
         let (logs, warnings, lost_heads, notes) = Default::default();
@@ -49,6 +55,7 @@ impl Source {
             source.logs.push(Box::new(DirectoryLog::open(location)?));
         }
         let mut logs = source.logs;
+        let cluster = chosen_cluster(query, logs.iter().map(|log| log.outline().identity));
         logs.retain(|log| cluster.is_none_or(|id| id == log.outline().identity.cluster));
         if logs.is_empty() {
             let hint = ": name the nodes' --archive, or one node's directory (nodesync-data/5000)";
@@ -70,12 +77,13 @@ impl Source {
             let located = |note: Note| (folder.log, note, store.locate(&note.path(folder.log)));
             self.notes.extend(folder.notes()?.into_iter().map(located));
             match folder.head().map(|stored| stored.head) {
-                Ok(head) if query.cluster.is_some_and(|id| id != head.identity.cluster) => {}
                 Ok(head) => found.push((folder, head)),
                 Err(error) if is_outage(&error) => return Err(error.into()),
                 Err(error) => self.add_without_head(folder, &error, query.cluster.is_some())?,
             }
         }
+        let cluster = chosen_cluster(query, found.iter().map(|(_, head)| head.identity));
+        found.retain(|(_, head)| cluster.is_none_or(|id| id == head.identity.cluster));
         found.sort_by_key(|(_, head)| head.identity.cluster);
         let clusters = found.chunk_by(|(_, a), (_, b)| a.identity.cluster == b.identity.cluster);
         // Only their next heads tell which of several idle clusters still ran at that time.
