@@ -1,18 +1,13 @@
 //! Rolling upgrades between real programs: nodes of a release, built from the history of this
-//! repository, are replaced one by one under load. Each release takes minutes to build, once:
-//! `target/tmp/nodesync-COMMIT` keeps its program.
+//! repository, are replaced one by one under load.
 //!
 //! ```sh
 //! cargo test --test upgrade -- --ignored
 //! ```
-//!
-//! `NODESYNC_RELEASES` may name a folder that has such programs already.
 
 mod common;
-#[path = "common/history.rs"]
-mod history;
-#[path = "common/other_build.rs"]
-mod other_build;
+#[path = "common/released_program.rs"]
+mod released_program;
 #[path = "upgrade/tools.rs"]
 mod tools;
 
@@ -26,7 +21,6 @@ use common::counting::{Counter, Counting};
 use common::groups::{Groups, LOWER, UPPER, key_in};
 use common::{SOON, binary, eventually, pipelines, shared};
 use nodesync::types::Level;
-use parking_lot::Mutex;
 
 /// A released program.
 struct Release {
@@ -121,36 +115,8 @@ const ADD_SUGGESTION: &str =
     "return redis.call('FT.SUGADD', KEYS[1], redis.call('FT.SUGLEN', KEYS[1]), 1)";
 
 impl Release {
-    /// The path of its program, which the first call builds. Without the history of this
-    /// repository there is none, and the test says that it is skipped.
     fn program(&self) -> Option<PathBuf> {
-        static BUILDING: Mutex<()> = Mutex::new(());
-        let _building = BUILDING.lock();
-        let commit = self.commit;
-        let work = Path::new(env!("CARGO_TARGET_TMPDIR"));
-        let name = format!("nodesync-{commit}");
-        let (program, source) = (work.join(&name), work.join(commit));
-        let given = std::env::var_os("NODESYNC_RELEASES").map(|dir| Path::new(&dir).join(name));
-        if let Some(built) = given.iter().chain([&program]).find(|path| path.exists()) {
-            return Some(built.clone());
-        }
-        if !history::unpack(commit, &[], &source) {
-            return None;
-        }
-        // With today's settings of the profile, most libraries of `cargo test` serve this build.
-        // It is never repeated, so an incremental build would only cost time and disk.
-        let settings = [
-            "opt-level=0",
-            "lto='off'",
-            "debug=false",
-            "debug-assertions=false",
-            "incremental=false",
-        ];
-        let settings = settings.map(|setting| format!("--config=profile.dev.{setting}"));
-        let arguments = settings.each_ref().map(String::as_str);
-        let target = other_build::build(&source, &format!("commit-{commit}"), &arguments);
-        std::fs::rename(target.join("debug/nodesync"), &program).unwrap();
-        Some(program)
+        released_program::of(self.commit)
     }
 
     /// The flag that holds a cluster at its level, so that there is a way back.
