@@ -11,7 +11,7 @@ use crate::undo::catalogs;
 use crate::web::get;
 
 /// Writes this many values of 10 KB. Returns the commit index after them.
-fn write(node: &Node, count: usize) -> u64 {
+pub fn write(node: &Node, count: usize) -> u64 {
     let mut client = node.resp();
     for number in 0..count {
         let request = ["SET", "key", &format!("{number:10}").repeat(1_000)];
@@ -22,7 +22,7 @@ fn write(node: &Node, count: usize) -> u64 {
     node.info_number("raft_commit_index")
 }
 
-fn wait_until_archived(node: &Node) {
+pub fn wait_until_archived(node: &Node) {
     let index = node.info_number("raft_commit_index");
     eventually("the archive has all writes, and a snapshot", 2 * SOON, || {
         let has_all = node.info_number("archive_last_index") >= index;

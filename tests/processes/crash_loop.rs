@@ -14,7 +14,7 @@ use crate::recover_before::{assert_says, recover_before};
 use crate::web::get;
 
 /// `maxmemory` does not protect these nodes, and no snapshot spares them an entry.
-const FLAGS: &[&str] = &["--maxmemory=4gb", "--snapshot-log=8gb", "--io", "poll", TIMEOUT];
+pub const FLAGS: &[&str] = &["--maxmemory=4gb", "--snapshot-log=8gb", "--io", "poll", TIMEOUT];
 
 /// The fatal entry is [`HEAVY_WORK`] within one request.
 const TIMEOUT: &str = "--request-timeout=180000";
@@ -38,7 +38,7 @@ fn start_limited(node: &mut Node) {
 }
 
 #[track_caller]
-fn crash(node: &mut Node) {
+pub fn crash(node: &mut Node) {
     start_limited(node);
     assert_eq!(node.wait(HEAVY_WORK).code(), None, "no signal has ended the node");
 }
@@ -54,7 +54,7 @@ fn wait_until_started(node: &Node) {
 }
 
 /// Writes one short entry that needs more than [`MEGABYTES`].
-fn write_fatal_entry(client: &mut Resp) {
+pub fn write_fatal_entry(client: &mut Resp) {
     assert!(ask(client, "MULTI").is_ok());
     for key in 0..MEGABYTES / 15 + 1 {
         ask(client, &format!("SETRANGE big{key} 15000000 x"));

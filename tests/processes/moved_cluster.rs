@@ -72,7 +72,7 @@ fn copy(from: &Path, to: &Path) {
 }
 
 /// Gives the nodes of `new` the ids of the stopped nodes of `old`, and copies of their directories.
-fn take_over(new: &mut Cluster, old: &Cluster) {
+pub fn take_over(new: &mut Cluster, old: &Cluster) {
     let peers: Vec<_> =
         old.nodes.iter().zip(new.addresses()).map(|(it, at)| (it.port, at)).collect();
     for (node, former) in new.nodes.iter_mut().zip(&old.nodes) {
@@ -108,7 +108,7 @@ fn await_health(node: &Node) {
 fn follow_remedy(node: &Node) {
     let page = await_status(node, "if the cluster has moved, run `nodesync ");
     let (command, _) = page.split_once("moved, run `nodesync ").unwrap().1.split_once('`').unwrap();
-    let (code, said, errors) = run(&format!("{command} --node {}", node.port));
+    let (code, said, errors) = run(&command.replace("NODE", &node.port.to_string()));
     assert!(code == Some(0) && said.contains("continues"), "{said}{errors}");
     await_health(node);
 }

@@ -17,7 +17,7 @@ const MEGABYTES: u64 = 256;
 /// On a busy machine a query waits long for its index.
 const FLAGS: &[&str] = &["--request-timeout", "60000"];
 
-fn start_limited(node: &mut Node) {
+pub fn start_limited(node: &mut Node) {
     node.start_by(limited(&node.command(), "-d", MEGABYTES));
 }
 

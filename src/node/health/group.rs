@@ -35,8 +35,10 @@ pub fn not_founded() -> Condition {
 /// The condition of a group in which a majority runs, but too few members may vote.
 pub fn lost_directories() -> Condition {
     let cause = "no leader can be elected: too few members have their data directories";
-    let remedy = "give them back, or see `nodesync recover`. Beside a recovered or restored node, \
-                  start all others with empty directories";
+    // A former directory does not get its vote back, because the peers have met a later one.
+    let remedy = "beside a recovered or restored node, start all others with empty directories. \
+                  Otherwise stop all nodes, let `nodesync check DIRS` name the most complete \
+                  directory, also among the former ones, and see `nodesync recover`";
     Condition::new(Kind::NoMajority, cause, remedy)
 }
 
@@ -55,12 +57,11 @@ fn two_voters(report: &Report) -> Option<Condition> {
     if !all_vote || others.len() + usize::from(!report.is_standby()) != 2 {
         return None;
     }
-    let address = &others[0].address;
     let own = report.id().filter(|_| report.is_standby());
     let standby = standbys.iter().filter(|it| it.is_alive).map(|it| it.id).chain(own).min();
-    let mut remedy = format!("add a third voter: start a new node with `--join {address}`");
+    let mut remedy = format!("add a third voter: start a node with `--join {}`", others[0].address);
     if let Some(id) = standby {
-        remedy += &format!(", or run `nodesync member promote {id} --node {address}`");
+        remedy += &format!(", or run {}", report.command(&format!("member promote {id}")));
     }
     let cause = "two voters survive no failure: a majority needs both";
     Some(Condition::new(Kind::TwoVoters, cause, &remedy))
@@ -88,12 +89,16 @@ fn source(report: &Report) -> Option<Condition> {
         }),
         "fenced" => {
             let cause = "the cluster is fenced for a switch back to Redis: writes get READONLY";
-            Some(Condition::new(Kind::Fenced, cause, "move the clients, or REPLICAOF NO ONE"))
+            // Otherwise both would take writes.
+            let remedy = "move the clients to Redis, and stop the nodes. Only if Redis takes no \
+                          writes, `REPLICAOF NO ONE` lifts the fence";
+            Some(Condition::new(Kind::Fenced, cause, remedy))
         }
         link => {
             let error = report.text("source_error");
             let cause = format!("the link to the source is {link}: {error}");
-            Some(Condition::new(Kind::SourceDown, cause, "check the source, or REPLICAOF NO ONE"))
+            let remedy = "mend that, or stop following the source with `REPLICAOF NO ONE`";
+            Some(Condition::new(Kind::SourceDown, cause, remedy))
         }
     }
 }
@@ -112,7 +117,8 @@ pub fn restored_empty(slots: &SlotSet) -> Option<Condition> {
     (!slots.is_empty()).then(|| {
         let reason = "they moved there after its backup was made";
         let cause = format!("slots {slots} came back empty, because {reason}");
-        let remedy = "import their keys or give them up, then run `nodesync slots accept`";
+        let remedy =
+            "import their keys or give them up, then run `nodesync slots accept --node NODE`";
         Condition::new(Kind::SlotsRestoredEmpty, cause, remedy)
     })
 }
@@ -131,7 +137,7 @@ pub fn outage_advice(group: &GroupReport) -> Option<(&'static str, &'static str)
         "serving" => return None,
         "unconfirmed" => (
             "it was restored, and serves once all other groups have answered",
-            "at new addresses, all groups but the first need --extend",
+            "start the other groups. At new addresses, all groups but the first need --extend",
         ),
         "replaced" => ("a restored copy has its place", "stop these nodes"),
         "removed" => ("it has left the cluster", "stop these nodes, and ask another one"),

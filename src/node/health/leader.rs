@@ -26,7 +26,8 @@ fn takeover(id: u32, report: &Report) -> Option<Condition> {
         "keeps the lead: {waiting} has lost it repeatedly, and must first stay sound for \
          {seconds} s"
     );
-    let remedy = "look for crashes, pauses or disk stalls in that member's log";
+    let remedy = "look for crashes, pauses or disk stalls in that member's log. It takes the lead \
+                  by itself after that time";
     Some(Condition::at(id, Kind::TakeoverDelayed, &predicate, remedy))
 }
 
@@ -34,7 +35,8 @@ fn elections(id: u32, report: &Report) -> Option<Condition> {
     let count = report.number("raft_recent_elections").filter(|it| *it >= FREQUENT_ELECTIONS)?;
     let minutes = ELECTIONS_WINDOW.as_secs() / 60;
     let predicate = format!("has seen {count} elections within {minutes} minutes");
-    let remedy = "the members' logs name the causes: check the network, the disks and the load";
+    let remedy = "the members' logs name the causes: check the network, the disks and the load. \
+                  The warning ends once the elections are that old";
     Some(Condition::at(id, Kind::FrequentElections, &predicate, remedy))
 }
 
@@ -47,7 +49,9 @@ fn distance(id: u32, report: &Report) -> Option<Condition> {
         let (own, best) = (own / 1_000, best / 1_000);
         let predicate =
             format!("leads at a round trip of {own} ms to a majority; {peer} would need {best} ms");
-        let remedy = "put it into maintenance, or make it a standby";
-        Condition::at(id, Kind::DistantLeader, &predicate, remedy)
+        // Maintenance would only trade this warning for another, and a demotion alone costs a vote.
+        let demote = report.command(&format!("member demote {id}"));
+        let remedy = format!("add a voter near {peer}, then make {id} a standby: {demote}");
+        Condition::at(id, Kind::DistantLeader, &predicate, &remedy)
     })
 }

@@ -36,9 +36,11 @@ const MEMORY_PARTS: [(&str, &str); 5] = [
 ];
 
 const WAIT: &str = "wait before you stop another member";
-const FREE_MEMORY: &str = "delete keys, raise maxmemory, or set an eviction policy";
+const FIND_SLOWNESS: &str = "check the members' disks, their load and the network";
+const FREE_MEMORY: &str = "delete keys, raise maxmemory at all members, or set an eviction policy";
 const FREE_MEMORY_OR_TIER: &str =
-    "delete keys, raise maxmemory, or set an eviction policy or maxdisk";
+    "delete keys, raise maxmemory or set maxdisk at all members, or set an eviction policy";
+const FREE_MAXDISK: &str = "delete keys, or raise maxdisk at all members";
 pub(super) const ADD_SPACE: &str = "add disk space, but delete no file of a data directory";
 
 /// The conditions that a node reports of itself. `may_catch_up` is false if no leader can come.
@@ -83,7 +85,7 @@ pub(super) fn of_peers(report: &Report) -> Vec<Condition> {
             found.push(full_disk(peer.id));
         }
         if peer.is_in_maintenance {
-            found.push(in_maintenance(peer.id));
+            found.push(in_maintenance(peer.id, report));
         }
         // A cache is full as a rule, and evicts.
         if peer.has_full_memory && !peer.is_standby && report.is("maxmemory_reached", "yes") {
@@ -108,21 +110,29 @@ fn replication(id: u32, report: &Report, may_catch_up: bool) -> Option<Condition
         let obstacle = report.text("raft_join_obstacle");
         let found = match report.text("raft_waits_for") {
             _ if obstacle != "-" => {
-                joining(&format!("is no member yet: {obstacle}"), "it keeps asking to be added")
+                joining(&format!("is no member yet: {obstacle}"), "mend that; it keeps asking")
             }
             "-" | "none" if may_catch_up => joining("is catching up, and does not vote yet", WAIT),
-            "-" | "none" => joining("has lost its data, and does not vote", "restore a majority"),
+            "-" | "none" => {
+                joining("has lost its data, and does not vote", "give the group a majority first")
+            }
             awaited => joining(&format!("is new and waits for {awaited}"), "start all members"),
         };
         return Some(found.failing(ReadyCheck::MEMBER).failing(ReadyCheck::CAUGHT_UP));
     }
     if report.is("raft_caught_up", "no") || report.is("users_known", "no") {
-        let found = Condition::at(id, Kind::CatchingUp, "is catching up after its start", WAIT);
+        // A node that has served may fall behind again, and no wait need end that.
+        let (text, remedy) = if report.is("loading", "0") && !report.is("users_known", "no") {
+            ("is far behind the leader", FIND_SLOWNESS)
+        } else {
+            ("is catching up after its start", WAIT)
+        };
+        let found = Condition::at(id, Kind::CatchingUp, text, remedy);
         return Some(found.failing(ReadyCheck::CAUGHT_UP));
     }
     (report.number("raft_lag_ms")? > LAG_MS_MAX).then(|| {
         let text = "is more than a second behind the leader";
-        Condition::at(id, Kind::Lagging, text, "check its disk, its load and the network")
+        Condition::at(id, Kind::Lagging, text, FIND_SLOWNESS)
     })
 }
 
@@ -147,24 +157,24 @@ fn removal(id: u32, report: &Report) -> Option<Condition> {
 fn redis_replica(id: u32, report: &Report) -> Option<Condition> {
     let error = Some(report.text("redis_replica_error")).filter(|it| !matches!(*it, "" | "-"))?;
     let text = format!("cannot feed a replica of Redis: {error}");
-    let remedy = "send that replica REPLICAOF NO ONE, or remove the cause to let a full copy \
-                  replace its data";
+    let remedy = "remove the cause, and a full copy replaces that replica's data. To keep its \
+                  data, send it `REPLICAOF NO ONE`: the warning ends a minute later";
     Some(Condition::at(id, Kind::RedisReplicaFailing, &text, remedy))
 }
 
-fn in_maintenance(id: u32) -> Condition {
-    let remedy = "end it with `nodesync member maintenance ID off`";
-    Condition::at(id, Kind::Maintenance, "is in maintenance", remedy)
+fn in_maintenance(id: u32, report: &Report) -> Condition {
+    let remedy = format!("end it with {}", report.command(&format!("member maintenance {id} off")));
+    Condition::at(id, Kind::Maintenance, "is in maintenance", &remedy)
 }
 
 fn maintenance(id: u32, report: &Report) -> Option<Condition> {
-    report.is("raft_maintenance", "yes").then(|| in_maintenance(id))
+    report.is("raft_maintenance", "yes").then(|| in_maintenance(id, report))
 }
 
 fn level(id: u32, report: &Report) -> Option<Condition> {
     report.is("feature_level_pending", "yes").then(|| {
         let text = "does not know its feature level yet";
-        Condition::at(id, Kind::LevelPending, text, "wait until all members have met")
+        Condition::at(id, Kind::LevelPending, text, "wait: the first leader sets it")
             .failing(ReadyCheck::LEVEL)
     })
 }
@@ -246,14 +256,15 @@ fn maxdisk(id: u32, report: &Report) -> Option<Condition> {
         report.is("maxmemory_policy", "noeviction") && !report.is("maxdisk_reached", "yes");
     (max > 0 && used > max / 100 * MAXDISK_WARNING_PERCENT && will_refuse).then(|| {
         let text = format!("has {} of data, and maxdisk is {}", size(used), size(max));
-        Condition::at(id, Kind::MaxdiskLow, &text, "delete keys, or raise maxdisk")
+        Condition::at(id, Kind::MaxdiskLow, &text, FREE_MAXDISK)
     })
 }
 
 fn backups(id: u32, report: &Report) -> Option<Condition> {
     let (dropped, error) = (report.number("backups_dropped")?, report.text("backup_error"));
     if !error.is_empty() {
-        let remedy = "check --backup-dir, which is best on another volume";
+        let remedy = "mend --backup-dir, which is best on another volume. The next backup ends \
+                      the warning";
         return Some(Condition::at(
             id,
             Kind::BackupFailing,
@@ -264,14 +275,15 @@ fn backups(id: u32, report: &Report) -> Option<Condition> {
     // The archive's condition names the same move.
     if report.is("backup_move", "unconfirmed") && archive_move(report).is_none() {
         let text = "has new addresses, and leaves the backups from its former ones alone";
-        let remedy = "if the cluster has moved, run `nodesync member confirm-move`; if it is a \
-                      copy, give it another --backup-dir";
+        let remedy = "if the cluster has moved, run `nodesync member confirm-move --node NODE`; \
+                      if it is a copy, give it another --backup-dir";
         return Some(Condition::at(id, Kind::MoveUnconfirmed, text, remedy));
     }
     (dropped > 0).then(|| {
         let text =
             format!("has deleted {} for lack of space", counted(dropped, "backup", "backups"));
-        let remedy = "move --backup-dir to another volume, or lower --backup-keep";
+        let remedy =
+            "restart it with --backup-dir on another volume, or with a lower --backup-keep";
         Condition::at(id, Kind::BackupsDropped, &text, remedy)
     })
 }
@@ -280,7 +292,9 @@ fn flush(id: u32, report: &Report) -> Option<Condition> {
     let keys = counted(report.number("undoable_flush_keys").filter(|it| *it > 0)?, "key", "keys");
     let until = UnixTime(report.number("undoable_flush_until")?.saturating_mul(1000));
     let text = format!("can undo a flush of {keys} until {until}");
-    let remedy = "if it was a mistake, run `nodesync archive log` on that node's directory";
+    let remedy = "if it was a mistake, find its index with `nodesync archive log DIR`, for that \
+                  node's data directory. Then run `nodesync export --archive DIR --before INDEX \
+                  FILE` and `nodesync import --node NODE --keep FILE`";
     Some(Condition::at(id, Kind::FlushUndoable, &text, remedy))
 }
 
@@ -313,7 +327,8 @@ fn damage(id: u32, report: &Report) -> Option<Condition> {
     let blocks = report.number("damaged_blocks").filter(|blocks| *blocks > 0)?;
     let blocks = counted(blocks, "damaged block", "damaged blocks");
     let text = format!("has found {blocks} since its start");
-    Some(Condition::at(id, Kind::DiskDamage, &text, "check its disk"))
+    let remedy = "check its disk. A restart ends the warning";
+    Some(Condition::at(id, Kind::DiskDamage, &text, remedy))
 }
 
 /// The remedy for a full memory. Only a program that knows tiering reports `maxdisk`.
@@ -327,14 +342,13 @@ fn memory_remedy(report: &Report) -> &'static str {
     }
 }
 
-fn full_memory(id: u32, reason: &str, remedy: &'static str) -> Condition {
+fn full_memory(id: u32, reason: &str, remedy: &str) -> Condition {
     Condition::at(id, Kind::MemoryFull, &format!("refuses new data: {reason}"), remedy)
 }
 
 /// The condition of a full member, if the limit that was reached is `maxdisk`.
 fn at_maxdisk(id: u32, report: &Report) -> Option<Condition> {
-    let (text, remedy) = ("refuses new data: it is at maxdisk", "delete keys, or raise maxdisk");
-    report.is("maxdisk_reached", "yes").then(|| Condition::at(id, Kind::MemoryFull, text, remedy))
+    report.is("maxdisk_reached", "yes").then(|| full_memory(id, "it is at maxdisk", FREE_MAXDISK))
 }
 
 fn full_standby(id: u32, predicate: &str) -> Condition {
@@ -356,10 +370,12 @@ fn memory(id: u32, report: &Report) -> Option<Condition> {
         let ago = report.number("last_oom_seconds_ago").filter(|ago| *ago < OOM_WARNING_SECONDS)?;
         let text = format!("answered OOM {ago} s ago ({})", memory_use(report));
         let remedy = match report.number("maxdisk") {
-            Some(1..) => "delete keys, or raise maxdisk or maxmemory, whichever the error named",
+            Some(1..) => "delete keys, or raise the limit that the error named at all members",
             _ => memory_remedy(report),
         };
-        return Some(Condition::at(id, Kind::MemoryWasFull, &text, remedy));
+        let remedy =
+            format!("{remedy}. The warning ends after five minutes, or at `CONFIG RESETSTAT`");
+        return Some(Condition::at(id, Kind::MemoryWasFull, &text, &remedy));
     }
     match report.text("maxmemory_reached_here") {
         // It stops no write at any other member.
@@ -388,7 +404,8 @@ fn resident_memory(id: u32, report: &Report) -> Option<Condition> {
     resident_near_limit(report).map(|(resident, limit)| {
         let (resident, limit) = (size(resident), size(limit));
         let text = format!("has {resident} resident, and may use {limit} ({})", memory_use(report));
-        let remedy = "give it more memory, or lower maxmemory; MEMORY DOCTOR shows fragmentation";
+        let remedy = "give its process more memory, or delete keys; `MEMORY DOCTOR` shows \
+                      fragmentation";
         Condition::at(id, Kind::ResidentMemoryHigh, &text, remedy)
     })
 }
@@ -413,7 +430,12 @@ fn by_size(mut parts: Vec<(u64, &str)>) -> String {
 fn index_memory(id: u32, report: &Report) -> Option<Condition> {
     report.is("search_indexes_fit", "no").then(|| {
         let text = "has no memory for its indexes: queries fail";
-        Condition::at(id, Kind::IndexesTooLarge, text, "raise maxmemory, or drop an index")
+        Condition::at(
+            id,
+            Kind::IndexesTooLarge,
+            text,
+            "raise maxmemory at all members, or drop an index",
+        )
     })
 }
 
@@ -438,7 +460,7 @@ fn index_builds(id: u32, report: &Report) -> Option<Condition> {
     }
     // All members build a new index at the same time, so they stay ready.
     let text = format!("is building {}", indexes("search_indexes_building")?);
-    Some(Condition::at(id, Kind::IndexesBuilding, &text, "FT.INFO shows the progress"))
+    Some(Condition::at(id, Kind::IndexesBuilding, &text, "wait: FT.INFO shows the progress"))
 }
 
 fn clock(id: u32, report: &Report) -> Option<Condition> {
@@ -497,8 +519,8 @@ fn archive_move(report: &Report) -> Option<(&'static str, &'static str)> {
     match report.text("archive_move") {
         "unconfirmed" => Some((
             "has none of the addresses that the archive knows, and archives nothing",
-            "if the cluster has moved, run `nodesync member confirm-move`; if it is a copy, give \
-             it another --archive",
+            "if the cluster has moved, run `nodesync member confirm-move --node NODE`; if it is a \
+             copy, give it another --archive",
         )),
         "diverged" => Some((
             "runs on an old or copied directory, and archives nothing: the original has gone on",
@@ -513,6 +535,7 @@ fn archive_gap(id: u32, report: &Report) -> Option<Condition> {
     let now = report.number("server_time_usec")? / 1_000_000;
     (now.saturating_sub(noticed) < DAY_SECONDS).then(|| {
         let text = format!("knows of a gap in the archive before {}", UnixTime(noticed * 1000));
-        Condition::at(id, Kind::ArchiveGap, &text, "`nodesync archive log` shows what is left")
+        let remedy = "`nodesync archive log ARCHIVE` shows what is left. The warning lasts a day";
+        Condition::at(id, Kind::ArchiveGap, &text, remedy)
     })
 }

@@ -6,6 +6,9 @@
 //! each member. So all agree, and the tools also judge nodes of older releases: a field that a node
 //! lacks raises no condition.
 //!
+//! A remedy names each command in full, in backticks; capitals stand for the operator's own values.
+//! It must end its condition, or say when that ends. `tests/processes/remedies` follows each one.
+//!
 //! | file | idea |
 //! |---|---|
 //! | `report`, `group_report` | INFO, parsed |

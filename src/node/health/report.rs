@@ -116,11 +116,11 @@ impl Report {
         self.is("cluster_id", "none") && self.is("raft_role", "joining")
     }
 
-    /// The address at which clients reach this node.
-    pub fn address(&self) -> Option<&str> {
-        let group = self.groups.iter().find(|group| group.number == self.group())?;
-        let (_, address) = group.members.iter().find(|(id, _)| Some(*id) == self.id())?;
-        Some(address)
+    /// The command line of a tool that asks this node's group, in backticks.
+    pub fn command(&self, words: &str) -> String {
+        // A live peer's address is current. In a copied cluster, the log's may be the original's.
+        let address = self.live_peers().next().map_or("NODE", |peer| &peer.address);
+        format!("`nodesync {words} --node {address}`")
     }
 
     /// The node's availability zone.

@@ -10,10 +10,11 @@ const DUMP_SECONDS_MAX: u64 = 26 * 3600;
 
 pub fn conditions(id: u32, report: &Report) -> Vec<Condition> {
     let mut found = Vec::new();
-    let of_setting =
-        |kind, field, remedy| Condition::at(id, kind, report.text(field), remedy).about(field);
+    let of_setting = |kind, field, remedy: &str| {
+        Condition::at(id, kind, report.text(field), remedy).about(field)
+    };
     for field in report.names("setting_differs_") {
-        found.push(of_setting(Kind::SettingDiffers, field, remedy(field)));
+        found.push(of_setting(Kind::SettingDiffers, field, &remedy(id, report, field)));
     }
     for field in report.names("setting_unequal_") {
         found.push(of_setting(Kind::SettingUnequal, field, remedy_for_unequal(field)));
@@ -22,16 +23,22 @@ pub fn conditions(id: u32, report: &Report) -> Vec<Condition> {
     let mut add = |kind, text: &str, remedy| found.push(Condition::at(id, kind, text, remedy));
     if report.is("config_file_valid", "no") {
         let text = "would not start again: its configuration file has a mistake";
-        add(Kind::ConfigInvalid, text, "`nodesync config check` names it");
+        add(
+            Kind::ConfigInvalid,
+            text,
+            "`nodesync config check ARGUMENTS`, with the node's arguments, names it",
+        );
     }
     if !report.is("unloaded_data", "-") {
         let text = format!("began without the data in {}", report.text("unloaded_data"));
-        let remedy = "if it is needed, `nodesync import` adds Redis's files, and --dir names a \
-                      node's. Then delete the file `unloaded` in the data directory";
+        // Without --keep, the import would overwrite what clients have written since.
+        let remedy = "if it is needed, `nodesync import --node NODE --keep FILE` adds Redis's \
+                      files, and --dir names a node's. Then delete the file `unloaded` in the data \
+                      directory";
         add(Kind::DataNotLoaded, &text, remedy);
     }
     if !report.is("dump_error", "-") {
-        let remedy = "mend that and repeat BGSAVE, or use `nodesync backup`";
+        let remedy = "mend that, and repeat `BGSAVE`. Until then, use `nodesync backup`";
         add(Kind::SaveFailed, report.text("dump_error"), remedy);
     }
     if let Some(seconds) = report.number("dump_age_seconds")
@@ -39,15 +46,24 @@ pub fn conditions(id: u32, report: &Report) -> Vec<Condition> {
     {
         let file = report.text("dump_file");
         let text = format!("renews {file} only on request, and it is {} old", age(seconds));
-        add(Kind::DumpStale, &text, "let the job that copies it send SAVE first, or move it away");
+        add(
+            Kind::DumpStale,
+            &text,
+            "let the job that copies it send `SAVE` first, or move it away",
+        );
     }
     found
 }
 
-fn remedy(field: &str) -> &'static str {
-    match field.trim_start_matches("setting_differs_") {
-        "users" => "edit the declared users and restart; with --aclfile, run ACL LOAD or ACL SAVE",
-        "maxmemory_policy" => "edit the setting and restart, or run CONFIG SET maxmemory-policy",
+fn remedy(id: u32, report: &Report, field: &str) -> String {
+    let demote = report.command(&format!("member demote {id}"));
+    let remedy = match field.trim_start_matches("setting_differs_") {
+        "users" => {
+            "edit the declared users and restart; with --aclfile, run `ACL LOAD` or `ACL SAVE`"
+        }
+        "maxmemory_policy" => {
+            "edit the setting and restart, or run `CONFIG SET maxmemory-policy VALUE`"
+        }
         "encrypt_to" => {
             "restart the node with the cluster's value, or with a new one to change that"
         }
@@ -57,12 +73,13 @@ fn remedy(field: &str) -> &'static str {
         "feature_level" => "edit the setting and restart; a cluster's level never falls",
         "peers" => {
             "list the other members under `peers` in its file, in place of any `join`; this \
-                    needs no restart"
+             needs no restart"
         }
-        "standby" => "edit the setting and restart, or run `nodesync member`",
         "maxclients" => "edit the file, or restart the node with a higher limit on open files",
+        "standby" => &format!("edit the setting and restart, or run {demote}"),
         _ => "edit the file, or restart the node to apply it",
-    }
+    };
+    remedy.into()
 }
 
 fn remedy_for_unequal(field: &str) -> &'static str {

@@ -346,8 +346,9 @@ fn words(event: &Event) -> Line {
             let members: Vec<String> = members.iter().map(ToString::to_string).collect();
             failure(format!(
                 "No leader can be elected: {} have lost their data directories, and the other \
-                 members are no majority. Give the directories back, or see `nodesync recover`. \
-                 Beside a recovered or restored node, start all others with empty directories",
+                 members are no majority. Beside a recovered or restored node, start all others \
+                 with empty directories. Otherwise see `nodesync recover`, also if the former \
+                 directories still exist",
                 members.join(", ")
             ))
         }

@@ -112,7 +112,8 @@ impl ClusterView {
                 add(&mut members, address, report);
             } else {
                 let cause = format!("{address} belongs to another cluster: {other} {other_id}");
-                let remedy = "check its address and its data directory";
+                let remedy = "correct --node. If a member belongs there, start it with its own \
+                              data directory instead";
                 conditions.push(Condition::new(ConditionKind::ForeignNode, cause, remedy));
             }
         }
@@ -330,9 +331,7 @@ impl Member {
             return vec![down(&format!("is {state}: {reason}")).about(&topic)];
         };
         let mut found = health::member::of_itself(report, may_catch_up);
-        // These only repeat that the group has no majority.
-        let follows = [ConditionKind::CatchingUp, ConditionKind::LevelPending];
-        found.retain(|it| may_catch_up || !follows.contains(&it.kind));
+        found.retain(|it| may_catch_up || it.kind != ConditionKind::CatchingUp);
         if !self.is_heard && self.heard_ms.is_some() {
             found.insert(0, down("is cut off: the other members do not hear it"));
         }

@@ -63,7 +63,7 @@ fn fill_until_the_log_stops(node: &Node, client: &mut Resp, value: &str) {
 }
 
 /// Directory of a node as the node itself sees it.
-fn inside(node: &Node) -> PathBuf {
+pub fn inside(node: &Node) -> PathBuf {
     format!("/proc/{}/root{}", node.pid(), node.dir.display()).into()
 }
 
@@ -282,7 +282,7 @@ fn a_node_whose_memory_is_full_as_well_refuses_at_once() {
 }
 
 /// A cluster whose nodes have 2 MB of disk each. Their logs alone would never reach a snapshot.
-fn on_small_disks(size: usize) -> Option<Cluster> {
+pub fn on_small_disks(size: usize) -> Option<Cluster> {
     let mut cluster = Cluster::new(size, &[]);
     if !may_mount(cluster.scratch.path()) {
         skip(SMALL_DISK);

@@ -19,14 +19,14 @@ use crate::common::{SOON, eventually, shared, tool};
 const GAP_MAX: Duration = Duration::from_secs(10);
 
 /// The way to one node, for its peers.
-struct Way {
+pub struct Way {
     port: u16,
     /// The number of times that all connections got stuck.
     losses: Arc<AtomicU64>,
 }
 
 impl Way {
-    fn to(target: u16, delay: Duration) -> Way {
+    pub fn to(target: u16, delay: Duration) -> Way {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let way = Way { port: listener.local_addr().unwrap().port(), losses: Arc::default() };
         let losses = Arc::clone(&way.losses);
@@ -81,7 +81,7 @@ fn copy(mut from: TcpStream, to: &Sender<(Instant, Vec<u8>)>, is_stuck: impl Fn(
 }
 
 /// The command of a node that reaches its peers over `ways`.
-fn command(node: &Node, nodes: &[u16], ways: &[Way]) -> Command {
+pub fn command(node: &Node, nodes: &[u16], ways: &[Way]) -> Command {
     let direct = node.command();
     let mut command = Command::new(direct.get_program());
     command.args(direct.get_args().map(|word| {

@@ -1,4 +1,4 @@
-//! Nodes that pause or keep crashing, with the default timeouts.
+//! Nodes that pause, with the default timeouts.
 
 use std::thread::sleep;
 use std::time::Duration;
@@ -7,8 +7,7 @@ use rustix::process::Signal;
 
 use crate::common::cluster::{Cluster, Node};
 use crate::common::counting::{Counter, Counting};
-use crate::common::{SOON, eventually, shared, tool};
-use crate::web::get;
+use crate::common::{SOON, eventually, shared};
 
 const PAUSE: Duration = Duration::from_millis(600);
 
@@ -56,27 +55,4 @@ fn a_given_election_timeout_does_not_grow_even_if_it_equals_the_default() {
     for node in &cluster.nodes[..3] {
         assert_eq!(election_timeout(node), Duration::from_millis(300), "{:?}", node.flags);
     }
-}
-
-#[test]
-fn status_and_page_say_why_a_crashing_node_waits_for_the_lead() {
-    let _shared = shared();
-    let mut cluster = Cluster::start(3, &[]);
-    let [middle, high] = [1, 2].map(|at| cluster.nodes[at].port);
-    for _ in 0..2 {
-        cluster.wait_until_led_by(high);
-        cluster.nodes[2].kill();
-        cluster.wait_until_led_by(middle);
-        if cluster.nodes[1].resp().info(&format!("raft_node{high}")).contains("takeover_penalty") {
-            break;
-        }
-        cluster.nodes[2].start();
-    }
-    let cause = format!("{middle} keeps the lead: {high} has lost it repeatedly");
-    let status = tool::run(&format!("status --node 127.0.0.1:{middle}")).1;
-    assert!(status.contains(&cause), "{status}");
-    assert!(get(middle, "/api/status", "").1.contains(&cause));
-    cluster.nodes[2].start();
-    cluster.wait_until_ready();
-    assert!(!get(middle, "/api/status", "").1.contains("takeover_delayed"));
 }

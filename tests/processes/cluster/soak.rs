@@ -4,8 +4,6 @@
 //! `NODESYNC_SOAK_SECONDS` sets another length, and `NODESYNC_SOAK_SEED` repeats the faults.
 
 use std::fs::{self, File};
-use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
@@ -15,6 +13,7 @@ use rustix::process::Signal;
 use crate::common::client::ask;
 use crate::common::cluster::{Cluster, KillOnDrop, Node};
 use crate::common::{SOON, eventually, shared, skip, tool};
+use crate::preload::{control_syncs, delay_syncs};
 
 /// The delay of each sync between the faults, as on a network disk.
 const USUAL_SYNC_MS: u64 = 2;
@@ -42,17 +41,6 @@ fn draw_fault(rng: &mut Rng) -> [Ailment; 3] {
     })
 }
 
-fn delay_file(node: &Node) -> PathBuf {
-    node.dir.with_extension("delay")
-}
-
-fn delay_syncs(node: &Node, milliseconds: u64) {
-    // The node must never read half a number.
-    let next = node.dir.with_extension("next");
-    fs::write(&next, milliseconds.to_string()).unwrap();
-    fs::rename(next, delay_file(node)).unwrap();
-}
-
 fn strike(cluster: &Cluster, fault: [Ailment; 3], length: Duration) {
     for (node, ailment) in cluster.nodes.iter().zip(fault) {
         match ailment {
@@ -70,15 +58,9 @@ fn strike(cluster: &Cluster, fault: [Ailment; 3], length: Duration) {
 
 fn start_on_slow_disks() -> Cluster {
     let mut cluster = Cluster::new(3, &[]);
-    let library = cluster.scratch.path().join("slow_sync.so");
-    let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/processes/cluster/slow_sync.c");
-    let mut compiler = Command::new("cc");
-    compiler.args(["-shared", "-fPIC", "-o"]).arg(&library).arg(source);
-    assert!(compiler.status().unwrap().success());
     for node in &mut cluster.nodes {
+        control_syncs(node);
         delay_syncs(node, USUAL_SYNC_MS);
-        let file = delay_file(node).display().to_string();
-        node.env.extend([("LD_PRELOAD", library.display().to_string()), ("SYNC_DELAY_FILE", file)]);
     }
     cluster.start_all();
     cluster.wait_until_ready();

@@ -9,7 +9,7 @@ use crate::common::{SOON, eventually, shared, tool};
 use crate::damage::take_snapshot;
 
 /// A voter, and a standby with a higher port and these flags.
-fn voter_and_standby(flags: &[&str]) -> Cluster {
+pub fn voter_and_standby(flags: &[&str]) -> Cluster {
     let mut cluster = Cluster::growing(2, &[]);
     cluster.nodes[1].flags.extend(flags.iter().chain(&["--standby=yes"]).map(ToString::to_string));
     cluster.start_all();

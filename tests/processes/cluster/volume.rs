@@ -28,7 +28,7 @@ fn factor(page: &str, row: &str) -> f64 {
 
 /// Moves a node's directory to a volume that outlasts its restarts. Returns the process that holds
 /// the mount, and a directory for backups there.
-fn mount(node: &mut Node, mb: f64) -> (KillOnDrop, PathBuf) {
+pub fn mount(node: &mut Node, mb: f64) -> (KillOnDrop, PathBuf) {
     fs::create_dir(&node.dir).unwrap();
     let mut command = Command::new("unshare");
     command.args(["-m", "sh", "-c", &with_disk_of(mb as u32)]).arg(&node.dir);
@@ -41,7 +41,7 @@ fn mount(node: &mut Node, mb: f64) -> (KillOnDrop, PathBuf) {
 }
 
 /// Writes the keys. An error is the first refusal.
-fn write(node: &Node, keys: &[usize], round: u64) -> Result<(), String> {
+pub fn write(node: &Node, keys: &[usize], round: u64) -> Result<(), String> {
     let mut client = patient_client(node);
     keys.chunks(50).try_for_each(|keys| {
         let pairs = Vec::from_iter(keys.iter().map(|key| (key.to_string(), value(*key, round))));
@@ -57,7 +57,7 @@ fn shuffled(keys: Range<usize>, seed: u64) -> Vec<usize> {
     keys
 }
 
-fn await_backup(node: &Node) {
+pub fn await_backup(node: &Node) {
     let count = || node.log().matches("Backup written").count();
     let before = count();
     eventually("another backup", 2 * SOON, || (count() > before).then_some(()));

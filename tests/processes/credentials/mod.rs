@@ -11,7 +11,7 @@ use crate::common::tool::run;
 use crate::common::{SOON, eventually};
 
 /// Replaces a file as an operator should: no reader finds a part of it.
-fn install(path: &Path, content: impl AsRef<[u8]>) {
+pub fn install(path: &Path, content: impl AsRef<[u8]>) {
     let new = path.with_added_extension("new");
     fs::write(&new, content).unwrap();
     fs::rename(new, path).unwrap();

@@ -30,7 +30,7 @@ mod slow_reads;
 mod suspended_scripts;
 mod transactions;
 mod users;
-mod views;
+pub mod views;
 mod whole_cluster;
 
 use std::collections::BTreeSet;

@@ -95,7 +95,7 @@ fn transactions_are_counted_and_those_in_doubt_are_named() {
 }
 
 /// Lets `decider` coordinate transactions, and pauses it until a pause leaves one in doubt.
-fn pause_the_decider_before_a_finish(decider: &Node, other: &Node) {
+pub fn pause_the_decider_before_a_finish(decider: &Node, other: &Node) {
     let (near, far) = (key_in(LOWER, "doubt"), key_in(UPPER, "doubt"));
     let (mut client, asker) = (decider.resp(), &mut other.resp());
     let is_over = Arc::new(AtomicBool::new(false));

@@ -114,20 +114,6 @@ fn a_condition_names_each_value_that_differs_from_the_file_but_no_secret() {
 }
 
 #[test]
-fn a_condition_names_a_setting_in_which_members_differ() {
-    let _shared = shared();
-    let mut cluster = Cluster::new(2, &[]);
-    cluster.nodes[0].flags.push("--databases=4".into());
-    cluster.start_all();
-    cluster.wait_until_ready();
-    await_condition(&cluster.nodes[1], &["setting_unequal", "`16` for databases", "`4`"]);
-    cluster.nodes[0].kill();
-    cluster.nodes[0].flags.pop();
-    cluster.nodes[0].start();
-    await_end_of(&cluster.nodes[1], "setting_unequal");
-}
-
-#[test]
 fn the_feed_gives_way_to_a_maxmemory_that_a_start_refuses() {
     let _shared = shared();
     let mut cluster = Cluster::new(1, &[]);

@@ -47,7 +47,7 @@ fn restart(cluster: &mut Cluster, text: &str) -> Resp {
 }
 
 /// An RDB file in which `counter` is 100.
-const DUMP: &[u8] = b"REDIS0009\xfe\0\0\x07counter\x03100\xff\0\0\0\0\0\0\0\0";
+pub const DUMP: &[u8] = b"REDIS0009\xfe\0\0\x07counter\x03100\xff\0\0\0\0\0\0\0\0";
 
 /// The health conditions of a node, one on each line and after its kind.
 fn health(client: &mut Resp) -> String {

@@ -9,5 +9,5 @@ mod members;
 mod monitoring;
 mod offline_tools;
 mod reads;
-mod repair;
+pub mod repair;
 mod time_series;
