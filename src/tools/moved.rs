@@ -85,5 +85,8 @@ fn hindrance((address, answer): &Answer) -> Option<ToolError> {
     let open = [MoveStatus::Unknown, MoveStatus::Unconfirmed, MoveStatus::Diverged];
     let errors = [report.text("archive_error"), report.text("backup_error")];
     let reason = errors.into_iter().find(|it| !it.is_empty()).unwrap_or("see `nodesync status`");
-    open.iter().any(|it| has(report, *it)).then(|| (VIOLATION, format!("{address}: {reason}")))
+    // Release 0.4.0 lacks that field, and its error names its own remedy.
+    let is_older = report.is("archive_status", "err") && report.is("archive_move", "-");
+    (is_older || open.iter().any(|it| has(report, *it)))
+        .then(|| (VIOLATION, format!("{address}: {reason}")))
 }

@@ -238,25 +238,31 @@ fn members_that_are_replaced_one_at_a_time_need_no_step() {
 }
 
 #[test]
-fn a_new_member_of_a_copy_leaves_the_archive_of_the_original() {
+fn a_new_member_of_a_copy_leaves_the_archive_and_the_backups_of_the_original() {
     let (_shared, stores) = (shared(), Stores::new());
     let mut original = Cluster::start(1, &stores.flags());
     wait_until_archived(&original.nodes[0]);
+    stores.await_backups(&original.nodes[0], 1);
     original.nodes[0].stop();
     let mut staging = Cluster::new(1, &stores.flags());
     take_over(&mut staging, &original);
-    let archived = contents(&stores.archive);
+    let (archived, earlier) = (contents(&stores.archive), names(&stores.backups));
     staging.start_all();
     let mut joined = Cluster::new(1, &stores.flags());
     let node = &mut joined.nodes[0];
     node.join(staging.nodes[0].port);
-    // The highest id leads.
-    node.flags.push("--id=70000".into());
     node.start();
     node.wait_until_ready();
+    // The original's node is a former member from now on.
+    for change in [format!("promote {}", node.port), format!("remove {}", original.nodes[0].port)] {
+        let (code, _, errors) = run(&format!("member {change} --node {}", node.port));
+        assert_eq!(code, Some(0), "{errors}");
+    }
     node.resp().set("owner", "staging");
     eventually("it refuses the archive", 2 * SOON, || {
         assert!(contents(&stores.archive) == archived, "the copy has written to the archive");
         node.resp().info("archive_error").find("copied directory")
     });
+    stores.await_backups(node, 3);
+    stores.assert_kept(&earlier);
 }

@@ -81,15 +81,12 @@ fn credentials_that_may_not_delete_fail_neither_the_archive_nor_the_backups() {
     let location = minio.url("kept");
     let cluster = start(&location, env);
     let node = &cluster.nodes[0];
-    write_until(node, "both deletions are refused", &|| {
+    let is_refused = |kind| node.resp().info(&format!("{kind}_delete_error")).contains("Denied");
+    write_until(node, "backups go on, and both deletions are refused", &|| {
         assert!(!node.log().contains("FAILURE"), "{}", node.log());
-        ["archive", "backup"]
-            .iter()
-            .all(|it| node.resp().info(&format!("{it}_delete_error")).contains("AccessDenied"))
+        let backups = minio.store("kept/b").list("", "").unwrap().len();
+        backups > 3 && is_refused("archive") && is_refused("backup")
     });
-    let backups = || minio.store("kept/b").list("", "").unwrap().len();
-    let before = backups();
-    write_until(node, "further backups", &|| backups() >= before + 2);
     assert_restorable(&minio, node, &location);
     assert_eq!(node.log().matches("AccessDenied").count(), 2, "{}", node.log());
     let (code, _, errors) = minio.run(&format!("archive verify {location}/a"));

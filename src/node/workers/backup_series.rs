@@ -144,7 +144,10 @@ impl<'a> Series<'a> {
             }
         }
         self.has_predecessor = !earlier.is_empty();
-        earlier.retain(|_, it| self.may_inherit && has_ended(it, &own, self.plan.every, now));
+        // A new directory has no former addresses, but its archive may know that it is in a copy.
+        let archive = self.shared.archive.as_ref().map(|it| it.progress.lock().move_status);
+        let may_inherit = self.may_inherit && archive.is_none_or(|it| it == MoveStatus::None);
+        earlier.retain(|_, it| may_inherit && has_ended(it, &own, self.plan.every, now));
         self.files = earlier.into_values().flatten().collect();
         self.files.sort_by(|one, other| one.name.cmp(&other.name));
         // A file from a clock that was ahead must not outlive the later ones.
