@@ -491,6 +491,14 @@ fn a_group_of_a_full_cache_can_be_drained() {
     assert_eq!(lasting.map(|key| client.get(&key).unwrap()), ["kept"; 2]);
 }
 
+/// Waits until a node names a setting that differs from the cluster's. It makes its declarations
+/// before it compares them.
+#[track_caller]
+fn await_look(node: &Node) {
+    let has_looked = || ask(&mut node.resp(), "INFO").text().contains("setting_differs_");
+    eventually("a look at the settings", SOON, || has_looked().then_some(()));
+}
+
 #[test]
 fn a_missing_policy_flag_is_an_edit_only_once_every_member_lacks_it() {
     const FLAG: &str = "--maxmemory-policy=allkeys-lru";
@@ -503,11 +511,6 @@ fn a_missing_policy_flag_is_an_edit_only_once_every_member_lacks_it() {
         node.flags.extend(has_flag.then(|| FLAG.into()));
         node.start();
         cluster.wait_until_ready();
-    };
-    // A node makes its declarations before it compares its settings with the cluster's.
-    let await_look = |node: &Node| {
-        let has_looked = || ask(&mut node.resp(), "INFO").text().contains("setting_differs_");
-        eventually("a look at the settings", SOON, || has_looked().then_some(()));
     };
     for level in [&["--feature-level=10"][..], &[]] {
         let mut cluster = Cluster::start(3, &[level, &[FLAG]].concat());
@@ -525,4 +528,26 @@ fn a_missing_policy_flag_is_an_edit_only_once_every_member_lacks_it() {
         (0..3).for_each(|at| restart(&mut cluster, at, true));
         cluster.nodes.iter().for_each(|node| await_policies(node, "allkeys-lru"));
     }
+}
+
+#[test]
+fn several_groups_withdraw_a_removed_policy_flag_only_at_level_11() {
+    let _shared = shared();
+    let mut groups =
+        Groups::start([1, 1], &["--feature-level=10", "--maxmemory-policy=allkeys-lru"]);
+    let restart_without = |groups: &mut Groups, name: &str| {
+        for node in groups.first.nodes.iter_mut().chain(&mut groups.second.nodes) {
+            node.stop();
+            node.flags.retain(|flag| !flag.starts_with(name));
+            node.start();
+            node.wait_until_ready();
+        }
+        groups.wait_until_ready();
+    };
+    configure(&mut groups.node(1).resp(), "maxmemory-policy allkeys-lfu");
+    groups.nodes().for_each(await_look);
+    restart_without(&mut groups, "--maxmemory-policy");
+    groups.nodes().for_each(|node| await_policies(node, "allkeys-lfu"));
+    restart_without(&mut groups, "--feature-level");
+    groups.nodes().for_each(|node| await_policies(node, "noeviction"));
 }
