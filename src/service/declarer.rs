@@ -8,7 +8,7 @@ use nodesync_base::codec::ByteForm;
 use nodesync_base::types::groups::{Group, Ownership};
 use nodesync_base::types::{
     ClusterMember, ClusterSetting, Encryption, EvictionPolicies, Level, Metadata, NodeId,
-    PolicyChange, SettingDeclaration, Verdict,
+    PolicyChange, SettingDeclaration, Users, Verdict,
 };
 use nodesync_commands::{Command, DeclarePolicy, DeclareSetting};
 use nodesync_store::Store;
@@ -24,6 +24,10 @@ pub struct Declarer {
     pub policy: Option<PolicyChange>,
     /// Its `encrypt-to`.
     pub encryption: Encryption,
+    /// The digest of its `requirepass`.
+    pub password: Option<[u8; 32]>,
+    /// False if that setting, or its absence, says nothing about the cluster's password.
+    pub declares_password: bool,
     /// True if it writes an archive or scheduled backups.
     pub uploads: bool,
 }
@@ -132,6 +136,9 @@ impl Declarer {
             ClusterSetting::EncryptTo => {
                 Some(&self.encryption).filter(|it| !it.is_default()).map(ByteForm::to_bytes)
             }
+            ClusterSetting::Password => {
+                self.password.filter(|_| self.declares_password).map(|it| it.to_vec().into())
+            }
         }
     }
 
@@ -144,6 +151,10 @@ impl Declarer {
                 // is old. A copy that has the node's own record is not.
                 let has_copy = store.layout().is_some_and(|layout| !layout.keeps_metadata());
                 !store.metadata().encryption().is_default() || self.uploads && has_copy
+            }
+            ClusterSetting::Password => {
+                let default = store.users().get().get(Users::DEFAULT);
+                self.declares_password && default.is_some_and(|it| !it.passwords.is_empty())
             }
         }
     }
@@ -170,6 +181,12 @@ impl Declarer {
     pub fn awaits_policy(&self, view: &ClusterView) -> bool {
         let pending = self.pending(ClusterSetting::EvictionPolicy, view);
         pending.is_some_and(|it| matches!(it.verdict, Verdict::Edit | Verdict::Withdrawn))
+    }
+
+    /// True while this node's `requirepass` may yet change the cluster's password.
+    pub fn awaits_password(&self, view: &ClusterView) -> bool {
+        let verdict = self.pending(ClusterSetting::Password, view).map(|it| it.verdict);
+        matches!(verdict, Some(Verdict::Edit | Verdict::Restored | Verdict::Withdrawn))
     }
 
     /// The keys for data that leave the node. `None` while it cannot know them: then no data may

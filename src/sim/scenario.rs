@@ -65,6 +65,8 @@ pub enum Scenario {
     PolicyEdits,
     /// Amid failovers and after a restore, each member encrypts to the key of the latest edit.
     KeyEdits,
+    /// Amid failovers, an edited password holds at all members, and an old file revives none.
+    PasswordEdits,
     /// Synonyms and dictionaries wait for the upgrade of all groups, and then hold at each at once.
     Lexicon,
     /// TEMPORARY and SKIPINITIALSCAN tell older documents from newer ones whatever the clocks say.

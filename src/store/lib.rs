@@ -221,7 +221,9 @@ pub use loading::preload::Loads;
 pub use loading::promises::{Promise, Promises};
 pub use measure::StoreMemory;
 pub use metadata::scripts::SharedScripts;
-pub use metadata::{MetadataSnapshot, SharedMetadata, completes_metadata, downgrade_metadata};
+pub use metadata::{
+    MetadataSnapshot, SharedMetadata, brings_users, completes_metadata, downgrade_metadata,
+};
 pub use node_memory::NodeMemory;
 pub use optimistic::{
     Abort, ColdMiss, OptimisticTransaction, PrefetchedValues, ReadWriteSet, Savepoint,

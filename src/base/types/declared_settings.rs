@@ -25,16 +25,19 @@ pub enum ClusterSetting {
     EvictionPolicy,
     /// `encrypt-to`. Its value is the byte form of [`super::Encryption`].
     EncryptTo,
+    /// `requirepass`. Its value is the SHA-256 digest of the password.
+    Password,
 }
 
 impl ClusterSetting {
     /// All of them.
-    pub const ALL: &[ClusterSetting] = &[ClusterSetting::EvictionPolicy, ClusterSetting::EncryptTo];
+    pub const ALL: &[ClusterSetting] =
+        &[ClusterSetting::EvictionPolicy, ClusterSetting::EncryptTo, ClusterSetting::Password];
 
     /// True if the cluster withdraws the setting once every member has started without it.
     fn ends_when_absent(self) -> bool {
         match self {
-            ClusterSetting::EvictionPolicy => true,
+            ClusterSetting::EvictionPolicy | ClusterSetting::Password => true,
             // One failed template reaches all members, and plain text cannot be called back.
             ClusterSetting::EncryptTo => false,
         }
@@ -103,7 +106,7 @@ struct Start {
     has_value: bool,
 }
 
-byte_form!(enum ClusterSetting { 0 EvictionPolicy, 1 EncryptTo });
+byte_form!(enum ClusterSetting { 0 EvictionPolicy, 1 EncryptTo, 2 Password });
 byte_form!(struct ClusterMember { log, id });
 byte_form!(struct SettingDeclaration { setting, member, directory, value, dropped, others });
 owned_form!(SettingDeclaration);
@@ -120,7 +123,17 @@ impl SettingDeclaration {
 impl DeclaredSettings {
     /// True if the node with this data directory has ever declared the setting, or its absence.
     pub fn knows_node(&self, setting: ClusterSetting, directory: u64) -> bool {
-        self.0.get(&setting).is_some_and(|it| it.values.latest_of(directory).is_some())
+        self.latest_of(setting, directory).is_some()
+    }
+
+    /// The digest of the latest value that the node with this data directory has declared.
+    pub fn latest_of(&self, setting: ClusterSetting, directory: u64) -> Option<u64> {
+        self.0.get(&setting)?.values.latest_of(directory)
+    }
+
+    /// True if any node has declared this value.
+    pub fn knows_value(&self, setting: ClusterSetting, value: &[u8]) -> bool {
+        self.0.get(&setting).is_some_and(|it| it.values.digests().any(|it| it == xxh3_64(value)))
     }
 
     /// The verdict that [`DeclaredSettings::declare`] would return. `None` if the cluster has

@@ -125,7 +125,7 @@ pub struct Foreign<'a> {
     pub commands: &'a [u8],
 }
 
-const FOREIGN: u8 = 49;
+pub(super) const FOREIGN: u8 = 49;
 
 encoding!(Foreign<'a> = FOREIGN { commands, id });
 bindings!(Foreign<'_> {});
@@ -174,8 +174,10 @@ pub struct Group {
     pub step: Box<GroupStep>,
 }
 
+const GROUP: u8 = 50;
+
 scope!(Group = Scope::Envelope(EnvelopeKind::GroupStep));
-encoding!(Group = 50 { step });
+encoding!(Group = GROUP { step });
 bindings!(Group {});
 
 impl<'a> Operation<'a> for Group {
@@ -256,6 +258,14 @@ impl GroupStepExt for GroupStep {
 }
 
 impl Command<'_> {
+    /// The step of a group with which a batch begins.
+    pub fn group_step(commands: &[u8]) -> Option<Box<GroupStep>> {
+        match decoded(Some(commands).filter(|it| it.starts_with(&[GROUP]))?).next()? {
+            Command::Group(Group { step }) => Some(step),
+            _ => None,
+        }
+    }
+
     /// True if a batch changes users. Only in another group's request is such a change after
     /// another command.
     pub fn changes_users(commands: &[u8]) -> bool {

@@ -1,7 +1,10 @@
 //! The operation by which a node presents a setting of the cluster.
 
-use nodesync_base::types::SettingDeclaration;
+use bytes::Bytes;
+use nodesync_base::types::{ClusterSetting, SettingDeclaration};
 
+use super::cluster::FOREIGN;
+use super::transaction::decoded;
 use crate::prelude::*;
 
 const SETTINGS: u8 = FAMILY_TAG_MIN + 14;
@@ -27,5 +30,24 @@ impl<'a> Operation<'a> for DeclareSetting {
 
     fn cost(&self, _: &mut Estimate<'a, impl Sizes>) -> Cost {
         Cost::BY_LENGTH
+    }
+}
+
+impl Command<'_> {
+    /// The values of `requirepass` that a batch declares.
+    pub fn declared_passwords(commands: &[u8]) -> Vec<Option<Bytes>> {
+        let of_one = |command| match command {
+            Command::DeclareSetting(DeclareSetting { declared }) => {
+                (declared.setting == ClusterSetting::Password).then_some(declared.value)
+            }
+            _ => None,
+        };
+        // A start passes each entry of the log here, so decode only those that may be declarations.
+        let commands = match commands {
+            [SETTINGS, ..] => commands,
+            [FOREIGN, rest @ ..] => Reader::new(rest).bytes("commands").unwrap_or_default(),
+            _ => &[],
+        };
+        decoded(commands).filter_map(of_one).collect()
     }
 }

@@ -484,7 +484,9 @@ fn certificate(id: u32, report: &Report) -> Option<Condition> {
 fn password(id: u32, report: &Report) -> Option<Condition> {
     report.is("requirepass_waived", "yes").then(|| {
         let text = "has a password, but serves clients without it";
-        Condition::at(id, Kind::PasswordWaived, text, "run `ACL SETUSER default nodepass`")
+        // `nodepass` would also accept a withdrawn password that is still in some node's file.
+        let remedy = "run `CONFIG SET requirepass PASSWORD` with the present password";
+        Condition::at(id, Kind::PasswordWaived, text, remedy)
     })
 }
 

@@ -1,6 +1,6 @@
 //! The conditions of a member's settings, and of the files of the Redis that it has replaced.
 
-use nodesync_base::types::counted;
+use nodesync_base::types::{Level, counted};
 
 use super::condition::{Condition, ConditionKind as Kind};
 use super::report::Report;
@@ -57,6 +57,7 @@ pub fn conditions(id: u32, report: &Report) -> Vec<Condition> {
 
 fn remedy(id: u32, report: &Report, field: &str) -> String {
     let demote = report.command(&format!("member demote {id}"));
+    let level_known = Level(report.text("feature_level_known").parse().unwrap_or_default());
     let remedy = match field.trim_start_matches("setting_differs_") {
         "users" => {
             "edit the declared users and restart; with --aclfile, run `ACL LOAD` or `ACL SAVE`"
@@ -66,6 +67,10 @@ fn remedy(id: u32, report: &Report, field: &str) -> String {
         }
         "encrypt_to" => {
             "restart the node with the cluster's value, or with a new one to change that"
+        }
+        // An older release would take the new password as its only peer secret.
+        "password" if !level_known.rules().reads_all_proofs => {
+            "upgrade all nodes; then write the present password into the setting, and restart"
         }
         "password" => "write the cluster's present password into the setting, and restart",
         "peer_secret" => "restart that node with the new password, or remove it from the cluster",

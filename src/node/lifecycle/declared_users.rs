@@ -5,12 +5,12 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use nodesync_base::types::{AclFile, AclFileUse, Index, Level, Outcome};
+use nodesync_base::types::{AclFile, AclFileUse, Index, Level, Outcome, Users};
 use nodesync_commands::{Command, LoadUsers};
 use nodesync_protocol::{Access, AuditEvent, AuditKind, Password, parse_acl_file};
 use nodesync_service::{Answer, Request};
 
-use crate::config::{Config, standard_input};
+use crate::config::{Config, PreloadPhase, standard_input};
 use crate::process::atomic_file::replace;
 use crate::server_commands::acl_file;
 use crate::state::shared::Shared;
@@ -65,6 +65,13 @@ pub fn read(config: &Config) -> Result<Option<AclFile>, String> {
             .into());
     }
     Ok(Some(file))
+}
+
+/// True if the password of `default` follows the node's `--requirepass`, and not its declared users.
+pub fn leaves_password(config: &Config, file: Option<&AclFile>) -> bool {
+    // The node that loads a dump has a random password.
+    !matches!(config.process.preload_phase, Some(PreloadPhase::Loading))
+        && file.is_none_or(|file| !file.rules.contains_key(Users::DEFAULT))
 }
 
 /// Makes all sessions refuse commands until [`run`] ends. Call it before the first connection.
@@ -128,7 +135,7 @@ fn propose(shared: &Shared, command: Bytes) -> String {
         Answer::Unserved(unserved) => return unserved.to_string(),
         Answer::Outcomes(outcomes, _) => match &outcomes[..] {
             [Outcome::Failed(failure)] => return failure.to_string(),
-            [Outcome::Done] => report_load(shared),
+            [Outcome::Done] => report_load(shared, "users", "acl|load"),
             _ => {}
         },
         _ => {}
@@ -136,9 +143,10 @@ fn propose(shared: &Shared, command: Bytes) -> String {
     "they have not reached this group yet".into()
 }
 
-fn report_load(shared: &Shared) {
-    log::info!(target: "NodeSync", "The cluster has loaded the users that this node declares");
+/// Reports that a start has changed users, in the audit log as the command with the same effect.
+pub fn report_load(shared: &Shared, subject: &str, command: &'static str) {
+    log::info!(target: "NodeSync", "The cluster has loaded the {subject} that this node declares");
     let Some(client) = shared.server_info.access.audited(String::new) else { return };
     let event = AuditEvent::new(client, shared.core.time(), AuditKind::Users, "start");
-    AuditEvent { command: "acl|load", result: AuditEvent::OK.into(), ..event }.record();
+    AuditEvent { command, result: AuditEvent::OK.into(), ..event }.record();
 }

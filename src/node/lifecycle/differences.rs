@@ -82,9 +82,8 @@ pub fn from_cluster(shared: &Shared, written: &GivenSettings) -> Differences {
     if config.joins_as_standby && members.is_voter(shared.id) && !core.is_standby() {
         compare("standby", "no".into(), "yes".into());
     }
-    // Beside declared users, the password may be meant for peers alone.
-    if config.users.aclfile.is_none()
-        && config.users.acl_user.is_empty()
+    // Beside a declared `default`, the password may be meant for peers alone.
+    if shared.declares_password
         && let Some(own) = shared.server_info.password_digest()
         && let Some(default) = store.users().get().get(Users::DEFAULT)
         && !default.accepts(&own, Some(&own))

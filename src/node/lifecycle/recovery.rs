@@ -11,11 +11,12 @@ use nodesync_base::types::{
 };
 use nodesync_client::tls::Certificates;
 use nodesync_commands::Command;
+use nodesync_protocol::Password;
 use nodesync_raft::replica::{HardState, Recovered, Settings, Standing, WalRecord};
 use nodesync_raft::wal::{Crashes, DataDir, FileDisk, Identity, StartTrace, WalError, WalOptions};
 use nodesync_storage::archive::flushed::KeptFlushes;
 use nodesync_storage::{Pieces, Salvaged};
-use nodesync_store::Writer;
+use nodesync_store::{Writer, brings_users};
 
 use super::soundness::{Findings, data_dir_error, load_error, wal_error};
 use super::{crash_loop, join};
@@ -220,8 +221,9 @@ fn open_log(
     options: WalOptions,
     users_changed_at: &mut Index,
 ) -> Result<(FileWal, Recovered), Fatal> {
+    let password = config.password.as_ref().map(|it| Password::new(it.as_bytes()).digest());
     let mut see = |entry: &Entry| {
-        if changes_users(entry) {
+        if changes_users(entry, password) {
             *users_changed_at = entry.index.max(*users_changed_at);
         }
     };
@@ -239,9 +241,13 @@ fn log_upgrade(config: &Config, data_dir: &DataDir) {
     }
 }
 
-fn changes_users(entry: &Entry) -> bool {
-    matches!(&entry.payload, Payload::Batch { proposal, .. }
-        if Command::changes_users(&proposal.commands))
+/// True if an entry may change the logins at a node whose password has this digest.
+fn changes_users(entry: &Entry, password: Option<[u8; 32]>) -> bool {
+    let Payload::Batch { proposal, .. } = &entry.payload else { return false };
+    let own = password.as_ref().map(|digest| &digest[..]);
+    Command::changes_users(&proposal.commands)
+        || brings_users(&proposal.commands)
+        || Command::declared_passwords(&proposal.commands).iter().any(|it| it.as_deref() != own)
 }
 
 /// The id of a node that was started with port 0 and without an id. `port` is the one that it got.

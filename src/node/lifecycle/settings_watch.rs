@@ -4,9 +4,10 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use nodesync_base::types::AclFile;
+use nodesync_base::types::{AclFile, Outcome};
 use nodesync_client::tls::{Stamp, stamp};
-use nodesync_service::Request;
+use nodesync_commands::Command;
+use nodesync_service::{Answer, Request};
 
 use super::{declared_users, differences, directory};
 use crate::config::GivenSettings;
@@ -44,7 +45,13 @@ fn declare(shared: &Shared) -> bool {
     let next = || shared.declarer().next(&shared.cluster_view()?);
     let Some(command) = next() else { return false };
     let deadline = shared.clock.now() + shared.config.request_timeout;
-    shared.core.ask_and_wait(Request::Write(command.clone()), &Arc::default(), deadline);
+    let answer =
+        shared.core.ask_and_wait(Request::Write(command.clone()), &Arc::default(), deadline);
+    if matches!(answer, Answer::Outcomes(outcomes, _) if outcomes[..] == [Outcome::Done])
+        && !Command::declared_passwords(&command).is_empty()
+    {
+        declared_users::report_load(shared, "password", "config|set");
+    }
     next() != Some(command)
 }
 

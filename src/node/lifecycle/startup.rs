@@ -203,6 +203,7 @@ pub fn start_on(
         settings_change: Mutex::default(),
         saves: Mutex::new(Saves::new()),
         settings_fields: Mutex::default(),
+        declares_password: declared_users::leaves_password(&config, acl_file.as_ref()),
         defrag: Mutex::default(),
         samples: Samples::new(started),
         coalescer: Mutex::new(Coalescer::new(config.request_timeout, &server_info.limits)),

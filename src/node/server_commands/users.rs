@@ -2,6 +2,7 @@
 //! and logs changes of users.
 
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use nodesync_base::clock::wall_micros;
 use nodesync_base::types::{
@@ -15,6 +16,10 @@ use crate::state::shared::Shared;
 
 /// An older change comes from the log of a restarted node, which has reported it before.
 const NEWS_MILLIS: u64 = 60_000;
+
+/// The longest time that clients wait for the node's edited password. The group that keeps the
+/// users may be down.
+const PASSWORD_WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// The most new rules of a user that one line of the log shows.
 const RULES_SHOWN: usize = 20;
@@ -131,6 +136,8 @@ pub struct UserWatch {
     looks: u8,
     /// The warning about `--requirepass` that applies, and that the log has shown already.
     password_warning: Option<&'static str>,
+    /// The time at which the node has caught up, and clients have begun to wait for its password.
+    held_since: Option<Instant>,
 }
 
 impl UserWatch {
@@ -142,7 +149,7 @@ impl UserWatch {
         if users.are_current() && status.role == RoleName::Joining && status.last > 0 {
             users.wait_for(Index::MAX);
         }
-        if !users.are_current() {
+        if !users.are_current() && !self.awaits_password(shared, &status) {
             learn(users, &status, shared.store.applied());
         }
         let revision = users.revision();
@@ -156,6 +163,19 @@ impl UserWatch {
             let ended = clients.iter().filter(|client| client.latest().1.is_ended_by(&users));
             ended.for_each(|client| client.evict());
         }
+    }
+
+    /// True while the users may lack an edit of the node's password. Its first clients would get
+    /// `WRONGPASS` for the new password, and could log in by the old one.
+    fn awaits_password(&mut self, shared: &Shared, status: &Status) -> bool {
+        // Without a majority, the node continues with the users that it knows.
+        if !status.quorum {
+            return false;
+        }
+        // Only the present state shows whether the password is an edit.
+        shared.core.awaited().is_some()
+            || shared.awaits_password()
+                && self.held_since.get_or_insert_with(Instant::now).elapsed() < PASSWORD_WAIT_MAX
     }
 
     /// Warns once if `--requirepass` and the user `default` disagree.
@@ -181,12 +201,13 @@ fn password_warning(users: &Users, node: [u8; 32]) -> Option<&'static str> {
     if users.is_password_waived(Some(node)) {
         return Some(
             "Clients need no password despite --requirepass, because the user default was opened: \
-             `ACL SETUSER default nodepass` closes it",
+             `CONFIG SET requirepass PASSWORD` closes it",
         );
     }
     let default = users.get(Users::DEFAULT).unwrap_or_default();
     (!default.accepts(&node, Some(&node))).then_some(
         "The password of --requirepass is not one of the user default any more: clients and tools \
-         need the one that the cluster was given since (ACL SETUSER, CONFIG SET requirepass)",
+         need the one that the cluster was given since by a command, or by the settings of \
+         another node",
     )
 }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use nodesync_base::types::Encryption;
+use nodesync_base::types::{ClusterSetting, Encryption};
 use nodesync_service::{ClusterView, Declarer};
 use nodesync_storage::archive::Recipients;
 
@@ -31,6 +31,8 @@ impl Shared {
             directory: self.directory,
             policy: config.eviction_policy.clone(),
             encryption: Encryption::of(&config.encrypt_to().unwrap_or_default()),
+            password: self.server_info.password_digest(),
+            declares_password: self.declares_password,
             uploads: config.archive.is_some() || config.backups.is_some(),
         }
     }
@@ -64,9 +66,22 @@ impl Shared {
         })
     }
 
+    /// True once the cluster has recorded the settings with which this node has started.
+    pub fn has_declared(&self) -> bool {
+        let (declarer, view) = (self.declarer(), self.cluster_view().filter(|it| it.is_current));
+        let is_recorded =
+            |view| ClusterSetting::ALL.iter().all(|it| declarer.pending(*it, &view).is_none());
+        view.is_some_and(is_recorded)
+    }
+
     /// True while the cluster has yet to take this node's edited `maxmemory-policy`.
     pub fn awaits_policy(&self) -> bool {
         self.cluster_view().is_some_and(|view| self.declarer().awaits_policy(&view))
+    }
+
+    /// True while the cluster has yet to take this node's edited `requirepass`.
+    pub fn awaits_password(&self) -> bool {
+        self.cluster_view().is_some_and(|view| self.declarer().awaits_password(&view))
     }
 
     /// The keys for the archive and for backups. `None` while the node cannot know them.

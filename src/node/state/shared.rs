@@ -148,6 +148,8 @@ pub(crate) struct Shared {
     pub settings_fields: Mutex<Vec<(String, String)>>,
     /// The incarnation of the data directory, by which the cluster knows the node's declarations.
     pub directory: u64,
+    /// True if an edit of `--requirepass` changes the password of the cluster.
+    pub declares_password: bool,
     pub defrag: Mutex<DefragState>,
     /// Figures of INFO that need regular samples.
     pub samples: Samples,

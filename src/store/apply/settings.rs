@@ -26,10 +26,17 @@ pub(super) fn declare_setting(metadata: &SharedMetadata, declared: &SettingDecla
     let value = declared.value.as_deref().unwrap_or_default();
     // Under the lock: a thread that sees the record must see the new value.
     let is_loaded = metadata.declared_settings.change(|all| {
+        let former = all.latest_of(declared.setting, declared.directory);
         let verdict = all.declare(declared);
         match declared.setting {
             ClusterSetting::EvictionPolicy => load_policies(metadata, value, verdict),
             ClusterSetting::EncryptTo => load_encryption(metadata, value, verdict),
+            ClusterSetting::Password => {
+                let given = value.try_into().ok();
+                let users =
+                    metadata.users.get().with_declared_password(given, former, all, verdict);
+                users.map(|it| metadata.users.set(Arc::new(it))).is_some()
+            }
         }
     });
     if is_loaded { Outcome::Done } else { Outcome::Nil }

@@ -9,8 +9,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use nodesync_base::codec::{Malformed, Reader, put_bytes};
-use nodesync_base::types::groups::{GossipReport, Layout};
+use nodesync_base::types::groups::{GossipReport, GroupStep, Layout};
 use nodesync_base::types::{Level, Metadata};
+use nodesync_commands::Command;
 
 use super::{KINDS, Kind, MetadataSnapshot, SharedMetadata, kinds};
 
@@ -140,6 +141,17 @@ fn downgrade_parts(copy: &[u8], level: Level) -> Option<Bytes> {
         return None;
     }
     Some(MetadataSnapshot::decode_copy(copy).ok()?.downgraded(level)?.encode_copy(level))
+}
+
+/// True if a batch brings a copy with users from another group.
+pub fn brings_users(commands: &[u8]) -> bool {
+    Command::group_step(commands).is_some_and(|step| match *step {
+        GroupStep::Enter { report, .. } | GroupStep::Learn(report) => {
+            let copy = report.metadata.and_then(|it| MetadataSnapshot::decode_copy(&it).ok());
+            copy.is_some_and(|it| !it.users.is_default())
+        }
+        _ => false,
+    })
 }
 
 /// True if a report's copy has the version of the one in this layout, but may hold more. The sender

@@ -16,7 +16,7 @@ use nodesync_base::types::{
 use nodesync_search::Catalog;
 
 use copy::Framing::{self, Bare, Delimited, Marked};
-pub use copy::{completes_metadata, downgrade_metadata};
+pub use copy::{brings_users, completes_metadata, downgrade_metadata};
 
 /// Makes [`SharedMetadata`] and [`MetadataSnapshot`], each with a field for every kind.
 macro_rules! kinds {

@@ -1,6 +1,7 @@
 //! Passwords, peer secrets and certificates that change while a cluster runs.
 
 mod certificates;
+mod password;
 mod peer_secret;
 
 use std::fs;

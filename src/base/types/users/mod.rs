@@ -9,8 +9,10 @@
 //!
 //! A cluster begins without users but `default`, who may do everything and whose password is that
 //! of the node (`--requirepass`). Only SHA-256 digests of passwords get here. `waiver` decides
-//! between that password and a `default` with `nopass`.
+//! between that password and a `default` with `nopass`, and `declared_password` applies an edit of
+//! it.
 
+mod declared_password;
 mod file;
 mod rules;
 mod waiver;

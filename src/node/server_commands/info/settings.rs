@@ -6,7 +6,7 @@ use nodesync_base::types::Database;
 use nodesync_base::types::Encryption;
 use nodesync_raft::replica::Status;
 
-use super::line;
+use super::{line, yes_or_no};
 use crate::state::shared::Shared;
 
 /// Redis's fields about its RDB file. Without a dump file they describe the node's snapshots.
@@ -35,6 +35,7 @@ pub fn fields(shared: &Shared, out: &mut String) {
         _ => shared.declarer().encryption,
     };
     line(out, "encrypt_to", plain(&shared.encryption().unwrap_or_else(likely).to_string()));
+    line(out, "settings_declared", yes_or_no(shared.has_declared()));
     for (name, text) in shared.settings_fields.lock().iter() {
         line(out, name, plain(text));
     }

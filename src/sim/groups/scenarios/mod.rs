@@ -8,7 +8,7 @@
 //! | `failures` | deaths, outages, lost replies and restores |
 //! | `joined_writes` | MSETs of different keys that share a transaction |
 //! | `acl_files` | nodes that start with differing ACL files |
-//! | `setting_edits` | nodes that start with differing eviction policies and keys |
+//! | `setting_edits` | nodes that start with differing eviction policies, keys and passwords |
 //! | `cutoffs` | older and newer documents at groups whose clocks differ |
 //! | `lexicon` | synonyms, dictionaries and FT.ADD at groups that lag |
 //! | `moves` | slots that move although nodes or readers are slow |
@@ -99,6 +99,7 @@ impl Federation {
             Scenario::AclFiles => self.start_with_acl_files(),
             Scenario::PolicyEdits => self.edit_policies(),
             Scenario::KeyEdits => self.edit_keys(),
+            Scenario::PasswordEdits => self.edit_passwords(),
             Scenario::Deaths => self.kill_at_each_step(),
             Scenario::DeciderDown => self.take_quorum_of_decider(),
             Scenario::HotKey => self.compete_for_hot_key(),

@@ -6,7 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use nodesync_base::clock::Now;
-use nodesync_base::types::{Encryption, MemberChange};
+use nodesync_base::types::{Encryption, MemberChange, Users};
+use nodesync_protocol::Password;
 use nodesync_service::groups::Facts;
 use nodesync_service::{ClusterView, Declarer, ReplyTo, Request};
 
@@ -18,6 +19,7 @@ use crate::state::Address;
 
 const POLICY_HOLDS: &str = "only an edited file changes the eviction policy";
 const KEY_HOLDS: &str = "each member encrypts to the cluster's key";
+const PASSWORD_HOLDS: &str = "only an edited file changes the password, and at all members";
 
 /// The time after which a node repeats its proposal.
 const RETRY_AFTER: Duration = Duration::from_millis(500);
@@ -29,6 +31,7 @@ const LEADER: usize = 2;
 struct File {
     policy: &'static str,
     key: &'static str,
+    password: &'static str,
 }
 
 /// The file with which each member has started.
@@ -36,7 +39,7 @@ type Files = BTreeMap<Address, File>;
 
 impl Federation {
     pub(super) fn edit_policies(&mut self) {
-        let file = |policy| File { policy, key: "" };
+        let file = |policy| File { policy, key: "", password: "" };
         let (lru, lfu, none) = (file("allkeys-lru"), file("allkeys-lfu"), file(""));
         let files = &mut all_with(lru);
         self.expect(C, "CONFIG SET maxmemory-policy volatile-ttl", "OK");
@@ -72,7 +75,7 @@ impl Federation {
     }
 
     pub(super) fn edit_keys(&mut self) {
-        let file = |key| File { policy: "", key };
+        let file = |key| File { policy: "", key, password: "" };
         let files = &mut all_with(file(""));
         self.restart_by(files, follower(A), file(""));
         self.await_key(files, "none");
@@ -91,6 +94,33 @@ impl Federation {
         }
         self.restart_by(files, follower(A), file("none"));
         self.await_key(files, "none");
+    }
+
+    pub(super) fn edit_passwords(&mut self) {
+        let file = |password| File { policy: "", key: "", password };
+        let files = &mut all_with(file("first"));
+        self.restart_by(files, follower(A), file("first"));
+        self.await_password(files, "first");
+        self.expect(C, "CONFIG SET requirepass typed", "OK");
+        for (group, password, valid) in [
+            // An unchanged file, a missing line, and its return change nothing.
+            (A, "first", "typed"),
+            (B, "", "typed"),
+            (B, "first", "typed"),
+            // An edit at one member holds for all, whatever their files say.
+            (B, "second", "second"),
+            (A, "third", "third"),
+            // This edit has been overtaken.
+            (C, "second", "third"),
+        ] {
+            self.restart_by(files, follower(group), file(password));
+            self.await_password(files, valid);
+        }
+        // The password ends with the last file that has one.
+        files.iter_mut().filter(|(at, _)| **at != follower(C)).for_each(|(_, it)| *it = file(""));
+        self.await_password(files, "third");
+        self.restart_by(files, follower(C), file(""));
+        self.await_password(files, "first second typed third");
     }
 
     /// Restarts a follower with this file. All members then declare their files, amid a failover of
@@ -163,6 +193,8 @@ impl Federation {
             directory: node.incarnation,
             policy: file.policy.parse().ok(),
             encryption: Encryption::of(file.key),
+            password: Some(file.password).filter(|it| !it.is_empty()).map(digest),
+            declares_password: true,
             uploads: true,
         };
         let view = ClusterView {
@@ -198,6 +230,21 @@ impl Federation {
         });
     }
 
+    /// Waits until each member accepts these passwords, and no other one of the scenario.
+    fn await_password(&mut self, files: &Files, expected: &str) {
+        self.await_lasting(files, PASSWORD_HOLDS, |it| {
+            files.iter().all(|(at, file)| {
+                let Some((declarer, view)) = it.declarer(*at, *file) else { return false };
+                let user = view.store.users().get().get(Users::DEFAULT).unwrap_or_default();
+                let opens = |guess: &&str| user.accepts(&digest(guess), declarer.password.as_ref());
+                ["first", "second", "typed", "third"]
+                    .into_iter()
+                    .filter(opens)
+                    .eq(expected.split(' '))
+            })
+        });
+    }
+
     /// Waits for a state, after the declarations that the latest ones have made due. A wrong change
     /// has had the time to reach all groups by then.
     fn await_lasting(
@@ -210,6 +257,10 @@ impl Federation {
         self.declare_all(files, false);
         self.wait(promise, SERVICE_MAX, holds);
     }
+}
+
+fn digest(password: &str) -> [u8; 32] {
+    Password::new(password.as_bytes()).digest()
 }
 
 fn all_with(file: File) -> Files {
