@@ -216,7 +216,7 @@ impl Config {
     /// Reads the files of TLS.
     #[doc(hidden)] // For the program and its tools.
     pub fn certificates(&self) -> Result<Certificates, Unfit> {
-        Certificates::load_for(self.tls.files.clone(), self.tls.asks, self.tls_protocols())
+        Certificates::load_for_node(self.tls.files.clone(), self.tls.asks, self.tls_protocols())
     }
 
     /// True if no other node can be a member of its cluster.

@@ -12,7 +12,7 @@ use rustls::pki_types::CertificateDer;
 use rustls::{ClientConfig, ServerConfig};
 
 use super::chain::NotAfter;
-use super::files::{Contents, Demand, Files, Loaded, Stamp, Unfit};
+use super::files::{Contents, Demand, Files, Loaded, Policy, Stamp, Unfit};
 use super::protocols::Protocols;
 use super::server_only::lacks_client_auth;
 
@@ -39,8 +39,7 @@ struct State {
 /// The certificates of a node or a tool.
 pub struct Certificates {
     files: Files,
-    asks: Demand,
-    protocols: Protocols,
+    policy: Policy,
     state: Mutex<State>,
 }
 
@@ -69,10 +68,25 @@ impl Certificates {
         asks: Demand,
         protocols: Protocols,
     ) -> Result<Certificates, Unfit> {
+        Certificates::open(files, Policy { asks, admits_peers: false, protocols })
+    }
+
+    /// Reads the files of a node. Its handshakes also accept certificates without `clientAuth`, so
+    /// it must ask [`Certificates::is_server_only`] before it serves a client.
+    #[doc(hidden)] // For the node.
+    pub fn load_for_node(
+        files: Files,
+        asks: Demand,
+        protocols: Protocols,
+    ) -> Result<Certificates, Unfit> {
+        Certificates::open(files, Policy { asks, admits_peers: true, protocols })
+    }
+
+    fn open(files: Files, policy: Policy) -> Result<Certificates, Unfit> {
         let stamps = files.stamps();
-        let loaded = Arc::new(files.load(files.read()?, asks, protocols)?);
+        let loaded = Arc::new(Loaded::new(files.read()?, policy)?);
         let state = State { loaded, stamps, looked_at: Instant::now(), is_pending: false };
-        Ok(Certificates { files, asks, protocols, state: Mutex::new(state) })
+        Ok(Certificates { files, policy, state: Mutex::new(state) })
     }
 
     /// Loads the files again if they have changed. Call it when a connection begins. `None` if
@@ -140,7 +154,7 @@ impl Certificates {
     }
 
     fn settings(&self, contents: Contents) -> Result<Arc<Loaded>, Unfit> {
-        self.files.load(contents, self.asks, self.protocols).map(Arc::new)
+        Loaded::new(contents, self.policy).map(Arc::new)
     }
 
     fn loaded(&self) -> Arc<Loaded> {

@@ -131,6 +131,16 @@ pub(super) struct Contents {
     pub roots: Option<Authorities>,
 }
 
+/// The rules of one end that do not come from its files.
+#[derive(Clone, Copy)]
+pub(super) struct Policy {
+    /// Whether the other end must present a certificate.
+    pub asks: Demand,
+    /// True if a server's certificate will do for that.
+    pub admits_peers: bool,
+    pub protocols: Protocols,
+}
+
 /// The settings of `rustls` made from the files.
 pub(super) struct Loaded {
     pub contents: Contents,
@@ -158,19 +168,17 @@ impl Files {
         }
         Ok(Contents { own: own.map(Arc::new), roots })
     }
+}
 
-    pub(super) fn load(
-        &self,
-        contents: Contents,
-        asks: Demand,
-        protocols: Protocols,
-    ) -> Result<Loaded, Unfit> {
+impl Loaded {
+    pub fn new(contents: Contents, policy: Policy) -> Result<Loaded, Unfit> {
+        let Policy { asks, admits_peers, protocols } = policy;
         let (own, roots) = (contents.own.as_deref(), contents.roots.as_ref());
         let trusted = roots.map_or(&[][..], |roots| &roots.certificates);
         let expiry = own.and_then(|own| chain::expiry(&own.chain, trusted));
         // Without authorities, no client is asked for a certificate.
         let verifier = match roots.filter(|_| own.is_some() && asks != Demand::No) {
-            Some(roots) if self.is_for_peers => Some(roots.verifier_with_peers(asks)?),
+            Some(roots) if admits_peers => Some(roots.verifier_with_peers(asks)?),
             Some(roots) => Some(roots.verifier(asks)?),
             None => None,
         };

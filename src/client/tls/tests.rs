@@ -6,7 +6,8 @@ use std::os::unix::net::UnixStream;
 
 use rustls::{ClientConnection, ServerConnection};
 
-use super::certificates::{Certificates, Demand, Files};
+use super::certificates::Certificates;
+use super::files::{Demand, Files};
 use super::testing::{Authority, load, own, save, trusting};
 use super::{Tls, Wire};
 

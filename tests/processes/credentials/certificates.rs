@@ -99,6 +99,19 @@ fn nodes_without_client_auth_join_and_extend_a_cluster() {
     await_sound(groups.node(2));
 }
 
+#[test]
+fn a_running_cluster_turns_tls_on_with_certificates_without_client_auth() {
+    let _shared = shared();
+    let mut cluster = Cluster::new(3, &["--tls-auth-clients=optional"]);
+    let authority = Authority::new(cluster.scratch.path(), "ca");
+    for (node, peers) in cluster.nodes.iter_mut().zip(["optional", "no", "no"]) {
+        certify(&authority, node, &[ServerAuth]);
+        *node.flags.last_mut().unwrap() = format!("--tls-peers={peers}");
+    }
+    cluster.start_all();
+    await_sound(&cluster.nodes[0]);
+}
+
 /// The files of a client with these key usages.
 fn client(authority: &Authority, dir: &Path, usages: &[ExtendedKeyUsagePurpose]) -> Files {
     authority.sign(dir, &format!("{usages:?}"), &params(HOST, usages))
