@@ -125,7 +125,7 @@ pub struct Foreign<'a> {
     pub commands: &'a [u8],
 }
 
-pub(super) const FOREIGN: u8 = 49;
+const FOREIGN: u8 = 49;
 
 encoding!(Foreign<'a> = FOREIGN { commands, id });
 bindings!(Foreign<'_> {});
@@ -258,9 +258,19 @@ impl GroupStepExt for GroupStep {
 }
 
 impl Command<'_> {
+    /// The first command of a batch, or of its envelope between groups, if it has this tag. A start
+    /// passes each entry of the log here, so no other command is decoded.
+    pub(super) fn first_with_tag(commands: &[u8], tag: u8) -> Option<Command<'_>> {
+        let commands = match commands {
+            [FOREIGN, rest @ ..] => Reader::new(rest).bytes("commands").ok()?,
+            _ => commands,
+        };
+        commands.starts_with(&[tag]).then(|| decoded(commands).next())?
+    }
+
     /// The step of a group with which a batch begins.
     pub fn group_step(commands: &[u8]) -> Option<Box<GroupStep>> {
-        match decoded(Some(commands).filter(|it| it.starts_with(&[GROUP]))?).next()? {
+        match Command::first_with_tag(commands, GROUP)? {
             Command::Group(Group { step }) => Some(step),
             _ => None,
         }

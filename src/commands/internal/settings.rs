@@ -1,10 +1,7 @@
 //! The operation by which a node presents a setting of the cluster.
 
-use bytes::Bytes;
 use nodesync_base::types::{ClusterSetting, SettingDeclaration};
 
-use super::cluster::FOREIGN;
-use super::transaction::decoded;
 use crate::prelude::*;
 
 const SETTINGS: u8 = FAMILY_TAG_MIN + 14;
@@ -34,20 +31,13 @@ impl<'a> Operation<'a> for DeclareSetting {
 }
 
 impl Command<'_> {
-    /// The values of `requirepass` that a batch declares.
-    pub fn declared_passwords(commands: &[u8]) -> Vec<Option<Bytes>> {
-        let of_one = |command| match command {
+    /// The declaration of `requirepass` with which a batch begins.
+    pub fn password_declaration(commands: &[u8]) -> Option<Box<SettingDeclaration>> {
+        match Command::first_with_tag(commands, SETTINGS)? {
             Command::DeclareSetting(DeclareSetting { declared }) => {
-                (declared.setting == ClusterSetting::Password).then_some(declared.value)
+                (declared.setting == ClusterSetting::Password).then_some(declared)
             }
             _ => None,
-        };
-        // A start passes each entry of the log here, so decode only those that may be declarations.
-        let commands = match commands {
-            [SETTINGS, ..] => commands,
-            [FOREIGN, rest @ ..] => Reader::new(rest).bytes("commands").unwrap_or_default(),
-            _ => &[],
-        };
-        decoded(commands).filter_map(of_one).collect()
+        }
     }
 }

@@ -67,7 +67,7 @@ pub fn read(config: &Config) -> Result<Option<AclFile>, String> {
     Ok(Some(file))
 }
 
-/// True if the password of `default` follows the node's `--requirepass`, and not its declared users.
+/// True if the password of `default` follows `--requirepass`, and not the declared users.
 pub fn leaves_password(config: &Config, file: Option<&AclFile>) -> bool {
     // The node that loads a dump has a random password.
     !matches!(config.process.preload_phase, Some(PreloadPhase::Loading))

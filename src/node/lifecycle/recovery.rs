@@ -247,7 +247,8 @@ fn changes_users(entry: &Entry, password: Option<[u8; 32]>) -> bool {
     let own = password.as_ref().map(|digest| &digest[..]);
     Command::changes_users(&proposal.commands)
         || brings_users(&proposal.commands)
-        || Command::declared_passwords(&proposal.commands).iter().any(|it| it.as_deref() != own)
+        || Command::password_declaration(&proposal.commands)
+            .is_some_and(|it| it.value.as_deref() != own)
 }
 
 /// The id of a node that was started with port 0 and without an id. `port` is the one that it got.

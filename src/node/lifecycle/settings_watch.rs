@@ -48,7 +48,7 @@ fn declare(shared: &Shared) -> bool {
     let answer =
         shared.core.ask_and_wait(Request::Write(command.clone()), &Arc::default(), deadline);
     if matches!(answer, Answer::Outcomes(outcomes, _) if outcomes[..] == [Outcome::Done])
-        && !Command::declared_passwords(&command).is_empty()
+        && Command::password_declaration(&command).is_some()
     {
         declared_users::report_load(shared, "password", "config|set");
     }

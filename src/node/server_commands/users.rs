@@ -172,9 +172,11 @@ impl UserWatch {
         if !status.quorum {
             return false;
         }
-        // Only the present state shows whether the password is an edit.
+        // Only the present state shows whether the password is an edit, and a restored cluster
+        // first has to agree on its level.
+        let lacks_level = shared.config.password.is_some() && shared.core.awaits_level();
         shared.core.awaited().is_some()
-            || shared.awaits_password()
+            || (lacks_level || shared.awaits_password())
                 && self.held_since.get_or_insert_with(Instant::now).elapsed() < PASSWORD_WAIT_MAX
     }
 
