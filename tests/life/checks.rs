@@ -41,6 +41,7 @@ pub fn after_recipe(operator: &mut Operator) {
 
 pub fn at_the_end(operator: &mut Operator) {
     operator.wait_until_archived();
+    assert!(!operator.site.uploaded_files().is_empty(), "the checks have seen no upload");
     let said = operator.run("archive verify archive");
     assert!(said.trim_end().ends_with("sound"), "{said}");
     let count = operator.writers.count();
@@ -86,6 +87,8 @@ fn flaws(site: &Site) -> BTreeSet<Finding> {
 fn status_is_true(operator: &mut Operator, asked: usize) {
     let mut true_since = None;
     operator.wait("status is true", |site| {
+        // While a wrong status keeps this waiting, that would be the worse fault.
+        nothing_leaves_as_plain_text(site);
         let since = true_since.take().unwrap_or_else(Instant::now);
         let (status, mut findings) = status(site, asked)?;
         findings.retain(|(kind, _)| {
@@ -184,9 +187,7 @@ fn pose_as_node(site: &Site, at: usize, secret: &str) -> Result<(), String> {
 }
 
 fn nothing_leaves_as_plain_text(site: &Site) {
-    let files = site.uploaded_files();
-    assert!(!files.is_empty(), "nothing was uploaded");
-    for path in files {
+    for path in site.uploaded_files() {
         // The nodes delete old objects meanwhile.
         let content = fs::read(&path).unwrap_or_default();
         let is_plain = memchr::memmem::find(&content, CARD.as_bytes()).is_some();
