@@ -427,19 +427,7 @@ fn spawn_all(
     threads.spawn("repair", |shared| repair::run(shared))?;
     threads.spawn("script", script::run)?;
     threads.spawn("groups", move |shared| groups::run(shared, groups_poll))?;
-    if let Some(plan) = shared.config.backups.clone() {
-        threads.spawn("backup", move |shared| backups::run(shared, &plan))?;
-    }
-    threads.spawn("settings", move |shared| settings_watch::run(shared, owned.acl_file))?;
-    if credentials::are_watched(shared) {
-        threads.spawn("credentials", |shared| credentials::run(shared))?;
-    }
-    if let Some(directory) = owned.empty_directory {
-        threads.spawn("join", move |shared| join::run(shared, directory))?;
-    }
-    if shared.start_trace.is_active() {
-        threads.spawn("start", move |shared| crash_loop::run(shared, last))?;
-    }
+    spawn_housekeeping(&mut threads, owned.acl_file, owned.empty_directory, last)?;
     let timeout = shared.config.election_timeout;
     let failures = FailureDetector::new(shared.clock.now(), timeout, []);
     threads.spawn("detector", move |shared| detector::run(shared, failures, &sign_queue))?;
@@ -452,6 +440,30 @@ fn spawn_all(
     threads.spawn("snapshot", move |shared| snapshot::run(shared, &snapshot_queue))?;
     shared.core.check_space();
     Ok(threads.handles)
+}
+
+/// Spawns the threads that serve no request. Most nodes need only some of them.
+fn spawn_housekeeping(
+    threads: &mut Spawner<'_>,
+    acl_file: Option<AclFile>,
+    empty_directory: Option<u64>,
+    last: Index,
+) -> Result<(), Fatal> {
+    let shared = threads.shared;
+    if let Some(plan) = shared.config.backups.clone() {
+        threads.spawn("backup", move |shared| backups::run(shared, &plan))?;
+    }
+    threads.spawn("settings", move |shared| settings_watch::run(shared, acl_file))?;
+    if credentials::are_watched(shared) {
+        threads.spawn("credentials", |shared| credentials::run(shared))?;
+    }
+    if let Some(directory) = empty_directory {
+        threads.spawn("join", move |shared| join::run(shared, directory))?;
+    }
+    if shared.start_trace.is_active() {
+        threads.spawn("start", move |shared| crash_loop::run(shared, last))?;
+    }
+    Ok(())
 }
 
 /// The socket of `--http`, if it has an address of its own.
