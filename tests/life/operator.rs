@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use nodesync::archive::history::FIRST_SKEW_MS;
 use nodesync::clock::wall_micros;
 use nodesync::rng::Rng;
 use rustix::process::Signal;
@@ -25,18 +26,11 @@ const PAUSE: Duration = Duration::from_millis(150);
 /// The lines of each node's log that a failure prints.
 const LOG_LINES_SHOWN: usize = 15;
 
-/// A backup in the workstation's file `monday.backup`.
-#[derive(Clone, Copy)]
-pub struct Backup {
-    /// It has this many of the acknowledged writes, and perhaps later ones.
-    pub writes: usize,
-    pub groups: usize,
-}
-
 pub struct Operator {
     pub site: Site,
     pub writers: Writers,
-    pub backup: Option<Backup>,
+    /// The file `monday.backup` has this many of the acknowledged writes, and perhaps later ones.
+    pub writes_in_backup: Option<usize>,
     rng: Rng,
     seed: u64,
     journal: Vec<String>,
@@ -51,7 +45,8 @@ impl Operator {
         // The guide of 0.4.0 gave the peers no secret of their own.
         let site = Site::new(program, rng.chance(1, 2));
         let (writers, journal, begun) = (Writers::start(), Vec::new(), Instant::now());
-        let mut operator = Operator { site, writers, backup: None, rng, seed, journal, begun };
+        let mut operator =
+            Operator { site, writers, writes_in_backup: None, rng, seed, journal, begun };
         let (is_old, secret) = (operator.is_before_upgrade(), &operator.site.peer_secret);
         operator.note(format!("SEED {seed}: last release {is_old}, peer secret {secret:?}"));
         operator.start_group(1, None);
@@ -176,6 +171,10 @@ impl Operator {
                 let is_complete = info.is("archive_restorable", "yes") && until > Some(now_ms);
                 is_complete.then_some(()).ok_or_else(|| format!("until {until:?}, not {now_ms}"))
             });
+        }
+        // A state of several groups must be later than each one's first snapshot by this margin.
+        if self.site.groups().len() > 1 {
+            thread::sleep(Duration::from_millis(FIRST_SKEW_MS));
         }
         count
     }

@@ -44,6 +44,8 @@ pub struct Site {
     pub withdrawn: Withdrawn,
     /// True if the nodes may keep the state before a flush, and warn of that.
     pub has_flushed: bool,
+    /// True if `restore` may need to be told the number of groups.
+    pub has_had_groups: bool,
     /// Makes names and secrets unique.
     serial: u32,
     pub scratch: TempDir,
@@ -62,6 +64,7 @@ impl Site {
             edits: Vec::new(),
             withdrawn: Withdrawn::default(),
             has_flushed: false,
+            has_had_groups: false,
             serial: 0,
             scratch: tempfile::tempdir().unwrap(),
         };

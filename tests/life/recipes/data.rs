@@ -4,7 +4,7 @@ use std::fs;
 
 use super::members::extend_first_group;
 use crate::checks::status_names;
-use crate::operator::{Backup, Operator};
+use crate::operator::Operator;
 
 /// backups.md, "Making backups".
 pub fn back_up(operator: &mut Operator) {
@@ -13,12 +13,13 @@ pub fn back_up(operator: &mut Operator) {
     let key = &operator.site.public_key;
     operator.run_at(asked, &format!("backup --encrypt-to {key} monday.backup"));
     assert!(operator.run("backup inspect monday.backup").contains("sound"));
-    operator.backup = Some(Backup { writes, groups: operator.site.groups().len() });
+    operator.writes_in_backup = Some(writes);
 }
 
 /// undo.md, "Undoing a FLUSHALL".
 pub fn undo_flush(operator: &mut Operator) {
     let asked = operator.any_running();
+    operator.wait_until_archived();
     // A repeated flush would be a second mistake.
     operator.step("FLUSHALL");
     operator.wait_until_healthy(asked);
@@ -53,13 +54,13 @@ fn latest_flush(events: &str) -> String {
 pub fn restore(operator: &mut Operator) {
     let groups = operator.site.groups();
     let (source, saved) = if operator.chance(1, 2) {
-        let saved = Backup { writes: operator.wait_until_archived(), groups: groups.len() };
+        let saved = operator.wait_until_archived();
         (format!("--archive archive --from-cluster {}", operator.cluster_id()), saved)
     } else {
-        if operator.chance(1, 2) || operator.backup.is_none() {
+        if operator.chance(1, 2) || operator.writes_in_backup.is_none() {
             back_up(operator);
         }
-        ("monday.backup".into(), operator.backup.unwrap())
+        ("monday.backup".into(), operator.writes_in_backup.unwrap())
     };
     operator.step("all nodes are lost");
     for machine in &mut operator.site.machines {
@@ -68,18 +69,16 @@ pub fn restore(operator: &mut Operator) {
         // A restore numbers the groups from 1.
         machine.group = 1 + groups.binary_search(&machine.group).unwrap() as u32;
     }
-    operator.writers.forget_after(saved.writes);
+    operator.writers.forget_after(saved);
     operator.site.has_flushed = false;
-    // The new cluster has other writes than the backup's own from here on.
-    operator.backup = operator.backup.filter(|backup| backup.writes <= saved.writes);
     extend_first_group(operator);
     let count = groups.len();
     for group in operator.site.groups() {
         let founder = operator.any(&operator.site.members(group));
         lead_joins_to(operator, founder);
         let file = operator.site.machines[founder].path("nodesync.toml");
-        let is_sharded = count > 1 || saved.groups > 1;
-        let place = is_sharded.then(|| format!("--groups {count} --group {group}"));
+        let place =
+            operator.site.has_had_groups.then(|| format!("--groups {count} --group {group}"));
         let place = place.unwrap_or_default();
         operator.run(&format!("restore {source} {place} --config {}", file.display()));
     }

@@ -152,6 +152,7 @@ pub fn add_group(operator: &mut Operator) {
     const UNNUMBERED: u32 = u32::MAX;
     let asked = operator.any_running();
     operator.start_group(UNNUMBERED, Some(asked));
+    operator.site.has_had_groups = true;
     let founders = operator.site.members(UNNUMBERED);
     let known = operator.site.machines[asked].group;
     let number = operator.wait("the group gets its number", |site| {
