@@ -157,15 +157,15 @@ pub struct NodeArgs {
     #[arg(value_name = "yes|no", help_heading = heading::SENTINEL)]
     sentinel_on_main_port: Switch => is_sentinel_on_main_port: bool as YesNo;
 
-    /// Password of clients and peers (other users of the machine can see it: prefer the file)
+    /// Password of clients (other users of the machine can see it: prefer the file)
     #[arg(long, env = "NODESYNC_REQUIREPASS", hide_env_values = true)]
     #[arg(value_name = "PASSWORD", help_heading = heading::SECURITY)]
-    requirepass: Option<String>;
+    requirepass: Option<String>, Cluster;
 
     /// File whose first line is the password
     #[arg(long, env = "NODESYNC_REQUIREPASS_FILE", conflicts_with = "requirepass")]
     #[arg(value_name = "FILE", help_heading = heading::SECURITY)]
-    requirepass_file: Option<PathBuf>;
+    requirepass_file: Option<PathBuf>, Cluster;
 
     /// The declared users
     #[command(flatten)]

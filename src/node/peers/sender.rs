@@ -34,6 +34,9 @@ const BACK_OFF_MAX: Duration = Duration::from_millis(500);
 /// After this time without a link, the peer has probably got another address.
 const MOVED_AFTER: Duration = Duration::from_secs(2);
 
+/// A node that waits for the answers of all members greets its peers again after this time.
+const GREETING_INTERVAL: Duration = Duration::from_secs(2);
+
 /// A link is closed when its peer has taken no byte for this long. Its messages are lost, and the
 /// replica sends them again.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -212,6 +215,7 @@ impl ServingLink<'_> {
         }
         core.step([Input::LinkUp(self.peer)]);
         let mut reader = self.shared.log_reader.clone();
+        let mut awaits_members = true;
         loop {
             let pull = |bytes_max| core.pull(self.peer, bytes_max);
             self.link.work(pull, |output| self.write(output, &mut reader))?;
@@ -222,6 +226,14 @@ impl ServingLink<'_> {
             self.shared.peer_secrets.check(&self.secret)?;
             if self.is_stale() {
                 return Err(io::Error::new(ErrorKind::TimedOut, "no sign of life"));
+            }
+            // A node that waits for all members gets no entries. Only a new greeting tells it that
+            // a silent member has been removed.
+            if awaits_members && self.shared.clock.now().since(self.since) >= GREETING_INTERVAL {
+                awaits_members = !core.unanswered().is_empty();
+                if awaits_members && core.members().epoch() > 0 {
+                    return Err(io::Error::other("a new greeting is due"));
+                }
             }
         }
     }

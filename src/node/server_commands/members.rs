@@ -2,8 +2,11 @@
 
 use std::sync::atomic::Ordering;
 
-use nodesync_base::types::{Member, MemberChange, MemberRole, NodeId, Unchangeable, Value};
+use nodesync_base::types::{
+    Member, MemberChange, MemberRole, NodeId, Rejected, Unchangeable, Value,
+};
 use nodesync_protocol::Reply;
+use nodesync_raft::replica::RoleName;
 
 use crate::config::NO_PEERS;
 use crate::state::shared::Shared;
@@ -14,6 +17,10 @@ pub fn change_members(shared: &Shared, change: &MemberChange) -> Option<Reply> {
     let step = match *change {
         MemberChange::Add { .. } if shared.config.stays_single() => {
             return Some(Reply::error(format!("ERR {NO_PEERS}")));
+        }
+        // This node knows too little to judge, and a refusal would end the newcomer.
+        MemberChange::Add { .. } if shared.core.status().role == RoleName::Joining => {
+            return Some(Reply::Unserved(Rejected::Joining.into()));
         }
         MemberChange::Promote(id) if shared.core.members().is_demoted(id) => {
             &MemberChange::EndStandby(id)

@@ -68,6 +68,20 @@ fn a_replacement_needs_no_other_settings_although_a_member_is_down() {
 }
 
 #[test]
+fn an_empty_member_stops_waiting_for_a_member_that_is_removed() {
+    let _shared = shared();
+    let mut cluster = cluster_with_data(Cluster::new(5, &[]));
+    let ports = ports_of(&cluster);
+    cluster.nodes[0].kill();
+    lose(&mut cluster.nodes[1]);
+    cluster.nodes[1].start();
+    wait_for_status(&cluster.nodes[1], &format!("waits for {};", ports[0]));
+    tool(&format!("member remove {} --node {}", ports[0], ports[3]));
+    cluster.nodes.remove(0);
+    assert_all_vote_and_serve(&cluster);
+}
+
+#[test]
 fn a_further_node_waits_for_the_founding_of_its_peers_and_joins() {
     let _shared = shared();
     let mut cluster = Cluster::new(4, &[]);
@@ -177,6 +191,21 @@ fn an_empty_member_whose_id_was_forgotten_does_not_join_as_another_one() {
     cluster.nodes[0].start();
     wait_for_status(&cluster.nodes[0], &format!("start this node with --id {}", ports[0]));
     wait_for_voters(&cluster.nodes[1], &ports);
+}
+
+#[test]
+fn a_node_that_waits_for_its_own_peers_lets_a_newcomer_wait_too() {
+    let _shared = shared();
+    let mut cluster = Cluster::new(3, &[]);
+    let ports = ports_of(&cluster);
+    cluster.nodes[1..].iter_mut().for_each(|node| node.name_peers(&ports[1..]));
+    cluster.nodes[0].join(ports[1]);
+    cluster.nodes[..2].iter_mut().for_each(Node::start);
+    eventually("the newcomer is told to wait", SOON, || {
+        assert!(cluster.nodes[0].runs(), "it was refused");
+        cluster.nodes[0].log().contains("LOADING").then_some(())
+    });
+    assert_all_vote_and_serve(&cluster_with_data(cluster));
 }
 
 #[test]
