@@ -98,7 +98,8 @@ fn status_is_true(operator: &mut Operator, asked: usize) {
         let members = status["members"].as_array().unwrap();
         let votes = |member: &&Value| {
             let has_level = member["feature_level"] == Level::NEWEST.0 || !is_newest(&status);
-            member["voter"] == true && has_level
+            let is_placed = site.machines.iter().any(|it| member["address"] == it.address());
+            member["voter"] == true && has_level && is_placed
         };
         let flaws = if is_newest(&status) { flaws(site) } else { BTreeSet::new() };
         if status["health"] != "healthy"

@@ -34,6 +34,9 @@ const BACK_OFF_MAX: Duration = Duration::from_millis(500);
 /// After this time without a link, the peer has probably got another address.
 const MOVED_AFTER: Duration = Duration::from_secs(2);
 
+/// The time between two proposals of a peer's new address.
+const MOVE_INTERVAL: Duration = Duration::from_millis(500);
+
 /// A node that waits for the answers of all members greets its peers again after this time.
 const GREETING_INTERVAL: Duration = Duration::from_secs(2);
 
@@ -60,15 +63,21 @@ pub fn run(shared: &Shared, peer: &PeerAddress, link: &PeerLink, notes: &Receive
                 back_off = BACK_OFF_MIN;
                 let address = moved.as_ref().unwrap_or(peer).address();
                 shared.contacts.addresses.lock().peers.insert(peer.id, address);
-                if let Some(moved) = moved {
-                    let address = moved.address();
+                let moved_to = moved.as_ref().map(PeerAddress::address);
+                if let Some(address) = &moved_to {
                     log::info!(target: "NodeSync", "{} has moved to {address}", peer.id);
-                    shared.request_change(&MemberChange::Move { id: peer.id, address });
                 }
                 log::debug!(target: "NodeSync", "Connected to {}", peer.id);
                 let since = shared.clock.now();
-                let serving =
-                    ServingLink { shared, peer: peer.id, link, secret, since, round_trip };
+                let serving = ServingLink {
+                    shared,
+                    peer: peer.id,
+                    link,
+                    secret,
+                    since,
+                    round_trip,
+                    moved_to,
+                };
                 let served = serving.run(&stream, tls, notes);
                 let snapshot_lost = link.lost();
                 lost_at = shared.clock.now();
@@ -197,6 +206,8 @@ struct ServingLink<'a> {
     since: Now,
     /// The round trip of its handshake. Heartbeats measure none until the peer has connected too.
     round_trip: Duration,
+    /// The address of the stream, if the list of members has another one.
+    moved_to: Option<String>,
 }
 
 impl ServingLink<'_> {
@@ -215,8 +226,17 @@ impl ServingLink<'_> {
         }
         core.step([Input::LinkUp(self.peer)]);
         let mut reader = self.shared.log_reader.clone();
-        let mut awaits_members = true;
+        let (mut awaits_members, mut move_due_at) = (true, self.since);
         loop {
+            // The change may find no leader, or lose against that for another member. Once it is
+            // made, the roster replaces this link.
+            if let Some(address) = &self.moved_to
+                && self.shared.clock.now() >= move_due_at
+            {
+                let change = MemberChange::Move { id: self.peer, address: address.clone() };
+                self.shared.request_change(&change);
+                move_due_at = self.shared.clock.now() + MOVE_INTERVAL;
+            }
             let pull = |bytes_max| core.pull(self.peer, bytes_max);
             self.link.work(pull, |output| self.write(output, &mut reader))?;
             match notes.recv_timeout(self.shared.config.election_timeout) {

@@ -98,11 +98,15 @@ pub fn remove(operator: &mut Operator) {
 }
 
 /// Gives a stopped node another port.
-fn relocate(operator: &mut Operator, at: usize) -> Port {
+fn relocate(operator: &mut Operator, at: usize, is_advertised: bool) -> Port {
     let machine = &mut operator.site.machines[at];
     let former = std::mem::replace(&mut machine.port, Port::take());
     machine.set("port", machine.port.number);
-    machine.set_text("advertise", machine.address());
+    if is_advertised {
+        machine.set_text("advertise", machine.address());
+    } else {
+        machine.unset("advertise");
+    }
     former
 }
 
@@ -112,7 +116,7 @@ pub fn move_one(operator: &mut Operator) {
     operator.step(format!("stop and move {}", operator.site.machines[at]));
     operator.wait_until_healthy(at);
     operator.site.machines[at].stop();
-    let _former = relocate(operator, at);
+    let _former = relocate(operator, at, true);
     operator.start(at);
     update_peers(operator, operator.site.machines[at].group);
 }
@@ -123,7 +127,7 @@ pub fn move_all(operator: &mut Operator) {
     operator.wait_until_healthy(0);
     operator.site.machines.iter_mut().for_each(|machine| machine.stop());
     let order = operator.shuffled();
-    let _former = Vec::from_iter(order.iter().map(|at| relocate(operator, *at)));
+    let _former = Vec::from_iter(order.iter().map(|at| relocate(operator, *at, false)));
     order.iter().for_each(|at| operator.site.name_peers(*at));
     extend_first_group(operator);
     operator.tell_clients();

@@ -242,6 +242,13 @@ fn all_members_start_again_without_peers_and_at_new_addresses() {
         let reply = Resp::connect(ports[0].number).ok()?.call(&["GET", "ready"]).ok()?;
         (reply == Reply::Bulk("yes".into())).then_some(())
     });
+    // Clients get these from Sentinel and CLUSTER NODES.
+    let addresses = Vec::from_iter(ports.iter().map(|port| format!("127.0.0.1:{}", port.number)));
+    eventually("the list has all new addresses", SOON, || {
+        let reply = Resp::connect(ports[0].number).ok()?.call(&["MEMBER", "LIST"]).ok()?;
+        let listed = reply.items().iter().map(|row| row.items()[2].text());
+        listed.eq(addresses.iter().cloned()).then_some(())
+    });
 }
 
 /// A member whose directory is gone and whose command line names nobody founds a cluster of its
