@@ -187,7 +187,7 @@ pub fn seeds() -> Seeds {
         ("empty", bytes_of(&Writer::new().snapshot())),
         ("busy", bytes_of(&busy().snapshot())),
         ("refused-older-format", of_format(1)),
-        ("refused-later-format", of_format(4)),
+        ("refused-later-format", of_format(nodesync::types::Level::NEWEST.0 + 1)),
     ]
     .map(|(name, bytes)| (name.to_owned(), bytes))
     .to_vec()

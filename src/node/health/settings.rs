@@ -10,14 +10,15 @@ const DUMP_SECONDS_MAX: u64 = 26 * 3600;
 
 pub fn conditions(id: u32, report: &Report) -> Vec<Condition> {
     let mut found = Vec::new();
-    let of_setting = |kind, field, remedy: &str| {
-        Condition::at(id, kind, report.text(field), remedy).about(field)
-    };
+    let of_setting =
+        |kind, field, remedy: &str| Condition::at(id, kind, report.text(field), remedy);
     for field in report.names("setting_differs_") {
-        found.push(of_setting(Kind::SettingDiffers, field, &remedy(id, report, field)));
+        // Each member has its own files, so only equal words are one fact.
+        let differs = of_setting(Kind::SettingDiffers, field, &remedy(id, report, field));
+        found.push(differs.about(report.text(field)));
     }
     for field in report.names("setting_unequal_") {
-        found.push(of_setting(Kind::SettingUnequal, field, remedy_for_unequal(field)));
+        found.push(of_setting(Kind::SettingUnequal, field, remedy_for_unequal(field)).about(field));
     }
     found.extend(hidden_keys(id, report));
     let mut add = |kind, text: &str, remedy| found.push(Condition::at(id, kind, text, remedy));
@@ -74,6 +75,7 @@ fn remedy(id: u32, report: &Report, field: &str) -> String {
         }
         "password" => "write the cluster's present password into the setting, and restart",
         "peer_secret" => "restart that node with the new password, or remove it from the cluster",
+        "no_password" => "give it the password of the others again, and restart it",
         "peer_secret_file" | "tls_files" => "mend the files; the node reads them again by itself",
         "feature_level" => "edit the setting and restart; a cluster's level never falls",
         "peers" => {

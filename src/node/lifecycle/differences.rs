@@ -66,12 +66,6 @@ pub fn from_cluster(shared: &Shared, written: &GivenSettings) -> Differences {
     if own.is_some() || !written.files.configuration.is_empty() {
         compare(POLICY, store.policies().get().to_string(), EvictionPolicies::of(own).to_string());
     }
-    let encryption = store.metadata().encryption();
-    if !encryption.is_default() {
-        let edited = written.values.get(ENCRYPT_TO).map(|it| it.text.clone());
-        let own = Encryption::of(&edited.or_else(|| config.encrypt_to()).unwrap_or_default());
-        compare(ENCRYPT_TO, encryption.to_string(), own.to_string());
-    }
     if config.level_max < core.level() {
         compare("feature-level", core.level().to_string(), config.level_max.to_string());
     }
@@ -82,6 +76,7 @@ pub fn from_cluster(shared: &Shared, written: &GivenSettings) -> Differences {
     if config.joins_as_standby && members.is_voter(shared.id) && !core.is_standby() {
         compare("standby", "no".into(), "yes".into());
     }
+    found.extend(of_encryption(shared, written).map(|text| (ENCRYPT_TO.into(), text)));
     // Beside a declared `default`, the password may be meant for peers alone.
     if shared.declares_password
         && let Some(own) = shared.server_info.password_digest()
@@ -94,6 +89,18 @@ pub fn from_cluster(shared: &Shared, written: &GivenSettings) -> Differences {
         );
     }
     found
+}
+
+/// The difference between the cluster's public keys and those that the node is given.
+fn of_encryption(shared: &Shared, written: &GivenSettings) -> Option<String> {
+    let running = shared.store.metadata().encryption();
+    let edited = written.values.get(ENCRYPT_TO).map(|it| it.text.clone());
+    let own = Encryption::of(&edited.or_else(|| shared.config.encrypt_to()).unwrap_or_default());
+    // A missing line is not `none`, which would turn encryption off.
+    let given = if own.is_default() { "no value".into() } else { format!("`{own}`") };
+    (!running.is_default() && running.keys() != own.keys()).then(|| {
+        format!("runs with the cluster's `{running}` for {ENCRYPT_TO}, but is given {given}")
+    })
 }
 
 /// The members and the ids in a configuration file, if an empty directory with that file could not

@@ -90,15 +90,21 @@ fn withdraw_former_password(shared: &Shared) {
         let link = tls.and_then(|tls| group_handshake::connect(shared, node, tls, &own));
         !link.is_ok_and(|link| link.secret == own.secrets[0])
     };
+    // Advice to follow this node would open the whole cluster, if its line was lost by mistake.
+    let is_open = shared.config.password.is_none();
     let text = OtherNodes(shared).list().into_iter().find(lacks_it).map(|node| {
         let address = node.address();
-        format!("accepts its former password from peers until {address} has the new one")
+        if is_open {
+            format!("has lost the password in its settings, which {address} still has")
+        } else {
+            format!("accepts its former password from peers until {address} has the new one")
+        }
     });
     if text.is_none() {
         shared.peer_secrets.forget_former_passwords();
         log::info!(target: "NodeSync", "The former password is no peer secret any more");
     }
-    set_difference(shared, "peer-secret", text);
+    set_difference(shared, if is_open { "no-password" } else { "peer-secret" }, text);
 }
 
 /// The other nodes of all groups.

@@ -96,6 +96,19 @@ pub fn write_the_present_password(kind: Kind) -> Option<Ended> {
     raised.ends(&cluster.nodes[0])
 }
 
+pub fn give_it_the_lost_password(kind: Kind) -> Option<Ended> {
+    let mut cluster = Cluster::new(3, &[]);
+    cluster.nodes.iter_mut().for_each(|node| node.password = Some("secret".into()));
+    let mut cluster = started(cluster);
+    let node = &mut cluster.nodes[0];
+    let password = node.password.take();
+    restart(node);
+    let raised = Raised::at(node, kind, "give it the password of the others again");
+    node.password = password;
+    restart(node);
+    raised.ends(node)
+}
+
 pub fn require_the_password_again(kind: Kind) -> Option<Ended> {
     let mut cluster = cluster(1, &[]);
     let node = &mut cluster.nodes[0];

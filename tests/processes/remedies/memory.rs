@@ -115,7 +115,7 @@ pub fn raise_maxmemory_after_a_refusal(kind: Kind) -> Option<Ended> {
 
 pub fn raise_the_limit_that_the_error_named(kind: Kind) -> Option<Ended> {
     let flags = ["--maxmemory=4mb", "--maxdisk=1gb"];
-    raise_the_limit_of_a_refusal(kind, &flags, "the limit that the error named")
+    raise_the_limit_of_a_refusal(kind, &flags, "raise maxdisk or maxmemory")
 }
 
 pub fn give_the_standby_the_limits_of_the_voters(kind: Kind) -> Option<Ended> {

@@ -133,7 +133,7 @@ walk! {
         settings::list_the_other_members,
         settings::edit_the_policy, settings::set_the_policy_back,
         settings::give_the_node_the_public_key, credentials::write_the_present_password,
-        credentials::mend_the_secret_file;
+        credentials::mend_the_secret_file, credentials::give_it_the_lost_password;
     SettingUnequal: settings::start_all_with_the_same_value,
         memory::start_all_with_the_same_limits;
     KeysHidden: settings::start_all_with_enough_databases;
