@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 use std::fmt;
 use std::fs::{self, File};
+use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::{Command, ExitStatus, Stdio};
 
 use nodesync::tools::signal_child;
 use rustix::process::Signal;
@@ -160,13 +161,15 @@ impl Machine {
     pub fn stop(&mut self) {
         self.assert_runs();
         self.signal(Signal::TERM);
-        self.expect_exit(0);
+        let status = self.wait_for_end();
+        // A process that has only just been spawned has no handler yet, and has written nothing.
+        let is_unhandled = status.signal() == Some(Signal::TERM.as_raw());
+        assert!(status.success() || is_unhandled, "{self} has stopped with {status}");
     }
 
-    pub fn expect_exit(&mut self, code: i32) {
+    pub fn wait_for_end(&mut self) -> ExitStatus {
         let mut process = self.process.take().expect("the node runs");
-        let status = eventually(&format!("{self} ends"), SOON, || process.0.try_wait().unwrap());
-        assert_eq!(status.code(), Some(code), "the exit code of {self}");
+        eventually(&format!("{self} ends"), SOON, || process.0.try_wait().unwrap())
     }
 }
 

@@ -48,29 +48,38 @@ const RELEASE: &str = "d8c64a0a";
 const SHORT: usize = 7;
 const LONG: usize = 30;
 
-/// Sets up a cluster, and follows this many recipes.
-fn live(seed: u64, length: usize, allowed: &[Recipe]) {
+/// Sets up a cluster, and follows this many recipes. Returns their names.
+fn live(seed: u64, length: usize, allowed: &[Recipe]) -> String {
     let _shared = shared();
     let may_upgrade = allowed.contains(&Recipe::Upgrade);
     let mut operator =
         Operator::set_up(seed, || may_upgrade.then(|| released_program::of(RELEASE))?);
     checks::after_recipe(&mut operator);
-    for _ in 0..length {
-        let Some(recipe) = Recipe::draw(&mut operator, allowed) else { break };
+    let mut names = Vec::new();
+    while names.len() < length
+        && let Some(recipe) = Recipe::draw(&mut operator, allowed)
+    {
         recipe.follow(&mut operator);
         checks::after_recipe(&mut operator);
+        names.push(recipe.name());
     }
     checks::at_the_end(&mut operator);
+    names.join(" ")
 }
 
+/// A change of the recipes may give a seed another course. Then choose one that is as eventful.
 #[test]
 fn a_short_life_that_begins_with_the_last_release() {
-    live(1, SHORT, Recipe::ALL);
+    if released_program::of(RELEASE).is_some() {
+        let course = "upgrade replace replace password restore remove add";
+        assert_eq!(live(17, SHORT, Recipe::ALL), course);
+    }
 }
 
 #[test]
 fn a_short_life_with_two_groups() {
-    live(2, SHORT, Recipe::ALL);
+    let course = "undo restore add add-group add remove-group restore";
+    assert_eq!(live(1_903_874_382, SHORT, Recipe::ALL), course);
 }
 
 #[test]
@@ -82,7 +91,8 @@ fn fresh_lives() {
         Err(_) => Recipe::ALL.to_vec(),
     };
     if let Some(seed) = number("NODESYNC_LIFE_SEED") {
-        return live(seed, LONG, &allowed);
+        live(seed, LONG, &allowed);
+        return;
     }
     let end = Instant::now() + Duration::from_secs(number("NODESYNC_LIFE_SECONDS").unwrap_or(60));
     while Instant::now() < end {

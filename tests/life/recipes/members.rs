@@ -93,7 +93,7 @@ pub fn remove(operator: &mut Operator) {
     operator.note(format!("  {machine} leaves"));
     let asked = asked - usize::from(asked > at);
     operator.run_once_at(asked, &format!("member remove {}", machine.id), "is no member");
-    machine.expect_exit(REMOVED);
+    assert_eq!(machine.wait_for_end().code(), Some(REMOVED), "the exit code of {machine}");
     update_peers(operator, machine.group);
 }
 

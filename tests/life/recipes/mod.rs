@@ -49,8 +49,12 @@ recipes! {
 }
 
 impl Recipe {
+    pub fn name(self) -> &'static str {
+        self.row().0
+    }
+
     pub fn named(name: &str) -> Recipe {
-        let names = Vec::from_iter(Recipe::ALL.iter().map(|recipe| recipe.row().0));
+        let names = Vec::from_iter(Recipe::ALL.iter().map(|recipe| recipe.name()));
         let position = names.iter().position(|known| *known == name);
         Recipe::ALL[position.unwrap_or_else(|| panic!("{name} is none of {names:?}"))]
     }
