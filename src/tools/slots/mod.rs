@@ -132,6 +132,9 @@ fn act(args: &SlotsArgs) -> Result<String, ToolError> {
             Ok("no slots move any more; those that have moved stay where they are\n".into())
         }
         Action::Accept => {
+            // A group that has just been restored logs its empty slots once it has a feature level,
+            // and that entry may follow the first acceptance. None is proposed after it.
+            nodes.call(&["SLOTS", "ACCEPT"])?;
             nodes.call(&["SLOTS", "ACCEPT"])?;
             Ok("slots that came back empty are no longer reported\n".into())
         }
