@@ -77,6 +77,8 @@ pub struct Arguments<'a> {
     pub keys: [&'a str; 2],
     /// The text that names the request in lists and in messages.
     pub mark: &'a str,
+    /// The key of a probe. A restore may bring back one that an earlier workload has set.
+    pub probe: &'a str,
     pub channel: &'a str,
     pub database: &'a str,
     /// The database that a transaction selects.
@@ -134,7 +136,7 @@ impl Kind {
 
     /// The words of its commands.
     pub fn commands(self, arguments: Arguments<'_>) -> Vec<Vec<&str>> {
-        let Arguments { keys: [key, other], mark, channel, database, selected } = arguments;
+        let Arguments { keys: [key, other], mark, probe, channel, database, selected } = arguments;
         let (append, publish) = (vec!["APPEND", key, mark], vec!["PUBLISH", channel, mark]);
         let rewrite = vec!["EVAL", REWRITE, "1", key, mark];
         let multi = |first, second| vec![vec!["MULTI"], first, second, vec!["EXEC"]];
@@ -146,7 +148,7 @@ impl Kind {
             Kind::MultiSelect => return multi(append, vec!["SELECT", selected]),
             Kind::MultiScriptSelect => return multi(rewrite, vec!["SELECT", selected]),
             Kind::Probe => {
-                let (set, delete) = (vec!["SET", mark, "1"], || vec!["DEL", mark]);
+                let (set, delete) = (vec!["SET", probe, "1"], || vec!["DEL", probe]);
                 return vec![
                     set,
                     vec!["SELECT", selected],

@@ -228,9 +228,11 @@ impl Pipelines {
         }
         let ([key, other], mark) = (keys.map(|key| self.name(key)), mark_of(id));
         let (channel, database) = (self.channel(client), self.setting.database.to_string());
+        let probe = format!("{}{mark}", self.setting.prefix);
         let commands = kind.commands(Arguments {
             keys: [&key, &other],
             mark: &mark,
+            probe: &probe,
             channel: &channel,
             database: &database,
             selected: if self.setting.probes_databases && database == "0" { "1" } else { "0" },
