@@ -76,6 +76,8 @@ install -m 644 monday.backup "$RECIPES/machine1"
 prints 'start node 1 ' on 1 recipe recovery 'sudo -u nodesync'
 for machine in 1 2 3; do on $machine systemctl enable --now nodesync; done
 has greeting hello 10.0.0.3:5000
+# The next recipe may ask any node, and one that still loads its users refuses it.
+healthy 3
 
 recipe three-machines 'certificate prometheus'
 eventually prints '^nodesync_leader_id' curl --silent --noproxy '*' --cacert ca.crt --cert prometheus.crt \
