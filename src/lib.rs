@@ -115,7 +115,7 @@ pub use nodesync_client::tls;
 #[cfg(feature = "server")]
 #[doc(hidden)]
 pub use {
-    nodesync_base::{clock, codec, platform, rng, types, values},
+    nodesync_base::{allocations, clock, codec, platform, rng, types, values},
     nodesync_commands::{self as commands, rdb},
     nodesync_node::health,
     nodesync_protocol::{self as protocol, psync},

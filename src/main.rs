@@ -14,8 +14,11 @@ use std::sync::atomic::{AtomicU32, Ordering};
 
 use anstream::{AutoStream, ColorChoice};
 use command_line::{Command, Wish};
+use mimalloc::MiMalloc;
 use nix::sys::signal::{SigSet, Signal};
 use nodesync::admin::{checked_config, preload};
+#[cfg(debug_assertions)]
+use nodesync::allocations::CountingAllocator;
 use nodesync::config::{
     KEPT_SETTINGS, NodeArgs, STANDARD_INPUT, Switch, is_redis_server, standard_input,
     unknown_variables,
@@ -29,8 +32,13 @@ use nodesync::stdio::{self, complain};
 // pages of a compacted log back. Beside glibc's allocator a push or a pop costs a leader a fifth to
 // a third less time, and small keys take a quarter less memory. Huge pages are off: they saved some
 // 5 % of the time, and took 30 to 60 % more memory. Its price is some 90 KB for each thread.
+#[cfg(not(debug_assertions))]
 #[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+static ALLOCATOR: MiMalloc = MiMalloc;
+
+#[cfg(debug_assertions)]
+#[global_allocator]
+static ALLOCATOR: CountingAllocator<MiMalloc> = CountingAllocator(MiMalloc);
 
 /// The number of signals that have asked the node to stop.
 static SIGNALS: AtomicU32 = AtomicU32::new(0);

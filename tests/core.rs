@@ -1,6 +1,8 @@
 //! Tests of the pure parts, which need no process, thread or file: the replica and the client
 //! sessions.
 
+#[path = "common/allocator.rs"]
+mod allocator;
 #[path = "core/client_api.rs"]
 mod client_api;
 #[path = "core/delegation.rs"]

@@ -26,6 +26,8 @@
 
 #[path = "inputs/acl_file.rs"]
 mod acl_file;
+#[path = "common/allocator.rs"]
+mod allocator;
 #[path = "inputs/certificate.rs"]
 mod certificate;
 #[path = "inputs/commands.rs"]

@@ -1,6 +1,8 @@
 //! Nodes within the test process, by the library's public interface: a stopped node gives back
 //! every thread and descriptor that it took.
 
+#[path = "common/allocator.rs"]
+mod allocator;
 mod common;
 #[path = "released/embedding.rs"]
 mod released_embedding;

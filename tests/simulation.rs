@@ -11,6 +11,8 @@
 //! `tests/mutant_seeds.md` hints at a seed for each mutant; `UPDATE_GOLDENFILES=1` writes the
 //! hints that a search has found.
 
+#[path = "common/allocator.rs"]
+mod allocator;
 #[path = "common/mutant_table.rs"]
 mod mutant_table;
 

@@ -29,12 +29,13 @@ const COLUMNS_MAX: usize = 100;
 /// A module below `src`, and all the other modules of its crate that it may use. The manifests
 /// order the crates.
 const LAYERS: &[(&str, &str)] = &[
+    ("base/allocations", ""),
     ("base/clock", ""),
     ("base/codec", ""),
     ("base/platform", ""),
     ("base/rng", ""),
     ("base/values", "codec rng"),
-    ("base/types", "clock codec rng values"),
+    ("base/types", "allocations clock codec rng values"),
     ("client/tls", ""),
     ("commands/rdb", ""),
     ("node/config", "version"),

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use nodesync::allocations;
 use nodesync::commands::Cost;
 use nodesync::protocol::Limits;
 use nodesync::types::{Consistency, WorkingMemory};
@@ -81,12 +82,12 @@ impl Bench {
         store.counters.take_work();
         self.driven.node.store.borrow_mut().stated = Some(Cost::default());
         let before = steps::counted();
-        let memory = allocation_counter::measure(|| self.serve(&bytes));
+        let memory = allocations::measure(|| self.serve(&bytes));
         let steps = steps::counted() - before;
         let stated = self.driven.node.store.borrow_mut().stated.take().unwrap_or_default();
         self.check(&measured)?;
         Ok(Measured {
-            counts: Counts { steps, allocated: memory.bytes_total, held: memory.bytes_max },
+            counts: Counts { steps, allocated: memory.total, held: memory.peak },
             stated,
             effort: store.counters.take_work(),
             growth: store.stats().memory().cast_signed() - size.cast_signed(),

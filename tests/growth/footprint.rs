@@ -1,6 +1,7 @@
 //! The memory of a sorted set with long members. Redis has each member once, and some 100 bytes
 //! beside it.
 
+use nodesync::allocations;
 use nodesync::rng::Rng;
 use nodesync::values::{Collection, Kind, Score};
 
@@ -9,7 +10,7 @@ const COUNT: usize = 3_000;
 /// The bytes that a collection holds for each of its members, beside the member's own.
 fn overhead(member_len: usize, make: impl FnOnce() -> Collection) -> usize {
     let mut made = None;
-    let held = allocation_counter::measure(|| made = Some(make())).bytes_current;
+    let held = allocations::measure(|| made = Some(make())).retained;
     assert_eq!(made.map(|set| set.as_ref().count()), Some(COUNT));
     usize::try_from(held).unwrap() / COUNT - member_len
 }

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use nodesync::allocations;
 use nodesync::search::{Budget, Definition, Index};
 use nodesync::types::{Consumer, Record, UnixTime, Version, WorkingMemory};
 use nodesync::values::Object;
@@ -24,14 +25,14 @@ fn check(field: &str, text: &str) {
         let memory = Arc::<WorkingMemory>::default();
         memory.set_max(bytes_max);
         let budget = &mut Budget::unlimited().backed_by(memory.empty(Consumer::Index));
-        let counts = allocation_counter::measure(|| {
+        let counts = allocations::measure(|| {
             assert_eq!(
                 index.try_put(&record, UnixTime(1), budget).is_ok(),
                 documents > 0,
                 "{field}"
             );
         });
-        let (held, reserved) = (counts.bytes_max as usize, memory.peak());
+        let (held, reserved) = (counts.peak as usize, memory.peak());
         assert!(held <= reserved + SLACK_BYTES, "{field}: {held} bytes, {reserved} reserved");
         assert_eq!(index.records().count(), documents, "{field}");
     }

@@ -11,6 +11,9 @@
 // Only a build with debug assertions counts steps.
 #![cfg(debug_assertions)]
 
+mod allocations;
+#[path = "../common/allocator.rs"]
+mod allocator;
 mod bench;
 mod costs;
 #[expect(dead_code, reason = "the tests of the protocols use all of it")]

@@ -1,6 +1,7 @@
 //! Values that are read from a stream: the ends of its pieces make no difference, and reading takes
 //! little memory beside the value, also where short elements make that hardest.
 
+use nodesync::allocations;
 use nodesync::codec::{Malformed, StreamReader, pieces};
 use nodesync::rdb::{Family, payload};
 use nodesync::types::{Record, Version};
@@ -49,8 +50,8 @@ fn reading_holds_neither_the_encoding_nor_a_list_of_all_entries() {
     for object in objects(&names) {
         let (object_type, bytes, mut copy) =
             (object.as_ref().object_type(), encoded(&object), None);
-        let memory = allocation_counter::measure(|| copy = read(object_type, &bytes, 4_096).ok());
-        let beside = memory.bytes_max - memory.bytes_current.cast_unsigned();
+        let memory = allocations::measure(|| copy = read(object_type, &bytes, 4_096).ok());
+        let beside = memory.peak - memory.retained.cast_unsigned();
         assert!(copy == Some(object) && beside < 1_600_000, "{object_type:?}: {beside}");
     }
 }
@@ -67,14 +68,14 @@ fn an_encoder_holds_neither_its_encoding_nor_a_long_element() {
         let dumped = payload::dump(&value, Family::Redis).to_vec();
         let encoders = [record.encoder(), payload::encoder(value.into(), Family::Redis)];
         for (mut encoder, bytes) in encoders.into_iter().zip([stored, dumped]) {
-            let memory = allocation_counter::measure(|| {
+            let memory = allocations::measure(|| {
                 for expected in bytes.chunks(1_000) {
                     let mut window = Vec::new();
                     encoder.fill(&mut window, 1_000);
                     assert_eq!(window, expected);
                 }
             });
-            assert!(encoder.skip(1) == 0 && memory.bytes_max < 400_000, "{memory:?}");
+            assert!(encoder.skip(1) == 0 && memory.peak < 400_000, "{memory:?}");
         }
     }
 }

@@ -2,10 +2,12 @@
 //! prints the invariant that the run breaks, if any.
 
 use clap::Parser;
+use mimalloc::MiMalloc;
+use nodesync_base::allocations::CountingAllocator;
 use nodesync_sim::{Features, Options, Scenario, TraceDetail, run};
 
 #[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+static ALLOCATOR: CountingAllocator<MiMalloc> = CountingAllocator(MiMalloc);
 
 #[derive(Parser)]
 struct Args {

@@ -1,5 +1,6 @@
 //! Files and payloads that are built byte by byte, with the values that they stand for.
 
+use nodesync::allocations;
 use nodesync::rdb::{Content, Decoder, Error, Family, Item, Reason, payload};
 use nodesync::values::{Kind, Score};
 
@@ -364,7 +365,7 @@ fn a_changed_or_missing_byte_is_noticed() {
 
 /// The most bytes that `read` holds at once.
 fn held_by(read: impl FnOnce()) -> u64 {
-    allocation_counter::measure(read).bytes_max
+    allocations::measure(read).peak
 }
 
 #[test]

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use super::WorkingMemory;
+use super::accounts::Holding;
 use super::consumer::Consumer;
 use super::queue::Shortage;
 use super::reserved::Reserved;
@@ -36,8 +37,7 @@ impl WorkingMemory {
         let free = self.measure_for(bytes_max);
         let (accounts, old) = (self.accounts.lock(), reserved.holding);
         let is_alone = self.is_alone(old.bytes);
-        reserved.holding =
-            old.with_unallocated(self.capacity(&accounts, old, free).now.min(bytes_max));
+        reserved.hold(old.with_unallocated(self.capacity(&accounts, old, free).now.min(bytes_max)));
         self.replace(accounts, &[old], reserved.holding);
         is_alone
     }
@@ -61,7 +61,7 @@ impl WorkingMemory {
         if wanted > self.max().saturating_sub(accounts.used) {
             return Err(self.shortage(wanted));
         }
-        reserved.holding.bytes = bytes;
+        reserved.hold(Holding { bytes, ..reserved.holding });
         self.replace(accounts, &[], reserved.holding);
         Ok(reserved)
     }

@@ -57,7 +57,7 @@ impl WorkingMemory {
         }
         match verdict {
             Ok(()) => {
-                reserved.holding = Holding { consumer, bytes, unallocated: bytes };
+                reserved.hold(Holding { consumer, bytes, unallocated: bytes });
                 self.replace(accounts, &[], reserved.holding);
             }
             // Under the lock of the verdict, so that no release is missed.

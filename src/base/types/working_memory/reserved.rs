@@ -7,6 +7,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use super::accounts::{Holding, STEP_BYTES};
 use super::consumer::Consumer;
 use super::{Available, NoMemory, WorkingMemory};
+use crate::allocations;
 
 /// Bytes of a pool, until it is dropped. The default belongs to no pool, and grows freely.
 ///
@@ -70,7 +71,7 @@ impl Reserved {
                     return verdict;
                 }
                 memory.replace(accounts, &[old], new);
-                self.holding = new;
+                self.hold(new);
             }
             _ => self.set(new),
         }
@@ -114,7 +115,7 @@ impl Reserved {
         if self.memory.is_none() {
             mem::swap(self, &mut other);
         }
-        let (own, added) = (self.holding, mem::take(&mut other.holding));
+        let (own, added) = (self.holding, other.hold(Holding::default()));
         let sum = Holding {
             bytes: own.bytes + added.bytes,
             unallocated: own.unallocated + added.unallocated,
@@ -123,15 +124,23 @@ impl Reserved {
         match &other.memory {
             Some(memory) if added.bytes >= STEP_BYTES => {
                 memory.replace(memory.accounts.lock(), &[own, added], sum);
-                self.holding = sum;
+                self.hold(sum);
             }
             _ => self.set(sum),
         }
     }
 
+    /// Replaces its holding, and returns the former one. It does not tell the pool.
+    #[inline]
+    pub(super) fn hold(&mut self, new: Holding) -> Holding {
+        allocations::release(self.holding.bytes as u64);
+        allocations::admit(new.bytes as u64);
+        mem::replace(&mut self.holding, new)
+    }
+
     #[inline]
     fn set(&mut self, new: Holding) {
-        let old = mem::replace(&mut self.holding, new);
+        let old = self.hold(new);
         if let Some(memory) = &self.memory
             && new.counted() != old.counted()
             && old.bytes.max(new.bytes) >= STEP_BYTES
