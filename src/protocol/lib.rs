@@ -147,5 +147,6 @@ pub use server::shard::{Condition, Shard, ShardNode, ShardQuestion, Topology};
 pub use session::remote::Rendering;
 pub use session::work::Work;
 pub use session::{
-    DecodingWait, LONG_BATCH_BYTES, LaunchedRun, Responder, Session, Upload, ValueSize,
+    DecodingWait, LONG_BATCH_BYTES, LaunchedRun, ParkedSession, Responder, Session, Upload,
+    ValueSize,
 };

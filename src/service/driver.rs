@@ -35,14 +35,18 @@
 //! | `psync` | the wait that serves a replica of Redis until its connection ends |
 //! | `admission` | work that may not begin yet |
 //! | `routing`, `retrying` | between a wait and the log: other groups, and refused commands |
+//! | `parked` | a small form of a driver that is blocked on keys |
+//! | `checks` | in tests: the real memory of requests and of the connection |
 //! | `context` | what all waits share |
 
 mod admission;
+mod checks;
 mod cold_window;
 mod context;
 mod events;
 mod exchange;
 mod lookahead;
+mod parked;
 mod pipeline;
 mod popping;
 mod psync;
@@ -68,6 +72,7 @@ use nodesync_store::Store;
 
 use self::context::{Polled, RunContext, layout_revision};
 use self::lookahead::Lookahead;
+pub use self::parked::ParkedDriver;
 use self::pipeline::{Pipeline, RunState, SentAs};
 use self::reading::ReadWait;
 use self::retrying::{Retry, is_sent_back};
@@ -161,7 +166,7 @@ impl SessionDriver {
     /// Does all work that needs no waiting, then returns what the client needs next. The client has
     /// one request at a time.
     pub fn next(&mut self, view: &impl NodeView) -> Next {
-        match self.serve_oldest(view) {
+        match self.checked(|driver| driver.serve_oldest(view)) {
             Some(next) => next,
             // The job has time-outs of its own, so this time only has to be far.
             None if self.pipeline.oldest_job().is_some() => {
@@ -183,14 +188,14 @@ impl SessionDriver {
         coalescer: &dyn Fn() -> C,
         client: LoopClient,
     ) -> Next {
-        match self.serve_oldest(view) {
+        self.checked(|driver| match driver.serve_oldest(view) {
             Some(next) => next,
-            None if self.has_later_requests() && self.pipeline.is_open() => {
-                let SessionDriver { cx, pipeline, waiting, .. } = self;
+            None if driver.has_later_requests() && driver.pipeline.is_open() => {
+                let SessionDriver { cx, pipeline, waiting, .. } = driver;
                 Lookahead { cx, pipeline, waiting, coalescer, client }.send(view)
             }
             None => Next::Read,
-        }
+        })
     }
 
     /// Describes the latest [`Next::Ask`] of this client to its coalescer.
@@ -211,7 +216,7 @@ impl SessionDriver {
         answer: ClientAnswer<'_>,
     ) {
         if self.pipeline.end_oldest(tag, &answer) {
-            let polled = self.take(view, answer);
+            let polled = self.checked(|driver| driver.take(view, answer));
             // This can only be a yield, and other clients have had their turns during the wait.
             _ = self.follow(view, polled);
         } else {
@@ -634,7 +639,7 @@ impl SessionDriver {
         self.cx.session.input_len()
     }
 
-    /// The incomplete request, if it needs more than one read and has no working memory.
+    /// The incomplete request, unless it has working memory.
     pub fn upload(&self) -> Option<Upload> {
         self.cx.session.upload()
     }
@@ -642,6 +647,11 @@ impl SessionDriver {
     /// Frees the spare capacity of a client that has all its replies.
     pub fn trim_buffers(&mut self) {
         self.cx.session.trim_buffers();
+    }
+
+    /// Frees all spare capacity of a client that the node lets wait.
+    pub fn fit_buffers(&mut self) {
+        self.cx.session.fit_buffers();
     }
 
     /// Frees the received bytes of a client that is closed once its request is answered.
@@ -685,9 +695,9 @@ impl SessionDriver {
             || profile.takes_role_reminders()
     }
 
-    /// Ends all subscriptions, because the client leaves.
-    pub fn end_listening(&mut self) -> Listening {
-        self.cx.session.conn_mut().end_listening()
+    /// The change of the node's tables that ends all subscriptions, because the client leaves.
+    pub fn last_listening(&self) -> Listening {
+        self.cx.session.conn().last_listening()
     }
 
     /// Hands the working memory of the unwritten replies to the front end.

@@ -70,6 +70,7 @@ mod commit_delay;
 mod completion;
 mod declarer;
 mod driver;
+mod error_counts;
 mod evictor;
 mod feed;
 mod follow;
@@ -112,7 +113,8 @@ pub use completion::{
     own_request,
 };
 pub use declarer::{ClusterView, Declarer, PendingDeclaration};
-pub use driver::{InFlight, Next, SessionDriver, wrong_password_delay};
+pub use driver::{InFlight, Next, ParkedDriver, SessionDriver, wrong_password_delay};
+pub use error_counts::ErrorCounts;
 pub use evictor::Evictor;
 pub use feed::{
     Compacted, Feed, Followed, Following, Page, RedisReplicas, ReplicaLink, ReplicaNews,

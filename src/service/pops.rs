@@ -35,7 +35,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use nodesync_base::clock::Now;
 use nodesync_base::types::{
-    Awaited, Failure, Key, NodeId, Outcome, QueuePlace, UnixTime, Unserved,
+    Awaited, CompactMap, Failure, Key, NodeId, Outcome, QueuePlace, UnixTime, Unserved, tree_bytes,
 };
 use nodesync_base::values::cold;
 use nodesync_commands::Command;
@@ -147,7 +147,7 @@ struct BlockedClient<L> {
     way: L,
     pop: Arc<BlockingPop>,
     /// Set once the client is served or denied. Then it is in no queue any more.
-    end: Option<PopState>,
+    end: Option<Box<PopState>>,
     since: Now,
     /// The request that has its pop.
     request: Option<Ticket>,
@@ -339,7 +339,7 @@ impl<L> WaitingPops<L> {
     /// For each node of another group in a queue of this key, the waiting clients of this group
     /// that come before it.
     pub fn rivals_of_callers(&self, key: &Key, queue: u32) -> Vec<u64> {
-        let mut clients = self.queues.by_key().get(key).into_iter().flatten();
+        let mut clients = self.queues.clients_of(key);
         let own_waits = clients.any(|((_, id), awaited)| {
             let client = &self.clients[id];
             client.request.is_none() && !client.pop.only_reads() && awaited.queue(key) == queue
@@ -533,7 +533,8 @@ impl<L> WaitingPops<L> {
         let Some(queue) = self.queues.by_key().get(&key) else { return };
         // A stub knows the length of a list or a sorted set, and readers of a stream come first.
         let of_streams = queue.iter().take_while(|((is_pop, _), _)| !is_pop);
-        let mut wanted: Vec<Awaited> = of_streams.clone().map(|(_, it)| it.clone()).collect();
+        let (readers, mut wanted): (Vec<BlockedId>, Vec<Awaited>) =
+            of_streams.map(|((_, id), it)| (*id, it.clone())).unzip();
         wanted.dedup();
         let counted = match self.cold_counts.iter().position(|it| it.key == key) {
             Some(at) if !self.cold_counts[at].result.is_ready() => return,
@@ -557,7 +558,7 @@ impl<L> WaitingPops<L> {
             }
             // Each client tries by itself, and gets the error unless the key is repaired.
             Some(Err(_)) => {
-                let ids = of_streams.map(|((_, id), _)| *id);
+                let ids = readers.into_iter();
                 chosen.denied.extend(ids.filter(|id| self.clients[id].request.is_none()));
             }
             None => {
@@ -571,7 +572,7 @@ impl<L> WaitingPops<L> {
     /// What the clients that can take an element wait for at a key.
     fn wants_at(&self, now: Now, key: &Key) -> Wants {
         let mut wants = BTreeMap::new();
-        for ((_, id), awaited) in self.queues.by_key().get(key).into_iter().flatten() {
+        for ((_, id), awaited) in self.queues.clients_of(key) {
             if !wants.contains_key(awaited) && self.clients[id].is_ready(now) {
                 wants.insert(awaited.clone(), self.clients[id].since);
             }
@@ -705,7 +706,7 @@ impl<L> WaitingPops<L> {
         mut to_show: BTreeMap<Awaited, usize>,
         chosen: &mut Chosen,
     ) {
-        for ((_, id), awaited) in self.queues.by_key().get(key).into_iter().flatten() {
+        for ((_, id), awaited) in self.queues.clients_of(key) {
             if to_show.is_empty() {
                 return;
             }
@@ -724,7 +725,7 @@ impl<L> WaitingPops<L> {
     /// Ends the wait of a client without a pop.
     fn settle(&mut self, id: BlockedId, end: PopState) {
         let Some(client) = self.clients.get_mut(&id) else { return };
-        (client.end, client.must_ask) = (Some(end), false);
+        (client.end, client.must_ask) = (Some(Box::new(end)), false);
         let pop = Arc::clone(&client.pop);
         self.settled.push(id);
         self.leave_queues(id, &pop);
@@ -807,7 +808,7 @@ impl<L> WaitingPops<L> {
                         self.pop_at = now + RETRY_AFTER;
                     }
                 }
-                popped => client.end = Some(PopState::Popped(popped)),
+                popped => client.end = Some(Box::new(PopState::Popped(popped))),
             }
             if client.end.is_some() || client.is_over {
                 served.woken.push(client.way.clone());
@@ -836,8 +837,8 @@ impl<L> WaitingPops<L> {
         if pop.only_reads() || !self.clients.get(&id).is_some_and(|client| client.must_ask) {
             return id;
         }
-        let queue = pop.keys.first().and_then(|key| self.queues.by_key().get(key));
-        let waiting = queue.into_iter().flatten().map(|((_, other), _)| *other);
+        let Some(key) = pop.keys.first() else { return id };
+        let waiting = self.queues.clients_of(key).map(|((_, other), _)| *other);
         let earlier = waiting.take_while(|other| *other < id).find(|other| {
             let client = &self.clients[other];
             client.request.is_none()
@@ -899,7 +900,7 @@ impl<L> WaitingPops<L> {
         let Some(client) = self.clients.get_mut(&id) else { return PopState::Nothing };
         if let Some(end) = client.end.take() {
             self.clients.remove(&id);
-            return end;
+            return *end;
         }
         client.is_over = is_over;
         if client.request == Some(BATCH) {
@@ -919,7 +920,7 @@ impl<L> WaitingPops<L> {
     /// [`WaitingPops::answered`].
     pub fn leave(&mut self, id: BlockedId) {
         if let Some(BlockedClient { pop, end, .. }) = self.clients.remove(&id) {
-            match end {
+            match end.map(|end| *end) {
                 Some(PopState::Popped(Ok(outcome))) => {
                     self.returns.extend(put_back(&pop, &outcome))
                 }
@@ -928,6 +929,13 @@ impl<L> WaitingPops<L> {
             }
         }
     }
+}
+
+/// The memory of a blocked client in the table, as if it were alone in the queue of each key.
+pub(crate) fn blocked_bytes(pop: &BlockingPop) -> usize {
+    let queue = tree_bytes::<(Key, CompactMap<Position, Awaited>)>(1);
+    let place = queue + size_of::<(Position, Awaited)>();
+    tree_bytes::<(BlockedId, BlockedClient<usize>)>(1) + pop.keys.len() * place
 }
 
 fn position(id: BlockedId, awaited: &Awaited) -> Position {

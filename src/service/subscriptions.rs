@@ -8,9 +8,12 @@
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
+use nodesync_base::allocations::Retained;
 use nodesync_base::types::glob::{Glob, Place};
 use nodesync_base::types::patterns::Patterns;
-use nodesync_base::types::{NodeId, Publication, Relayed, TopicKind, Value};
+use nodesync_base::types::{
+    CompactMap, NodeId, Publication, Relayed, TopicKind, Value, tree_bytes,
+};
 use nodesync_protocol::{Listening, Push, Reply};
 
 use super::forwarded::SubscribersQuery;
@@ -20,50 +23,123 @@ use super::forwarded::SubscribersQuery;
 /// steps.
 const MATCH_STEPS_MAX: u64 = 1 << 18;
 
+/// The table may exceed its count by this much: the first node of each tree is nearly empty.
+const UNCOUNTED_BYTES_MAX: usize = 4 << 10;
+
 /// The listeners of one topic, by client. `L` is the way to a client.
-pub type Listeners<L> = BTreeMap<u64, L>;
+pub type Listeners<L> = CompactMap<u64, L>;
+
+type Channels<L> = BTreeMap<Box<[u8]>, Listeners<L>>;
 
 /// The topics of a node's clients. `L` is the way to a client.
 #[derive(Debug)]
 pub struct Subscriptions<L> {
-    channels: BTreeMap<Value, Listeners<L>>,
-    shard: BTreeMap<Value, Listeners<L>>,
+    tables: Tables<L>,
+    retained: Retained,
+}
+
+#[derive(Debug)]
+struct Tables<L> {
+    channels: Channels<L>,
+    shard: Channels<L>,
     patterns: Patterns<Listeners<L>>,
     monitors: Listeners<L>,
+    /// The memory of the channels, and of the listeners of all topics.
+    bytes: usize,
 }
 
 impl<L> Default for Subscriptions<L> {
     fn default() -> Subscriptions<L> {
         let (channels, shard, patterns, monitors) = Default::default();
-        Subscriptions { channels, shard, patterns, monitors }
+        let tables = Tables { channels, shard, patterns, monitors, bytes: 0 };
+        Subscriptions { tables, retained: Retained::default() }
     }
 }
 
-impl<L: Clone> Subscriptions<L> {
-    /// Changes the subscriptions of a client. `listener` is the way to it.
-    pub fn change(&mut self, client: u64, listener: &L, listening: &Listening) {
-        for (kind, name) in &listening.topics {
-            match (kind, listening.begins) {
-                (TopicKind::Pattern, true) => {
-                    let listeners = self.patterns.get_or_add(name, Listeners::new);
-                    listeners.insert(client, listener.clone());
+impl<L> Tables<L> {
+    /// Adds a listener. False if it was there already.
+    fn add(&mut self, kind: TopicKind, name: &[u8], client: u64, listener: L) -> bool {
+        let listeners = match kind {
+            TopicKind::Pattern => self.patterns.get_or_add(name, Listeners::default),
+            TopicKind::Commands => &mut self.monitors,
+            TopicKind::Channel | TopicKind::Shard => {
+                let channels =
+                    if kind == TopicKind::Shard { &mut self.shard } else { &mut self.channels };
+                channels.entry(name.into()).or_insert_with(|| {
+                    self.bytes += channel_bytes::<L>(name);
+                    Listeners::default()
+                })
+            }
+        };
+        self.bytes -= listeners.own_bytes();
+        let is_new = listeners.insert(client, listener).is_none();
+        self.bytes += listeners.own_bytes();
+        is_new
+    }
+
+    /// Removes a listener, and with the last one its topic. False if it was not there.
+    fn remove(&mut self, kind: TopicKind, name: &[u8], client: u64) -> bool {
+        let channels = if kind == TopicKind::Shard { &mut self.shard } else { &mut self.channels };
+        let listeners = match kind {
+            TopicKind::Pattern => self.patterns.get_mut(name),
+            TopicKind::Commands => Some(&mut self.monitors),
+            TopicKind::Channel | TopicKind::Shard => channels.get_mut(name),
+        };
+        let Some(listeners) = listeners else { return false };
+        self.bytes -= listeners.own_bytes();
+        let was_there = listeners.remove(&client).is_some();
+        self.bytes += listeners.own_bytes();
+        if listeners.is_empty() {
+            match kind {
+                TopicKind::Pattern => self.patterns.remove(name),
+                TopicKind::Commands => {}
+                TopicKind::Channel | TopicKind::Shard => {
+                    channels.remove(name);
+                    self.bytes -= channel_bytes::<L>(name);
                 }
-                (TopicKind::Pattern, false) => {
-                    let Some(listeners) = self.patterns.get_mut(name) else { continue };
-                    listeners.remove(&client);
-                    if listeners.is_empty() {
-                        self.patterns.remove(name);
-                    }
-                }
-                (TopicKind::Commands, true) => _ = self.monitors.insert(client, listener.clone()),
-                (TopicKind::Commands, false) => _ = self.monitors.remove(&client),
-                (_, true) => {
-                    let listeners = self.channels_mut(*kind).entry(name.clone()).or_default();
-                    listeners.insert(client, listener.clone());
-                }
-                (_, false) => leave(self.channels_mut(*kind), name, client),
             }
         }
+        was_there
+    }
+}
+
+/// The memory of a channel without its listeners.
+fn channel_bytes<L>(name: &[u8]) -> usize {
+    tree_bytes::<(Box<[u8]>, Listeners<L>)>(1) + name.len()
+}
+
+/// The memory of a topic with one listener.
+fn topic_bytes<L>(kind: TopicKind, name: &[u8]) -> usize {
+    size_of::<(u64, L)>()
+        + match kind {
+            TopicKind::Pattern => Patterns::<Listeners<L>>::bytes_of(name),
+            TopicKind::Commands => 0,
+            TopicKind::Channel | TopicKind::Shard => channel_bytes::<L>(name),
+        }
+}
+
+impl<L: Clone> Subscriptions<L> {
+    /// Changes the subscriptions of a client. `listener` is the way to it. Returns the memory that
+    /// the added or removed ones take if no other client shares their topics.
+    pub fn change(&mut self, client: u64, listener: &L, listening: &Listening) -> usize {
+        let mut bytes = 0;
+        self.retained.follow(|| {
+            for &(kind, ref name) in &listening.topics {
+                let has_changed = if listening.begins {
+                    self.tables.add(kind, name, client, listener.clone())
+                } else {
+                    self.tables.remove(kind, name, client)
+                };
+                bytes += if has_changed { topic_bytes::<L>(kind, name) } else { 0 };
+            }
+        });
+        self.retained.check(self.own_bytes(), UNCOUNTED_BYTES_MAX, "the table of subscriptions");
+        bytes
+    }
+
+    /// The memory of the table.
+    pub fn own_bytes(&self) -> usize {
+        self.tables.bytes + self.tables.patterns.own_bytes()
     }
 
     /// Calls `tell` for each matching topic, with the message and its listeners. Returns the number
@@ -75,13 +151,10 @@ impl<L: Clone> Subscriptions<L> {
         mut tell: impl FnMut(Push, &Listeners<L>),
     ) -> usize {
         let Publication { is_sharded, channel, message } = publication;
-        let (kind, word) = match is_sharded {
-            true => (TopicKind::Shard, "smessage"),
-            false => (TopicKind::Channel, "message"),
-        };
+        let word = if *is_sharded { "smessage" } else { "message" };
         let [channel_item, message_item] = [channel, message].map(|item| Reply::Bulk(item.clone()));
         let mut count = 0;
-        if let Some(listeners) = self.channels(kind).get(channel) {
+        if let Some(listeners) = self.channels(*is_sharded).get(&**channel) {
             let items = vec![Reply::text(word), channel_item.clone(), message_item.clone()];
             tell(Push::new(Reply::Push(items)), listeners);
             count += listeners.len();
@@ -105,56 +178,43 @@ impl<L: Clone> Subscriptions<L> {
             found.push((pattern, listeners));
             ControlFlow::<()>::Continue(())
         };
-        let _ = self.patterns.for_each_match(channel, MATCH_STEPS_MAX, visit);
+        let _ = self.tables.patterns.for_each_match(channel, MATCH_STEPS_MAX, visit);
         found.sort_unstable_by_key(|(pattern, _)| *pattern);
         found
     }
 
     /// The clients that use MONITOR.
     pub fn monitors(&self) -> &Listeners<L> {
-        &self.monitors
+        &self.tables.monitors
     }
 
     /// The topics of a query that have subscribers, each with their number.
     pub fn count(&self, query: &SubscribersQuery) -> BTreeMap<Value, u64> {
-        let channels = |is_sharded: &bool| if *is_sharded { &self.shard } else { &self.channels };
-        let count = |(name, all): (&Value, &Listeners<L>)| (name.clone(), all.len() as u64);
+        let count = |name: &[u8], all: &Listeners<L>| (Value::from(name), all.len() as u64);
         match query {
             SubscribersQuery::Matching { is_sharded, pattern } => {
                 let glob = pattern.as_deref().map(Glob::new);
-                let is_wanted = |name: &Value| glob.as_ref().is_none_or(|glob| matches(glob, name));
-                channels(is_sharded).iter().filter(|(name, _)| is_wanted(name)).map(count).collect()
+                let is_wanted = |name: &[u8]| glob.as_ref().is_none_or(|glob| matches(glob, name));
+                let found = self.channels(*is_sharded).iter().filter(|(name, _)| is_wanted(name));
+                found.map(|(name, all)| count(name, all)).collect()
             }
             SubscribersQuery::Named { is_sharded, names } => {
-                let found = names.iter().filter_map(|it| channels(is_sharded).get_key_value(it));
-                found.map(count).collect()
+                let channels = self.channels(*is_sharded);
+                names.iter().filter_map(|name| Some(count(name, channels.get(&**name)?))).collect()
             }
             SubscribersQuery::Patterns => {
-                self.patterns.iter().map(|(text, all)| (text.into(), all.len() as u64)).collect()
+                self.tables.patterns.iter().map(|(text, all)| count(text, all)).collect()
             }
         }
     }
 
     /// The numbers of distinct channels, patterns and shard channels.
     pub fn counts(&self) -> [usize; 3] {
-        [self.channels.len(), self.patterns.len(), self.shard.len()]
+        [self.tables.channels.len(), self.tables.patterns.len(), self.tables.shard.len()]
     }
 
-    fn channels(&self, kind: TopicKind) -> &BTreeMap<Value, Listeners<L>> {
-        if kind == TopicKind::Shard { &self.shard } else { &self.channels }
-    }
-
-    fn channels_mut(&mut self, kind: TopicKind) -> &mut BTreeMap<Value, Listeners<L>> {
-        if kind == TopicKind::Shard { &mut self.shard } else { &mut self.channels }
-    }
-}
-
-/// Removes a client from the listeners of a channel. Without listeners, removes the channel too.
-fn leave<L>(channels: &mut BTreeMap<Value, Listeners<L>>, name: &Value, client: u64) {
-    let Some(listeners) = channels.get_mut(name) else { return };
-    listeners.remove(&client);
-    if listeners.is_empty() {
-        channels.remove(name);
+    fn channels(&self, is_sharded: bool) -> &Channels<L> {
+        if is_sharded { &self.tables.shard } else { &self.tables.channels }
     }
 }
 

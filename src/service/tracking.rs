@@ -10,18 +10,24 @@
 //! that: LINSERT returns -1 without a change, and SUNIONSTORE changes only one of its keys. In
 //! doubt the client gets the message: one too many does no harm, a missing one does.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
+use std::mem;
 use std::ops::{Bound, ControlFlow};
+use std::sync::Arc;
 
+use nodesync_base::allocations::drop_and_check;
 use nodesync_base::types::patterns::for_each_prefix;
-use nodesync_base::types::{Database, Index, Key, Value};
+use nodesync_base::types::{CompactMap, Database, Index, Key, Value, tree_bytes};
 use nodesync_commands::Event;
 use nodesync_protocol::{RunKeys, Tracking};
 use nodesync_store::Change;
 
 /// The memory of a tracked key besides its name, and of each client registered for it.
-const KEY_BYTES: usize = 96;
+const KEY_BYTES: usize = tree_bytes::<(Key, Vec<u64>)>(1) + 32;
 const ITEM_BYTES: usize = size_of::<u64>();
+
+/// The tracked keys may exceed their count by this much: the first nodes are nearly empty.
+const UNCOUNTED_BYTES_MAX: usize = 4 << 10;
 
 /// Disconnected clients stay registered for a key. They are removed once the key has this many
 /// clients more than there are clients that track keys.
@@ -36,7 +42,9 @@ pub struct TrackedKeys<L> {
     clients: BTreeMap<u64, Client<L>>,
     /// For each key, the clients that may cache it, in ascending order.
     keys: BTreeMap<Key, Vec<u64>>,
-    prefixes: BTreeMap<Value, BTreeSet<u64>>,
+    prefixes: BTreeMap<Arc<[u8]>, CompactMap<u64, ()>>,
+    /// The memory of those prefixes, and of their places in the options.
+    prefix_bytes: usize,
     /// The number of clients of all keys together.
     items: usize,
     /// The length of all keys together.
@@ -143,7 +151,15 @@ impl<L: Clone> Client<L> {
 impl<L> Default for TrackedKeys<L> {
     fn default() -> TrackedKeys<L> {
         let (clients, keys, prefixes) = Default::default();
-        TrackedKeys { clients, keys, prefixes, items: 0, key_bytes: 0, evicted: None }
+        TrackedKeys {
+            clients,
+            keys,
+            prefixes,
+            prefix_bytes: 0,
+            items: 0,
+            key_bytes: 0,
+            evicted: None,
+        }
     }
 }
 
@@ -182,11 +198,14 @@ impl<L: Clone> TrackedKeys<L> {
         let unknown = Client { options: Vec::new(), writes: BTreeMap::new() };
         let client = self.clients.remove(&id).unwrap_or(unknown);
         for prefix in client.prefixes() {
-            if let Some(ids) = self.prefixes.get_mut(prefix) {
-                ids.remove(&id);
-                if ids.is_empty() {
-                    self.prefixes.remove(prefix);
-                }
+            self.prefix_bytes -= tree_bytes::<Value>(1);
+            let Some(ids) = self.prefixes.get_mut(&**prefix) else { continue };
+            self.prefix_bytes -= ids.own_bytes();
+            ids.remove(&id);
+            self.prefix_bytes += ids.own_bytes();
+            if ids.is_empty() {
+                self.prefixes.remove(&**prefix);
+                self.prefix_bytes -= distinct_prefix_bytes(prefix);
             }
         }
         client
@@ -194,7 +213,13 @@ impl<L: Clone> TrackedKeys<L> {
 
     fn put_client(&mut self, id: u64, client: Client<L>) {
         for prefix in client.prefixes() {
-            self.prefixes.entry(prefix.clone()).or_default().insert(id);
+            let ids = self.prefixes.entry(Arc::from(&**prefix)).or_insert_with(|| {
+                self.prefix_bytes += distinct_prefix_bytes(prefix);
+                CompactMap::default()
+            });
+            self.prefix_bytes -= ids.own_bytes();
+            ids.insert(id, ());
+            self.prefix_bytes += ids.own_bytes() + tree_bytes::<Value>(1);
         }
         if !client.options.is_empty() {
             self.clients.insert(id, client);
@@ -205,8 +230,20 @@ impl<L: Clone> TrackedKeys<L> {
     }
 
     fn forget_all(&mut self) {
-        self.keys.clear();
+        let bytes = self.bytes();
+        drop_and_check(mem::take(&mut self.keys), bytes, UNCOUNTED_BYTES_MAX, "the tracked keys");
         (self.items, self.key_bytes) = (0, 0);
+    }
+
+    /// The memory of all prefixes. Their names in the options belong to the sessions.
+    pub fn prefix_bytes(&self) -> usize {
+        self.prefix_bytes
+    }
+
+    /// The part of that memory that a client would take if it shared no prefix.
+    pub fn prefix_bytes_of(&self, id: u64) -> usize {
+        let prefixes = self.clients.get(&id).into_iter().flat_map(Client::prefixes);
+        prefixes.map(|it| distinct_prefix_bytes(it) + ITEM_BYTES + tree_bytes::<Value>(1)).sum()
     }
 
     /// The tracking options of a client.
@@ -230,7 +267,7 @@ impl<L: Clone> TrackedKeys<L> {
         }
     }
 
-    /// The memory of the table, approximately.
+    /// The memory of the tracked keys.
     pub fn bytes(&self) -> usize {
         self.key_bytes + self.keys.len() * KEY_BYTES + self.items * ITEM_BYTES
     }
@@ -254,12 +291,17 @@ impl<L: Clone> TrackedKeys<L> {
                 continue;
             };
             let Err(place) = ids.binary_search(&id) else { continue };
+            // Doubling would leave up to half of the list unused and uncounted.
+            if ids.len() == ids.capacity() {
+                ids.reserve_exact(1 + ids.len() / 8);
+            }
             ids.insert(place, id);
             self.items += 1;
             // Otherwise a key that never changes would collect every client that has ever read it.
             if ids.len() > self.clients.len() + LEFT_MAX {
                 let before = ids.len();
                 ids.retain(|id| self.clients.contains_key(id));
+                ids.shrink_to_fit();
                 self.items -= before - ids.len();
             }
         }
@@ -291,7 +333,8 @@ impl<L: Clone> TrackedKeys<L> {
         change: Option<ChangeSource>,
         tell: &mut impl FnMut(Stale, Vec<L>),
     ) {
-        let Some(ids) = self.keys.remove(key) else { return };
+        // The name of a changed key may share its record, so go on with the table's own copy.
+        let Some((ref key, ids)) = self.keys.remove_entry(key) else { return };
         self.items -= ids.len();
         self.key_bytes -= key.len();
         let (mut ways, mut kept) = (Vec::new(), Vec::new());
@@ -311,6 +354,7 @@ impl<L: Clone> TrackedKeys<L> {
         }
         if !kept.is_empty() {
             (self.items, self.key_bytes) = (self.items + kept.len(), self.key_bytes + key.len());
+            kept.shrink_to_fit();
             self.keys.insert(key.clone(), kept);
         }
         if !ways.is_empty() {
@@ -325,18 +369,18 @@ impl<L: Clone> TrackedKeys<L> {
         source: ChangeSource,
         mut tell: impl FnMut(Stale, Vec<L>),
     ) {
-        let mut changed: BTreeMap<Value, Vec<Key>> = BTreeMap::new();
+        let mut changed: BTreeMap<Arc<[u8]>, Vec<Key>> = BTreeMap::new();
         for key in keys {
             let _ = for_each_prefix(&self.prefixes, key, |prefix, _| {
-                changed.entry(prefix.clone()).or_default().push(key.clone());
+                changed.entry(Arc::clone(prefix)).or_default().push(key.clone());
                 ControlFlow::<()>::Continue(())
             });
         }
         for (prefix, keys) in changed {
             let mut ways = Vec::new();
             let has_prefix =
-                |it: &Tracking| it.prefixes.as_ref().is_some_and(|it| it.contains(&prefix));
-            for id in self.prefixes.get(&prefix).into_iter().flatten() {
+                |it: &Tracking| it.prefixes.as_ref().is_some_and(|it| it.contains(&*prefix));
+            for id in self.prefixes.get(&prefix).into_iter().flat_map(CompactMap::keys) {
                 let Some(client) = self.clients.get_mut(id) else { continue };
                 if client.writes.is_empty() {
                     client.add_ways(&mut ways, &has_prefix);
@@ -415,6 +459,11 @@ impl<L: Clone> TrackedKeys<L> {
             self.evicted = Some(key);
         }
     }
+}
+
+/// The memory of a prefix without its clients.
+fn distinct_prefix_bytes(prefix: &[u8]) -> usize {
+    tree_bytes::<(Arc<[u8]>, CompactMap<u64, ()>)>(1) + 2 * size_of::<usize>() + prefix.len()
 }
 
 /// The keys in order, without duplicates.

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use nodesync_base::clock::Now;
-use nodesync_base::types::{Awaited, Key, Outcome};
+use nodesync_base::types::{Awaited, CompactMap, Key, Outcome};
 use nodesync_commands::Command;
 
 use super::turns::YIELD_MAX;
@@ -14,7 +14,7 @@ use super::turns::YIELD_MAX;
 #[derive(Debug, Default)]
 pub struct WaitQueues<P> {
     /// No queue is empty.
-    by_key: BTreeMap<Key, BTreeMap<P, Awaited>>,
+    by_key: BTreeMap<Key, CompactMap<P, Awaited>>,
     /// The keys whose elements are left to the clients of other nodes, and until when.
     yields: BTreeMap<Key, Now>,
     /// The streams in which a pending entry becomes idle enough for a consumer, and when.
@@ -38,8 +38,9 @@ impl<P: Copy + Ord> WaitQueues<P> {
     pub fn add(&mut self, key: &Key, position: P, awaited: &Awaited) {
         let queue = self.by_key.entry(key.clone()).or_default();
         // XREAD may name a key twice: the lower id counts.
-        let own = queue.entry(position).or_insert_with(|| awaited.clone());
-        *own = awaited.min(own).clone();
+        if queue.get(&position).is_none_or(|own| awaited < own) {
+            queue.insert(position, awaited.clone());
+        }
     }
 
     /// Removes a client from the queue of a key. True if it was the last one there.
@@ -56,8 +57,13 @@ impl<P: Copy + Ord> WaitQueues<P> {
     }
 
     /// The queue of each key that has blocked clients.
-    pub fn by_key(&self) -> &BTreeMap<Key, BTreeMap<P, Awaited>> {
+    pub fn by_key(&self) -> &BTreeMap<Key, CompactMap<P, Awaited>> {
         &self.by_key
+    }
+
+    /// The blocked clients of a key, in their order.
+    pub fn clients_of(&self, key: &Key) -> impl Iterator<Item = (&P, &Awaited)> + use<'_, P> {
+        self.by_key.get(key).into_iter().flat_map(CompactMap::iter)
     }
 
     /// Offers the elements of a key to its clients, in their order. `count` is as [`available`].
@@ -88,7 +94,7 @@ impl<P: Copy + Ord> WaitQueues<P> {
             Some(Supply::new(count, rivals))
         };
         let (mut supplies, mut has_yielded) = (BTreeMap::new(), false);
-        for (position, awaited) in self.by_key.get(key).into_iter().flatten() {
+        for (position, awaited) in self.clients_of(key) {
             let supply = supplies.entry(awaited).or_insert_with(|| supply_of(awaited));
             let Some(supply) = supply else { continue };
             if supply.count == 0 {

@@ -163,6 +163,8 @@ pub enum Scenario {
     CopyOnWrite,
     /// A script whose entry times out does not run again.
     ScriptTimeOut,
+    /// Scripts return errors with long first words, which the statistics must not keep.
+    InventedErrors,
     /// An eventual INCR counts on from its session's write, which is not in the log yet.
     UndrainedWrite,
     /// Of two changes that build on the same list of members, only the first one counts.

@@ -45,6 +45,8 @@ pub struct Measured {
 pub struct Bench {
     n: usize,
     driven: Driven,
+    /// The limits of its next sessions.
+    limits: Limits,
     /// The lines of `data.txt`: a key, and the requests that make it.
     data: Vec<(String, String)>,
     /// The replies to the latest requests.
@@ -62,7 +64,7 @@ impl Bench {
             (key.to_owned(), text.to_owned())
         };
         let data = lines_of("data.txt").iter().map(pair).collect();
-        Bench { n, driven, data, output: Vec::new() }
+        Bench { n, driven, limits: Limits::default(), data, output: Vec::new() }
     }
 
     /// Counts the requests of a case, in a new session on fresh data.
@@ -110,9 +112,14 @@ impl Bench {
         Arc::clone(store.working_memory())
     }
 
+    /// Lets the sessions of the next cases draw on the store's pool, as those of a node do.
+    pub fn share_working_memory(&mut self) {
+        self.limits.working_memory = self.working_memory();
+    }
+
     fn reconnect(&mut self) {
         let store = self.driven.node.store.take();
-        self.driven = Driven::on(store.into(), Limits::default(), None, Consistency::Strong);
+        self.driven = Driven::on(store.into(), self.limits.clone(), None, Consistency::Strong);
         drop(self.driven.node.store.borrow_mut().writer.take_garbage());
     }
 

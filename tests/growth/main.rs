@@ -23,6 +23,7 @@ mod footprint;
 mod indexing;
 mod language;
 mod low_memory;
+mod requests;
 #[path = "../protocol/scripted.rs"]
 mod scripted;
 mod streaming;

@@ -62,6 +62,48 @@ fn writers_whose_requests_exceed_the_limit_together_take_turns() {
     });
 }
 
+/// Lets 400 clients send the same requests of about 100 KB at once. Each must get its `count`
+/// replies, and no error.
+fn serve_crowd(requests: &[u8], count: usize) {
+    with_each_front_end("8mb", |node| {
+        let clients = connect(node, 400);
+        node.signal(Signal::STOP);
+        thread::scope(|scope| {
+            for mut client in clients {
+                scope.spawn(move || {
+                    client.send_bytes(requests).unwrap();
+                    (0..count).for_each(|_| assert_eq!(client.receive().unwrap().error(), None));
+                });
+            }
+            node.signal(Signal::CONT);
+        });
+        assert_eq!(node.resp().info("evicted_clients"), "0");
+    });
+}
+
+#[test]
+fn a_crowd_that_sends_transactions_is_slowed_and_not_closed() {
+    let sets = request(&["SET", "key", &"v".repeat(2_000)]).repeat(50);
+    serve_crowd(&[request(&["MULTI"]), sets, request(&["EXEC"])].concat(), 52);
+}
+
+#[test]
+fn a_crowd_that_sends_many_arguments_is_slowed_and_not_closed() {
+    let value = "v".repeat(2_000);
+    serve_crowd(&request(&[vec!["MSET"], ["key", &value].repeat(50)].concat()), 1);
+}
+
+#[test]
+fn a_crowd_that_sends_scripts_is_slowed_and_not_closed() {
+    let (first, second) = ("1".repeat(5_000), "2".repeat(95_000));
+    serve_crowd(&request(&["EVAL", "return #ARGV[2]", "0", &first, &second]), 1);
+}
+
+#[test]
+fn a_crowd_that_sends_inline_commands_is_slowed_and_not_closed() {
+    serve_crowd(format!("SET key {}\r\n", "v".repeat(50_000)).repeat(2).as_bytes(), 2);
+}
+
 #[test]
 fn writers_that_stall_in_their_turns_block_no_other_writer() {
     with_each_front_end("4mb", |node| {

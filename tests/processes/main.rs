@@ -47,6 +47,7 @@ mod lab;
 mod labels;
 mod large_edits;
 mod last_words;
+mod lasting_memory;
 mod libraries;
 mod load_balancer;
 mod long_requests;

@@ -6,7 +6,7 @@
 //! | to check | call |
 //! |---|---|
 //! | the peak of some work | [`Check::begin`], [`admit`] for each estimate, [`Check::end`] |
-//! | state that outlives its work | a [`Meter`] around its changes, then [`check`] |
+//! | state that outlives its work | [`Retained`] around its changes, or [`drop_and_check`] |
 //!
 //! A reservation of working memory admits its bytes by itself.
 //!
@@ -18,11 +18,13 @@
 
 mod allocator;
 mod meter;
+mod retained;
 
 use std::sync::LazyLock;
 
 pub use allocator::CountingAllocator;
 pub use meter::{Allocations, Meter, measure};
+pub use retained::{Retained, drop_and_check};
 
 /// Work may exceed its admitted bytes by this many, and by a quarter. The margin below the limit of
 /// a process is at least 8 MB, and several threads share it.

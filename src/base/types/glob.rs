@@ -20,28 +20,17 @@
 //! without recursion. For the longest pattern and name this is seconds, so a match can be
 //! interrupted after any number of steps, and resumed.
 
-/// A compiled pattern.
+/// A compiled pattern. A node keeps one for each subscribed pattern, so it is no longer than its
+/// text, except for sets.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Glob {
-    elements: Vec<Element>,
-    sets: Vec<ByteSet>,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Element {
-    /// Any number of bytes.
-    Star,
-    /// One byte, whichever.
-    Any,
-    /// This byte.
-    Byte(u8),
-    /// One byte of the set with this number.
-    Set(u32),
+    /// The elements as in the text, with two differences: stars in a row are one, and a set is `[`
+    /// followed by a [`ByteSet`].
+    code: Box<[u8]>,
 }
 
 /// A set of bytes, a bit for each.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-struct ByteSet([u64; 4]);
+type ByteSet = [u8; 32];
 
 /// The place where a match was interrupted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -53,59 +42,50 @@ pub struct Place {
     star: Option<(usize, usize)>,
 }
 
-impl ByteSet {
-    fn insert(&mut self, byte: u8) {
-        self.0[usize::from(byte >> 6)] |= 1 << (byte & 63);
-    }
-
-    fn contains(&self, byte: u8) -> bool {
-        self.0[usize::from(byte >> 6)] >> (byte & 63) & 1 == 1
-    }
-}
-
 impl Glob {
     /// Compiles a pattern of any bytes.
     pub fn new(pattern: &[u8]) -> Glob {
-        let (mut elements, mut sets) = (Vec::new(), Vec::new());
-        let mut rest = pattern;
+        let (mut code, mut rest) = (Vec::with_capacity(pattern.len()), pattern);
         loop {
-            let element = match *rest {
+            rest = match *rest {
                 [] => break,
-                [b'*', ref behind @ ..] => {
-                    rest = behind;
-                    // Stars in a row are one.
-                    if elements.last() == Some(&Element::Star) {
-                        continue;
-                    }
-                    Element::Star
+                [b'*', b'*', ..] => &rest[1..],
+                [b'[', ref after @ ..] => {
+                    let (set, after) = parse_set(after);
+                    code.push(b'[');
+                    code.extend(set);
+                    after
                 }
-                [b'?', ref behind @ ..] => {
-                    rest = behind;
-                    Element::Any
+                // A backslash at the end stands for itself.
+                [b'\\', byte, ref after @ ..] | [byte @ b'\\', ref after @ ..] => {
+                    code.extend([b'\\', byte]);
+                    after
                 }
-                [b'[', ref behind @ ..] => {
-                    let (set, behind) = parse_set(behind);
-                    rest = behind;
-                    sets.push(set);
-                    Element::Set((sets.len() - 1) as u32)
-                }
-                [b'\\', byte, ref behind @ ..] | [byte, ref behind @ ..] => {
-                    rest = behind;
-                    Element::Byte(byte)
+                [byte, ref after @ ..] => {
+                    code.push(byte);
+                    after
                 }
             };
-            elements.push(element);
         }
-        Glob { elements, sets }
+        Glob { code: code.into() }
+    }
+
+    /// The memory that it points to.
+    pub fn own_bytes(&self) -> usize {
+        self.code.len()
     }
 
     /// The plain text that every match begins with.
     pub fn beginning(&self) -> Vec<u8> {
-        let plain = self.elements.iter().map_while(|element| match element {
-            Element::Byte(byte) => Some(*byte),
-            _ => None,
-        });
-        plain.collect()
+        let (mut plain, mut code) = (Vec::new(), self.code.iter());
+        while let Some(&byte) = code.next() {
+            match byte {
+                b'*' | b'?' | b'[' => break,
+                b'\\' => plain.extend(code.next()),
+                _ => plain.push(byte),
+            }
+        }
+        plain
     }
 
     /// True if all of `text` matches. Both may hold any bytes.
@@ -125,23 +105,27 @@ impl Glob {
                 return None;
             }
             *steps -= 1;
-            let takes = match self.elements.get(at) {
-                Some(Element::Star) => {
+            let (takes, element_len) = match self.code.get(at) {
+                Some(b'*') => {
                     at += 1;
                     // Nothing behind it can fail any more.
-                    if at == self.elements.len() {
+                    if at == self.code.len() {
                         return Some(true);
                     }
                     star = Some((at, read));
                     continue;
                 }
-                Some(Element::Any) => true,
-                Some(&Element::Byte(own)) => own == byte,
-                Some(&Element::Set(set)) => self.sets[set as usize].contains(byte),
-                None => false,
+                Some(b'?') => (true, 1),
+                Some(b'\\') => (self.code[at + 1] == byte, 2),
+                Some(b'[') => {
+                    let bits = self.code[at + 1 + usize::from(byte >> 3)];
+                    (bits >> (byte & 7) & 1 == 1, 1 + size_of::<ByteSet>())
+                }
+                Some(&own) => (own == byte, 1),
+                None => (false, 0),
             };
             if takes {
-                at += 1;
+                at += element_len;
                 read += 1;
             } else if let Some((behind, taken)) = star {
                 // No match: the latest star takes one more byte, and matching goes on behind it.
@@ -151,7 +135,7 @@ impl Glob {
                 return Some(false);
             }
         }
-        Some(matches!(self.elements[at..], [] | [Element::Star]))
+        Some(matches!(self.code[at..], [] | [b'*']))
     }
 }
 
@@ -160,11 +144,12 @@ fn parse_set(pattern: &[u8]) -> (ByteSet, &[u8]) {
     let is_negated = pattern.first() == Some(&b'^');
     let mut rest = if is_negated { &pattern[1..] } else { pattern };
     let mut set = ByteSet::default();
+    let mut insert = |byte: u8| set[usize::from(byte >> 3)] |= 1 << (byte & 7);
     loop {
         rest = match *rest {
             [] => break,
             [b'\\', byte, ref rest @ ..] => {
-                set.insert(byte);
+                insert(byte);
                 rest
             }
             [b']', ref behind @ ..] => {
@@ -172,16 +157,16 @@ fn parse_set(pattern: &[u8]) -> (ByteSet, &[u8]) {
                 break;
             }
             [from, b'-', to, ref rest @ ..] => {
-                (from.min(to)..=from.max(to)).for_each(|byte| set.insert(byte));
+                (from.min(to)..=from.max(to)).for_each(&mut insert);
                 rest
             }
             [byte, ref rest @ ..] => {
-                set.insert(byte);
+                insert(byte);
                 rest
             }
         };
     }
-    (if is_negated { ByteSet(set.0.map(|bits| !bits)) } else { set }, rest)
+    (if is_negated { set.map(|bits| !bits) } else { set }, rest)
 }
 
 #[cfg(test)]

@@ -3,6 +3,7 @@
 //! Plain values and their byte forms; no behaviour.
 
 mod awaited;
+mod compact_map;
 pub mod control;
 mod damage;
 mod database;
@@ -46,6 +47,7 @@ mod working_memory;
 
 pub use crate::values::{CHUNKED_LEN_MIN, Chunks, Content};
 pub use awaited::Awaited;
+pub use compact_map::{CompactMap, tree_bytes};
 pub use database::Database;
 pub use date::{Date, date};
 pub use declared_policies::DeclaredPolicies;

@@ -8,6 +8,7 @@ use std::borrow::Borrow;
 use std::collections::BTreeMap;
 use std::ops::{Bound, ControlFlow};
 
+use super::compact_map::{CompactMap, tree_bytes};
 use super::glob::{Glob, Place};
 
 /// Patterns, each once, and what belongs to each. Two of them are equal if they have the same
@@ -19,10 +20,12 @@ pub struct Patterns<T> {
     len: usize,
     /// The number of patterns that were ever added.
     added: usize,
+    /// The memory of the maps in `by_beginning`, and of all texts and globs.
+    bytes: usize,
 }
 
 /// By their own text.
-type SameBeginning<T> = BTreeMap<Box<[u8]>, Entry<T>>;
+type SameBeginning<T> = CompactMap<Box<[u8]>, Entry<T>>;
 
 #[derive(Clone, Debug)]
 struct Entry<T> {
@@ -49,7 +52,7 @@ impl<T: PartialEq> PartialEq for Entry<T> {
 
 impl<T> Default for Patterns<T> {
     fn default() -> Patterns<T> {
-        Patterns { by_beginning: BTreeMap::new(), len: 0, added: 0 }
+        Patterns { by_beginning: BTreeMap::new(), len: 0, added: 0, bytes: 0 }
     }
 }
 
@@ -62,6 +65,19 @@ impl<T> Patterns<T> {
     /// True if there are none.
     pub fn is_empty(&self) -> bool {
         self.len == 0
+    }
+
+    /// Its memory, without the memory that the items point to.
+    pub fn own_bytes(&self) -> usize {
+        self.bytes + tree_bytes::<(Box<[u8]>, SameBeginning<T>)>(self.by_beginning.len())
+    }
+
+    /// The memory that one pattern takes if no other has the same beginning.
+    pub fn bytes_of(text: &[u8]) -> usize {
+        let glob = Glob::new(text);
+        let entries =
+            tree_bytes::<(Box<[u8]>, SameBeginning<T>)>(1) + size_of::<(Box<[u8]>, Entry<T>)>();
+        entries + glob.beginning().len() + text.len() + glob.own_bytes()
     }
 
     /// Removes all patterns.
@@ -89,27 +105,38 @@ impl<T> Patterns<T> {
     /// The item of the pattern `text`, which is added with a new item if it is missing.
     pub fn get_or_add(&mut self, text: &[u8], new: impl FnOnce() -> T) -> &mut T {
         let glob = Glob::new(text);
-        let same_beginning = self.by_beginning.entry(glob.beginning().into()).or_default();
-        let entry = same_beginning.entry(text.into()).or_insert_with(|| {
+        let same_beginning =
+            self.by_beginning.entry(glob.beginning().into()).or_insert_with_key(|beginning| {
+                self.bytes += beginning.len();
+                CompactMap::default()
+            });
+        if same_beginning.get(text).is_none() {
             (self.len, self.added) = (self.len + 1, self.added + 1);
-            Entry { glob, number: self.added, item: new() }
-        });
-        &mut entry.item
+            self.bytes = self.bytes + text.len() + glob.own_bytes() - same_beginning.own_bytes();
+            same_beginning.insert(text.into(), Entry { glob, number: self.added, item: new() });
+            self.bytes += same_beginning.own_bytes();
+        }
+        &mut same_beginning.get_mut(text).expect("it was there, or has been added").item
     }
 
     /// Removes the pattern `text`.
     pub fn remove(&mut self, text: &[u8]) {
         let beginning = Glob::new(text).beginning();
         let Some(same_beginning) = self.by_beginning.get_mut(&*beginning) else { return };
-        self.len -= usize::from(same_beginning.remove(text).is_some());
+        let map_bytes = same_beginning.own_bytes();
+        let Some(Entry { glob, .. }) = same_beginning.remove(text) else { return };
+        self.len -= 1;
+        self.bytes += same_beginning.own_bytes();
+        self.bytes -= map_bytes + text.len() + glob.own_bytes();
         if same_beginning.is_empty() {
             self.by_beginning.remove(&*beginning);
+            self.bytes -= beginning.len();
         }
     }
 
     /// All patterns in the order in which they were added.
     pub fn iter(&self) -> impl Iterator<Item = (&[u8], &T)> {
-        let mut all: Vec<_> = self.by_beginning.values().flatten().collect();
+        let mut all: Vec<_> = self.by_beginning.values().flat_map(CompactMap::iter).collect();
         all.sort_unstable_by_key(|(_, entry)| entry.number);
         all.into_iter().map(|(text, entry)| (&**text, &entry.item))
     }
@@ -123,7 +150,7 @@ impl<T> Patterns<T> {
         mut visit: impl FnMut(&'p [u8], &'p T) -> ControlFlow<B>,
     ) -> ControlFlow<B> {
         for_each_prefix(&self.by_beginning, name, |_, same_beginning| {
-            for (text, Entry { glob, item, .. }) in same_beginning {
+            for (text, Entry { glob, item, .. }) in same_beginning.iter() {
                 let mut steps = steps_max;
                 if glob.resume(name, &mut Place::default(), &mut steps) == Some(true) {
                     visit(text, item)?;

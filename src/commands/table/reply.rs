@@ -10,6 +10,9 @@ use nodesync_base::types::{
 };
 use nodesync_base::values::Score;
 
+/// The longest code of an error, in bytes.
+const CODE_BYTES_MAX: usize = 128;
+
 /// A reply, which the session writes as RESP2, RESP3 or one line of the line protocol.
 ///
 /// | reply | RESP2 | RESP3 | line |
@@ -194,14 +197,47 @@ impl Reply {
         Reply::Array(items.chunks(2).map(|pair| Reply::Array(pair.to_vec())).collect())
     }
 
-    /// The first word of an error.
+    /// The first word of an error. A script can invent one of any length, and statistics keep it,
+    /// so it is cut.
     pub fn error_code(&self) -> Option<Cow<'static, str>> {
         match self {
             Reply::Error(Cow::Borrowed(text)) => text.split(' ').next().map(Cow::Borrowed),
-            Reply::Error(text) => text.split(' ').next().map(|code| Cow::Owned(code.into())),
+            Reply::Error(text) => {
+                let beginning = &text[..text.floor_char_boundary(CODE_BYTES_MAX)];
+                beginning.split(' ').next().map(|code| Cow::Owned(code.into()))
+            }
             Reply::Unserved(unserved) => Some(Cow::Borrowed(Reply::code(unserved))),
             Reply::Loading(_) => Some(Cow::Borrowed("LOADING")),
             _ => None,
+        }
+    }
+
+    /// The memory of its texts, lists and values. Replies that read the store later count nothing.
+    pub fn own_bytes(&self) -> usize {
+        match self {
+            Reply::Status(text)
+            | Reply::Loading(text)
+            | Reply::Decimal(text)
+            | Reply::BigNumber(text)
+            | Reply::Verbatim(text)
+            | Reply::Error(Cow::Owned(text))
+            | Reply::Text(Cow::Owned(text)) => text.capacity(),
+            Reply::Bulk(value) => value.record_bytes(),
+            Reply::Array(items)
+            | Reply::Set(items)
+            | Reply::Keyed(items)
+            | Reply::Push(items)
+            | Reply::Several(items) => {
+                size_of_val(&items[..]) + items.iter().map(Reply::own_bytes).sum::<usize>()
+            }
+            Reply::Map(pairs) => {
+                let inner = pairs.iter().map(|(name, value)| name.own_bytes() + value.own_bytes());
+                size_of_val(&pairs[..]) + inner.sum::<usize>()
+            }
+            Reply::ByProtocol(both) => {
+                size_of_val(&**both) + both[0].own_bytes() + both[1].own_bytes()
+            }
+            _ => 0,
         }
     }
 

@@ -93,9 +93,17 @@ impl Caches {
         tracking: Option<Tracking>,
     ) {
         client.has_lost_redirect.store(false, Ordering::Relaxed);
-        let mut table = self.table.lock();
         let way = Way { client: Arc::clone(client), redirect };
-        table.change(client.id, way, tracking);
+        self.change_options(client, |table| table.change(client.id, way, tracking));
+    }
+
+    /// Changes the options of a client. Their prefixes count as memory of clients.
+    fn change_options(&self, client: &ConnectedClient, change: impl FnOnce(&mut TrackedKeys<Way>)) {
+        let mut table = self.table.lock();
+        let (of_all, of_client) = (table.prefix_bytes(), table.prefix_bytes_of(client.id));
+        change(&mut table);
+        client.exchange_table_bytes(of_client, table.prefix_bytes_of(client.id));
+        self.memory.exchange_shared(of_all, table.prefix_bytes());
         self.are_used.store(!table.is_unused(), Ordering::Relaxed);
     }
 
@@ -107,12 +115,12 @@ impl Caches {
         tracking: Tracking,
     ) {
         let way = Way { client: Arc::clone(client), redirect };
-        self.table.lock().overlap(client.id, way, tracking);
+        self.change_options(client, |table| table.overlap(client.id, way, tracking));
     }
 
     /// Ends the oldest of the options that a client has replaced in that way.
     pub fn end_former(&self, client: &ConnectedClient) {
-        self.table.lock().end_former(client.id);
+        self.change_options(client, |table| table.end_former(client.id));
         client.has_lost_redirect.store(false, Ordering::Relaxed);
     }
 

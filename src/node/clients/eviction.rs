@@ -6,7 +6,8 @@
 //! process would run out of memory for the replaced values that they keep.
 //!
 //! Closing is the last step. Once the memory is [tight](ClientMemory::is_tight), idle clients free
-//! their buffers, and writers take turns (`read_turns.rs`).
+//! their buffers, and writers take turns (`read_turns.rs`). The turns bound the memory of their
+//! requests, so no client is closed for that memory.
 //!
 //! A client is charged when it waits for its next bytes or for space in its socket, and in a loop
 //! also after a long read. So a short request that is answered at once costs only a comparison.
@@ -17,6 +18,7 @@ use std::sync::atomic::Ordering;
 use std::time::Instant;
 
 use nodesync_base::types::{Consumer, REQUEST_COPIES, Reserved, Value};
+use nodesync_protocol::READ_BYTES;
 use nodesync_service::SessionDriver;
 
 use super::large_values::LargeValue;
@@ -91,6 +93,15 @@ impl Charge {
             self.client.set_memory(self.own + shared.sum::<usize>());
             self.memory.note_peak();
         }
+        self.memory.is_over()
+    }
+
+    /// Like [`Charge::update`], for a client that now holds itself up: it sends nothing, does not
+    /// read, or is blocked. Only that ends the turn of a complete request, because its buffer stays
+    /// for as long as the node works on it.
+    #[inline]
+    pub fn pause(&mut self, driver: &mut SessionDriver, is_blocked: bool) -> bool {
+        let is_over = self.update(driver, is_blocked);
         // A transaction is one request: it would keep its memory while it waits for another turn.
         if let Some((_, commands)) = self.turn
             && driver.profile().commands != commands
@@ -98,21 +109,21 @@ impl Charge {
         {
             self.end_turn();
         }
-        self.memory.is_over()
+        is_over
     }
 
-    /// Like [`Charge::update`], for a client that has all its replies and waits for bytes.
+    /// Like [`Charge::pause`], for a client that has all its replies and waits for bytes.
     pub fn rest(&mut self, driver: &mut SessionDriver) -> bool {
         if self.memory.is_tight() {
             driver.trim_buffers();
         }
-        self.update(driver, false)
+        self.pause(driver, false)
     }
 
     /// The most bytes to read from a client that rests. `None` if it must wait for its turn, whose
     /// beginning wakes it.
     #[inline]
-    pub fn read_len_max(&mut self, driver: &SessionDriver) -> Option<usize> {
+    pub fn read_len_max(&mut self, driver: &mut SessionDriver) -> Option<usize> {
         if self.turn.is_none() && !self.memory.is_tight() {
             return Some(usize::MAX);
         }
@@ -120,16 +131,42 @@ impl Charge {
     }
 
     #[cold]
-    fn read_len_in_turn(&mut self, driver: &SessionDriver) -> Option<usize> {
+    fn read_len_in_turn(&mut self, driver: &mut SessionDriver) -> Option<usize> {
         let Some(upload) = driver.upload() else { return Some(usize::MAX) };
-        let (turns, commands) = (&self.read_turns, driver.profile().commands);
-        let (ticket, _) = self.turn.get_or_insert_with(|| (turns.lock().ticket(upload), commands));
-        if ticket.read_len_max(upload) == 0 {
-            let (now, memory_max) = (Instant::now(), self.memory.max());
-            let begun = turns.lock().ask(ticket, &self.client, upload, now, memory_max);
+        // A client that pipelines transactions is never between two of them when it is charged.
+        if self.turn.as_mut().is_some_and(|(ticket, _)| !ticket.follow(upload)) {
+            self.end_turn();
+        }
+        let (turns, memory_max) = (&self.read_turns, self.memory.max());
+        let free_len = turns.lock().free_len(self.memory.bytes(), memory_max);
+        if upload.len <= free_len {
+            return Some(if free_len < READ_BYTES { free_len } else { usize::MAX });
+        }
+        let new_turn = || (turns.lock().ticket(upload, free_len), driver.profile().commands);
+        let (ticket, _) = self.turn.get_or_insert_with(new_turn);
+        if ticket.read_len_max(upload, free_len) == 0 {
+            let begun = turns.lock().ask(ticket, &self.client, upload, Instant::now(), memory_max);
             ConnectedClient::wake_all(begun.into_iter());
         }
-        Some(ticket.read_len_max(upload)).filter(|len| *len > 0)
+        let len_max = ticket.read_len_max(upload, free_len);
+        if len_max == 0 {
+            driver.fit_buffers();
+            self.update(driver, false);
+        }
+        (len_max > 0).then_some(len_max)
+    }
+
+    /// True if its request has a turn, or may need one.
+    pub fn takes_turn(&self) -> bool {
+        self.turn.is_some()
+    }
+
+    /// True if the node may read from a client whose runs are in flight.
+    pub fn may_overlap_more(&self, driver: &SessionDriver) -> bool {
+        // Only a client that rests can take a turn, or pass one on.
+        let needs_turn = || driver.upload().is_some_and(|upload| upload.len > READ_BYTES);
+        let must_rest = self.takes_turn() || self.memory.is_tight() && needs_turn();
+        !must_rest && self.memory.may_overlap_more(driver.own_bytes())
     }
 
     fn end_turn(&mut self) {
@@ -227,9 +264,11 @@ fn held(driver: &SessionDriver) -> HeldValues {
 impl Clients {
     /// Passes on the turns of clients that take too long. Call it at each heartbeat.
     pub fn end_overdue_turns(&self) {
-        let is_awaited = |client: &Arc<ConnectedClient>| client.rests.load(Ordering::Relaxed);
+        let received = |client: &Arc<ConnectedClient>| {
+            client.rests.load(Ordering::Relaxed).then(|| client.traffic.input())
+        };
         let is_above_half = self.memory.bytes() > self.memory.max() / 2;
-        self.read_turns.lock().end_overdue(Instant::now(), is_above_half, is_awaited);
+        self.read_turns.lock().end_overdue(Instant::now(), is_above_half, received);
         begin_turns(&self.read_turns, &self.memory);
     }
 
@@ -266,6 +305,8 @@ impl Clients {
     /// much. New data takes the place of those values, so no exemption holds once memory is short.
     pub fn check_retained(&self) {
         self.memory.count_retained();
+        // The turns may have ended since.
+        self.memory.tolerated.store(0, Ordering::Relaxed);
         self.evict_excess();
         let (working, large) = (&self.memory.working, &self.memory.large);
         let bytes_min = working.negligible_bytes();
@@ -300,9 +341,16 @@ impl Clients {
             return;
         }
         let mut closing = memory.closing.lock();
-        let stored = memory.large.lock().stored_bytes();
+        let mut exempt = memory.large.lock().stored_bytes();
+        let mut tolerated = 0;
+        for (client, bytes) in self.read_turns.lock().uploads() {
+            *exempt.entry(client.id).or_insert(0) += bytes;
+            tolerated += bytes;
+        }
+        // Otherwise each read of a crowd would come here, and visit all clients.
+        memory.tolerated.store(tolerated, Ordering::Relaxed);
         let with_bytes = |client: Arc<ConnectedClient>| {
-            (client.memory().saturating_sub(stored.get(&client.id).copied().unwrap_or(0)), client)
+            (client.memory().saturating_sub(exempt.get(&client.id).copied().unwrap_or(0)), client)
         };
         // A front end may free an evicted client at any moment. So read a client's bytes before the
         // total, and before its eviction: otherwise another client would be closed for them.

@@ -11,6 +11,7 @@ use nodesync_client::tls::Tls;
 use nodesync_service::{Answer, Inbox, RequestHandle, RequestTag, SessionDriver, Ticket};
 
 use super::counted::Counted;
+use super::memory::Held;
 use crate::threading::mailbox::{Mail, Mailbox};
 
 /// The loops of a node, for the listener.
@@ -49,6 +50,8 @@ pub struct MovedClient {
     /// The id of the client, which stays in the registry meanwhile.
     pub id: u64,
     pub driver: SessionDriver,
+    /// The memory of the driver, until the loop has charged the client for it.
+    pub held: Held,
     /// True if the limits on unauthenticated connections still apply to it.
     pub is_stranger: bool,
     /// The request that its thread still waits for. The answer follows in [`LoopMail::relayed`].

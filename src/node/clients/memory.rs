@@ -15,6 +15,7 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use foldhash::fast::RandomState;
+use nodesync_base::allocations;
 use nodesync_base::types::WorkingMemory;
 use nodesync_store::Store;
 use parking_lot::Mutex;
@@ -38,7 +39,8 @@ pub struct ClientMemory {
     /// The limit in bytes.
     max: AtomicUsize,
     own: AtomicUsize,
-    /// The bytes of the records in `pins`, of replaced large values, and of waiting messages.
+    /// The bytes of the records in `pins`, of replaced large values, of waiting messages, and of
+    /// the node's tables.
     shared: AtomicUsize,
     /// The larger records in waiting replies, by address and length, each with the number of
     /// clients. The length is a part of the key. A client is charged for a value until its next
@@ -48,6 +50,8 @@ pub struct ClientMemory {
     pub(super) large: Mutex<LargeValues>,
     /// The budget in which the copies in unread replies count.
     pub(super) working: Arc<WorkingMemory>,
+    /// The bytes above the limit for which no client is closed, because requests take turns.
+    pub(super) tolerated: AtomicUsize,
     peak: AtomicUsize,
     /// The number of clients closed since the start because of their memory.
     pub evicted: AtomicU64,
@@ -63,15 +67,29 @@ pub(super) struct Closing {
     log_at: Option<Instant>,
 }
 
-/// Memory that several clients share. It counts once, as long as this value lives.
+/// Memory beside the charges of single clients. It counts once, as long as this value lives.
 pub struct Held {
     memory: Arc<ClientMemory>,
-    bytes: usize,
+    bytes: AtomicUsize,
+}
+
+impl Held {
+    /// Sets its size.
+    pub fn resize(&self, bytes: usize) {
+        if self.bytes.load(Ordering::Relaxed) != bytes {
+            self.memory.exchange_shared(self.bytes.swap(bytes, Ordering::Relaxed), bytes);
+        }
+    }
+
+    /// Further memory of the same node.
+    pub(super) fn hold_more(&self, bytes: usize) -> Held {
+        self.memory.hold(bytes)
+    }
 }
 
 impl Drop for Held {
     fn drop(&mut self) {
-        self.memory.shared.fetch_sub(self.bytes, Ordering::Relaxed);
+        self.memory.shared.fetch_sub(*self.bytes.get_mut(), Ordering::Relaxed);
     }
 }
 
@@ -85,6 +103,7 @@ impl ClientMemory {
             pins: Mutex::default(),
             working: Arc::clone(store.working_memory()),
             large: Mutex::new(LargeValues::new(store)),
+            tolerated: AtomicUsize::new(0),
             peak: AtomicUsize::new(0),
             evicted: AtomicU64::new(0),
             closing: Mutex::default(),
@@ -118,7 +137,8 @@ impl ClientMemory {
 
     /// True if all clients together exceed the limit.
     pub fn is_over(&self) -> bool {
-        self.bytes() > self.max()
+        let (bytes, max) = (self.bytes(), self.max());
+        bytes > max && bytes - max > self.tolerated.load(Ordering::Relaxed)
     }
 
     /// True if idle clients must free their buffers, and writers must take turns. The rest of the
@@ -139,9 +159,16 @@ impl ClientMemory {
 
     /// Counts `bytes` that clients share and that are not a value of the store.
     pub fn hold(self: &Arc<ClientMemory>, bytes: usize) -> Held {
-        self.shared.fetch_add(bytes, Ordering::Relaxed);
+        self.exchange_shared(0, bytes);
+        Held { memory: Arc::clone(self), bytes: AtomicUsize::new(bytes) }
+    }
+
+    /// Replaces such bytes.
+    pub fn exchange_shared(&self, old: usize, new: usize) {
+        // The sum wraps around, so this subtracts too.
+        self.shared.fetch_add(new.wrapping_sub(old), Ordering::Relaxed);
+        allocations::admit(new.saturating_sub(old) as u64);
         self.note_peak();
-        Held { memory: Arc::clone(self), bytes }
     }
 
     /// Records the present sum if it is the highest so far.

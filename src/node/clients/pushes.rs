@@ -17,28 +17,63 @@ use parking_lot::Mutex;
 
 use super::memory::{ClientMemory, Held};
 
+/// An empty queue keeps this many places, which do not count.
+const KEPT_PLACES: usize = 64;
+
 /// A message for any number of clients. Its memory counts once for the node.
 pub struct Said {
     push: Push,
-    _held: Held,
+    /// Its memory before it is encoded.
+    first_bytes: usize,
+    held: Held,
 }
 
 impl Said {
     /// A message that is not in any queue yet.
     pub fn new(push: Push, memory: &Arc<ClientMemory>) -> Arc<Said> {
-        let _held = memory.hold(push.len());
-        Arc::new(Said { push, _held })
+        let first_bytes = size_of::<Said>() + push.own_bytes();
+        Arc::new(Said { push, first_bytes, held: memory.hold(first_bytes) })
     }
 }
 
 /// The waiting messages of a client, in order.
 #[derive(Default)]
 pub struct Pushes {
-    waiting: Mutex<VecDeque<Arc<Said>>>,
+    waiting: Mutex<Queue>,
     /// The length of all waiting messages.
     bytes: AtomicUsize,
     /// True if any message waits. It is read without the lock, because most clients never get one.
     are_waiting: AtomicBool,
+}
+
+#[derive(Default)]
+struct Queue {
+    messages: VecDeque<Arc<Said>>,
+    /// The sum of their `first_bytes`.
+    message_bytes: usize,
+    /// The places in `messages`. Each listener has its own, also for shared messages.
+    places: Option<Box<Held>>,
+}
+
+impl Queue {
+    fn place_bytes(&self) -> usize {
+        self.messages.capacity().saturating_sub(KEPT_PLACES) * size_of::<Arc<Said>>()
+    }
+
+    fn push(&mut self, said: &Arc<Said>) {
+        self.messages.push_back(Arc::clone(said));
+        self.message_bytes += said.first_bytes;
+        if let bytes @ 1.. = self.place_bytes() {
+            self.places.get_or_insert_with(|| Box::new(said.held.hold_more(0))).resize(bytes);
+        }
+    }
+
+    fn pop(&mut self) {
+        self.message_bytes -= self.messages.pop_front().map_or(0, |said| said.first_bytes);
+        if self.messages.is_empty() && self.places.is_some() {
+            *self = Queue::default();
+        }
+    }
 }
 
 /// The result of adding a message.
@@ -57,10 +92,10 @@ impl Pushes {
     pub fn add(&self, said: &Arc<Said>, bytes_max: usize) -> Added {
         let mut waiting = self.waiting.lock();
         let bytes = self.bytes.load(Ordering::Relaxed) + said.push.len();
-        if bytes > bytes_max && !waiting.is_empty() {
+        if bytes > bytes_max && !waiting.messages.is_empty() {
             return Added::TooMuch;
         }
-        waiting.push_back(Arc::clone(said));
+        waiting.push(said);
         self.bytes.store(bytes, Ordering::Relaxed);
         match self.are_waiting.swap(true, Ordering::Relaxed) {
             true => Added::BehindOthers,
@@ -72,16 +107,18 @@ impl Pushes {
     pub fn take(&self, mut say: impl FnMut(&Push) -> bool) {
         while self.are_waiting() {
             // Encode without the lock: a long message takes a while, and publishers must not wait.
-            let Some(said) = self.waiting.lock().front().cloned() else { return };
+            let Some(said) = self.waiting.lock().messages.front().cloned() else { return };
             if !say(&said.push) {
                 return;
             }
+            // The encoding stays while the message waits for slower clients.
+            said.held.resize(size_of::<Said>() + said.push.own_bytes());
             let mut waiting = self.waiting.lock();
-            waiting.pop_front();
+            waiting.pop();
             self.bytes.fetch_sub(said.push.len(), Ordering::Relaxed);
             // Update it under the lock. So the next message is either seen here, or its sender
             // tells the loop.
-            self.are_waiting.store(!waiting.is_empty(), Ordering::Relaxed);
+            self.are_waiting.store(!waiting.messages.is_empty(), Ordering::Relaxed);
         }
     }
 
@@ -93,6 +130,12 @@ impl Pushes {
     /// True if there are messages to take.
     pub fn are_waiting(&self) -> bool {
         self.are_waiting.load(Ordering::Relaxed)
+    }
+
+    /// The memory of the waiting messages with one encoding each, shared or not.
+    pub fn own_bytes(&self) -> usize {
+        let waiting = self.waiting.lock();
+        waiting.message_bytes + waiting.place_bytes() + self.bytes()
     }
 
     /// The length of all waiting messages.
@@ -117,17 +160,18 @@ mod tests {
         let memory = Arc::new(ClientMemory::new(1 << 20, Writer::new().store()));
         let (one, other) = (Pushes::default(), Pushes::default());
         let (first, second) = (said(&memory, &"1".repeat(92)), said(&memory, &"2".repeat(92)));
+        let each = size_of::<Said>() + 92;
         assert_eq!((one.add(&first, 150), one.add(&second, 150)), (Added::First, Added::TooMuch));
         assert_eq!(one.add(&second, 200), Added::BehindOthers);
         assert_eq!((other.add(&first, 0), other.add(&second, 0)), (Added::First, Added::TooMuch));
-        assert_eq!((memory.bytes(), one.bytes(), other.bytes()), (200, 200, 100));
+        assert_eq!((memory.bytes(), one.bytes(), other.bytes()), (2 * each, 200, 100));
         let mut seen = 0;
         one.take(|_| std::mem::replace(&mut seen, 1) == 0);
         assert!(one.are_waiting() && one.bytes() == 100, "a message that is refused stays");
         one.take(|_| true);
         assert!(!one.are_waiting());
         drop((first, second));
-        assert_eq!(memory.bytes(), 100, "the other client still has one");
+        assert_eq!(memory.bytes(), each, "the other client still has one");
         assert_eq!(one.add(&said(&memory, "3"), 10), Added::First);
     }
 }

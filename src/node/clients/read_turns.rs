@@ -10,8 +10,13 @@
 //!
 //! Short and long requests have separate lanes, because a long one may wait for working memory
 //! during its turn. In each lane the oldest request goes first.
+//!
+//! MULTI and MSET do not announce their length, so a request may outgrow its turn. It then keeps
+//! that turn, and waits for one in a third lane, where each request counts as the longest short one
+//! at least. No request in that lane waits for another turn, so half-read requests cannot deadlock.
 
 use std::collections::BTreeMap;
+use std::mem;
 use std::time::{Duration, Instant};
 
 use nodesync_protocol::{READ_BYTES, Upload};
@@ -25,10 +30,17 @@ const SHORT_PARTS: usize = 256;
 /// A lane has at least this many turns, so one slow upload holds up no other.
 const TURNS_MIN: usize = 8;
 
+/// While the first reads of the waiting requests take more than that memory divided by this, …
+const FIRST_READS_PARTS: usize = 16;
+
+/// … further requests get only this many bytes without a turn.
+const SHORT_READ_BYTES: usize = 256;
+
 /// A turn ends if the node has waited this long for a doubling, …
 const PATIENCE_MIN: Duration = Duration::from_millis(10);
 
-/// … or this long above half of the limit: further requests could then cause evictions.
+/// … or above half of the limit, this long for [`READ_BYTES`]: further requests could then cause
+/// evictions.
 const PATIENCE_MAX: Duration = Duration::from_secs(1);
 
 /// A turn ends after this time in any case: its client may be blocked in a later command.
@@ -36,7 +48,8 @@ const TURN_MAX: Duration = Duration::from_secs(10);
 
 /// The clients that have a turn or wait for one.
 pub(super) struct ReadTurns<C> {
-    lanes: [Lane<C>; 2],
+    /// For short requests, for long ones, and for those that have outgrown a turn.
+    lanes: [Lane<C>; 3],
     latest: u64,
 }
 
@@ -45,6 +58,8 @@ pub(super) struct ReadTurns<C> {
 pub(super) struct TurnTicket {
     number: u64,
     granted_len: usize,
+    /// The part that had arrived before the latest read.
+    arrived_len: usize,
 }
 
 struct Lane<C> {
@@ -56,7 +71,10 @@ struct Lane<C> {
 
 struct Request<C> {
     client: C,
+    /// Its share of the lane.
     bytes: usize,
+    /// The part of that share that had arrived when it joined.
+    arrived_bytes: usize,
 }
 
 struct Turn<C> {
@@ -65,14 +83,45 @@ struct Turn<C> {
     since: Instant,
     /// False until the front end has seen it. That delay is not the client's fault.
     is_used: bool,
+    /// All bytes that the client had sent when it last made progress.
+    received: u64,
 }
 
 impl TurnTicket {
-    /// The most bytes of this request to read now. With 0 the request needs its turn.
-    pub fn read_len_max(&self, upload: Upload) -> usize {
+    /// The most bytes of this request to read now. With 0 the request needs its turn. `free_len` is
+    /// the [length that needs no turn](ReadTurns::free_len).
+    pub fn read_len_max(&self, upload: Upload, free_len: usize) -> usize {
         let granted = self.granted_len.saturating_sub(upload.arrived_len);
         // The next request of a pipeline stays in the socket until its own turn.
-        granted.min(upload.len - upload.arrived_len + READ_BYTES)
+        granted.min(upload.len - upload.arrived_len + free_len)
+    }
+
+    /// Notes the progress of the request. False if this upload is a later request.
+    pub fn follow(&mut self, upload: Upload) -> bool {
+        mem::replace(&mut self.arrived_len, upload.arrived_len) <= upload.arrived_len
+    }
+}
+
+impl<C> Lane<C> {
+    fn remove(&mut self, number: u64) {
+        self.waiting.remove(&number);
+        if let Some(turn) = self.running.remove(&number) {
+            self.running_bytes -= turn.request.bytes;
+        }
+    }
+
+    /// Begins all turns that fit, and calls `begun` for each.
+    fn begin_next(&mut self, now: Instant, memory_max: usize, mut begun: impl FnMut(u64, &C)) {
+        while let Some(first) = self.waiting.first_entry()
+            // CONFIG SET may have lowered the limit since the request has joined.
+            && (self.running.is_empty()
+                || self.running_bytes + first.get().bytes <= memory_max / LANE_PARTS)
+        {
+            let (number, request) = first.remove_entry();
+            self.running_bytes += request.bytes;
+            begun(number, &request.client);
+            self.running.insert(number, Turn { request, since: now, is_used: false, received: 0 });
+        }
     }
 }
 
@@ -80,14 +129,22 @@ impl<C: Clone> ReadTurns<C> {
     pub fn new() -> ReadTurns<C> {
         let lane =
             |()| Lane { waiting: BTreeMap::new(), running: BTreeMap::new(), running_bytes: 0 };
-        ReadTurns { lanes: [(); 2].map(lane), latest: 0 }
+        ReadTurns { lanes: [(); 3].map(lane), latest: 0 }
+    }
+
+    /// The length up to which a request needs no turn, while all clients take `bytes` of
+    /// `memory_max`. Even one read for each of ten thousand clients could exceed that limit.
+    pub fn free_len(&self, bytes: usize, memory_max: usize) -> usize {
+        let waiting: usize = self.lanes.iter().map(|lane| lane.waiting.len()).sum();
+        let is_crowded = waiting * READ_BYTES > memory_max / FIRST_READS_PARTS;
+        if is_crowded || bytes > memory_max / 4 * 3 { SHORT_READ_BYTES } else { READ_BYTES }
     }
 
     /// Ranks a new request. It may fill the buffer that it has.
-    pub fn ticket(&mut self, upload: Upload) -> TurnTicket {
+    pub fn ticket(&mut self, upload: Upload, free_len: usize) -> TurnTicket {
         self.latest += 1;
-        let granted_len = upload.arrived_len.next_power_of_two().max(READ_BYTES);
-        TurnTicket { number: self.latest, granted_len }
+        let granted_len = upload.arrived_len.next_power_of_two().max(free_len);
+        TurnTicket { number: self.latest, granted_len, arrived_len: upload.arrived_len }
     }
 
     /// Lets a request read on, or queues it. Returns the clients whose turns have begun. This is
@@ -106,52 +163,74 @@ impl<C: Clone> ReadTurns<C> {
         begun
     }
 
-    /// Queues a request, unless it waits or has a turn. All clients may take `memory_max` bytes.
+    /// Queues a request, unless it waits or its turn is large enough. All clients may take
+    /// `memory_max` bytes.
     fn join(&mut self, ticket: &TurnTicket, client: &C, upload: Upload, memory_max: usize) {
         let number = ticket.number;
-        let is_in = |lane: &Lane<C>| {
-            lane.waiting.contains_key(&number) || lane.running.contains_key(&number)
-        };
-        if !self.lanes.iter().any(is_in) {
-            let lane = usize::from(upload.len > memory_max / SHORT_PARTS);
-            let bytes = upload.len.min(memory_max / LANE_PARTS / TURNS_MIN);
-            self.lanes[lane].waiting.insert(number, Request { client: client.clone(), bytes });
+        if self.lanes.iter().any(|lane| lane.waiting.contains_key(&number)) {
+            return;
         }
+        let short_max = memory_max / SHORT_PARTS;
+        let bytes = (upload.len + READ_BYTES).min(memory_max / LANE_PARTS / TURNS_MIN);
+        let [short, long, outgrown] = &mut self.lanes;
+        if let Some(Turn { request, .. }) = outgrown.running.get_mut(&number) {
+            outgrown.running_bytes += bytes.saturating_sub(request.bytes);
+            request.bytes = request.bytes.max(bytes);
+            return;
+        }
+        let turn = short.running.get(&number).or(long.running.get(&number));
+        let (lane, bytes) = match turn.map(|turn| turn.request.bytes) {
+            Some(share) if bytes <= share => return,
+            Some(_) => (outgrown, bytes.max(short_max)),
+            None if upload.len <= short_max => (short, bytes),
+            None => (long, bytes),
+        };
+        let arrived_bytes = upload.arrived_len.min(bytes);
+        lane.waiting.insert(number, Request { client: client.clone(), bytes, arrived_bytes });
     }
 
-    /// Lets a request double its received part, if it has a turn.
+    /// Lets a request double its received part, if it has a turn that is large enough.
     fn extend(&mut self, ticket: &mut TurnTicket, upload: Upload, now: Instant) {
+        if self.lanes.iter().any(|lane| lane.waiting.contains_key(&ticket.number)) {
+            return;
+        }
         let turn = self.lanes.iter_mut().find_map(|lane| lane.running.get_mut(&ticket.number));
         if let Some(turn) = turn {
             (turn.since, turn.is_used) = (now, true);
-            ticket.granted_len = 2 * upload.arrived_len;
+            ticket.granted_len = READ_BYTES.max(2 * upload.arrived_len);
         }
     }
 
     /// Ends the turn or the wait of a request.
     pub fn leave(&mut self, ticket: TurnTicket) {
-        for lane in &mut self.lanes {
-            lane.waiting.remove(&ticket.number);
-            if let Some(turn) = lane.running.remove(&ticket.number) {
-                lane.running_bytes -= turn.request.bytes;
-            }
-        }
+        self.lanes.iter_mut().for_each(|lane| lane.remove(ticket.number));
     }
 
-    /// Ends the turns that take too long. `is_awaited` is true if the node waits for a client's
-    /// bytes. The bytes that such a client has sent still count, so eviction bounds them.
+    /// Ends the turns that take too long. If the node waits for a client's bytes, `received` gives
+    /// all that it has sent so far. These bytes still count, so eviction bounds them.
     pub fn end_overdue(
         &mut self,
         now: Instant,
         is_above_half: bool,
-        is_awaited: impl Fn(&C) -> bool,
+        received: impl Fn(&C) -> Option<u64>,
     ) {
         let patience = if is_above_half { PATIENCE_MAX } else { PATIENCE_MIN };
+        let goes_on = |turn: &mut Turn<C>| {
+            let Some(received) = received(&turn.request.client).filter(|_| turn.is_used) else {
+                return now < turn.since + TURN_MAX;
+            };
+            if is_above_half && received >= turn.received + READ_BYTES as u64 {
+                (turn.since, turn.received) = (now, received);
+            }
+            now < turn.since + patience
+        };
+        let [short, long, outgrown] = &mut self.lanes;
+        for lane in [short, long] {
+            // The node holds up such a request, and its turn covers the bytes that have arrived.
+            lane.running.retain(|number, it| outgrown.waiting.contains_key(number) || goes_on(it));
+        }
+        outgrown.running.retain(|_, turn| goes_on(turn));
         for Lane { running, running_bytes, .. } in &mut self.lanes {
-            running.retain(|_, turn| {
-                let is_slow = turn.is_used && is_awaited(&turn.request.client);
-                now < turn.since + if is_slow { patience } else { TURN_MAX }
-            });
             *running_bytes = running.values().map(|turn| turn.request.bytes).sum();
         }
     }
@@ -159,19 +238,27 @@ impl<C: Clone> ReadTurns<C> {
     /// Begins all turns that fit, and returns their clients. Call it after each change.
     pub fn begin_next(&mut self, now: Instant, memory_max: usize) -> Vec<C> {
         let mut clients = Vec::new();
-        for Lane { waiting, running, running_bytes } in &mut self.lanes {
-            while let Some(first) = waiting.first_entry()
-                // CONFIG SET may have lowered the limit since the request has joined.
-                && (running.is_empty()
-                    || *running_bytes + first.get().bytes <= memory_max / LANE_PARTS)
-            {
-                let (number, request) = first.remove_entry();
-                *running_bytes += request.bytes;
-                clients.push(request.client.clone());
-                running.insert(number, Turn { request, since: now, is_used: false });
-            }
+        let [short, long, outgrown] = &mut self.lanes;
+        outgrown.begin_next(now, memory_max, |number, client| {
+            short.remove(number);
+            long.remove(number);
+            clients.push(client.clone());
+        });
+        for lane in [short, long] {
+            lane.begin_next(now, memory_max, |_, client| clients.push(client.clone()));
         }
         clients
+    }
+
+    /// The clients that have a turn or wait for one, each with the most memory that its request
+    /// takes within these rules. A client may come twice.
+    pub fn uploads(&self) -> impl Iterator<Item = (&C, usize)> {
+        let waiting = self.lanes.iter().flat_map(|lane| lane.waiting.values());
+        let running = self.lanes.iter().flat_map(|lane| lane.running.values());
+        let lens = (waiting.map(|it| (&it.client, it.arrived_bytes)))
+            .chain(running.map(|it| (&it.request.client, it.request.bytes)));
+        // A buffer doubles, and a transaction keeps a copy of its first requests.
+        lens.map(|(client, len)| (client, 2 * len + READ_BYTES))
     }
 }
 
@@ -222,11 +309,12 @@ mod tests {
                     let upload = Upload { len, arrived_len: arrived[at] };
                     let mut read_len = arrived[at].max(READ_BYTES);
                     if tickets[at].is_some() || bytes > MAX / 4 {
-                        let ticket = tickets[at].get_or_insert_with(|| turns.ticket(upload));
-                        if ticket.read_len_max(upload) == 0 {
+                        let ticket =
+                            tickets[at].get_or_insert_with(|| turns.ticket(upload, READ_BYTES));
+                        if ticket.read_len_max(upload, READ_BYTES) == 0 {
                             turns.ask(ticket, &at, upload, now, MAX);
                         }
-                        read_len = ticket.read_len_max(upload);
+                        read_len = ticket.read_len_max(upload, READ_BYTES);
                     }
                     if read_len == 0 {
                         break;
@@ -244,7 +332,7 @@ mod tests {
                 }
             }
             if ms % HEARTBEAT_MS == 0 {
-                turns.end_overdue(now, bytes > MAX / 2, |_| true);
+                turns.end_overdue(now, bytes > MAX / 2, |_| Some(0));
             }
             turns.begin_next(now, MAX);
         }
@@ -276,8 +364,8 @@ mod tests {
     /// Queues a request whose first read has filled its buffer.
     fn join(turns: &mut ReadTurns<u32>, client: u32, len: usize) -> TurnTicket {
         let upload = Upload { len, arrived_len: READ_BYTES };
-        let ticket = turns.ticket(upload);
-        assert_eq!(ticket.read_len_max(upload), 0);
+        let ticket = turns.ticket(upload, READ_BYTES);
+        assert_eq!(ticket.read_len_max(upload, READ_BYTES), 0);
         turns.join(&ticket, &client, upload, MAX);
         ticket
     }
@@ -301,15 +389,53 @@ mod tests {
         let (slow, upload) = (&mut tickets[2], Upload { len: MAX, arrived_len: READ_BYTES });
         turns.begin_next(now, MAX);
         turns.extend(slow, upload, now);
-        turns.end_overdue(now + PATIENCE_MIN, true, |_| true);
+        turns.end_overdue(now + PATIENCE_MIN, true, |_| Some(0));
         assert!(turns.begin_next(now, MAX).is_empty());
         // The front end has not yet read from the other clients.
-        turns.end_overdue(now + PATIENCE_MAX, true, |_| true);
+        turns.end_overdue(now + PATIENCE_MAX, true, |_| Some(0));
         assert_eq!(turns.begin_next(now + PATIENCE_MAX, MAX), [8]);
-        assert_eq!(slow.read_len_max(upload), READ_BYTES);
+        assert_eq!(slow.read_len_max(upload, READ_BYTES), READ_BYTES);
 
         turns.join(slow, &2, upload, MAX);
-        turns.end_overdue(now + TURN_MAX, true, |_| false);
+        turns.end_overdue(now + TURN_MAX, true, |_| None);
         assert_eq!(turns.begin_next(now + TURN_MAX, MAX), [2, 9]);
+    }
+
+    #[test]
+    fn a_client_that_goes_on_sending_keeps_its_turn_above_half_of_the_limit() {
+        let (mut turns, now) = (ReadTurns::new(), Instant::now());
+        let mut tickets = Vec::from_iter((0..9).map(|client| join(&mut turns, client, MAX)));
+        turns.begin_next(now, MAX);
+        turns.extend(&mut tickets[0], Upload { len: MAX, arrived_len: READ_BYTES }, now);
+        let after = |seconds: u32| now + seconds * PATIENCE_MAX;
+        for seconds in 1..5 {
+            turns.end_overdue(after(seconds), true, |_| Some(u64::from(seconds) * 5_000));
+            assert!(turns.begin_next(after(seconds), MAX).is_empty());
+        }
+        turns.end_overdue(after(5), true, |_| Some(21_000));
+        assert_eq!(turns.begin_next(after(5), MAX), [8]);
+    }
+
+    #[test]
+    fn requests_that_announce_no_length_all_arrive_within_the_limit() {
+        const LEN: usize = 100_000;
+        let (mut turns, now) = (ReadTurns::new(), Instant::now());
+        let upload = |arrived_len| Upload { len: arrived_len + 1_000, arrived_len };
+        let request = |client| (client, turns.ticket(upload(READ_BYTES), READ_BYTES), READ_BYTES);
+        let mut open = Vec::from_iter((0..900).map(request));
+        while !open.is_empty() {
+            let mut has_progress = false;
+            for (client, ticket, arrived_len) in &mut open {
+                if ticket.read_len_max(upload(*arrived_len), READ_BYTES) == 0 {
+                    turns.ask(ticket, client, upload(*arrived_len), now, MAX);
+                }
+                let len = ticket.read_len_max(upload(*arrived_len), READ_BYTES);
+                *arrived_len += len;
+                has_progress |= len > 0;
+            }
+            assert!(has_progress, "{} requests wait for each other", open.len());
+            assert!(open.iter().map(|(.., len)| len).sum::<usize>() < MAX / 2);
+            open.extract_if(.., |(.., len)| *len >= LEN).for_each(|(_, it, _)| turns.leave(it));
+        }
     }
 }

@@ -121,15 +121,15 @@ pub enum BackupState {
     /// It waits for a snapshot.
     Wanted(PendingBackup),
     /// It waits for the snapshots of all groups.
-    AwaitingCluster(ClusterBackup, Counted),
+    AwaitingCluster(Box<ClusterBackup>, Counted),
     /// It reads them.
-    ReadingCluster(ClusterBackup, Counted),
+    ReadingCluster(Box<ClusterBackup>, Counted),
     /// It reads this snapshot.
-    Open(BackupStream, Counted),
+    Open(Box<BackupStream>, Counted),
     /// It waits for an RDB file.
     AwaitingRdb(PendingBackup),
     /// It reads that file.
-    ReadingRdb(BackupStream, Counted),
+    ReadingRdb(Box<BackupStream>, Counted),
     /// It has got the last piece of an RDB file.
     RdbSent,
 }
@@ -143,7 +143,7 @@ pub enum MigrationState {
     /// Its thread works.
     Running,
     /// Its driver has yet to take this reply.
-    Ended(Reply),
+    Ended(Box<Reply>),
 }
 
 /// Whether a command of a client waits for an event, so that CLIENT UNBLOCK can end it.
@@ -171,6 +171,8 @@ pub struct ConnectedClient {
     pub traffic: Traffic,
     /// The memory of its requests and replies, shared values included, in bytes.
     memory: AtomicUsize,
+    /// The memory of its topics and prefixes in the node's tables, as if it shared none of them.
+    table_bytes: AtomicUsize,
     /// True if it must be closed, because of its memory or by CLIENT KILL.
     is_evicted: AtomicBool,
     /// Its thread with its socket, if a thread serves it.
@@ -202,7 +204,7 @@ pub struct ConnectedClient {
     /// True if the client that should get its messages about changed keys has left.
     pub has_lost_redirect: AtomicBool,
     /// The local address and the number of its socket.
-    local: OnceLock<(String, i32)>,
+    local: OnceLock<(Box<str>, i32)>,
 }
 
 impl ConnectedClient {
@@ -213,9 +215,16 @@ impl ConnectedClient {
     }
 
     /// The memory of its requests and replies as of its latest wait, and that of its waiting
-    /// messages, in bytes.
+    /// messages and of its entries in the node's tables, in bytes.
     pub fn memory(&self) -> usize {
-        self.memory.load(Ordering::Relaxed) + self.pushes.bytes()
+        let table_bytes = self.table_bytes.load(Ordering::Relaxed);
+        self.memory.load(Ordering::Relaxed) + self.pushes.own_bytes() + table_bytes
+    }
+
+    /// Replaces the memory of some of those entries.
+    pub fn exchange_table_bytes(&self, old: usize, new: usize) {
+        // The sum wraps around, so this subtracts too.
+        self.table_bytes.fetch_add(new.wrapping_sub(old), Ordering::Relaxed);
     }
 
     /// Sets its memory.
@@ -307,13 +316,13 @@ impl ConnectedClient {
         };
         if let Some(local) = local {
             // A client has one socket, so a second call would set the same.
-            let _ = self.local.set((local, socket.as_raw_fd()));
+            let _ = self.local.set((local.into(), socket.as_raw_fd()));
         }
     }
 
     /// The local address of its connection as text. Empty if unknown.
     pub fn local_address(&self) -> String {
-        self.local.get().map(|(address, _)| address.clone()).unwrap_or_default()
+        self.local.get().map(|(address, _)| address.to_string()).unwrap_or_default()
     }
 
     /// The path of the Unix socket, if the client has connected to that.
@@ -482,6 +491,7 @@ impl Clients {
             latest,
             traffic: Traffic::default(),
             memory: AtomicUsize::new(0),
+            table_bytes: AtomicUsize::new(0),
             is_evicted: AtomicBool::new(false),
             thread: OnceLock::new(),
             place: OnceLock::new(),

@@ -28,6 +28,11 @@ impl Traffic {
         add(&self.output, len);
     }
 
+    /// The bytes that were read from the client so far.
+    pub fn input(&self) -> u64 {
+        self.input.load(Ordering::Relaxed)
+    }
+
     /// Adds its bytes so far to `sum`.
     pub fn add_to(&self, sum: &mut NetBytes) {
         sum.input += self.input.load(Ordering::Relaxed);

@@ -1,6 +1,7 @@
 //! One connection of a loop: its stage of life, and what its client waits for.
 
 use std::io::{self, ErrorKind, Write};
+use std::mem;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -11,7 +12,7 @@ use mio::event::Event;
 use mio::net::TcpStream;
 use nodesync_base::platform::sockets;
 use nodesync_client::tls::{Tls, Wire};
-use nodesync_service::SessionDriver;
+use nodesync_service::{ParkedDriver, SessionDriver};
 
 use super::connection::{
     Caller, STUCK_AFTER, UNREAD_TIMEOUT, WRITE_TIMEOUT, by_a_web_thread, by_the_pool, serve_peer,
@@ -21,7 +22,7 @@ use crate::clients::counted::Counted;
 use crate::clients::eviction::Charge;
 use crate::clients::lingering::{Lingering, Lingers};
 use crate::clients::mailbox::NewConnection;
-use crate::clients::memory::ClientMemory;
+use crate::clients::memory::{ClientMemory, Held};
 use crate::clients::registry::{Clients, ConnectedClient};
 use crate::clients::strangers::Stranger;
 use crate::state::shared::Shared;
@@ -32,6 +33,10 @@ const PUSHED_BYTES: usize = 64 << 10;
 /// If at least this much of a client's input waits here, the client may be blocked in a write. The
 /// system buffers much more before that happens.
 const WAITING_BYTES: usize = 16 << 10;
+
+/// The memory of a parked client beside what its driver points to.
+const PARKED_BYTES: usize =
+    size_of::<Conn>() + size_of::<ParkedClient>() + size_of::<ConnectedClient>();
 
 /// A connection of a loop.
 pub struct Conn {
@@ -55,6 +60,8 @@ pub enum Stage {
     /// come by then.
     New(Option<Instant>),
     Client(Box<ConnClient>),
+    /// The client is blocked on keys. Call [`Conn::unpark`] before anything happens to it.
+    Parked(Box<ParkedClient>),
     /// The connection is closing.
     Lingering(Lingering),
 }
@@ -77,6 +84,14 @@ pub struct ConnClient {
     pub has_input_ended: bool,
     /// True if replies were written while runs were in flight, since it was last idle.
     pub has_early_replies: bool,
+}
+
+/// A client that [awaits an element](Awaits::Element), in a fraction of a [`ConnClient`]'s memory.
+pub struct ParkedClient {
+    client: Arc<ConnectedClient>,
+    driver: ParkedDriver,
+    pub until: Option<Instant>,
+    held: Held,
 }
 
 /// How the loop treats replies that a client does not read.
@@ -159,11 +174,47 @@ impl Conn {
             && sockets::has_hung_up(&self.stream)
     }
 
+    /// Parks a client that awaits an element, unless it has other work too.
+    pub fn park(&mut self, memory: &Arc<ClientMemory>) {
+        let Stage::Client(client) = &mut self.stage else { return };
+        let (Awaits::Element(until), 0) = (&client.awaits, client.requests) else { return };
+        let Some(driver) = client.driver.park() else { return };
+        // It consists of a dozen short blocks, and the allocator rounds each of them up.
+        let bytes = (PARKED_BYTES + driver.own_bytes()) * 9 / 8;
+        let (client, until) = (Arc::clone(&client.client), *until);
+        let parked =
+            ParkedClient { client: Arc::clone(&client), driver, until, held: memory.hold(0) };
+        // This frees the former charge, so the new one comes after it.
+        self.stage = Stage::New(None);
+        parked.held.resize(bytes);
+        client.set_memory(bytes);
+        self.stage = Stage::Parked(Box::new(parked));
+    }
+
+    /// Makes a parked client a [`Stage::Client`] again.
+    #[inline]
+    pub fn unpark(&mut self, clients: &Clients) {
+        if matches!(self.stage, Stage::Parked(_))
+            && let Stage::Parked(parked) = mem::replace(&mut self.stage, Stage::New(None))
+        {
+            self.stage = Stage::Client(parked.unpark(clients));
+        }
+    }
+
+    /// Does that for the client with this id. If it has left, its key may belong to another one.
+    #[inline]
+    pub fn unpark_if(&mut self, id: u64, clients: &Clients) {
+        if matches!(&self.stage, Stage::Parked(parked) if parked.client.id == id) {
+            self.unpark(clients);
+        }
+    }
+
     /// The deadline after which this connection is closed, if it has one.
     pub fn close_at(&self) -> Option<Instant> {
         match &self.stage {
             Stage::New(until) => *until,
             Stage::Lingering(lingering) => Some(lingering.close_at()),
+            Stage::Parked(_) => None,
             Stage::Client(client) => match client.awaits {
                 Awaits::Writable { since, .. } | Awaits::BytesOrWritable { since } => {
                     Some(since + WRITE_TIMEOUT)
@@ -227,6 +278,14 @@ impl Conn {
     }
 }
 
+impl ParkedClient {
+    #[cold]
+    fn unpark(self, clients: &Clients) -> Box<ConnClient> {
+        let client = ConnClient::new(clients, self.client, self.driver.unpark());
+        Box::new(ConnClient { awaits: Awaits::Element(self.until), ..client })
+    }
+}
+
 impl ConnClient {
     /// A client that has just been admitted.
     pub fn new(
@@ -262,14 +321,14 @@ impl ConnClient {
     }
 
     /// The most bytes that the loop may read now. With `None` the socket gives back pressure.
-    pub fn read_len_max(&mut self, memory: &ClientMemory) -> Option<usize> {
+    pub fn read_len_max(&mut self) -> Option<usize> {
         let may_read = match self.awaits {
-            Awaits::Bytes => return self.charge.read_len_max(&self.driver),
+            Awaits::Bytes => return self.charge.read_len_max(&mut self.driver),
             Awaits::BytesUntil(_) | Awaits::BytesOrWritable { .. } => true,
             Awaits::Runs => {
                 !self.has_input_ended
                     && self.driver.wants_input()
-                    && memory.may_overlap_more(self.driver.own_bytes())
+                    && self.charge.may_overlap_more(&self.driver)
             }
             Awaits::Turn | Awaits::Phase | Awaits::Answer | Awaits::Event(_) => false,
             Awaits::Delay(_) | Awaits::Element(_) | Awaits::Writable { .. } => false,

@@ -265,8 +265,8 @@ fn is_http(bytes: &[u8]) -> bool {
 /// Removes a client that has left from the registry, and ends its subscriptions.
 pub fn leave(shared: &Shared, client: &Arc<ConnectedClient>, driver: &mut SessionDriver) {
     driver.leave(&ClientView { shared, client, turn: TurnTime::begin(shared) });
-    let listening = driver.end_listening();
-    shared.pubsub.listen(client, &listening);
+    let listening = driver.last_listening();
+    shared.pubsub.listen(client, &listening, &shared.clients.memory);
     if listening.ends_tracking {
         shared.core.caches.track(client, None, None);
     }

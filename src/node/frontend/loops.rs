@@ -258,6 +258,7 @@ impl ServingLoop<'_> {
     /// There is news for a client: messages, the end of a job, or the event that it waits for.
     fn tell(&mut self, key: usize, id: u64) {
         let Some(conn) = self.conns.get_mut(key) else { return };
+        conn.unpark_if(id, &self.shared.clients);
         let Stage::Client(client) = &mut conn.stage else { return };
         match client.awaits {
             _ if client.client.id != id => {}
@@ -306,8 +307,9 @@ impl ServingLoop<'_> {
                 // Any other client reads later: `is_readable` remembers this edge.
                 _ => {}
             },
+            Stage::Parked(_) if has_ended => self.remove(key),
             Stage::New(_) | Stage::Lingering(_) if conn.is_readable => self.ready.push(key),
-            Stage::New(_) | Stage::Lingering(_) => {}
+            Stage::New(_) | Stage::Parked(_) | Stage::Lingering(_) => {}
         }
     }
 
@@ -327,6 +329,7 @@ impl ServingLoop<'_> {
                     Awaits::Writable { is_closing: true, .. } => self.drop_input(key),
                     _ => self.read(registry, key),
                 },
+                Stage::Parked(_) => {}
                 Stage::Lingering(_) => match conn.linger_on() {
                     Lingers::Readable => self.ready.push(key),
                     Lingers::Silent => {}
@@ -370,7 +373,7 @@ impl ServingLoop<'_> {
     fn read(&mut self, registry: &Registry, key: usize) {
         let Some(conn) = self.conns.get_mut(key) else { return };
         let Stage::Client(client) = &mut conn.stage else { return };
-        let Some(len_max) = client.read_len_max(&self.shared.clients.memory) else { return };
+        let Some(len_max) = client.read_len_max() else { return };
         let awaits_runs = matches!(client.awaits, Awaits::Runs);
         let space = client.driver.space();
         let len_max = len_max.min(space.len());
@@ -548,17 +551,19 @@ impl ServingLoop<'_> {
 
     /// Lets a client wait for an element.
     fn await_element(&mut self, key: usize, until: Option<Now>) {
-        let Some(Conn { stage: Stage::Client(client), .. }) = self.conns.get_mut(key) else {
-            return;
-        };
+        let Some(conn) = self.conns.get_mut(key) else { return };
+        let Stage::Client(client) = &mut conn.stage else { return };
         client.publish(self.turn.instant);
         // A stop does not wait for it.
         client.busy = None;
         let until = until.map(|until| self.shared.clock.instant(until));
         client.awaits = Awaits::Element(until);
-        let is_over = client.charge.update(&mut client.driver, false);
+        conn.park(&self.shared.clients.memory);
+        if let Stage::Client(client) = &mut conn.stage {
+            client.charge.pause(&mut client.driver, false);
+        }
         until.iter().for_each(|until| self.watched.watch_until(key, *until));
-        self.evict_excess(is_over);
+        self.evict_excess(self.shared.clients.memory.is_over());
     }
 
     /// Gives each client its part of an answer, and continues its driver.
@@ -575,7 +580,7 @@ impl ServingLoop<'_> {
     fn prefetch(&self, clients: impl Iterator<Item = usize>) {
         let reads = clients.filter_map(|key| match &self.conns.get(key)?.stage {
             Stage::Client(client) => client.driver.short_reads(),
-            Stage::New(_) | Stage::Lingering(_) => None,
+            Stage::New(_) | Stage::Parked(_) | Stage::Lingering(_) => None,
         });
         self.shared.store.prefetcher().prefetch_commands(reads);
     }
@@ -613,6 +618,13 @@ impl ServingLoop<'_> {
             if conn.is_stuck(now, unread_max) {
                 self.resume(key);
                 continue;
+            }
+            if let Stage::Parked(parked) = &conn.stage {
+                match parked.until {
+                    Some(until) if until <= now => conn.unpark(&self.shared.clients),
+                    Some(until) => self.watched.watch_until(key, until),
+                    None => {}
+                }
             }
             if let Stage::Client(client) = &conn.stage {
                 let until = match client.awaits {

@@ -212,7 +212,7 @@ impl ClientThread<'_> {
     /// Waits until the client may send more. Returns the most bytes to read, unless it is evicted.
     fn await_turn(&mut self) -> Option<usize> {
         loop {
-            match self.charge.read_len_max(&self.driver) {
+            match self.charge.read_len_max(&mut self.driver) {
                 None if !self.client.is_evicted() => thread::park(),
                 len_max => return len_max,
             }
@@ -227,6 +227,7 @@ impl ClientThread<'_> {
         } = self;
         let is_stranger = stranger.is_some();
         // The loop makes its own charge, and registers a stranger again.
+        let held = shared.clients.memory.hold(driver.own_bytes());
         drop((charge, stranger));
         let stream = socket.try_clone().and_then(|stream| {
             stream.set_nonblocking(true)?;
@@ -238,7 +239,8 @@ impl ClientThread<'_> {
             Ok(stream) => {
                 let (address, counted) = (client.address, shared.clients.connect());
                 let connection = NewConnection { stream, tls, address, counted };
-                let moved = MovedClient { connection, id: client.id, driver, is_stranger, request };
+                let moved =
+                    MovedClient { connection, id: client.id, driver, held, is_stranger, request };
                 Some(shared.loops.adopt(moved))
             }
             Err(error) => {
@@ -325,13 +327,18 @@ impl ClientThread<'_> {
         self.client.traffic.add_input(len);
     }
 
+    /// True if the client may move to a loop for further requests. That would end its turn early.
+    fn may_overlap(&self) -> bool {
+        self.driver.wants_input() && !self.charge.takes_turn()
+    }
+
     /// Makes a request, and waits for its answer. False if the client overlaps its requests.
     fn ask(&mut self, view: &ClientView<'_>, socket: &TcpStream, request: Request) -> bool {
         let (shared, start) = (self.shared, view.now());
         let deadline = start + shared.config.request_timeout;
         let reply_to = ReplyTo { inbox: Arc::clone(&self.inbox), ..self.waiter.open(deadline) };
         let handle = shared.core.ask_one(request, reply_to);
-        let may_overlap = self.driver.wants_input();
+        let may_overlap = self.may_overlap();
         let (mut now, mut overlaps) = (start, may_overlap && self.driver.has_later_requests());
         let mut answer = loop {
             if overlaps {
@@ -355,7 +362,7 @@ impl ClientThread<'_> {
     /// Sleeps until the node wakes the client. False if the client sends requests beside its job.
     fn sleep(&mut self, view: &ClientView<'_>, socket: &TcpStream, until: Now) -> bool {
         self.shared.scripts.call();
-        let (start, may_overlap) = (view.now(), self.driver.wants_input());
+        let (start, may_overlap) = (view.now(), self.may_overlap());
         if may_overlap && self.driver.has_later_requests() {
             return false;
         }

@@ -148,7 +148,7 @@ impl NodeCommands for ClientView<'_> {
     }
 
     fn listen(&self, listening: &Listening, say: &mut dyn FnMut(&Push)) {
-        self.shared.pubsub.listen(self.client, listening);
+        self.shared.pubsub.listen(self.client, listening, &self.shared.clients.memory);
         if listening.ends_tracking {
             self.shared.core.caches.track(self.client, None, None);
         }

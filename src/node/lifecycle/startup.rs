@@ -13,6 +13,7 @@ use nodesync_base::clock::Clock;
 use nodesync_base::rng::Rng;
 use nodesync_base::types::{AclFile, Index, Members};
 use nodesync_client::tls::Certificates;
+use nodesync_commands::Sizes;
 use nodesync_protocol::{
     Access, AuditLog, Awaited, Limits, Parameters, Password, PurgeRequest, SentinelSettings,
     ServerInfo, parse_renames,
@@ -21,7 +22,7 @@ use nodesync_raft::replica::detector::FailureDetector;
 use nodesync_raft::replica::{Alarm, Input, RepairInput, Replica, RoleName, Settings};
 use nodesync_raft::wal::PreloadMark;
 use nodesync_service::{Coalescer, CommandClassifier, Feed, RedisReplicas, Shell};
-use nodesync_store::Writer;
+use nodesync_store::{ServedSizes, Writer};
 use parking_lot::{Mutex, RwLock};
 
 use super::join::Entrance;
@@ -150,6 +151,8 @@ pub fn start_on(
     }
     let clients = Clients::new(memory.clients_max(), writer.store());
     let caches = Caches::new(Arc::clone(&clients.memory), server_info.limits.push_bytes_max);
+    let (parameters, store) = (server_info.config.clone(), writer.store());
+    let executions = Executions::new(config.id, clock, parameters, Arc::clone(&clients.memory));
     let (cursor_seed, replication_seed) = (random()?.bits(), random()?.bits());
     let shared = Arc::new_cyclic(|itself| Shared {
         id: config.id,
@@ -171,6 +174,7 @@ pub fn start_on(
         feed: RwLock::new(Feed::of(config.feed_bytes_max, &writer)),
         redis_replicas: Mutex::new(RedisReplicas::new(replication_seed)),
         store: writer.store(),
+        value_size: Arc::new(move |key: &[u8]| ServedSizes(Some(&store)).size(key)),
         log_reader: log.reader(),
         snapshots,
         kept_flushes: recovery.kept_flushes,
@@ -194,7 +198,7 @@ pub fn start_on(
         groups,
         pubsub: PubSub::default(),
         statistics: Statistics::default(),
-        executions: Arc::new(Executions::new(config.id, clock, server_info.config.clone())),
+        executions: Arc::new(executions),
         connection_limits,
         strangers: Strangers::new(connection_limits.strangers)
             .with_open_discovery(config.has_open_discovery),

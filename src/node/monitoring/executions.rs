@@ -6,6 +6,7 @@
 //! over the time and replaces the entry.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
 use std::time::Duration;
 
 use nodesync_base::clock::{Clock, Now, wall_micros};
@@ -15,8 +16,9 @@ use nodesync_protocol::{InMulti, LargePart, Parameters, Reply, SlowCall, setting
 use nodesync_store::{Execution, ExecutionObserver};
 use parking_lot::Mutex;
 
-use super::slow_log::{SlowEntry, SlowLog};
+use super::slow_log::{LogLimits, SlowEntry, SlowLog};
 use super::timeline::Stops;
+use crate::clients::memory::{ClientMemory, Held};
 
 /// A cause has executed for this fraction of the threshold. That is Redis's default of 10 ms, …
 const CAUSE_DIVISOR: u32 = 10;
@@ -33,6 +35,12 @@ const REPORT_DELAY_MAX: Duration = Duration::from_millis(100);
 /// INFO keeps the longest execution of a command for this long, unless a longer one follows.
 const LONGEST_AGE_MAX: Duration = Duration::from_secs(60);
 
+/// The logs take this much without being counted. It is enough for one of the default length.
+const FREE_LOG_BYTES: usize = 1 << 20;
+
+/// Each log may also take the memory of all clients divided by this, whatever its length may be.
+const LOG_PARTS: usize = 32;
+
 /// Redis's address for a command without a connection. Some libraries fail on an empty one.
 const NO_ADDRESS: &str = "?:0";
 
@@ -42,6 +50,9 @@ pub struct Executions {
     clock: Clock,
     parameters: Parameters,
     state: Mutex<State>,
+    memory: Arc<ClientMemory>,
+    /// The memory of the logs above [`FREE_LOG_BYTES`].
+    held: Held,
 }
 
 #[derive(Default)]
@@ -94,8 +105,9 @@ impl ExecutionObserver for Executions {
         let entry_id = len_max.map(|len_max| {
             let call = SlowCall::new(words.iter().copied(), word_count, took);
             let name = proposer.map_or(String::new(), |node| format!("node-{node}"));
-            state.log.add(SlowEntry { name, ..self.entry(call, took, ended) }, len_max)
+            state.log.add(SlowEntry { name, ..self.entry(call, took, ended) }, self.limits(len_max))
         });
+        self.count_logs(&state);
         if proposer.is_none_or(|node| node == self.node) {
             state.unclaimed.truncate(UNCLAIMED_MAX - 1);
             state.unclaimed.push_front(Unclaimed { fingerprint, ended, took, entry_id });
@@ -105,8 +117,24 @@ impl ExecutionObserver for Executions {
 
 impl Executions {
     /// No executions yet.
-    pub fn new(node: NodeId, clock: Clock, parameters: Parameters) -> Executions {
-        Executions { node, clock, parameters, state: Mutex::default() }
+    pub fn new(
+        node: NodeId,
+        clock: Clock,
+        parameters: Parameters,
+        memory: Arc<ClientMemory>,
+    ) -> Executions {
+        let held = memory.hold(0);
+        Executions { node, clock, parameters, state: Mutex::default(), memory, held }
+    }
+
+    fn limits(&self, len_max: usize) -> LogLimits {
+        LogLimits { len_max, bytes_max: FREE_LOG_BYTES.max(self.memory.max() / LOG_PARTS) }
+    }
+
+    /// Counts the logs as memory of clients, after a change.
+    fn count_logs(&self, state: &State) {
+        let bytes: usize = state.large.iter().chain([&state.log]).map(SlowLog::own_bytes).sum();
+        self.held.resize(bytes.saturating_sub(FREE_LOG_BYTES));
     }
 
     fn is_cause(&self, execution: Duration) -> bool {
@@ -158,7 +186,8 @@ impl Executions {
                 stops,
                 ..self.entry(call.clone(), execution, now)
             };
-            state.log.add(entry, len_max);
+            state.log.add(entry, self.limits(len_max));
+            self.count_logs(&state);
         }
     }
 
@@ -170,7 +199,9 @@ impl Executions {
         });
         let entry = self.entry(call.clone(), Duration::ZERO, self.clock.now());
         let entry = SlowEntry { address: address.to_string(), name: name.into(), ..entry };
-        self.state.lock().large[part as usize].add(entry, len_max as usize);
+        let mut state = self.state.lock();
+        state.large[part as usize].add(entry, self.limits(len_max as usize));
+        self.count_logs(&state);
     }
 
     /// COMMANDLOG GET
@@ -186,7 +217,9 @@ impl Executions {
 
     /// COMMANDLOG RESET
     pub fn reset_large(&self, part: LargePart) {
-        self.state.lock().large[part as usize].clear();
+        let mut state = self.state.lock();
+        state.large[part as usize].clear();
+        self.count_logs(&state);
     }
 
     /// SLOWLOG GET, or SLOWLOG STAGES.
@@ -207,7 +240,9 @@ impl Executions {
 
     /// SLOWLOG RESET
     pub fn reset_log(&self) {
-        self.state.lock().log.clear();
+        let mut state = self.state.lock();
+        state.log.clear();
+        self.count_logs(&state);
     }
 
     /// CONFIG RESETSTAT

@@ -5,8 +5,10 @@
 //! ended may be its victim, and is dropped first.
 
 use std::collections::VecDeque;
+use std::mem;
 use std::time::Duration;
 
+use nodesync_base::allocations::drop_and_check;
 use nodesync_base::clock::Now;
 use nodesync_protocol::{Reply, SlowCall};
 
@@ -15,12 +17,24 @@ use super::timeline::Stops;
 /// The most timed commands that stay while a later untimed one is dropped.
 const SUSPECTS_MAX: usize = 16;
 
+/// A log may exceed its count by this much: each list has some spare places.
+const UNCOUNTED_BYTES_MAX: usize = 4 << 10;
+
+/// The bounds on a log.
+#[derive(Clone, Copy)]
+pub(super) struct LogLimits {
+    pub len_max: usize,
+    pub bytes_max: usize,
+}
+
 /// The entries of SLOWLOG. Both lists have the newest first.
 #[derive(Default)]
 pub(super) struct SlowLog {
     next_id: i64,
     causes: VecDeque<SlowEntry>,
     others: VecDeque<SlowEntry>,
+    /// The memory that the entries point to.
+    entry_bytes: usize,
 }
 
 /// A slow command.
@@ -42,38 +56,40 @@ pub(super) struct SlowEntry {
 
 impl SlowLog {
     /// Adds an entry, and returns its id.
-    pub fn add(&mut self, entry: SlowEntry, len_max: usize) -> i64 {
+    pub fn add(&mut self, entry: SlowEntry, limits: LogLimits) -> i64 {
         let id = self.next_id;
         self.next_id += 1;
+        self.entry_bytes += entry.own_bytes();
         let list = if entry.is_cause { &mut self.causes } else { &mut self.others };
         list.push_front(SlowEntry { id, ..entry });
         // As in Redis, a smaller limit takes effect with the next entry.
-        while self.len() > len_max {
-            self.drop_one(len_max);
+        while self.len() > limits.len_max
+            || self.entry_bytes + self.len() * size_of::<SlowEntry>() > limits.bytes_max
+        {
+            let dropped = self.pop_oldest(limits.len_max.min(self.len()));
+            self.entry_bytes -= dropped.map_or(0, |entry| entry.own_bytes());
         }
         id
     }
 
-    fn drop_one(&mut self, len_max: usize) {
-        let Some(oldest) = self.others.back() else {
-            self.causes.pop_back();
-            return;
-        };
+    fn pop_oldest(&mut self, len_max: usize) -> Option<SlowEntry> {
+        let Some(oldest) = self.others.back() else { return self.causes.pop_back() };
         // Old causes must leave space for the waits of a later trouble, such as a slow disk.
         let is_crowding = self.causes.len() > len_max / 2;
-        if self.causes.pop_back_if(|cause| is_crowding && !oldest.may_await(cause)).is_some() {
-            return;
+        let cause = self.causes.pop_back_if(|cause| is_crowding && !oldest.may_await(cause));
+        if cause.is_some() {
+            return cause;
         }
         // A timed command may have executed for long at another node.
         let is_victim = |it: &SlowEntry| it.call.fingerprint.is_none() && it.may_await(oldest);
         let suspects = self.others.iter().rev().take(SUSPECTS_MAX + 1).position(is_victim);
-        self.others.remove(self.others.len() - 1 - suspects.unwrap_or(0));
+        self.others.remove(self.others.len() - 1 - suspects.unwrap_or(0))
     }
 
     /// Removes the entry of an execution, because that of its client's request comes next.
     pub fn withdraw(&mut self, id: i64) {
         if let Ok(at) = self.causes.binary_search_by(|cause| id.cmp(&cause.id)) {
-            self.causes.remove(at);
+            self.entry_bytes -= self.causes.remove(at).map_or(0, |entry| entry.own_bytes());
             // Exporters count slow commands by the latest id.
             self.next_id -= i64::from(self.next_id == id + 1);
         }
@@ -86,8 +102,15 @@ impl SlowLog {
 
     /// SLOWLOG RESET
     pub fn clear(&mut self) {
-        self.causes.clear();
-        self.others.clear();
+        let bytes = self.own_bytes();
+        let entries = mem::replace(self, SlowLog { next_id: self.next_id, ..SlowLog::default() });
+        drop_and_check(entries, bytes, UNCOUNTED_BYTES_MAX, "a log of commands");
+    }
+
+    /// Its memory.
+    pub fn own_bytes(&self) -> usize {
+        let places = self.causes.capacity() + self.others.capacity();
+        self.entry_bytes + places * size_of::<SlowEntry>()
     }
 
     /// The latest `count` entries, the newest first. An older cause takes the place of a victim.
@@ -119,6 +142,13 @@ impl SlowLog {
 }
 
 impl SlowEntry {
+    fn own_bytes(&self) -> usize {
+        let args = &self.call.args;
+        let arg_bytes = args.iter().map(Vec::capacity).sum::<usize>();
+        let texts = self.address.capacity() + self.name.capacity();
+        args.capacity() * size_of::<Vec<u8>>() + arg_bytes + texts
+    }
+
     fn may_await(&self, earlier: &SlowEntry) -> bool {
         self.began <= earlier.ended
     }
@@ -197,7 +227,7 @@ mod tests {
                     name: String::new(),
                     stops: None,
                 };
-                log.add(entry, 4);
+                log.add(entry, LogLimits { len_max: 4, bytes_max: usize::MAX });
             }
         }
         log

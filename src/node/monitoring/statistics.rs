@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 use foldhash::fast::RandomState;
 use nodesync_base::clock::wall_micros;
 use nodesync_protocol::{Answered, CallCount, Parameters, Reply, setting};
+use nodesync_service::ErrorCounts;
 use parking_lot::Mutex;
 
 use super::distribution::Distribution;
@@ -28,10 +29,6 @@ thread_local! {
     static SHARD: usize = THREADS.fetch_add(1, Ordering::Relaxed) % SHARDS;
 }
 
-/// The most first words of errors that are counted, as in Redis. It limits the memory that clients
-/// can fill with invented words.
-const ERRORS_MAX: usize = 128;
-
 /// The event of LATENCY: a command that took longer than `latency-monitor-threshold`.
 const COMMAND_EVENT: &str = "command";
 
@@ -42,7 +39,7 @@ const SAMPLES_MAX: usize = 160;
 #[derive(Default)]
 pub struct Statistics {
     shards: [Mutex<Shard>; SHARDS],
-    errors: Mutex<BTreeMap<String, u64>>,
+    errors: Mutex<ErrorCounts>,
     /// The time of the latest reply with the code `OOM`.
     last_oom: Mutex<Option<Instant>>,
     rate: Mutex<Rate>,
@@ -118,14 +115,9 @@ impl Statistics {
             self.samples.lock().add(slowest);
         }
         if !answered.errors.is_empty() {
-            let mut errors = self.errors.lock();
-            for (code, count) in &answered.errors {
-                if &**code == "OOM" {
-                    *self.last_oom.lock() = Some(Instant::now());
-                }
-                if errors.len() < ERRORS_MAX || errors.contains_key(&**code) {
-                    *errors.entry(code.to_string()).or_default() += count;
-                }
+            self.errors.lock().add(&answered.errors);
+            if answered.errors.iter().any(|(code, _)| code == "OOM") {
+                *self.last_oom.lock() = Some(Instant::now());
             }
         }
         if !answered.uses.is_empty() {
@@ -144,7 +136,7 @@ impl Statistics {
     /// CONFIG RESETSTAT. It does not reset SLOWLOG and LATENCY, which have commands for that.
     pub fn reset(&self) {
         self.shards.iter().for_each(|shard| *shard.lock() = Shard::default());
-        self.errors.lock().clear();
+        *self.errors.lock() = ErrorCounts::default();
         *self.last_oom.lock() = None;
         *self.rate.lock() = Rate::default();
         self.transactions.reset_sums();
@@ -205,7 +197,7 @@ impl Statistics {
 
     /// The number of replies by the first word of their error.
     pub fn errors(&self) -> BTreeMap<String, u64> {
-        self.errors.lock().clone()
+        self.errors.lock().by_code().clone()
     }
 
     /// The seconds since the latest reply with the code `OOM`.

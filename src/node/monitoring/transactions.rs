@@ -12,6 +12,9 @@ use parking_lot::Mutex;
 /// The number of fast transactions that are kept. They show which keys lack a common hash tag.
 const FAST_MAX: usize = 16;
 
+/// The most slow ones, whatever `slowlog-max-len` is. No limit counts their memory.
+const SLOW_MAX: usize = 1_024;
+
 /// The statistics of a node's transactions.
 #[derive(Default)]
 pub struct Transactions(Mutex<State>);
@@ -69,7 +72,7 @@ impl Transactions {
         sums.conflicts += requests * u64::from(report.attempts.saturating_sub(1));
         sums.micros += requests * report.took.as_micros() as u64;
         let (list, len_max) = match parameters.keeps_slow(report.took) {
-            Some(len_max) => (&mut state.slow, len_max),
+            Some(len_max) => (&mut state.slow, len_max.min(SLOW_MAX)),
             None => match parameters.keeps_slow(std::time::Duration::MAX) {
                 Some(len_max) => (&mut state.fast, len_max.min(FAST_MAX)),
                 // An operator who has turned SLOWLOG off expects no keys in it.

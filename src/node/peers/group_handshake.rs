@@ -138,7 +138,8 @@ pub fn hand_over(
     if let Some((client, driver)) = admit(shared, stream.as_fd(), wire, address, None) {
         let connection = NewConnection { stream, tls, address, counted: shared.clients.connect() };
         let (id, is_stranger) = (client.id, !driver.is_authenticated());
-        shared.loops.adopt(MovedClient { connection, id, driver, is_stranger, request: None });
+        let (held, request) = (shared.clients.memory.hold(driver.own_bytes()), None);
+        shared.loops.adopt(MovedClient { connection, id, driver, held, is_stranger, request });
     }
     Ok(())
 }

@@ -44,7 +44,7 @@ pub fn prepare(shared: &Shared, client: &Arc<ConnectedClient>) -> Reply {
     match poll(&pending) {
         Ok(Some((stream, counted))) => {
             let numbers = [stream.meta.index, stream.meta.term, stream.total()];
-            *backup = BackupState::Open(stream, counted);
+            *backup = BackupState::Open(Box::new(stream), counted);
             Reply::Array(numbers.map(|number| Reply::Integer(number.cast_signed())).into())
         }
         Ok(None) => {
@@ -114,7 +114,7 @@ pub fn prepare_cluster(shared: &Shared, client: &Arc<ConnectedClient>) -> Reply 
     let (cluster, counted) = match mem::take(&mut *backup) {
         BackupState::AwaitingCluster(cluster, counted) => (cluster, counted),
         earlier => match admit(shared, earlier) {
-            Ok(counted) => (begin_cluster(shared), counted),
+            Ok(counted) => (Box::new(begin_cluster(shared)), counted),
             Err(refusal) => return refusal,
         },
     };

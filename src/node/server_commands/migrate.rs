@@ -54,7 +54,7 @@ pub fn migrate(
         MigrationState::Running => None,
         MigrationState::Ended(reply) => {
             *state = MigrationState::None;
-            Some(reply)
+            Some(*reply)
         }
         MigrationState::None => {
             drop(state);
@@ -79,7 +79,7 @@ fn begin(
         let watch = PanicWatch(&owned);
         let reply = Transfer::new(watch.0, &client, &migration).run();
         drop(counted);
-        *client.migration.lock() = MigrationState::Ended(reply);
+        *client.migration.lock() = MigrationState::Ended(Box::new(reply));
         client.wake();
     };
     shared

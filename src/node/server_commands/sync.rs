@@ -55,7 +55,7 @@ fn advance(
                     }
                     RdbContent::All | RdbContent::Functions => Reply::bulk(&head(stream.total())),
                 };
-                (BackupState::ReadingRdb(stream, counted), head)
+                (BackupState::ReadingRdb(Box::new(stream), counted), head)
             }
         },
         BackupState::ReadingRdb(mut stream, counted) => {

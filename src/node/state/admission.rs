@@ -7,11 +7,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use nodesync_client::tls::Tls;
-use nodesync_commands::Sizes;
 use nodesync_commands::table::excerpt;
 use nodesync_protocol::{AuditEvent, AuditKind, Session};
 use nodesync_service::SessionDriver;
-use nodesync_store::ServedSizes;
 use socket2::SockRef;
 
 use super::shared::Shared;
@@ -107,8 +105,7 @@ pub fn new_driver(
     certified_names: Option<Vec<String>>,
 ) -> SessionDriver {
     let mut session = Session::new(client.id, Arc::clone(&shared.server_info));
-    let store = Arc::clone(&shared.store);
-    session.set_sizes(Arc::new(move |key: &[u8]| ServedSizes(Some(&store)).size(key)));
+    session.set_sizes(Arc::clone(&shared.value_size));
     session.conn_mut().audit_as(|| client.peer_address());
     if is_at_sentinel_port {
         session.conn_mut().serve_only_sentinel();

@@ -16,7 +16,7 @@ use nodesync_base::types::{
     Date, Founding, MemberChange, NodeId, ProcessSize, Unchangeable, join_host_port,
 };
 use nodesync_client::tls::{Certificates, Demand, NotAfter, Tls};
-use nodesync_protocol::{ServerInfo, setting};
+use nodesync_protocol::{ServerInfo, ValueSize, setting};
 use nodesync_raft::replica::{Input, Status};
 use nodesync_raft::wal::{DataDir, FileDisk, FileWatch, LogScrubber, StartTrace};
 use nodesync_raft::wire::handshake;
@@ -92,6 +92,8 @@ pub(crate) struct Shared {
     pub start_trace: Arc<StartTrace>,
     pub core: Core,
     pub store: Arc<Store>,
+    /// The sizes of its values, for all sessions.
+    pub value_size: ValueSize,
     pub log_reader: FileLogReader,
     pub snapshots: FileSnapshots,
     pub kept_flushes: KeptFlushes<FileDisk>,

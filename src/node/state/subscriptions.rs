@@ -12,6 +12,7 @@ use nodesync_service::{
 };
 use parking_lot::{Mutex, RwLock};
 
+use crate::clients::memory::ClientMemory;
 use crate::clients::registry::ConnectedClient;
 
 pub(super) type ClientSubscriptions = Subscriptions<Arc<ConnectedClient>>;
@@ -75,23 +76,35 @@ pub struct PubSub {
 }
 
 impl PubSub {
-    /// Changes the subscriptions of a client.
-    pub fn listen(&self, client: &Arc<ConnectedClient>, listening: &Listening) {
+    /// Changes the subscriptions of a client. The tables count as `memory` of clients.
+    pub fn listen(
+        &self,
+        client: &Arc<ConnectedClient>,
+        listening: &Listening,
+        memory: &ClientMemory,
+    ) {
         if listening.topics.is_empty() {
             return;
         }
+        let change = |table: &mut ClientSubscriptions, listening: &Listening| {
+            let before = table.own_bytes();
+            let bytes = table.change(client.id, client, listening);
+            let (old, new) = if listening.begins { (0, bytes) } else { (bytes, 0) };
+            client.exchange_table_bytes(old, new);
+            memory.exchange_shared(before, table.own_bytes());
+        };
         // A client may have subscribed before AUTH, so a subscription ends in both tables.
         if listening.is_sentinel_only || !listening.begins {
-            self.sentinel_only.write().change(client.id, client, listening);
+            change(&mut self.sentinel_only.write(), listening);
         }
         if let Some(listening) = keyspace_topics(listening) {
             let mut table = self.of_keyspace.write();
-            table.change(client.id, client, &listening);
+            change(&mut table, &listening);
             self.has_keyspace_listeners.store(table.counts() != [0; 3], Ordering::Relaxed);
         }
         if !listening.is_sentinel_only {
             let mut subscriptions = self.subscriptions.write();
-            subscriptions.change(client.id, client, listening);
+            change(&mut subscriptions, listening);
             self.is_monitored.store(!subscriptions.monitors().is_empty(), Ordering::Relaxed);
         }
     }

@@ -50,7 +50,8 @@ impl Relayed {
         // An adopted client is never taken for a peer or a browser, whatever its first bytes are.
         // Until its login, the relay itself counts as an unauthenticated connection.
         let (id, is_stranger) = (client.id, false);
-        shared.loops.adopt(MovedClient { connection, id, driver, is_stranger, request: None });
+        let (held, request) = (shared.clients.memory.hold(driver.own_bytes()), None);
+        shared.loops.adopt(MovedClient { connection, id, driver, held, is_stranger, request });
         Ok(Relayed { stream, client: Some(client), began_open, _counted })
     }
 

@@ -7,8 +7,8 @@
 use std::sync::Arc;
 
 use nodesync_base::types::{
-    Grants, RuleError, User, Users, hashed_rule, is_removal_at_node, is_user_name, parse_integer,
-    removal_at_node, split_rules,
+    Consumer, Grants, Reserved, RuleError, User, Users, hashed_rule, is_removal_at_node,
+    is_user_name, parse_integer, removal_at_node, split_rules,
 };
 use nodesync_commands::table::{Args, Reply, excerpt, integer, not_an_integer, syntax_error};
 use nodesync_commands::{ChangeUser, Command};
@@ -130,11 +130,27 @@ fn change(conn: &ConnState, commands: &[Command<'_>]) -> Handled {
     ask(Question::ChangeUsers(encoded.into()))
 }
 
+/// Reserves the memory of the user that these rules build. Only the finished user shows whether it
+/// is too large, because a later rule may reset the earlier ones.
+fn reserve_for_rules(args: Args<'_>, conn: &ConnState) -> Result<Reserved, Reply> {
+    /// A pattern of a few bytes takes some hundred in a table.
+    const BYTES_PER_BYTE: usize = 64;
+    /// An operator must be able to change users at a full node. Any user fits into such a request.
+    const UNREFUSED_LEN_MAX: usize = 512 << 10;
+    let (memory, bytes) = (&conn.server_info.limits.working_memory, BYTES_PER_BYTE * args.end());
+    if args.end() <= UNREFUSED_LEN_MAX {
+        return Ok(memory.force(Consumer::Request, bytes));
+    }
+    let reserved = memory.try_reserve(Consumer::Request, bytes);
+    reserved.map_err(|_| Reply::error(format!("ERR {}", RuleError::TooMuch)))
+}
+
 /// `ACL SETUSER name [rule …]`
 pub fn setuser(args: Args<'_>, conn: &mut ConnState, table: Table) -> Handled {
     let name = std::str::from_utf8(args.at(2)).ok().filter(|name| is_user_name(name));
     let no_name = || Reply::error("ERR Usernames can't contain spaces or null characters");
     let name = name.ok_or_else(no_name)?;
+    let _reserved = reserve_for_rules(args, conn)?;
     let words = merge_selectors(args)?;
     let bad = |place: usize, reason: &dyn std::fmt::Display| {
         // A password may follow its sign, so the error shows only the sign.

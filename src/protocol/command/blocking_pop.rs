@@ -52,8 +52,11 @@ impl BlockingPop {
     /// The pop that repeats a command until it has an outcome.
     pub fn new(command: &Command<'_>) -> BlockingPop {
         let Blocking { keys, count } = command.blocking();
-        let (keys, awaited) = keys.into_iter().map(|(key, it)| (Key::from(key), it)).unzip();
-        BlockingPop { keys, awaited, command: command.to_vec().into(), count, call: None }
+        // A client may stay blocked for long, so nothing here has spare capacity.
+        let awaited = keys.iter().map(|(_, awaited)| awaited.clone()).collect();
+        let keys = keys.iter().map(|(key, _)| Key::from(*key)).collect();
+        let command = Bytes::copy_from_slice(&command.to_vec());
+        BlockingPop { keys, awaited, command, count, call: None }
     }
 
     /// The same pop for the client that has sent this request.
@@ -73,10 +76,15 @@ impl BlockingPop {
         self.call.as_ref().and_then(|call| call.users.get().get(call.user.name()))
     }
 
-    /// The memory of its command and its request.
+    /// Its memory.
     pub fn own_bytes(&self) -> usize {
-        let call = self.call.iter().map(|call| call.request.len() + size_of_val(&call.words[..]));
-        self.command.len() + call.sum::<usize>()
+        let call = |it: &PopCall| size_of_val(it) + it.request.len() + size_of_val(&it.words[..]);
+        let key = |(key, awaited): (&Key, &Awaited)| {
+            let group_len = awaited.group().map_or(0, Bytes::len);
+            size_of::<(Key, Awaited)>() + key.record_bytes() + group_len
+        };
+        let keys: usize = self.wants().map(key).sum();
+        size_of::<BlockingPop>() + keys + self.command.len() + self.call.as_deref().map_or(0, call)
     }
 
     /// The command that pops.

@@ -43,6 +43,17 @@ pub enum Step {
     Guard(Guard),
 }
 
+impl Step {
+    /// The memory of its lists, without the bytes of its request.
+    pub(crate) fn list_bytes(&self) -> usize {
+        match self {
+            Step::Run(call) => size_of_val(&call.words[..]),
+            Step::Exists(digests) => size_of_val(&digests[..]),
+            _ => 0,
+        }
+    }
+}
+
 /// The fields of a [`Step::Guard`], which a node must still be able to decode.
 #[derive(Clone, Debug)]
 pub struct Guard {

@@ -86,9 +86,11 @@ impl Answered {
     pub(crate) fn clear(&mut self) {
         self.calls.clear();
         self.errors.clear();
-        self.slow.clear();
-        self.shown.clear();
         self.uses.clear();
+        // These lists are seldom used, and their capacity is not counted.
+        if !self.slow.is_empty() || !self.shown.is_empty() {
+            (self.slow, self.shown) = (Vec::new(), Vec::new());
+        }
         (self.hits, self.misses) = (0, 0);
     }
 }
@@ -137,7 +139,48 @@ pub struct Calls {
     pub reply_lens: Vec<usize>,
 }
 
+/// The fields of [`Calls`] that a waiting command needs.
+#[derive(Debug)]
+pub struct ParkedCalls {
+    counts: Box<[CallCount]>,
+    requests: Box<[u8]>,
+    shown: Box<[MonitorLine]>,
+    took: Duration,
+    counts_keys: bool,
+}
+
+impl ParkedCalls {
+    /// The memory that it points to.
+    pub fn own_bytes(&self) -> usize {
+        let shown = self.shown.iter().map(|line| size_of::<MonitorLine>() + line.words.len());
+        size_of_val(&*self.counts) + self.requests.len() + shown.sum::<usize>()
+    }
+}
+
 impl Calls {
+    /// True if only one command is under way, and all earlier ones are in the node's statistics.
+    pub fn may_park(&self) -> bool {
+        let is_alone = self.next == (0, 0) && self.run.untimed.is_empty();
+        is_alone && self.answered.is_empty() && self.queued.is_none() && self.replying.is_none()
+    }
+
+    /// Moves that command out. Its request must be in [`RunCalls::requests`].
+    pub fn park(&mut self) -> ParkedCalls {
+        let RunCalls { counts, requests, shown, .. } = std::mem::take(&mut self.run);
+        let (took, counts_keys) = (self.took, self.counts_keys);
+        // A block that shrinks may keep its size, so copy the two that each command has.
+        let (counts, requests) = (counts[..].into(), requests[..].into());
+        ParkedCalls { counts, requests, shown: shown.into(), took, counts_keys }
+    }
+
+    /// The counts as they were before they were parked.
+    pub fn unpark(parked: ParkedCalls) -> Calls {
+        let ParkedCalls { counts, requests, shown, took, counts_keys } = parked;
+        let (counts, requests, shown) = (counts.into(), requests.into(), shown.into());
+        let run = RunCalls { counts, requests, shown, ..RunCalls::default() };
+        Calls { run, took, counts_keys, ..Calls::default() }
+    }
+
     /// Counts a command that is executed, or joins the run.
     pub fn begin(&mut self, name: &'static str) {
         match self.run.counts.last_mut() {
@@ -272,6 +315,7 @@ impl Calls {
     pub fn own_bytes(&self) -> usize {
         let counts = self.answered.calls.capacity() * size_of::<CallCount>() + self.run.own_bytes();
         let uses = self.answered.uses.capacity() * size_of::<KeyUse>();
-        counts + uses + self.reply_lens.capacity() * size_of::<usize>()
+        let queued = self.queued.as_ref().map_or(0, |queued| queued.requests.capacity());
+        counts + uses + queued + self.reply_lens.capacity() * size_of::<usize>()
     }
 }

@@ -403,15 +403,26 @@ impl ConnState {
         self.profile.revision += 1;
     }
 
-    /// Ends all subscriptions and the tracking of keys.
-    pub fn end_listening(&mut self) -> Listening {
-        let topics = self.topics.take();
-        self.note_topics();
+    /// The change of the node's tables that ends all subscriptions and the tracking of keys.
+    pub fn last_listening(&self) -> Listening {
         let ends_tracking = self.caching.tracking.is_some() || self.ending_tracking.is_some();
-        if ends_tracking {
+        Listening {
+            begins: false,
+            topics: self.topics.all(),
+            ends_tracking,
+            ..Listening::default()
+        }
+    }
+
+    /// Ends all subscriptions and the tracking of keys.
+    pub(crate) fn end_listening(&mut self) -> Listening {
+        let listening = self.last_listening();
+        self.topics = Topics::default();
+        self.note_topics();
+        if listening.ends_tracking {
             self.set_tracking(None);
         }
-        Listening { begins: false, topics, ends_tracking, ..Listening::default() }
+        listening
     }
 
     /// Sets the tracking options of the client, after the node has accepted them.

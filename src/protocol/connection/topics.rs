@@ -3,10 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use nodesync_base::types::{TopicKind, Value};
-
-/// The memory of a topic besides its name, here and in the node's table.
-const TOPIC_BYTES: usize = 256;
+use nodesync_base::types::{TopicKind, Value, tree_bytes};
 
 /// The topics of a client, by kind.
 #[derive(Debug, Default)]
@@ -41,21 +38,21 @@ impl Topics {
     /// Adds a topic. False if the client listened to it already.
     pub fn add(&mut self, kind: TopicKind, name: &Value) -> bool {
         let is_new = self.names[kind as usize].insert(name.clone());
-        self.bytes += if is_new { TOPIC_BYTES + 2 * name.len() } else { 0 };
+        self.bytes += if is_new { name_bytes(name) } else { 0 };
         is_new
     }
 
     /// Removes a topic. False if the client did not listen to it.
     pub fn remove(&mut self, kind: TopicKind, name: &[u8]) -> bool {
-        let was_there = self.names[kind as usize].remove(name);
-        self.bytes -= if was_there { TOPIC_BYTES + 2 * name.len() } else { 0 };
-        was_there
+        let removed = self.names[kind as usize].take(name);
+        self.bytes -= removed.as_ref().map_or(0, name_bytes);
+        removed.is_some()
     }
 
-    /// Removes all topics and returns them.
-    pub fn take(&mut self) -> Vec<(TopicKind, Value)> {
-        let by_kind = TopicKind::ALL.into_iter().zip(std::mem::take(self).names);
-        by_kind.flat_map(|(kind, names)| names.into_iter().map(move |name| (kind, name))).collect()
+    /// All topics.
+    pub fn all(&self) -> Vec<(TopicKind, Value)> {
+        let of_kind = |kind| self.of(kind).iter().map(move |name| (kind, name.clone()));
+        TopicKind::ALL.into_iter().flat_map(of_kind).collect()
     }
 
     /// The number in the reply to a command about topics of this kind. Redis counts channels and
@@ -70,8 +67,13 @@ impl Topics {
         }
     }
 
-    /// The memory of the topics, including that in the node's table.
+    /// The memory of the topics. The node counts its table itself.
     pub fn own_bytes(&self) -> usize {
         self.bytes
     }
+}
+
+/// The memory of a name in a set.
+pub(super) fn name_bytes(name: &Value) -> usize {
+    tree_bytes::<Value>(1) + name.record_bytes()
 }

@@ -10,6 +10,8 @@ use nodesync_base::types::{Database, Key, Value};
 use nodesync_commands::Command;
 use nodesync_commands::table::Reply;
 
+use super::topics::name_bytes;
+
 /// The tracking options of a client.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Tracking {
@@ -93,7 +95,7 @@ pub struct Caching {
     prefix_bytes: usize,
 }
 
-/// The memory of a key or prefix besides its name.
+/// The memory of a key besides its name.
 const KEY_BYTES: usize = 48;
 
 /// The keys of a run, as far as the client's tracking needs them.
@@ -120,7 +122,7 @@ impl Caching {
     /// The caching state of a client with these options.
     pub fn new(tracking: Option<Tracking>) -> Caching {
         let prefixes = tracking.iter().filter_map(|tracking| tracking.prefixes.as_ref()).flatten();
-        let prefix_bytes = prefixes.map(|prefix| prefix.len() + KEY_BYTES).sum();
+        let prefix_bytes = prefixes.map(name_bytes).sum();
         Caching { tracking, prefix_bytes, ..Caching::default() }
     }
 

@@ -54,6 +54,11 @@ impl InputBuffer {
         self.bytes.len()
     }
 
+    /// That untouched rest.
+    pub fn untouched_bytes(&self) -> usize {
+        self.bytes.capacity() - self.bytes.len()
+    }
+
     /// Drops the first `len` unread bytes.
     pub fn consume(&mut self, len: usize) {
         self.start = self.end.min(self.start + len);
@@ -79,6 +84,11 @@ impl InputBuffer {
     /// Keeps only the memory for the unread bytes and one read.
     pub fn trim(&mut self) {
         self.resize(self.bytes.len().min(self.end - self.start + READ_BYTES));
+    }
+
+    /// Keeps only the memory for the unread bytes.
+    pub fn fit(&mut self) {
+        self.resize(self.end - self.start);
     }
 
     /// Frees the memory of a client that may stay silent, except for a request that is arriving.

@@ -22,6 +22,8 @@ pub struct Push {
     /// For an invalidation: the log entry of its change, or 0 for a change beside the log.
     pub(crate) entry: Option<Index>,
     len: usize,
+    /// The memory that the replies point to.
+    reply_bytes: usize,
     /// The bytes in RESP2, in RESP3 and on a line.
     encodings: [OnceLock<Value>; 3],
 }
@@ -30,16 +32,23 @@ impl Push {
     /// A message with `reply`, which is a [`Reply::Push`] or anything else that the client expects.
     pub fn new(reply: Reply) -> Push {
         let encodings = [const { OnceLock::new() }; 3];
-        Push { len: len(&reply), reply, in_resp2: None, entry: None, encodings }
+        let (len, reply_bytes) = (len(&reply), reply.own_bytes());
+        Push { len, reply_bytes, reply, in_resp2: None, entry: None, encodings }
     }
 
     /// Tells a client that these keys have changed, or all keys.
     pub fn invalidation(keys: Option<Vec<Key>>) -> Push {
-        let bulks = |keys: Vec<Key>| Reply::Array(keys.into_iter().map(Reply::Bulk).collect());
+        let list_bytes = keys.as_ref().map_or(0, Vec::len) * size_of::<Reply>();
+        // The name of a stored key shares its record, and would keep the value in memory.
+        let bulk = |key: Key| if key.has_key() { Reply::bulk(&key) } else { Reply::Bulk(key) };
+        let bulks = |keys: Vec<Key>| Reply::Array(keys.into_iter().map(bulk).collect());
         let keys = keys.map_or(Reply::Null, bulks);
         let words = [Reply::text("message"), Reply::text(CHANNEL)];
         let in_resp2 = Some(Reply::Push(words.into_iter().chain([keys.clone()]).collect()));
-        Push { in_resp2, ..Push::new(Reply::Push(vec![Reply::text("invalidate"), keys])) }
+        let push = Push::new(Reply::Push(vec![Reply::text("invalidate"), keys]));
+        // Both replies share the names.
+        let reply_bytes = push.reply_bytes + 3 * size_of::<Reply>() + list_bytes;
+        Push { in_resp2, reply_bytes, ..push }
     }
 
     /// Names the log entry whose change this invalidation reports.
@@ -95,6 +104,12 @@ impl Push {
         self.len
     }
 
+    /// The memory that it points to. That grows with the first client of each protocol.
+    pub fn own_bytes(&self) -> usize {
+        let encodings = self.encodings.iter().filter_map(OnceLock::get);
+        self.reply_bytes + encodings.map(Value::record_bytes).sum::<usize>()
+    }
+
     /// The bytes for a client that speaks `protocol`.
     pub(crate) fn encoded(&self, protocol: Protocol) -> &Value {
         let place = match protocol {
@@ -122,6 +137,7 @@ fn len(reply: &Reply) -> usize {
         + match reply {
             Reply::Bulk(value) => value.len(),
             Reply::Text(text) => text.len(),
+            Reply::Status(text) => text.len(),
             Reply::Array(items) | Reply::Push(items) => items.iter().map(len).sum(),
             _ => 0,
         }

@@ -34,6 +34,11 @@ impl AuditedRequest {
         true
     }
 
+    /// True if no event waits for a reply.
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
     /// Records the events, if there are any, with the results in this reply.
     #[inline]
     pub fn finish(&mut self, reply: &Reply) {

@@ -14,7 +14,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use nodesync_base::codec::put_bytes;
-use nodesync_base::types::Database;
+use nodesync_base::types::{Database, tree_bytes};
 use nodesync_commands::table::{Args, Reply};
 use nodesync_commands::{
     Command, FlushDb, LabelQuery, Move, POSITION_ROW, SwapDb, When, search_row,
@@ -35,6 +35,8 @@ const TYPED_GROUPS: [&str; 9] =
 pub(super) struct LateReads {
     /// Each query that is not checked yet, with its first position.
     queries: BTreeMap<QueuedQuery, Position>,
+    /// The length of the names of their indexes.
+    index_names_len: usize,
     /// The number of commands before the last script that may write.
     last_script: Option<usize>,
     /// For each checked query before that script, by its position: the prefixes of its index.
@@ -77,7 +79,13 @@ struct Position {
 impl LateReads {
     /// The length of its copies.
     pub fn bytes(&self) -> usize {
-        self.changes.len() + self.keys.len() + self.queries.len() * size_of::<QueuedQuery>()
+        let queries = tree_bytes::<(QueuedQuery, Position)>(self.queries.len());
+        self.changes.len() + self.keys.len() + queries + self.index_names_len
+    }
+
+    /// The capacity of its lists that no copy has touched yet.
+    pub fn untouched_bytes(&self) -> usize {
+        [&self.changes, &self.keys].map(|list| list.capacity() - list.len()).iter().sum()
     }
 
     /// The length of the written keys so far.
@@ -102,7 +110,10 @@ impl LateReads {
         };
         let index = Bytes::copy_from_slice(args.rest(word).next().unwrap_or_default());
         let query = QueuedQuery { name: spec.name, index, changes_len: self.changes.len() };
-        self.queries.entry(query).or_insert(Position { item, keys_len: self.keys.len() });
+        self.queries.entry(query).or_insert_with_key(|query| {
+            self.index_names_len += query.index.len();
+            Position { item, keys_len: self.keys.len() }
+        });
     }
 
     /// Notes a queued store command, which was read from `args` in this database.

@@ -13,7 +13,6 @@ use super::work::Work;
 use super::{Session, Taken};
 use crate::command::calls;
 use crate::connection::state::ConnState;
-use crate::framing::input::READ_BYTES;
 use crate::server::info::Limits;
 use crate::server::long_requests::RequestPermit;
 
@@ -245,13 +244,22 @@ fn lacks_memory_for_copies(missing: usize, reader: &RequestReader, conn: &ConnSt
 }
 
 impl Session {
-    /// The incomplete request of a client that has all its replies. `None` if one read can hold it,
-    /// or if the node has reserved working memory for it.
+    /// The incomplete request of a client that has all its replies. `None` if the node has reserved
+    /// working memory for it.
     pub fn upload(&self) -> Option<Upload> {
         let missing_len = self.reader.expected_len().saturating_sub(self.reader.len());
-        let arrived_len = self.transaction.queued_len() + self.reader.len();
+        let arrived_len = self.transaction.queued_bytes() + self.reader.len();
         let len = arrived_len + missing_len;
-        (len > READ_BYTES && !self.long.has_permit()).then_some(Upload { len, arrived_len })
+        (!self.long.has_permit()).then_some(Upload { len, arrived_len })
+    }
+
+    /// The working memory that the received requests would reserve as one long request.
+    pub fn request_estimate(&self) -> usize {
+        /// The shortest word in RESP is `$0\r\n\r\n`.
+        const WORD_LEN_MIN: usize = 6;
+        let unparsed_len = self.reader.len().saturating_sub(self.reader.announced_len());
+        let unparsed = REQUEST_COPIES * unparsed_len + WORD_BYTES * (unparsed_len / WORD_LEN_MIN);
+        RequestSize::of(&self.reader, &self.transaction).memory + unparsed
     }
 
     /// Reserves the memory for a [`Work::AwaitMemory`]. False if the request must wait for `waker`.

@@ -64,6 +64,7 @@ mod late_reads;
 mod launched_run;
 mod long_request;
 mod messages;
+mod parked;
 mod pushes;
 mod redirect;
 pub(super) mod remote;
@@ -85,6 +86,7 @@ pub(super) mod work;
 
 pub use launched_run::LaunchedRun;
 pub use long_request::{DecodingWait, Upload};
+pub use parked::ParkedSession;
 pub use reply_sizes::ValueSize;
 pub use responder::Responder;
 pub use run::LONG_BATCH_BYTES;
@@ -164,9 +166,13 @@ enum Taken {
 impl Session {
     /// A new connection. `id` is its number on this node, which CLIENT ID returns.
     pub fn new(id: u64, server_info: Arc<ServerInfo>) -> Session {
+        Session::of(ConnState::new(id, server_info))
+    }
+
+    fn of(conn: ConnState) -> Session {
         Session {
-            responder: Responder::new(server_info.output_bytes_max()),
-            conn: ConnState::new(id, server_info),
+            responder: Responder::new(conn.server_info.output_bytes_max()),
+            conn,
             reader: RequestReader::default(),
             long: LongRequest::default(),
             index_checks: IndexChecks::default(),
@@ -243,6 +249,13 @@ impl Session {
         self.runs.current_mut().trim();
         self.conn.calls.trim();
         self.responder.output().shrink_to(IDLE_BYTES);
+    }
+
+    /// Like [`Session::trim_buffers`], but it keeps no space for the next read or reply.
+    pub fn fit_buffers(&mut self) {
+        self.trim_buffers();
+        self.reader.fit();
+        self.responder.output().shrink_to(0);
     }
 
     /// Frees the received bytes. The session closes after the runs that are under way.
@@ -372,6 +385,12 @@ impl Session {
             + self.conn.calls.own_bytes();
         let topics = self.conn.topics.own_bytes() + self.conn.caching.own_bytes();
         self.reader.own_bytes() + commands + replies + topics + self.runs.later_bytes()
+    }
+
+    /// The capacity of long blocks that no byte has touched yet. It is not resident, and
+    /// [`Session::own_bytes`] leaves it out.
+    pub fn untouched_bytes(&self) -> usize {
+        self.reader.untouched_bytes() + self.transaction.untouched_bytes()
     }
 
     /// Lets the session look up the sizes of values. Without that, all replies count as short.

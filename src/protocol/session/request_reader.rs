@@ -233,6 +233,11 @@ impl RequestReader {
         self.input.capacity() + self.words.capacity() * size_of::<Span>()
     }
 
+    /// The untouched rest of a reserved block.
+    pub fn untouched_bytes(&self) -> usize {
+        self.input.untouched_bytes()
+    }
+
     /// True if the buffer has grown for a long request.
     #[inline]
     pub fn is_large(&self) -> bool {
@@ -266,6 +271,12 @@ impl RequestReader {
         if self.words.is_empty() {
             self.words.shrink_to(IDLE_BYTES / size_of::<Span>());
         }
+    }
+
+    /// Keeps only the memory of the unconsumed bytes and their words.
+    pub fn fit(&mut self) {
+        self.input.fit();
+        self.words.shrink_to_fit();
     }
 
     /// Drops the unconsumed bytes of a connection that closes. No request may be framed later.

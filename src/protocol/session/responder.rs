@@ -96,6 +96,13 @@ impl Responder {
         self.writer.is_within_reply() || self.unreplied.is_some()
     }
 
+    /// True if it holds no output, no result and no question.
+    pub(super) fn is_idle(&self) -> bool {
+        let is_asking = self.question.is_some() || self.asking.is_some();
+        let has_output = self.writer.new_len() > 0 || self.writer.has_unread();
+        !is_asking && !has_output && !self.has_waiting_replies() && self.audited.is_empty()
+    }
+
     /// Keeps the working memory of the latest reply until that is written.
     pub fn hold(&mut self, reserved: Reserved) {
         self.writer.hold(reserved);

@@ -36,6 +36,16 @@ pub(super) struct RunQueue {
 }
 
 impl RunQueue {
+    /// An empty queue with the [lasting state](RunQueue::lasting_state) of another one.
+    pub fn resumed(value_size: Option<ValueSize>, jobs: u64) -> RunQueue {
+        RunQueue { value_size, jobs, ..RunQueue::default() }
+    }
+
+    /// The source of sizes, and the number of jobs so far.
+    pub fn lasting_state(&self) -> (Option<ValueSize>, u64) {
+        (self.value_size.clone(), self.jobs)
+    }
+
     #[inline]
     pub fn current(&self) -> &Run {
         &self.current

@@ -58,6 +58,8 @@ struct Queue {
     /// Encoded commands of the store.
     commands: Vec<u8>,
     items: Vec<Item>,
+    /// The memory of the items, without the bytes that `words_len` counts.
+    item_bytes: usize,
     /// The length of all other commands.
     words_len: usize,
     /// True if a command could not be queued: then EXEC fails.
@@ -174,7 +176,7 @@ impl Transaction {
             }
             (TransactionStep::Unwatch, None) => self.watched.clear(),
             (TransactionStep::Unwatch, Some(queue)) => {
-                queue.items.push(Item::Reply("unwatch", Reply::OK));
+                queue.push(Item::Reply("unwatch", Reply::OK));
                 return Ok(QUEUED);
             }
             (TransactionStep::Watch | TransactionStep::Exec, _) => {
@@ -273,13 +275,33 @@ impl Transaction {
         self.queue.as_ref().map_or(0, Queue::len)
     }
 
+    /// The memory of the queued commands.
+    pub fn queued_bytes(&self) -> usize {
+        self.queue.as_ref().map_or(0, |queue| queue.len() + queue.item_bytes)
+    }
+
+    /// The capacity of the queue that no command has touched yet.
+    pub fn untouched_bytes(&self) -> usize {
+        self.queue.as_ref().map_or(0, |Queue { commands, items, late_reads, .. }| {
+            let free_items = items.capacity() - items.len();
+            let lists = commands.capacity() - commands.len() + late_reads.untouched_bytes();
+            lists + free_items * size_of::<Item>()
+        })
+    }
+
+    /// The watched keys, for a session that is parked outside of a transaction.
+    pub fn take_watched(&mut self) -> Watched {
+        std::mem::take(&mut self.watched)
+    }
+
+    /// No open transaction, and these watched keys.
+    pub fn watching(watched: Watched) -> Transaction {
+        Transaction { watched, queue: None }
+    }
+
     /// The memory of the queue and of the watched keys.
     pub fn own_bytes(&self) -> usize {
-        let queue = self
-            .queue
-            .as_ref()
-            .map_or(0, |queue| queue.len() + queue.items.len() * size_of::<Item>());
-        self.watched.bytes() + queue
+        self.watched.bytes() + self.queued_bytes()
     }
 
     /// Queues a store command, or the error in its arguments.
@@ -291,7 +313,7 @@ impl Transaction {
     ) -> Result<Reply, Reply> {
         let Some(queue) = &mut self.queue else { return Ok(Reply::OK) };
         queue.check_len(&conn.server_info.limits)?;
-        queue.items.push(match parsed {
+        let item = match parsed {
             Ok(parsed) if conn.may_log(&parsed.command) => {
                 parsed.command.encode(&mut queue.commands);
                 Item::Store(name, parsed.shape)
@@ -303,7 +325,8 @@ impl Transaction {
             }
             Ok(_) => Item::Reply(name, not_in_transactions_yet()),
             Err(reply) => Item::Reply(name, reply),
-        });
+        };
+        queue.push(item);
         Ok(QUEUED)
     }
 
@@ -321,7 +344,7 @@ impl Transaction {
             if matches!(&step, Ok(Step::Run(call)) if !call.is_read_only) {
                 queue.late_reads.note_script(queue.items.len(), conn);
             }
-            queue.items.push(match step {
+            queue.push(match step {
                 Ok(step) => Item::Script(name, Some(step)),
                 Err(reply) => Item::Reply(name, reply),
             });
@@ -351,7 +374,7 @@ impl Transaction {
             let (request, words) = args.to_owned();
             queue.words_len += request.len();
             let keys_len = queue.late_reads.keys_len();
-            queue.items.push(Item::Session { spec, request, words, keys_len, has_step: false });
+            queue.push(Item::Session { spec, request, words, keys_len, has_step: false });
         }
         Ok(QUEUED)
     }
@@ -451,6 +474,18 @@ impl Transaction {
 }
 
 impl Queue {
+    #[inline]
+    fn push(&mut self, item: Item) {
+        self.item_bytes += size_of::<Item>()
+            + match &item {
+                Item::Store(..) => 0,
+                Item::Script(_, step) => step.as_ref().map_or(0, Step::list_bytes),
+                Item::Reply(_, reply) => reply.own_bytes(),
+                Item::Session { words, .. } => size_of_val(&words[..]),
+            };
+        self.items.push(item);
+    }
+
     /// The length of all commands.
     fn len(&self) -> usize {
         self.commands.len() + self.words_len + self.late_reads.bytes()

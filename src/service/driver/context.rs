@@ -112,6 +112,12 @@ impl RunContext {
         }
     }
 
+    /// True if no run has left anything here that it still needs.
+    pub fn is_between_runs(&self) -> bool {
+        let is_reading = self.read_tasks.is_some() || self.memory_place.is_waiting();
+        !is_reading && self.uncached.is_empty() && self.own_changes.is_none()
+    }
+
     /// The session's next work for its oldest run.
     #[inline]
     pub fn next_work(&mut self, view: &impl NodeView) -> Work {

@@ -20,15 +20,12 @@ use super::Next;
 use super::context::{NO_OWN_ENTRIES, Polled, RunContext, UNBLOCKED, waiting_time};
 use crate::completion::ClientAnswer;
 use crate::node_view::NodeView;
-use crate::pops::{BlockedId, PopState, Popped};
+use crate::pops::{BlockedId, PopState, Popped, blocked_bytes};
 use crate::shell::Request;
 
 /// A client whose time is over while a pop for it is under way waits for that outcome, but no
 /// longer than this. Otherwise the element would have to go back. It is enough for a new leader.
 const WAIT_MAX: Duration = Duration::from_millis(500);
-
-/// The memory of an entry in the queue of a key, approximately.
-const QUEUE_ENTRY_BYTES: usize = 200;
 
 /// A client's blocking pop.
 pub(super) struct PopWait {
@@ -49,7 +46,7 @@ enum PopStage {
     /// the command came.
     Look { is_sure: bool },
     /// A reader thread looks at the cold streams of an XREAD.
-    Reading(RunningRead),
+    Reading(Box<RunningRead>),
     /// It has found no element, and this node's store would not know better.
     Missed,
     /// The client is in the queues of its keys.
@@ -73,8 +70,7 @@ impl PopWait {
 
     /// The memory of the pop, with its entries in queues.
     pub fn own_bytes(&self) -> usize {
-        let keys = self.pop.keys.iter().map(|key| key.len() + QUEUE_ENTRY_BYTES);
-        self.pop.own_bytes() + keys.sum::<usize>()
+        size_of::<PopWait>() + self.pop.own_bytes() + blocked_bytes(&self.pop)
     }
 
     /// The client's place in the queues of keys, until it has taken the element that it got.
@@ -175,7 +171,7 @@ impl PopWait {
         let mut jobs = Vec::new();
         let read = task.start(Reserved::default(), &mut jobs);
         jobs.into_iter().for_each(|job| view.submit_read(job));
-        self.stage = PopStage::Reading(read);
+        self.stage = PopStage::Reading(Box::new(read));
         Polled::Continue
     }
 

@@ -173,7 +173,7 @@ impl Watchers {
     /// Counts the awaited entries of the stream at a key. `None` while a reader does that.
     fn count_entries(&mut self, node: &mut dyn GroupNode, key: &Key) -> Option<Counts> {
         let (store, clock) = (node.store(), node.clock());
-        let queue = self.queues.by_key().get(key).into_iter().flat_map(BTreeMap::values);
+        let queue = self.queues.clients_of(key).map(|(_, awaited)| awaited);
         // A stub knows the length of a list or a sorted set.
         let wanted: Vec<Awaited> =
             queue.filter(|it| !matches!(it, Awaited::Elements(_))).cloned().collect();
@@ -253,11 +253,11 @@ impl Watchers {
     pub fn look_at_filled(&mut self, node: &mut dyn GroupNode, keys: &[Key]) {
         for key in keys {
             self.look(node, key);
-            let queue = self.queues.by_key().get(key);
+            let first = self.queues.clients_of(key).next();
             let read = |command: &Command<'_>| node.store().read(command);
             // This group's clients may take each element before the look. Only a missed pop gives
             // another group its turn, so the first caller hears of the element all the same.
-            if let Some((position, awaited)) = queue.and_then(BTreeMap::first_key_value)
+            if let Some((position, awaited)) = first
                 && !matches!(awaited, Awaited::Behind(_))
                 && node.overlooks_callers(awaited.queue(key))
                 && cold::without_reads(|| available(key, awaited, &read)).flatten() == Some(0)

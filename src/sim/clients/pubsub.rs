@@ -29,7 +29,11 @@ const PAUSE_MICROS: u64 = 20_000;
 const LATE_MICROS: u64 = 200_000;
 
 /// The ways to listen. None of them brings a message twice.
-const TOPICS: [&str; 4] = ["SUBSCRIBE c0", "SUBSCRIBE c0 c1", "PSUBSCRIBE c*", "SSUBSCRIBE c0"];
+const TOPICS: [&str; 4] = ["SUBSCRIBE c0", "SUBSCRIBE c0 c1", PATTERNS, "SSUBSCRIBE c0"];
+
+/// Only the first pattern matches. The others make the table large enough for the check of its
+/// memory.
+const PATTERNS: &str = "PSUBSCRIBE c* d* e* f* g* h* i* j* k* l* m* n* o* p* q* r*";
 
 /// The clients that publish and listen.
 ///
@@ -125,8 +129,8 @@ impl<'a> Talkers<'a> {
     /// A talker is gone, and the node forgets what it has listened to.
     fn hang_up_talker(&mut self, at: usize) {
         let Talker { node, connection, driver, .. } = &mut self.audience.talkers[at];
-        if let (Some(mut driver), Some(process)) = (driver.take(), &mut self.nodes[*node].process) {
-            process.subscriptions.change(*connection, &at, &driver.end_listening());
+        if let (Some(driver), Some(process)) = (driver.take(), &mut self.nodes[*node].process) {
+            process.subscriptions.change(*connection, &at, &driver.last_listening());
         }
     }
 

@@ -97,7 +97,8 @@ impl KeyTracking for RecordingView<'_> {
     fn invalidate(&self, _: &[Key]) {}
 }
 
-/// No client reads statistics, calls MONITOR or HOTKEYS, or has a password.
+/// No client reads statistics, calls MONITOR or HOTKEYS, or has a password. The errors are counted
+/// for the check of their memory.
 impl Monitoring for RecordingView<'_> {
     fn is_monitored(&self) -> bool {
         false
@@ -109,7 +110,9 @@ impl Monitoring for RecordingView<'_> {
 
     fn count(&self, _: Kind) {}
 
-    fn count_answered(&self, _: &Profile, _: &Answered, _: Option<AwaitedEntry>) {}
+    fn count_answered(&self, _: &Profile, answered: &Answered, _: Option<AwaitedEntry>) {
+        self.process.errors.borrow_mut().add(&answered.errors);
+    }
 
     fn rest(&self, _: &Profile) {}
 

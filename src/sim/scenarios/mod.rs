@@ -20,8 +20,9 @@ use self::members::{
     remove_and_add_at_once, upgrade_one_node_late,
 };
 use self::requests::{
-    delegate_to_dying_leader, fill_a_process, increment_undrained_write, leave_during_pop,
-    let_script_time_out, read_at_lagging_follower, stamp_first_part_only, work_beside_a_replay,
+    delegate_to_dying_leader, fill_a_process, increment_undrained_write, invent_errors,
+    leave_during_pop, let_script_time_out, read_at_lagging_follower, stamp_first_part_only,
+    work_beside_a_replay,
 };
 use self::slowness::{fail_over_slowly, lose_the_lead_repeatedly, pause_again_and_again};
 use self::storage::{
@@ -55,6 +56,7 @@ pub fn play(stage: &mut impl Stage, scenario: Scenario, options: &Options) -> Re
         Scenario::PowerCuts => cut_power_twice(stage),
         Scenario::CopyOnWrite => refuse_overwrites(stage),
         Scenario::ScriptTimeOut => let_script_time_out(stage),
+        Scenario::InventedErrors => invent_errors(stage),
         Scenario::UndrainedWrite => increment_undrained_write(stage),
         Scenario::RivalChanges => add_two_members_at_once(stage),
         Scenario::RivalRemoval => remove_and_add_at_once(stage),

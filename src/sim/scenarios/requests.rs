@@ -167,6 +167,14 @@ pub(super) fn let_script_time_out(stage: &mut impl Stage) {
     expect(stage, FOLLOWER, "GET key", r#""1""#);
 }
 
+pub(super) fn invent_errors(stage: &mut impl Stage) {
+    const WORD_LEN: usize = 10_000;
+    for letter in 'A'..='H' {
+        let line = format!("EVAL return{{err=string.rep(ARGV[1],{WORD_LEN})}} 0 {letter}");
+        expect(stage, FOLLOWER, &line, &letter.to_string().repeat(WORD_LEN));
+    }
+}
+
 pub(super) fn leave_during_pop(stage: &mut impl Stage) {
     let idle = send_from_new_client(stage, FOLLOWER, "BLPOP nothing 0");
     let client = send_from_new_client(stage, FOLLOWER, "BLPOP jobs 0");

@@ -12,8 +12,9 @@ use nodesync_protocol::JobEnd;
 use nodesync_raft::replica::detector::FailureDetector;
 use nodesync_raft::replica::{Input, Recovered, Replica, Settings};
 use nodesync_service::{
-    ApplyWork, CommandClassifier, Delegate, Evictor, Feed, Heard, ParkedReads, RedisReplicas,
-    ReplyTo, Request, RequestHandle, Scripts, Shell, Subscriptions, Sweeper, Ticket, WaitingPops,
+    ApplyWork, CommandClassifier, Delegate, ErrorCounts, Evictor, Feed, Heard, ParkedReads,
+    RedisReplicas, ReplyTo, Request, RequestHandle, Scripts, Shell, Subscriptions, Sweeper, Ticket,
+    WaitingPops,
 };
 use nodesync_store::{DefragCursor, DefragSchedule, StoreMemory, Writer};
 
@@ -130,6 +131,8 @@ pub struct Process {
     pub pulls: BTreeSet<usize>,
     /// What its talkers listen to, by their place in the audience.
     pub subscriptions: Subscriptions<usize>,
+    /// The errors that its clients have got.
+    pub errors: RefCell<ErrorCounts>,
     /// The publications of its peers.
     pub heard: Heard,
     /// The number of its own publications.
@@ -226,6 +229,7 @@ impl Process {
             timers: [None; 4],
             pulls: BTreeSet::new(),
             subscriptions: Subscriptions::default(),
+            errors: RefCell::default(),
             heard: Heard::default(),
             published: 0,
             own_messages: RefCell::default(),

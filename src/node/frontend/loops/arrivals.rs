@@ -48,7 +48,7 @@ impl ServingLoop<'_> {
 
     /// Adds a client that a thread has served until now.
     pub(super) fn adopt(&mut self, registry: &Registry, moved: MovedClient) {
-        let MovedClient { connection, id, driver, is_stranger, request } = moved;
+        let MovedClient { connection, id, driver, held, is_stranger, request } = moved;
         let client = self.shared.clients.get(id).expect("only its front end removes a client");
         let NewConnection { stream, tls, address, counted } = connection;
         let mut stream = TcpStream::from_std(stream);
@@ -58,6 +58,8 @@ impl ServingLoop<'_> {
             self.shared.log_limiter.warn(&format!("Cannot serve {}: {error}", address.ip()));
             return leave(self.shared, &client.client, &mut client.driver);
         }
+        drop(held);
+        client.charge.update(&mut client.driver, false);
         client.client.set_place(self.mailbox, key);
         if let Some(request) = request {
             self.shared.coalescer.lock().adopt(self.client(key), request);

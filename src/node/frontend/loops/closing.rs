@@ -62,9 +62,9 @@ impl ServingLoop<'_> {
     /// Closes the clients of this loop that were chosen to free memory.
     pub(super) fn close_evicted(&mut self, evicted: Vec<(usize, u64)>) {
         for (key, id) in evicted {
-            let Some(Conn { stage: Stage::Client(client), .. }) = self.conns.get_mut(key) else {
-                continue;
-            };
+            let Some(conn) = self.conns.get_mut(key) else { continue };
+            conn.unpark_if(id, &self.shared.clients);
+            let Stage::Client(client) = &mut conn.stage else { continue };
             // If the client has left, its key may belong to another one.
             if client.client.id != id {
                 continue;
@@ -115,6 +115,7 @@ impl ServingLoop<'_> {
 
     pub(super) fn remove(&mut self, key: usize) {
         if let Some(mut conn) = self.conns.try_remove(key) {
+            conn.unpark(&self.shared.clients);
             Wire::new(&conn.stream, &mut conn.tls).end();
             self.leave(key, &mut conn.stage);
         }
@@ -123,6 +124,7 @@ impl ServingLoop<'_> {
     /// Removes all clients, because the node has stopped.
     pub(super) fn end(&mut self) {
         for (key, mut conn) in mem::take(&mut self.conns) {
+            conn.unpark(&self.shared.clients);
             Wire::new(&conn.stream, &mut conn.tls).end();
             self.leave(key, &mut conn.stage);
         }

@@ -91,7 +91,7 @@ impl ServingLoop<'_> {
                 if conn.is_readable && is_closing {
                     self.ready.push(key);
                 }
-                let is_over = client.charge.update(&mut client.driver, true);
+                let is_over = client.charge.pause(&mut client.driver, true);
                 self.watched.watch(key);
                 self.evict_excess(is_over);
             }
@@ -124,7 +124,7 @@ impl ServingLoop<'_> {
     fn keep_unread(&mut self, key: usize, then: AfterWrite, output: &TurnOutput) -> bool {
         let Some(conn) = self.conns.get_mut(key) else { return false };
         let Stage::Client(client) = &mut conn.stage else { return false };
-        let is_over = client.charge.update(&mut client.driver, true);
+        let is_over = client.charge.pause(&mut client.driver, true);
         let ends = client.driver.buffer_unread(self.shared.clients.memory.unread_max());
         if then == AfterWrite::AwaitRuns {
             client.awaits = Awaits::Runs;

@@ -1,0 +1,158 @@
+//! The state of a connection while its session is [parked](crate::ParkedSession).
+
+use std::mem;
+use std::sync::Arc;
+
+use nodesync_base::types::UnixTime;
+
+use super::calls::{Calls, ParkedCalls};
+use super::node_state::NodeState;
+use super::state::{ConnState, Profile, Replies};
+use super::topics::Topics;
+use super::tracking::Caching;
+use crate::psync::ReplicationOptions;
+use crate::server::audit::AuditedClient;
+use crate::server::info::ServerInfo;
+
+/// The fields of a [`ConnState`] that outlast a command.
+pub struct ParkedConn {
+    id: u64,
+    server_info: Arc<ServerInfo>,
+    clock: UnixTime,
+    profile: Profile,
+    is_limited: bool,
+    knows_users: bool,
+    users_revision: u64,
+    audited: Option<Arc<AuditedClient>>,
+    wrong_passwords: u32,
+    has_lost_database: bool,
+    has_carried_message: bool,
+    has_direct_message: bool,
+    replies: Replies,
+    calls: ParkedCalls,
+    replication: ReplicationOptions,
+    rare: Option<Box<RareState>>,
+}
+
+/// The fields that are empty for most blocked clients.
+#[derive(Default)]
+struct RareState {
+    certified_names: Option<Vec<String>>,
+    topics: Topics,
+    caching: Caching,
+}
+
+impl ConnState {
+    /// True if all fields that a [`ParkedConn`] lacks have their first values, or are set anew
+    /// before each command.
+    pub(crate) fn may_park(&self) -> bool {
+        // The pattern names all fields, so that a new one cannot be forgotten here.
+        let ConnState {
+            ending_tracking: None,
+            former_trackings: 0,
+            owes_delay: false,
+            closing: false,
+            is_reset: false,
+            is_script: false,
+            queued_database: None,
+            pause: None,
+            selecting,
+            calls,
+            // The driver sets the first before it parses, and reads only differences of the second.
+            node: _,
+            refused_for_memory: _,
+            // Only a script has one.
+            script_denial: _,
+            // These are parked.
+            id: _,
+            server_info: _,
+            profile: _,
+            is_limited: _,
+            knows_users: _,
+            users_revision: _,
+            certified_names: _,
+            audited: _,
+            wrong_passwords: _,
+            has_lost_database: _,
+            has_carried_message: _,
+            has_direct_message: _,
+            replies: _,
+            replication: _,
+            topics: _,
+            caching: _,
+        } = self
+        else {
+            return false;
+        };
+        selecting.is_empty() && calls.may_park()
+    }
+
+    /// Moves the state out of a connection that [may park](ConnState::may_park).
+    pub(crate) fn park(&mut self) -> ParkedConn {
+        let is_rare = self.certified_names.is_some()
+            || self.topics.own_bytes() > 0
+            || self.caching.tracking.is_some();
+        let rare = is_rare.then(|| RareState {
+            certified_names: self.certified_names.take(),
+            topics: mem::take(&mut self.topics),
+            caching: mem::take(&mut self.caching),
+        });
+        ParkedConn {
+            id: self.id,
+            server_info: Arc::clone(&self.server_info),
+            clock: self.node.clock,
+            profile: mem::take(&mut self.profile),
+            is_limited: self.is_limited,
+            knows_users: self.knows_users,
+            users_revision: self.users_revision,
+            audited: self.audited.take(),
+            wrong_passwords: self.wrong_passwords,
+            has_lost_database: self.has_lost_database,
+            has_carried_message: self.has_carried_message,
+            has_direct_message: self.has_direct_message,
+            replies: self.replies,
+            calls: self.calls.park(),
+            replication: mem::take(&mut self.replication),
+            rare: rare.map(Box::new),
+        }
+    }
+}
+
+impl ParkedConn {
+    /// The memory that it points to.
+    pub fn own_bytes(&self) -> usize {
+        let Profile { name, library, library_version, .. } = &self.profile;
+        let rare = |it: &RareState| {
+            size_of::<RareState>() + it.topics.own_bytes() + it.caching.own_bytes()
+        };
+        // The node keeps a copy of the names for CLIENT LIST.
+        2 * (name.len() + library.len() + library_version.len())
+            + self.calls.own_bytes()
+            + self.rare.as_deref().map_or(0, rare)
+    }
+
+    /// The state as it was before it was parked.
+    pub fn unpark(self) -> ConnState {
+        let RareState { certified_names, topics, caching } =
+            self.rare.map(|rare| *rare).unwrap_or_default();
+        ConnState {
+            node: NodeState { clock: self.clock, ..NodeState::default() },
+            profile: self.profile,
+            is_limited: self.is_limited,
+            knows_users: self.knows_users,
+            users_revision: self.users_revision,
+            certified_names,
+            audited: self.audited,
+            wrong_passwords: self.wrong_passwords,
+            has_lost_database: self.has_lost_database,
+            has_carried_message: self.has_carried_message,
+            has_direct_message: self.has_direct_message,
+            replies: self.replies,
+            calls: Calls::unpark(self.calls),
+            replication: self.replication,
+            topics,
+            caching,
+            ..ConnState::without_user(self.id, self.server_info)
+        }
+    }
+}

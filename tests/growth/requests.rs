@@ -1,0 +1,38 @@
+//! Each command keeps to the memory that was admitted for its request.
+//!
+//! The driver checks that in every test, but it allows a request the bytes that need no
+//! reservation, and some slack. Here the pool is small, and the data is far larger than that slack.
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+
+use crate::bench::Bench;
+use crate::cases;
+
+const SIZE: usize = 30_000;
+
+/// Requests reserve memory from 64 KB on. The spare memory lets all of them run.
+const POOL_BYTES: usize = 8 << 20;
+const SPARE_BYTES: usize = 2 << 30;
+
+fn bench() -> Bench {
+    let mut bench = Bench::new(SIZE);
+    bench.working_memory().set_max(POOL_BYTES);
+    bench.working_memory().set_spare(SPARE_BYTES);
+    bench.share_working_memory();
+    bench
+}
+
+#[test]
+#[ignore = "long: .ci/nightly"]
+fn no_request_allocates_more_than_was_admitted() {
+    let (mut faults, mut current) = (Vec::new(), bench());
+    // A quadratic case would take hours at this size.
+    for case in cases().iter().filter(|case| !matches!(case.work, crate::Order::Quadratic)) {
+        // A refusal at this size is no fault, and the check has judged it too.
+        if let Err(panic) = catch_unwind(AssertUnwindSafe(|| current.measure(&case.text))) {
+            faults.push(format!("{}: {:?}", case.text, panic.downcast_ref::<String>()));
+            current = bench();
+        }
+    }
+    assert!(faults.is_empty(), "\n{}", faults.join("\n"));
+}
