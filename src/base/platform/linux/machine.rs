@@ -62,11 +62,15 @@ fn group_bytes(groups: &str, read: impl Fn(&Path) -> Option<String>) -> Option<u
     for line in groups.lines() {
         let mut fields = line.splitn(3, ':').skip(1);
         let (Some(controllers), Some(path)) = (fields.next(), fields.next()) else { continue };
-        let (root, files): (_, &[&str]) = if controllers.is_empty() {
+        // Each limit is a file, and the beginning of the line that has the number.
+        let (root, files): (_, &[(&str, &str)]) = if controllers.is_empty() {
             // Above `memory.high` the kernel throttles the process, which then misses heartbeats.
-            ("/sys/fs/cgroup", &["memory.max", "memory.high"])
+            ("/sys/fs/cgroup", &[("memory.max", ""), ("memory.high", "")])
         } else if controllers.split(',').any(|controller| controller == "memory") {
-            ("/sys/fs/cgroup/memory", &["memory.limit_in_bytes"])
+            // A container sees no parent of its group. Only `memory.stat` has their limits
+            // (Documentation/admin-guide/cgroup-v1/memory.rst, section 5.2).
+            let inherited = ("memory.stat", "hierarchical_memory_limit ");
+            ("/sys/fs/cgroup/memory", &[("memory.limit_in_bytes", ""), inherited])
         } else {
             continue;
         };
@@ -74,9 +78,11 @@ fn group_bytes(groups: &str, read: impl Fn(&Path) -> Option<String>) -> Option<u
         // only the host sees; then the root has the container's limit.
         let group = Path::new(root).join(path.trim_start_matches('/'));
         for place in group.ancestors().take_while(|place| place.starts_with(root)) {
-            let texts = files.iter().filter_map(|file| read(&place.join(file)));
-            // The text is "max" or a number.
-            let limits = texts.filter_map(|text| text.trim().parse::<u64>().ok());
+            let limits = files.iter().filter_map(|(file, label)| {
+                let text = read(&place.join(file))?;
+                // The limit is "max" or a number.
+                text.lines().find_map(|line| line.strip_prefix(label))?.trim().parse::<u64>().ok()
+            });
             least = limits.chain(least).min();
         }
     }
@@ -109,6 +115,19 @@ mod tests {
         assert_eq!(group_bytes("0::/\n", files), None);
         assert_eq!(group_bytes("3:cpu,memory:/docker/x\n2:pids:/y\n", files), Some(200 * MIB));
         assert_eq!(group_bytes("", files), None);
+    }
+
+    #[test]
+    fn version_1_has_the_limit_of_a_hidden_parent_only_in_its_statistics() {
+        let files = |path: &Path| match path.to_str()? {
+            "/sys/fs/cgroup/memory/memory.limit_in_bytes" => Some("9223372036854771712\n".into()),
+            "/sys/fs/cgroup/memory/memory.stat" => Some(format!(
+                "cache 4096\nhierarchical_memory_limit {}\nhierarchical_memsw_limit 1\n",
+                512 * MIB
+            )),
+            _ => None,
+        };
+        assert_eq!(group_bytes("4:memory:/pods/a/b\n", files), Some(512 * MIB));
     }
 
     #[test]
