@@ -1,5 +1,6 @@
 //! The snapshots in a node's directory: which form a new one takes, and when a file may go.
 
+use std::collections::BTreeMap;
 use std::io::{self, ErrorKind, Write};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
@@ -18,7 +19,7 @@ use super::pin::Pinned;
 use super::read::{ReadAhead, read};
 use super::value_files::{Context, Directory, LoadMode, SpillFiles};
 use super::write::{Previous, data_bytes, write_records};
-use crate::volume::Volume;
+use crate::volume::{Expendable, Volume};
 
 /// The snapshots in a node's directory.
 pub struct Snapshots<D: Disk> {
@@ -41,6 +42,8 @@ pub struct Snapshots<D: Disk> {
 #[derive(Default)]
 struct Pins {
     held: Vec<Weak<Pinned>>,
+    /// Those of them that transfers to peers hold.
+    sent: Vec<Weak<Pinned>>,
     /// The snapshots that only a pin has kept from their removal.
     obsolete: Vec<SnapshotMeta>,
     /// The snapshots that are being removed, and take no new pin.
@@ -255,6 +258,38 @@ impl<D: Disk + 'static> Snapshots<D> {
         Ok(pinned)
     }
 
+    /// Pins a snapshot for a transfer. Once it is replaced, its files count as expendable.
+    pub(super) fn pin_to_send(&self, meta: SnapshotMeta) -> io::Result<Arc<Pinned>> {
+        let pinned = self.pin(meta)?;
+        self.pins.lock().sent.push(Arc::downgrade(&pinned));
+        Ok(pinned)
+    }
+
+    /// True if the transfer of this snapshot must end, because the volume needs its space.
+    pub fn must_end_transfer(&self, meta: SnapshotMeta) -> bool {
+        self.volume.must_give_way(Expendable::Transfers)
+            && self.pins.lock().obsolete.contains(&meta)
+    }
+
+    /// Tells the volume the bytes that only transfers keep, beside the `newest` snapshot.
+    fn count_transfers(&self, newest: Option<SnapshotMeta>) {
+        let mut pins = self.pins.lock();
+        pins.sent.retain(|pin| pin.strong_count() > 0);
+        let sent = pins.sent.iter().filter_map(Weak::upgrade);
+        let replaced: Vec<_> = sent.filter(|pin| pins.obsolete.contains(&pin.meta())).collect();
+        drop(pins);
+        let files = replaced.iter().flat_map(|pin| pin.files());
+        let mut lengths: BTreeMap<_, _> = files.map(|file| (&file.name, file.len)).collect();
+        if let Some(newest) = newest.filter(|_| !lengths.is_empty()) {
+            match Pinned::open(&self.disk, newest, &self.directory) {
+                Ok(newest) => newest.files().iter().for_each(|it| _ = lengths.remove(&it.name)),
+                // It may name any of those files.
+                Err(_) => lengths.clear(),
+            }
+        }
+        self.volume.set_held(Expendable::Transfers, lengths.values().sum());
+    }
+
     /// Removes the files of the snapshots that an earlier process left unfinished.
     ///
     /// # Errors
@@ -312,6 +347,7 @@ impl<D: Disk + 'static> Snapshots<D> {
         let removed = leaving.iter().try_for_each(|meta| self.disk.remove(&snapshot_name(*meta)));
         self.pins.lock().leaving.clear();
         removed?;
+        self.count_transfers(kept.iter().max().copied());
         self.remove_unnamed(&names, &kept, pinned)
     }
 

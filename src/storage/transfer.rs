@@ -47,7 +47,7 @@ impl<D: Disk + 'static> Snapshots<D> {
         let file = self.disk.open_to_read(&snapshot_name(meta))?;
         let (mut total, mut source) =
             (self.disk.len(&file)?, Source::File(Arc::clone(&self.disk), file));
-        match self.pin(meta) {
+        match self.pin_to_send(meta) {
             Ok(pinned) => {
                 let mut root = FileStream::root(pinned, meta);
                 if let Some(manifest) = Manifest::read(&mut root)? {
@@ -137,6 +137,11 @@ impl<D: Disk> OutgoingSnapshot<D> {
     /// The usual length of a chunk, in bytes: small enough that heartbeats between two chunks are
     /// never late.
     pub const CHUNK_BYTES: u64 = 256 << 10;
+
+    /// The snapshot's index and term.
+    pub fn meta(&self) -> SnapshotMeta {
+        self.meta
+    }
 
     /// The next chunk; `None` after the last, and after a [failure](OutgoingSnapshot::failure).
     ///

@@ -4,12 +4,13 @@
 //! |---|---|
 //! | scheduled backups but the newest | the reserve and a copy of the data no longer fit |
 //! | the states before flushes | the reserve no longer fits |
+//! | replaced snapshots that slow followers still receive | the reserve no longer fits |
 //! | dead bytes in the files of snapshots | a catch-up or an image would not fit |
 //! | the retained log | it exceeds its part of the headroom (`replica/compaction/retention.rs`) |
 //! | writes that add data | the headroom is gone (`replica/admission/disk_space.rs`) |
 //!
-//! The replica calculates the *reserve*, because it refuses writes by it. The first two rows count
-//! as free space for all later ones. Each owner deletes its own files.
+//! The replica calculates the *reserve*, because it refuses writes by it. The first three rows
+//! count as free space for all later ones. Each owner deletes its own files.
 
 use std::io;
 use std::sync::Arc;
@@ -34,6 +35,8 @@ pub enum Expendable {
     OldBackups,
     /// The states before flushes.
     KeptFlushes,
+    /// The files that only a transfer of a replaced snapshot keeps.
+    Transfers,
 }
 
 /// The volume of a data directory.
@@ -49,9 +52,9 @@ struct Account {
     data_bytes: u64,
     lacks_headroom: bool,
     /// The bytes of each kind of [`Expendable`].
-    held: [u64; 2],
+    held: [u64; 3],
     /// True if all files of that kind must go. A quota may be lower than the reported free space.
-    is_evicted: [bool; 2],
+    is_evicted: [bool; 3],
 }
 
 impl<D: Disk> Volume<D> {
@@ -59,11 +62,17 @@ impl<D: Disk> Volume<D> {
         Volume { disk, account: Mutex::default() }
     }
 
-    /// Takes in the replica's needs, and the size of the data.
+    /// Takes in the replica's needs, and the size of the data. Call it between two snapshots.
     pub fn update(&self, status: &Status, data_bytes: u64) {
         let mut account = self.account.lock();
         (account.reserve, account.data_bytes) = (status.disk_reserve, data_bytes);
         account.lacks_headroom = status.disk_headroom == Some(0);
+        // A link cannot judge this: at its next chunk a new snapshot may lie in the reserve.
+        let [old_backups, kept_flushes, transfers] = account.held;
+        if transfers > 0 && self.free().saturating_add(old_backups + kept_flushes) < account.reserve
+        {
+            account.is_evicted[Expendable::Transfers as usize] = true;
+        }
     }
 
     /// Notes the space that deleting all files of this kind would free.
@@ -90,12 +99,13 @@ impl<D: Disk> Volume<D> {
             || match kind {
                 Expendable::OldBackups => self.free() < account.reserve + account.data_bytes,
                 Expendable::KeptFlushes => !self.has_space_for(0),
+                Expendable::Transfers => false,
             }
     }
 
     /// True if a new file of this length leaves the reserve, once the old backups are gone.
     pub fn has_space_for(&self, len: u64) -> bool {
-        let Account { reserve, held: [old_backups, _], .. } = *self.account.lock();
+        let Account { reserve, held: [old_backups, ..], .. } = *self.account.lock();
         self.free().saturating_add(old_backups) >= reserve + len
     }
 

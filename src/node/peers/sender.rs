@@ -276,6 +276,17 @@ impl ServingLink<'_> {
         if let Some(meta) = output.snapshot_wanted.take() {
             self.open_snapshot(output, meta);
         }
+        // The peer gets the newest snapshot instead.
+        if output
+            .snapshot
+            .take_if(|(_, it)| self.shared.snapshots.must_end_transfer(it.meta()))
+            .is_some()
+        {
+            let peer = self.peer;
+            let warning = format!("The disk needs the space of the snapshot that {peer} receives");
+            self.shared.log_limiter.warn(&warning);
+            self.snapshot_ended(false);
+        }
         if let Some((term, snapshot)) = &mut output.snapshot {
             match snapshot.next(*term)? {
                 Some(chunk) => {
