@@ -470,6 +470,14 @@ pub fn for_scenario(drawn: Plan, scenario: Scenario, place: usize) -> Plan {
     if scenario == Scenario::WatchAcrossMove {
         settings.checkpoint_interval = Duration::from_secs(60);
     }
+    // Only the disk's headroom then bounds the log that is retained for the member.
+    if scenario == Scenario::MinorityDisk {
+        settings.log_retain_bytes = 1 << 30;
+        settings.snapshot_log_bytes = drawn.segment_bytes as usize;
+    }
+    if scenario == Scenario::SpaceOfTransfer {
+        settings.snapshot_log_bytes = 20_000;
+    }
     if scenario == Scenario::PartlyStamped {
         settings.backlog_bytes_max = 1_000;
     }
@@ -518,6 +526,11 @@ pub fn for_scenario(drawn: Plan, scenario: Scenario, place: usize) -> Plan {
         settings,
         travel,
         sync_micros: drawn.sync_micros.min(2_000),
+        segment_bytes: if scenario == Scenario::SpaceOfTransfer {
+            8_000
+        } else {
+            drawn.segment_bytes
+        },
         snapshots_failed: 0,
         rate_ppm_max: drawn.rate_ppm_max.min(100),
         faults: Vec::new(),

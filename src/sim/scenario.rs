@@ -137,6 +137,14 @@ pub enum Scenario {
     ReplayingFollower,
     /// A follower whose process is full has data and computations refused, until it has shrunk.
     FullProcess,
+    /// A group with little memory serves beside a member that is slow, away or catching up.
+    MinorityMemory,
+    /// A group with little disk space serves beside such a member too.
+    MinorityDisk,
+    /// A leader ends the transfer to a slow member before the replaced snapshot fills its disk.
+    SpaceOfTransfer,
+    /// A member that returns bounds the group by its settings, and later by its process.
+    ReturningLimits,
     /// The working memory refuses a listing, and lets waiting reads go on at its ticks.
     MemoryQueue,
     /// Writers wait for slow indexes, so each member has memory for all acknowledged documents.
@@ -211,6 +219,7 @@ impl Scenario {
             Scenario::ColdReplies => &[Feature::Tiering, Feature::WorkingMemory],
             Scenario::ColdRaces | Scenario::ColdIndex => &[Feature::Tiering],
             Scenario::LogDamage => &[Feature::Tiering, Feature::Repair],
+            Scenario::SpaceOfTransfer => &[Feature::KeyFiles],
             Scenario::UndrainedDemotion => &[Feature::Standbys],
             _ => &[],
         };

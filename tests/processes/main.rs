@@ -53,6 +53,7 @@ mod load_balancer;
 mod long_requests;
 mod memory;
 mod memory_matrix;
+mod minority;
 mod moved_cluster;
 mod node_flag;
 mod overlap;

@@ -4,9 +4,9 @@
 //! allocator's rounding and its gaps. So the pool of working memory and the replica's admission of
 //! writes also take this measurement as an input.
 
-use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use nodesync_base::platform::own_process::{data_bytes, resident_bytes};
@@ -32,9 +32,29 @@ const OVERHEAD_BYTES: u64 = 64 << 20;
 /// A measurement is reused for this long, because a full node asks for many short reads.
 const MEASURE_INTERVAL: Duration = Duration::from_millis(1);
 
+/// Counts the work that holds values beside those of the store: snapshots, garbage, a peer's state.
+#[derive(Clone, Debug, Default)]
+pub struct OldValues(Arc<()>);
+
+/// One such work. It ends when this is dropped.
+pub struct OldValuesGuard {
+    _counted: Weak<()>,
+}
+
+impl OldValues {
+    pub fn hold(&self) -> OldValuesGuard {
+        OldValuesGuard { _counted: Arc::downgrade(&self.0) }
+    }
+
+    fn are_held(&self) -> bool {
+        Arc::weak_count(&self.0) > 0
+    }
+}
+
 /// The limit of this process, and its size.
 #[derive(Debug)]
 pub struct Gauge {
+    pub old_values: OldValues,
     limit: AtomicU64,
     system_limit: AtomicU64,
     latest: Mutex<Option<(Instant, FreeMemory)>>,
@@ -44,7 +64,12 @@ impl Gauge {
     /// The gauge of a process that may use `limit` bytes.
     pub fn new(limit: u64) -> Arc<Gauge> {
         let [limit, system_limit] = [limit, process_bytes()].map(AtomicU64::new);
-        Arc::new(Gauge { limit, system_limit, latest: Mutex::default() })
+        Arc::new(Gauge {
+            old_values: OldValues::default(),
+            limit,
+            system_limit,
+            latest: Mutex::default(),
+        })
     }
 
     /// Makes this gauge the measurement of a pool.
@@ -86,6 +111,7 @@ impl Gauge {
     pub fn headroom(&self, stored: u64, data: u64, pool: &WorkingMemory) -> ProcessHeadroom {
         let limit = self.limit();
         let last_quarter = limit / 4 * 3;
+        let held_old_values = self.old_values.are_held();
         // Under `ulimit` one script may take nearly all addresses, and soon gives them back.
         let measure = || {
             if !heap::is_exact() {
@@ -109,7 +135,17 @@ impl Gauge {
             free: (size > last_quarter).then(|| left_before(self.margin() / 2)),
             data_max: (size > 0).then(|| data.saturating_add(growth_max)),
             counts_addresses: address_space::is_limited(),
+            // Such work may have begun or ended during the measurement.
+            holds_old_values: held_old_values || self.old_values.are_held(),
         }
+    }
+
+    /// The size of a peer's records that the process can hold beside its own `held` bytes.
+    pub fn headroom_for_state(&self, held: u64) -> u64 {
+        // Gaps between the old values count too, and the allocator rounds the new ones up.
+        self.reclaim();
+        let measured = self.free().at_most as u64 / 8 * 7;
+        (self.limit() / 4 * 3).saturating_sub(held).min(measured)
     }
 
     /// The memory that work can still get.

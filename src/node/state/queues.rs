@@ -26,6 +26,7 @@ use parking_lot::RwLock;
 
 use crate::links::link::PeerLink;
 use crate::process::files::SnapshotFile;
+use crate::process::gauge::OldValuesGuard;
 
 /// Work for the thread that owns the log.
 pub enum WalWork {
@@ -92,6 +93,8 @@ pub struct SnapshotHold {
     pub _under_way: Sender<()>,
     /// The apply thread sets it.
     pub awaited: Arc<AtomicBool>,
+    /// Tells the gauge that the size of the process is transient.
+    pub _old_values: OldValuesGuard,
 }
 
 impl SnapshotHold {

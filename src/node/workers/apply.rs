@@ -162,7 +162,7 @@ impl<'a> Applier<'a> {
             look_ahead: LookAhead::default(),
             noted: None,
             digest: Weak::new(),
-            snapshots: RunningSnapshots::new(shared.store.working_memory()),
+            snapshots: RunningSnapshots::new(shared),
             residency: ResidencyDriver::new(shared),
             defrag: DefragDriver::new(shared),
             layout_news: LayoutNews::default(),
@@ -266,7 +266,8 @@ impl<'a> Applier<'a> {
             }
             ApplyWork::Restore(snapshot) => {
                 let subscribers = self.subscribe();
-                let replaced = Box::new(self.writer.restore(*snapshot));
+                let freeing = self.snapshots.begin_freeing();
+                let replaced = Box::new((self.writer.restore(*snapshot), freeing));
                 self.held.clear().iter().for_each(|_| core.step([Input::SnapshotFailed]));
                 self.look_ahead = LookAhead::default();
                 self.residency.restored();

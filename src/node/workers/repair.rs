@@ -134,7 +134,7 @@ impl Host<FileDisk> for NodeHost<'_> {
             return half;
         }
         let held = self.shared.memory_parts(&core.status()).total();
-        let free = (gauge.limit() / 4 * 3).saturating_sub(held);
+        let free = gauge.headroom_for_state(held);
         half.min(free).min(DIFFERENCE_BYTES_MIN.max(half / 2))
     }
 

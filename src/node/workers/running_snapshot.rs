@@ -16,6 +16,7 @@ use nodesync_base::types::WorkingMemory;
 use nodesync_store::WaitFor;
 use parking_lot::Mutex;
 
+use crate::process::gauge::OldValues;
 use crate::state::queues::{SnapshotHold, SnapshotWork};
 use crate::state::shared::Shared;
 
@@ -36,6 +37,7 @@ const READERS_PAUSE: Duration = Duration::from_millis(5);
 #[derive(Default)]
 pub struct RunningSnapshots {
     pool: Arc<WorkingMemory>,
+    old_values: OldValues,
     /// The latest of the node's own, or later garbage. One thread works on them in order, so it
     /// ends last.
     own: Option<RunningSnapshot>,
@@ -46,8 +48,12 @@ pub struct RunningSnapshots {
 }
 
 impl RunningSnapshots {
-    pub fn new(pool: &Arc<WorkingMemory>) -> RunningSnapshots {
-        RunningSnapshots { pool: Arc::clone(pool), ..RunningSnapshots::default() }
+    pub fn new(shared: &Shared) -> RunningSnapshots {
+        RunningSnapshots {
+            pool: Arc::clone(shared.store.working_memory()),
+            old_values: shared.gauge.old_values.clone(),
+            ..RunningSnapshots::default()
+        }
     }
 
     /// A function with which another thread waits for the snapshots that run when it is called.
@@ -63,7 +69,7 @@ impl RunningSnapshots {
     }
 
     fn begin(&self) -> (RunningSnapshot, SnapshotHold) {
-        let (running, hold) = RunningSnapshot::begin(&self.pool);
+        let (running, hold) = RunningSnapshot::begin(&self.pool, &self.old_values);
         let mut published = self.published.lock();
         published.retain(|earlier| !earlier.has_ended());
         published.push(running.clone());
@@ -131,7 +137,7 @@ impl RunningSnapshots {
                     thread::sleep(READERS_PAUSE);
                 }
                 // The snapshot thread is the last to keep their older versions.
-                let (freeing, hold) = RunningSnapshot::begin(&self.pool);
+                let (freeing, hold) = RunningSnapshot::begin(&self.pool, &self.old_values);
                 let _ = shared.snapshot_work.send(SnapshotWork::Release(hold));
                 RunningSnapshot { is_garbage: true, ..freeing }.wait(shared);
             }
@@ -170,9 +176,13 @@ struct RunningSnapshot {
 }
 
 impl RunningSnapshot {
-    fn begin(pool: &WorkingMemory) -> (RunningSnapshot, SnapshotHold) {
+    fn begin(pool: &WorkingMemory, old_values: &OldValues) -> (RunningSnapshot, SnapshotHold) {
         let ((under_way, ended), awaited) = (bounded(0), Arc::default());
-        let hold = SnapshotHold { _under_way: under_way, awaited: Arc::clone(&awaited) };
+        let hold = SnapshotHold {
+            _under_way: under_way,
+            awaited: Arc::clone(&awaited),
+            _old_values: old_values.hold(),
+        };
         let used_at_start = pool.process_size().used;
         (RunningSnapshot { ended, awaited, used_at_start, is_garbage: false }, hold)
     }

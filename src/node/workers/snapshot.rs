@@ -94,7 +94,7 @@ fn outline_unless_it_fits(
     let kept_bytes = if is_tiered { stats.keys * COLD_LEN_MIN as u64 } else { u64::MAX };
     let arriving = stats.memory() - stats.bytes.saturating_sub(kept_bytes);
     // With less, a restart would free too little to help.
-    let lacks_memory = arriving > 0 && held > process / 8 && held + arriving > process / 4 * 3;
+    let lacks_memory = held > process / 8 && arriving > shared.gauge.headroom_for_state(held);
     let is_large = !is_tiered && arriving.min(shared.store.memory()) > SECOND_COPY_BYTES_MAX;
     // An older leader keeps no entries for a follower that is silent while it restarts.
     let may_restart = shared.stop.can_restart() && shared.core.level().rules().has_key_files;
@@ -237,11 +237,12 @@ fn write_own(
 }
 
 fn arrived(shared: &Shared, from: NodeId, meta: SnapshotMeta, part: SnapshotFile) {
+    let _second_state = shared.gauge.old_values.hold();
     install(shared, from, verify(shared, part, meta));
 }
 
 fn fetched(shared: &Shared, state: FetchedState<FileDisk>, done: &Sender<()>) {
-    let from = state.from;
+    let (from, _second_state) = (state.from, shared.gauge.old_values.hold());
     let imported = state.import(&shared.snapshots, &|| fail_if_stopping(&shared.stop));
     let is_sound = imported.is_ok();
     install(shared, from, imported);

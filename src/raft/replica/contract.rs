@@ -231,6 +231,9 @@ pub struct ProcessHeadroom {
     pub data_max: Option<u64>,
     /// True under `ulimit`, where the addresses may run out before the measured memory.
     pub counts_addresses: bool,
+    /// True while it holds values that the store does not: for a snapshot, as garbage, or as a
+    /// second state.
+    pub holds_old_values: bool,
 }
 
 /// A decision of repair that concerns the replica.

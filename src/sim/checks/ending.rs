@@ -17,6 +17,7 @@ use super::full_disks::recover_from_full_disks;
 use super::kept_flushes::undo_a_flush;
 use super::long_requests::take_turns_for_long_requests;
 use super::lost_values::lose_every_copy;
+use super::minority::serve_beside_drawn_trouble;
 use super::roles::serve_in_other_roles;
 use super::slowness::endure_drawn_slowness;
 use super::stuck_logs::read_while_logs_are_stuck;
@@ -69,6 +70,7 @@ pub fn live(stage: &mut impl Stage, options: &Options) -> Report {
     leave_crash_loops(stage);
     take_turns_for_long_requests(stage);
     survive_a_fatal_script(stage);
+    serve_beside_drawn_trouble(stage);
     endure_drawn_slowness(stage);
     load_more_than_memory(stage);
     lose_every_copy(stage);

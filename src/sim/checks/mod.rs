@@ -14,6 +14,7 @@ mod full_disks;
 mod kept_flushes;
 mod long_requests;
 mod lost_values;
+pub mod minority;
 mod roles;
 pub mod slowness;
 mod stuck_logs;

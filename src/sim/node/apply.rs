@@ -50,7 +50,9 @@ impl Node<'_> {
     /// The apply thread takes the next work from its queue.
     pub fn apply_next(&mut self) {
         let process = self.machine.process.as_mut();
-        let Some(process) = process.filter(|it| !it.cold.is_waiting) else { return };
+        let Some(process) = process.filter(|it| !it.cold.is_waiting && !it.apply_is_stalled) else {
+            return;
+        };
         let work = process.apply_queue.pop_front();
         process.apply_is_busy = !process.apply_queue.is_empty();
         let work = work.and_then(|work| process.cold.held.admit(work, &process.writer));
@@ -363,7 +365,7 @@ impl Threads<'_> {
     /// Stops the apply thread of a node, or lets it go on.
     pub fn stall_apply(&mut self, is_stalled: bool) {
         if let Some(process) = &mut self.machine.process {
-            process.cold.is_waiting = is_stalled;
+            process.apply_is_stalled = is_stalled;
         }
         self.schedule_apply();
     }

@@ -35,6 +35,9 @@ const CHUNK_BYTES: u64 = 700;
 /// stay slow: only then does a follower show that it needs one after the other for ever.
 const SLOW_BYTES_MAX: u64 = 50 * CHUNK_BYTES;
 
+/// A receiver whose disk stalls takes one chunk in this time.
+const STALLED_CHUNK_TIME: Duration = Duration::from_millis(200);
+
 impl Node<'_> {
     /// The log's thread gets a job.
     pub(super) fn persist(&mut self, mut job: LogJob) {
@@ -113,6 +116,8 @@ impl Node<'_> {
             return;
         }
         process.storage.measure_at = Some(self.scheduler.now() + MEASURE_INTERVAL);
+        let data_bytes = process.writer.store().stats().memory_with_tombstones();
+        machine.disk.snapshots().volume.update(&process.shell.replica().status(), data_bytes);
         match machine.disk.trim_and_measure() {
             Ok(_) if self.mutant == Some(Mutant::NoDiskReserve) => {}
             Ok(space) => {
@@ -355,15 +360,25 @@ impl Node<'_> {
             self.links().break_link(to);
         }
         let is_connected = self.network.is_connected(from, to, generation);
-        let Some(storage) = self.machine.storage() else { return };
+        let now = self.scheduler.now();
+        let is_receiver_stalled = self.peers.with(self.machine)[to].disk_stalled_until > now;
+        let Some(process) = &mut self.machine.process else { return };
+        let storage = &mut process.storage;
         let Some((term, snapshot)) = storage.outgoing.get_mut(&to) else { return };
-        let sent = match (is_connected, snapshot.next(*term)) {
+        let goes_on =
+            is_connected && !self.machine.disk.snapshots().must_end_transfer(snapshot.meta());
+        let sent = match (goes_on, snapshot.next(*term)) {
             (true, Ok(Some(chunk))) => {
                 let is_slow = !self.nemesis.is_calm() || chunk.offset < SLOW_BYTES_MAX;
                 self.journal.check(check_transfer(self.machine, peer, &chunk, self.plan));
                 self.links().dispatch_chunk(to, chunk);
-                let at =
-                    if is_slow { self.threads().in_snapshot_time() } else { self.scheduler.now() };
+                let at = if is_receiver_stalled {
+                    now + STALLED_CHUNK_TIME
+                } else if is_slow {
+                    self.threads().in_snapshot_time()
+                } else {
+                    now
+                };
                 return self.scheduler.at(at, SimEvent::SendChunk { from, to, life, generation });
             }
             (true, Ok(None)) => true,

@@ -5,6 +5,7 @@ mod elections;
 mod indexes;
 mod means;
 mod members;
+mod minority;
 mod requests;
 mod slowness;
 mod storage;
@@ -19,6 +20,7 @@ use self::members::{
     add_two_members_at_once, demote_with_undrained_write, fence_with_undrained_write,
     remove_and_add_at_once, upgrade_one_node_late,
 };
+use self::minority::{outgrow_a_transfer, return_with_limits, serve_beside_each_trouble};
 use self::requests::{
     delegate_to_dying_leader, fill_a_process, increment_undrained_write, invent_errors,
     leave_during_pop, let_script_time_out, read_at_lagging_follower, stamp_first_part_only,
@@ -31,6 +33,7 @@ use self::storage::{
 };
 use self::working_memory::run_short_of_working_memory;
 use crate::checks::ending::live;
+use crate::checks::minority::Shortage;
 use crate::options::Options;
 use crate::report::Report;
 use crate::scenario::Scenario;
@@ -43,6 +46,12 @@ pub fn play(stage: &mut impl Stage, scenario: Scenario, options: &Options) -> Re
         Scenario::LaggingReads => read_at_lagging_follower(stage),
         Scenario::ReplayingFollower => work_beside_a_replay(stage),
         Scenario::FullProcess => fill_a_process(stage),
+        Scenario::MinorityMemory => {
+            serve_beside_each_trouble(stage, &[Shortage::Memory, Shortage::CacheMemory]);
+        }
+        Scenario::MinorityDisk => serve_beside_each_trouble(stage, &[Shortage::DiskSpace]),
+        Scenario::SpaceOfTransfer => outgrow_a_transfer(stage),
+        Scenario::ReturningLimits => return_with_limits(stage),
         Scenario::MemoryQueue => run_short_of_working_memory(stage),
         Scenario::SlowIndex => outrun_an_index(stage),
         Scenario::ColdIndex => index_cold_documents(stage),

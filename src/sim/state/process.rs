@@ -78,6 +78,8 @@ pub struct Process {
     /// The queue of the apply thread.
     pub apply_queue: VecDeque<ApplyWork>,
     pub apply_is_busy: bool,
+    /// True while a script has stopped the apply thread.
+    pub apply_is_stalled: bool,
     pub cold: ColdWork,
     pub defrag_schedule: DefragSchedule,
     /// The position of the cycle of defragmentation that runs.
@@ -199,6 +201,7 @@ impl Process {
             peers_revision: 0,
             apply_queue: VecDeque::new(),
             apply_is_busy: false,
+            apply_is_stalled: false,
             cold: ColdWork::default(),
             defrag_schedule: DefragSchedule::default(),
             defrag_cursor: None,

@@ -12,7 +12,8 @@
 //! Once nothing is left to evict, the rules of `memory.rs` hold again.
 //!
 //! With tiering, writes wait in the same way until values have left the memory. Proposals also
-//! wait for the leader's indexes of search, if the documents that these lack may fill it.
+//! wait for the leader's indexes of search, if the documents that these lack may fill it, and for a
+//! slow leader's backlog (`memory/backlog.rs`).
 
 use std::collections::VecDeque;
 use std::time::Duration;

@@ -17,8 +17,14 @@
 //! budget of their own (`eventual/floor.rs`). With `--maxdisk` less counts (`memory/tiering.rs`).
 //! A process that nears its own limit lowers the bound (`memory/process.rs`).
 //!
+//! **While a majority is sound, one member's trouble causes no error and no eviction at the
+//! others.** The entries that wait for a slow member do not count (`memory/backlog.rs`), and a
+//! member that has been away announces only its configured limit until it has caught up
+//! (`catch_up.rs`).
+//!
 //! [`MemoryMeter`] holds the measurements, and [`MemoryBudget`] derives the verdicts from them.
 
+mod backlog;
 mod budget;
 mod capacity;
 mod process;
@@ -28,6 +34,7 @@ use nodesync_base::types::{Evictable, Index, MemoryLimit, TierMemory};
 
 use crate::replica::log::Log;
 use crate::replica::{Settings, TombstoneMemory};
+use backlog::Backlog;
 pub(in crate::replica) use budget::{MemoryBudget, NodeCondition};
 use process::ProcessMeter;
 use tiering::TierMeter;
@@ -45,6 +52,9 @@ const LOG_PART: u64 = 32;
 
 /// No bound makes a node take snapshots more often than after this much log.
 const LOG_BYTES_MIN: u64 = 16 << 10;
+
+/// The margin of a process holds a write of up to the least reserve divided by this: 1 MB.
+const SHORT_WRITE_PARTS: u64 = 16;
 
 /// The memory in use above which a node with this `maxmemory` counts as full.
 pub fn full_mark(memory_max: u64) -> u64 {
@@ -78,6 +88,7 @@ pub(in crate::replica) struct MemoryMeter {
     tombstones_on_disk: u64,
     /// Whether eviction can free a part of the data.
     evictable: Evictable,
+    backlog: Backlog,
     tier: TierMeter,
     process: ProcessMeter,
     /// The least memory in use since the bound was last changed, or since data arrived that was
@@ -166,6 +177,7 @@ impl MemoryMeter {
         self.indexes = size.indexes;
         self.applied = size.applied;
         self.applied_bytes = log.bytes_taken_upto(size.applied);
+        self.backlog = Backlog::default();
         // No command may pass the hard limit, so such data is older than this node's bound: it was
         // replayed, or came in a snapshot. Workers need memory above it to drain their queues.
         let is_still_replaying = self.is_replaying() && self.used_least > 0;
@@ -217,10 +229,15 @@ impl MemoryMeter {
         self.tier().map_or(self.data, |tier| tier.fixed)
     }
 
+    /// The length up to which the margin of a process holds a write.
+    fn short_write_bytes(&self) -> u64 {
+        self.reserve_min / SHORT_WRITE_PARTS
+    }
+
     /// The bytes that count against the bound, with this log and these eventual writes.
     fn used(&self, log: &Log, outbox_bytes: u64) -> u64 {
         let data = match self.tier() {
-            None => self.data + self.unmeasured(log),
+            None => self.data + self.unmeasured(log) - self.backlog.unapplied,
             Some(tier) => tier.fixed + TierMemory::write_buffer(self.max),
         };
         data + self.beside_data(log, outbox_bytes)
@@ -242,7 +259,12 @@ impl MemoryMeter {
         if self.tier().is_some() {
             return 0;
         }
-        (log.bytes() as u64).saturating_sub(self.copy_reserve)
+        (log.bytes() as u64).saturating_sub(self.copy_reserve + self.backlog.all)
+    }
+
+    /// The bytes that this node's own backlog would add to the memory in use, if it counted.
+    fn own_backlog_bytes(&self) -> u64 {
+        if self.tier().is_some() { 0 } else { self.backlog.own + self.backlog.unapplied }
     }
 
     /// The most log between two snapshots of a small state that the bound on memory allows.

@@ -4,12 +4,14 @@
 //! | module | holds |
 //! |---|---|
 //! | `memory` | the bound on memory, and the measurements of the store |
+//! | `catch_up` | whether this member's measurements may bound its group |
 //! | `eviction` | the proposals that wait for memory |
 //! | `disk_space` | the free space, and the reserve for deletions and a snapshot |
 //! | `disk_watch` | the disks that are full or do not answer |
 //!
 //! [`Admission`] derives the verdicts that need several of them.
 
+pub mod catch_up;
 pub mod disk_space;
 pub mod disk_watch;
 pub mod eviction;
@@ -150,8 +152,17 @@ impl Admission<'_> {
     pub fn takes_no_entries(&self, disk_lags: bool, holds_commit: bool) -> bool {
         disk_lags && self.watch.unwritten_bytes() > self.settings.unwritten_bytes_max
             || self.watch.is_bypassed() && self.budget.is_full_of_log()
+            || self.is_process_full_of_backlog()
             || holds_commit && self.is_full_of_held_entries()
             || self.budget.is_outgrown()
+    }
+
+    /// True if the process has no memory for further entries, until it has worked its backlog off.
+    #[inline]
+    fn is_process_full_of_backlog(&self) -> bool {
+        let MemoryBudget { meter, raft, .. } = self.budget;
+        // Without a backlog it must go on: the next entries may be the ones that delete keys.
+        meter.is_process_congested(raft.log()) && meter.has_long_backlog()
     }
 
     /// True if the entries after a held commit index fill their share of the memory. A leader that
@@ -168,10 +179,14 @@ impl Admission<'_> {
     pub fn is_flooded(&self) -> bool {
         let MemoryBudget { meter, raft, peers, .. } = self.budget;
         let backlog = meter.unmeasured(raft.log()).min(raft.log().bytes() as u64);
+        let lacks_memory = || {
+            meter.lacks_write_buffer(backlog)
+                || meter.is_process_near_limit()
+                || self.budget.is_full_with_backlog()
+        };
         backlog > self.settings.apply_backlog_bytes as u64
             && meter.applied() < raft.commit()
-            && (peers.is_leader_ahead(raft)
-                || !raft.is_leader() && meter.lacks_write_buffer(backlog))
+            && (peers.is_leader_ahead(raft) || !raft.is_leader() && lacks_memory())
     }
 
     /// The reason for which this node may be unable to follow the log, if there is one.

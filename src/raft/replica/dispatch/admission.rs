@@ -16,6 +16,7 @@ impl Replica {
         let node = NodeCondition {
             outbox_bytes: self.eventual.backlog().1 as u64,
             is_bypassed: self.disk_watch.is_bypassed(),
+            lag: self.catch_up.lag(),
             disk_is_full: self.disk_watch.is_full(),
             quorum_is_lost: self.quorum_is_lost(),
             is_standby: self.demotion.is_committed_standby(&self.raft),
@@ -117,13 +118,15 @@ impl Replica {
         let admission = self.admission();
         let readable_max = admission.readable_len_max();
         let archive_hold = self.compaction.retention().archive_hold();
-        admission.cache_policy().evict(&mut self.raft, size.applied, readable_max, archive_hold);
+        let cache = admission.cache_policy();
+        cache.evict(&mut self.raft, size.applied, readable_max, archive_hold);
         if self.raft.is_leader() {
             self.memory.note_leader_log(self.raft.log().last_index());
         } else if let Some(heartbeat) = self.peers.leader_heartbeat(&self.raft) {
             self.memory.note_leader_log(heartbeat.last);
         }
         self.memory.note_size(size, self.raft.log(), self.eventual.backlog().1 as u64);
+        self.memory.note_backlog(&self.raft, cache.needed_after());
         // A full node takes no writes, so its log would never grow enough for the next snapshot.
         if self.budget().is_full_only_with_log() {
             self.shrink_log(effects);
@@ -137,6 +140,28 @@ impl Replica {
                 _ => Event::Memory { is_full, used: self.budget().used() },
             });
         }
+    }
+
+    /// Notices that this process has stood still for so long that its group has gone on without it.
+    /// Call it before a heartbeat is made: the first one would announce an outdated limit.
+    pub(super) fn notice_pause(&mut self, now: Now) {
+        if now > self.beacon.next_at + self.timeouts.election {
+            self.catch_up.note_absence(now, self.timeouts.election);
+        }
+    }
+
+    /// At each heartbeat: compares this node's store with the leader's commit index.
+    pub(super) fn watch_catch_up(&mut self, now: Now) {
+        let timeout = self.timeouts.election;
+        if !self.peers.quorum_is_alive(&self.raft) {
+            return self.catch_up.note_absence(now, timeout);
+        }
+        let leader_commit = if self.raft.is_leader() {
+            Some(self.raft.commit())
+        } else {
+            self.peers.leader_heartbeat(&self.raft).map(|heartbeat| heartbeat.commit)
+        };
+        self.catch_up.watch(now, self.memory.applied(), leader_commit, timeout);
     }
 
     /// Data may take `bytes` from now on. If this changes what the node's heartbeats say, the other

@@ -86,7 +86,10 @@ impl Replica {
     fn can_answer(&mut self, bytes: usize) -> bool {
         let has_space = self.eventual.has_space(bytes, self.settings.backlog_bytes_max);
         self.stopping
-            || has_space && !self.awaits_eviction(bytes) && !self.admission().awaits_tiering()
+            || has_space
+                && !self.awaits_eviction(bytes)
+                && !self.admission().awaits_tiering()
+                && !self.budget().awaits_backlog(bytes)
     }
 
     /// Stamps the requests of this node's clients, as far as there is space.

@@ -101,6 +101,7 @@ impl Replica {
         if now < self.beacon.next_at {
             return;
         }
+        self.notice_pause(now);
         let interval = self.settings.heartbeat_interval;
         self.beacon.next_at = now + interval;
         self.adapt_timeouts(now);
@@ -117,6 +118,7 @@ impl Replica {
             self.resend_overdue(now, effects);
         }
 
+        self.watch_catch_up(now);
         self.watch_disks(now, effects);
         self.watch_space(effects);
         self.compaction.retry_snapshot(now, &self.raft, effects);
@@ -195,6 +197,7 @@ impl Replica {
         heartbeat: &Heartbeat,
         effects: &mut Effects,
     ) {
+        self.notice_pause(now);
         let Some(peer) = self.peers.get_mut(from) else { return };
         let was_full = peer.heartbeat().is_some_and(|known| known.disk_full);
         let log_limit = log_limit_of(heartbeat, &self.raft);
@@ -288,6 +291,7 @@ impl Replica {
 
     /// Takes in a new link. Messages on the old one may be lost, so each part sends its own again.
     pub(super) fn link_up(&mut self, now: Now, peer: NodeId, effects: &mut Effects) {
+        self.notice_pause(now);
         self.raft.link_is_new(now, peer);
         if self.raft.is_follower() && self.raft.leader() == Some(peer) {
             self.pending.send_again();

@@ -17,6 +17,7 @@ use nodesync_base::clock::Now;
 use nodesync_base::rng::Rng;
 use nodesync_base::types::{Entry, NodeId, Payload, SnapshotMeta};
 
+use super::admission::catch_up::CatchUp;
 use super::admission::disk_space::DiskMeter;
 use super::admission::disk_watch::DiskWatch;
 use super::admission::eviction::EvictionQueue;
@@ -82,6 +83,7 @@ pub struct Replica {
 
     // Memory and disk space.
     memory: MemoryMeter,
+    catch_up: CatchUp,
     disk_meter: DiskMeter,
     disk_watch: DiskWatch,
     compaction: Compaction,
@@ -140,6 +142,7 @@ impl Replica {
             accepted: AcceptedProposals::new(settings.id, classifier),
             eviction: EvictionQueue::default(),
             memory: MemoryMeter::new(&settings),
+            catch_up: CatchUp::default(),
             disk_meter: DiskMeter::new(),
             disk_watch: DiskWatch::default(),
             compaction: Compaction::new(&settings, raft.log()),

@@ -150,7 +150,8 @@ impl Replica {
         let is_short = !self.eviction.is_empty()
             || self.awaits_eviction(commands.len())
             || self.admission().awaits_tiering()
-            || self.admission().awaits_indexes();
+            || self.admission().awaits_indexes()
+            || self.budget().awaits_backlog(commands.len());
         // An eviction waits for a claim of everything, so the end of that claim must not wait.
         is_short && self.classifier.grows(commands) && control::long_claim_in(commands).is_none()
     }
@@ -160,14 +161,14 @@ impl Replica {
     pub(super) fn release_for_eviction(&mut self, now: Now, effects: &mut Effects) {
         while let Some(len) = self.eviction.first_len() {
             let lacks_memory = self.admission().may_append() && self.awaits_eviction(len);
-            let awaits_indexes = self.admission().awaits_indexes();
+            let is_slow = self.admission().awaits_indexes() || self.budget().awaits_backlog(len);
             let must_wait = lacks_memory
-                || awaits_indexes
+                || is_slow
                 || !self.admission().may_append()
                 || self.admission().awaits_tiering();
             let Some(proposal) = self.eviction.pop(now, must_wait) else { return };
-            if must_wait && !lacks_memory && (awaits_indexes || self.memory.tier().is_some()) {
-                // The index or the disk is only slow, so a later attempt may succeed.
+            if must_wait && !lacks_memory && (is_slow || self.memory.tier().is_some()) {
+                // The index, the store or the disk is only slow, so a later attempt may succeed.
                 self.refuse_accepted(proposal.id, Rejected::Busy, effects);
             } else if must_wait || self.admission().lacks_memory_for(&proposal.commands) {
                 self.refuse_accepted(proposal.id, self.oom_reason(), effects);

@@ -5,6 +5,7 @@ use nodesync_base::types::{Evictable, MemoryLimit, Rejected, TierMemory};
 
 use super::{COPIES, MemoryMeter};
 use crate::replica::Heartbeat;
+use crate::replica::admission::catch_up::Lag;
 use crate::replica::peers::Peers;
 use crate::replica::raft::Raft;
 
@@ -23,6 +24,8 @@ pub struct NodeCondition {
     pub outbox_bytes: u64,
     /// True while the group goes on without regard to its log (`disk_watch.rs`).
     pub is_bypassed: bool,
+    /// The position of its store beside that of the leader.
+    pub lag: Lag,
     /// True while its disk has no space.
     pub disk_is_full: bool,
     /// True if requests should not wait for a majority (`outage.rs`).
@@ -32,6 +35,7 @@ pub struct NodeCondition {
 }
 
 /// The memory of the group at one moment. It only computes, and changes nothing.
+#[derive(Clone, Copy)]
 pub struct MemoryBudget<'a> {
     pub(in crate::replica::admission) meter: &'a MemoryMeter,
     pub(in crate::replica::admission) raft: &'a Raft,
@@ -61,11 +65,17 @@ impl<'a> MemoryBudget<'a> {
 
     /// The size of data that this node has memory for, if the cluster's feature level knows limits.
     pub fn own_limit(&self) -> MemoryLimit {
-        self.within_process(self.tiered_limit().unwrap_or_else(|| self.resident_limit()))
+        let resident_limit = || self.resident_limit(self.meter.process.ceiling());
+        self.within_process(self.tiered_limit().unwrap_or_else(resident_limit))
     }
 
-    /// The limit of a node that holds all data in memory.
-    fn resident_limit(&self) -> MemoryLimit {
+    /// The limit that follows from this node's settings, whatever its process measures.
+    fn configured_limit(&self) -> MemoryLimit {
+        self.tiered_limit().unwrap_or_else(|| self.resident_limit(u64::MAX))
+    }
+
+    /// The limit of a node that holds all data in memory, and may use up to `ceiling` bytes.
+    fn resident_limit(&self, ceiling: u64) -> MemoryLimit {
         let max = self.meter.max;
         if max == 0 || !self.raft.level().rules().has_memory_limit {
             return MemoryLimit::NONE;
@@ -74,7 +84,6 @@ impl<'a> MemoryBudget<'a> {
         let ignored = if self.node.is_bypassed { self.log_bytes() } else { 0 };
         let hard = self.meter.hard_limit();
         let beside = self.meter.beside_data(self.raft.log(), self.node.outbox_bytes) - ignored;
-        let ceiling = self.meter.process.ceiling();
         let mut soft = max.min(ceiling);
         if self.meter.evictable != Evictable::Off {
             // Eviction goes by this limit, so the node must not count as full below it.
@@ -97,7 +106,14 @@ impl<'a> MemoryBudget<'a> {
         if self.node.is_standby {
             return self.capacity();
         }
-        let limit = self.own_limit();
+        // A follower that lags holds eventual writes which the log has had for long.
+        let without_outbox =
+            MemoryBudget { node: NodeCondition { outbox_bytes: 0, ..self.node }, ..*self };
+        let limit = match self.node.lag {
+            Lag::InStep => self.own_limit(),
+            Lag::Behind => without_outbox.own_limit(),
+            Lag::CatchingUp => without_outbox.configured_limit(),
+        };
         // The hard limit lies above the data even if those exceed the bound, so that workers can
         // drain their queues. A store that knows only a part of the data would put it too low.
         if self.meter.is_replaying() {
@@ -108,9 +124,17 @@ impl<'a> MemoryBudget<'a> {
 
     /// True if this node's heartbeats ask the group to refuse data.
     pub fn announces_full(&self) -> bool {
-        // A replay passes through former states, and counts each entry ahead of it as new data. The
+        // A store that lags or replays holds a former state, which the group may have deleted. The
         // soft limit still protects the node: the leader compares that with the present data.
-        self.is_own_full() && !self.node.is_bypassed && !self.meter.is_replaying()
+        let is_believed = match self.node.lag {
+            Lag::InStep => true,
+            // That limit says nothing of the memory without `maxmemory`, and little with tiering.
+            Lag::Behind if self.meter.max == 0 || self.meter.tier().is_some() => {
+                self.is_full_at(self.used())
+            }
+            Lag::Behind | Lag::CatchingUp => false,
+        };
+        is_believed && self.is_own_full() && !self.node.is_bypassed && !self.meter.is_replaying()
     }
 
     /// The size of data that all live members have memory for.
@@ -177,19 +201,35 @@ impl<'a> MemoryBudget<'a> {
         self.meter.is_full_at(used) || self.meter.is_process_full_at(used)
     }
 
+    /// True if this node is full, or would be if its own backlog counted.
+    pub fn is_full_with_backlog(&self) -> bool {
+        self.is_full_at(self.used() + self.meter.own_backlog_bytes()) || self.meter.is_at_maxdisk()
+    }
+
+    /// True if a write of this length must wait until this node has freed transient memory.
+    #[inline]
+    pub fn awaits_backlog(&self, len: usize) -> bool {
+        let backlog = self.meter.own_backlog_bytes();
+        let is_short = || self.used() + backlog + COPIES * len as u64 > self.meter.max;
+        self.meter.is_process_congested(self.raft.log())
+            || backlog > 0 && self.meter.max > 0 && is_short()
+    }
+
     /// True if this node is full, and has more log in memory than its bound allows.
     pub fn is_full_of_log(&self) -> bool {
         let with_log = |tier: TierMemory| {
             self.meter.is_full_at(tier.resident + self.raft.log().bytes() as u64)
         };
-        let is_full = self.is_own_full() || self.meter.tier().is_some_and(with_log);
+        let is_full = self.is_full_with_backlog() || self.meter.tier().is_some_and(with_log);
         is_full && self.raft.log().bytes() > self.meter.log_bytes_within_bound()
     }
 
     /// True if this node is full, but would not be without its log.
     pub fn is_full_only_with_log(&self) -> bool {
-        let used = self.used();
-        self.is_full_at(used) && !self.is_full_at(used - self.log_bytes())
+        let without_log = self.used() - self.log_bytes();
+        let log = (self.raft.log().bytes() as u64).saturating_sub(self.meter.copy_reserve);
+        let is_resident = self.meter.tier().is_none();
+        is_resident && self.is_full_at(without_log + log) && !self.is_full_at(without_log)
     }
 
     /// True if writes that add data are refused: a live member is full, and eviction cannot help.

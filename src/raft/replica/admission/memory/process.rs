@@ -7,20 +7,25 @@
 //!
 //! That does not stop a short command that adds much. So each member also announces the size of
 //! data at which its process is full, and the log refuses a write that would pass the lowest one.
+//!
+//! A process also holds *transient* memory: a backlog, the replaced values of a running snapshot,
+//! or a second state. A slow member holds it for long. So a measurement with such memory never
+//! lowers the ceiling below that of the latest one without it. The member itself waits instead.
 
 use nodesync_base::types::{Evictable, MemoryLimit, TierMemory};
 
 use super::budget::{MemoryBudget, NO_LIMIT};
-use super::{COPIES, MemoryMeter};
+use super::{COPIES, MemoryMeter, SHORT_WRITE_PARTS};
 use crate::replica::ProcessHeadroom;
+use crate::replica::admission::catch_up::Lag;
 use crate::replica::log::Log;
 
 /// While the process does not grow, a measurement lowers the ceiling by at most the ceiling divided
 /// by this. An eviction frees pages only after defragmentation, and must not empty the cache first.
 const DESCENT_PARTS: u64 = 256;
 
-/// The margin of a process holds a write of up to the least reserve divided by this: 1 MB.
-const SHORT_WRITE_PARTS: u64 = 16;
+/// The margin of a process holds a write of this length.
+const MARGIN_WRITE_BYTES: u64 = MemoryLimit::RESERVE_MIN / SHORT_WRITE_PARTS;
 
 /// The latest measurement of a process that is near its limit.
 #[derive(Clone, Copy, Debug)]
@@ -35,10 +40,30 @@ struct Pressure {
 #[derive(Debug, Default)]
 pub(super) struct ProcessMeter {
     latest: ProcessHeadroom,
+    /// The pressure without the transient memory.
     pressure: Option<Pressure>,
+    /// The `data_max` of the latest measurement without transient memory.
+    steady_data_max: Option<u64>,
+    /// Near the limit with transient memory: the `Log::bytes_taken` that fills the process.
+    log_limit: Option<u64>,
 }
 
 impl ProcessMeter {
+    /// Notes whether the latest measurement includes transient memory.
+    fn note_transient(&mut self, is_transient: bool, log: &Log) {
+        let ProcessHeadroom { free, data_max, .. } = self.latest;
+        self.log_limit = free.filter(|_| is_transient).map(|it| log.bytes_taken() + it / COPIES);
+        if !is_transient {
+            self.steady_data_max = data_max;
+        }
+    }
+
+    /// The bytes of data that would fit in place of the transient memory.
+    fn transient_bytes(&self) -> u64 {
+        let both = self.steady_data_max.zip(self.latest.data_max);
+        both.map_or(0, |(steady, present)| steady.saturating_sub(present))
+    }
+
     /// Takes in a measurement, and the memory that is in use at that time.
     fn note(&mut self, free: Option<u64>, used: u64) {
         self.pressure = free.map(|free| {
@@ -57,7 +82,7 @@ impl ProcessMeter {
 
     #[inline]
     pub fn is_near_limit(&self) -> bool {
-        self.pressure.is_some()
+        self.latest.free.is_some()
     }
 
     /// The most memory in use; `u64::MAX` while the process is far from its limit.
@@ -78,11 +103,24 @@ impl MemoryMeter {
     pub fn note_process(&mut self, headroom: ProcessHeadroom, log: &Log, outbox_bytes: u64) {
         self.process.latest = headroom;
         let Some(tier) = self.tier() else {
-            return self.process.note(headroom.free, self.used(log, outbox_bytes));
+            let awaits_restore = self.applied < log.snapshot().index;
+            let is_transient =
+                headroom.holds_old_values || awaits_restore || self.has_long_backlog();
+            self.process.note_transient(is_transient, log);
+            let free = headroom.free.map(|free| free + self.process.transient_bytes());
+            return self.process.note(free, self.used(log, outbox_bytes));
         };
+        // The write buffer bounds the transient memory of tiering, and always counts.
+        self.process.note_transient(false, log);
         // With tiering the ceiling is a size of all data, of which only a part takes memory.
         let data_per_byte = (self.data / tier.resident.max(1)).max(1);
         self.process.note(headroom.free.map(|free| free.saturating_mul(data_per_byte)), self.data);
+    }
+
+    /// True if the process cannot take a further entry until it has freed transient memory.
+    #[inline]
+    pub fn is_process_congested(&self, log: &Log) -> bool {
+        self.process.log_limit.is_some_and(|limit| log.bytes_taken() >= limit)
     }
 
     /// True if the process cannot hold more data beside this memory in use.
@@ -127,6 +165,12 @@ impl MemoryBudget<'_> {
         let hard = limit.hard.min(NO_LIMIT);
         if is_behind {
             process = process.max(hard);
+        } else if self.node.lag == Lag::Behind && self.meter.has_long_backlog() {
+            // The store reaches a new entry only after the backlog, and after its waits for memory.
+            process += self.meter.process.transient_bytes();
+        } else if self.meter.process.is_near_limit() {
+            // A store in step applies the entry beside the transient memory, within the margin.
+            process += self.meter.process.transient_bytes().min(MARGIN_WRITE_BYTES);
         }
         if counts_addresses {
             process = process.min(hard);
@@ -138,7 +182,7 @@ impl MemoryBudget<'_> {
     /// first. The log would refuse it too late: the peer must receive the entry to apply it.
     pub(super) fn exceeds_process_of_peer(&self, len: usize) -> bool {
         // Just after a flush the figures are of different ages, and must refuse no ordinary write.
-        if (len as u64) < self.meter.reserve_min / SHORT_WRITE_PARTS {
+        if (len as u64) < self.meter.short_write_bytes() {
             return false;
         }
         let needed = COPIES * len as u64;

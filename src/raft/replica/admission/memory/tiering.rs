@@ -11,6 +11,7 @@ use nodesync_base::types::{Evictable, Level, MemoryLimit, TierMemory};
 
 use super::MemoryMeter;
 use super::budget::MemoryBudget;
+use crate::replica::admission::catch_up::Lag;
 use crate::replica::log::Log;
 
 /// A higher `maxdisk` counts as this, so that its limit is not taken for none.
@@ -136,7 +137,8 @@ impl MemoryBudget<'_> {
             return Some(of_disk);
         }
         // The data of a node that lags says little about that of its leader.
-        if self.peers.is_leader_ahead(self.raft) {
+        let is_catching_up = self.node.lag == Lag::CatchingUp && !self.raft.is_leader();
+        if is_catching_up || self.peers.is_leader_ahead(self.raft) {
             return Some(MemoryLimit { is_disk: self.meter.is_at_maxdisk(), ..of_disk });
         }
         let [soft, hard] =
