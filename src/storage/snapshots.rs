@@ -149,7 +149,7 @@ impl<D: Disk + 'static> Snapshots<D> {
                 lacks_headroom: self.volume.lacks_headroom(),
                 garbage_max: &|live, dead| self.volume.garbage_max(live, dead),
             };
-            let tiered_bytes = tiering.map_or(0, |_| context.data_bytes);
+            let tiered_bytes = tiering.map_or(0, |_| snapshot.counted_bytes());
             let mut records =
                 write_records(&mut snapshot, previous, &output, self.limits, context, tiering)?;
             records.manifest.tiered_bytes = tiered_bytes;

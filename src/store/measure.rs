@@ -1,6 +1,8 @@
 //! Adds up the memory of a store's parts, and derives how far each may still grow.
 
-use nodesync_base::types::{Database, Evictable, Index, MemoryLimit, TierMemory, huge_loads};
+use nodesync_base::types::{
+    Database, Discount, Evictable, Index, MemoryLimit, TierMemory, huge_loads,
+};
 use nodesync_raft::replica::{TombstoneMemory, full_mark};
 
 use crate::Store;
@@ -27,8 +29,13 @@ impl Store {
     /// staged or prepared.
     pub fn memory(&self) -> u64 {
         let derived = self.indexes.memory() + self.slots.key_orders().memory();
+        let mut discount = self.published.discount();
+        // Each tree of a sorted set that has been cold loads its own copy of a long member.
+        if self.memory.disk_max() > 0 {
+            discount.long_members = 0;
+        }
         // Both are upper bounds: the cache counts no discount, and the data may be partly cold.
-        self.value_cache().data_memory().min(self.data_bytes())
+        self.value_cache().data_memory().min(self.bytes_less(discount))
             + self.groups.locks.reserved_memory()
             + derived
             + self.memory_beside_data()
@@ -36,8 +43,13 @@ impl Store {
 
     /// The size of all records, hot or cold, as the limit of an entry counts it.
     pub fn data_bytes(&self) -> u64 {
-        // The two figures may be of different entries.
-        self.stats().memory().saturating_sub(self.published.discount())
+        self.bytes_less(self.published.discount())
+    }
+
+    /// The weight of all records, less the part of a discount that the feature level grants.
+    fn bytes_less(&self, discount: Discount) -> u64 {
+        // The figures may be of different entries.
+        self.stats().memory().saturating_sub(discount.at(self.published.rules()))
     }
 
     /// The size that the limit of an entry bounds: also the growth of prepared transactions.
@@ -57,7 +69,8 @@ impl Store {
         let data = self.bounded_bytes();
         let evictable = if had_victims { Evictable::Keys } else { self.eviction().evictable() };
         // The indexes compare with an earlier size that had no discount.
-        let indexes = self.indexes.memory_for(data + self.published.discount());
+        let discount = self.published.discount().at(self.published.rules());
+        let indexes = self.indexes.memory_for(data + discount);
         StoreMemory {
             bytes: data + indexes + self.memory_beside_data(),
             data,
@@ -70,7 +83,7 @@ impl Store {
     /// The part of [`Store::memory`] that is neither in records nor derived from them.
     fn memory_beside_data(&self) -> u64 {
         (self.metadata.memory() + self.scripts.read().bytes()) as u64
-            + self.groups.memory(self.memory.max())
+            + self.groups.memory(self.memory.max(), self.published.rules())
     }
 
     /// The memory of the records that counts against `maxmemory`: with `maxdisk`, only the part

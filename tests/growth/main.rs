@@ -27,6 +27,7 @@ mod requests;
 #[path = "../protocol/scripted.rs"]
 mod scripted;
 mod streaming;
+mod weights;
 
 use std::collections::BTreeSet;
 

@@ -145,3 +145,47 @@ fn a_full_process_refuses_many_matches_of_a_json_path_in_a_script_and_a_transact
     assert_eq!(client.call(&["EVAL", script, "0", "$[0]"]).unwrap().number(), Some(1));
     assert_eq!(in_transaction(client, "JSON.DEL wide $[0]").items()[0].number(), Some(1));
 }
+
+#[test]
+fn a_sorted_set_of_long_members_fills_maxmemory_and_stays_within_the_process() {
+    // With tiering the members would leave the memory.
+    if is_forced_cold() {
+        return;
+    }
+    // The second length is the worst one for the allocator's size classes.
+    for (len, allocated) in [(400, 575), (4_100, 5_250)] {
+        let mut cluster = single_node(&[]);
+        let (node, mut client) = (&cluster.nodes[0], patient_client(&cluster.nodes[0]));
+        let batch_len = 200_000 / len;
+        let mut is_added = |batch: usize| {
+            let mut words = vec!["ZADD".to_owned(), "key".into()];
+            for number in (batch * batch_len..).take(batch_len) {
+                let padding = "m".repeat(len - 8);
+                words.extend([
+                    (number * 7_919 % 1_000).to_string(),
+                    format!("{number:08}{padding}"),
+                ]);
+            }
+            let reply = client.call(&words).unwrap();
+            assert!(reply.error().is_none() || is_oom(&reply), "{reply:?}");
+            !is_oom(&reply)
+        };
+        assert!(!(0..1_000).all(&mut is_added));
+        let count = ask(&mut client, "ZCARD key").number().unwrap();
+        for counted in [node.info_number("used_memory_dataset"), memory_usage(&mut client)] {
+            assert!((allocated..allocated * 7 / 5).contains(&(counted / count)), "{len}");
+        }
+        assert!(node.peak_resident_bytes() <= LIMIT_MB << 20, "{}", node.peak_resident_bytes());
+
+        cluster.nodes[0].kill();
+        cluster.nodes[0].start();
+        let node = &cluster.nodes[0];
+        node.wait_until_ready();
+        assert_eq!(ask(&mut patient_client(node), "ZCARD key").number(), Some(count));
+        assert!(node.peak_resident_bytes() <= LIMIT_MB << 20, "{}", node.peak_resident_bytes());
+    }
+}
+
+fn memory_usage(client: &mut Resp) -> u64 {
+    ask(client, "MEMORY USAGE key").number().unwrap()
+}

@@ -439,6 +439,9 @@ rules! {
 
     /// The version of a snapshot, or of archived entries, is the level that their reader must know.
     is_format_version: Level(11),
+
+    /// The memory limit counts a long member of a set or a sorted set near its size.
+    discounts_long_members: Level(11),
 }
 
 impl Rules {

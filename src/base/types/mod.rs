@@ -74,8 +74,8 @@ pub use outcome::{
     ReplyFormat, ReplyId, SentBack, StopReason, Streamed,
 };
 pub use record::{
-    COLD_LEN_MIN, Key, LoggedWrite, LoggedWrites, Record, SharedBytes, ShortWrite, Value, Write,
-    Writes, decode_writes, encode_writes, huge_loads, share_writes,
+    COLD_LEN_MIN, Discount, Key, LoggedWrite, LoggedWrites, Record, SharedBytes, ShortWrite, Value,
+    Write, Writes, decode_writes, encode_writes, huge_loads, share_writes,
 };
 pub use redis_version::RedisVersion;
 pub use source::{LinkStatus, Progress, Source};

@@ -15,6 +15,7 @@
 mod access;
 mod codec;
 mod digest;
+mod discount;
 pub mod huge_loads;
 mod logged;
 mod relocate;
@@ -23,6 +24,7 @@ mod stub;
 mod tombstone;
 
 pub use codec::{decode_writes, encode_writes, share_writes};
+pub use discount::Discount;
 pub use logged::{LoggedWrite, LoggedWrites, ShortWrite};
 pub use shared::SharedBytes;
 pub use stub::COLD_LEN_MIN;
@@ -686,31 +688,6 @@ impl Record {
         }
     }
 
-    /// The part of [`Record::value_weight`] that a hash with long values does not need. It is the
-    /// same for a stub.
-    #[inline]
-    pub fn weight_discount(&self) -> usize {
-        // The entries of a small hash are too short for one.
-        if matches!(self.head(), Head::Flat { .. }) { 0 } else { self.boxed_discount() }
-    }
-
-    #[inline(never)]
-    fn boxed_discount(&self) -> usize {
-        if let Some(Object::Collection(held)) = self.apart_object() {
-            let held = held.as_ref();
-            let is_indexed = held.is_indexed() && !held.has_deadlines();
-            return held.kind().weight_discount(held.len(), held.count(), is_indexed);
-        }
-        // Each write of a filter or a document asks too, so it must not pay for the weight.
-        if self.key_type() != Some(KeyType::Object(Kind::Hash.into())) {
-            return 0;
-        }
-        let len = self.elements_len();
-        // In a stub only the weight tells a large hash from a small one, and expiries add to it.
-        let is_indexed = self.value_weight() > len && !self.has_field_expiries();
-        Kind::Hash.weight_discount(len, self.element_count(), is_indexed)
-    }
-
     /// The last moment at which the value is there, if it has one.
     #[inline]
     pub fn deadline(&self) -> Option<UnixTime> {
@@ -955,23 +932,6 @@ mod tests {
         record = cut(record, 1_998);
         assert_eq!((count(&held), count(&record)), (1_999, 1));
         assert!(!record.is_large_object() && !cut(held, 1_999).has_value());
-    }
-
-    #[test]
-    fn a_stub_has_the_discount_of_its_hash() {
-        for (len, expiring) in [(60, 0), (60, 30), (100, 0), (100, 30), (1_000, 0)] {
-            let mut hash = Collection::new(Kind::Hash);
-            for field in 0..30 {
-                hash.put(crate::values::Entry::two(&[field; 20], &vec![0; len]));
-            }
-            for field in 0..expiring {
-                hash.set_deadline(&[field; 20], Some(1 << 40));
-            }
-            let record = Record::of_collection(VERSION, b"k", hash, None);
-            let stub = record.to_stub(crate::testing::PageStore::default().put(b"unread"));
-            assert_eq!(stub.weight_discount(), record.weight_discount(), "{len} {expiring}");
-            assert_eq!(record.weight_discount() > 0, len > 60 && expiring == 0);
-        }
     }
 
     #[test]

@@ -80,6 +80,12 @@ impl<'a> CollectionRef<'a> {
         1 + self.len + self.deadlines.get().map_or(0, |set| 8 + set.encoded_len())
     }
 
+    /// The packed length of a hash's expiries, from the lengths of its byte form and its entries.
+    /// The hash must have expiries.
+    pub fn expiries_len(encoded_len: usize, len: usize) -> usize {
+        encoded_len.saturating_sub(1 + len + 8 + 1)
+    }
+
     /// Calls `put` with the byte form in pieces.
     pub fn encode(self, put: &mut dyn FnMut(&[u8])) {
         if self.has_deadlines() || self.is_partly_cold() {
@@ -350,7 +356,7 @@ impl Collection {
         let mut collection =
             Collection { kind, digest, len, entries: tree, members: None, deadlines: None };
         if kind == Kind::SortedSet && is_large {
-            collection.members = Some(collection.entries.by_hash());
+            collection.index_members();
             // A member has one score.
             let members = collection.members.iter().flat_map(|tree| Pages::Tree(tree).from(0));
             if !names::are_ascending(members, |entry| (Order::Hash.mark(entry), entry.first)) {

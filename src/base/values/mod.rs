@@ -132,6 +132,16 @@ pub const COPIED_SLICE_LEN_MAX: usize = 256 << 10;
 /// About the memory of a leaf beside its page.
 const LEAF_BYTES: usize = 64;
 
+/// The memory of a set's long member beside its bytes: a leaf, and a place in a branch.
+const SET_MEMBER_BYTES: usize = 104;
+
+/// The most memory of a sorted set's member beside its bytes. The worst case is a member that is
+/// just too short for a leaf of its own, because both trees have a copy of it.
+const SORTED_MEMBER_BYTES: usize = 288;
+
+/// The memory of the box that holds a collection apart from its record, and of its roots.
+const ROOT_BYTES: usize = 384;
+
 /// A large hash stays one page up to this length, …
 const ONE_PAGE_LEN_MAX: usize = 4 << 10;
 
@@ -211,7 +221,7 @@ impl Kind {
     ///
     /// It decides the results of entries from feature level 10 on.
     #[inline]
-    pub fn weight_discount(self, len: usize, count: usize, is_indexed: bool) -> usize {
+    pub fn field_discount(self, len: usize, count: usize, is_indexed: bool) -> usize {
         if self != Kind::Hash {
             return 0;
         }
@@ -219,6 +229,24 @@ impl Kind {
         // so it counts as a second leaf.
         let leaves = if is_indexed && self.keeps_one_page(len, count) { 2 } else { count };
         (len / 2).saturating_sub(len / 8 + leaves * LEAF_BYTES)
+    }
+
+    /// The bytes by which [`CollectionRef::weight`] is too high for a set or a sorted set with
+    /// `count` members of this packed length. A long member is in memory once, and fills its leaf.
+    /// The allocator's size classes add up to a quarter to it.
+    ///
+    /// Only these two figures are known without the disk. So the rest must cover any mix of long
+    /// and short members that has them. That leaves no discount for a small collection.
+    ///
+    /// It decides the results of entries from feature level 11 on.
+    #[inline]
+    pub fn member_discount(self, len: usize, count: usize) -> usize {
+        let (weight, member_bytes) = match self {
+            Kind::Set => (len / 2 * 3, SET_MEMBER_BYTES),
+            Kind::SortedSet => (len * 3, SORTED_MEMBER_BYTES),
+            _ => return 0,
+        };
+        weight.saturating_sub(len + len / 4 + count * member_bytes + ROOT_BYTES)
     }
 
     /// True if `count` entries of this packed length are not cut into pages. Many hashes are large
@@ -370,8 +398,8 @@ impl<'a> CollectionRef<'a> {
     }
 
     /// About the memory that the entries take: pages of large ones are three quarters full, and a
-    /// sorted set has them twice. Released snapshots verify its sum, so the formula is frozen,
-    /// although a sorted set has its long members only once.
+    /// sorted set has them twice. Released snapshots verify its sum, so the formula is frozen. Long
+    /// entries need less, and get a [discount](crate::types::Discount).
     pub fn weight(self) -> usize {
         let entries = match self.is_indexed() {
             true if self.kind == Kind::SortedSet => self.len * 3,

@@ -355,6 +355,16 @@ impl Page {
         self.bytes.shrink_to_fit();
     }
 
+    /// Moves to a shorter allocation if twice as much is unused as growth leaves. The allocator
+    /// would ignore a [trim](Page::trim) of less than half.
+    #[inline]
+    pub fn shrink_if_sparse(&mut self) {
+        let len = self.len();
+        if self.bytes.capacity() > len + len / 4 + CAPACITY_STEP {
+            self.bytes = self.bytes.clone();
+        }
+    }
+
     /// Cuts off the entries from `number` on, which stand at `place`.
     pub fn split_off(&mut self, number: usize, place: usize) -> Page {
         let rest = Page { bytes: self.bytes[place..].to_vec(), count: self.count - number };

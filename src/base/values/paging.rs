@@ -201,7 +201,8 @@ pub trait PageSource {
     /// The next part.
     fn next_part(&mut self) -> Result<Part, Malformed>;
 
-    /// Takes the mark of [`PageSink::begin_index`]. False if the next part is another one.
+    /// Takes the mark of [`PageSink::begin_index`]. False if the next part is another one, or if
+    /// the source skips the index.
     fn take_index(&mut self) -> bool;
 
     /// The block of a plain leaf that was just returned, if the leaf should not stay in memory.

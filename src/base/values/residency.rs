@@ -77,9 +77,11 @@ impl Collection {
 
     /// Loads all cold pages for good. They count as changed, until a snapshot writes them again.
     pub fn promote(&mut self) {
+        let was_cold = self.as_ref().is_partly_cold();
         self.entries.promote();
-        if let Some(members) = &mut self.members {
-            members.promote();
+        // Each tree of a sorted set would load its own copy of a long member.
+        if was_cold && self.members.take().is_some() {
+            self.index_members();
         }
     }
 }

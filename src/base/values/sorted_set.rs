@@ -112,6 +112,15 @@ impl Collection {
     /// Makes a small sorted set a large one.
     pub(super) fn index(&mut self) {
         self.entries.spread();
+        self.index_members();
+    }
+
+    /// Builds the tree of members anew, so that both trees share each long member.
+    pub(super) fn index_members(&mut self) {
+        // Without a discount the weight covers a second copy.
+        if self.kind.member_discount(self.len, self.entries.count()) > 0 {
+            self.entries.separate_long_entries();
+        }
         self.members = Some(self.entries.by_hash());
     }
 }

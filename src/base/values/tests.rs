@@ -97,7 +97,7 @@ fn a_hash_of_a_few_fields_with_a_long_value_is_one_page() {
         let encoded = Vec::from_iter(hash.as_ref().pieces()).concat();
         let restored = Collection::decode(Kind::Hash, &encoded).unwrap();
         assert!(hash.is_large() && is_one_page(&hash) && is_one_page(&restored));
-        let counted = hash.as_ref().weight() - Kind::Hash.weight_discount(hash.len, 10, true);
+        let counted = hash.as_ref().weight() - Kind::Hash.field_discount(hash.len, 10, true);
         assert!((hash.len..hash.len * 5 / 4).contains(&counted));
 
         let (mut longer, mut wider) = (hash.clone(), hash);

@@ -267,6 +267,10 @@ impl Node {
                     page.double_for(entry.packed_len(*width), PAGE_LEN_MAX);
                 }
                 page.splice(place.clone(), *removed, *entry, *width);
+                // Scattered removals empty no page. A queue loses its pages one by one.
+                if let (1.., Order::Hash | Order::Score) = (removed, order) {
+                    page.shrink_if_sparse();
+                }
                 split_page(page, splice)
             }
             (Node::Single(_), _) => unreachable!("its branch makes the change"),
@@ -283,7 +287,7 @@ impl Node {
 fn join_if_small(children: &mut Vec<Child>, at: usize) {
     if children[at].count == 0 {
         children.remove(at);
-        return;
+        return shrink_if_sparse(children);
     }
     let fill = children[at].node.fill();
     let fits = |other: &Child| fill + other.node.fill() <= 75;
@@ -295,6 +299,15 @@ fn join_if_small(children: &mut Vec<Child>, at: usize) {
         let right = children.remove(left + 1);
         children[left].count += right.count;
         Tracked::make_mut(&mut children[left].node).append(&right);
+        shrink_if_sparse(children);
+    }
+}
+
+/// Frees the unused places of a branch that has lost most of its children.
+fn shrink_if_sparse(children: &mut Vec<Child>) {
+    // One more child doubles the vector, and its removal must not shrink it again.
+    if children.capacity() > 2 * children.len() + CHILDREN_MAX / 8 {
+        children.shrink_to_fit();
     }
 }
 
@@ -544,7 +557,12 @@ impl Tree {
         self.count = self.count + usize::from(splice.entry.is_some()) - splice.removed;
         if let Node::Leaf(page) = Tracked::make_mut(&mut self.root) {
             // Only the owner of the tree knows how long its only page may get.
-            return page.splice(splice.place.clone(), splice.removed, splice.entry, splice.width);
+            page.splice(splice.place.clone(), splice.removed, splice.entry, splice.width);
+            // In any other order it may be a small collection, whose record takes a copy.
+            if splice.order == Order::Hash {
+                page.shrink_if_sparse();
+            }
+            return;
         }
         if let Some(right) = Node::splice(&mut self.root, steps, splice) {
             let left = Tracked::clone(&self.root);

@@ -180,7 +180,8 @@ pub const MEMORY_USAGE_REPLY: ReplyShape =
         Outcome::Value(value) | Outcome::Object(value) => {
             // The reply must not depend on where the value lives.
             let bytes = value.record_bytes() + value.record().cold_bytes();
-            let bytes = bytes - value.record().weight_discount();
+            // The memory of a value is the same at each level, whatever the limit counts.
+            let bytes = bytes as u64 - value.record().weight_discount().at(Level::NEWEST.rules());
             Reply::Integer(i64::try_from(bytes).unwrap_or(i64::MAX))
         }
         outcome => Reply::of(outcome),

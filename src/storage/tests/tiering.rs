@@ -25,6 +25,12 @@ fn noise(seed: u64) -> String {
     (0..1_000).map(|_| char::from(b'a' + rng.below(26) as u8)).collect()
 }
 
+/// True if both trees of a sorted set have each member at the same address.
+fn shares_members(record: &Record) -> bool {
+    let set = record.collection().unwrap();
+    set.from(0).all(|entry| std::ptr::eq(entry.first, set.entry(entry.first).unwrap().first))
+}
+
 impl Node {
     fn tiered(limits: Limits) -> Node {
         let node = Node::new(limits);
@@ -304,6 +310,7 @@ fn a_start_turns_tiering_on_and_off() {
             assert!(node.records().iter().all(|it| it.is_cold() == tiering.is_some()), "{level:?}");
             let scores = node.record("scores");
             assert!(tiering.is_none() || scores.resident_weight() < scores.value_weight() / 2);
+            assert!(tiering.is_some() || shares_members(&scores), "{level:?}");
             node.save();
             assert!(node.image() == image, "{level:?}, {tiering:?}");
         }

@@ -277,6 +277,12 @@ impl PageSource for Loader<'_> {
     fn take_index(&mut self) -> bool {
         let Some((parts, offset)) = self.stream.open.last_mut() else { return false };
         let is_next = parts.get(*offset) == Some(&INDEX);
+        // A stored index would load each long member a second time, and a new one shares it. The
+        // index ends its root.
+        if is_next && self.reader.mode == LoadMode::Resident {
+            (*offset, self.reader.has_converted) = (parts.len(), true);
+            return false;
+        }
         *offset += usize::from(is_next);
         is_next
     }

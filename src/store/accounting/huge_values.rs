@@ -6,18 +6,63 @@
 
 use std::collections::BTreeMap;
 
-use nodesync_base::types::{Content, Database, Record};
+use nodesync_base::types::{Content, Database, Record, Rules};
 use nodesync_base::values::HUGE_LEN_MIN;
 
-/// For each such value, the part of a second block that its weight does not count already.
+/// The part of a second block that the count of its value does not cover.
+#[derive(Clone, Copy, Default)]
+struct CopyBytes {
+    /// While long members count at their weights.
+    by_weight: u64,
+    /// Once they have their discount. It is never less.
+    discounted: u64,
+}
+
+impl CopyBytes {
+    fn of(record: &Record) -> CopyBytes {
+        match (record.content(), record.collection()) {
+            (Some(Content::Whole(text)), _) if text.len() >= HUGE_LEN_MIN => {
+                CopyBytes { by_weight: text.len() as u64, discounted: text.len() as u64 }
+            }
+            (_, Some(held)) if held.huge_len() > 0 => {
+                // The weight counts on half-empty pages, and a long element has none.
+                let len = held.huge_len() as u64;
+                let weight = held.kind().weight_bound(len);
+                // Beside many short members, a huge one gets less than its own discount.
+                let own = held.kind().member_discount(held.huge_len(), 1) as u64;
+                let discount = own.min(record.weight_discount().long_members);
+                CopyBytes {
+                    by_weight: (2 * len).saturating_sub(weight),
+                    discounted: (2 * len).saturating_sub(weight - discount),
+                }
+            }
+            _ => CopyBytes::default(),
+        }
+    }
+
+    fn max(self, other: CopyBytes) -> CopyBytes {
+        CopyBytes {
+            by_weight: self.by_weight.max(other.by_weight),
+            discounted: self.discounted.max(other.discounted),
+        }
+    }
+}
+
+/// The values that need memory for a copy, by their keys.
 #[derive(Default)]
 pub(crate) struct HugeValues {
-    copies: BTreeMap<Vec<u8>, u64>,
+    copies: BTreeMap<Vec<u8>, CopyBytes>,
     /// The largest of `copies`.
-    pub copy_bytes: u64,
+    largest: CopyBytes,
 }
 
 impl HugeValues {
+    /// The memory to keep free while these rules count the data.
+    #[inline]
+    pub fn copy_bytes(&self, rules: Rules) -> u64 {
+        if rules.discounts_long_members { self.largest.discounted } else { self.largest.by_weight }
+    }
+
     /// Notes a record that was written.
     #[cold]
     pub fn add(&mut self, record: &Record) {
@@ -25,25 +70,17 @@ impl HugeValues {
         if record.is_stub() {
             return;
         }
-        let bytes = match (record.content(), record.collection()) {
-            (Some(Content::Whole(text)), _) if text.len() >= HUGE_LEN_MIN => text.len() as u64,
-            (_, Some(held)) => {
-                // The weight counts on half-empty pages, and a long element has none.
-                let len = held.huge_len() as u64;
-                (2 * len).saturating_sub(held.kind().weight_bound(len))
-            }
-            _ => 0,
-        };
-        if bytes > 0 {
-            self.copies.insert(record.key().to_vec(), bytes);
-            self.copy_bytes = self.copy_bytes.max(bytes);
+        let copy = CopyBytes::of(record);
+        if copy.discounted > 0 {
+            self.copies.insert(record.key().to_vec(), copy);
+            self.largest = self.largest.max(copy);
         }
     }
 
     /// Forgets the value of a key.
     #[inline]
     pub fn remove(&mut self, record: &Record) {
-        if self.copy_bytes > 0 && self.copies.remove(record.key()).is_some() {
+        if self.largest.discounted > 0 && self.copies.remove(record.key()).is_some() {
             self.recount();
         }
     }
@@ -56,6 +93,6 @@ impl HugeValues {
 
     #[cold]
     fn recount(&mut self) {
-        self.copy_bytes = self.copies.values().copied().max().unwrap_or(0);
+        self.largest = self.copies.values().copied().fold(CopyBytes::default(), CopyBytes::max);
     }
 }

@@ -1,9 +1,9 @@
 //! The writer's figures, as other threads read them without a lock.
 
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
-use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64};
 
-use nodesync_base::types::{Database, Index, Level, UnixTime, Version};
+use nodesync_base::types::{Database, Discount, Index, Level, Rules, UnixTime, Version};
 
 use super::keyspace::Accounting;
 use super::residency::PublishedResidency;
@@ -22,7 +22,9 @@ pub struct Published {
     latest: AtomicU64,
     time: AtomicU64,
     stats: AtomicStats,
-    discount: AtomicU64,
+    level: AtomicU8,
+    field_discount: AtomicU64,
+    member_discount: AtomicU64,
     databases: Box<[PublishedDatabase]>,
     tombstone_bytes: AtomicU64,
     is_purge_unfinished: AtomicBool,
@@ -76,7 +78,9 @@ impl Default for Published {
             latest: AtomicU64::new(0),
             time: AtomicU64::new(0),
             stats: AtomicStats::default(),
-            discount: AtomicU64::new(0),
+            level: AtomicU8::new(Level::FIRST.0),
+            field_discount: AtomicU64::new(0),
+            member_discount: AtomicU64::new(0),
             databases: Database::all().map(|_| PublishedDatabase::default()).collect(),
             tombstone_bytes: AtomicU64::new(0),
             is_purge_unfinished: AtomicBool::new(false),
@@ -112,9 +116,17 @@ impl Published {
         self.stats.load()
     }
 
-    /// The part of [`Stats::memory`] that the memory limit leaves out.
-    pub(crate) fn discount(&self) -> u64 {
-        self.discount.load(Relaxed)
+    /// The rules by which the next entry counts the data.
+    pub fn rules(&self) -> Rules {
+        Level(self.level.load(Relaxed)).rules()
+    }
+
+    /// The sum of the discounts of all records.
+    pub(crate) fn discount(&self) -> Discount {
+        Discount {
+            long_fields: self.field_discount.load(Relaxed),
+            long_members: self.member_discount.load(Relaxed),
+        }
     }
 
     /// The size of a database as of the last applied entry.
@@ -194,9 +206,11 @@ impl Published {
         self.residency.update(&accounting.residency, accounting.totals.stats.memory());
         self.set_sizes(accounting);
         self.stats.store(accounting.totals.stats);
-        self.discount.store(accounting.totals.discount_at(level), Relaxed);
+        self.level.store(level.0, Relaxed);
+        self.field_discount.store(accounting.totals.weight_discount.long_fields, Relaxed);
+        self.member_discount.store(accounting.totals.weight_discount.long_members, Relaxed);
         self.tombstone_bytes.store(accounting.tombstones.bytes(), Relaxed);
-        self.huge_copy_bytes.store(accounting.huge.copy_bytes, Relaxed);
+        self.huge_copy_bytes.store(accounting.huge.copy_bytes(level.rules()), Relaxed);
         self.latest.store(accounting.totals.latest.0, Relaxed);
         self.time.store(accounting.totals.time.0, Relaxed);
         // The index comes last: a reader that sees it also sees the figures above, and the slots.

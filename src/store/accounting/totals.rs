@@ -1,6 +1,6 @@
 //! The totals of all records.
 
-use nodesync_base::types::{Level, Record, UnixTime, Version};
+use nodesync_base::types::{Discount, Level, Record, UnixTime, Version};
 
 use super::digest::StateDigest;
 use crate::Stats;
@@ -12,7 +12,7 @@ pub(crate) struct Totals {
     pub stats: Stats,
     /// The sum of [`Record::weight_discount`], at any feature level. No snapshot holds it: a load
     /// counts it anew, so it is right from the entry on that raises the level.
-    weight_discount: u64,
+    pub weight_discount: Discount,
     /// The wrapping sum of the digests of the records, and of the floors of single databases.
     sum: u64,
     /// The version of every key that has no record, unless its database has a later floor.
@@ -55,7 +55,7 @@ impl Totals {
         if record.has_value() {
             self.stats.keys += 1;
             self.stats.bytes += len(record);
-            self.weight_discount += record.weight_discount() as u64;
+            self.weight_discount += record.weight_discount();
             if let Some(deadline) = record.deadline() {
                 self.stats.expires += 1;
                 self.stats.deadlines = self.stats.deadlines.wrapping_add(deadline.0);
@@ -71,7 +71,7 @@ impl Totals {
         if record.has_value() {
             self.stats.keys -= 1;
             self.stats.bytes -= len(record);
-            self.weight_discount -= record.weight_discount() as u64;
+            self.weight_discount -= record.weight_discount();
             if let Some(deadline) = record.deadline() {
                 self.stats.expires -= 1;
                 self.stats.deadlines = self.stats.deadlines.wrapping_sub(deadline.0);
@@ -97,7 +97,7 @@ impl Totals {
     /// The part of [`Stats::memory`] that the memory limit leaves out at this feature level.
     #[inline]
     pub fn discount_at(&self, level: Level) -> u64 {
-        if level.rules().discounts_long_fields { self.weight_discount } else { 0 }
+        self.weight_discount.at(level.rules())
     }
 
     /// Removes all records; writes to their keys up to `floor` are too late from now on.

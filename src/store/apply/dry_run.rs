@@ -155,8 +155,7 @@ impl<'c> Staged<'c> {
                 return;
             };
             let Size { count, weight, .. } = dry_run.size(key);
-            let discounts = real.level.rules().discounts_long_fields;
-            let discount = if discounts { staged.weight_discount() as u64 } else { 0 };
+            let discount = staged.weight_discount().at(real.level.rules());
             // A value that has expired has no weight.
             let weight = weight.saturating_sub(discount);
             // The first change copies all of a small collection.

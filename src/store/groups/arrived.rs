@@ -8,7 +8,7 @@ use std::mem;
 use std::sync::Arc;
 
 use nodesync_base::codec::{ByteForm, Malformed, Reader, pieces};
-use nodesync_base::types::{Key, Level, Record, Spill, UnixTime, Version};
+use nodesync_base::types::{Discount, Key, Level, Record, Rules, Spill, UnixTime, Version};
 
 use super::copy::{SlotCopy, StubDigests, encode_record, weight};
 use super::copy_reader::{CopyItem, CopyReader};
@@ -45,8 +45,8 @@ pub(super) struct Arrived {
     copy_bytes: u64,
     /// The part of `copy_bytes` that is spilled.
     pub cold_bytes: u64,
-    /// The part of it that resident hashes with long values do not need.
-    weight_discount: u64,
+    /// The part of it that resident collections with long entries do not need.
+    weight_discount: Discount,
     /// The keys that have changed since the latest spill, …
     unspilled: Vec<Key>,
     /// … and the memory of the records after that spill.
@@ -153,9 +153,11 @@ impl Arrived {
         self.copy_bytes + self.reader.pending_len() as u64
     }
 
-    /// About the memory that it takes now.
-    pub fn resident_bytes(&self) -> u64 {
-        self.memory() - self.cold_bytes - self.weight_discount
+    /// About the memory that it takes now, as these rules will count its records.
+    pub fn resident_bytes(&self, rules: Rules) -> u64 {
+        // Level 9 counts arriving hashes with their discount too.
+        let rules = Rules { discounts_long_fields: true, ..rules };
+        self.memory() - self.cold_bytes - self.weight_discount.at(rules)
     }
 
     /// Calls `put` with a stream that brings the same state to a program of this feature level.
@@ -186,6 +188,6 @@ impl Arrived {
 }
 
 /// The discount of a record, unless its cold bytes may include that.
-fn resident_discount(record: &Record) -> u64 {
-    if record.cold_bytes() > 0 { 0 } else { record.weight_discount() as u64 }
+fn resident_discount(record: &Record) -> Discount {
+    if record.cold_bytes() > 0 { Discount::default() } else { record.weight_discount() }
 }

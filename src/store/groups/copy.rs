@@ -87,9 +87,7 @@ impl SlotCopy {
     /// The first of these slots that take no more memory than this together, or the first one.
     /// Also returns about the bytes that they take at a destination of this feature level.
     pub fn first_slots(&self, slots: SlotRange, bytes_max: u64, level: Level) -> (SlotRange, u64) {
-        let discounts = level.rules().discounts_long_fields;
-        let counted =
-            |it: &Record| weight(it) - if discounts { it.weight_discount() as u64 } else { 0 };
+        let counted = |it: &Record| weight(it) - it.weight_discount().at(level.rules());
         let mut weights = BTreeMap::<u16, u64>::new();
         for (place, map) in &self.0 {
             *weights.entry((place % SLOTS) as u16).or_default() +=

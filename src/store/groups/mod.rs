@@ -42,7 +42,7 @@ use std::sync::{Arc, OnceLock};
 use nodesync_base::codec::{ByteForm, Malformed, Reader, byte_form};
 use nodesync_base::types::groups::{ForeignId, Layout, SlotMap, SlotSet};
 use nodesync_base::types::{
-    Founding, KeyState, Level, Outcome, Record, Spill, TieringMode, Version,
+    Founding, KeyState, Level, Outcome, Record, Rules, Spill, TieringMode, Version,
 };
 use nodesync_commands::Command;
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
@@ -255,9 +255,9 @@ impl Groups {
     }
 
     /// About the memory of the copy, the kept outcomes and the locks.
-    pub(crate) fn memory(&self, memory_max: u64) -> u64 {
+    pub(crate) fn memory(&self, memory_max: u64, rules: Rules) -> u64 {
         let state = self.state.lock();
-        state.arrived.resident_bytes() + state.outcomes.memory(memory_max) + self.locks.bytes()
+        state.arrived.resident_bytes(rules) + state.outcomes.memory(memory_max) + self.locks.bytes()
     }
 
     /// Grows with each change of the layout; 0 while the cluster has one group.

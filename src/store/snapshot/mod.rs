@@ -316,6 +316,11 @@ impl Snapshot {
         self.totals.stats
     }
 
+    /// The size of its records, as the memory limit counts them at its feature level.
+    pub fn counted_bytes(&self) -> u64 {
+        self.totals.stats.memory() - self.totals.discount_at(self.level())
+    }
+
     /// Writes the byte form in large pieces, and returns its length in bytes. Does not flush.
     ///
     /// # Errors

@@ -40,6 +40,7 @@ pub(super) mod stubs;
 mod threads;
 mod time_series;
 mod watch;
+mod weights;
 
 use bytes::Bytes;
 use nodesync_base::testing::rounds;

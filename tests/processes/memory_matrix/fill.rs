@@ -80,8 +80,8 @@ fn addition(key_type: KeyType, round: usize, kilobytes: usize) -> Words {
             ObjectType::Collection(Kind::List) => ("RPUSH KEY", "#", 1_000),
             ObjectType::Collection(Kind::Hash) => ("HSET KEY", "# #", 500),
             ObjectType::Collection(Kind::Set) => ("SADD KEY", "#", 1_000),
-            // Longer members would take only a third of the memory that they count for.
-            ObjectType::Collection(Kind::SortedSet) => ("ZADD KEY", "1 #", 180),
+            // Both trees have a copy of the shorter members, and share the longer ones.
+            ObjectType::Collection(Kind::SortedSet) => ("ZADD KEY", "1 #", [180, 520][round % 2]),
             ObjectType::Collection(Kind::Stream) => ("XADD KEY *", "field #", 1_000),
             ObjectType::Collection(Kind::TimeSeries) => return samples(round, kilobytes),
             ObjectType::Suggestions => {

@@ -6,7 +6,7 @@
 //! - A large sorted set has each entry in two trees. Two copies of a short entry take less memory
 //!   than the pointers to one copy would, but both trees point to the one leaf of a long entry.
 
-use super::{Child, Found, Node, Order, Splice, Tree, child_of, join_if_small};
+use super::{Child, Found, Node, Order, Splice, Tree, child_of, join_if_small, shrink_if_sparse};
 use crate::values::page::{Entry, Page, Width, put_field};
 use crate::values::paging::Tracked;
 
@@ -77,6 +77,28 @@ impl Tree {
         self.apply(&path, &splice);
     }
 
+    /// Gives each long entry a leaf of its own. A sorted set that was written straight to the disk
+    /// has several in one page, because each cold leaf takes memory. No page may be cold.
+    pub fn separate_long_entries(&mut self) {
+        let Tree { width, order, .. } = *self;
+        let mut number = 0;
+        while number < self.count {
+            let (leaf, numbers) = self.leaf_with(number);
+            let long = match &**leaf {
+                Node::Leaf(page) => page.as_ref().find(width, |it| Single::is_for(it, order)),
+                _ => None,
+            };
+            let Some((at, place, entry)) = long else {
+                number = numbers.end;
+                continue;
+            };
+            let (single, path) = (Single::new(entry, width), self.at(number).path);
+            let (entry, single) = (single.0.first_entry(width), Some(&single));
+            self.apply(&path, &Splice { place, removed: 1, entry, single, width, order });
+            number = numbers.start + at + 1;
+        }
+    }
+
     /// The length of the longest entry if that is huge, or else 0.
     pub fn huge_len(&self) -> usize {
         self.huge_len as usize
@@ -135,6 +157,7 @@ pub(super) fn splice(leaves: &mut Vec<Child>, at: usize, splice: &Splice<'_>) {
         _ if removed == old.count => {
             let changed = usize::from(new.is_some());
             leaves.splice(at..=at, new);
+            shrink_if_sparse(leaves);
             changed
         }
         Node::Single(_) if place.start > 0 => {

@@ -46,8 +46,7 @@ impl ValueStream {
         let len = record.encoded_len() as u64;
         // The destination reserves this figure. With less than it counts for the value, it could
         // take all parts and then refuse to publish them.
-        let discount = if destination.discounts_long_fields { record.weight_discount() } else { 0 };
-        let total_weight = (record.value_weight() - discount) as u64;
+        let total_weight = record.value_weight() as u64 - record.weight_discount().at(destination);
         let mut stream = CopyStream::default();
         // At time 0 nothing has expired: the transaction has decided that the key exists.
         stream.renew(SlotCopy::of_record(record), UnixTime(0), Level::STAGED_VALUES);
@@ -157,15 +156,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_hash_weighs_as_much_as_its_destination_counts() {
-        let mut writer = Writer::new();
-        requests::run(&mut writer, &format!("HSET hash field {}", "v".repeat(100_000)));
-        let hash = writer.store().stored(b"hash").unwrap();
-        let weight_at = |level: Level| {
-            let part = ValueStream::new(hash.clone(), level.rules()).next_part(100).unwrap();
-            part.total_weight as usize
-        };
-        assert_eq!(weight_at(Level::STAGED_VALUES), hash.value_weight());
-        assert!(weight_at(Level::NEWEST) < hash.value_weight());
+    fn a_value_weighs_as_much_as_its_destination_counts() {
+        for (command, last_level_without_discount) in [("HSET key field", 9), ("ZADD key 1", 10)] {
+            let mut writer = Writer::new();
+            requests::run(&mut writer, &format!("{command} {}", "v".repeat(100_000)));
+            let record = writer.store().stored(b"key").unwrap();
+            let weight_at = |level: u8| {
+                let mut stream = ValueStream::new(record.clone(), Level(level).rules());
+                stream.next_part(100).unwrap().total_weight as usize
+            };
+            assert_eq!(weight_at(last_level_without_discount), record.value_weight());
+            assert!(weight_at(last_level_without_discount + 1) < record.value_weight());
+        }
     }
 }
