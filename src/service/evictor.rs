@@ -125,6 +125,11 @@ impl Evictor {
     }
 
     fn evict(&mut self, pressure: MemoryPressure, store: &Store, is_idle: bool) -> Sweep {
+        // A restored store begins at the first level, which grants no discount. Its data may seem
+        // twice as large until it has applied the entry that raises the level.
+        if !store.published.rules().has_eviction {
+            return Sweep::Sleep(INTERVAL);
+        }
         let headroom = (pressure.limit / HEADROOM_PART).min(HEADROOM_MAX);
         let mark = (pressure.limit - headroom).saturating_sub(store.groups.locks.reserved_bytes());
         let data = store.data_bytes();

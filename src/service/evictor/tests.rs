@@ -4,6 +4,7 @@ use nodesync_base::types::{
     Database, Entry, Expiry, NodeId, Outcome, Payload, Proposal, RequestId, Stamp, Write,
 };
 use nodesync_commands::{Get, Set, When};
+use nodesync_store::testing::requests::{raise_level, run};
 use nodesync_store::{Applied, Snapshot, Writer};
 
 use super::*;
@@ -22,6 +23,12 @@ fn key(database: u8, number: u64) -> Vec<u8> {
 
 impl Leader {
     fn with(policy: &str) -> Leader {
+        let mut leader = Leader::at_first_level(policy);
+        raise_level(&mut leader.writer, Level::NEWEST);
+        leader
+    }
+
+    fn at_first_level(policy: &str) -> Leader {
         let evictor = Evictor::new(Some(policy.parse().unwrap()), Rng::new(1));
         let mut leader = Leader { writer: Writer::new(), evictor };
         leader.evict_to(u64::MAX);
@@ -206,4 +213,16 @@ fn hints_bring_reads_to_another_store_and_only_where_the_policy_needs_them() {
     assert!(usage(&one) == (accessed, frequency) && accessed >= now && frequency > 12);
     other.set(&key(1, 0), Expiry::Never);
     assert!(usage(&other).1 >= frequency, "a write keeps the frequency");
+}
+
+#[test]
+fn a_restored_cache_loses_no_key_before_its_store_has_reached_its_level() {
+    let mut leader = Leader::at_first_level("allkeys-lru");
+    run(&mut leader.writer, &format!("ZADD scores 1 {}", "m".repeat(10_000)));
+    leader.evict_to(20_000);
+    raise_level(&mut leader.writer, Level::NEWEST);
+    leader.evict_to(20_000);
+    assert_eq!(leader.writer.store().stats().keys, 1);
+    leader.evict_to(10_000);
+    assert_eq!(leader.writer.store().stats().keys, 0);
 }
