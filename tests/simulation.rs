@@ -228,6 +228,12 @@ fn a_cluster_that_follows_a_source_keeps_the_promises_and_takes_every_path() {
 }
 
 #[test]
+fn members_agree_on_the_size_of_the_data_while_a_new_level_lowers_it() {
+    let rise: Path = ("a rise of the level has lowered the size", |c| c.lighter_rises);
+    take_paths("upgrade-from-10,maxmemory,tiering", &[rise]);
+}
+
+#[test]
 fn transactions_keep_their_work_budget_while_caches_evict() {
     take_paths("heavy-transactions,eviction", &[]);
 }

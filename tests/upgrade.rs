@@ -10,6 +10,8 @@ mod common;
 mod released_program;
 #[path = "upgrade/tools.rs"]
 mod tools;
+#[path = "upgrade/weights.rs"]
+mod weights;
 
 use std::ops::Range;
 use std::path::{Path, PathBuf};

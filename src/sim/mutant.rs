@@ -60,6 +60,8 @@ pub enum Mutant {
     NoDiskReserve,
     /// A demoted voter is a standby at once, although it may hold eventual writes.
     DemotedWithoutDraining,
+    /// An upgraded node admits writes by the weights of its program, before the level has risen.
+    WeightsOfOwnProgram,
     /// A source that hears nothing of its destination serves the given slots again.
     ServedByTimeOut,
     /// A destination serves as soon as its copy is complete.
@@ -116,6 +118,7 @@ impl Mutant {
             Mutant::WildcardTakesFirst => Some(Feature::Json),
             Mutant::NoDiskReserve => Some(Feature::FullDisks),
             Mutant::DemotedWithoutDraining => Some(Feature::Standbys),
+            Mutant::WeightsOfOwnProgram => Some(Feature::UpgradeFrom10),
             Mutant::AwaitedReadUnchecked => Some(Feature::SuspendedScripts),
             Mutant::ArrivalNotAwaited => Some(Feature::ClusterFeed),
             _ => None,

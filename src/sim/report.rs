@@ -147,6 +147,8 @@ pub struct Coverage {
     pub inherited_lost: u64,
     /// Writes that have filled a cache in calm.
     pub cache_fills: u64,
+    /// Times that a node has counted less data after a rise from the last release's level.
+    pub lighter_rises: u64,
     /// Loads of more data than memory in calm.
     pub bulk_loads: u64,
     /// Times that an apply thread has stopped at a damaged value.

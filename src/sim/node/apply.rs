@@ -226,6 +226,9 @@ impl Node<'_> {
             check_versions(node, &store, index, &before.versions)?;
         }
         oracle.states.check_void(machine, index, applied, coverage)?;
+        if plan.has(Feature::UpgradeFrom10) {
+            oracle.sizes.check(machine, entry, coverage)?;
+        }
         let result = if plan.has(Feature::Tiering) {
             // A read in the entry may meet a damaged block, so its result stays out of the digest.
             oracle.states.check_outcomes(machine, index, applied)?;

@@ -1,10 +1,12 @@
 //! The places at which a [`Mutant`] spoils the disk, the recovery or the entries of a node.
 
-use nodesync_base::types::{Entry, Payload, Source, Version, Write};
+use nodesync_base::types::{
+    Discount, Entry, Level, Members, MemoryLimit, Payload, Record, Source, Version, Write,
+};
 use nodesync_commands::{Command, Exec, FollowStep};
 use nodesync_raft::replica::greeting::Objection;
 use nodesync_raft::replica::{Recovered, Standing};
-use nodesync_store::Snapshot;
+use nodesync_store::{Snapshot, Writer};
 
 use super::threads::Threads;
 use crate::mutant::Mutant;
@@ -77,6 +79,14 @@ impl Threads<'_> {
             (Payload::Batch { stamp, .. }, Mutant::ExpiryByOwnClock) => {
                 stamp.time.0 += 200 * self.position as u64;
             }
+            // A lower count of the data has the effect of a higher limit.
+            (Payload::Batch { stamp, .. }, Mutant::WeightsOfOwnProgram) => {
+                let early = early_discount(&process.writer, self.machine.program);
+                let MemoryLimit { soft, hard, process, .. } = &mut stamp.memory;
+                for limit in [soft, hard, process] {
+                    *limit = limit.saturating_add(early);
+                }
+            }
             (Payload::Batch { proposal, .. }, Mutant::WatchIgnored) => {
                 proposal.commands = without_watched_keys(&proposal.commands).into();
             }
@@ -107,6 +117,13 @@ impl Threads<'_> {
         }
         Some(spoilt)
     }
+}
+
+/// The discount that a program of this level knows, and that the store's level does not grant.
+fn early_discount(writer: &Writer, program: Level) -> u64 {
+    let level = writer.members().map(Members::level).unwrap_or_default();
+    let early = |it: Discount| it.at(program.rules()).saturating_sub(it.at(level.rules()));
+    writer.store().slots.base_records().iter().map(Record::weight_discount).map(early).sum()
 }
 
 fn without_watched_keys(commands: &[u8]) -> Vec<u8> {

@@ -18,6 +18,7 @@ pub mod replica;
 pub mod requests;
 pub mod roles;
 pub mod search;
+pub mod sizes;
 pub mod source;
 pub mod states;
 pub mod tolerance;
@@ -35,6 +36,7 @@ use self::log::LogHistory;
 use self::replica::ReplicaHistory;
 use self::requests::RequestHistory;
 use self::search::DocumentHistory;
+use self::sizes::SizeHistory;
 use self::source::SourceHistory;
 use self::states::StateHistory;
 use crate::plan::Plan;
@@ -50,6 +52,7 @@ pub struct Oracle {
     /// The history of the latest process of each node.
     pub replicas: Vec<ReplicaHistory>,
     pub states: StateHistory,
+    pub sizes: SizeHistory,
     pub requests: RequestHistory,
     pub bounds: Bounds,
     pub eventual: EventualWrites,
@@ -69,6 +72,7 @@ impl Oracle {
             log: LogHistory::new(&founders),
             replicas: (0..plan.nodes).map(|_| ReplicaHistory::default()).collect(),
             states: StateHistory::default(),
+            sizes: SizeHistory::default(),
             requests: RequestHistory::default(),
             bounds: Bounds::default(),
             eventual: EventualWrites::new(plan.nodes, plan.has_short_horizon()),

@@ -3,7 +3,8 @@
 //!
 //! With eviction it fills two caches with strong and eventual writes, and changes their policies.
 //! With value files it edits, copies and renames collections of several pages, so that snapshots
-//! share blocks and collect their garbage.
+//! share blocks and collect their garbage. Around an upgrade it keeps values that the next feature
+//! level counts lower.
 
 use std::sync::Arc;
 
@@ -17,7 +18,9 @@ use nodesync_commands::{
 };
 use nodesync_service::{ReplyTo, Request};
 use nodesync_store::Store;
-use nodesync_store::testing::large_values::{PLAIN_TYPES, edit, edit_suggestions};
+use nodesync_store::testing::large_values::{
+    PLAIN_TYPES, edit, edit_long_members, edit_suggestions,
+};
 use nodesync_store::testing::replay::with_parsed;
 
 use super::cluster::Cluster;
@@ -93,7 +96,8 @@ impl GreedyClient {
             return None;
         }
         let heavy = heavy_transaction(cluster, level, self.tags);
-        if let Some(commands) = heavy.or_else(|| self.edit_large_values(cluster, level)) {
+        let edits = heavy.or_else(|| self.edit_large_values(cluster, level));
+        if let Some(commands) = edits.or_else(|| self.edit_discounted_values(cluster)) {
             Some(Request::Write(commands.into()))
         } else if cluster.plan().has(Feature::Maxmemory) && cluster.rng().chance(1, 3) {
             Some(Request::Write(self.commands(cluster, store).into()))
@@ -157,9 +161,18 @@ impl GreedyClient {
             } else {
                 edit(cluster.rng(), &prefix, types, count)
             };
-            let words: Vec<&[u8]> = request.split(' ').map(str::as_bytes).collect();
-            with_parsed(&words, |command| command.encode(&mut commands)).expect("it is valid");
+            encode(&request, &mut commands);
         }
+        Some(commands)
+    }
+
+    /// Now and then, an edit of a value whose count changes with level 11.
+    fn edit_discounted_values(&self, cluster: &mut impl Cluster) -> Option<Vec<u8>> {
+        if !cluster.plan().has(Feature::UpgradeFrom10) || !cluster.rng().chance(1, 3) {
+            return None;
+        }
+        let (prefix, mut commands) = (["greedy-long", self.tags[0]].concat(), Vec::new());
+        encode(&edit_long_members(cluster.rng(), &prefix), &mut commands);
         Some(commands)
     }
 
@@ -225,6 +238,12 @@ impl GreedyClient {
         }
         Ok(())
     }
+}
+
+/// Appends the command of a request with blanks between its words.
+fn encode(request: &str, commands: &mut Vec<u8>) {
+    let words: Vec<&[u8]> = request.split(' ').map(str::as_bytes).collect();
+    with_parsed(&words, |command| command.encode(commands)).expect("it is valid");
 }
 
 /// The greedy client's transactions write the same number to both keys, first and last.

@@ -48,6 +48,21 @@ pub fn edit(rng: &mut Rng, prefix: &str, types: u64, count: u64) -> String {
     }
 }
 
+/// A request like those of [`edit`], on a sorted set, a set or a hash with expiries. Each has two
+/// names that are long enough for a discount.
+pub fn edit_long_members(rng: &mut Rng, prefix: &str) -> String {
+    let number = rng.below(2);
+    let name = format!("{number:x<len$}", len = 500 + number as usize * 300);
+    match rng.below(12) {
+        0 => format!("ZREM {prefix}-zset {name}"),
+        1 => format!("SREM {prefix}-set {name}{name}"),
+        2 => format!("HDEL {prefix}-hash {name}"),
+        3..5 => format!("SADD {prefix}-set {name}{name}"),
+        5..7 => format!("HSETEX {prefix}-hash PXAT {} FIELDS 1 {name} 1", (1 << 45) + number),
+        _ => format!("ZADD {prefix}-zset {} {name}", rng.below(9)),
+    }
+}
+
 /// A request like those of [`edit`], on suggestions.
 pub fn edit_suggestions(rng: &mut Rng, prefix: &str, count: u64) -> String {
     let key = format!("{prefix}-suggestions");
