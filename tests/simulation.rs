@@ -158,6 +158,7 @@ const PATHS: [Path; 17] = [
     ("a thread has answered its client", |c| c.answered_by_threads),
     ("eventual writes were stamped in parts", |c| c.stamped_in_parts),
     ("defragmentation has moved a key", |c| c.defragmented_keys),
+    ("defragmentation has met indexed documents", |c| c.defragmented_beside_indexes),
 ];
 
 /// Makes short runs with these features, until each has taken effect and all paths were taken.

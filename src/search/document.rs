@@ -10,6 +10,7 @@ use std::cmp::Ordering;
 
 use bytes::Bytes;
 
+pub(crate) use values::share_field;
 pub use values::{INDEXED_LEN_MAX, Misfit, Tags, Values, geohash_of};
 
 use nodesync_base::codec::pieces;

@@ -159,6 +159,8 @@ pub struct Coverage {
     pub healed_keys: u64,
     /// Keys that active defragmentation has moved.
     pub defragmented_keys: u64,
+    /// Turns of defragmentation that have moved something at a node with indexed documents.
+    pub defragmented_beside_indexes: u64,
     /// Directories that came back as older copies.
     pub rolled_back: u64,
     /// Directories of another cluster.

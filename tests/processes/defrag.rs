@@ -1,5 +1,6 @@
 //! The memory of deleted values returns to the system, although a few of their neighbours survive.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::Duration;
 
@@ -62,6 +63,55 @@ fn survivors_of_deletion_and_expiry_leave_their_sparse_pages() {
         assert!(number(client, "active_defrag_hits") > 0);
         assert_eq!(ask(client, read).text(), value(160));
     }
+}
+
+/// Fragments a node with these indexes, while two clients expect `query` to find only `k160`.
+fn fragment_beside_queries(indexes: &[&str], write: &str, query: &str) {
+    let _busy = busy();
+    let cluster = Cluster::start(1, &["--maxmemory=512mb", FLAGS[1], "--request-timeout=60000"]);
+    let node = &cluster.nodes[0];
+    let client = &mut patient_client(node);
+    indexes.iter().for_each(|create| assert!(ask(client, create).is_ok(), "{create}"));
+    let before = number(client, "used_memory_rss");
+    send_each(client, write, 0..COUNT);
+    let (query, is_over) =
+        (query.replace('@', &value(160)).replace('%', "@"), AtomicBool::new(false));
+    let expected = ask(client, &query);
+    assert!(format!("{expected:?}").contains("k160"), "{expected:?}");
+    let ask_until_over = || {
+        let client = &mut patient_client(node);
+        while !is_over.load(Ordering::Relaxed) {
+            assert_eq!(ask(client, &query), expected);
+        }
+    };
+    thread::scope(|scope| {
+        (0..2).for_each(|_| _ = scope.spawn(ask_until_over));
+        let deletions = scope.spawn(|| {
+            send_each(client, "DEL k#", (0..COUNT).filter(|number| number % 16 != 0));
+            await_return(client, before);
+        });
+        let result = deletions.join();
+        is_over.store(true, Ordering::Relaxed);
+        result.unwrap();
+    });
+}
+
+#[test]
+fn the_hashes_of_several_indexes_move_with_their_tags_and_vectors() {
+    let vectors = "FT.CREATE vectors SCHEMA v VECTOR FLAT 6 TYPE UINT8 DIM 2000 DISTANCE_METRIC L2";
+    let indexes = ["FT.CREATE tags SCHEMA v TAG n NUMERIC", vectors];
+    fragment_beside_queries(&indexes, "HSET k# n # v @", "FT.SEARCH tags %v:{@}");
+}
+
+#[test]
+fn indexed_json_documents_move_with_their_words() {
+    let indexes = ["FT.CREATE texts ON JSON SCHEMA $.t AS t TEXT NOSTEM"];
+    fragment_beside_queries(&indexes, r#"JSON.SET k# $ {"t":"@"}"#, "FT.SEARCH texts @");
+}
+
+#[test]
+fn the_labels_of_series_move() {
+    fragment_beside_queries(&[], "TS.CREATE k# LABELS name @", "TS.QUERYINDEX name=@");
 }
 
 #[test]

@@ -11,6 +11,7 @@ use std::iter;
 use bytes::BufMut;
 
 use super::paging::{BAD_PARTS, PageSink, PageSource, Part, Tracked};
+use super::path_copy::relocatable;
 use super::relocation::Relocation;
 use super::steps;
 use crate::codec::{Malformed, StreamReader};
@@ -33,6 +34,8 @@ pub struct Chunks<const CHUNK: usize = CHUNK_LEN, const GROUP: usize = GROUP_LEN
     /// All full but the last one.
     groups: Vec<Tracked<Group>>,
 }
+
+relocatable!(struct Chunks { groups });
 
 /// Chunks, all full but the last one of all groups.
 type Group = Vec<Tracked<Vec<u8>>>;

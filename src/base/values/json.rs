@@ -44,7 +44,7 @@ pub use print::{Format, Printer, TextPieces, print_string};
 
 use std::borrow::Cow;
 
-use super::{CommandWords, PageSink, PageSource, Relocation, ValueType};
+use super::{CommandWords, PageSink, PageSource, Relocation, ValueType, relocatable};
 use crate::codec::pieces::Pieces;
 use crate::codec::{Malformed, StreamReader};
 use apply::ValueChanges;
@@ -57,6 +57,8 @@ pub struct Json {
     /// That of the root. A flat root would be hashed again for each question.
     digest: u64,
 }
+
+relocatable!(struct Json { root });
 
 impl Json {
     /// The document with this root.

@@ -26,7 +26,7 @@
 //! | `table`, `stream` | rows that are ordered by their keys; streams |
 //! | `time_series` | time series |
 //! | `touch`, `prefetch` | bytes into the cache; the pages of several collections |
-//! | `relocation` | values to new addresses, for active defragmentation |
+//! | `relocation`, `path_copy` | values to new addresses, for defragmentation; shared ones |
 //! | `form`, `builder` | the byte form; a collection from entries in any order |
 //! | `geo`, `hyperloglog` | places as scores; counts of distinct elements as texts |
 //! | `half` | floats of 16 bits, for vectors and documents |
@@ -73,6 +73,7 @@ mod object;
 mod page;
 mod pages;
 mod paging;
+mod path_copy;
 mod prefetch;
 mod relocation;
 mod residency;
@@ -106,6 +107,7 @@ pub use object::Listed;
 pub use page::Entry;
 pub use pages::{Backward, Forward};
 pub use paging::{BlockCell, BlockId, PageSink, PageSource, Part, ResidentPage, StoredPages};
+pub use path_copy::{PathCopy, Relocatable, relocatable};
 pub use prefetch::{PrefetchHint, prefetch};
 pub use relocation::{Allocation, Placement, Relocation};
 pub use residency::QueueBurst;
@@ -297,6 +299,8 @@ pub struct Collection {
     /// The fields of a hash that have a deadline, if there are any.
     deadlines: Option<Box<Collection>>,
 }
+
+relocatable!(struct Collection { entries, members, deadlines });
 
 /// A collection for reading.
 #[derive(Clone, Copy, Debug)]

@@ -8,6 +8,7 @@
 
 use std::ops::Range;
 
+use super::path_copy::relocatable;
 use super::relocation::Relocation;
 use super::steps;
 use crate::codec::Malformed;
@@ -249,6 +250,8 @@ pub struct Page {
     bytes: Vec<u8>,
     count: usize,
 }
+
+relocatable!(struct Page { bytes });
 
 impl Page {
     /// A page of this many packed entries.

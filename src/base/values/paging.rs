@@ -20,6 +20,7 @@ use triomphe::Arc;
 
 use super::cold::BlockRef;
 use super::cold_page::{ColdPage, Summary};
+use super::path_copy::{PathCopy, Relocatable};
 use super::relocation::{Allocation, Relocation};
 use crate::codec::Malformed;
 
@@ -119,6 +120,13 @@ impl<T: Clone> Tracked<T> {
     /// True if both are the same memory.
     pub fn ptr_eq(this: &Tracked<T>, other: &Tracked<T>) -> bool {
         Arc::ptr_eq(&this.0, &other.0)
+    }
+}
+
+impl<T: Relocatable> Relocatable for Tracked<T> {
+    fn relocated(&self, walk: &mut PathCopy<'_, '_>) -> Option<Self> {
+        let with_block = |content| Tracked::loaded(self.cell().get(), content);
+        walk.pointer(self, &**self, Tracked::allocation, with_block)
     }
 }
 

@@ -2,7 +2,8 @@
 //!
 //! A value shows each of its allocations to a [`Placement`], which chooses those that move. Only
 //! addresses change: content, capacity and the blocks that pages remember stay as they are. An
-//! allocation that another version shares is not shown, because a copy would double it.
+//! allocation that another version shares is not shown, because a copy would double it. Only
+//! indexes and their documents are worth that (`path_copy.rs`).
 //!
 //! A large value takes several steps. It numbers its entries, and each step goes on at the number
 //! at which the previous one has stopped. After a write in between, some are missed or seen twice.
@@ -33,11 +34,12 @@ impl Allocation {
         Allocation { len: content.len + size_of::<usize>(), ..content }
     }
 
-    pub(super) fn of<T: ?Sized>(content: &T) -> Allocation {
+    /// The allocation that this content fills.
+    pub fn of<T: ?Sized>(content: &T) -> Allocation {
         Allocation { address: ptr::from_ref(content).addr(), len: size_of_val(content) }
     }
 
-    fn of_vec<T>(vec: &Vec<T>) -> Allocation {
+    pub(super) fn of_vec<T>(vec: &Vec<T>) -> Allocation {
         Allocation { address: vec.as_ptr().addr(), len: vec.capacity() * size_of::<T>() }
     }
 }
@@ -64,13 +66,15 @@ pub struct Relocation<'a> {
     pub seen: u64,
     /// Those that have moved.
     pub moved: u64,
+    /// Their length.
+    pub moved_bytes: usize,
 }
 
 impl<'a> Relocation<'a> {
     /// Begins a step.
     pub fn new(placement: &'a mut dyn Placement) -> Relocation<'a> {
-        let (position, resume_at, stopped_at, work, seen, moved) = Default::default();
-        Relocation { placement, position, resume_at, stopped_at, work, seen, moved }
+        let (position, resume_at, stopped_at, work, seen, moved, moved_bytes) = Default::default();
+        Relocation { placement, position, resume_at, stopped_at, work, seen, moved, moved_bytes }
     }
 
     /// Lets `visit` show one value from the entry `resume_at` on. If the step ends within the
@@ -119,6 +123,7 @@ impl<'a> Relocation<'a> {
     pub fn note_move(&mut self, from: Allocation, to: Allocation) {
         self.work += from.len / BYTES_PER_WORK;
         self.moved += 1;
+        self.moved_bytes += from.len;
         self.placement.note_move(from, to);
     }
 

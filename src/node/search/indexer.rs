@@ -1,6 +1,7 @@
 //! The thread `index`: it builds new indexes, brings backlogs into them, and links the graphs of
 //! vectors. Queries do not depend on its speed once an index is built (`store/indexes`).
 
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use super::cache;
@@ -23,6 +24,14 @@ const BUILD_MIN: Duration = Duration::from_millis(100);
 #[inline]
 pub fn note_backlogs(shared: &Shared) {
     if shared.store.indexes().take_news() {
+        wake(shared);
+    }
+}
+
+/// Lets the thread return its empty pages, if it exists. It has allocated most of the indexes.
+pub fn collect_pages(shared: &Shared) {
+    if shared.search.queue.lock().has_indexer {
+        shared.search.must_collect.store(true, Ordering::Relaxed);
         wake(shared);
     }
 }
@@ -79,7 +88,13 @@ fn work(shared: &Shared) -> bool {
         indexes.end_replay();
     }
     let was_narrowed = store.index_write_window().is_some_and(|window| window.is_narrowed);
+    // Read before the turns, which free the last originals of moved documents.
+    let must_collect = shared.search.must_collect.swap(false, Ordering::Relaxed);
     let has_worked = store.work_on_indexes();
+    if must_collect {
+        mimalloc::collect(false);
+        let _ = shared.snapshot_work.send(SnapshotWork::Purge);
+    }
     // Writes may wait for this progress, and the next heartbeat would be late.
     if was_narrowed {
         shared.core.step([shared.measure_store()]);

@@ -23,6 +23,8 @@ pub struct SearchThreads {
     pub cursors: Mutex<Cursors>,
     /// True once the indexes have caught up after the start.
     pub has_loaded: AtomicBool,
+    /// True if a cycle of defragmentation has ended since the thread `index` has last looked.
+    pub must_collect: AtomicBool,
 }
 
 /// The jobs that no thread runs, and the threads.
@@ -48,9 +50,9 @@ pub struct SearchQueue {
 impl SearchThreads {
     /// `seed` makes the ids of this node's cursors differ from those of other nodes.
     pub fn new(seed: u64, cursor_bytes_max: usize) -> SearchThreads {
-        let (queue, has_job, has_backlog, has_loaded) = Default::default();
+        let (queue, has_job, has_backlog, has_loaded, must_collect) = Default::default();
         let cursors = Mutex::new(Cursors::new(seed, cursor_bytes_max));
-        SearchThreads { queue, has_job, has_backlog, cursors, has_loaded }
+        SearchThreads { queue, has_job, has_backlog, cursors, has_loaded, must_collect }
     }
 
     /// Hands the end of a job to its owner.

@@ -8,6 +8,7 @@ use nodesync_raft::replica::Status;
 use nodesync_store::{DefragCounts, DefragCursor, DefragStep, Occupancy, Writer};
 
 use super::running_snapshot::RunningSnapshots;
+use crate::search::indexer;
 use crate::state::queues::{ApplyJob, SnapshotWork};
 use crate::state::shared::Shared;
 
@@ -20,8 +21,8 @@ const TURN_MAX: Duration = Duration::from_millis(2);
 /// … and near the process's limit, where writes must not outrun the cycle.
 const URGENT_TURN_MAX: Duration = Duration::from_millis(25);
 
-/// The time between two looks at a slot that a snapshot shares.
-const SNAPSHOT_PAUSE: Duration = Duration::from_millis(10);
+/// The time between two looks at a slot that a snapshot shares, or at a busy index.
+const RETRY_PAUSE: Duration = Duration::from_millis(10);
 
 /// The heartbeat's part: begins a cycle if one is due, or if MEMORY PURGE has asked for one.
 pub fn begin_if_due(shared: &Shared, status: &Status) {
@@ -97,9 +98,10 @@ impl<'a> DefragDriver<'a> {
         let now = Instant::now();
         cycle.work += now - begun;
         self.shared.defrag.lock().counts += counts;
+        indexer::note_backlogs(self.shared);
         match last_step {
             DefragStep::Advanced => (cycle.paused_at, cycle.resume_at) = (now, now + PAUSE),
-            DefragStep::Shared => cycle.resume_at = now + SNAPSHOT_PAUSE,
+            DefragStep::Shared | DefragStep::Busy => cycle.resume_at = now + RETRY_PAUSE,
             DefragStep::Ended => self.end_cycle(),
         }
     }
@@ -109,6 +111,7 @@ impl<'a> DefragDriver<'a> {
         // A page returns to the allocator's common pool only when the thread that owns it looks,
         // if another thread has freed its last allocation.
         mimalloc::collect(false);
+        indexer::collect_pages(self.shared);
         // Returning the pages to the kernel can take long. This fails only if the node stops.
         let _ = self.shared.snapshot_work.send(SnapshotWork::Purge);
         let mut state = self.shared.defrag.lock();
@@ -120,7 +123,7 @@ impl<'a> DefragDriver<'a> {
 }
 
 impl Cycle {
-    /// Takes steps until the deadline, the end of the cycle, or a slot that it must wait for.
+    /// Takes steps until the deadline, the end of the cycle, or a part that it must wait for.
     fn walk(
         &mut self,
         writer: &mut Writer,
@@ -142,6 +145,7 @@ impl Cycle {
                 // A snapshot shares all slots, so there is nothing else to do.
                 DefragStep::Shared if snapshots.is_any_running() => return DefragStep::Shared,
                 DefragStep::Shared => self.cursor.skip_slot(),
+                DefragStep::Busy => return DefragStep::Busy,
                 DefragStep::Ended if self.occupancy.end_walk() => {
                     self.cursor = DefragCursor::default();
                 }

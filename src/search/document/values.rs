@@ -164,6 +164,11 @@ impl AsRef<[u8]> for HashField {
     }
 }
 
+/// The value of a field in a hash, as a share of the record.
+pub(crate) fn share_field(record: &Record, field: &Field) -> Bytes {
+    Bytes::from_owner(HashField { record: record.clone(), name: field.path.clone() })
+}
+
 /// Reads the fields of one document.
 struct Reader<'r, 'b> {
     bytes_left: usize,
@@ -195,8 +200,10 @@ impl Reader<'_, '_> {
             FieldKind::Shape(system) => Values::Strings(vec![self.shape(*system, value)?.into()]),
             FieldKind::Vector(options) => {
                 self.budget.hold(VECTOR_MEMORY + options.dimensions)?;
-                let owner = HashField { record: record.clone(), name: field.path.clone() };
-                Values::Vectors(vec![Vector::from_shared_blob(options, Bytes::from_owner(owner))?])
+                Values::Vectors(vec![Vector::from_shared_blob(
+                    options,
+                    share_field(record, field),
+                )?])
             }
         })
     }

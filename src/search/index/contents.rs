@@ -4,11 +4,12 @@ use std::sync::Arc;
 
 use nodesync_base::types::groups::SlotRange;
 use nodesync_base::types::{Record, UnixTime};
+use nodesync_base::values::relocatable;
 
 use super::fields::{FieldChange, FieldIndex};
 use super::table::{Norms, Table, next_expiry};
 use super::words::{Terms, WordIndex};
-use crate::document::{Document, Misfit, Values};
+use crate::document::{Document, Misfit, Values, share_field};
 use crate::expression::Datum;
 use crate::schema::{Definition, Language};
 use crate::shared::{DocumentId, DocumentSet, SharedVec};
@@ -35,6 +36,8 @@ pub struct Index {
     pub(super) fields: Vec<FieldIndex>,
     numbering: Numbering,
 }
+
+relocatable!(struct Index { table, documents, norms, words, fields });
 
 /// Two versions of an index have equal numberings only if they cover the same slots, and each
 /// document that has existed in between has kept its number.
@@ -178,6 +181,20 @@ impl Index {
             *self = Index::new(Arc::clone(&self.definition));
         }
         Ok(())
+    }
+
+    /// Takes a record that defragmentation has moved in the place of the [same](Record::is_same)
+    /// one. False if it does not hold that.
+    pub fn take_moved(&mut self, record: &Record) -> bool {
+        let held = self.table.id(record.key()).filter(|id| self.table.record(*id).is_same(record));
+        let Some(id) = held else { return false };
+        self.table.set(id, record.clone(), self.table.expiry(id));
+        for (field, index) in self.definition.fields.iter().zip(&mut self.fields) {
+            if let Some(vectors) = &mut index.vectors {
+                vectors.follow_record(id, || share_field(record, field));
+            }
+        }
+        true
     }
 
     /// True if it holds a record of this key.

@@ -1,5 +1,7 @@
 //! The part of an index that belongs to one field.
 
+use nodesync_base::values::relocatable;
+
 use super::numbers::NumberIndex;
 use crate::cache_file::require;
 use crate::document::{Tags, Values};
@@ -24,6 +26,8 @@ pub struct FieldIndex {
     tagged_count: usize,
     tag_heap_bytes: usize,
 }
+
+relocatable!(struct FieldIndex { tags, numbers, vectors, missing, misfits });
 
 /// One of the sets of a field.
 #[derive(Clone, Copy)]

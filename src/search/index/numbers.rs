@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 
-use nodesync_base::values::Score;
 use nodesync_base::values::geo::Point;
+use nodesync_base::values::{Score, relocatable};
 use roaring::RoaringBitmap;
 
 use crate::document::geohash_of;
@@ -39,6 +39,9 @@ pub struct NumberIndex {
     entries: SharedMap<Entry, ()>,
     column: SharedVec<u64>,
 }
+
+relocatable!(plain Entry);
+relocatable!(struct NumberIndex { entries, column });
 
 /// What the column knows of a document.
 pub enum Cell {

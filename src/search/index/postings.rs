@@ -1,5 +1,6 @@
 //! The documents that have one word, each with the word's occurrences, in blocks of packed bytes.
 
+use nodesync_base::values::relocatable;
 use roaring::RoaringBitmap;
 use triomphe::Arc;
 
@@ -28,6 +29,8 @@ pub struct Postings {
     last: DocumentId,
     len: u32,
 }
+
+relocatable!(struct Postings { full, tail });
 
 impl Postings {
     /// The number of documents.

@@ -2,6 +2,7 @@
 
 use nodesync_base::types::groups::{SlotRange, key_slot};
 use nodesync_base::types::{COLD_LEN_MIN, Record, UnixTime};
+use nodesync_base::values::relocatable;
 use roaring::RoaringBitmap;
 
 use crate::shared::{CompactBytes, DocumentId, SharedMap, SharedVec};
@@ -46,6 +47,9 @@ pub struct Table {
     /// The part of it in values that are long enough to go cold.
     pub long_value_bytes: usize,
 }
+
+relocatable!(plain Norms);
+relocatable!(struct Table { records, expiries, free, by_key, by_slot, by_expiry });
 
 impl Table {
     pub fn len(&self) -> usize {

@@ -7,6 +7,8 @@ use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 
+use nodesync_base::values::relocatable;
+
 use super::postings::{Postings, put_varint, take_varint};
 use crate::cache_file::{ItemReader, ItemWriter, MALFORMED, Section, require};
 use crate::document::Values;
@@ -53,6 +55,8 @@ pub struct WordIndex {
     heap_bytes: usize,
     had_long_posting: bool,
 }
+
+relocatable!(struct WordIndex { words, stems });
 
 /// One occurrence of a term in a document.
 #[derive(Clone, Copy)]

@@ -2,6 +2,7 @@
 //! does not concern it, and a series may go cold.
 
 use nodesync_base::codec::{Reader, put_bytes};
+use nodesync_base::values::relocatable;
 use roaring::RoaringBitmap;
 
 use super::filter::{LabelFilter, term};
@@ -31,6 +32,9 @@ struct IndexedSeries {
     /// Encoded names and values in turn. The record has lost them by the time of a removal.
     labels: CompactBytes,
 }
+
+relocatable!(struct LabelIndex { ids, series, free_ids, postings });
+relocatable!(struct IndexedSeries { key, labels });
 
 impl IndexedSeries {
     fn heap_bytes(&self) -> usize {

@@ -3,6 +3,7 @@
 use std::cmp::Ordering;
 use std::ops::Deref;
 
+use nodesync_base::values::{PathCopy, Relocatable};
 use triomphe::Arc;
 
 use super::ALLOCATION_BYTES;
@@ -62,6 +63,14 @@ impl From<&[u8]> for CompactBytes {
         };
         start.copy_from_slice(bytes);
         CompactBytes(Form::Inline(bytes.len() as u8, inline))
+    }
+}
+
+impl Relocatable for CompactBytes {
+    fn relocated(&self, walk: &mut PathCopy<'_, '_>) -> Option<CompactBytes> {
+        // Long bytes have pages of the allocator to themselves.
+        let Form::Shared(bytes) = &self.0 else { return None };
+        bytes.relocated(walk).map(Form::Shared).map(CompactBytes)
     }
 }
 

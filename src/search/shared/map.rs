@@ -2,6 +2,7 @@
 
 use std::{mem, slice};
 
+use nodesync_base::values::{PathCopy, Relocatable, relocatable};
 use triomphe::Arc;
 
 /// About the bytes of a full node. A change of a shared version copies one node on each level.
@@ -26,6 +27,17 @@ enum Node<K, V> {
 /// A node, with a key that separates it from the nodes before it. Searches ignore the key of a
 /// branch's first child.
 type Child<K, V> = (K, Arc<Node<K, V>>);
+
+relocatable!(impl[K: Relocatable, V: Relocatable] struct SharedMap<K, V> { root });
+
+impl<K: Relocatable, V: Relocatable> Relocatable for Node<K, V> {
+    fn relocated(&self, walk: &mut PathCopy<'_, '_>) -> Option<Self> {
+        match self {
+            Node::Leaf(entries) => entries.relocated(walk).map(Node::Leaf),
+            Node::Branch(children) => children.relocated(walk).map(Node::Branch),
+        }
+    }
+}
 
 impl<K, V> Default for SharedMap<K, V> {
     fn default() -> SharedMap<K, V> {

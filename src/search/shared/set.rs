@@ -1,5 +1,6 @@
 //! Sets of documents: those that an index keeps, and the union that a query collects.
 
+use nodesync_base::values::{Allocation, PathCopy, Relocatable, relocatable};
 use roaring::RoaringBitmap;
 use triomphe::Arc;
 
@@ -31,9 +32,32 @@ enum Form {
 #[derive(Clone, Default)]
 struct Blocks {
     /// By the high bits of the ids.
-    blocks: Vec<Option<Arc<RoaringBitmap>>>,
+    blocks: Vec<Option<Block>>,
     len: usize,
     bytes: usize,
+}
+
+#[derive(Clone, Default)]
+struct Block(Arc<RoaringBitmap>);
+
+impl Relocatable for DocumentSet {
+    fn relocated(&self, walk: &mut PathCopy<'_, '_>) -> Option<DocumentSet> {
+        match &self.0 {
+            Form::Empty | Form::One(_) => None,
+            Form::Listed(ids) => ids.relocated(walk).map(Form::Listed).map(DocumentSet),
+            Form::Blocks(blocks) => blocks.relocated(walk).map(Form::Blocks).map(DocumentSet),
+        }
+    }
+}
+
+relocatable!(struct Blocks { blocks });
+
+impl Relocatable for Block {
+    /// A bitmap hides the addresses of its buffers, so they move with its head.
+    fn relocated(&self, walk: &mut PathCopy<'_, '_>) -> Option<Block> {
+        let copy = || Arc::new(RoaringBitmap::clone(&self.0));
+        walk.leaf(&self.0, Allocation::of_arc, copy).map(Block)
+    }
 }
 
 impl DocumentSet {
@@ -60,7 +84,7 @@ impl DocumentSet {
     pub fn contains(&self, id: DocumentId) -> bool {
         let Form::Blocks(blocks) = &self.0 else { return self.listed().binary_search(&id).is_ok() };
         let block = blocks.blocks.get((id >> BLOCK_BITS) as usize).and_then(Option::as_ref);
-        block.is_some_and(|block| block.contains(id))
+        block.is_some_and(|block| block.0.contains(id))
     }
 
     /// Adds a document, or removes it.
@@ -140,7 +164,7 @@ impl DocumentSet {
 
     fn blocks(&self) -> impl Iterator<Item = &RoaringBitmap> {
         let blocks = if let Form::Blocks(blocks) = &self.0 { &blocks.blocks[..] } else { &[] };
-        blocks.iter().flatten().map(|block| &**block)
+        blocks.iter().flatten().map(|block| &*block.0)
     }
 }
 
@@ -161,7 +185,7 @@ impl Blocks {
         if self.blocks.len() <= at {
             self.blocks.resize(at + 1, None);
         }
-        let block = Arc::make_mut(self.blocks[at].get_or_insert_default());
+        let block = Arc::make_mut(&mut self.blocks[at].get_or_insert_default().0);
         let old_len = block.len() as usize;
         change(block);
         let new_len = block.len() as usize;
@@ -169,6 +193,9 @@ impl Blocks {
         self.bytes = self.bytes + block_bytes(new_len) - block_bytes(old_len);
         if new_len == 0 {
             self.blocks[at] = None;
+        } else if new_len < old_len && new_len.is_power_of_two() {
+            // The array of a container never shrinks, but a clone has no spare capacity.
+            *block = block.clone();
         }
     }
 }

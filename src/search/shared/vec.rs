@@ -2,6 +2,7 @@
 
 use std::ops::{Index, IndexMut};
 
+use nodesync_base::values::{Relocatable, relocatable};
 use triomphe::Arc;
 
 use super::ALLOCATION_BYTES;
@@ -20,6 +21,8 @@ pub struct SharedVec<T> {
     len: usize,
     page_count: usize,
 }
+
+relocatable!(impl[T: Relocatable] struct SharedVec<T> { groups });
 
 impl<T> Default for SharedVec<T> {
     fn default() -> SharedVec<T> {

@@ -4,6 +4,7 @@ use bytes::Bytes;
 use nodesync_base::values::half::{
     BFLOAT16_FRACTION_BITS, FLOAT16_FRACTION_BITS, narrow, widen_bfloat16, widen_float16,
 };
+use nodesync_base::values::{Allocation, PathCopy, Relocatable};
 
 use super::kernels::{Summand, sum};
 use super::options::{ElementType, Metric, VectorOptions};
@@ -26,6 +27,15 @@ pub struct Vector {
 impl PartialEq for Vector {
     fn eq(&self, other: &Vector) -> bool {
         self.elements == other.elements
+    }
+}
+
+impl Relocatable for Vector {
+    fn relocated(&self, walk: &mut PathCopy<'_, '_>) -> Option<Vector> {
+        if self.is_shared {
+            return None;
+        }
+        walk.leaf(self, |it| Allocation::of(it.bytes()), || self.unshared())
     }
 }
 
@@ -100,6 +110,11 @@ impl Vector {
     pub(super) fn unshared(&self) -> Vector {
         let elements = Bytes::copy_from_slice(&self.elements);
         Vector { elements, norm: self.norm, is_shared: false }
+    }
+
+    /// The same vector with equal elements at another address.
+    pub(super) fn with_elements(&self, elements: Bytes) -> Vector {
+        Vector { elements, ..*self }
     }
 
     /// About the bytes that it has allocated.

@@ -6,6 +6,7 @@
 //! number in a bounded step, and no tombstone or gap remains.
 
 use nodesync_base::rng::{Rng, mix};
+use nodesync_base::values::relocatable;
 
 use super::distance::Vector;
 use super::layer::Layer;
@@ -31,6 +32,8 @@ pub struct HnswGraph {
     /// The sum of the hashes of the links that a load has seen at only one end.
     unpaired_links: u64,
 }
+
+relocatable!(struct HnswGraph { links });
 
 impl HnswGraph {
     pub fn new(options: &HnswOptions) -> HnswGraph {

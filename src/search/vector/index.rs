@@ -2,6 +2,8 @@
 
 use std::io;
 
+use bytes::Bytes;
+use nodesync_base::values::relocatable;
 use roaring::RoaringBitmap;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -32,6 +34,8 @@ pub struct VectorIndex {
     /// So a node keeps its links also if its document has changed in another field, or its key.
     unclaimed: SharedMap<CompactBytes, RowId>,
 }
+
+relocatable!(struct VectorIndex { table, graph, unclaimed });
 
 impl VectorIndex {
     /// An empty index.
@@ -91,6 +95,15 @@ impl VectorIndex {
             } else {
                 self.table.swap_remove(row);
             }
+        }
+    }
+
+    /// Lets the vector of a hash share the record's copy, whose field `blob` returns. It would keep
+    /// the old record otherwise. The vectors of a JSON document share nothing.
+    pub fn follow_record(&mut self, document: DocumentId, blob: impl FnOnce() -> Bytes) {
+        let row = self.table.latest_row(document);
+        if let Some(row) = row.filter(|row| self.table.vector(*row).is_shared()) {
+            self.table.set_vector(row, self.table.vector(row).with_elements(blob()));
         }
     }
 

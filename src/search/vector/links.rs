@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use nodesync_base::values::relocatable;
+
 use super::kernels::prefetch;
 use super::rows::{ARC_HEADER, RowId, Rows};
 use crate::shared::SharedVec;
@@ -18,6 +20,8 @@ pub struct Adjacency {
     upper: SharedVec<Option<Arc<[RowId]>>>,
     upper_bytes: usize,
 }
+
+relocatable!(struct Adjacency { lowest, upper });
 
 impl Adjacency {
     pub fn new(m: usize) -> Adjacency {

@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use nodesync_base::values::relocatable;
+
 use crate::shared::SharedVec;
 
 /// The number of a row. A vector's row is also its node in the graph.
@@ -19,6 +21,8 @@ pub struct Rows<T> {
     rows_per_page: u32,
     len: u32,
 }
+
+relocatable!(impl[T: Copy] struct Rows<T> { pages });
 
 impl<T: Copy + Default> Rows<T> {
     /// An empty table. A page fills an allocation of `page_bytes`, or holds one longer row.

@@ -1,5 +1,7 @@
 //! The vectors of an index, their codes side by side, and the documents that own them.
 
+use nodesync_base::values::relocatable;
+
 use super::codes::{code_len, quantize};
 use super::distance::Vector;
 use super::kernels::prefetch;
@@ -43,6 +45,9 @@ pub struct VectorTable {
     removed_count: u32,
     document_count: u32,
 }
+
+relocatable!(plain RowOwner);
+relocatable!(struct VectorTable { codes, vectors, owners, heads });
 
 impl VectorTable {
     pub fn new(options: &VectorOptions) -> VectorTable {

@@ -63,21 +63,33 @@ impl Node<'_> {
         let mut counts = DefragCounts::default();
         for _ in 0..STEPS_PER_HEARTBEAT {
             let Some(cursor) = &mut process.defrag_cursor else { break };
-            let Some(slot) = cursor.next_slot(&store.slots) else {
-                process.defrag_schedule.end_cycle(now, Duration::ZERO, false);
-                process.defrag_cursor = None;
-                break;
-            };
-            let before = kept_in(&store, slot);
-            if process.writer.defrag_step(cursor, &mut MoveAll, &mut counts) == DefragStep::Shared {
-                cursor.skip_slot();
+            let slot = cursor.next_slot(&store.slots);
+            let kept = || slot.map(|slot| kept_in(&store, slot));
+            let before = kept();
+            let mut step = process.writer.defrag_step(cursor, &mut MoveAll, &mut counts);
+            // Where a step ends within a slot depends on the order of a hash table.
+            while step == DefragStep::Advanced
+                && slot.is_some_and(|slot| cursor.next_slot(&store.slots) == Some(slot))
+            {
+                step = process.writer.defrag_step(cursor, &mut MoveAll, &mut counts);
             }
-            let after = kept_in(&store, slot);
+            match step {
+                DefragStep::Advanced | DefragStep::Busy => {}
+                DefragStep::Shared => cursor.skip_slot(),
+                DefragStep::Ended => {
+                    process.defrag_schedule.end_cycle(now, Duration::ZERO, false);
+                    process.defrag_cursor = None;
+                }
+            }
+            let after = kept();
             if after != before {
                 let how = format!("#{id}: {before:?} became {after:?}");
                 self.journal.check(Err(("defragmentation changes no record", how)));
             }
         }
         self.coverage.defragmented_keys += counts.key_hits;
+        let has_documents = store.indexes().document_bytes() > 0;
+        self.coverage.defragmented_beside_indexes += u64::from(has_documents && counts.hits > 0);
+        self.threads().wake_search();
     }
 }

@@ -10,7 +10,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use nodesync_base::clock::Now;
-use nodesync_base::types::Index;
+use nodesync_base::types::{Index, Record};
 use nodesync_base::values::Kind;
 use nodesync_commands::{Event, unless_expired};
 use nodesync_search::index::Options;
@@ -134,6 +134,9 @@ pub fn check_indexes(node: &SimNode, coverage: &mut Coverage) -> Checked {
         let [held, expected]: [Vec<_>; 2] = [held, expected].map(shown);
         return Err(("an index equals the data", format!("{node}: {held:?}, not {expected:?}")));
     }
+    if let Some(key) = doubled_document(&store) {
+        return Err(("an index shares its documents with the store", format!("{node}: {key}")));
+    }
     if store.indexes().cache_stats().loads > 0 {
         for derived in store.indexes().all() {
             if let Some(how) = difference_to_a_build(&derived.unfinished().index, &store) {
@@ -142,6 +145,20 @@ pub fn check_indexes(node: &SimNode, coverage: &mut Coverage) -> Checked {
         }
     }
     Ok(())
+}
+
+/// The key of a document that an index holds at another address than the store does.
+fn doubled_document(store: &Store) -> Option<String> {
+    // Tiering and its repairs exchange records without a word to the indexes.
+    if store.has_cold() {
+        return None;
+    }
+    let is_doubled =
+        |own: &&Record| store.stored(own.key()).is_some_and(|it| it.address() != own.address());
+    store.indexes().all().iter().find_map(|derived| {
+        let index = derived.unfinished().index;
+        index.records().find(is_doubled).map(|it| it.key().escape_ascii().to_string())
+    })
 }
 
 /// Counts an answer with documents for its feature.

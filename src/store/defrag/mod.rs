@@ -11,7 +11,7 @@
 //!
 //! | module | job |
 //! |---|---|
-//! | `cursor` | walks over the slots in short steps |
+//! | `cursor` | walks over the slots and the indexes in short steps |
 //! | `occupancy` | knows the pages, and chooses the allocations that move |
 //! | `schedule` | decides when a cycle begins |
 

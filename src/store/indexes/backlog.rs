@@ -55,6 +55,16 @@ pub(super) struct Backlog {
     changed_bytes: u64,
     /// The bytes by which the entries with these changes have enlarged the data.
     pub data_growth: u64,
+    /// Each turn takes these, also one that leaves the rest.
+    pub moves: Moves,
+}
+
+/// The records that defragmentation has moved, of keys that have no change in the backlog.
+#[derive(Debug, Default)]
+pub(super) struct Moves {
+    pub records: Map,
+    /// The memory of their originals, which the index still keeps.
+    pub bytes: usize,
 }
 
 impl Backlog {
@@ -65,9 +75,22 @@ impl Backlog {
 
     /// Adds the latest record of a key.
     pub fn put(&mut self, record: Record) {
+        if !self.moves.records.is_empty() {
+            self.moves.records.remove(record.key());
+        }
         self.changed_bytes += record.value_weight() as u64;
         let replaced = self.changed.put(record).map_or(0, |it| it.value_weight() as u64);
         self.changed_bytes = self.changed_bytes.saturating_sub(replaced);
+    }
+
+    /// Adds the copy of a key's latest record, of which this many bytes have moved.
+    pub fn put_moved(&mut self, record: Record, bytes: usize) {
+        if self.changed.contains(record.key()) {
+            self.changed.put(record);
+        } else {
+            self.moves.records.put(record);
+            self.moves.bytes += bytes;
+        }
     }
 
     /// About the bytes by which it enlarges the documents of its index. Each figure alone is too
@@ -83,6 +106,7 @@ impl Backlog {
     /// Adds a reload, which supersedes the earlier writes to its slots.
     pub fn reload(&mut self, reload: Arc<Reload>) {
         remove_slots(&mut self.changed, &reload.slots);
+        remove_slots(&mut self.moves.records, &reload.slots);
         self.reloads.push(reload);
     }
 }

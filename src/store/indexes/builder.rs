@@ -6,6 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use nodesync_base::types::groups::{SlotRange, SlotSet};
 use nodesync_base::types::{Consumer, NoMemory, Record};
+use nodesync_base::values::{PathCopy, Relocatable};
 use nodesync_search::{Budget, Definition, Index, IndexFailure, MemoryRefusal};
 
 use super::backlog::{Backlog, LogPosition, remove_slots};
@@ -330,6 +331,24 @@ impl Builder {
             backlog.changed.into_records().for_each(|record| _ = self.changed.put(record));
         }
         self.position = position;
+    }
+
+    /// Takes records that defragmentation has moved, so that their originals are freed.
+    pub fn take_moved(&mut self, records: &Map) {
+        let is_complete = self.is_complete();
+        for record in records.iter() {
+            // The original may still wait for its turn. As a change, the copy takes its place.
+            if !Arc::make_mut(&mut self.index).take_moved(record) && !is_complete {
+                self.changed.put(record.clone());
+            }
+        }
+    }
+
+    /// Shows the allocations of the index. Running queries keep their own versions of it.
+    pub fn relocate(&mut self, walk: &mut PathCopy<'_, '_>) {
+        if let Some(index) = self.index.relocated(walk) {
+            self.index = Arc::new(index);
+        }
     }
 
     fn drop_slots(&mut self, slots: &SlotSet) {

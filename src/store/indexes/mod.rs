@@ -15,6 +15,7 @@
 //! | `survey` | adds up the cold documents of a build before it loads any |
 //! | `build_limit` | decides whether a build with cold documents fits |
 //! | `growth` | predicts the memory for the documents that an index does not have yet |
+//! | `relocation` | lets defragmentation move the documents and the indexes |
 //! | `stack` | the records that wait for a builder |
 //! | `shared` | the indexes as all threads see them |
 //! | `cache`, `cache_load`, `saver` | the files of indexes; their use; when they are written |
@@ -57,6 +58,7 @@ mod documents;
 mod feeder;
 mod growth;
 mod labels;
+mod relocation;
 mod saver;
 mod series_snapshot;
 mod shared;
@@ -72,6 +74,7 @@ pub use cache::{CacheFiles, CacheStats, FillFile};
 pub use documents::ResidentDocuments;
 pub(super) use feeder::Feeder;
 pub(super) use labels::LabelFeeder;
+pub(super) use relocation::DocumentMoves;
 pub use saver::{CacheSaver, SaveContext};
 pub use series_snapshot::SeriesSnapshot;
 pub use shared::{DerivedIndex, Indexes, WriteWindow};

@@ -158,6 +158,11 @@ impl DerivedIndex {
         self.failure.lock().clone()
     }
 
+    /// True if the node has given up its copy.
+    pub(super) fn is_discarded(&self) -> bool {
+        self.failure.lock().as_ref().is_some_and(IndexFailure::is_discarded)
+    }
+
     /// Returns a version that has reached `wanted`, after at most this many turns of work.
     ///
     /// # Errors
@@ -236,6 +241,7 @@ impl DerivedIndex {
         // The index may have been dropped, and another one may have its name.
         let own = indexes.get_mut(&self.definition.name).filter(|it| ptr::eq(&*it.0, self));
         let Some((_, backlog)) = own else { return false };
+        let moved = mem::take(&mut backlog.moves).records;
         let taken =
             (is_complete || is_wanted(backlog)).then(|| (mem::take(backlog), position.clone()));
         let has_reload = taken.as_ref().is_some_and(|(backlog, _)| !backlog.reloads.is_empty());
@@ -246,7 +252,7 @@ impl DerivedIndex {
         self.is_building.fetch_or(has_reload, Ordering::Relaxed);
         let added_bytes = taken.as_ref().map_or(0, |(backlog, _)| backlog.added_bytes());
         self.added_bytes.fetch_add(added_bytes, Ordering::Relaxed);
-        let is_discarded = self.failure().is_some_and(|it| it.is_discarded());
+        let is_discarded = self.is_discarded();
         if is_discarded {
             store.indexes.documents.release(&self.definition.name);
         }
@@ -255,6 +261,9 @@ impl DerivedIndex {
             // Its empty builder is complete and has taken the backlog, which must not pin records.
             self.is_behind.store(false, Ordering::Relaxed);
             return false;
+        }
+        if !moved.is_empty() {
+            self.change(store, builder, &|builder| builder.take_moved(&moved));
         }
         if has_reload {
             self.other_bytes.store(store.memory_without_indexes(), Ordering::Relaxed);
@@ -330,6 +339,11 @@ impl DerivedIndex {
     fn unloaded_bytes(&self) -> u64 {
         let surveyed_bytes = self.surveyed_bytes.load(Ordering::Relaxed);
         surveyed_bytes.saturating_sub(self.document_bytes.load(Ordering::Relaxed))
+    }
+
+    /// True if it reads existing keys, or is about to.
+    pub(super) fn has_build(&self, backlog: &Backlog) -> bool {
+        !backlog.reloads.is_empty() || self.is_building.load(Ordering::Relaxed)
     }
 
     /// About the bytes by which the changes that it lacks enlarge its documents.
@@ -638,8 +652,7 @@ impl Indexes {
         let catalog = self.catalog.get();
         let backlogs = self.backlogs.lock();
         let is_building = |(index, backlog): &(Arc<DerivedIndex>, Backlog)| {
-            (!backlog.reloads.is_empty() || index.is_building.load(Ordering::Relaxed))
-                && index.failure().is_none()
+            index.has_build(backlog) && index.failure().is_none()
         };
         // A new index is in the catalog before it has a builder.
         let indexes = catalog.definitions().map(|it| backlogs.indexes.get(&it.name));

@@ -5,9 +5,10 @@ use nodesync_base::types::{Level, Record, UnixTime};
 use nodesync_base::values::{Allocation, Placement};
 
 use super::{checkpoint, snapshot_bytes};
+use crate::testing::indexes::catch_up;
 use crate::testing::large_values::{ALL_TYPES, edit};
 use crate::testing::requests::{raise_level, run};
-use crate::{DefragCounts, DefragCursor, DefragStep, Writer};
+use crate::{DefragCounts, DefragCursor, DefragStep, IndexVersion, Writer};
 
 /// Adds up the bytes that it has moved.
 #[derive(Default)]
@@ -29,6 +30,7 @@ fn step(writer: &mut Writer, cursor: &mut DefragCursor) -> Option<usize> {
     match writer.defrag_step(cursor, &mut moved, &mut DefragCounts::default()) {
         DefragStep::Advanced => {}
         DefragStep::Shared => cursor.skip_slot(),
+        DefragStep::Busy => while writer.store().work_on_indexes() {},
         DefragStep::Ended => return None,
     }
     Some(moved.0)
@@ -94,6 +96,74 @@ fn a_walk_moves_all_of_each_type_once_and_in_short_steps() {
         assert!((1_000_000..1_900_000).contains(&sum), "{request}: {sum}");
         assert!(*longest < 100_000, "{request}: {longest}");
     }
+}
+
+/// A store with two indexes of 2,000 documents, and a query's version of the first one.
+fn indexed(source: &str, schema: &str, request: &str) -> (Writer, IndexVersion) {
+    let mut writer = filled(request);
+    writer.derive_indexes();
+    for name in ["one", "other"] {
+        run(&mut writer, &format!("FT.CREATE {name} ON {source} SCHEMA {schema}"));
+    }
+    let store = writer.store();
+    while store.work_on_indexes() {}
+    (writer, catch_up(&store, 0, 1).ok().unwrap())
+}
+
+fn saved(version: &IndexVersion) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    version.index.save(0, &mut bytes).unwrap();
+    bytes
+}
+
+#[test]
+fn indexes_and_their_documents_move_beside_a_query() {
+    let vector = "VECTOR HNSW 10 TYPE UINT8 DIM 500 DISTANCE_METRIC L2 M 2 EF_CONSTRUCTION 4";
+    let of_hash = format!("t TEXT t AS tag TAG n NUMERIC t AS vector {vector}");
+    for (source, schema, request) in [
+        ("HASH", &of_hash[..], "HSET k# t @ n #"),
+        ("HASH", "t TAG", "HSET k# t @ long @@@@@@@@@@@@@@@@@@@@"),
+        ("JSON", "$.t TEXT", r#"JSON.SET k# $ {"t":"@","nested":[["@@@@@@@@@@"]]}"#),
+    ] {
+        let (mut writer, query) = indexed(source, schema, request);
+        let (store, digest, before) = (writer.store(), writer.digest(), saved(&query));
+        let steps = walk(&mut writer);
+        while store.work_on_indexes() {}
+        let (sum, longest) = (steps.iter().sum::<usize>() as u64, steps.iter().max().unwrap());
+        let held = store.indexes().memory() + store.indexes().document_bytes();
+        assert!((held * 3 / 4..held * 3 / 2).contains(&sum), "{request}: {sum} of {held}");
+        assert!(*longest < 200_000, "{request}: {longest}");
+
+        let moved = catch_up(&store, 0, 1).ok().unwrap();
+        assert!(saved(&query) == before && saved(&moved) == before && writer.digest() == digest);
+        let originals = Vec::from_iter(query.index.records().cloned());
+        drop(query);
+        assert!(!originals.iter().any(Record::is_shared), "{request}: an original stays");
+        let is_stored = |it: &Record| store.stored(it.key()).unwrap().address() == it.address();
+        assert!(moved.index.records().all(is_stored), "{request}");
+    }
+}
+
+#[test]
+fn an_index_that_lags_takes_the_copies_of_its_pending_documents() {
+    let (mut writer, _) = indexed("HASH", "t TAG", "HSET k# t @");
+    let store = writer.store();
+    let mut cursor = DefragCursor::default();
+    for round in 0..4_000 {
+        let requests = (0..20).map(|at| format!("HSET k{} t {round:0500}", (round * 7 + at) % 900));
+        if round % 10 == 0 {
+            run(&mut writer, &Vec::from_iter(requests).join(";"));
+        }
+        if round % 400 == 0 {
+            store.work_on_indexes();
+        }
+        if step(&mut writer, &mut cursor).is_none() {
+            cursor = DefragCursor::default();
+        }
+    }
+    while store.work_on_indexes() {}
+    let is_stored = |it: &Record| store.stored(it.key()).unwrap().address() == it.address();
+    assert!(store.indexes().all().iter().all(|it| it.unfinished().index.records().all(is_stored)));
 }
 
 #[test]

@@ -4,9 +4,12 @@ use std::mem;
 
 use triomphe::{Arc, ThinArc};
 
-use super::{ApartValue, Form, Head, RECORD_HEAD_BYTES, Record};
-use crate::types::Version;
-use crate::values::{Allocation, Relocation};
+use super::{Apart, ApartValue, Form, Head, RECORD_HEAD_BYTES, Record};
+use crate::types::{UnixTime, Version};
+use crate::values::{Allocation, Object, PathCopy, Relocatable, Relocation, relocatable};
+
+// A structure has only shares of records. The walk over the slots moves the records themselves.
+relocatable!(plain Record, UnixTime);
 
 /// Takes a head out of its record, which must get another one or be dropped.
 fn take(head: &mut Head) -> Head {
@@ -39,6 +42,53 @@ impl Record {
         if !matches!(self.head(), Head::Flat { .. }) {
             self.change_head(|head| *head = relocate_boxed(take(head), relocation));
         }
+    }
+
+    /// Shows the allocations of a resident hash or JSON document, which may be shared. Returns the
+    /// [same](Record::is_same) record at another address if some of them have moved.
+    pub fn relocated_document(&self, walk: &mut PathCopy<'_, '_>) -> Option<Record> {
+        let from = self.head_allocations();
+        let must_move = from.map(|it| it.is_some_and(|it| walk.should_move(it))).contains(&true);
+        let with_head = |head| Record(ThinArc::from_header_and_slice(head, &self.0.slice));
+        let copy = match self.head() {
+            Head::Flat { version, form, .. } => {
+                must_move.then(|| with_head(Head::flat(*version, self.key(), *form)))?
+            }
+            Head::Apart(apart) => {
+                let ApartValue::Object(object) = &apart.value else { return None };
+                let moved = match object {
+                    Object::Collection(hash) => hash.relocated(walk).map(Object::Collection),
+                    Object::Json(json) => json.relocated(walk).map(Object::Json),
+                    _ => None,
+                };
+                with_head(Head::Apart(Box::new(Apart {
+                    value: ApartValue::Object(moved.or_else(|| must_move.then(|| object.clone()))?),
+                    accessed_after: 0.into(),
+                    frequency: 0.into(),
+                    ..**apart
+                })))
+            }
+            Head::Clean(clean) => {
+                let moved = clean.plain.relocated_document(walk);
+                self.with_resident(moved.or_else(|| must_move.then(|| clean.plain.clone()))?)
+            }
+            Head::Stub(_) => return None,
+        };
+        copy.copy_access_of(self);
+        let both = from.into_iter().flatten().zip(copy.head_allocations().into_iter().flatten());
+        both.for_each(|(from, to)| walk.note_move(from, to));
+        Some(copy)
+    }
+
+    /// Its own allocation, and the box of its head if it has one.
+    fn head_allocations(&self) -> [Option<Allocation>; 2] {
+        let boxed = match self.head() {
+            Head::Flat { .. } => None,
+            Head::Apart(apart) => Some(Allocation::of(&**apart)),
+            Head::Clean(clean) => Some(Allocation::of(&**clean)),
+            Head::Stub(stub) => Some(Allocation::of(&**stub)),
+        };
+        [Some(self.allocation()), boxed]
     }
 
     /// Lets `change` have the head. `None` if the record is shared.

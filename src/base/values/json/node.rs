@@ -17,7 +17,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::flat::{self, Flat, FlatChildren, JsonType, Scalar};
 use super::limits::{Limit, StepBudget};
 use crate::codec::pieces::{self, Pieces};
-use crate::values::{Content, PageSink, Relocation, steps};
+use crate::values::{Content, PageSink, PathCopy, Relocatable, Relocation, steps};
 use container::ContainerChildren;
 
 pub use container::{Container, ContainerBuilder};
@@ -39,6 +39,16 @@ pub enum Node {
     Flat(Arc<[u8]>),
     String(Arc<LongString>),
     Container(Arc<Container>),
+}
+
+impl Relocatable for Node {
+    fn relocated(&self, walk: &mut PathCopy<'_, '_>) -> Option<Node> {
+        match self {
+            Node::Flat(bytes) => bytes.relocated(walk).map(Node::Flat),
+            Node::String(string) => string.relocated(walk).map(Node::String),
+            Node::Container(container) => container.relocated(walk).map(Node::Container),
+        }
+    }
 }
 
 impl Node {

@@ -1,9 +1,13 @@
 //! Shows the nodes of a tree to a [`Relocation`]. Cold pages stay on disk.
 
-use super::{Node, Tree};
+use super::{Child, Node, Tree};
 use crate::values::page::{Entries, Page};
 use crate::values::paging::Tracked;
+use crate::values::path_copy::{PathCopy, Relocatable};
 use crate::values::relocation::{Allocation, Relocation};
+
+/// A longer entry has pages of the allocator to itself, and is not copied for the sake of its node.
+const COPIED_ENTRY_LEN_MAX: usize = 128 << 10;
 
 /// An empty leaf, which stays behind for a moment when a node moves.
 impl Default for Node {
@@ -78,5 +82,38 @@ fn relocate_member(leaf: &mut Tracked<Node>, relocation: &mut Relocation<'_>, tw
         for (from, to) in from.into_iter().zip(allocations_of(leaf)) {
             relocation.note_move(from, to);
         }
+    }
+}
+
+impl Relocatable for Tree {
+    fn relocated(&self, walk: &mut PathCopy<'_, '_>) -> Option<Tree> {
+        Some(Tree { root: relocated_node(&self.root, walk)?, ..*self })
+    }
+}
+
+impl Relocatable for Child {
+    fn relocated(&self, walk: &mut PathCopy<'_, '_>) -> Option<Child> {
+        Some(Child { node: relocated_node(&self.node, walk)?, ..*self })
+    }
+}
+
+impl Relocatable for Node {
+    fn relocated(&self, walk: &mut PathCopy<'_, '_>) -> Option<Node> {
+        match self {
+            Node::Leaf(page) => page.relocated(walk).map(Node::Leaf),
+            Node::Single(bytes) => {
+                walk.leaf(bytes, |it| Allocation::of(&**it), || bytes.clone()).map(Node::Single)
+            }
+            Node::Branch(children) => children.relocated(walk).map(Node::Branch),
+            Node::Picks(_) | Node::Cold(_) => None,
+        }
+    }
+}
+
+fn relocated_node(node: &Tracked<Node>, walk: &mut PathCopy<'_, '_>) -> Option<Tracked<Node>> {
+    match &**node {
+        Node::Single(bytes) if bytes.len() > COPIED_ENTRY_LEN_MAX => None,
+        Node::Leaf(_) | Node::Single(_) | Node::Branch(_) => node.relocated(walk),
+        Node::Picks(_) | Node::Cold(_) => None,
     }
 }

@@ -24,7 +24,7 @@ use crate::values::json::flat::{self, Flat, JsonType, UNUSED_TAG};
 use crate::values::page::{Entries, Entry, Page, Width, put_field, take_field};
 use crate::values::pages::{Forward, Pages};
 use crate::values::tree::{Found, HashSorter, Order, Tree, TreeBuilder};
-use crate::values::{PageSink, Relocation, names, steps};
+use crate::values::{PageSink, Relocation, names, relocatable, steps};
 
 /// The memory of a container beside its children: its fields, its roots and its list of slots.
 const OVERHEAD_BYTES: usize = 384;
@@ -48,6 +48,8 @@ pub struct Container {
     slots: Slots,
     totals: Totals,
 }
+
+relocatable!(struct Container { entries, index, slots });
 
 /// The sums over all children.
 #[derive(Clone, Copy, Debug, Default)]

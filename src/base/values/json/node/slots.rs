@@ -4,6 +4,7 @@
 use triomphe::Arc;
 
 use super::Node;
+use crate::values::{PathCopy, Relocatable, relocatable};
 
 /// The slots of a group. A clone copies the list of groups, and a change one group.
 const GROUP_LEN: usize = 128;
@@ -15,12 +16,21 @@ enum Slot {
     Free(Option<u32>),
 }
 
+impl Relocatable for Slot {
+    fn relocated(&self, walk: &mut PathCopy<'_, '_>) -> Option<Slot> {
+        let Slot::Used(node) = self else { return None };
+        node.relocated(walk).map(Slot::Used)
+    }
+}
+
 /// Nodes by number. A clone shares its groups.
 #[derive(Clone, Debug, Default)]
 pub struct Slots {
     groups: Vec<Arc<Vec<Slot>>>,
     first_free: Option<u32>,
 }
+
+relocatable!(struct Slots { groups });
 
 impl Slots {
     pub fn get(&self, number: u32) -> &Node {

@@ -5,7 +5,7 @@ use std::fmt;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::values::chunks::CHUNK_LEN;
-use crate::values::{Chunks, Content, steps};
+use crate::values::{Chunks, Content, relocatable, steps};
 
 /// The memory beside its bytes: its own fields, and the lists of its chunks.
 const OVERHEAD_BYTES: usize = 256;
@@ -17,6 +17,8 @@ pub struct LongString {
     /// The sum of the hashes of its chunks.
     digest: u64,
 }
+
+relocatable!(struct LongString { chunks });
 
 impl LongString {
     pub fn of(chunks: Chunks) -> LongString {
