@@ -158,7 +158,6 @@ const PATHS: [Path; 17] = [
     ("a thread has answered its client", |c| c.answered_by_threads),
     ("eventual writes were stamped in parts", |c| c.stamped_in_parts),
     ("defragmentation has moved a key", |c| c.defragmented_keys),
-    ("defragmentation has met indexed documents", |c| c.defragmented_beside_indexes),
 ];
 
 /// Makes short runs with these features, until each has taken effect and all paths were taken.
@@ -331,8 +330,9 @@ fn members_take_turns_for_long_requests() {
 #[test]
 #[ignore = "long: .ci/run"]
 fn indexes_equal_the_data_and_queries_wait_for_builds() {
-    let paths: [Path; 2] = [
+    let paths: [Path; 3] = [
         ("an index was compared", |c| c.indexes_compared),
+        ("defragmentation has met indexed documents", |c| c.defragmented_beside_indexes),
         ("a query has waited", |c| c.queries_parked),
     ];
     take_paths("search", &paths);

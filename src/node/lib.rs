@@ -56,7 +56,7 @@
 //! | `audit` | its next batch | appends to `--audit-log` | `workers/audit.rs` |
 //! | `sweep` | the next deadline of a key | removes expired keys, evicts | `workers/sweep.rs` |
 //! | `follow` | the source of REPLICAOF | proposes its writes | `workers/follow.rs` |
-//! | `index-expiry` | an answer | drops idle temporary indexes | `workers/index_expiry.rs` |
+//! | `index-expiry` | an answer | notes fits, drops idle indexes | `workers/index_expiry.rs` |
 //! | `pop` | elements of keys | pops for the clients that wait for them | `workers/pop.rs` |
 //! | `script` | jobs, answers | runs the scripts of this node's clients | `workers/script.rs` |
 //! | `groups` | requests, calls | talks with other groups, moves slots | `groups/mod.rs` |

@@ -2,6 +2,7 @@
 //! that is replicated. Every replica makes the same changes, so its limits and its errors are
 //! frozen for feature level 8.
 
+mod fits;
 mod leases;
 mod lexicon;
 
@@ -38,6 +39,8 @@ pub struct Catalog {
     leases: Vec<(Bytes, Lease)>,
     /// The dictionaries of FT.DICTADD, in the order of their names. None is empty.
     dictionaries: Vec<(Bytes, WordPairs)>,
+    /// By the name of an index and the id of a group: whether it has fitted there.
+    fits: BTreeMap<(Bytes, u32), bool>,
     /// The length of the byte forms of all these.
     bytes: usize,
     /// The wrapping sum of the digests of these byte forms.
@@ -146,6 +149,7 @@ impl Catalog {
         let name = &definition.name;
         self.definitions.remove(name);
         self.set_lease(name, None);
+        self.forget_fits(name);
         self.subtract(Contribution::of_definition(&definition));
         let aliases: Vec<_> = self.aliases.extract_if(.., |_, index| index == name).collect();
         for (alias, index) in aliases {
@@ -206,6 +210,9 @@ impl Catalog {
         let name = definition.name.clone();
         let former = self.definitions.get(&name).map(|former| Contribution::of_definition(former));
         self.exchange(former.unwrap_or_default(), Contribution::of_definition(&definition))?;
+        if self.definitions.get(&name).is_some_and(|former| !former.indexes_like(&definition)) {
+            self.forget_fits(&name);
+        }
         self.definitions.insert(name, Arc::new(definition));
         Ok(())
     }
@@ -298,14 +305,18 @@ impl Metadata for Catalog {
 }
 
 impl ByteForm for Catalog {
-    /// The list of definitions by name, the map of aliases, and the dictionaries if there are any.
+    /// The list of definitions by name, the map of aliases, the leases, the dictionaries, and the
+    /// map of fits. The last two are left out as far as they are empty.
     fn put(&self, out: &mut Vec<u8>) {
         put_count(out, self.definitions.len());
         self.definitions().for_each(|definition| definition.put(out));
         self.aliases.put(out);
         self.put_leases(out);
-        if !self.dictionaries.is_empty() {
+        if !self.dictionaries.is_empty() || !self.fits.is_empty() {
             self.dictionaries.put(out);
+        }
+        if !self.fits.is_empty() {
+            self.fits.put(out);
         }
     }
 
@@ -325,6 +336,9 @@ impl ByteForm for Catalog {
         catalog.take_leases(reader)?;
         if !reader.is_empty() {
             catalog.take_dictionaries(reader)?;
+        }
+        if !reader.is_empty() {
+            catalog.take_fits(reader)?;
         }
         Ok(catalog)
     }

@@ -31,7 +31,8 @@ impl Error {
 pub enum IndexFailure {
     /// The node has discarded its copy for this reason, and builds a new one at its next start.
     Discarded(String),
-    /// The node has discarded its copy, because its documents would not fit into the memory.
+    /// The node has discarded its copy, because its documents would not fit into the memory. It
+    /// builds a new one once they may.
     DocumentsDoNotFit,
     /// The node has too little memory to index the document with this key. Leaving it out would
     /// make nodes answer differently, so the index waits until the key or the memory changes.
@@ -41,7 +42,7 @@ pub enum IndexFailure {
 }
 
 impl IndexFailure {
-    /// True if the node has given up its copy of the index until its next start.
+    /// True if the node has given up its copy of the index.
     pub fn is_discarded(&self) -> bool {
         matches!(self, IndexFailure::Discarded(_) | IndexFailure::DocumentsDoNotFit)
     }
@@ -70,8 +71,8 @@ impl fmt::Display for IndexFailure {
         match self {
             IndexFailure::Discarded(reason) => f.write_str(reason),
             IndexFailure::DocumentsDoNotFit => f.write_str(
-                "its documents must stay in memory, and do not fit; raise maxmemory or narrow its \
-                 prefixes, and create the index anew",
+                "its documents must stay in memory, and do not fit; raise maxmemory or delete \
+                 documents, or create the index anew with narrower prefixes",
             ),
             IndexFailure::DocumentDamaged(key) => write!(
                 f,

@@ -139,7 +139,7 @@ pub use request_tickets::exchange_request_tickets;
 pub use role_reminders::RoleReminders;
 pub use scripts::{DelegatedCalls, LeaderReport, ScriptNode, ScriptShell, Scripts, Task};
 pub use search::{
-    IndexExpiry, SearchContext, SearchEnd, SearchJob, SearchProgress, Share, cursor_time,
+    IndexUpkeep, SearchContext, SearchEnd, SearchJob, SearchProgress, Share, cursor_time,
 };
 pub use sentinel::{MasterChange, MasterWatch, SentinelHosts, SentinelPorts};
 pub use shell::{AfterStep, Failure, Request, RequestHandle, Shell, Taken};

@@ -149,7 +149,8 @@ pub enum Scenario {
     MemoryQueue,
     /// Writers wait for slow indexes, so each member has memory for all acknowledged documents.
     SlowIndex,
-    /// An index of more cold documents than fit fails alone, also after a restart.
+    /// An index of more cold documents than fit fails alone, and comes back after deletions. New
+    /// and restarted members decide as their peers do.
     ColdIndex,
     /// A node that has missed a committed write wins no election.
     StaleCandidate,

@@ -212,8 +212,8 @@ pub use groups::{
     serves_all, verdict,
 };
 pub use indexes::{
-    CacheFiles, CacheSaver, CacheStats, DerivedIndex, FillFile, IndexVersion, Indexes, Lag,
-    LogPosition, ResidentDocuments, SaveContext, SeriesSnapshot, WriteWindow,
+    CacheFiles, CacheSaver, CacheStats, DerivedIndex, FillFile, FitReport, IndexVersion, Indexes,
+    Lag, LogPosition, ResidentDocuments, SaveContext, SeriesSnapshot, WriteWindow,
 };
 pub use loading::damage::{Blocked, Damage, DamagedPage};
 pub use loading::look_ahead::LookAhead;

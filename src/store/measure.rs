@@ -200,6 +200,7 @@ impl Store {
         let reserve = MemoryLimit::reserve(max, self.indexes.reserve_min());
         Some(BuildLimits {
             writable: (full_mark(max) - TierMemory::write_buffer(max)).checked_sub(other_bytes),
+            tolerated: max.saturating_add(max / 4).saturating_sub(other_bytes),
             hard: max.saturating_sub(other_bytes).saturating_add(reserve),
             evicts: self.eviction().evictable() == Evictable::Keys,
         })

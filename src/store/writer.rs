@@ -193,7 +193,7 @@ impl Writer {
         self.changes.labels.start(&self.store);
         self.changes.labels.end_entry(lock, &self.store, &mut self.accounting.garbage);
         self.changes.indexes.start();
-        self.feed_indexes();
+        self.changes.indexes.end_snapshot(&self.store, self.applied.index, &self.accounting);
     }
 
     /// True if it keeps an index of search.
@@ -700,7 +700,7 @@ impl Writer {
         self.changes.begin(meta.index);
         self.changes.notify(Modification::Load);
         self.changes.labels.end_entry(lock, &self.store, &mut self.accounting.garbage);
-        self.feed_indexes();
+        self.changes.indexes.end_snapshot(&self.store, self.applied.index, &self.accounting);
         (slots, accounting, mem::replace(&mut self.requests, requests), freed)
     }
 }

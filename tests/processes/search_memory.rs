@@ -1,9 +1,12 @@
 //! Search on nodes with little memory: large documents, large results and large indexes.
 
+use std::fs;
+
+use crate::backup::for_node;
 use crate::common::client::{Reply, Resp, ask};
 use crate::common::cluster::{Cluster, Node, patient_client};
 use crate::common::groups::{Groups, UPPER};
-use crate::common::tool::limited;
+use crate::common::tool::{limited, run};
 use crate::common::{SOON, eventually, shared};
 use crate::groups::{assert_error, expect};
 use crate::health::condition;
@@ -146,6 +149,115 @@ fn an_index_that_writes_have_grown_to_the_limit_survives_a_restart() {
     node.start();
     node.wait_until_ready();
     assert_eq!(found(&mut patient_client(node), "*").len(), acknowledged);
+}
+
+const TIERED: &[&str] = &["--maxmemory=8mb", "--maxdisk=1gb", "--request-timeout=60000"];
+
+/// Waits until a node finds this many documents. Its index may fail before that.
+#[track_caller]
+fn await_documents(node: &Node, count: u64) {
+    eventually("the index has all documents", SOON, || {
+        let reply = ask(&mut patient_client(node), "FT.SEARCH docs * LIMIT 0 0");
+        (reply.error().is_none() && reply.items()[0].number() == Some(count)).then_some(())
+    });
+}
+
+fn await_failure(node: &Node) {
+    let has_failed = || (node.info_number("search_indexes_failed") == 1).then_some(());
+    eventually("the index fails", SOON, has_failed);
+}
+
+fn replace_directory(node: &mut Node) {
+    node.kill();
+    fs::remove_dir_all(&node.dir).unwrap();
+    node.start();
+    node.wait_until_ready();
+}
+
+/// A node that starts from a backup of another one.
+fn restored_from(node: &Node) -> Cluster {
+    let file = node.dir.with_extension("backup");
+    let file = file.to_str().unwrap();
+    assert_eq!(run(&format!("backup --from 127.0.0.1:{} {file}", node.port)).0, Some(0));
+    let mut restored = Cluster::new(1, TIERED);
+    let (code, _, lines) = for_node(&["restore", file], &restored.nodes[0]);
+    assert_eq!(code, Some(0), "{lines}");
+    restored.start_all();
+    restored.nodes[0].wait_until_ready();
+    restored
+}
+
+#[test]
+fn a_full_tiered_group_has_its_index_at_a_replaced_member_and_after_a_restore() {
+    let _shared = shared();
+    let mut cluster = Cluster::start(3, TIERED);
+    await_level(&cluster.nodes[2], 10);
+    let client = &mut patient_client(&cluster.nodes[2]);
+    expect(client, "FT.CREATE docs SCHEMA g TAG", "+OK");
+    let filler = "x".repeat(100_000);
+    (0..30).for_each(|n| write(client, &["HSET", &format!("doc:{n}"), "g", "a", "pad", &filler]));
+    // This write begins below the limit, and ends more than a quarter above it.
+    let copies = (0..60).map(|n| format!("COPY doc:0 late:{n}"));
+    let lines = ["MULTI".into()].into_iter().chain(copies).chain(["EXEC".into()]);
+    let requests = Vec::from_iter(lines.map(|it| Vec::from_iter(it.split(' ').map(String::from))));
+    eventually("the copies are written", SOON, || {
+        client.pipeline(&requests).unwrap().pop().filter(|it| it.error().is_none())
+    });
+    cluster.nodes.iter().for_each(|node| await_documents(node, 90));
+
+    replace_directory(&mut cluster.nodes[0]);
+    await_documents(&cluster.nodes[0], 90);
+    await_documents(&restored_from(&cluster.nodes[2]).nodes[0], 90);
+}
+
+/// Creates an index that fails at a leader, and that later reaches other members by a snapshot.
+/// Returns the number of its documents, whose keys have this hash tag.
+fn index_too_many_documents(leader: &Node, tag: &str) -> u64 {
+    let (client, filler) = (&mut patient_client(leader), "x".repeat(30_000));
+    // A group that had grown to this size with the index would be full, but would serve it.
+    let mut count = 0;
+    while leader.info_number("resident_bytes") + leader.info_number("cold_bytes") < 8 << 20 {
+        write(client, &["HSET", &format!("{{{tag}}}:{count}"), "g", "a", "pad", &filler]);
+        count += 1;
+    }
+    write(client, &["FT.CREATE", "docs", "SCHEMA", "g", "TAG"]);
+    await_failure(leader);
+    (0..100).for_each(|_| write(client, &["SET", &format!("{{{tag}}}:other"), &filler]));
+    count
+}
+
+#[test]
+fn an_index_that_fails_in_the_second_group_does_not_fill_it_after_a_restart() {
+    let _shared = shared();
+    let mut groups = Groups::halved([1, 1], TIERED);
+    let key = groups.key_of(2, "doc");
+    index_too_many_documents(groups.node(2), &key);
+    let node = &mut groups.second.nodes[0];
+    node.stop();
+    node.start();
+    node.wait_until_ready();
+    await_failure(node);
+    write(&mut patient_client(node), &["SET", &key, "1"]);
+}
+
+#[test]
+fn an_index_that_has_never_fitted_fills_no_new_member_and_comes_back_after_deletions() {
+    let _shared = shared();
+    let mut cluster = Cluster::start(3, TIERED);
+    await_level(&cluster.nodes[2], 10);
+    let count = index_too_many_documents(&cluster.nodes[2], "doc");
+    let client = &mut patient_client(&cluster.nodes[2]);
+    replace_directory(&mut cluster.nodes[0]);
+    await_failure(&cluster.nodes[0]);
+    let restored = restored_from(&cluster.nodes[2]);
+    await_failure(&restored.nodes[0]);
+    write(client, &["SET", "other", "1"]);
+
+    let kept = count * 57 / 100;
+    (kept..count).for_each(|n| write(client, &["DEL", &format!("{{doc}}:{n}")]));
+    cluster.nodes.iter().for_each(|node| await_documents(node, kept));
+    expect(&mut restored.nodes[0].resp(), "CONFIG SET maxmemory 16mb", "+OK");
+    await_documents(&restored.nodes[0], count);
 }
 
 #[test]

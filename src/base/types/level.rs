@@ -45,6 +45,7 @@
 //! | | the memory limit has the size at which the process of a member is full |
 //! | 11 | nodes declare their settings with the members; the public keys of the cluster |
 //! | | snapshots and archived entries have the level that they need as their version |
+//! | | the catalog records whether an index has fitted into the memory of a group with tiering |
 //!
 //! **Levels up to [`Level::RELEASED`] are frozen:** their bytes and the results of their entries
 //! never change. All work for the coming release shares the next level. Each addition gets a few
@@ -185,6 +186,9 @@ impl Level {
 
     /// A handshake proves each secret of the acceptor.
     pub const ALL_PROOFS: Level = Level(11);
+
+    /// The catalog records whether an index has fitted into the memory of a group with tiering.
+    pub const INDEX_FITS: Level = Level(11);
 
     /// The newest level of the last release.
     pub const RELEASED: Level = Level(10);
@@ -433,6 +437,9 @@ rules! {
 
     /// A node logs each setting of the cluster that it has or lacks, with the list of members.
     has_declared_settings: Level::DECLARED_SETTINGS,
+
+    /// A leader records in the catalog whether an index has fitted into its memory.
+    has_index_fits: Level::INDEX_FITS,
 
     /// A program that knows this level reads a welcome with several proofs.
     reads_all_proofs: Level::ALL_PROOFS,

@@ -133,7 +133,7 @@ macro_rules! relocatable {
                 walk.parts([$(stringify!($field)),+].len(), |walk, at| {
                     let mut numbers = 0..;
                     $(if numbers.next() == Some(at)
-                        && let Some(new) = $crate::values::Relocatable::relocated(&self.$field, walk)
+                        && let Some(new) = self.$field.relocated(walk)
                     {
                         copy.get_or_insert_with(|| self.clone()).$field = new;
                     })+

@@ -10,6 +10,7 @@
 //! | `returned`, `excerpts` | the fields of a hit; HIGHLIGHT and SUMMARIZE |
 //! | `labels` | TS.QUERYINDEX, TS.MGET, TS.MRANGE and TS.MREVRANGE |
 //! | `temporary` | the renewal and the expiry of temporary indexes |
+//! | `fit` | the record of whether an index fits into a group's memory |
 //! | `replies` | shared parts of replies |
 //!
 //! A new query needs its file, and its rows in [`SEARCH_ROWS`]. A new change needs its file, its
@@ -18,6 +19,7 @@
 mod change;
 mod cutoffs;
 mod excerpts;
+mod fit;
 mod ft_add;
 mod ft_aggregate;
 mod ft_alias;
@@ -47,6 +49,7 @@ mod tests;
 
 pub use change::ChangeCatalog;
 pub use cutoffs::{CUTOFFS_ROW, cutoffs_in, cutoffs_words, needs_no_cutoffs};
+pub use fit::NoteIndexFit;
 pub use ft_add::{FtAdd, FtAdoptFields, INDEX_CHECK_ROW, index_check_words};
 pub use ft_alias::{FtAliasAdd, FtAliasDel, FtAliasUpdate};
 pub use ft_alter::{FtAlter, FtAlterNewer};
@@ -113,6 +116,7 @@ operations! {
     RenewIndex(RenewIndex<'a>),
     ExpireIndex(ExpireIndex<'a>),
     FtSynUpdate(FtSynUpdate<'a>),
+    NoteIndexFit(NoteIndexFit<'a>),
 }
 
 /// The row with this name in upper or lower case, among the commands that stay out of the log.

@@ -1,30 +1,31 @@
-//! The thread `index-expiry` runs the [`IndexExpiry`] while this node leads and has temporary
-//! indexes. It may wait long for another group, which the sweep thread must not.
+//! The thread `index-expiry` runs the [`IndexUpkeep`] while this node leads and has such work.
+//! It may wait long for another group, which the sweep thread must not.
 
 use std::sync::Arc;
 use std::thread::JoinHandle;
 
 use nodesync_commands::{CatalogChange, Command};
-use nodesync_service::{IndexExpiry, Request, SearchContext};
+use nodesync_service::{IndexUpkeep, Request, SearchContext};
 
 use crate::state::shared::{Shared, spawn};
 
 /// The thread, if the node has it. It is joined when this is dropped.
 #[derive(Default)]
-pub struct IndexExpiryThread(Option<JoinHandle<()>>);
+pub struct IndexUpkeepThread(Option<JoinHandle<()>>);
 
-impl IndexExpiryThread {
+impl IndexUpkeepThread {
     /// Starts the thread, if this node should have one and has none.
     pub fn start_if_needed(&mut self, shared: &Arc<Shared>) {
         if self.0.as_ref().is_none_or(JoinHandle::is_finished) && is_needed(shared) {
             let started = spawn(shared, "index-expiry", |shared| run(shared));
-            let warn = |error| shared.log_limiter.warn(&format!("No index expires: {error}"));
-            *self = IndexExpiryThread(started.map_err(warn).ok());
+            let warn =
+                |error| shared.log_limiter.warn(&format!("The indexes get no upkeep: {error}"));
+            *self = IndexUpkeepThread(started.map_err(warn).ok());
         }
     }
 }
 
-impl Drop for IndexExpiryThread {
+impl Drop for IndexUpkeepThread {
     fn drop(&mut self) {
         // A panic of the thread has stopped the node already.
         let _ = self.0.take().map(JoinHandle::join);
@@ -32,7 +33,7 @@ impl Drop for IndexExpiryThread {
 }
 
 fn is_needed(shared: &Shared) -> bool {
-    IndexExpiry::is_needed(&shared.store)
+    IndexUpkeep::is_needed(&shared.store, shared.core.level())
         && shared.core.leader() == Some(shared.id)
         && !shared.stop.is_set()
 }
@@ -49,15 +50,15 @@ fn run(shared: &Shared) {
         reply_bytes_max: &|| usize::MAX,
         batch_len_max: usize::MAX,
     };
-    let (mut expiry, waiter, mut answer) = (IndexExpiry::default(), Arc::default(), None);
+    let (mut upkeep, waiter, mut answer) = (IndexUpkeep::default(), Arc::default(), None);
     while is_needed(shared) {
-        match expiry.next(&context, answer.take()) {
+        match upkeep.next(&context, shared.core.level(), answer.take()) {
             Some(request) => {
                 log_expiry(&request);
                 let deadline = shared.clock.now() + timeout;
                 answer = Some(shared.core.ask_and_wait(request, &waiter, deadline));
             }
-            None => std::thread::sleep(IndexExpiry::PAUSE),
+            None => std::thread::sleep(IndexUpkeep::PAUSE),
         }
     }
 }

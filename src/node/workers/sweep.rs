@@ -11,7 +11,7 @@ use nodesync_base::rng::Rng;
 use nodesync_service::{Evictor, Request, SWEEP_TIMEOUT, Sweep, Sweeper};
 
 use super::follow::FollowThread;
-use super::index_expiry::IndexExpiryThread;
+use super::index_expiry::IndexUpkeepThread;
 use crate::state::shared::Shared;
 use crate::threading::waiter::Waiter;
 
@@ -21,7 +21,7 @@ pub fn run(shared: &Arc<Shared>, sooner: &Receiver<()>) {
     // A group that extends a cluster takes the policies of that cluster.
     let configured = shared.config.eviction_policy.clone().filter(|_| !shared.is_outside());
     let mut evictor = Evictor::new(configured, Rng::new(shared.boot));
-    let (mut follow, mut index_expiry) = (FollowThread::default(), IndexExpiryThread::default());
+    let (mut follow, mut index_expiry) = (FollowThread::default(), IndexUpkeepThread::default());
     while !shared.stop.is_set() {
         follow.start_if_needed(shared);
         index_expiry.start_if_needed(shared);

@@ -113,11 +113,11 @@ impl Catalog {
         self.dictionaries.binary_search_by(|(own, _)| own[..].cmp(name))
     }
 
-    /// Reads the end of the byte form.
+    /// Reads their part of the byte form. It is empty only if another part follows.
     pub(super) fn take_dictionaries(&mut self, reader: &mut Reader<'_>) -> Result<(), Malformed> {
         let all = Vec::<(Bytes, WordPairs)>::take(reader)?;
         let fits = all.iter().all(|(name, terms)| self.put_dictionary(name, terms.clone()).is_ok());
-        let is_sound = fits && !all.is_empty() && all == self.dictionaries;
+        let is_sound = fits && !(all.is_empty() && reader.is_empty()) && all == self.dictionaries;
         is_sound.then_some(()).ok_or(Malformed("dictionaries"))
     }
 
@@ -142,8 +142,13 @@ impl Catalog {
 
     /// The catalog without the parts that a group at this feature level cannot read, if it has any.
     pub fn downgraded(&self, level: Level) -> Option<Catalog> {
-        // A group without search gets no catalog, and one with the lexicon reads all of it.
         let rules = level.rules();
+        if !rules.has_index_fits && !self.fits.is_empty() {
+            let mut older = self.clone();
+            self.definitions.keys().for_each(|name| older.forget_fits(name));
+            return Some(older.downgraded(level).unwrap_or(older));
+        }
+        // A group without search gets no catalog, and one with the lexicon reads the rest of it.
         if !rules.has_search || rules.has_lexicon {
             return None;
         }

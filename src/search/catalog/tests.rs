@@ -22,6 +22,26 @@ fn found(catalog: &Catalog, name: &str) -> Option<Vec<u8>> {
 }
 
 #[test]
+fn a_record_of_fit_travels_stays_true_and_ends_with_its_index() {
+    let (name, group) = (Bytes::from("i"), nodesync_base::types::GroupId(2));
+    let mut plain = Catalog::default();
+    plain.create(crate::testing::parsed("i SCHEMA t TAG").unwrap()).unwrap();
+    let mut catalog = plain.clone();
+    for (fits, recorded) in [(false, false), (true, true), (false, true)] {
+        catalog.note_fit(&name, group, fits).unwrap();
+        assert_eq!(catalog.has_fitted(&name, group), Some(recorded));
+        assert_eq!(Catalog::take(&mut Reader::new(&catalog.to_bytes())).unwrap(), catalog);
+    }
+    assert_eq!(catalog.downgraded(Level::RELEASED), Some(plain));
+    assert_eq!(catalog.downgraded(Level::INDEX_FITS), None);
+    let mut altered = catalog.clone();
+    altered.alter(&name, &[b"SCHEMA", b"ADD", b"n", b"NUMERIC"]).unwrap();
+    assert_eq!(altered.has_fitted(&name, group), None);
+    catalog.drop_index(&name).unwrap();
+    assert_eq!(catalog, Catalog::default());
+}
+
+#[test]
 fn an_index_hides_an_alias_of_its_name_and_takes_its_own_aliases_along() {
     let mut catalog = catalog_of(&["a", "b"]);
     catalog.add_alias(b"b", b"a").unwrap();

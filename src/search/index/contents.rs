@@ -188,6 +188,8 @@ impl Index {
     pub fn take_moved(&mut self, record: &Record) -> bool {
         let held = self.table.id(record.key()).filter(|id| self.table.record(*id).is_same(record));
         let Some(id) = held else { return false };
+        // The plain record keeps no value file from being removed.
+        let record = record.plain();
         self.table.set(id, record.clone(), self.table.expiry(id));
         for (field, index) in self.definition.fields.iter().zip(&mut self.fields) {
             if let Some(vectors) = &mut index.vectors {

@@ -7,7 +7,6 @@
 
 use std::sync::Arc;
 use std::task::Waker;
-use std::time::Duration;
 
 use bytes::Bytes;
 use nodesync_base::clock::Now;
@@ -30,7 +29,7 @@ const DELETED_MAX: usize = 1_000;
 
 /// The state of a leader's work. A node that stops leading drops it.
 #[derive(Debug, Default)]
-pub struct IndexExpiry {
+pub(super) struct IndexExpiry {
     /// By name: each lease, with the time at which this leader first saw it.
     seen: Vec<(Bytes, Lease, Now)>,
     /// The idle index for which it has asked the groups for their cutoffs.
@@ -69,9 +68,6 @@ struct Deletion {
 }
 
 impl IndexExpiry {
-    /// The time between two calls of [`IndexExpiry::next`] while there is nothing to ask.
-    pub const PAUSE: Duration = Duration::from_millis(25);
-
     /// True if the leader of this store has such work. The source of REPLICAOF does it itself.
     pub fn is_needed(store: &Store) -> bool {
         !store.catalog().leases().is_empty()

@@ -11,7 +11,7 @@
 //! | `readiness` | waits until an index has all that a query must see |
 //! | `position` | whether later commands of a transaction change the result of its query |
 //! | `results` | counts partials and replies as working memory |
-//! | `expiry` | the leader drops idle temporary indexes |
+//! | `upkeep`, `expiry` | a leader records which indexes fit; it drops idle temporary ones |
 //! | `key_filter` | the keys that a user's patterns allow |
 //!
 //! The driver's part is `driver/searching.rs`, that of several groups `groups/scatter_search.rs`.
@@ -23,9 +23,10 @@ mod key_filter;
 mod position;
 mod readiness;
 mod results;
+mod upkeep;
 
-pub use expiry::IndexExpiry;
 pub(super) use job::query_time;
 pub use job::{SearchContext, SearchEnd, SearchJob, SearchProgress, cursor_time};
 pub use readiness::{CutCheck, Share};
 pub(super) use results::admit_partial;
+pub use upkeep::IndexUpkeep;

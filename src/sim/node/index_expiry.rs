@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use nodesync_service::{IndexExpiry, ReplyTo, SearchContext};
+use nodesync_service::{IndexUpkeep, ReplyTo, SearchContext};
 
 use super::handle::Node;
 use super::search::batch_len_max;
@@ -13,8 +13,9 @@ impl Node<'_> {
     pub(super) fn expire_indexes(&mut self) -> bool {
         // Most runs have no temporary index, and each turn is followed by all checks of a step.
         let Some(process) = &mut self.machine.process else { return false };
+        let level = process.shell.replica().committed_members().level();
         let thread = &mut process.search.get_mut().expiry;
-        if thread.asked.is_none() && !IndexExpiry::is_needed(&process.writer.store()) {
+        if thread.asked.is_none() && !IndexUpkeep::is_needed(&process.writer.store(), level) {
             *thread = ExpiryThread::default();
             return false;
         }
@@ -33,7 +34,8 @@ impl Node<'_> {
                     return true;
                 }
             }
-            if process.shell.replica().entry_time(now).is_none() || !IndexExpiry::is_needed(&store)
+            if process.shell.replica().entry_time(now).is_none()
+                || !IndexUpkeep::is_needed(&store, level)
             {
                 *thread = ExpiryThread::default();
                 return false;
@@ -48,7 +50,7 @@ impl Node<'_> {
                 reply_bytes_max: &|| usize::MAX,
                 batch_len_max,
             };
-            let request = thread.expiry.next(&context, answer);
+            let request = thread.upkeep.next(&context, level, answer);
             thread.asked = request.map(|request| {
                 let inbox = Arc::<KeptAnswer>::default();
                 let deadline = now + timeout;

@@ -64,6 +64,7 @@ impl Node<'_> {
         let advice = self.threads().with_policy(|policy, writer, input| {
             std::iter::repeat_with(|| policy.step(writer, input)).find(|it| *it != Advice::Continue)
         });
+        self.threads().wake_search();
         let machine = &mut *self.machine;
         let (Some(advice), Some(process)) = (advice.flatten(), &mut machine.process) else {
             return;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use nodesync_service::{
-    Answer, Inbox, IndexExpiry, ReplyTo, Request, SWEEP_TIMEOUT, Sweep, Ticket,
+    Answer, Inbox, IndexUpkeep, ReplyTo, Request, SWEEP_TIMEOUT, Sweep, Ticket,
 };
 
 use super::handle::Node;
@@ -72,7 +72,7 @@ impl Node<'_> {
         });
         let mut sleep = sleep.unwrap_or(LOOK);
         if self.expire_indexes() {
-            sleep = sleep.min(IndexExpiry::PAUSE);
+            sleep = sleep.min(IndexUpkeep::PAUSE);
         }
         self.threads().schedule_sweep(sleep);
     }

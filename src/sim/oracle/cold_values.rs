@@ -79,8 +79,11 @@ pub fn check_resident_bytes(node: &SimNode) -> Checked {
         return Ok(());
     }
     // The apply thread waits only between entries, and one may hold a whole pipeline.
-    let resident = process.writer.store().value_cache().data_memory();
-    if resident > tier.memory_max / 16 * 15 + BULK_PIPELINE_LEN as u64 * BULK_VALUE_LEN {
+    let store = process.writer.store();
+    let resident = store.value_cache().data_memory();
+    let bytes_max = tier.memory_max / 16 * 15 + BULK_PIPELINE_LEN as u64 * BULK_VALUE_LEN;
+    // The documents of an index that has fitted may stay up to the hard limit.
+    if resident > bytes_max && resident - bytes_max > store.indexes().document_bytes() {
         let how = format!("{node}: {resident} bytes with {tier:?}");
         return Err(("resident values stay within maxmemory", how));
     }

@@ -101,10 +101,12 @@ pub fn check_indexes(node: &SimNode, coverage: &mut Coverage) -> Checked {
         let how = format!("{node}: its indexes stop at {} bytes", store.indexes().memory());
         return Err(("acknowledged documents can be searched", how));
     }
-    // The scenario that has too many cold documents checks this failure itself.
+    // The scenario that has too many cold documents checks this failure itself. After deletions it
+    // lasts until the next heartbeat.
     let is_too_large = |definition: &Arc<Definition>| {
         let failure = store.indexes().get(definition).and_then(|index| index.failure());
-        failure == Some(IndexFailure::DocumentsDoNotFit) && store.data_bytes() > store.memory.max()
+        failure == Some(IndexFailure::DocumentsDoNotFit)
+            && store.stats().memory() > store.memory.max() / 2
     };
     let is_compared = |it: &Arc<Definition>| it.idle_time.is_none() && !is_too_large(it);
     let mut expected = BTreeMap::new();

@@ -1,5 +1,7 @@
 //! Scenarios in which an index of search needs more memory than the nodes have.
 
+use std::ops::RangeInclusive;
+use std::sync::Arc;
 use std::time::Duration;
 
 use nodesync_raft::replica::Input;
@@ -75,44 +77,104 @@ fn are_indexers_idle(view: &View<'_>) -> bool {
     processes.all(|process| !process.search.borrow().is_indexing)
 }
 
+const TIERED_MEMORY_MAX: u64 = 400_000;
+
+fn write_document(number: usize) -> String {
+    const DOCUMENT_LEN: usize = 9_500;
+    format!("HSET {} t a pad {number:0DOCUMENT_LEN$}", key(number))
+}
+
 pub(super) fn index_cold_documents(stage: &mut impl Stage) {
-    const DOCUMENT_LEN: usize = 14_000;
+    const SERVED: &str = "each member serves an index that has fitted";
+    const KEPT: usize = 18;
     // Before the calm, operators would change the settings of tiering at random.
     calm_down(stage);
-    limit_tiers(stage);
+    limit_tiers(stage, TIERED_MEMORY_MAX);
     let client = stage.new_client(FOLLOWER);
     for number in 0..KEYS {
-        let write = format!("HSET {} t a pad {number:0DOCUMENT_LEN$}", key(number));
-        if let Err(error) = stage.insist(client, &write) {
+        if let Err(error) = stage.insist(client, &write_document(number)) {
             return stage.fail(HOLDS, format!("a write gets {error}"));
         }
     }
-    // A third of the documents fits. All of them fill the node, but stay below its hard limit.
+    // A third of the documents fits. All of them fill the node, but an index with an unknown past
+    // would take them.
+    let sizes = stage.nodes().iter().filter_map(|node| node.process.as_ref());
+    let size = sizes.map(|process| process.writer.store().stats().memory()).max();
+    demand_case(stage, "the size is just above maxmemory", matches!(size, Some(400_000..450_000)));
     expect(stage, FOLLOWER, "FT.CREATE some PREFIX 1 d:1 SCHEMA t TAG", "OK");
     await_indexes(stage);
     expect(stage, FOLLOWER, "FT.CREATE all PREFIX 1 d: SCHEMA t TAG", "OK");
     check_lone_failure(stage);
 
-    stage.plan_mut().keeps_tier_settings = true;
-    (FOLLOWER..=LEADER).for_each(|node| stage.node(node).kill());
-    (FOLLOWER..=LEADER).for_each(|node| stage.node(node).start());
-    stage.plan_mut().keeps_tier_settings = false;
-    limit_tiers(stage);
-    stage.wait("all nodes serve", RECOVERY_MAX, |view| view.all_serve_under_the_highest());
+    // Snapshots replace the entries that have created the indexes.
+    let overwrite = format!("SET other {}", "x".repeat(10_000));
+    (0..20).for_each(|_| _ = stage.insist(client, &overwrite));
+    restart_without_caches(stage);
+    check_lone_failure(stage);
+    replace_the_follower(stage);
     check_lone_failure(stage);
 
+    let last_keys = Vec::from_iter((KEPT..KEYS).map(key)).join(" ");
+    expect(stage, LEADER, &format!("DEL {last_keys}"), &(KEYS - KEPT).to_string());
+    check_all_serve(stage, "an index comes back once its documents fit", KEPT);
+
+    // The last writes of a load may end far above the mark at which a new index fails. A lower
+    // limit makes that certain.
+    limit_tiers(stage, TIERED_MEMORY_MAX / 2);
+    restart_without_caches(stage);
+    check_all_serve(stage, SERVED, KEPT);
+    replace_the_follower(stage);
+    check_all_serve(stage, SERVED, KEPT);
+
+    bound_all(stage, 0, 0);
     expect(stage, LEADER, "FT.DROPINDEX all", "OK");
     expect(stage, LEADER, "FT.DROPINDEX some", "OK");
     stage.wait("all nodes agree", SERVICE_MAX, |view| view.all_agree());
-    bound_all(stage, 0, 0);
 }
 
-fn limit_tiers(stage: &mut impl Stage) {
-    const MEMORY_MAX: u64 = 400_000;
+fn restart_without_caches(stage: &mut impl Stage) {
+    for node in FOLLOWER..=LEADER {
+        stage.node(node).kill();
+        stage.machines()[node].index_files = Arc::default();
+    }
+    start_with_limits(stage, FOLLOWER..=LEADER);
+}
+
+fn replace_the_follower(stage: &mut impl Stage) {
+    stage.node(FOLLOWER).kill();
+    stage.node(FOLLOWER).wipe();
+    stage.machines()[FOLLOWER].index_files = Arc::default();
+    start_with_limits(stage, FOLLOWER..=FOLLOWER);
+}
+
+fn start_with_limits(stage: &mut impl Stage, nodes: RangeInclusive<usize>) {
+    stage.plan_mut().keeps_tier_settings = true;
+    nodes.for_each(|node| stage.node(node).start());
+    stage.plan_mut().keeps_tier_settings = false;
+    limit_tiers(stage, stage.plan().calm_memory_max);
+    stage.wait("all nodes serve", RECOVERY_MAX, |view| view.all_serve_under_the_highest());
+}
+
+/// Checks that the index `all` has this many documents at each node.
+fn check_all_serve(stage: &mut impl Stage, promise: &'static str, count: usize) {
+    await_indexes(stage);
+    // A failed index is tried again at a heartbeat, and the leader records a fit by itself.
+    stage.pass(20 * MOMENT);
+    await_indexes(stage);
+    for node in FOLLOWER..=LEADER {
+        let client = stage.new_client(node);
+        let found = stage.call(client, "FT.SEARCH all * LIMIT 0 0").map(|it| it.to_string());
+        if found != Ok(format!("[{count}]")) {
+            return stage.fail(promise, format!("#{node} finds {found:?}"));
+        }
+    }
+}
+
+fn limit_tiers(stage: &mut impl Stage, memory_max: u64) {
     for process in stage.nodes().iter().filter_map(|node| node.process.as_ref()) {
         process.writer.store().indexes().lower_reserve(1 << 20);
     }
-    bound_all(stage, MEMORY_MAX, u64::MAX);
+    bound_all(stage, memory_max, u64::MAX);
 }
 
 /// Checks that the index `all` fails at each node, and nothing else does.

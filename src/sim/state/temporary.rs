@@ -1,15 +1,15 @@
-//! A leader's work on temporary indexes.
+//! A leader's work on indexes.
 
 use std::sync::Arc;
 
 use nodesync_base::clock::Now;
-use nodesync_service::{Answer, Inbox, IndexExpiry, RequestHandle, Ticket};
+use nodesync_service::{Answer, Inbox, IndexUpkeep, RequestHandle, Ticket};
 use parking_lot::Mutex;
 
 /// The thread `index-expiry` of a process.
 #[derive(Debug, Default)]
 pub struct ExpiryThread {
-    pub expiry: IndexExpiry,
+    pub upkeep: IndexUpkeep,
     /// Its request under way, with the deadline.
     pub asked: Option<(RequestHandle, Now, Arc<KeptAnswer>)>,
 }

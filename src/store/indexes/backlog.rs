@@ -40,6 +40,8 @@ pub(super) struct Reload {
     pub slots: SlotSet,
     /// Shares of those among them that have records.
     pub bases: Vec<(u16, Base)>,
+    /// The size of all records at that time.
+    pub data_bytes: u64,
 }
 
 /// The changes since the builder has last taken them.

@@ -5,11 +5,12 @@
 //!
 //! | the index | fails beyond | because |
 //! |---|---|---|
-//! | is new at this node | the mark at which the node is full | all writes would get OOM |
-//! | has been complete here | the hard limit | its last writes may have ended above that mark |
+//! | is new, or has failed | the mark at which the node is full | all writes would get OOM |
+//! | has been complete in the group | the hard limit | its last writes may have passed that mark |
+//! | has an unknown past | a quarter above `maxmemory` | an older release may have served it |
 //!
-//! A start cannot tell the two apart by the data. But only a complete index gets a file in the
-//! cache, so the file decides.
+//! A member cannot tell these apart by the data. So the leader records in the catalog whether an
+//! index has fitted (`fit_report.rs`), and snapshots and backups carry that record.
 
 use std::cmp::Reverse;
 use std::sync::Arc;
@@ -21,10 +22,23 @@ use nodesync_search::Definition;
 pub(crate) struct BuildLimits {
     /// Beyond this the node is full. `None` if it is full even without any index.
     pub writable: Option<u64>,
+    /// Beyond this the node is a quarter above `maxmemory`. A small node's hard limit is higher.
+    pub tolerated: u64,
     /// Beyond this the node exceeds its hard limit.
     pub hard: u64,
     /// True if the node frees memory by eviction when it is full.
     pub evicts: bool,
+}
+
+/// What a node knows of an index's past. Builds go on in the reverse order of these variants.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum FitHistory {
+    /// It is new, or has failed so far.
+    NeverFitted,
+    /// It has come with a snapshot, and the catalog has no record of it.
+    Unknown,
+    /// It has been complete at this node, or at a leader of this group.
+    Fitted,
 }
 
 /// The figures of one index.
@@ -38,8 +52,7 @@ pub(super) struct IndexSize {
     /// The memory of the documents that were cold when its build began, as far as that is known.
     pub surveyed_bytes: u64,
     pub is_building: bool,
-    /// True if it has been complete at this node.
-    pub has_fitted: bool,
+    pub history: FitHistory,
 }
 
 /// The next step of a build.
@@ -52,10 +65,19 @@ pub(super) enum BuildVerdict {
 }
 
 impl BuildLimits {
+    /// The memory for all indexes, beyond which the build of one with this history fails.
+    pub(super) fn limit_for(&self, history: FitHistory) -> u64 {
+        let Some(writable) = self.writable.filter(|_| !self.evicts) else { return self.hard };
+        match history {
+            FitHistory::NeverFitted => writable,
+            FitHistory::Unknown => self.tolerated,
+            FitHistory::Fitted => self.hard,
+        }
+    }
+
     /// Judges the build of `own`, which is one of `all`.
     pub(super) fn judge(&self, own: &IndexSize, all: &[IndexSize]) -> BuildVerdict {
-        let used = all.iter().map(|it| it.index_bytes).sum::<u64>() + pinned_bytes(all);
-        let limit = self.writable.filter(|_| !own.has_fitted && !self.evicts).unwrap_or(self.hard);
+        let (used, limit) = (used_bytes(all), self.limit_for(own.history));
         // Also in a cache, which would otherwise lose most of its keys.
         if own.surveyed_bytes > limit {
             return BuildVerdict::Fail;
@@ -66,14 +88,14 @@ impl BuildLimits {
         }
         let mut builds = all.iter().filter(|it| it.is_building);
         // After a start, an index that has failed must not take the memory of one that has worked.
-        if !own.has_fitted && builds.clone().any(|it| it.has_fitted) {
+        if builds.clone().any(|it| it.history > own.history) {
             return BuildVerdict::Wait;
         }
         if used <= limit {
             return BuildVerdict::Proceed;
         }
         // Of several builds the largest gives way first.
-        if builds.any(|it| it.has_fitted == own.has_fitted && it.footprint() > own.footprint()) {
+        if builds.any(|it| it.history == own.history && it.footprint() > own.footprint()) {
             BuildVerdict::Proceed
         } else {
             BuildVerdict::Fail
@@ -93,6 +115,11 @@ impl IndexSize {
         };
         own.source == other.source && (covers_any(own, other) || covers_any(other, own))
     }
+}
+
+/// The memory of these indexes with their documents.
+pub(super) fn used_bytes(all: &[IndexSize]) -> u64 {
+    all.iter().map(|it| it.index_bytes).sum::<u64>() + pinned_bytes(all)
 }
 
 /// The least memory that these indexes keep from going cold. A document that counted twice would

@@ -75,7 +75,7 @@ impl ResidentDocuments {
         }
     }
 
-    /// Ends the release of a dropped index, because a new one may get its name.
+    /// Ends the release of an index that is dropped or replaced, because a new one gets its name.
     pub(super) fn forget_release(&self, index: &[u8]) {
         self.released.write().remove(index);
     }

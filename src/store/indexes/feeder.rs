@@ -14,6 +14,7 @@ use nodesync_base::values::{Kind, ObjectType};
 use nodesync_search::{Catalog, Definition};
 
 use super::backlog::{Backlog, LogPosition, Reload};
+use super::build_limit::FitHistory;
 use super::shared::{Backlogs, DerivedIndex, is_same};
 use crate::Store;
 use crate::accounting::keyspace::Accounting;
@@ -32,6 +33,8 @@ pub(crate) struct Feeder {
     /// document again and again.
     changed: BTreeMap<Bytes, Changed>,
     reloaded: Option<SlotSet>,
+    /// True while it takes the catalog of a snapshot, whose indexes have an unknown past.
+    is_inheriting: bool,
     /// True while a transaction across groups writes.
     pub is_crossing: bool,
 }
@@ -48,6 +51,13 @@ impl Feeder {
     /// Derives indexes from the next [`Feeder::end_entry`] on.
     pub fn start(&mut self) {
         self.is_started = true;
+    }
+
+    /// Does [`Feeder::end_entry`] for a state that stems from a snapshot.
+    pub fn end_snapshot(&mut self, store: &Store, applied: Index, accounting: &Accounting) {
+        self.is_inheriting = true;
+        self.end_entry(store, applied, accounting);
+        self.is_inheriting = false;
     }
 
     /// True if there is an index.
@@ -141,11 +151,15 @@ impl Feeder {
                 backlog.put(record);
             }
         }
+        let history =
+            if self.is_inheriting { FitHistory::Unknown } else { FitHistory::NeverFitted };
         for definition in created {
             let backlog = Backlog::of_reloads(Vec::from_iter(for_created.clone()), applied);
             let name = definition.name.clone();
-            indexes
-                .insert(name, (Arc::new(DerivedIndex::new(definition, &store.indexes)), backlog));
+            indexes.insert(
+                name,
+                (Arc::new(DerivedIndex::new(definition, history, &store.indexes)), backlog),
+            );
         }
     }
 
@@ -154,6 +168,45 @@ impl Feeder {
         self.catalog_revision = store.metadata.catalog.revision();
         let former = mem::replace(&mut self.catalog, store.catalog());
         (only_in(&former, &self.catalog), only_in(&self.catalog, &former))
+    }
+}
+
+impl Store {
+    /// Begins a new build of each index that has failed for lack of memory, and may fit now. Only
+    /// the writer's thread may call it, between two entries.
+    pub(crate) fn retry_indexes(&self) {
+        let has_unfit = &self.indexes.has_unfit;
+        // Pairs with the release in `give_up`, which has set the marks before.
+        if !has_unfit.load(Ordering::Relaxed) || !has_unfit.swap(false, Ordering::Acquire) {
+            return;
+        }
+        // The memory of a running build comes and goes, so two failed ones would wake each other.
+        if self.indexes.count_building() > 0 {
+            return has_unfit.store(true, Ordering::Relaxed);
+        }
+        for failed in self.indexes.all().iter().filter(|it| it.retry.lock().is_some()) {
+            let margin = failed.margin(self, self.stats().memory());
+            if failed.retry.lock().as_mut().is_some_and(|it| it.is_due(margin, self.memory.max())) {
+                self.rebuild(failed);
+            } else {
+                has_unfit.store(true, Ordering::Relaxed);
+            }
+        }
+    }
+
+    /// Replaces an index by a new one with the same definition.
+    fn rebuild(&self, failed: &DerivedIndex) {
+        let (definition, history) =
+            (Arc::clone(failed.definition()), failed.history_of_retry(self));
+        let name = definition.name.clone();
+        let index = Arc::new(DerivedIndex::new(definition, history, &self.indexes));
+        let reload = share_slots(self, SlotSet::new(true));
+        let mut backlogs = self.indexes.backlogs.lock();
+        let backlog = Backlog::of_reloads(vec![reload], backlogs.position.applied);
+        self.indexes.documents.forget_release(&name);
+        let replaced = backlogs.indexes.insert(name, (index, backlog));
+        backlogs.dropped.extend(replaced);
+        self.indexes.has_news.store(true, Ordering::Relaxed);
     }
 }
 
@@ -175,5 +228,5 @@ fn share_slots(store: &Store, slots: SlotSet) -> Arc<Reload> {
     let occupied = store.slots.occupied_from(0).map(|slot| slot as u16);
     let wanted = occupied.filter(|slot| slots.get(*slot));
     let bases = wanted.map(share).filter(|(_, base)| !base.is_empty()).collect();
-    Arc::new(Reload { slots, bases })
+    Arc::new(Reload { slots, bases, data_bytes: store.stats().memory() })
 }

@@ -14,6 +14,7 @@
 //! | `documents` | loads cold documents, and keeps them resident |
 //! | `survey` | adds up the cold documents of a build before it loads any |
 //! | `build_limit` | decides whether a build with cold documents fits |
+//! | `fit_report`, `retry` | what a leader records of that; when a failed build is repeated |
 //! | `growth` | predicts the memory for the documents that an index does not have yet |
 //! | `relocation` | lets defragmentation move the documents and the indexes |
 //! | `stack` | the records that wait for a builder |
@@ -47,7 +48,8 @@
 //!
 //! **An index fails alone.** After a panic, or if its cold documents do not fit into the memory,
 //! the node discards its copy of that index, and its queries get an error. The records, the other
-//! indexes and the other nodes are not affected.
+//! indexes and the other nodes are not affected. An index that has lacked memory is built again
+//! once there is more.
 
 mod backlog;
 mod build_limit;
@@ -56,9 +58,11 @@ mod cache;
 mod cache_load;
 mod documents;
 mod feeder;
+mod fit_report;
 mod growth;
 mod labels;
 mod relocation;
+mod retry;
 mod saver;
 mod series_snapshot;
 mod shared;
@@ -73,6 +77,7 @@ pub use builder::{IndexVersion, Lag};
 pub use cache::{CacheFiles, CacheStats, FillFile};
 pub use documents::ResidentDocuments;
 pub(super) use feeder::Feeder;
+pub use fit_report::FitReport;
 pub(super) use labels::LabelFeeder;
 pub(super) use relocation::DocumentMoves;
 pub use saver::{CacheSaver, SaveContext};

@@ -7,18 +7,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use nodesync_base::clock::Now;
-use nodesync_base::types::MemoryLimit;
-use nodesync_search::{Index, IndexFailure};
+use nodesync_search::Index;
 
 use super::cache::IndexCache;
-use super::shared::{DerivedIndex, SMALL_BUILD_PARTS};
+use super::shared::DerivedIndex;
 use crate::Store;
 
 /// Less work, about 40 ms of it, is not worth a file. It counts as the turns of a builder do.
 const WORK_MIN: u64 = 1 << 20;
-
-// Each index that `build_limit.rs` may fail needs a file, to prove that it has fitted.
-const _: () = assert!(WORK_MIN <= MemoryLimit::RESERVE_MIN / SMALL_BUILD_PARTS);
 
 /// A load takes about this part of the time to index the documents, also with a graph. A file is
 /// written anew once the work that it lacks would take longer.
@@ -109,11 +105,8 @@ fn survey(store: &Store, cache: &IndexCache, refreshes: bool) -> Vec<Due> {
     let mut due = Vec::new();
     for derived in store.indexes.all() {
         let id = derived.file_id;
-        if let Some(failure) = derived.failure().filter(IndexFailure::is_discarded) {
-            // Its file may be the cause of a panic. Otherwise it proves that the index has fitted.
-            if matches!(failure, IndexFailure::DocumentsDoNotFit) {
-                needed.push(id);
-            }
+        // Its file may be the cause of a panic.
+        if derived.is_discarded() {
             continue;
         }
         let mut builder = derived.builder.lock();

@@ -11,24 +11,25 @@ use std::{mem, ptr};
 
 use bytes::Bytes;
 use nodesync_base::clock::Now;
-use nodesync_base::types::{MemoryLimit, Replicated, WorkingMemory};
+use nodesync_base::types::{GroupId, MemoryLimit, Replicated, WorkingMemory};
 use nodesync_search::schema::Source;
 use nodesync_search::{Catalog, Definition, IndexFailure};
 use parking_lot::{Mutex, MutexGuard};
 
 use super::backlog::{Backlog, LogPosition};
-use super::build_limit::{BuildVerdict, IndexSize};
+use super::build_limit::{BuildVerdict, FitHistory, IndexSize, used_bytes};
 use super::builder::{Builder, IndexVersion, Lag, TurnLimits};
 use super::cache::{CacheFiles, CacheStats, IndexCache};
 use super::documents::ResidentDocuments;
 use super::growth::GrowthRate;
 use super::labels::SharedLabels;
+use super::retry::RetryMarks;
 use crate::Store;
 
 const PANICKED: &str = "a bug has stopped its indexing; restart the node, or create the index anew";
 
 /// A build below the least reserve divided by this never fails, since that would free little.
-pub(super) const SMALL_BUILD_PARTS: u64 = 16;
+const SMALL_BUILD_PARTS: u64 = 16;
 
 /// From this much free memory on, no write waits for an index.
 const UNLIMITED_BYTES: u64 = 1 << 59;
@@ -44,6 +45,8 @@ pub struct Indexes {
     pub(super) backlogs: Mutex<Backlogs>,
     /// True if the writer has added to a backlog since [`Indexes::take_news`].
     pub(super) has_news: AtomicBool,
+    /// False only if no index has failed for lack of memory.
+    pub(super) has_unfit: AtomicBool,
     /// The sum of the memory of all indexes.
     memory: Arc<AtomicU64>,
     /// That sum when the pool last had memory for the process.
@@ -99,6 +102,12 @@ pub struct DerivedIndex {
     surveyed_bytes: AtomicU64,
     /// [`Store::memory_without_indexes`] when its latest build began.
     other_bytes: AtomicU64,
+    /// The size of all records when the slots of that build were shared.
+    build_data_bytes: AtomicU64,
+    /// Its history when it was made.
+    history: FitHistory,
+    /// Set once it has failed for lack of memory. No other lock is taken under this one.
+    pub(super) retry: Mutex<Option<RetryMarks>>,
     /// The id of its file in the cache.
     pub(super) file_id: u64,
     /// The memory of the records that this memory stems from.
@@ -122,7 +131,11 @@ pub struct DerivedIndex {
 }
 
 impl DerivedIndex {
-    pub(super) fn new(definition: Arc<Definition>, all: &Indexes) -> DerivedIndex {
+    pub(super) fn new(
+        definition: Arc<Definition>,
+        history: FitHistory,
+        all: &Indexes,
+    ) -> DerivedIndex {
         let builder = Builder::new(Arc::clone(&definition));
         let memory = (AtomicU64::new(0), Arc::clone(&all.memory));
         let (data_bytes, is_behind, is_building, completed) = Default::default();
@@ -136,6 +149,9 @@ impl DerivedIndex {
             pinned_bytes: AtomicU64::new(0),
             surveyed_bytes: AtomicU64::new(0),
             other_bytes: AtomicU64::new(0),
+            build_data_bytes: AtomicU64::new(0),
+            history,
+            retry: Mutex::default(),
             data_bytes,
             added_bytes: AtomicU64::new(0),
             is_starved: AtomicBool::new(false),
@@ -265,10 +281,8 @@ impl DerivedIndex {
         if !moved.is_empty() {
             self.change(store, builder, &|builder| builder.take_moved(&moved));
         }
-        if has_reload {
-            self.other_bytes.store(store.memory_without_indexes(), Ordering::Relaxed);
-        }
         if let Some((backlog, position)) = taken {
+            self.note_reloads(store, &backlog);
             if !may_grow {
                 builder.remove(&backlog.changed);
             }
@@ -282,12 +296,59 @@ impl DerivedIndex {
             self.change(store, builder, &|builder| builder.work(&limits));
         }
         if self.judge_build(store, builder) == BuildVerdict::Fail {
-            self.discard(builder, IndexFailure::DocumentsDoNotFit);
+            self.give_up(store, builder);
             // The next turn releases its documents.
             return true;
         }
         self.publish(builder, has_reload || !may_grow);
         has_news || has_work && may_grow && !builder.is_starved()
+    }
+
+    /// Notes the state of the node, if a build begins with this backlog.
+    fn note_reloads(&self, store: &Store, backlog: &Backlog) {
+        if let Some(reload) = backlog.reloads.last() {
+            self.other_bytes.store(store.memory_without_indexes(), Ordering::Relaxed);
+            self.build_data_bytes.store(reload.data_bytes, Ordering::Relaxed);
+        }
+    }
+
+    /// Ends a build that does not fit. The writer begins another one once it may fit.
+    fn give_up(&self, store: &Store, builder: &mut Builder) {
+        self.discard(builder, IndexFailure::DocumentsDoNotFit);
+        // Deletions during the build are news to it, so they count toward the next one.
+        let margin = self.margin(store, self.build_data_bytes.load(Ordering::Relaxed));
+        *self.retry.lock() = Some(RetryMarks::new(margin));
+        store.indexes.has_unfit.store(true, Ordering::Release);
+    }
+
+    /// The memory that the other indexes leave to its next build, minus the size of all records.
+    /// Only its changes have a meaning. `None` if builds have no limit.
+    pub(super) fn margin(&self, store: &Store, data_bytes: u64) -> Option<i128> {
+        let limits = store.build_limits(store.memory_without_indexes())?;
+        let free = limits.limit_for(self.history_of_retry(store));
+        Some(i128::from(free) - i128::from(used_bytes(&sizes(store))) - i128::from(data_bytes))
+    }
+
+    /// An index that has failed must not come back to fill the node, unless it has worked before.
+    pub(super) fn history_of_retry(&self, store: &Store) -> FitHistory {
+        match self.history(store) {
+            FitHistory::Fitted => FitHistory::Fitted,
+            FitHistory::Unknown | FitHistory::NeverFitted => FitHistory::NeverFitted,
+        }
+    }
+
+    /// True if it has read the existing keys at this node, at least once.
+    pub(super) fn has_completed(&self) -> bool {
+        self.completed.load(Ordering::Relaxed) > 0
+    }
+
+    fn history(&self, store: &Store) -> FitHistory {
+        match store.catalog().has_fitted(&self.definition.name, store.own_group()) {
+            _ if self.has_completed() => FitHistory::Fitted,
+            Some(true) => FitHistory::Fitted,
+            Some(false) if self.history == FitHistory::Unknown => FitHistory::NeverFitted,
+            Some(false) | None => self.history,
+        }
     }
 
     /// Shows the builder's progress to the threads that do not take its lock.
@@ -316,22 +377,19 @@ impl DerivedIndex {
         let other_bytes =
             store.memory_without_indexes().min(self.other_bytes.load(Ordering::Relaxed));
         let Some(limits) = store.build_limits(other_bytes) else { return BuildVerdict::Proceed };
-        let all = Vec::from_iter(store.indexes.all().iter().map(|it| it.size(&store.indexes)));
-        limits.judge(&self.size(&store.indexes), &all)
+        limits.judge(&self.size(store), &sizes(store))
     }
 
-    fn size(&self, all: &Indexes) -> IndexSize {
-        let has_completed = self.completed.load(Ordering::Relaxed) > 0;
-        let has_file = || all.cache.get().is_some_and(|it| it.file_len(self.file_id).is_some());
+    fn size(&self, store: &Store) -> IndexSize {
         // Its first turn may be yet to come.
-        let is_unfinished = !has_completed || self.is_building.load(Ordering::Relaxed);
+        let is_unfinished = !self.has_completed() || self.is_building.load(Ordering::Relaxed);
         IndexSize {
             definition: Arc::clone(&self.definition),
             index_bytes: self.memory.0.load(Ordering::Relaxed),
             pinned_bytes: self.pinned_bytes.load(Ordering::Relaxed),
             surveyed_bytes: self.surveyed_bytes.load(Ordering::Relaxed),
             is_building: is_unfinished && self.failure.lock().is_none(),
-            has_fitted: has_completed || has_file(),
+            history: self.history(store),
         }
     }
 
@@ -415,6 +473,11 @@ impl Drop for DerivedIndex {
     fn drop(&mut self) {
         self.note_memory(0);
     }
+}
+
+/// The figures of all indexes.
+pub(super) fn sizes(store: &Store) -> Vec<IndexSize> {
+    Vec::from_iter(store.indexes.all().iter().map(|it| it.size(store)))
 }
 
 /// An index is a function of its definition and the data, so it serves an equal definition too.
@@ -693,6 +756,11 @@ impl Indexes {
 }
 
 impl Store {
+    /// The group under whose id the catalog records what fits here.
+    pub(super) fn own_group(&self) -> GroupId {
+        self.layout().map_or(GroupId::FIRST, |layout| layout.own)
+    }
+
     /// Gives each index one turn, and frees dropped ones. Returns false if there was nothing to do.
     pub fn work_on_indexes(&self) -> bool {
         let dropped = mem::take(&mut self.indexes.backlogs.lock().dropped);

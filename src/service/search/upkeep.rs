@@ -1,0 +1,78 @@
+//! A leader's work on indexes: it records whether they fit, and lets temporary ones expire.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use nodesync_base::clock::Now;
+use nodesync_base::types::Level;
+use nodesync_commands::{ChangeCatalog, Command, NoteIndexFit};
+use nodesync_store::{FitReport, Store};
+
+use super::expiry::IndexExpiry;
+use super::job::SearchContext;
+use crate::completion::Answer;
+use crate::forwarded::{ForwardedRequest, RoutedCommand};
+use crate::shell::Request;
+
+/// The pause before a report is repeated. It may have been refused, or the copy of the catalog may
+/// be on its way from the metadata group.
+const REPORT_PAUSE: Duration = Duration::from_secs(1);
+
+/// The state of that work. A node that stops leading drops it.
+#[derive(Debug, Default)]
+pub struct IndexUpkeep {
+    expiry: IndexExpiry,
+    /// The digest of the index in the latest report, and the time of that.
+    reported: Option<(u64, Now)>,
+    /// True if the latest request was a report.
+    is_reporting: bool,
+}
+
+impl IndexUpkeep {
+    /// The time between two calls of [`IndexUpkeep::next`] while there is nothing to ask.
+    pub const PAUSE: Duration = Duration::from_millis(25);
+
+    /// True if the leader of this store has such work at this feature level.
+    pub fn is_needed(store: &Store, level: Level) -> bool {
+        IndexExpiry::is_needed(store) || due_report(store, level).is_some()
+    }
+
+    /// The next request. `answer` is that to the result of the previous call.
+    pub fn next(
+        &mut self,
+        cx: &SearchContext<'_>,
+        level: Level,
+        answer: Option<Answer>,
+    ) -> Option<Request> {
+        // The catalog shows whether a report has arrived.
+        let answer = answer.filter(|_| !self.is_reporting);
+        let report = if answer.is_none() { self.report(cx, level) } else { None };
+        self.is_reporting = report.is_some();
+        if report.is_none() && IndexExpiry::is_needed(cx.store) {
+            return self.expiry.next(cx, answer);
+        }
+        report
+    }
+
+    fn report(&mut self, cx: &SearchContext<'_>, level: Level) -> Option<Request> {
+        let FitReport { definition, group, fits } = due_report(cx.store, level)?;
+        let (digest, now) = (definition.digest(), (cx.now)());
+        if self.reported.is_some_and(|(latest, at)| latest == digest && now < at + REPORT_PAUSE) {
+            return None;
+        }
+        self.reported = Some((digest, now));
+        let note = NoteIndexFit { index: &definition.name, digest, group: group.0, fits };
+        let commands = Bytes::from(Command::from(ChangeCatalog::new(note)).to_vec());
+        Some(if cx.store.layout().is_none_or(|layout| layout.keeps_metadata()) {
+            Request::Write(commands)
+        } else {
+            Request::Forwarded(ForwardedRequest::Write(RoutedCommand::decode_all(&commands)))
+        })
+    }
+}
+
+fn due_report(store: &Store, level: Level) -> Option<FitReport> {
+    // The log of a cluster that follows a source takes no changes of its own.
+    (level.rules().has_index_fits && !store.following.refuses_writes())
+        .then(|| store.fit_report())?
+}
