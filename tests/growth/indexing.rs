@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use nodesync::allocations;
-use nodesync::search::{Budget, Definition, Index};
+use nodesync::rng::mix;
+use nodesync::search::{Budget, Definition, Index, testing};
 use nodesync::types::{Consumer, Record, UnixTime, Version, WorkingMemory};
 use nodesync::values::Object;
 use nodesync::values::json::Json;
@@ -52,4 +53,72 @@ fn indexing_reserves_its_memory_first() {
     }
     let vectors = "$[*] AS vectors VECTOR HNSW 6 TYPE FLOAT32 DIM 1 DISTANCE_METRIC L2";
     check(vectors, &format!("[{}]", list(|n| format!("[{n}]"))));
+}
+
+/// The documents of an index whose memory is measured.
+const DOCUMENTS: usize = 10_000;
+
+/// The memory of an empty index, and of the first pages of its arrays.
+const EMPTY_BYTES: usize = 8 << 10;
+
+/// Compares what an index counts with what it holds: when it is full, and after most documents have
+/// left. `write` makes the command that writes the document with a number. Returns the misses.
+fn compare_memory(schema: &str, write: &dyn Fn(usize) -> String) -> Vec<String> {
+    let records = Vec::from_iter((0..DOCUMENTS).map(|number| testing::record(&write(number))));
+    let definition = Arc::new(testing::parsed(&format!("i {schema}")).unwrap());
+    let mut misses = Vec::with_capacity(2);
+    let meter = allocations::Meter::start();
+    let mut index = Index::new(definition);
+    let mut measure = |index: &mut Index| {
+        while index.has_work() {
+            index.work();
+        }
+        misses.push((index.memory(), meter.read().retained as usize));
+    };
+    records.iter().for_each(|record| index.put(record.clone(), UnixTime(1)));
+    measure(&mut index);
+    for (_, record) in records.iter().enumerate().filter(|(number, _)| number % 19 != 0) {
+        index.remove(record.key(), &mut Budget::unlimited()).unwrap();
+    }
+    measure(&mut index);
+    let is_within = |one: usize, other: usize| one <= other + other / 4 + EMPTY_BYTES;
+    misses.retain(|&(counted, held)| !is_within(counted, held) || !is_within(held, counted));
+    misses.iter().map(|(counted, held)| format!("{schema}: {held} count as {counted}")).collect()
+}
+
+#[test]
+fn an_index_counts_its_memory_within_a_quarter() {
+    let random = |n: usize, bound: u64| mix(n as u64 + 1) % bound;
+    let words = |n, count, bound| {
+        Vec::from_iter((0..count).map(|at| format!("w{}ing", random(n * count + at, bound))))
+    };
+    let vector = |kind| format!("VECTOR {kind} TYPE UINT8 DIM 16 DISTANCE_METRIC L2");
+    let [flat, graph] = ["FLAT 6", "HNSW 10 M 4 EF_CONSTRUCTION 8"].map(vector);
+    let of_hash: [(&str, &dyn Fn(usize) -> String); 13] = [
+        ("TAG NOINDEX", &|_| "a".into()),
+        ("TAG", &|n| n.to_string()),
+        ("TAG", &|n| format!("{n:040}")),
+        ("TAG", &|n| words(n, 8, 40_000).join(",")),
+        ("TAG", &|n| words(n, 8, 200).join(",")),
+        ("TAG", &|n| words(n, 8, 20).join(",")),
+        ("TEXT", &|n| words(n, 8, 1 << 40).join(",")),
+        ("TEXT", &|n| words(n, 8, 3_000).join(",")),
+        ("TEXT", &|n| words(n, 8, 300).join(",")),
+        ("NUMERIC", &|n| random(n, 1 << 20).to_string()),
+        ("GEO", &|n| format!("{},{}", random(n, 170), n % 80)),
+        (&flat, &|n| format!("{:016}", random(n, 1 << 50))),
+        (&graph, &|n| format!("{:016}", random(n, 1 << 50))),
+    ];
+    let mut misses = Vec::new();
+    for (kind, value) in of_hash {
+        let write = |n| format!("k:{n} f {}", value(n));
+        misses.extend(compare_memory(&format!("SCHEMA f {kind}"), &write));
+    }
+    misses.extend(compare_memory("SCHEMA f TAG", &|n| format!("{n:060} f a")));
+    let array = |n| format!("k:{n} {:?}", Vec::from_iter((0..16).map(|at| random(n + at, 200))));
+    for kind in ["NUMERIC", &flat] {
+        let write = |n| array(n).replace(", ", ",");
+        misses.extend(compare_memory(&format!("ON JSON SCHEMA $ AS f {kind}"), &write));
+    }
+    assert!(misses.is_empty(), "{misses:#?}");
 }

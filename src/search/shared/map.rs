@@ -250,7 +250,7 @@ impl<K: Ord + Clone, V: Clone> Node<K, V> {
         match self {
             Node::Leaf(entries) => {
                 let (_, old) = entries.remove(search(entries, key).ok()?);
-                if entries.capacity() > entries.len() + 2 * GROWTH {
+                if entries.capacity() > entries.len() + GROWTH {
                     entries.shrink_to_fit();
                 }
                 Some(old)
@@ -291,7 +291,10 @@ impl<K: Ord + Clone, V: Clone> Node<K, V> {
 
     fn append(&mut self, right: Node<K, V>) {
         match (self, right) {
-            (Node::Leaf(entries), Node::Leaf(more)) => entries.extend(more),
+            (Node::Leaf(entries), Node::Leaf(more)) => {
+                entries.reserve_exact(more.len());
+                entries.extend(more);
+            }
             // The first key of `more` is still the separator that its split gave it.
             (Node::Branch(children), Node::Branch(more)) => children.extend(more),
             _ => unreachable!("all leaves are on one level"),
