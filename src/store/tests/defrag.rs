@@ -131,7 +131,10 @@ fn indexes_and_their_documents_move_beside_a_query() {
         while store.work_on_indexes() {}
         let (sum, longest) = (steps.iter().sum::<usize>() as u64, steps.iter().max().unwrap());
         let held = store.indexes().memory() + store.indexes().document_bytes();
-        assert!((held * 3 / 4..held * 3 / 2).contains(&sum), "{request}: {sum} of {held}");
+        // The weight of a large document is an upper bound.
+        let written = 2_000 * 500 * request.matches('@').count() as u64;
+        let least = written + store.indexes().memory() * 3 / 4;
+        assert!((least..held * 3 / 2).contains(&sum), "{request}: {sum} of {held}");
         assert!(*longest < 200_000, "{request}: {longest}");
 
         let moved = catch_up(&store, 0, 1).ok().unwrap();
