@@ -6,7 +6,7 @@
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use crate::bench::Bench;
-use crate::cases;
+use crate::{Case, Order, cases};
 
 const SIZE: usize = 30_000;
 
@@ -22,12 +22,18 @@ fn bench() -> Bench {
     bench
 }
 
+fn is_checked(case: &Case) -> bool {
+    // A node's driver walks the names in turns, and packs them. The fake node has no such walk.
+    let walks = case.commands().iter().any(|(name, _)| name == "keys" || name == "scan");
+    // A quadratic case would take hours at this size.
+    !walks && !matches!(case.work, Order::Quadratic)
+}
+
 #[test]
 #[ignore = "long: .ci/nightly"]
 fn no_request_allocates_more_than_was_admitted() {
     let (mut faults, mut current) = (Vec::new(), bench());
-    // A quadratic case would take hours at this size.
-    for case in cases().iter().filter(|case| !matches!(case.work, crate::Order::Quadratic)) {
+    for case in cases().iter().filter(|case| is_checked(case)) {
         // A refusal at this size is no fault, and the check has judged it too.
         if let Err(panic) = catch_unwind(AssertUnwindSafe(|| current.measure(&case.text))) {
             faults.push(format!("{}: {:?}", case.text, panic.downcast_ref::<String>()));

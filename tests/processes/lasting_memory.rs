@@ -173,6 +173,19 @@ fn short_messages_for_a_client_that_does_not_read_count_with_their_memory() {
 }
 
 #[test]
+fn the_log_of_refusals_has_a_small_bound() {
+    let _shared = shared();
+    let cluster = small_node();
+    let (client, admin) = (&mut cluster.nodes[0].resp(), &mut cluster.nodes[0].resp());
+    assert!(ask(admin, "ACL SETUSER app on nopass +@all ~own").is_ok());
+    assert!(ask(client, &format!("CLIENT SETNAME {}", "n".repeat(1_000))).is_ok());
+    assert!(ask(client, "AUTH app any").is_ok());
+    send_all(client, (0..200).map(|number| format!("GET {number}{}", "k".repeat(10_000))));
+    assert_eq!(ask(admin, "ACL LOG 1000").items().len(), 128);
+    assert!(ask(admin, "ACL LOG RESET").is_ok());
+}
+
+#[test]
 fn a_long_slow_log_has_a_bound_in_bytes() {
     let _shared = shared();
     let cluster = small_node();

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::task::Waker;
 use std::time::Duration;
 
+use nodesync::allocations;
 use nodesync::clock::Now;
 use nodesync::commands::{Command, Cost, Del, Estimate, Event, Set, When};
 use nodesync::protocol::{
@@ -393,7 +394,9 @@ impl NodeCommands for FakeNode {
                 self.refuse.map_or(Answer::MayRead, Answer::Unserved)
             }
         };
-        *self.job_end.borrow_mut() = Some(super::scripted::run(job, store, answer));
+        // A node runs the job on its thread for scripts, which has limits of its own.
+        let run = || *self.job_end.borrow_mut() = Some(super::scripted::run(job, store, answer));
+        allocations::admit(allocations::measure(run).peak);
     }
 
     fn job_end(&self) -> Option<JobEnd> {

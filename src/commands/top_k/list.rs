@@ -6,6 +6,12 @@ use nodesync_base::values::top_k::{K_MAX, SLOT_BYTES, TopK, TopKOptions};
 use super::sketch::*;
 use crate::prelude::*;
 
+/// The memory of a listed item beside its name: the head of its string, and two outcomes.
+const ITEM_BYTES: u64 = 128;
+
+/// The memory of an item while all items are sorted.
+const SORTED_BYTES: u64 = 64;
+
 #[rustfmt::skip]
 pub(super) const ROWS: &[Row] = &[
     row("topk.list", -2, "readonly", ACCESSED, list, "Returns the most frequent items of a top-k.")
@@ -51,8 +57,9 @@ impl<'a> Operation<'a> for TopKList<'a> {
         let record = keys.find(self.key);
         let Some(top) = typed::<TopK>(record.as_ref())? else { return Ok(error(TopK::NOT_FOUND)) };
         let (mut headroom, mut answers) = (keys.headroom(), Vec::new());
+        headroom.take(u64::from(top.options().k) * SORTED_BYTES)?;
         for (item, count) in top.leading() {
-            headroom.take(item.len() as u64)?;
+            headroom.take(item.len() as u64 + ITEM_BYTES)?;
             answers.push(Outcome::string(item));
             answers.extend(self.with_counts.then_some(Outcome::Integer(count.into())));
         }

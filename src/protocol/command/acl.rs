@@ -139,7 +139,7 @@ fn reserve_for_rules(args: Args<'_>, conn: &ConnState) -> Result<Reserved, Reply
     const UNREFUSED_LEN_MAX: usize = 512 << 10;
     let (memory, bytes) = (&conn.server_info.limits.working_memory, BYTES_PER_BYTE * args.end());
     if args.end() <= UNREFUSED_LEN_MAX {
-        return Ok(memory.force(Consumer::Request, bytes));
+        return Ok(conn.count_scratch(bytes));
     }
     let reserved = memory.try_reserve(Consumer::Request, bytes);
     reserved.map_err(|_| Reply::error(format!("ERR {}", RuleError::TooMuch)))

@@ -296,7 +296,10 @@ pub fn latency_doctor(_: Args<'_>, _: &mut ConnState) -> Handled {
 }
 
 /// `PFSELFTEST`
-pub fn pfselftest(_: Args<'_>, _: &mut ConnState) -> Handled {
+pub fn pfselftest(_: Args<'_>, conn: &mut ConnState) -> Handled {
+    /// The test makes all its elements first.
+    const ELEMENTS_BYTES: usize = 1_200_000;
+    let _scratch = conn.count_scratch(ELEMENTS_BYTES);
     if !nodesync_base::values::hyperloglog::passes_self_test() {
         return Err(Reply::error("TESTFAILED the encodings disagree, or the error is too large"));
     }

@@ -14,6 +14,9 @@ use crate::command::spec::{CommandSpec, Handled};
 use crate::connection::state::ConnState;
 use crate::connection::topics::Listening;
 
+/// The memory of a topic in the reply to UNSUBSCRIBE, and in the change of the node's table.
+const CONFIRMATION_BYTES: usize = 208;
+
 /// Redis's text, line by line.
 #[rustfmt::skip]
 const HELP: [&str; 14] = [
@@ -97,6 +100,8 @@ fn end(args: Args<'_>, conn: &mut ConnState, kind: TopicKind, word: &'static str
         1 => conn.topics.of(kind).iter().cloned().collect(),
         _ => args.rest(1).map(Value::from).collect(),
     };
+    // A request without arguments has reserved nothing for its lists.
+    let _scratch = conn.count_scratch(names.len() * CONFIRMATION_BYTES);
     let (mut topics, mut replies) = (Vec::new(), Vec::new());
     if names.is_empty() {
         replies.push(confirm(word, Reply::Null, conn.topics.count(kind)));

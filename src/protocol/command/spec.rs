@@ -112,7 +112,12 @@ impl CommandSpecExt for CommandSpec {
         match self.handler {
             Handler::Session(run) => run(args, conn),
             Handler::Access(run) => run(args, conn, table),
-            Handler::Catalog(describe) => describe(args, table).map(Response::plain),
+            Handler::Catalog(describe) => {
+                /// COMMAND GETKEYSANDFLAGS answers each key with two lists.
+                const WORD_REPLY_BYTES: usize = 320;
+                let _scratch = conn.count_scratch(args.count() * WORD_REPLY_BYTES);
+                describe(args, table).map(Response::plain)
+            }
             _ => Err(Reply::error("ERR this command is not allowed in a transaction")),
         }
     }

@@ -6,7 +6,9 @@ use std::ops::Range;
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
-use nodesync_base::types::{Consistency, Database, EndpointKind, Level, TopicKind, User, Users};
+use nodesync_base::types::{
+    Consistency, Consumer, Database, EndpointKind, Level, Reserved, TopicKind, User, Users,
+};
 use nodesync_commands::Command;
 use nodesync_commands::table::excerpt;
 use parking_lot::Mutex;
@@ -504,6 +506,12 @@ impl ConnState {
         self.wrong_passwords += 1;
         self.owes_delay = true;
         self.closing |= self.wrong_passwords >= self.server_info.limits.wrong_passwords_max;
+    }
+
+    /// Counts memory that a command needs while it runs on this thread, so that other work waits
+    /// for it. The command cannot wait itself, and is not refused.
+    pub(crate) fn count_scratch(&self, bytes: usize) -> Reserved {
+        self.server_info.limits.working_memory.force(Consumer::Request, bytes)
     }
 
     /// The limits on a RESP request.

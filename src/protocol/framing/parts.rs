@@ -537,7 +537,8 @@ impl Parts {
             Part::Streamed(_) => TEXT_BYTES,
             Part::Cold(Some(cold)) if cold.unwritten.is_none() => COLD_PAGES_BYTES,
             Part::Cold(_) | Part::Deferred(_) => 0,
-            Part::Several(replies) => size_of_val(replies.as_slice()),
+            // Each confirms a subscription, in a list of three items.
+            Part::Several(replies) => 4 * size_of_val(replies.as_slice()),
         };
         self.open.iter().map(items).sum()
     }

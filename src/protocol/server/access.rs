@@ -4,6 +4,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use nodesync_base::allocations::drop_and_check;
 use nodesync_base::types::{Replicated, SharedUsers, UnixTime};
 use nodesync_commands::table::Reply;
 use nodesync_search::Catalog;
@@ -14,6 +15,9 @@ use crate::server::renames::Renames;
 
 /// The most refusals that a node remembers (Redis: acllog-max-len).
 const REFUSALS_MAX: usize = 128;
+
+/// Their memory, which no limit counts. Each text is cut, and the longest is the client's name.
+const REFUSALS_BYTES_MAX: usize = 512 << 10;
 
 /// An equal refusal within this time is counted in the same entry.
 const SAME_MILLIS: u64 = 60_000;
@@ -155,6 +159,7 @@ impl Access {
 
     /// ACL LOG RESET.
     pub(crate) fn forget(&self) {
-        self.refusals.lock().list.clear();
+        let list = std::mem::take(&mut self.refusals.lock().list);
+        drop_and_check(list, 0, REFUSALS_BYTES_MAX, "the log of refusals");
     }
 }

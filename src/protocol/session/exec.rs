@@ -12,6 +12,7 @@ use super::watched::{LateStates, Watched};
 use super::{Checked, InProgress, Session, Taken};
 use crate::command::{self, CommandSpec, Handler, Response};
 use crate::connection::state::ConnState;
+use crate::framing::input::KEEP_BYTES;
 
 impl Session {
     /// EXEC: the queued commands become one operation of the store, or one job.
@@ -49,6 +50,10 @@ impl Session {
             return self.exec_without_store(len, spec);
         }
         let carried = messages.len();
+        // The command copies each watched key, and EXEC itself is too short to have a reservation.
+        let watched_bytes = self.transaction.watched_bytes();
+        let _scratch =
+            (watched_bytes > KEEP_BYTES).then(|| self.conn.count_scratch(2 * watched_bytes));
         let Session { transaction, runs, conn, .. } = self;
         if !push_transaction(transaction, &pending, messages, needs_store, runs.current_mut(), conn)
         {

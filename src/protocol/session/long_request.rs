@@ -253,13 +253,15 @@ impl Session {
         (!self.long.has_permit()).then_some(Upload { len, arrived_len })
     }
 
-    /// The working memory that the received requests would reserve as one long request.
+    /// The working memory that the received requests would reserve as one long request, or that a
+    /// request in flight has reserved.
     pub fn request_estimate(&self) -> usize {
         /// The shortest word in RESP is `$0\r\n\r\n`.
         const WORD_LEN_MIN: usize = 6;
         let unparsed_len = self.reader.len().saturating_sub(self.reader.announced_len());
         let unparsed = REQUEST_COPIES * unparsed_len + WORD_BYTES * (unparsed_len / WORD_LEN_MIN);
-        RequestSize::of(&self.reader, &self.transaction).memory + unparsed
+        let received = RequestSize::of(&self.reader, &self.transaction).memory + unparsed;
+        received.max(self.long.reserved_bytes())
     }
 
     /// Reserves the memory for a [`Work::AwaitMemory`]. False if the request must wait for `waker`.

@@ -275,6 +275,11 @@ impl Transaction {
         self.queue.as_ref().map_or(0, Queue::len)
     }
 
+    /// The memory of the watched keys.
+    pub fn watched_bytes(&self) -> usize {
+        self.watched.bytes()
+    }
+
     /// The memory of the queued commands.
     pub fn queued_bytes(&self) -> usize {
         self.queue.as_ref().map_or(0, |queue| queue.len() + queue.item_bytes)
