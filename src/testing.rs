@@ -6,4 +6,4 @@ pub use nodesync_sim::{
     serializability,
 };
 pub use nodesync_storage::testing::{SimObjects, cold, restore};
-pub use nodesync_store::testing::{large_values, replay};
+pub use nodesync_store::testing::{indexes, large_values, replay, requests};

@@ -34,7 +34,7 @@ const LAYERS: &[(&str, &str)] = &[
     ("base/codec", ""),
     ("base/platform", ""),
     ("base/rng", ""),
-    ("base/values", "codec rng"),
+    ("base/values", "allocations codec rng"),
     ("base/types", "allocations clock codec rng values"),
     ("client/tls", ""),
     ("commands/rdb", ""),

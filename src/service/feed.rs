@@ -122,7 +122,14 @@ impl Feed {
     /// Adds the changes of the next entry, and returns the old changes that no longer fit.
     pub fn add(&mut self, index: Index, changes: &[Change]) -> Vec<Change> {
         self.latest = index;
-        self.bytes += changes.iter().map(Change::bytes).sum::<usize>();
+        let bytes = changes.iter().map(Change::bytes).sum::<usize>();
+        // They would push out all changes, and themselves. So no copy of their list is made.
+        if bytes > self.bytes_max {
+            (self.bytes, self.oldest) = (0, index);
+            self.departures.clear();
+            return std::mem::take(&mut self.changes).into();
+        }
+        self.bytes += bytes;
         self.changes.extend(changes.iter().cloned());
         self.departures.extend(changes.iter().filter_map(Change::departure).map(|it| (index, it)));
         self.trim()

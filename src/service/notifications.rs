@@ -12,14 +12,7 @@ const PREFIXES: [&[u8]; 2] = [b"__key", b"__subkey"];
 
 /// The part of a change of subscriptions that concerns the notifications of other groups, if any.
 pub fn keyspace_topics(listening: &Listening) -> Option<Listening> {
-    let may_match = |(kind, name): &&(TopicKind, Value)| match kind {
-        TopicKind::Channel => PREFIXES.iter().any(|prefix| name.starts_with(prefix)),
-        TopicKind::Pattern => {
-            let glob = Glob::new(name);
-            PREFIXES.iter().any(|prefix| glob.beginning().iter().zip(*prefix).all(|(a, b)| a == b))
-        }
-        TopicKind::Shard | TopicKind::Commands => false,
-    };
+    let may_match = |(kind, name): &&(TopicKind, Value)| is_keyspace_topic(*kind, name);
     // A slot-aware client subscribes at each group itself.
     if listening.begins && (listening.is_sentinel_only || listening.is_slot_aware) {
         return None;
@@ -30,6 +23,18 @@ pub fn keyspace_topics(listening: &Listening) -> Option<Listening> {
         topics,
         ..Listening::default()
     })
+}
+
+/// True if a topic may get keyspace notifications.
+pub(crate) fn is_keyspace_topic(kind: TopicKind, name: &[u8]) -> bool {
+    match kind {
+        TopicKind::Channel => PREFIXES.iter().any(|prefix| name.starts_with(prefix)),
+        TopicKind::Pattern => {
+            let glob = Glob::new(name);
+            PREFIXES.iter().any(|prefix| glob.beginning().iter().zip(*prefix).all(|(a, b)| a == b))
+        }
+        TopicKind::Shard | TopicKind::Commands => false,
+    }
 }
 
 /// Calls `say` with each message about a change, in Redis's order. `subkeys` has the encoded names

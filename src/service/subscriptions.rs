@@ -17,6 +17,7 @@ use nodesync_base::types::{
 use nodesync_protocol::{Listening, Push, Reply};
 
 use super::forwarded::SubscribersQuery;
+use super::notifications::is_keyspace_topic;
 
 /// The most steps of matching one pattern with one channel. After that, the pattern does not match:
 /// a pattern with many stars would block all publishers. Usual patterns take less than a hundred
@@ -181,6 +182,16 @@ impl<L: Clone> Subscriptions<L> {
         let _ = self.tables.patterns.for_each_match(channel, MATCH_STEPS_MAX, visit);
         found.sort_unstable_by_key(|(pattern, _)| *pattern);
         found
+    }
+
+    /// The listeners of keyspace notifications, once for each of their topics.
+    pub fn keyspace_listeners(&self) -> Vec<L> {
+        let channels =
+            self.tables.channels.iter().filter(|it| is_keyspace_topic(TopicKind::Channel, it.0));
+        let patterns =
+            self.tables.patterns.iter().filter(|it| is_keyspace_topic(TopicKind::Pattern, it.0));
+        let topics = channels.map(|it| it.1).chain(patterns.map(|it| it.1));
+        topics.flat_map(|listeners| listeners.values()).cloned().collect()
     }
 
     /// The clients that use MONITOR.

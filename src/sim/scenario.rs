@@ -145,6 +145,8 @@ pub enum Scenario {
     SpaceOfTransfer,
     /// A member that returns bounds the group by its settings, and later by its process.
     ReturningLimits,
+    /// SWAPDB lists many keys, and all members note the same changes within their counted memory.
+    LongSwap,
     /// The working memory refuses a listing, and lets waiting reads go on at its ticks.
     MemoryQueue,
     /// Writers wait for slow indexes, so each member has memory for all acknowledged documents.

@@ -159,6 +159,7 @@ mod measure;
 mod metadata;
 mod node_memory;
 mod optimistic;
+mod optional_memory;
 mod overlays;
 mod proposals;
 mod read;

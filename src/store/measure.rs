@@ -28,7 +28,6 @@ impl Store {
     /// About the memory of records, scripts and metadata, and of what other groups have sent,
     /// staged or prepared.
     pub fn memory(&self) -> u64 {
-        let derived = self.indexes.memory() + self.slots.key_orders().memory();
         let mut discount = self.published.discount();
         // Each tree of a sorted set that has been cold loads its own copy of a long member.
         if self.memory.disk_max() > 0 {
@@ -36,9 +35,13 @@ impl Store {
         }
         // Both are upper bounds: the cache counts no discount, and the data may be partly cold.
         self.value_cache().data_memory().min(self.bytes_less(discount))
-            + self.groups.locks.reserved_memory()
-            + derived
-            + self.memory_beside_data()
+            + self.memory_beside_records()
+    }
+
+    /// The part of [`Store::memory`] that is not in records.
+    pub(crate) fn memory_beside_records(&self) -> u64 {
+        let derived = self.indexes.memory() + self.slots.key_orders().memory();
+        self.groups.locks.reserved_memory() + derived + self.memory_beside_data()
     }
 
     /// The size of all records, hot or cold, as the limit of an entry counts it.

@@ -2,6 +2,7 @@
 
 use std::mem;
 
+use nodesync_base::allocations;
 use nodesync_base::types::{Database, Record};
 use parking_lot::RwLockWriteGuard;
 
@@ -9,7 +10,7 @@ use crate::accounting::keyspace::Accounting;
 use crate::accounting::published::Published;
 use crate::records::base::Base;
 use crate::records::slot::{
-    LockOrder, Maps, Replaced, SLOTS, Slot, database_of, slot_of, slots_of,
+    LockOrder, Maps, Replaced, ReplacedAll, SLOTS, Slot, database_of, slot_of, slots_of,
 };
 use crate::records::slots::Slots;
 
@@ -49,9 +50,9 @@ impl<'a> SlotWriter<'a> {
     }
 
     /// Puts records into their slots atomically; returns what they have replaced.
-    pub(crate) fn put_all(self, records: &[Record]) -> Vec<Replaced> {
+    pub(crate) fn put_all(self, records: &[Record]) -> ReplacedAll {
         let order = LockOrder::of(records.iter().map(Record::key));
-        let mut replaced = Vec::with_capacity(records.len());
+        let mut replaced = ReplacedAll::with_capacity(records.len());
         // One moment for every reader: all locks are held before the first slot changes.
         let mut slots: Vec<_> = order.slots.iter().map(|&slot| self.slots[slot].write()).collect();
         for (record, &place) in records.iter().zip(&order.places) {
@@ -62,9 +63,9 @@ impl<'a> SlotWriter<'a> {
     }
 
     /// Like [`SlotWriter::put_all`], for records that come with their slots, in the order of those.
-    pub(crate) fn put_sorted(self, records: &[(usize, Record)]) -> Vec<Replaced> {
+    pub(crate) fn put_sorted(self, records: &[(usize, Record)]) -> ReplacedAll {
         let by_slot = || records.chunk_by(|one, other| one.0 == other.0);
-        let mut replaced = Vec::with_capacity(records.len());
+        let mut replaced = ReplacedAll::with_capacity(records.len());
         let mut slots = Vec::with_capacity(records.len().min(SLOTS));
         // Lock order: ascending, and each slot once.
         slots.extend(by_slot().map(|same| self.slots[same[0].0].write()));
@@ -100,7 +101,10 @@ impl<'a> SlotWriter<'a> {
         accounting: &Accounting,
         records: &[Record],
         publish: impl FnOnce(),
-    ) -> (Vec<Vec<Base>>, Vec<Replaced>) {
+    ) -> (Vec<Vec<Base>>, ReplacedAll) {
+        // For each slot its number, its lock and its old base. `--databases` bounds these.
+        let slot_bytes = 2 * size_of::<usize>() + size_of::<Base>();
+        allocations::admit((databases.len() * SLOTS * slot_bytes) as u64);
         let mut old = Vec::new();
         let mut forgotten = Vec::new();
         let mut order = Vec::with_capacity(databases.len() * SLOTS + records.len());
@@ -132,11 +136,11 @@ impl<'a> SlotWriter<'a> {
                 }
             }
         }
-        let put = |record: &Record| {
+        let mut replaced = ReplacedAll::with_capacity(records.len());
+        for record in records {
             let at = slot_of(record.key());
-            self.put_into(at, &mut slots[place(at)], record)
-        };
-        let replaced = records.iter().map(put).collect();
+            replaced.push(self.put_into(at, &mut slots[place(at)], record));
+        }
         publish();
         drop(slots);
         self.count_forgotten(forgotten.len());

@@ -6,6 +6,7 @@ use std::fmt;
 use std::mem;
 use std::sync::Arc;
 
+use nodesync_base::allocations;
 use nodesync_base::codec::{Malformed, Reader};
 use nodesync_base::types::{
     Entry, Founding, Index, Key, Level, LoggedWrites, Members, Metadata, Outcome, Payload,
@@ -19,11 +20,12 @@ use crate::Store;
 use crate::accounting::changed_keys::ChangedKeys;
 use crate::accounting::digest::StateDigest;
 use crate::accounting::keyspace::Accounting;
+use crate::apply::allocation_check;
 use crate::apply::batch::Batch;
 use crate::apply::keyspace::BatchKeyspace;
 use crate::apply::merge::Merged;
 use crate::apply::purpose::Purpose;
-use crate::apply::throttle::Throttle;
+use crate::apply::throttle::{ProcessMemory, Throttle};
 use crate::changes::hook::{Change, Changes, Modification};
 use crate::changes::mass_deletion::MassDeletion;
 use crate::changes::pop_attempts::PopAttempt;
@@ -35,6 +37,7 @@ use crate::proposals::requests::{Admission, AppliedRequests};
 use crate::read::prefetch;
 use crate::read::reader_job::ReaderJob;
 use crate::records::garbage::Garbage;
+use crate::records::map::TABLE_BYTES_PER_RECORD;
 use crate::records::slot::database_of;
 use crate::snapshot::Snapshot;
 
@@ -256,6 +259,14 @@ impl Writer {
         &self.changes.list
     }
 
+    /// True if the process had no memory for changes of the latest entry that have keyspace
+    /// notifications. [`Writer::changes`] lacks them, and has an [`Event::Load`] instead.
+    ///
+    /// [`Event::Load`]: nodesync_commands::Event::Load
+    pub fn has_lost_notifications(&self) -> bool {
+        self.changes.has_lost_notifications
+    }
+
     /// Keys whose eventual writes were readable on this node, and that the latest entry has deleted
     /// before the log had them. They are in no list of changes, because other nodes have no such
     /// writes. Noted if changes are wanted.
@@ -296,8 +307,8 @@ impl Writer {
         &self.changes.pop_attempts
     }
 
-    /// True if the latest entry has cleared a database, or a snapshot has replaced all. Then
-    /// [`Writer::filled`] is incomplete.
+    /// True if the latest entry has cleared a database, or a snapshot has replaced all, or the
+    /// process had no memory to list the changes. Then [`Writer::filled`] is incomplete.
     pub fn has_cleared(&self) -> bool {
         self.changes.has_cleared
     }
@@ -339,6 +350,21 @@ impl Writer {
         if entry.index != expected {
             return Err(ApplyError::OutOfOrder { expected, found: entry.index });
         }
+        if allocations::is_checked() {
+            let store = self.store();
+            let apply = || self.apply_next(entry, want_outcomes, throttle);
+            return allocation_check::checked(&store, entry, apply);
+        }
+        self.apply_next(entry, want_outcomes, throttle)
+    }
+
+    #[inline(always)]
+    fn apply_next(
+        &mut self,
+        entry: &Entry,
+        want_outcomes: bool,
+        throttle: Option<Throttle<'_>>,
+    ) -> Result<Applied, ApplyError> {
         if self.store.has_cold() {
             self.apply_cold(entry, want_outcomes, throttle)
         } else {
@@ -475,7 +501,7 @@ impl Writer {
                 }
             }
             Payload::Merge(writes) => self.merge(writes),
-            Payload::Checkpoint { floor, purge } => self.checkpoint(*floor, *purge),
+            Payload::Checkpoint { floor, purge } => self.checkpoint(*floor, *purge, throttle),
         };
         self.applied = SnapshotMeta { index: entry.index, term: entry.term };
         // Before the index is published: a query that has seen it then need not wait for this.
@@ -569,7 +595,18 @@ impl Writer {
     }
 
     /// Raises the floor and forgets the tombstones up to it.
-    fn checkpoint(&mut self, floor: Version, purge: Purge) -> Applied {
+    fn checkpoint(
+        &mut self,
+        floor: Version,
+        purge: Purge,
+        throttle: Option<Throttle<'_>>,
+    ) -> Applied {
+        // A removal copies the table of its slot if a snapshot shares that.
+        if self.accounting.totals.stats.tombstones > 0 {
+            let stats = self.accounting.totals.stats;
+            let tables = (stats.keys + stats.tombstones) as usize * TABLE_BYTES_PER_RECORD;
+            ProcessMemory::new(&self.store.memory, throttle).wait_unless_free(tables);
+        }
         // Strong writes must stay above the floor too, so it counts as a version of the log.
         self.accounting.observe(floor);
         self.store.purger().purge(&mut self.accounting, floor, purge);
@@ -626,10 +663,11 @@ impl Writer {
     /// Begins a new list of changed keys, because the disk has the present state.
     pub fn note_changed_keys(&mut self) {
         let latest = self.accounting.record_version_max;
-        let memory = self.accounting.totals.stats.memory();
+        let data_bytes = self.accounting.totals.stats.memory();
+        let memory = self.store.working_memory();
         let is_used = self.members.as_ref().is_some_and(|it| it.level().rules().has_key_files);
         self.accounting.changed_keys =
-            is_used.then(|| ChangedKeys::new(self.applied, latest, memory));
+            is_used.then(|| ChangedKeys::new(self.applied, latest, data_bytes, memory));
     }
 
     /// Replaces the whole state by `snapshot`, which should be ahead of the applied index. Returns

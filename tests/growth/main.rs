@@ -26,6 +26,8 @@ mod low_memory;
 mod requests;
 #[path = "../protocol/scripted.rs"]
 mod scripted;
+mod shapes;
+mod short_lists;
 mod streaming;
 mod weights;
 

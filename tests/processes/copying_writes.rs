@@ -1,9 +1,9 @@
 //! Short writes that copy or keep much stored data, at a node under `ulimit -d`.
 
 use crate::common::client::{Resp, ask};
-use crate::common::cluster::Node;
+use crate::common::cluster::{Cluster, Node, patient_client};
 use crate::common::tool::limited;
-use crate::common::{SOON, eventually, shared};
+use crate::common::{SOON, busy, eventually, is_forced_cold, shared};
 use crate::damage::take_snapshot;
 use crate::streamed_replies::{CAP_MB, MB, single_node, write};
 
@@ -128,6 +128,67 @@ fn a_swap_of_databases_needs_memory_for_its_copies_only_in_a_transaction() {
     assert!(exec.error().is_some_and(|error| error.contains("OOM ")), "{exec:?}");
     assert!(ask(client, "SWAPDB 0 1").is_ok());
     assert_eq!(ask(client, "DBSIZE").number(), Some(0));
+}
+
+/// Fills a node until OOM, and then deletes keys until it can swap the rest. Returns their number.
+fn swap_when_full(node: &Node) -> u64 {
+    const BATCH_LEN: usize = 200;
+    let (client, value) = (&mut patient_client(node), "v".repeat(1_000));
+    let names = |batch| (0..BATCH_LEN).map(move |n| format!("{:0100}", batch * BATCH_LEN + n));
+    for batch in 0.. {
+        let sets = names(batch).map(|name| vec!["SET".into(), name, value.clone()]);
+        let replies = client.pipeline(&Vec::from_iter(sets)).unwrap();
+        if replies.iter().any(|reply| reply.error().is_some_and(|it| it.contains("OOM "))) {
+            break;
+        }
+    }
+    for batch in 0.. {
+        let count = ask(client, "DBSIZE").number().unwrap();
+        let reply = ask(client, "SWAPDB 0 1");
+        if reply.is_ok() {
+            return count;
+        }
+        assert!(reply.error().is_some_and(|it| it.contains("OOM ")), "{reply:?}");
+        assert!(
+            ask(client, &format!("DEL {}", Vec::from_iter(names(batch)).join(" "))).number()
+                > Some(0)
+        );
+    }
+    unreachable!("an empty database can be swapped")
+}
+
+#[test]
+fn a_full_node_survives_a_swap_of_databases_and_its_replay() {
+    if is_forced_cold() {
+        return;
+    }
+    let _busy = busy();
+    let mut cluster = Cluster::new(1, &[]);
+    let node = &mut cluster.nodes[0];
+    let start = |node: &mut Node| {
+        node.start_by(limited(&node.command(), "-d", 256));
+        node.wait_until_ready();
+    };
+    start(node);
+    let count = swap_when_full(node);
+    assert!(count > 50_000, "{count}");
+    node.kill();
+    start(node);
+    let client = &mut patient_client(node);
+    write(client, "SELECT 1");
+    assert_eq!(ask(client, "DBSIZE").number(), Some(count));
+}
+
+#[test]
+fn a_swap_of_databases_stays_within_a_small_process_that_lists_all_changes() {
+    if is_forced_cold() {
+        return;
+    }
+    let _busy = busy();
+    let cluster = Cluster::start(1, &["--process-memory=128mb", "--feed-memory=1mb"]);
+    let node = &cluster.nodes[0];
+    assert!(swap_when_full(node) > 20_000);
+    assert!(node.peak_resident_bytes() <= 128 << 20, "{}", node.peak_resident_bytes());
 }
 
 #[test]

@@ -3,8 +3,8 @@
 use std::io::Read;
 use std::time::Duration;
 
-use crate::common::client::{Reply, Resp, request};
-use crate::common::cluster::{Cluster, Node};
+use crate::common::client::{Reply, Resp, ask, request};
+use crate::common::cluster::{Cluster, Node, patient_client};
 use crate::common::groups::{Groups, UPPER};
 use crate::common::{SOON, eventually, shared};
 
@@ -337,6 +337,34 @@ fn the_message_of_a_script_keeps_its_place_among_notifications() {
     for expected in ["set", "m", "incrby"] {
         assert_eq!(words(listener.receive().unwrap())[2], expected);
     }
+}
+
+#[test]
+fn a_node_without_memory_for_notifications_closes_only_their_listeners() {
+    let _shared = shared();
+    let cluster = Cluster::start(3, &[]);
+    let (short, mut client) = (&cluster.nodes[0], patient_client(&cluster.nodes[2]));
+    let keys = Vec::from_iter((0..40_000).map(|number| number.to_string()));
+    let value = "v".repeat(1_000);
+    for part in keys.chunks(5_000) {
+        let pairs = part.iter().flat_map(|key| [&key[..], &value[..]]);
+        assert!(client.call(&Vec::from_iter(["MSET"].into_iter().chain(pairs))).unwrap().is_ok());
+    }
+    for setting in ["notify-keyspace-events Kg", "process-memory 64mb"] {
+        assert!(ask(&mut short.resp(), &format!("CONFIG SET {setting}")).is_ok());
+    }
+    let mut of_keys = listener(short, &["SUBSCRIBE", "__keyspace@0__:other"]);
+    let mut of_news = listener(short, &["SUBSCRIBE", "news"]);
+    let del = ["DEL"].into_iter().chain(keys.iter().map(String::as_str));
+    // Outside a transaction, a long DEL may become many short entries.
+    let replies = client.pipeline(&[vec!["MULTI"], Vec::from_iter(del), vec!["EXEC"]]).unwrap();
+    assert_eq!(replies[2].items()[0].number(), Some(40_000));
+    eventually("the node closes the listener", SOON, || {
+        short.log().contains("no memory for its keyspace notifications").then_some(())
+    });
+    assert!(of_keys.receive().is_err());
+    ask(&mut client, "PUBLISH news still");
+    assert_eq!(words(of_news.receive().unwrap())[2], "still");
 }
 
 /// Every node tells its own clients of all changes, in the order of the log, each one once.

@@ -74,6 +74,10 @@ pub(super) fn change_admitted(bytes: i64) {
     COUNTS.with(|counts| counts.admitted.change(bytes));
 }
 
+pub(super) fn admitted() -> i64 {
+    COUNTS.with(|counts| counts.admitted.now.get())
+}
+
 /// The bytes that a thread has allocated since the start of a [`Meter`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Allocations {
@@ -134,4 +138,17 @@ pub fn measure(work: impl FnOnce()) -> Allocations {
     let meter = Meter::start();
     work();
     meter.read()
+}
+
+/// Hides the allocations of `work` from all meters. It is for memory that only a debug build needs.
+pub fn uncounted<T>(work: impl FnOnce() -> T) -> T {
+    let (now, peak, total) =
+        COUNTS.with(|it| (it.allocated.now.get(), it.allocated.peak.get(), it.total.get()));
+    let result = work();
+    COUNTS.with(|counts| {
+        counts.allocated.now.set(now);
+        counts.allocated.peak.set(peak);
+        counts.total.set(total);
+    });
+    result
 }

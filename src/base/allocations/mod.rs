@@ -23,7 +23,7 @@ mod retained;
 use std::sync::LazyLock;
 
 pub use allocator::CountingAllocator;
-pub use meter::{Allocations, Meter, measure};
+pub use meter::{Allocations, Meter, measure, uncounted};
 pub use retained::{Retained, drop_and_check};
 
 /// Work may exceed its admitted bytes by this many, and by a quarter. The margin below the limit of
@@ -53,6 +53,25 @@ pub fn release(bytes: u64) {
     if cfg!(debug_assertions) {
         meter::change_admitted(-bytes.min(1 << 40).cast_signed());
     }
+}
+
+/// Admits bytes that the work frees again at once, or that it admits otherwise if they stay.
+#[inline(always)]
+pub fn admit_briefly(bytes: u64) {
+    admit(bytes);
+    release(bytes);
+}
+
+/// Runs work that frees all of its memory. The bytes that it admits are released at its end.
+#[inline(always)]
+pub fn temporarily<T>(work: impl FnOnce() -> T) -> T {
+    if !cfg!(debug_assertions) {
+        return work();
+    }
+    let before = meter::admitted();
+    let result = work();
+    meter::change_admitted(before.wrapping_sub(meter::admitted()));
+    result
 }
 
 /// Checks that `allocated` bytes exceed `admitted` ones by at most a quarter and `slack_bytes`.

@@ -90,8 +90,8 @@ pub use value::{KeyType, VALUE_LEN_MAX};
 pub use version::{Consistency, Stamp, UnixTime, Version};
 pub use wording::{counted, counted_keys, join_host_port, size};
 pub use working_memory::{
-    Available, Consumer, FreeMemory, Gauge, NoMemory, ProcessSize, QueuePlace, REQUEST_COPIES,
-    Reserved, Shortage, WorkingMemory,
+    ARGUMENT_BYTES, Available, Consumer, FreeMemory, Gauge, NoMemory, ProcessSize, QueuePlace,
+    REQUEST_COPIES, Reserved, Shortage, WorkingMemory,
 };
 
 use std::fmt;

@@ -37,6 +37,7 @@ use std::sync::atomic::{AtomicU8, AtomicU16};
 use triomphe::{Arc, ThinArc};
 
 use super::{KeyType, UnixTime, Version};
+use crate::allocations;
 use crate::codec::{ByteForm, Malformed, Reader};
 use crate::values::{
     CHUNKED_LEN_MIN, Chunks, Collection, CollectionRef, Content, Kind, Object, ObjectRef, touch,
@@ -290,7 +291,10 @@ impl Record {
         let mut arc = match ZEROS.get(..len) {
             Some(zeros) => ThinArc::from_header_and_slice(head, zeros),
             None if cfg!(debug_assertions) && len <= DEBUG_ZEROS_MAX => {
-                ThinArc::from_header_and_slice(head, &vec![0; len])
+                let zeros = allocations::uncounted(|| vec![0; len]);
+                let arc = ThinArc::from_header_and_slice(head, &zeros);
+                allocations::uncounted(|| drop(zeros));
+                arc
             }
             None => ThinArc::from_header_and_iter(head, iter::repeat_n(0, len)),
         };

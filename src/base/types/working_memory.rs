@@ -46,6 +46,9 @@ pub use reserved::Reserved;
 /// write-ahead log and the links share the entry.
 pub const REQUEST_COPIES: usize = 3;
 
+/// The memory for each argument beside its bytes: its place, its parsed form, and a staged record.
+pub const ARGUMENT_BYTES: usize = 64;
+
 /// A request is small up to the budget divided by this.
 const SMALL_PARTS: usize = 128;
 

@@ -23,6 +23,7 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Add, BitOr};
 
+use nodesync_base::allocations;
 use nodesync_base::types::{Database, Failure, Record};
 use nodesync_base::values::{Kind, Listed};
 
@@ -420,6 +421,7 @@ impl Headroom {
     /// Takes this many bytes, before they are allocated.
     pub fn take(&mut self, bytes: u64) -> Result<(), Failure> {
         self.0 = self.0.checked_sub(bytes).ok_or(Failure::OUT_OF_MEMORY)?;
+        allocations::admit(bytes);
         Ok(())
     }
 

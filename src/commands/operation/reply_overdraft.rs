@@ -1,5 +1,6 @@
 //! A bound for a reply that must copy what it shows, and that may exceed the working memory.
 
+use nodesync_base::allocations;
 use nodesync_base::types::{Failure, WorkingMemory};
 
 use super::Headroom;
@@ -40,6 +41,7 @@ impl<'m> ReplyOverdraft<'m> {
     fn count(&mut self, bytes: usize, unallocated: usize) -> Result<(), Failure> {
         let before = self.taken;
         self.taken += bytes;
+        allocations::admit(bytes as u64);
         if self.taken / MEASURED_BYTES > before / MEASURED_BYTES && !self.is_exhausted {
             // The reply must still be built from the copies.
             let reply_bytes = self.taken.min(self.memory.max() / 2);

@@ -250,6 +250,20 @@ pub fn tell_changes(shared: &Shared, writer: &Writer, positions: Range<usize>) {
     }
 }
 
+/// Closes the listeners of keyspace notifications, because this node has had no memory for some.
+/// Like those that do not read, they then know that they have missed messages.
+pub fn close_keyspace_listeners(shared: &Shared) {
+    let listeners = shared.pubsub.subscriptions.read().keyspace_listeners();
+    for client in listeners.iter().filter(|client| !client.is_evicted()) {
+        client.evict();
+        shared.pubsub.closed.fetch_add(1, Ordering::Relaxed);
+        shared.log_limiter.warn(&format!(
+            "Closed a client at {}: the node had no memory for its keyspace notifications",
+            client.address.ip()
+        ));
+    }
+}
+
 /// Delivers a keyspace notification of another group to the listeners on this node.
 pub fn deliver_notification(shared: &Shared, publication: &Publication) {
     deliver_in_order(shared, None, Audience::OfKeyspace, publication);

@@ -398,6 +398,9 @@ impl<'a> Applier<'a> {
         is_news: bool,
     ) {
         let writer = &self.writer;
+        if wanted.notifications && writer.has_lost_notifications() {
+            pubsub::close_keyspace_listeners(self.shared);
+        }
         // A message keeps its place among the notifications of its client's writes.
         let mut notified = 0;
         let mut notify_until = |end: usize| {

@@ -4,7 +4,7 @@
 use std::task::Waker;
 
 use nodesync_base::clock::Now;
-use nodesync_base::types::{Consistency, REQUEST_COPIES, Shortage};
+use nodesync_base::types::{ARGUMENT_BYTES, Consistency, REQUEST_COPIES, Shortage};
 use nodesync_commands::table::Reply;
 
 use super::request_reader::RequestReader;
@@ -15,9 +15,6 @@ use crate::command::calls;
 use crate::connection::state::ConnState;
 use crate::server::info::Limits;
 use crate::server::long_requests::RequestPermit;
-
-/// The memory for each word beside its bytes: its place, its parsed form, and a staged record.
-const WORD_BYTES: usize = 64;
 
 /// A request asks again after this many new bytes. So a mere announcement reserves nothing, and a
 /// client that only trickles loses its place.
@@ -89,7 +86,7 @@ impl RequestSize {
         RequestSize {
             known_len,
             arrived_len: transaction.queued_len() + reader.len(),
-            memory: REQUEST_COPIES * known_len + WORD_BYTES * words,
+            memory: REQUEST_COPIES * known_len + ARGUMENT_BYTES * words,
         }
     }
 }
@@ -259,7 +256,8 @@ impl Session {
         /// The shortest word in RESP is `$0\r\n\r\n`.
         const WORD_LEN_MIN: usize = 6;
         let unparsed_len = self.reader.len().saturating_sub(self.reader.announced_len());
-        let unparsed = REQUEST_COPIES * unparsed_len + WORD_BYTES * (unparsed_len / WORD_LEN_MIN);
+        let unparsed =
+            REQUEST_COPIES * unparsed_len + ARGUMENT_BYTES * (unparsed_len / WORD_LEN_MIN);
         let received = RequestSize::of(&self.reader, &self.transaction).memory + unparsed;
         received.max(self.long.reserved_bytes())
     }

@@ -24,7 +24,7 @@ use self::minority::{outgrow_a_transfer, return_with_limits, serve_beside_each_t
 use self::requests::{
     delegate_to_dying_leader, fill_a_process, increment_undrained_write, invent_errors,
     leave_during_pop, let_script_time_out, read_at_lagging_follower, stamp_first_part_only,
-    work_beside_a_replay,
+    swap_many_keys, work_beside_a_replay,
 };
 use self::slowness::{fail_over_slowly, lose_the_lead_repeatedly, pause_again_and_again};
 use self::storage::{
@@ -52,6 +52,7 @@ pub fn play(stage: &mut impl Stage, scenario: Scenario, options: &Options) -> Re
         Scenario::MinorityDisk => serve_beside_each_trouble(stage, &[Shortage::DiskSpace]),
         Scenario::SpaceOfTransfer => outgrow_a_transfer(stage),
         Scenario::ReturningLimits => return_with_limits(stage),
+        Scenario::LongSwap => swap_many_keys(stage),
         Scenario::MemoryQueue => run_short_of_working_memory(stage),
         Scenario::SlowIndex => outrun_an_index(stage),
         Scenario::ColdIndex => index_cold_documents(stage),

@@ -97,6 +97,20 @@ pub(super) fn fill_a_process(stage: &mut impl Stage) {
     stage.node(FOLLOWER).limit_process(usize::MAX, None);
 }
 
+pub(super) fn swap_many_keys(stage: &mut impl Stage) {
+    // The lists of 12,000 keys exceed the slack of the check of allocations.
+    for part in ["a", "b", "c"] {
+        let pairs = Vec::from_iter((0..4_000).map(|number| format!("{part}{number} 1")));
+        expect(stage, LEADER, &format!("MSET {}", pairs.join(" ")), "OK");
+    }
+    expect(stage, LEADER, "SWAPDB 0 1", "OK");
+    expect(stage, FOLLOWER, "EXISTS a1", "0");
+    expect(stage, LEADER, "SWAPDB 1 0", "OK");
+    expect(stage, FOLLOWER, "GET a1", r#""1""#);
+    // The final checks compare whole states many times.
+    expect(stage, LEADER, "FLUSHALL", "OK");
+}
+
 pub(super) fn stamp_first_part_only(stage: &mut impl Stage) {
     stage.plan_mut().limits.stamp_writes_max = 1;
     // The first value fills the backlog, which cannot drain without a majority.

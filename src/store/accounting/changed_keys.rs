@@ -2,11 +2,15 @@
 //!
 //! The accounting notes them where it updates the digest. So no write can miss this list and leave
 //! the digest right. The list holds names, because a clone of a record would end its edits in
-//! place.
+//! place. It is dropped if it grows too long, or if the process has no memory for it. The next
+//! snapshot then writes all records.
+
+use std::sync::Arc;
 
 use nodesync_base::codec::{Reader, put_bytes};
-use nodesync_base::types::{Database, Record, SnapshotMeta, Version};
+use nodesync_base::types::{Database, Record, SnapshotMeta, Version, WorkingMemory};
 
+use crate::optional_memory;
 use crate::records::slot::slot_of;
 
 /// The names may take the memory of the data divided by this, within the following bounds. As a
@@ -28,6 +32,7 @@ pub struct ChangedKeys {
     /// Each name behind its length u32. A name may be repeated.
     names: Vec<u8>,
     names_len_max: usize,
+    memory: Arc<WorkingMemory>,
 }
 
 /// A name in [`ChangedKeys`].
@@ -39,9 +44,15 @@ pub struct ChangedKey {
 }
 
 impl ChangedKeys {
-    pub(crate) fn new(since: SnapshotMeta, latest: Version, memory: u64) -> ChangedKeys {
-        let names_len_max = (memory / MEMORY_PART).clamp(NAMES_LEN_MIN, NAMES_LEN_MAX) as usize;
-        ChangedKeys { since, flushed: Vec::new(), latest, names: Vec::new(), names_len_max }
+    pub(crate) fn new(
+        since: SnapshotMeta,
+        latest: Version,
+        data_bytes: u64,
+        memory: &Arc<WorkingMemory>,
+    ) -> ChangedKeys {
+        let memory = Arc::clone(memory);
+        let names_len_max = (data_bytes / MEMORY_PART).clamp(NAMES_LEN_MIN, NAMES_LEN_MAX) as usize;
+        ChangedKeys { since, flushed: Vec::new(), latest, names: Vec::new(), names_len_max, memory }
     }
 
     /// True if the record was written after the snapshot, so that its key is listed. An older
@@ -54,14 +65,30 @@ impl ChangedKeys {
     /// Lists a key. False if the list is full.
     pub(crate) fn try_push(&mut self, key: &[u8]) -> bool {
         let len = self.names.len() + size_of::<u32>() + key.len();
-        if len > self.names.capacity() {
-            if len > self.names_len_max {
-                return false;
-            }
-            self.names.reserve_exact((2 * len).min(self.names_len_max) - self.names.len());
+        if len > self.names.capacity() && !self.try_grow(len) {
+            return false;
         }
         self.push(key);
         true
+    }
+
+    #[cold]
+    fn try_grow(&mut self, len: usize) -> bool {
+        let capacity = (2 * len).min(self.names_len_max);
+        len <= capacity && optional_memory::try_grow(&mut self.names, capacity, &self.memory)
+    }
+
+    /// Reserves the memory for this many further names with this total length, beside the `needed`
+    /// bytes of their command. False if the list cannot hold them.
+    pub(crate) fn try_reserve(&mut self, count: usize, names_len: usize, needed: usize) -> bool {
+        let added = count * size_of::<u32>() + names_len;
+        let len = self.names.len() + added;
+        let fits = len <= self.names.capacity()
+            || len <= self.names_len_max && optional_memory::try_take(&self.memory, len, needed);
+        if fits {
+            self.names.reserve_exact(added);
+        }
+        fits
     }
 
     /// Lists a key that must be written again although it has not changed.

@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 
+use nodesync_base::allocations;
 use nodesync_base::types::{Database, Key, Record, Stamp, UnixTime, Version};
 use nodesync_base::values::HUGE_LEN_MIN;
 
@@ -73,6 +74,11 @@ pub(crate) struct Accounting {
     pub changed_keys: Option<ChangedKeys>,
     /// Records in chunks, by key, that were written since a digest of the state was last complete.
     unread: BTreeMap<Key, Record>,
+}
+
+/// The memory that a record counts as, without its cold part.
+pub(crate) fn resident_bytes(record: &Record) -> u64 {
+    (record.key().len() + record.resident_weight()) as u64 + Record::OVERHEAD_BYTES
 }
 
 impl Accounting {
@@ -193,6 +199,9 @@ impl Accounting {
 
     /// Adds a record in place of the one that [`Accounting::remove`] has just removed.
     pub fn add_successor(&mut self, record: &Record) {
+        if allocations::is_checked() {
+            allocations::admit(resident_bytes(record));
+        }
         self.record_version_max = self.record_version_max.max(record.version());
         // The stage of a script needs neither digests nor the order of its tombstones.
         if self.log_time.is_some() {

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use nodesync_base::allocations;
 use nodesync_base::codec::Malformed;
 use nodesync_base::types::{
     Failure, Outcome, ReplyBudget, RequestId, RuleError, StopReason, is_user_name,
@@ -9,6 +10,7 @@ use nodesync_base::types::{
 use nodesync_commands::{ChangeUser, Command, Foreign, LoadUsers, Records, Scripted};
 
 use super::admission::{Fit, Refusal, WriteAdmission};
+use super::allocation_check::admit_command;
 use super::entry_limits::EntryLimits;
 use super::keyspace::BatchKeyspace;
 use super::purpose::{Origin, Purpose};
@@ -63,6 +65,9 @@ impl<'a> Batch<'a> {
     /// A transaction holds a command that cannot be decoded, or another transaction.
     #[inline]
     pub fn run(&mut self, command: &Command<'_>) -> Result<Option<Outcome>, Malformed> {
+        if allocations::is_checked() && self.keys.purpose.is_apply() {
+            admit_command(&self.keys, command);
+        }
         // The calls of a script are not timed one by one, and a dry run is not timed at all.
         let is_timed = self.keys.purpose.is_apply() && command.is_timed();
         if is_timed { self.run_timed(command) } else { self.run_untimed(command) }

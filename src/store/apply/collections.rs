@@ -9,6 +9,7 @@
 //! An edit that may read the disk always works on a copy. No reader waits for the disk then, and a
 //! failed read leaves the stored record intact.
 
+use nodesync_base::allocations;
 use nodesync_base::types::{Failure, Outcome, Record};
 use nodesync_base::values::{Collection, CollectionRef, Kind, Listed, Object, QueueBurst, cold};
 use nodesync_commands::{
@@ -16,8 +17,10 @@ use nodesync_commands::{
     Ran, Records, of_kind, typed,
 };
 
+use super::copy_limit::copied_bytes;
 use super::keyspace::BatchKeyspace;
 use super::page_copies::OversizedCopy;
+use crate::accounting::keyspace::resident_bytes;
 use crate::changes::hook::Modification;
 use crate::changes::subkeys;
 use crate::records::slot::slot_of;
@@ -72,6 +75,10 @@ impl BatchKeyspace<'_> {
                 && !is_sweep(edit)
             {
                 copies.admit_edit(large, edit, process)?;
+            }
+            if allocations::is_checked() {
+                let elements = found.and_then(|found| edit.scattered_elements(found));
+                allocations::admit(copied_bytes(large, elements));
             }
             let memory = self.store.memory.working();
             let mut copy = None;
@@ -150,6 +157,16 @@ impl BatchKeyspace<'_> {
         let context =
             EditContext { key, now, time_of_fields, wants_outcome, memory, moved, propagated };
         let result = edit.apply(collection, context);
+        // A pop may copy a long element on every replica. Memory stays free for one such copy
+        // (`accounting/huge_values.rs`).
+        if allocations::is_checked()
+            && let Ok(Edited {
+                outcome: popped @ (Outcome::Value(_) | Outcome::Elements(_)), ..
+            }) = &result
+        {
+            let count = if let Outcome::Elements(all) = popped { all.count.max(1) } else { 1 };
+            allocations::admit((popped.copied_bytes() / count) as u64);
+        }
         // Small collections count too: the same elements may fill one page on this replica, and
         // two on another.
         if let (Some(before), Ok(edited)) = (count_before, &result) {
@@ -210,6 +227,10 @@ impl BatchKeyspace<'_> {
         // The record is dropped before the change: the writer must be the only one to hold it.
         let exists = typed::<T>(self.find(key).as_ref())?.is_some();
         if exists {
+            if allocations::is_checked() {
+                let elements = (!is_bulk).then_some(1);
+                allocations::admit(self.find(key).map_or(0, |held| copied_bytes(&held, elements)));
+            }
             if is_bulk {
                 self.before_scattered_change(key, None);
             }
@@ -254,6 +275,7 @@ impl BatchKeyspace<'_> {
         let former = held.key_type();
         let frequency = store.policies().keeps_frequency().then(|| held.frequency(self.now()));
         self.accounting.remove(&held);
+        let former_bytes = if allocations::is_checked() { resident_bytes(&held) } else { 0 };
         let stub = held.block().map(|block| held.to_stub(block.clone()));
         held = self.resident(held);
         let rule = slot.is_some().then(cold::forbid_reads);
@@ -289,6 +311,8 @@ impl BatchKeyspace<'_> {
             replaced.overlay
         };
         self.accounting.garbage.add(freed);
+        // The changed version takes over the pages. The caller has admitted those that it copies.
+        allocations::release(former_bytes);
         self.accounting.add_successor(&changed);
         if let Some(event) = event {
             self.supersede(overlay, !changed.has_value());
@@ -315,7 +339,10 @@ impl BatchKeyspace<'_> {
         changed: CollectionRef<'_>,
     ) -> Option<Event> {
         let event = Event::Collection(changed.kind(), edited.event?);
-        if let Some(out) = self.purpose.propagated() {
+        if let Some(changes) = self.purpose.changes_mut().filter(|it| it.are_wanted)
+            && changes.may_propagate(changed.kind(), &edited.outcome)
+            && let Some(out) = changes.propagated()
+        {
             edit.propagate(changed, &edited.outcome, out);
         }
         Some(event)

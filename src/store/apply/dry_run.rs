@@ -2,11 +2,13 @@
 
 use std::collections::BTreeMap;
 
+use nodesync_base::allocations;
 use nodesync_base::types::{Failure, Outcome};
 use nodesync_commands::{
     Command, Estimate, Headroom, Move, SMALL_LEN_MAX, Scope, Scripted, Size, Sizes,
 };
 
+use super::allocation_check::admit_command;
 use super::copy_limit::{COPY_PER_EDIT, CopyAccount, CopyLimit};
 use super::entry_limits::EntryLimits;
 use super::keyspace::BatchKeyspace;
@@ -16,6 +18,14 @@ use super::work_budget::WorkBudget;
 /// Runs the writes among `commands` on a stage and an account of their own. Returns their growth,
 /// unless one has passed the hard limit, or (with `has_budget`) the budget of work.
 pub(super) fn dry_run<'c>(
+    real: &BatchKeyspace<'_>,
+    commands: impl Iterator<Item = Command<'c>>,
+    has_budget: bool,
+) -> Result<u64, Failure> {
+    allocations::temporarily(|| run_on_own_stage(real, commands, has_budget))
+}
+
+fn run_on_own_stage<'c>(
     real: &BatchKeyspace<'_>,
     commands: impl Iterator<Item = Command<'c>>,
     has_budget: bool,
@@ -35,6 +45,9 @@ pub(super) fn dry_run<'c>(
     let mut staged = Staged::default();
     let mut budget = WorkBudget::default();
     for command in commands {
+        if allocations::is_checked() {
+            admit_command(&keys, &command);
+        }
         let before = keys.used();
         // The values that a transaction replaces stay in memory until its end.
         let taken = before.max(real.used() + staged.bytes);

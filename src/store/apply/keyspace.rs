@@ -7,6 +7,7 @@
 use std::cell::Cell;
 use std::sync::Arc;
 
+use nodesync_base::allocations;
 use nodesync_base::types::groups::{Layout, SlotSet};
 use nodesync_base::types::{
     Awaited, CHUNKED_LEN_MIN, Database, Failure, Level, MemoryLimit, Outcome, Record, UnixTime,
@@ -25,12 +26,12 @@ use super::purpose::{Origin, Purpose};
 use super::replies::Replies;
 use super::throttle::{ProcessMemory, Throttle, WaitFor};
 use crate::Store;
-use crate::accounting::keyspace::Accounting;
+use crate::accounting::keyspace::{Accounting, resident_bytes};
 use crate::changes::hook::Modification;
 use crate::changes::mass_deletion::DeletionScope;
 use crate::changes::pop_attempts::PopAttempt;
 use crate::records::loaded_values::LoadedValue;
-use crate::records::slot::{Replaced, slot_of};
+use crate::records::slot::{Replaced, ReplacedAll, slot_of};
 use crate::records::stage::Stage;
 use crate::records::view::View;
 
@@ -126,15 +127,24 @@ impl Keyspace for BatchKeyspace<'_> {
     }
 
     fn put_all(&mut self, event: Event, records: Vec<Record>) -> i64 {
-        if self.stage.is_some() {
+        if let Some(stage) = &mut self.stage {
+            stage.reserve(records.len());
             return records.into_iter().map(|it| i64::from(self.put(event, it).is_some())).sum();
         }
-        let replaced = self.store.slot_writer().put_all(&records);
+        if allocations::is_checked() {
+            // All new records exist before the first old one is freed.
+            allocations::admit_briefly(records.iter().map(resident_bytes).sum());
+        }
+        let ReplacedAll { each, freed } = self.store.slot_writer().put_all(&records);
+        if !freed.is_empty() {
+            self.accounting.garbage.add(freed);
+        }
         let mut existed = 0;
         // In the order of the writes: of a key that is named twice, the first record is added
         // before the second one replaces it.
-        for (record, replaced) in records.iter().zip(replaced) {
+        for (record, [base, overlay]) in records.iter().zip(each) {
             self.store.due.note_record(record);
+            let replaced = Replaced { base, overlay, freed: Vec::new() };
             existed += i64::from(self.settle(event, record, replaced).is_some());
         }
         existed
@@ -411,6 +421,10 @@ impl<'a> BatchKeyspace<'a> {
                 self.accounting.discard(old);
             }
             self.accounting.add_successor(record);
+            // Another thread may free a large object, and later.
+            if allocations::is_checked() && !old.is_shared() && !old.is_large_object() {
+                allocations::release(resident_bytes(old));
+            }
         } else {
             self.accounting.add(record);
         }

@@ -19,10 +19,12 @@
 //! | 3 | `linked_keys`, `series_appends`, `swap` | commands that write many keys |
 //! | 3 | `merge`, `catalog`, `settings` | eventual writes; indexes; the settings of the cluster |
 //! | 3 | `copy_limit`, `page_copies`, `replies`, `throttle` | the memory of this node |
+//! | all | `allocation_check` | for tests: the real memory of an entry against the counted one |
 //!
 //! The steps of groups are in `groups/steps.rs` and `groups/transactions.rs`.
 
 pub mod admission;
+pub mod allocation_check;
 pub mod batch;
 pub mod capacity;
 mod catalog;

@@ -5,11 +5,11 @@
 //! As a rule the new records are made while readers still see the old ones. If both do not fit into
 //! the memory, readers of the two databases wait, and each value is freed as soon as it has moved.
 
-use std::collections::BTreeMap;
-
+use nodesync_base::allocations;
 use nodesync_base::types::{Database, Failure, Outcome, Record, Rejected};
 use nodesync_commands::{Event, Keyspace, SMALL_LEN_MAX};
 
+use super::capacity::COPIES_MIN;
 use super::keyspace::BatchKeyspace;
 use super::load_limit::loads_whole;
 use crate::Stats;
@@ -22,6 +22,11 @@ const BYTES_MAX: u64 = 256 << 20;
 
 /// The work for one key.
 const KEY_WORK: u64 = 16 << 10;
+
+/// The memory for one key in the lists of the swap itself. A write may take as much for all keys
+/// however full the process is.
+const LIST_BYTES_PER_KEY: u64 = 16;
+const _: () = assert!(KEYS_MAX * LIST_BYTES_PER_KEY <= COPIES_MIN / 4);
 
 impl BatchKeyspace<'_> {
     /// Exchanges the keys of two databases atomically.
@@ -36,6 +41,7 @@ impl BatchKeyspace<'_> {
             return Outcome::Failed(Failure::TooLargeToSwap);
         }
         self.store.counters.count_work(keys * KEY_WORK + bytes);
+        allocations::admit(keys * LIST_BYTES_PER_KEY);
         // A key whose deadline has passed stays behind, and the sweeper removes it.
         let live = [one, other].map(|it| self.view().live_records(it, self.accounting.time()));
         self.accounting.unnamed_bytes = live.iter().flatten().map(copied_bytes).sum();
@@ -46,18 +52,17 @@ impl BatchKeyspace<'_> {
         if loaded.sum::<usize>() as u64 > self.memory_limit.load_max() {
             return Rejected::TooMuchToLoad.into();
         }
-        // By name: the order of the changes must be the same on every replica.
-        let mut written = BTreeMap::new();
-        for (records, to) in live.into_iter().zip([other, one]) {
-            for held in records {
-                let held = self.resident(held);
-                let moved = self.moved_to(to, &held);
-                written.insert(moved.share_key(), moved);
-                let gone = Record::new(self.accounting.version, held.key(), None);
-                written.entry(gone.share_key()).or_insert(gone);
+        let pairs = pairs_by_name(live);
+        self.with_lists(Writes::of(&pairs), self.accounting.unnamed_bytes, |keys| {
+            let mut written = Vec::with_capacity(2 * pairs.len());
+            for pair in pairs {
+                let pair = keys.loaded(pair);
+                written.extend(keys.swapped([one, other], pair));
             }
-        }
-        self.put_all(Event::SwapTo, written.into_values().collect());
+            // By name: the order of the changes must be the same on every replica.
+            written.sort_unstable_by(|one, other| one.key().cmp(other.key()));
+            keys.put_all(Event::SwapTo, written);
+        });
         Outcome::Done
     }
 
@@ -68,31 +73,75 @@ impl BatchKeyspace<'_> {
         if !self.level.rules().swaps_in_place || !frees_values {
             return self.capacity().oom_outcome();
         }
-        let pairs = pairs_by_name(live);
+        let mut pairs = pairs_by_name(live);
         let has_indexes = !self.store.metadata.catalog.get().is_empty();
-        if !self.admits_copies(bytes_in_place(&pairs, has_indexes)) {
+        let bytes = bytes_in_place(&pairs, has_indexes);
+        if !self.admits_copies(bytes) {
             return self.capacity().oom_outcome();
         }
+        // Records of the same age share the allocator's pages. In this order whole pages become
+        // free, which serve the new records even if their names put them into another size class.
+        let age =
+            |pair: &Pair| pair.iter().flatten().map(Record::version).min().unwrap_or_default();
+        pairs.sort_by_cached_key(age);
         // A running snapshot would keep each old value.
         self.process().wait_for_snapshots();
         // A load may fail, and must not do so halfway.
-        let load = |pair: Pair| pair.map(|held| held.map(|held| self.resident(held)));
-        let pairs: Vec<Pair> = pairs.into_iter().map(load).collect();
-        let store = self.store;
-        let mut locked = store.slot_writer().lock_databases(databases);
-        for pair in pairs {
-            let written = [0, 1].map(|side| match (&pair[1 - side], &pair[side]) {
-                (Some(arriving), _) => self.moved_to(databases[side], arriving),
-                (None, Some(leaving)) => Record::new(self.accounting.version, leaving.key(), None),
-                (None, None) => unreachable!("one of the databases has the name"),
-            });
-            for record in written {
-                let replaced = locked.put(&record);
-                store.due.note_record(&record);
-                self.settle(Event::SwapTo, &record, replaced);
+        let pairs: Vec<Pair> = pairs.into_iter().map(|pair| self.loaded(pair)).collect();
+        self.with_lists(Writes::of(&pairs), bytes, |keys| {
+            let store = keys.store;
+            let mut locked = store.slot_writer().lock_databases(databases);
+            for pair in pairs {
+                for record in keys.swapped(databases, pair) {
+                    let replaced = locked.put(&record);
+                    store.due.note_record(&record);
+                    keys.settle(Event::SwapTo, &record, replaced);
+                }
             }
-        }
+        });
         Outcome::Done
+    }
+
+    /// Runs a swap that allocates the `needed` bytes. The lists of changed keys get only the memory
+    /// that is left beside those, and otherwise do without these writes.
+    fn with_lists(&mut self, writes: Writes, needed: u64, swap: impl FnOnce(&mut Self)) {
+        let (Writes { count, names_len }, needed) = (writes, needed as usize);
+        self.accounting.changed_keys.take_if(|it| !it.try_reserve(count, names_len, needed));
+        // The reserved list of changed keys is not resident yet.
+        let needed = needed + self.accounting.changed_keys.as_ref().map_or(0, |_| names_len);
+        let Some(changes) = self.purpose.changes_mut() else { return swap(self) };
+        if changes.is_closed || changes.try_reserve(count, names_len, needed) {
+            return swap(self);
+        }
+        // SWAPDB has no keyspace notifications, so none is lost. Later commands may have some.
+        changes.close();
+        swap(self);
+        if let Some(changes) = self.purpose.changes_mut() {
+            changes.is_closed = changes.has_lost_notifications;
+        }
+    }
+
+    /// The records of a pair with their values.
+    fn loaded(&self, pair: Pair) -> Pair {
+        pair.map(|held| {
+            let held = held?;
+            allocations::admit(if held.is_stub() { held.value_weight() as u64 } else { 0 });
+            Some(self.resident(held))
+        })
+    }
+
+    /// The new records of a name in both databases.
+    fn swapped(&mut self, databases: [Database; 2], pair: Pair) -> [Record; 2] {
+        // The old record shares all pages with the new one, so it is cheap to free. If it waited
+        // for another thread, each name would be in memory a third time.
+        for held in pair.iter().flatten().filter(|held| held.is_large_object()) {
+            self.count_built(held.value_weight() as u64);
+        }
+        [0, 1].map(|side| match (&pair[1 - side], &pair[side]) {
+            (Some(arriving), _) => self.moved_to(databases[side], arriving),
+            (None, Some(leaving)) => Record::new(self.accounting.version, leaving.key(), None),
+            (None, None) => unreachable!("one of the databases has the name"),
+        })
     }
 
     /// The record of a key in another database.
@@ -105,6 +154,23 @@ impl BatchKeyspace<'_> {
 /// The records that one name has in the two databases. At least one exists.
 type Pair = [Option<Record>; 2];
 
+/// The records that a swap writes: one in each database for each name.
+#[derive(Clone, Copy)]
+struct Writes {
+    count: usize,
+    /// At least the total length of their stored names.
+    names_len: usize,
+}
+
+impl Writes {
+    fn of(pairs: &[Pair]) -> Writes {
+        let name_len =
+            |pair: &Pair| pair.iter().flatten().next().map_or(0, |it| plain_name(it).len());
+        let names_len: usize = pairs.iter().map(|it| name_len(it) + Database::PREFIX_LEN).sum();
+        Writes { count: 2 * pairs.len(), names_len: 2 * names_len }
+    }
+}
+
 fn plain_name(record: &Record) -> &[u8] {
     Database::split(record.key()).1
 }
@@ -115,7 +181,8 @@ fn pairs_by_name(mut live: [Vec<Record>; 2]) -> Vec<Pair> {
         records.sort_unstable_by(|one, other| one.key().cmp(other.key()));
     }
     let [first, second] = live;
-    let mut pairs = Vec::with_capacity(first.len().max(second.len()));
+    let is_lone = |it: &&Record| first.binary_search_by_key(&plain_name(it), plain_name).is_err();
+    let mut pairs = Vec::with_capacity(first.len() + second.iter().filter(is_lone).count());
     let mut second = second.into_iter().peekable();
     for held in first {
         while let Some(earlier) = second.next_if(|it| plain_name(it) < plain_name(&held)) {
@@ -125,9 +192,6 @@ fn pairs_by_name(mut live: [Vec<Record>; 2]) -> Vec<Pair> {
         pairs.push([Some(held), namesake]);
     }
     pairs.extend(second.map(|held| [None, Some(held)]));
-    // Records of the same age share the allocator's pages. In this order whole pages become free,
-    // which serve the new records even if their names put them into another size class.
-    pairs.sort_by_cached_key(|pair| pair.iter().flatten().map(Record::version).min());
     pairs
 }
 

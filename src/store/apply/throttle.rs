@@ -39,6 +39,14 @@ impl<'a> ProcessMemory<'a> {
         self.memory.working().overdraft() as u64
     }
 
+    /// Waits for running snapshots, unless the process can hold copies of this size beside them.
+    pub fn wait_unless_free(self, bytes: usize) {
+        let memory = self.memory.working();
+        if bytes > memory.small_bytes() && !memory.may_overdraw(bytes) {
+            self.wait_for_snapshots();
+        }
+    }
+
     /// Waits until running snapshots have freed their old values. Call it while no slot is locked.
     pub fn wait_for_snapshots(self) {
         match self.throttle {

@@ -14,7 +14,7 @@ use super::admission::Refusal;
 use super::batch::Batch;
 use super::keyspace::BatchKeyspace;
 use super::work_budget::WorkBudget;
-use crate::records::slot::{Maps, Replaced};
+use crate::records::slot::{Maps, ReplacedAll};
 
 impl Batch<'_> {
     /// Runs the transaction of this command, unless a watched key has changed.
@@ -139,8 +139,8 @@ impl BatchKeyspace<'_> {
             self.empty_slots(&cleared, &records)
         };
         // The accounting has counted each record when it was staged.
-        for ((slot, record), replaced) in records.iter().zip(replaced) {
-            self.supersede(replaced.overlay, !record.has_value());
+        for ((slot, record), [_, overlay]) in records.iter().zip(replaced.each) {
+            self.supersede(overlay, !record.has_value());
             self.store.due.note(*slot, record.first_deadline());
         }
     }
@@ -151,7 +151,7 @@ impl BatchKeyspace<'_> {
         &mut self,
         databases: &[Database],
         records: &[Record],
-    ) -> Vec<Replaced> {
+    ) -> ReplacedAll {
         self.store.counters.count_work(CLEAR_WORK * databases.len() as u64);
         // Locked before the slots, so that no reader misses a key both there and in the history.
         let (old, replaced) = self.store.deletions.change(|deletions| {

@@ -16,10 +16,13 @@
 //! The writer notes nothing until somebody asks for it
 //! ([`Writer::want_changes`](crate::Writer::want_changes)), and then keeps the changes of one entry
 //! until the next one. A few short commands can make a long value again and again. So if the
-//! changes take too much memory, they lose their values.
+//! changes take too much memory, they lose their values. If the process has no memory for the list
+//! itself, an [`Event::Load`] stands for the missing changes. Each consumer then assumes that any
+//! key has changed, as it does after a snapshot.
 
 use std::sync::Arc;
 
+use nodesync_base::allocations;
 use nodesync_base::codec::{ByteForm, byte_form};
 use nodesync_base::types::groups::{Owner, SlotRange, SlotSet};
 use nodesync_base::types::{
@@ -33,8 +36,8 @@ use parking_lot::Mutex;
 use super::bursts::{BurstMeter, ReadAhead};
 use super::mass_deletion::{DeletionScope, MassDeletion};
 use super::subkeys::Subkeys;
-use crate::PopAttempt;
 use crate::indexes::{Feeder, LabelFeeder};
+use crate::{PopAttempt, optional_memory};
 
 const STREAM: Option<KeyType> = Some(KeyType::Object(ObjectType::Collection(Kind::Stream)));
 
@@ -167,6 +170,8 @@ impl Change {
     fn strip(&mut self) {
         self.value = None;
         self.edits = None;
+        // Its share of the record has counted for at least as much.
+        allocations::admit(self.key.len() as u64 + Record::OVERHEAD_BYTES);
         self.key = Key::from(&self.key[..]);
     }
 }
@@ -179,6 +184,12 @@ const LONG_EDITS_LEN: usize = 1 << 20;
 
 /// They go into the value, into a buffer that may double, and into their change.
 const EDIT_COPIES: usize = 4;
+
+/// The first capacity of the list of changes.
+const CAPACITY_MIN: usize = 16;
+
+/// The lists keep up to this capacity from one entry to the next.
+const KEPT_CAPACITY: usize = 4 << 10;
 
 /// Counts the listeners of a message on this node.
 pub(crate) struct ListenerCount(pub Box<dyn Fn(&Publication) -> usize + Send + Sync>);
@@ -202,6 +213,10 @@ pub(crate) struct Changes {
     /// The values are missing: they are too large, or a snapshot has brought them.
     pub are_bare: bool,
     pub list: Vec<Change>,
+    /// True while the lists take no further key, because the process has no memory for them.
+    pub is_closed: bool,
+    /// True if a change that they lack may have had a keyspace notification.
+    pub has_lost_notifications: bool,
     pub subkeys: Subkeys,
     /// The edits of the next change, see [`Change::edits`].
     edits: Vec<u8>,
@@ -296,6 +311,7 @@ impl Changes {
             // Only database 0 has indexes.
             Modification::Flush(Some(_)) => {}
         }
+        self.indexes.stay_within(&self.memory);
     }
 
     /// Notes the keys at which a blocked client may find an element now.
@@ -310,8 +326,10 @@ impl Changes {
             Modification::Flush(_) | Modification::Load => return self.has_cleared = true,
             Modification::ExpiryOfAllFields(_) | Modification::Slots { .. } => None,
         };
-        // A share of the record would keep its entries.
-        self.filled.extend(changed.map(|record| Key::from(record.key())));
+        if let Some(record) = changed.filter(|_| !self.is_closed) {
+            // A share of the record would keep its entries.
+            self.filled.push(Key::from(record.key()));
+        }
     }
 
     fn note(&mut self, modification: Modification<'_>) {
@@ -387,14 +405,50 @@ impl Changes {
     /// Call it before commands whose edits may have this length.
     #[inline]
     pub fn expect_edits(&mut self, len: usize) {
-        if len >= LONG_EDITS_LEN && self.are_wanted {
-            self.lacks_memory |= !self.memory.may_overdraw(EDIT_COPIES * len);
+        if self.are_wanted {
+            self.lacks_memory |=
+                len >= LONG_EDITS_LEN && !self.memory.may_overdraw(EDIT_COPIES * len);
+            allocations::admit(if self.lacks_memory { 0 } else { (EDIT_COPIES * len) as u64 });
         }
+    }
+
+    /// False if an edit with this outcome has popped more members than the process can name in its
+    /// edits. Without edits the change is the whole new value, which is shared and not copied.
+    pub fn may_propagate(&self, kind: Kind, outcome: &Outcome) -> bool {
+        let (Kind::Set | Kind::SortedSet, Outcome::Elements(popped)) = (kind, outcome) else {
+            return true;
+        };
+        let len = outcome.copied_bytes() + popped.count * size_of::<&[u8]>();
+        optional_memory::try_take(&self.memory, EDIT_COPIES * len, 0)
+    }
+
+    /// Reserves the lists for a command that writes this many keys, whose names have this total
+    /// length, beside the `needed` bytes of that command. False if the process lacks the memory.
+    pub fn try_reserve(&mut self, keys: usize, names_len: usize, needed: usize) -> bool {
+        // Each list may copy the names.
+        let names_bytes = names_len + keys * Record::OVERHEAD_BYTES as usize;
+        let changes_bytes = (self.list.len() + keys) * size_of::<Change>() + names_bytes;
+        let bytes = usize::from(self.are_wanted) * changes_bytes
+            + usize::from(self.want_filled) * names_bytes;
+        let fits = optional_memory::try_take(&self.memory, bytes, needed);
+        if fits && self.are_wanted && !self.is_closed {
+            self.list.reserve(keys);
+        }
+        fits
+    }
+
+    /// Notes that any key may have changed, and lists no further key while it stays closed.
+    pub fn close(&mut self) {
+        if self.are_wanted {
+            self.note(Modification::Load);
+        }
+        (self.are_bare, self.has_cleared, self.is_closed) = (true, true, true);
     }
 
     fn make_bare(&mut self) {
         if !std::mem::replace(&mut self.are_bare, true) {
             self.list.iter_mut().for_each(Change::strip);
+            self.bytes = self.list.iter().map(Change::bytes).sum();
         }
     }
 
@@ -427,6 +481,7 @@ impl Changes {
         };
         let fits = !self.are_bare && record.value_weight() <= self.bytes_max.max(LONG_EDITS_LEN);
         if fits && let Ok(copy) = cold::catch(load) {
+            allocations::admit(copy.value_weight() as u64);
             return copy;
         }
         self.make_bare();
@@ -454,26 +509,45 @@ impl Changes {
 
     /// Says which slots the latest change concerns: see [`Change::edits`].
     pub fn annotate(&mut self, slots: &impl ByteForm) {
-        if let Some(change) = self.list.last_mut().filter(|_| self.are_wanted) {
+        let is_listed = self.are_wanted && !self.is_closed;
+        if let Some(change) = self.list.last_mut().filter(|_| is_listed) {
             change.edits = Some(slots.to_bytes()[..].into());
         }
     }
 
     /// Forgets the changes of the former entry.
     pub fn begin(&mut self, index: Index) {
-        self.list.clear();
+        // Most entries leave all lists empty.
+        let has_lists = !(self.list.is_empty()
+            & self.hidden.is_empty()
+            & self.filled.is_empty()
+            & self.published.is_empty());
+        if has_lists {
+            self.clear_lists();
+        }
         self.subkeys.clear();
-        self.hidden.clear();
         self.mass_deletions.clear();
-        self.filled.clear();
         self.pop_attempts.clear();
-        self.published.clear();
-        self.published_after.clear();
         self.lacks_memory = false;
         self.index = index;
         self.bytes = 0;
         self.are_bare = false;
+        self.is_closed = false;
+        self.has_lost_notifications = false;
         self.has_cleared = false;
+    }
+
+    /// Empties the lists, and gives the memory of long ones back.
+    fn clear_lists(&mut self) {
+        fn clear<T>(list: &mut Vec<T>) {
+            list.clear();
+            list.shrink_to(KEPT_CAPACITY);
+        }
+        clear(&mut self.list);
+        clear(&mut self.hidden);
+        clear(&mut self.filled);
+        clear(&mut self.published);
+        clear(&mut self.published_after);
     }
 
     /// Notes that a key, or all of them, are gone.
@@ -481,19 +555,53 @@ impl Changes {
         self.add(Change::new(self.index, event, key));
     }
 
-    fn add(&mut self, mut change: Change) {
+    fn add(&mut self, change: Change) {
+        if self.are_bare || self.list.len() == self.list.capacity() {
+            return self.add_if_it_fits(change);
+        }
         let before = self.bytes;
         let added = change.bytes();
         self.bytes += added;
-        if self.are_bare {
-            change.strip();
-        }
         self.list.push(change);
-        if !self.are_bare
-            && self.bytes > self.bytes_max
+        if self.bytes > self.bytes_max
             && (self.bytes > BYTES_MIN || self.memory.is_short_after(before, added))
         {
             self.make_bare();
         }
+    }
+
+    /// Adds a change that needs a longer list, or a copy of its name.
+    #[cold]
+    fn add_if_it_fits(&mut self, mut change: Change) {
+        if self.is_closed {
+            return;
+        }
+        let capacity = (2 * self.list.len()).max(CAPACITY_MIN);
+        if self.list.len() == self.list.capacity()
+            && !optional_memory::try_grow(&mut self.list, capacity, &self.memory)
+        {
+            return self.overflow();
+        }
+        if !self.are_bare {
+            return self.add(change);
+        }
+        change.strip();
+        let before = self.bytes;
+        self.bytes += change.bytes();
+        self.list.push(change);
+        // At each doubling, ask for the names until the next one.
+        if self.bytes.checked_ilog2() > before.checked_ilog2()
+            && !optional_memory::try_take(&self.memory, self.bytes, 0)
+        {
+            self.overflow();
+        }
+    }
+
+    /// Closes a full list. Its earlier changes keep their positions, which messages refer to.
+    fn overflow(&mut self) {
+        self.list.pop();
+        self.list.push(Change::new(self.index, Event::Load, Key::from([])));
+        (self.are_bare, self.has_cleared, self.is_closed) = (true, true, true);
+        self.has_lost_notifications = true;
     }
 }

@@ -9,17 +9,23 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use nodesync_base::types::groups::{SlotRange, SlotSet};
-use nodesync_base::types::{Database, Index, KeyType, Record};
+use nodesync_base::types::{Database, Index, KeyType, Record, WorkingMemory};
 use nodesync_base::values::{Kind, ObjectType};
 use nodesync_search::{Catalog, Definition};
 
 use super::backlog::{Backlog, LogPosition, Reload};
 use super::build_limit::FitHistory;
 use super::shared::{Backlogs, DerivedIndex, is_same};
-use crate::Store;
 use crate::accounting::keyspace::Accounting;
-use crate::records::map::Map;
+use crate::records::map::{Map, TABLE_BYTES_PER_RECORD};
 use crate::records::slot::slot_number;
+use crate::{Store, optional_memory};
+
+/// The memory to note a record for one index: in the entry's table, and in the backlog's.
+const NOTE_BYTES: usize = 2 * TABLE_BYTES_PER_RECORD;
+
+/// An entry may note this many records without a look at the memory.
+const NOTES_MIN: usize = 1 << 10;
 
 /// The changes of the current entry that concern indexes.
 #[derive(Debug, Default)]
@@ -32,6 +38,10 @@ pub(crate) struct Feeder {
     /// By the name of the index. Only the latest record of a key: a long transaction may write one
     /// document again and again.
     changed: BTreeMap<Bytes, Changed>,
+    /// The number of those records, …
+    count: usize,
+    /// … and the number for which the process has memory.
+    count_max: usize,
     reloaded: Option<SlotSet>,
     /// True while it takes the catalog of a snapshot, whose indexes have an unknown past.
     is_inheriting: bool,
@@ -78,18 +88,35 @@ impl Feeder {
     /// Notes that the key of `record` has lost a value of this type.
     pub fn note_removal(&mut self, record: &Record, former: Option<KeyType>) {
         if is_document(former) {
-            self.note(record.key(), || Record::new(record.version(), record.key(), None));
+            // A tombstone serves as it is, so that its name is not copied.
+            let copy = || Record::new(record.version(), record.key(), None);
+            self.note(record.key(), || if record.has_value() { copy() } else { record.clone() });
         }
     }
 
     fn note(&mut self, key: &[u8], record: impl FnOnce() -> Record) {
-        if Database::of(key) == Database::ZERO {
+        let is_reloaded = self.reloaded.as_ref().is_some_and(|it| it.get(slot_number(key)));
+        if Database::of(key) == Database::ZERO && !is_reloaded {
             let record = LazyCell::new(record);
             for definition in self.catalog.definitions().filter(|it| it.covers(key)) {
                 let changed = self.changed.entry(definition.name.clone()).or_default();
-                changed.records.put(Record::clone(&record));
+                self.count += usize::from(changed.records.put(Record::clone(&record)).is_none());
                 changed.has_crossing |= self.is_crossing;
             }
+        }
+    }
+
+    /// Call it after each note. If the process has no memory for as many notes again, the indexes
+    /// read all slots anew, as after a snapshot.
+    #[inline]
+    pub fn stay_within(&mut self, memory: &WorkingMemory) {
+        if self.count <= self.count_max {
+            return;
+        }
+        self.count_max = (2 * self.count).max(NOTES_MIN);
+        if !optional_memory::try_take(memory, self.count * NOTE_BYTES, 0) {
+            self.changed.clear();
+            self.note_reload(SlotRange::ALL);
         }
     }
 
@@ -121,6 +148,7 @@ impl Feeder {
         let reload = reload.map(|slots| share_slots(store, slots));
         let for_created = (!created.is_empty()).then(|| share_slots(store, SlotSet::new(true)));
         let changed = mem::take(&mut self.changed);
+        (self.count, self.count_max) = (0, NOTES_MIN);
         if reload.is_some() || !changed.is_empty() || !dropped.is_empty() || !created.is_empty() {
             store.indexes.has_news.store(true, Ordering::Relaxed);
         }

@@ -14,7 +14,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use nodesync_base::types::{Database, Index, KeyType, Record};
+use nodesync_base::types::{Database, Index, Key, KeyType, Record};
 use nodesync_base::values::{CollectionRef, Kind, ObjectType};
 use nodesync_commands::Event;
 use nodesync_search::IndexFailure;
@@ -74,7 +74,7 @@ pub(crate) struct LabelFeeder {
     /// The databases that were cleared. `None` stands for all.
     cleared: Vec<Option<Database>>,
     /// The keys whose labels may have changed, …
-    written: BTreeSet<CompactBytes>,
+    written: BTreeSet<Key>,
     /// … and those that have come in bulk.
     reloaded: BTreeSet<CompactBytes>,
 }
@@ -218,7 +218,10 @@ impl LabelFeeder {
             _ => matches!(event, Event::Expire | Event::Persist),
         };
         if !(keeps_labels && existed && record.has_value()) && self.takes_series() {
-            self.written.insert(record.key().into());
+            // SWAPDB has no memory for a copy of all names. Other writes copy theirs, because a
+            // share would keep the record after its next edit.
+            let key = if event == Event::SwapTo { record.share_key() } else { record.key().into() };
+            self.written.insert(key);
         }
     }
 
@@ -282,9 +285,14 @@ impl LabelFeeder {
         for key in mem::take(&mut self.reloaded) {
             state.of_key(&key).unread.insert(key);
         }
-        for key in mem::take(&mut self.written) {
-            let record = store.stored(&key);
-            state.refresh(store, key, record.as_ref());
+        // Removals come first: their memory serves the series that have got another name.
+        let mut written = mem::take(&mut self.written);
+        let is_gone = |key: &Key| store.stored(key).is_none_or(|it| it.key_type() != SERIES);
+        for key in written.extract_if(.., is_gone) {
+            state.refresh(store, key[..].into(), None);
+        }
+        for key in written {
+            state.refresh(store, key[..].into(), store.stored(&key).as_ref());
         }
         if store.indexes.labels.publish(state) {
             store.indexes.has_news.store(true, Ordering::Relaxed);

@@ -277,7 +277,10 @@ impl View<'_> {
 
     /// The records of all keys of a database, in no certain order.
     pub(crate) fn live_records(self, database: Database, time: UnixTime) -> Vec<Record> {
-        let mut records = Vec::new();
+        // Exact but for a stage. A list that doubles would take up to three times the memory.
+        let slots = &self.store.slots;
+        let keys: u64 = slots.occupied_in(database).map(|it| slots[it].read().base.keys()).sum();
+        let mut records = Vec::with_capacity(keys as usize);
         for slot in slots_of(database) {
             let (base, over) = self.slot_maps(slot);
             let all = base.iter().filter(|record| !over.contains(record.key())).chain(over.iter());

@@ -10,9 +10,13 @@
 //! Left out: removals in the delta. Only tombstones are ever removed, when a checkpoint makes them
 //! superfluous, and for that a shared map is copied.
 
+use nodesync_base::allocations;
 use nodesync_base::types::{Record, Version};
 
-use super::map::Map;
+use super::map::{Map, TABLE_BYTES_PER_RECORD};
+
+/// The memory of a slot's first table, or of its delta's. The number of slots bounds their sum.
+const LEAST_TABLE_BYTES: u64 = 128;
 
 /// The records of one slot that the log has applied, copied on write. A clone shares them.
 #[derive(Clone, Debug, Default)]
@@ -104,6 +108,9 @@ impl Base {
     /// replaced now go to `freed`.
     #[inline]
     pub fn put(&mut self, record: Record, freed: &mut Vec<Record>) -> Option<Record> {
+        if allocations::is_checked() && self.map.is_full() {
+            self.admit_table();
+        }
         self.keys += key_count(Some(&record));
         self.version_max = self.version_max.max(record.version());
         let put = if self.delta.is_none() { self.map.put_in_place(record) } else { Err(record) };
@@ -115,6 +122,9 @@ impl Base {
     /// Puts a record into a base that is shared, still has a delta, or has no table yet.
     #[inline(never)]
     fn put_beside_snapshot(&mut self, record: Record, freed: &mut Vec<Record>) -> Option<Record> {
+        if allocations::is_checked() && self.delta.is_none() {
+            allocations::admit(LEAST_TABLE_BYTES);
+        }
         // Not shared, or no longer: a snapshot that held the map has been written. The slot's write
         // lock keeps new shares away, so the count cannot rise under us.
         if !self.is_shared() {
@@ -144,6 +154,9 @@ impl Base {
 
     /// Removes the record of a key. A shared map is copied for it.
     pub fn remove(&mut self, key: &[u8], freed: &mut Vec<Record>) -> Option<Record> {
+        if allocations::is_checked() && (self.is_shared() || self.delta.is_some()) {
+            self.admit_table();
+        }
         self.fold(freed);
         let removed = self.map.remove(key);
         self.keys -= key_count(removed.as_ref());
@@ -156,6 +169,11 @@ impl Base {
             delta.prefetch();
             freed.extend(delta.into_records().filter_map(|record| self.map.put(record)));
         }
+    }
+
+    /// Admits a new table for the map. The size of each record includes its share of the table.
+    fn admit_table(&self) {
+        allocations::admit((self.map.len() * TABLE_BYTES_PER_RECORD) as u64);
     }
 
     pub fn is_empty(&self) -> bool {

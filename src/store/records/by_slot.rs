@@ -6,6 +6,7 @@
 use std::ops::Index;
 use std::sync::OnceLock;
 
+use nodesync_base::allocations;
 use nodesync_base::types::Database;
 
 use super::slot::SLOTS;
@@ -40,7 +41,12 @@ impl<T> BySlot<T> {
 
     #[inline(never)]
     fn of_other(&self, slot: usize) -> &T {
-        &self.others[slot / SLOTS - 1].get_or_init(self.make)[slot % SLOTS]
+        let make = || {
+            // Like the program's own memory, these bytes have a fixed bound: `--databases`.
+            allocations::admit((SLOTS * size_of::<T>()) as u64);
+            (self.make)()
+        };
+        &self.others[slot / SLOTS - 1].get_or_init(make)[slot % SLOTS]
     }
 }
 

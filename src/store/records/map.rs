@@ -16,6 +16,9 @@ use super::entropy::RandomHash;
 /// A table with a capacity of fewer keys than this is not worth shrinking.
 const SHRINK_CAPACITY_MIN: usize = 64;
 
+/// The most memory of a table for each of its records, right after it has grown.
+pub(crate) const TABLE_BYTES_PER_RECORD: usize = 21;
+
 /// Records by their keys. A clone shares the table, and the first change copies it.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Map(Option<Arc<Table>>);
@@ -117,6 +120,11 @@ impl Map {
     /// True if a clone has the same table, so that a change would copy it.
     pub fn is_shared(&self) -> bool {
         self.0.as_ref().is_some_and(|table| !table.is_unique())
+    }
+
+    /// True if a further key makes its table grow.
+    pub fn is_full(&self) -> bool {
+        self.0.as_ref().is_some_and(|table| table.records.len() == table.records.capacity())
     }
 
     /// The number of places in its table.

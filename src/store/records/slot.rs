@@ -61,6 +61,30 @@ pub(crate) struct Replaced {
     pub freed: Vec<Record>,
 }
 
+/// The records that several writes have replaced. One command may have a million writes, so each
+/// takes less memory than a [`Replaced`].
+#[derive(Debug, Default)]
+pub(crate) struct ReplacedAll {
+    /// For each write, its [`Replaced::base`] and its [`Replaced::overlay`].
+    pub each: Vec<[Option<Record>; 2]>,
+    /// The [`Replaced::freed`] of all writes.
+    pub freed: Vec<Record>,
+}
+
+impl ReplacedAll {
+    pub fn with_capacity(writes: usize) -> ReplacedAll {
+        ReplacedAll { each: Vec::with_capacity(writes), freed: Vec::new() }
+    }
+
+    #[inline]
+    pub fn push(&mut self, Replaced { base, overlay, freed }: Replaced) {
+        self.each.push([base, overlay]);
+        if !freed.is_empty() {
+            self.freed.extend(freed);
+        }
+    }
+}
+
 impl Slot {
     /// The overlay's record of a key, if it counts: if it is newer than the base's record, or than
     /// the floor if there is none.
@@ -113,12 +137,13 @@ pub(crate) struct LockOrder {
 
 impl LockOrder {
     pub fn of<'k>(keys: impl Iterator<Item = &'k [u8]>) -> LockOrder {
-        let slots_of_keys: Vec<usize> = keys.map(slot_of).collect();
-        let mut slots = slots_of_keys.clone();
+        let mut places: Vec<usize> = keys.map(slot_of).collect();
+        let mut slots = places.clone();
         slots.sort_unstable();
         slots.dedup();
-        let place = |slot| slots.binary_search(slot).expect("every key's slot was put in above");
-        let places = slots_of_keys.iter().map(place).collect();
+        for place in &mut places {
+            *place = slots.binary_search(place).expect("every key's slot was put in above");
+        }
         LockOrder { slots, places }
     }
 }

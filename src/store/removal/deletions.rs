@@ -18,6 +18,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::BufMut;
+use nodesync_base::allocations;
 use nodesync_base::codec::{Malformed, Reader};
 use nodesync_base::types::{Database, KeyState, Record, Version};
 use parking_lot::RwLock;
@@ -30,6 +31,10 @@ const BUCKETS: u16 = 4 << 10;
 
 /// The most deletions in a bucket.
 const WAYS: usize = 16;
+
+/// The fixed bound on the memory of a history, and so on that of a copy.
+const BYTES_MAX: usize =
+    BUCKETS as usize * (size_of::<(u16, Vec<Deletion>)>() + WAYS * size_of::<Deletion>());
 
 /// A flush of more records than this is noted as a whole, because it must not visit them all.
 const FLUSHED_MAX: usize = 16 << 10;
@@ -148,7 +153,11 @@ impl Deletions {
         if self.is_empty() {
             return 0;
         }
-        let mut bytes = Vec::new();
+        // The bytes before the buckets: a version, a count, and each flush.
+        let head_len = 8 + 2 + self.flushes.len() * (1 + 8);
+        let mut bytes = Vec::with_capacity(head_len + self.encoded_len_max() as usize);
+        // They are fewer than `BYTES_MAX`.
+        allocations::admit(bytes.capacity() as u64);
         self.encode(&mut bytes);
         xxh3_64(&bytes)
     }
@@ -232,6 +241,7 @@ impl DeletionHistory {
 
     /// Changes or replaces the history. Its readers wait until `change` returns.
     pub(crate) fn change<T>(&self, change: impl FnOnce(&mut Arc<Deletions>) -> T) -> T {
+        allocations::admit(BYTES_MAX as u64);
         let mut deletions = self.deletions.write();
         let result = change(&mut deletions);
         self.encoded_len_max.store(deletions.encoded_len_max(), Ordering::Relaxed);

@@ -3,7 +3,8 @@
 
 use std::collections::BTreeSet;
 
-use nodesync_base::types::{Database, Purge, Record, Version};
+use nodesync_base::allocations;
+use nodesync_base::types::{Database, Key, Purge, Record, Version};
 
 use super::deletions::{DeletionHistory, last_change};
 use crate::accounting::keyspace::Accounting;
@@ -88,17 +89,23 @@ impl<'a> Purger<'a> {
     ) -> usize {
         debug_assert!(floor <= self.published.floor_of(database), "the floor is published");
         let shielded = if keeps_history { self.locks.deferred_keys() } else { BTreeSet::new() };
-        let superfluous =
-            accounting.tombstones.up_to(database, floor).filter(|(_, key)| !shielded.contains(key));
-        let superfluous: Vec<_> = superfluous.take(count_max).cloned().collect();
+        let oldest = || {
+            let keys = accounting.tombstones.up_to(database, floor).map(|(_, key)| key);
+            keys.filter(|key| !shielded.contains(*key)).take(count_max)
+        };
+        // Exact, because a list that doubles takes up to three times the memory. The size of a
+        // tombstone covers its place here.
+        let mut superfluous: Vec<Key> = Vec::with_capacity(oldest().count());
+        allocations::admit((superfluous.capacity() * size_of::<Key>()) as u64);
+        superfluous.extend(oldest().cloned());
         // The history comes first, so that a reader finds a deletion in one place or the other.
         if keeps_history && !superfluous.is_empty() {
-            let tombstones = superfluous.iter().map(|(_, key)| key.record());
+            let tombstones = superfluous.iter().map(|key| key.record());
             self.deletions.extend(tombstones.filter_map(last_change));
         }
         let count = superfluous.len();
         let mut freed = Vec::new();
-        for (_, key) in superfluous {
+        for key in superfluous {
             let removed = self.slots[slot_of(&key)].write().base.remove(&key, &mut freed);
             accounting.remove(&removed.expect("every tombstone of the accounting is in its slot"));
         }

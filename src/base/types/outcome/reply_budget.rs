@@ -12,6 +12,7 @@
 use std::sync::Arc;
 
 use super::{Failure, Outcome};
+use crate::allocations;
 use crate::types::{Consumer, Reserved, Unknown, Unserved, WorkingMemory};
 
 /// An outcome of up to this size always stays. Other clients may have commands in the same batch.
@@ -76,6 +77,8 @@ impl ReplyBudget {
     #[inline]
     pub fn take(&mut self, outcome: Outcome, memory: &Arc<WorkingMemory>) -> Outcome {
         let bytes = outcome.own_bytes();
+        // The outcome exists already. One that is dropped has been the only one beyond the budget.
+        allocations::admit(bytes as u64);
         if bytes <= SMALL_BYTES || self.reserve(bytes, memory) {
             outcome
         } else {
@@ -93,6 +96,8 @@ impl ReplyBudget {
             if memory.is_short_after(reserved.bytes(), bytes) {
                 (self.left, self.share) = (0, Some(0));
             }
+            // The reservation admits these bytes again.
+            allocations::release(bytes as u64);
             reserved.force(bytes);
         }
         fits

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 
 use regex_lite::{Regex, RegexBuilder};
 
+use crate::allocations;
 use super::{Child, Filter, Operator, Path, Segment, Selector, Term, from_start};
 use crate::values::Content;
 use crate::values::json::flat::{Flat, JsonType, Scalar};
@@ -66,6 +67,7 @@ impl<'d> Search<'d> {
     /// Takes working memory, before it is allocated.
     pub fn reserve(&mut self, bytes: usize) -> Result<(), Limit> {
         self.bytes_left = self.bytes_left.checked_sub(bytes as u64).ok_or(Limit::Memory)?;
+        allocations::admit(bytes as u64);
         Ok(())
     }
 
@@ -271,6 +273,7 @@ impl<'d> Search<'d> {
         let (link_count, bytes_left) = (self.links.len(), self.bytes_left);
         let matches = self.follow(value, segments)?;
         self.links.truncate(link_count);
+        allocations::release(bytes_left - self.bytes_left);
         self.bytes_left = bytes_left;
         Ok(if let [only] = matches[..] { Some(only.value) } else { None })
     }
