@@ -143,6 +143,8 @@ pub enum Scenario {
     MinorityDisk,
     /// A leader ends the transfer to a slow member before the replaced snapshot fills its disk.
     SpaceOfTransfer,
+    /// A leader whose store stands still fills its memory with entries, and hands over.
+    LeaderWithBacklog,
     /// A member that returns bounds the group by its settings, and later by its process.
     ReturningLimits,
     /// SWAPDB lists many keys, and all members note the same changes within their counted memory.

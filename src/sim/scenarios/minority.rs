@@ -53,6 +53,19 @@ pub(super) fn outgrow_a_transfer(stage: &mut impl Stage) {
     stage.pass(RECOVERY_MAX);
 }
 
+/// A follower's client writes several times as much log as the memory holds.
+pub(super) fn lead_with_a_backlog(stage: &mut impl Stage) {
+    bound_memory(stage, 100_000);
+    stage.threads(LEADER).stall_apply(true);
+    let client = stage.new_client(FOLLOWER);
+    for number in 0..100 {
+        expect_of(stage, client, &format!("SET key {}", noise(number, 2_000)), "OK");
+        stage.pass(MOMENT / 2);
+    }
+    stage.threads(LEADER).stall_apply(false);
+    bound_memory(stage, 0);
+}
+
 /// The limits of a member that returns: the configured one at once, the measured one later.
 pub(super) fn return_with_limits(stage: &mut impl Stage) {
     bound_memory(stage, 0);

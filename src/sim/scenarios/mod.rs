@@ -20,7 +20,9 @@ use self::members::{
     add_two_members_at_once, demote_with_undrained_write, fence_with_undrained_write,
     remove_and_add_at_once, upgrade_one_node_late,
 };
-use self::minority::{outgrow_a_transfer, return_with_limits, serve_beside_each_trouble};
+use self::minority::{
+    lead_with_a_backlog, outgrow_a_transfer, return_with_limits, serve_beside_each_trouble,
+};
 use self::requests::{
     delegate_to_dying_leader, fill_a_process, increment_undrained_write, invent_errors,
     leave_during_pop, let_script_time_out, read_at_lagging_follower, stamp_first_part_only,
@@ -51,6 +53,7 @@ pub fn play(stage: &mut impl Stage, scenario: Scenario, options: &Options) -> Re
         }
         Scenario::MinorityDisk => serve_beside_each_trouble(stage, &[Shortage::DiskSpace]),
         Scenario::SpaceOfTransfer => outgrow_a_transfer(stage),
+        Scenario::LeaderWithBacklog => lead_with_a_backlog(stage),
         Scenario::ReturningLimits => return_with_limits(stage),
         Scenario::LongSwap => swap_many_keys(stage),
         Scenario::MemoryQueue => run_short_of_working_memory(stage),

@@ -61,6 +61,12 @@ impl EvictionQueue {
         self.waiting.front().map(|(proposal, _)| proposal.commands.len())
     }
 
+    /// The length of the first proposal, if half of its time is over.
+    pub fn overdue_len(&self, now: Now) -> Option<usize> {
+        let first = self.waiting.front().filter(|(_, until)| now + WAIT_MAX / 2 >= *until);
+        first.map(|(proposal, _)| proposal.commands.len())
+    }
+
     /// Takes the first proposal, unless it `must_wait` and still has time for that.
     pub fn pop(&mut self, now: Now, must_wait: bool) -> Option<Proposal> {
         let (proposal, _) = self.waiting.pop_front_if(|(_, until)| !must_wait || now >= *until)?;

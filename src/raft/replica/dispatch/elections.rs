@@ -213,8 +213,11 @@ impl Replica {
             || self.disk_watch.is_bypassed()
             || self.state_fetch.needs_state();
         let clock_is_doubted = self.eventual.doubts_clock();
-        if clock_is_doubted {
-            // A clock at the edge of the tolerance must not make the leadership flap.
+        // Writes that wait for this node's own backlog would soon fail, but not at another leader.
+        let is_too_slow =
+            self.eviction.overdue_len(now).is_some_and(|len| self.budget().awaits_backlog(len));
+        if clock_is_doubted || is_too_slow {
+            // A clock or a backlog at the edge of the tolerance must not make the leadership flap.
             self.succession.decline(now);
         }
         match self.raft.transfer() {
@@ -231,7 +234,9 @@ impl Replica {
             // A stopping node has no time to wait between attempts.
             None if self.stopping => self.start_transfer_to_best(now, effects),
             None if self.succession.is_backing_off(now) => {}
-            None if has_bad_disk || clock_is_doubted => self.start_transfer_to_best(now, effects),
+            None if has_bad_disk || clock_is_doubted || is_too_slow => {
+                self.start_transfer_to_best(now, effects)
+            }
             None => {
                 if let Some(to) = self.succession.ready_successor(now, &self.raft) {
                     self.start_transfer(now, to, effects);

@@ -5,7 +5,7 @@
 //! limits leave them out, and flow control bounds them instead:
 //!
 //! - A slow follower acknowledges only what it has applied, or takes no entries (`admission`).
-//! - A slow leader holds writes back (`eviction.rs`).
+//! - A slow leader holds writes back (`eviction.rs`), and hands over before they fail.
 //! - A leader keeps only a few entries for a slow follower, which gets the others from the disk.
 
 use nodesync_base::types::Index;
