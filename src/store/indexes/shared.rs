@@ -343,9 +343,13 @@ impl DerivedIndex {
     }
 
     fn history(&self, store: &Store) -> FitHistory {
+        // Releases before 0.5.0 keep no record, but give only a complete index a file.
+        let has_file =
+            || store.indexes.cache.get().is_some_and(|it| it.file_len(self.file_id).is_some());
         match store.catalog().has_fitted(&self.definition.name, store.own_group()) {
             _ if self.has_completed() => FitHistory::Fitted,
             Some(true) => FitHistory::Fitted,
+            None if self.history == FitHistory::Unknown && has_file() => FitHistory::Fitted,
             Some(false) if self.history == FitHistory::Unknown => FitHistory::NeverFitted,
             Some(false) | None => self.history,
         }
