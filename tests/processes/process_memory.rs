@@ -147,6 +147,28 @@ fn a_full_process_refuses_many_matches_of_a_json_path_in_a_script_and_a_transact
 }
 
 #[test]
+fn a_full_process_refuses_a_list_of_all_keys_in_a_script_and_a_transaction() {
+    if is_forced_cold() {
+        return;
+    }
+    let cluster = single_node(&["--maxmemory=1gb", "--script-time-limit=60000"]);
+    let (node, client) = (&cluster.nodes[0], &mut patient_client(&cluster.nodes[0]));
+    let mut fill = |first: usize| {
+        let pairs = (first..first + 1_000).flat_map(|key| [key.to_string(), "1".into()]);
+        client.call(&Vec::from_iter(["MSET".to_owned()].into_iter().chain(pairs))).unwrap()
+    };
+    let refusal = (0..).step_by(1_000).map(&mut fill).find(|reply| !reply.is_ok()).unwrap();
+    assert!(is_oom(&refusal), "{refusal:?}");
+    for read in ["'KEYS', '*'", "'SCAN', 0, 'COUNT', 10000000"] {
+        let reply = client.call(&["EVAL", &format!("return #redis.call({read})"), "0"]).unwrap();
+        assert!(is_oom(&reply), "{read}: {reply:?}");
+    }
+    let replies = ["MULTI", "DEL 0", "KEYS *", "EXEC"].map(|line| ask(client, line));
+    assert!(replies[3].items().iter().any(is_oom));
+    assert!(node.peak_resident_bytes() <= LIMIT_MB << 20, "{}", node.peak_resident_bytes());
+}
+
+#[test]
 fn a_sorted_set_of_long_members_fills_maxmemory_and_stays_within_the_process() {
     // With tiering the members would leave the memory.
     if is_forced_cold() {

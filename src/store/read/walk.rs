@@ -6,6 +6,7 @@ use std::mem;
 use std::sync::Arc;
 use std::time::Duration;
 
+use nodesync_base::allocations;
 use nodesync_base::types::glob::{Glob, Place};
 use nodesync_base::types::groups::SlotSet;
 use nodesync_base::types::{
@@ -29,6 +30,9 @@ const NAME_STEPS: u64 = 200;
 
 /// The highest COUNT of SCAN in a cluster with several groups, whose pages are not packed.
 const SHARED_PAGE_RECORDS_MAX: u64 = 100_000;
+
+/// The margin of a process holds a list of names of this size, so it costs no measurement.
+const UNMEASURED_BYTES: usize = 256 << 10;
 
 /// A walk under way.
 #[derive(Debug)]
@@ -199,27 +203,50 @@ impl Walk {
     }
 }
 
+/// The point at which the walk through one slot has stopped.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum SlotProgress {
+    Done,
+    OutOfSteps,
+    /// The list of names is full, and long enough to need a measurement before it grows.
+    ListIsFull,
+}
+
+/// Doubles a full list of names. False if the process lacks the memory.
+fn try_double(names: &mut Vec<Value>, memory: &WorkingMemory) -> bool {
+    let bytes = 2 * size_of_val(&names[..]);
+    let fits = memory.may_overdraw(bytes);
+    if fits {
+        allocations::admit(bytes as u64);
+        names.reserve_exact(names.len());
+    }
+    fits
+}
+
 impl SlotWalk {
-    /// Appends the names that match, in ascending order. False if `steps` did not suffice.
+    /// Appends the names that match, in ascending order.
     fn advance(
         &mut self,
         view: View<'_>,
         (pattern, only): (Option<&Glob>, Option<KeyType>),
         names: &mut Vec<Value>,
         steps: &mut u64,
-    ) -> bool {
+    ) -> SlotProgress {
         let base = self.base.iter().filter(|record| !self.over.contains(record.key()));
         // Count expired records in `done` too. Deadlines may pass between two parts: if expired
         // records were left out before `skip`, the walk would skip other names.
         let records = base.chain(self.over.iter());
         for record in records.skip(self.done) {
+            if names.len() == names.capacity() && size_of_val(&names[..]) >= UNMEASURED_BYTES {
+                return SlotProgress::ListIsFull;
+            }
             let (_, key) = Database::split(record.key());
             let matches = match pattern {
                 _ if !view.is_live(record) || only.is_some() && record.key_type() != only => false,
                 None => true,
                 Some(glob) => match glob.resume(key, &mut self.place, steps) {
                     Some(matches) => matches,
-                    None => return false,
+                    None => return SlotProgress::OutOfSteps,
                 },
             };
             self.done += 1;
@@ -230,7 +257,7 @@ impl SlotWalk {
             }
         }
         names[self.found_before..].sort_unstable();
-        true
+        SlotProgress::Done
     }
 }
 
@@ -240,15 +267,18 @@ impl View<'_> {
         let mut steps = work.div_ceil(STEP_WORK);
         loop {
             if let Some(slot) = &mut walk.under_way {
-                if !slot.advance(
-                    self,
-                    (walk.pattern.as_ref(), walk.only),
-                    &mut walk.names,
-                    &mut steps,
-                ) {
-                    return None;
+                let filter = (walk.pattern.as_ref(), walk.only);
+                match slot.advance(self, filter, &mut walk.names, &mut steps) {
+                    SlotProgress::Done => walk.under_way = None,
+                    SlotProgress::OutOfSteps => return None,
+                    // A script or a transaction packs no names, and one slot may have millions.
+                    SlotProgress::ListIsFull => {
+                        if !try_double(&mut walk.names, self.store.working_memory()) {
+                            return Some(Rejected::OutOfMemory.into());
+                        }
+                        continue;
+                    }
                 }
-                walk.under_way = None;
             }
             let has_page = walk.page.as_ref().is_some_and(|page| page.is_done());
             if walk.slot == SLOTS || walk.is_page_full() || has_page {
@@ -270,8 +300,10 @@ impl View<'_> {
 
     /// The names in a slot, in ascending order.
     pub(crate) fn names(self, slot: usize) -> Vec<Value> {
-        let mut names = Vec::new();
-        self.slot_walk(slot, 0).advance(self, (None, None), &mut names, &mut { u64::MAX });
+        let mut walk = self.slot_walk(slot, 0);
+        // With one spare place the list never counts as full.
+        let mut names = Vec::with_capacity(walk.base.len() + walk.over.len() + 1);
+        walk.advance(self, (None, None), &mut names, &mut { u64::MAX });
         names
     }
 
