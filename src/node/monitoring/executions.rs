@@ -6,7 +6,7 @@
 //! over the time and replaces the entry.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use nodesync_base::clock::{Clock, Now, wall_micros};
@@ -18,7 +18,7 @@ use parking_lot::Mutex;
 
 use super::slow_log::{LogLimits, SlowEntry, SlowLog};
 use super::timeline::Stops;
-use crate::clients::memory::{ClientMemory, Held};
+use crate::clients::memory::ClientMemory;
 
 /// A cause has executed for this fraction of the threshold. That is Redis's default of 10 ms, …
 const CAUSE_DIVISOR: u32 = 10;
@@ -50,13 +50,14 @@ pub struct Executions {
     clock: Clock,
     parameters: Parameters,
     state: Mutex<State>,
-    memory: Arc<ClientMemory>,
-    /// The memory of the logs above [`FREE_LOG_BYTES`].
-    held: Held,
+    /// Weak, because that memory refers to the store, whose timer refers to this.
+    memory: Weak<ClientMemory>,
 }
 
 #[derive(Default)]
 struct State {
+    /// The memory of the logs above [`FREE_LOG_BYTES`].
+    counted_bytes: usize,
     /// The newest first.
     unclaimed: VecDeque<Unclaimed>,
     sums: BTreeMap<String, Sums>,
@@ -107,7 +108,7 @@ impl ExecutionObserver for Executions {
             let name = proposer.map_or(String::new(), |node| format!("node-{node}"));
             state.log.add(SlowEntry { name, ..self.entry(call, took, ended) }, self.limits(len_max))
         });
-        self.count_logs(&state);
+        self.count_logs(&mut state);
         if proposer.is_none_or(|node| node == self.node) {
             state.unclaimed.truncate(UNCLAIMED_MAX - 1);
             state.unclaimed.push_front(Unclaimed { fingerprint, ended, took, entry_id });
@@ -123,18 +124,23 @@ impl Executions {
         parameters: Parameters,
         memory: Arc<ClientMemory>,
     ) -> Executions {
-        let held = memory.hold(0);
-        Executions { node, clock, parameters, state: Mutex::default(), memory, held }
+        let memory = Arc::downgrade(&memory);
+        Executions { node, clock, parameters, state: Mutex::default(), memory }
     }
 
     fn limits(&self, len_max: usize) -> LogLimits {
-        LogLimits { len_max, bytes_max: FREE_LOG_BYTES.max(self.memory.max() / LOG_PARTS) }
+        let share = self.memory.upgrade().map_or(0, |memory| memory.max() / LOG_PARTS);
+        LogLimits { len_max, bytes_max: FREE_LOG_BYTES.max(share) }
     }
 
     /// Counts the logs as memory of clients, after a change.
-    fn count_logs(&self, state: &State) {
+    fn count_logs(&self, state: &mut State) {
         let bytes: usize = state.large.iter().chain([&state.log]).map(SlowLog::own_bytes).sum();
-        self.held.resize(bytes.saturating_sub(FREE_LOG_BYTES));
+        let counted = bytes.saturating_sub(FREE_LOG_BYTES);
+        let former = std::mem::replace(&mut state.counted_bytes, counted);
+        if let Some(memory) = self.memory.upgrade() {
+            memory.exchange_shared(former, counted);
+        }
     }
 
     fn is_cause(&self, execution: Duration) -> bool {
@@ -187,7 +193,7 @@ impl Executions {
                 ..self.entry(call.clone(), execution, now)
             };
             state.log.add(entry, self.limits(len_max));
-            self.count_logs(&state);
+            self.count_logs(&mut state);
         }
     }
 
@@ -201,7 +207,7 @@ impl Executions {
         let entry = SlowEntry { address: address.to_string(), name: name.into(), ..entry };
         let mut state = self.state.lock();
         state.large[part as usize].add(entry, self.limits(len_max as usize));
-        self.count_logs(&state);
+        self.count_logs(&mut state);
     }
 
     /// COMMANDLOG GET
@@ -219,7 +225,7 @@ impl Executions {
     pub fn reset_large(&self, part: LargePart) {
         let mut state = self.state.lock();
         state.large[part as usize].clear();
-        self.count_logs(&state);
+        self.count_logs(&mut state);
     }
 
     /// SLOWLOG GET, or SLOWLOG STAGES.
@@ -242,7 +248,7 @@ impl Executions {
     pub fn reset_log(&self) {
         let mut state = self.state.lock();
         state.log.clear();
-        self.count_logs(&state);
+        self.count_logs(&mut state);
     }
 
     /// CONFIG RESETSTAT
