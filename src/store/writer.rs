@@ -408,6 +408,10 @@ impl Writer {
             }
             _ => self.store.plan_entry(entry, false),
         };
+        // The plan keeps to the entry's limit on loads, also if admission then refuses its writes.
+        // The block of a value is in memory while it is decoded.
+        allocations::admit(loads.bytes());
+        allocations::admit_briefly(loads.bytes());
         if !loads.unreadable_keys(&self.store).is_empty() {
             loads = self.store.plan_entry(entry, true);
             let keys = loads.unreadable_keys(&self.store);

@@ -449,6 +449,9 @@ rules! {
 
     /// The memory limit counts a long member of a set or a sorted set near its size.
     discounts_long_members: Level(11),
+
+    /// The tombstones of a swap in place must fit into each process with their tables.
+    counts_tables_of_swap: Level(11),
 }
 
 impl Rules {

@@ -88,6 +88,14 @@ pub struct Libraries {
 }
 
 impl Library {
+    /// Its byte form. A buffer that doubled behind the code would take three times its length.
+    fn encoded(&self) -> Vec<u8> {
+        let rest = Library { code: Bytes::new(), ..self.clone() };
+        let mut out = Vec::with_capacity(self.code.len() + rest.to_bytes().len());
+        self.put(&mut out);
+        out
+    }
+
     /// About its memory.
     pub fn bytes(&self) -> usize {
         let texts = |it: &Function| it.name.len() + it.description.as_ref().map_or(0, Bytes::len);
@@ -162,7 +170,7 @@ impl Libraries {
 
     fn insert(&mut self, library: Library) {
         self.delete(&library.name);
-        let (encoded, library) = (library.to_bytes(), Arc::new(library));
+        let (encoded, library) = (library.encoded(), Arc::new(library));
         self.bytes += encoded.len();
         self.digest = self.digest.wrapping_add(xxh3_64(&encoded));
         for (at, function) in library.functions.iter().enumerate() {
@@ -173,7 +181,7 @@ impl Libraries {
 
     fn delete(&mut self, name: &str) {
         let Some(library) = self.by_name.remove(name) else { return };
-        let encoded = library.to_bytes();
+        let encoded = library.encoded();
         self.bytes -= encoded.len();
         self.digest = self.digest.wrapping_sub(xxh3_64(&encoded));
         for function in &library.functions {

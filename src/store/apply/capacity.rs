@@ -69,6 +69,11 @@ impl Capacity {
         bytes <= self.free()
     }
 
+    /// True if the process of each member has this many bytes free, or none was measured.
+    pub fn fits_process(self, bytes: u64) -> bool {
+        self.limit.process == self.limit.hard || bytes <= self.below_process_limit()
+    }
+
     /// The bytes of stored values that one write or transaction may copy.
     pub fn copies_max(self) -> u64 {
         self.peak_max().max(self.copies_min())

@@ -28,6 +28,9 @@ const KEY_WORK: u64 = 16 << 10;
 const LIST_BYTES_PER_KEY: u64 = 16;
 const _: () = assert!(KEYS_MAX * LIST_BYTES_PER_KEY <= COPIES_MIN / 4);
 
+/// About the slots and tables that a database gets with its first keys.
+const DATABASE_BYTES: u64 = 3 << 20;
+
 impl BatchKeyspace<'_> {
     /// Exchanges the keys of two databases atomically.
     pub fn swap_databases(&mut self, one: Database, other: Database) -> Outcome {
@@ -76,7 +79,11 @@ impl BatchKeyspace<'_> {
         let mut pairs = pairs_by_name(live);
         let has_indexes = !self.store.metadata.catalog.get().is_empty();
         let bytes = bytes_in_place(&pairs, has_indexes);
-        if !self.admits_copies(bytes) {
+        // A short swap stays within the margin of a process.
+        let exceeds_process = self.level.rules().counts_tables_of_swap
+            && bytes > COPIES_MIN / 4
+            && !self.capacity().fits_process(bytes + bytes / 4 + DATABASE_BYTES);
+        if exceeds_process || !self.admits_copies(bytes) {
             return self.capacity().oom_outcome();
         }
         // Records of the same age share the allocator's pages. In this order whole pages become

@@ -3,6 +3,7 @@
 use std::mem;
 use std::sync::Arc;
 
+use nodesync_base::allocations;
 use nodesync_base::codec::{ByteForm, Malformed, Reader};
 use nodesync_base::types::groups::{
     Arriving, ForeignId, GossipReport, GroupStep, Layout, Leaving, Order, Owner, Ownership,
@@ -461,8 +462,12 @@ impl LayoutSteps<'_, '_> {
                     changes.labels.note_gone(record);
                 }
             }
-            dropped.push(base);
+            if !base.is_empty() {
+                dropped.push(base);
+            }
         }
+        // The list has doubled, and the number of slots bounds it.
+        allocations::admit(3 * size_of_val(&dropped[..]) as u64);
         self.keys.accounting.garbage.add_slots(dropped);
         self.end_key_orders();
     }

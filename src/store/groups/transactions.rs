@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::{iter, mem};
 
+use nodesync_base::allocations;
 use nodesync_base::codec::Malformed;
 use nodesync_base::types::groups::{
     Action, Branch, ForeignId, Ownership, Participant, StagedId, TransactionId, TransactionStep,
@@ -263,6 +264,8 @@ impl BranchSteps<'_, '_> {
             let may_fit_later = part.offset == 0 && self.admission().awaits_eviction();
             return if may_fit_later { Outcome::Nil } else { self.keys.capacity().oom_outcome() };
         };
+        // The first part has had the whole value admitted. A later one may decode earlier bytes.
+        allocations::admit_briefly(part.weight);
         self.keys.wait_for_memory();
         // Readers need the locks, and must not wait while the part is decoded.
         let mut value = locks.change(|locks| locks.staged.lend(id));
