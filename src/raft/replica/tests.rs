@@ -9,6 +9,7 @@ use nodesync_base::types::{
     Version, Write,
 };
 
+use super::admission::catch_up::Lag;
 use super::admission::disk_space::{DiskLoad, DiskMeter};
 use super::admission::disk_watch::DiskWatch;
 use super::admission::eviction::EvictionQueue;
@@ -157,7 +158,8 @@ fn a_member_is_full_only_of_the_data_that_its_replay_leaves() {
     for (leader_last, applied, is_full) in [(4, 1, false), (3, 2, false), (9, 3, true)] {
         meter.note_leader_log(leader_last);
         meter.note_size(StoreSize { bytes: 2000, data: 2000, indexes: 0, applied }, raft.log(), 0);
-        let budget = MemoryBudget::new(&meter, &raft, &peers, NodeCondition::default());
+        let node = NodeCondition { lag: Lag::InStep, ..NodeCondition::default() };
+        let budget = MemoryBudget::new(&meter, &raft, &peers, node);
         assert_eq!(budget.announces_full(), is_full, "at {applied}");
     }
 }

@@ -201,9 +201,11 @@ impl<'a> MemoryBudget<'a> {
         self.meter.is_full_at(used) || self.meter.is_process_full_at(used)
     }
 
-    /// True if this node is full, or would be if its own backlog counted.
+    /// True if this node is full, or would be if the backlog counted.
     pub fn is_full_with_backlog(&self) -> bool {
-        self.is_full_at(self.used() + self.meter.own_backlog_bytes()) || self.meter.is_at_maxdisk()
+        let backlog = self.meter.backlog;
+        let bytes = if self.meter.tier().is_some() { 0 } else { backlog.all + backlog.unapplied };
+        self.is_full_at(self.used() + bytes) || self.meter.is_at_maxdisk()
     }
 
     /// True if a write of this length must wait until this node has freed transient memory.
