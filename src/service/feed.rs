@@ -401,9 +401,9 @@ mod tests {
         assert_eq!(feed.add(3, &[change(3, "k")]).len(), 2);
         assert_eq!(page(&feed, 0, 9), Err(Compacted { oldest: 1 }));
         assert_eq!(page(&feed, 1, 9), Ok((3, vec![2, 3])));
-        // An entry that is larger than the feed leaves nothing.
+        // An entry that is larger than the feed leaves nothing, and is not copied.
         let large: Vec<_> = (0..4).map(|_| change(4, "k")).collect();
-        assert_eq!(feed.add(4, &large).len(), 6);
+        assert_eq!(feed.add(4, &large).len(), 2);
         assert_eq!((page(&feed, 3, 9), feed.bytes), (Err(Compacted { oldest: 4 }), 0));
         feed.restart(50);
         assert_eq!(page(&feed, 49, 9), Err(Compacted { oldest: 50 }));

@@ -475,6 +475,8 @@ fn distinct(mut keys: Vec<Key>) -> Vec<Key> {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeSet;
+
     use super::*;
 
     /// The table, and all messages since the last check as `client: keys`.

@@ -124,17 +124,16 @@ pub enum Feature {
     Standbys,
     /// Operators take members out of leadership, and in the end the highest one.
     Maintenance,
-    /// All disks and links become slow. In the end nodes also keep pausing or crashing.
+    /// All disks and links become slow. In the end nodes also keep pausing or crashing, and one
+    /// is slow or away while the group has little memory or disk space.
     Slowness,
-    /// In the end one member is slow or away, while the group has little memory or disk space.
-    Minority,
 }
 
 /// Names that the command line accepts and ignores, because every run has their behaviour.
 const ALWAYS_ON: [&str; 4] = ["timely-reads", "wake-ups", "commit-broadcasts", "thrifty-reads"];
 
 /// The pairs that no run has, each with its reason. A seed that draws both keeps the first.
-const FORBIDDEN_PAIRS: [(Feature, Feature, &str); 21] = [
+const FORBIDDEN_PAIRS: [(Feature, Feature, &str); 20] = [
     (Feature::Replicaof, Feature::IndexCache, "a follower takes no client's index"),
     (Feature::Replicaof, Feature::TimeSeries, "a follower takes no client's write"),
     (Feature::Replicaof, Feature::GuessedDatabases, "a follower takes no client's write"),
@@ -147,7 +146,6 @@ const FORBIDDEN_PAIRS: [(Feature, Feature, &str); 21] = [
     (Feature::Replicaof, Feature::SearchBatches, "a source writes too few documents for batches"),
     (Feature::Replicaof, Feature::HybridSearch, "the documents of a source have no vectors"),
     (Feature::Replicaof, Feature::FullDisks, "no client can fill the disks of a follower"),
-    (Feature::Replicaof, Feature::Minority, "a follower takes no client's write"),
     (Feature::Replicaof, Feature::Labels, "a follower takes no client's write"),
     (Feature::Replicaof, Feature::TemporaryIndexes, "only the source lets an index expire"),
     (Feature::Replicaof, Feature::Bursts, "no client can fill the memory of a follower"),
@@ -173,7 +171,7 @@ impl Feature {
             SlowScripts | Search | Eviction | UpgradeFrom8 | Removals | Tombstones | FullDisks
             | Labels | TemporaryIndexes | UpgradeFrom9 | UpgradeFrom10 => 5,
             IndexCache | SearchBatches | GuessedDatabases | HybridSearch => 6,
-            Standbys | Maintenance | Slowness | Minority => 8,
+            Standbys | Maintenance | Slowness => 8,
             // Many requests are refused in these runs, which leaves less for the other checks.
             Maxmemory | Bursts | UpgradeFrom6 | Replicaof => 8,
         }
@@ -197,7 +195,7 @@ impl Feature {
             Feature::FatalScripts if groups > 1 => Some("delegation concerns a single group"),
             Feature::KeptFlushes if groups > 1 => Some("a kept state concerns a single node"),
             Feature::CrashLoops if groups > 1 => Some("a crash loop concerns a single node"),
-            Feature::FullDisks | Feature::StuckLogs | Feature::Minority if groups > 1 => {
+            Feature::FullDisks | Feature::StuckLogs if groups > 1 => {
                 Some("only the run of a single group fills its disks")
             }
             Feature::Removals

@@ -453,9 +453,8 @@ fn draw_limits(any: &mut impl FnMut(&[u64]) -> u64) -> Limits {
     }
 }
 
-/// The plan of a group in a scenario: three sound members without clients. Only short delays
-/// remain of the plan that the seed has drawn.
-pub fn for_scenario(drawn: Plan, scenario: Scenario, place: usize) -> Plan {
+/// The settings of the replicas in a scenario.
+fn settings_for(drawn: &Plan, scenario: Scenario) -> Settings {
     let mut settings = Settings {
         snapshot_log_bytes: if scenario == Scenario::Snapshots { 10_000 } else { 1 << 20 },
         log_retain_bytes: 0,
@@ -484,6 +483,13 @@ pub fn for_scenario(drawn: Plan, scenario: Scenario, place: usize) -> Plan {
     if scenario == Scenario::Purge {
         settings.checkpoint_interval = Duration::from_millis(200);
     }
+    settings
+}
+
+/// The plan of a group in a scenario: three sound members without clients. Only short delays
+/// remain of the plan that the seed has drawn.
+pub fn for_scenario(drawn: Plan, scenario: Scenario, place: usize) -> Plan {
+    let settings = settings_for(&drawn, scenario);
     let is_slow = matches!(scenario, Scenario::SlowFailovers | Scenario::SlowGroups);
     let travel = Travel {
         delay_spread_micros: drawn.travel.delay_spread_micros.min(500),

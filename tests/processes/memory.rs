@@ -33,7 +33,7 @@ fn unions_of_many_clients_stop_at_the_bound_of_the_smallest_node() {
     let _shared = shared();
     let mut cluster = Cluster::start(3, &[]);
     cluster.wait_until_ready();
-    // A follower has the least memory. The set, and each union of it, weighs 0.9 MB.
+    // A follower has the least memory. The set, and each union of it, weighs 0.46 MB.
     let mut smallest = cluster.nodes[0].resp();
     assert!(ask(&mut smallest, "CONFIG SET maxmemory 8mb").is_ok());
     zadd(&mut smallest, "z", 300, 1_000);
@@ -45,7 +45,7 @@ fn unions_of_many_clients_stop_at_the_bound_of_the_smallest_node() {
     let done = replies.iter().filter(|reply| reply.number() == Some(300)).count();
     let oom = replies.iter().filter(|reply| is_oom(reply)).count();
     // The log of the set counts too, until a snapshot has replaced it.
-    assert!((8..=9).contains(&done) && done + oom == 66, "{replies:?}");
+    assert!((17..=18).contains(&done) && done + oom == 66, "{replies:?}");
     let refused = cluster.nodes.iter().map(|node| number(&mut node.resp(), "oom_refused_commands"));
     assert_eq!(refused.sum::<u64>(), oom as u64);
 

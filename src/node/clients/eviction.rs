@@ -534,15 +534,15 @@ mod tests {
         let later = Instant::now() + Duration::from_secs(3_600);
         std::thread::scope(|scope| {
             let writer = scope.spawn(|| {
-                let driver = SessionDriver::new(received(&request), Duration::from_secs(1));
+                let mut driver = SessionDriver::new(received(&request), Duration::from_secs(1));
                 for _ in 0..100_000 {
                     // Nothing would wake a single writer that is told to wait.
-                    assert_eq!(charge.read_len_in_turn(&driver), Some(READ_BYTES));
+                    assert_eq!(charge.read_len_in_turn(&mut driver), Some(READ_BYTES));
                     charge.end_turn();
                 }
             });
             while !writer.is_finished() {
-                clients.read_turns.lock().end_overdue(later, false, |_| true);
+                clients.read_turns.lock().end_overdue(later, false, |_| Some(0));
             }
         });
     }

@@ -72,12 +72,12 @@ pub(super) fn serve_beside_drawn_trouble(stage: &mut impl Stage) {
     let is_possible = members.voters() >= 3
         && members.voters() == stage.nodes().len()
         && members.level().rules().has_process_limit
+        && !stage.plan().has(Feature::Replicaof)
         && stage.plan().limits.request_bytes_max >= 2 * VALUE_LEN_MAX;
-    if is_possible && stage.plan().has(Feature::Minority) && !stage.has_failed() {
+    if is_possible && stage.plan().has(Feature::Slowness) && !stage.has_failed() {
         let trouble = Trouble::ALL[stage.below(Trouble::ALL.len() as u64) as usize];
         let shortage = Shortage::ALL[stage.below(Shortage::ALL.len() as u64) as usize];
         serve_beside(stage, trouble, shortage);
-        stage.coverage().exercise(Feature::Minority);
     }
 }
 
