@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 
 use regex_lite::{Regex, RegexBuilder};
 
-use crate::allocations;
 use super::{Child, Filter, Operator, Path, Segment, Selector, Term, from_start};
+use crate::allocations;
 use crate::values::Content;
 use crate::values::json::flat::{Flat, JsonType, Scalar};
 use crate::values::json::limits::{LINK_BYTES, Limit, MATCH_BYTES, MATCH_STEPS, StepBudget};
