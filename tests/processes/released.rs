@@ -600,6 +600,8 @@ fn served(node: &Node, lines: &mut Lines) {
             Some((name, _)) if name.starts_with("cmdstat_") => lines.insert("info cmdstat".into()),
             Some((name, _)) if name.starts_with("latency_") => lines.insert("info latency".into()),
             Some((name, _)) if name.starts_with("errorstat_") => continue,
+            // Only an execution that has taken long has such a field.
+            Some((name, _)) if name.starts_with("execstat_") => continue,
             Some((name, _)) => lines.insert(format!("info {name}")),
             None if line.starts_with('#') => lines.insert(format!("info {line}")),
             None => continue,
