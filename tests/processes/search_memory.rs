@@ -241,6 +241,25 @@ fn an_index_that_fails_in_the_second_group_does_not_fill_it_after_a_restart() {
 }
 
 #[test]
+fn an_index_that_has_failed_at_level_10_does_not_fill_its_node_after_the_upgrade() {
+    let _shared = shared();
+    let mut cluster = Cluster::new(1, TIERED);
+    let node = &mut cluster.nodes[0];
+    node.flags.push("--feature-level=10".into());
+    node.start();
+    node.wait_until_ready();
+    await_level(node, 10);
+    index_too_many_documents(node, "doc");
+    node.stop();
+    node.flags.pop();
+    node.start();
+    node.wait_until_ready();
+    await_level(node, 11);
+    await_failure(node);
+    write(&mut patient_client(node), &["SET", "other", "1"]);
+}
+
+#[test]
 fn an_index_that_has_never_fitted_fills_no_new_member_and_comes_back_after_deletions() {
     let _shared = shared();
     let mut cluster = Cluster::start(3, TIERED);

@@ -435,6 +435,10 @@ rules! {
     /// The memory limit has the size at which the process of a member is full.
     has_process_limit: Level(10),
 
+    /// An index whose cold documents do not fit into the memory fails. Only one that has fitted
+    /// gets a cache file.
+    limits_index_builds: Level(10),
+
     /// A node logs each setting of the cluster that it has or lacks, with the list of members.
     has_declared_settings: Level::DECLARED_SETTINGS,
 

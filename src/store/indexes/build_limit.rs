@@ -15,6 +15,7 @@
 use std::cmp::Reverse;
 use std::sync::Arc;
 
+use nodesync_base::types::Rules;
 use nodesync_search::Definition;
 
 /// The memory that is left for all indexes and their documents, in bytes.
@@ -35,10 +36,20 @@ pub(crate) struct BuildLimits {
 pub(super) enum FitHistory {
     /// It is new, or has failed so far.
     NeverFitted,
-    /// It has come with a snapshot, and the catalog has no record of it.
+    /// It has come with a backup or with the data of an old release, and has no record.
     Unknown,
     /// It has been complete at this node, or at a leader of this group.
     Fitted,
+}
+
+impl FitHistory {
+    /// The past of an index that has come with a snapshot of this level, and has no record or file.
+    pub(super) fn of_snapshot(rules: Rules) -> FitHistory {
+        // From that level on it would have one of them, if it had fitted near the limit. So it has
+        // failed or was unfinished, and must not fill the node now. A restored snapshot has the
+        // first level, whichever release has written its backup.
+        if rules.limits_index_builds { FitHistory::NeverFitted } else { FitHistory::Unknown }
+    }
 }
 
 /// The figures of one index.

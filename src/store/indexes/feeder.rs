@@ -43,8 +43,8 @@ pub(crate) struct Feeder {
     /// … and the number for which the process has memory.
     count_max: usize,
     reloaded: Option<SlotSet>,
-    /// True while it takes the catalog of a snapshot, whose indexes have an unknown past.
-    is_inheriting: bool,
+    /// Set while it takes the catalog of a snapshot: the past of those indexes.
+    inherited: Option<FitHistory>,
     /// True while a transaction across groups writes.
     pub is_crossing: bool,
 }
@@ -65,9 +65,9 @@ impl Feeder {
 
     /// Does [`Feeder::end_entry`] for a state that stems from a snapshot.
     pub fn end_snapshot(&mut self, store: &Store, applied: Index, accounting: &Accounting) {
-        self.is_inheriting = true;
+        self.inherited = Some(FitHistory::of_snapshot(store.published.rules()));
         self.end_entry(store, applied, accounting);
-        self.is_inheriting = false;
+        self.inherited = None;
     }
 
     /// True if there is an index.
@@ -179,15 +179,12 @@ impl Feeder {
                 backlog.put(record);
             }
         }
-        let history =
-            if self.is_inheriting { FitHistory::Unknown } else { FitHistory::NeverFitted };
+        let history = self.inherited.unwrap_or(FitHistory::NeverFitted);
         for definition in created {
             let backlog = Backlog::of_reloads(Vec::from_iter(for_created.clone()), applied);
             let name = definition.name.clone();
-            indexes.insert(
-                name,
-                (Arc::new(DerivedIndex::new(definition, history, &store.indexes)), backlog),
-            );
+            let index = Arc::new(DerivedIndex::new(definition, history, &store.indexes));
+            indexes.insert(name, (index, backlog));
         }
     }
 

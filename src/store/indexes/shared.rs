@@ -349,7 +349,7 @@ impl DerivedIndex {
         match store.catalog().has_fitted(&self.definition.name, store.own_group()) {
             _ if self.has_completed() => FitHistory::Fitted,
             Some(true) => FitHistory::Fitted,
-            None if self.history == FitHistory::Unknown && has_file() => FitHistory::Fitted,
+            None if has_file() => FitHistory::Fitted,
             Some(false) if self.history == FitHistory::Unknown => FitHistory::NeverFitted,
             Some(false) | None => self.history,
         }
