@@ -8,11 +8,14 @@ use super::means::{
 };
 use super::requests::bound_memory;
 use crate::checks::minority::{Shortage, Trouble, serve_beside};
+use crate::nemesis::strikes::calm_down;
 use crate::scenario::HOLDS;
 use crate::stage::{RECOVERY_MAX, Stage};
 use crate::view::View;
 
 pub(super) fn serve_beside_each_trouble(stage: &mut impl Stage, shortages: &[Shortage]) {
+    // Only in the calm do the nodes take the bound on memory that a shortage sets.
+    calm_down(stage);
     for shortage in shortages {
         for trouble in Trouble::ALL {
             serve_beside(stage, trouble, *shortage);
