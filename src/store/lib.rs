@@ -147,6 +147,7 @@
 
 mod access;
 mod accounting;
+mod allocator_purge;
 mod apply;
 mod changes;
 mod counters;
@@ -194,6 +195,7 @@ pub use access::{AccessTracker, Hints};
 pub use accounting::changed_keys::{ChangedKey, ChangedKeys};
 pub use accounting::digest::StateDigest;
 pub use accounting::published::Published;
+pub use allocator_purge::set_allocator_purge;
 pub use accounting::residency::{PublishedResidency, Residency};
 pub use apply::install::StagedResults;
 pub use apply::scratch::Scratch;

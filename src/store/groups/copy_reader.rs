@@ -13,11 +13,16 @@ use nodesync_base::types::Record;
 use nodesync_base::values::CHUNK_LEN;
 use parking_lot::Mutex;
 
+use crate::allocator_purge::purge_allocator;
+
 /// The bytes of the length before each record.
 pub(super) const LENGTH_LEN: usize = size_of::<u64>();
 
 /// Stands in the length of a patch.
 pub(super) const PATCH: u64 = 1 << 63;
+
+/// Decoding purges the allocator each time it has freed this many pieces, or up to 4 MB.
+const PIECES_PER_PURGE: usize = 256;
 
 /// One unit of the stream.
 pub(super) enum CopyItem {
@@ -100,10 +105,15 @@ impl CopyReader {
 
     fn decode_body(&self) -> Result<Record, Malformed> {
         let mut body = self.body.lock();
-        let mut pieces = mem::take(&mut body.pieces).into_iter();
+        let mut pieces = mem::take(&mut body.pieces).into_iter().zip(1..);
         let next_piece = |buffer: &mut Vec<u8>| {
-            let piece = pieces.next().inspect(|piece| buffer.extend_from_slice(piece));
-            Ok::<_, Malformed>(piece.is_some())
+            let Some((piece, number)) = pieces.next() else { return Ok(false) };
+            // The short pages of a filter or a document cannot reuse the memory of the pieces.
+            if number % PIECES_PER_PURGE == 0 {
+                purge_allocator();
+            }
+            buffer.extend_from_slice(&piece);
+            Ok::<_, Malformed>(true)
         };
         let len = self.body_len;
         let record = StreamReader::over(next_piece, |it| it.within(len, "record", Record::read))??;
@@ -161,17 +171,35 @@ impl SharedBody {
 
 #[cfg(test)]
 mod tests {
+    use std::cell::Cell;
+
     use nodesync_base::types::Version;
 
     use super::*;
+
+    fn stream_of(record: &Record) -> Vec<u8> {
+        let mut stream = (record.encoded_len() as u64).to_le_bytes().to_vec();
+        record.encode_head(&mut stream);
+        record.stream_value(&mut |piece: &[u8]| stream.extend_from_slice(piece));
+        stream
+    }
+
+    #[test]
+    fn the_memory_of_decoded_pieces_returns_to_the_kernel_on_the_way() {
+        thread_local!(static PURGES: Cell<usize> = const { Cell::new(0) });
+        crate::set_allocator_purge(|| PURGES.set(PURGES.get() + 1));
+        let stream = stream_of(&Record::new(Version(1), b"key", Some(&vec![1; 13 << 20])));
+        let (mut reader, (mut first, mut rest)) = (CopyReader::default(), stream.split_at(100));
+        assert!(reader.read(&mut first).unwrap().is_none());
+        assert!(reader.read(&mut rest).unwrap().is_some());
+        assert_eq!(PURGES.get(), 3);
+    }
 
     #[test]
     fn a_snapshot_keeps_its_bytes_without_retaining_their_pieces() {
         let value: Vec<u8> = (0..100_000_u32).flat_map(u32::to_le_bytes).collect();
         let record = Record::new(Version(1), b"key", Some(&value));
-        let mut stream = (record.encoded_len() as u64).to_le_bytes().to_vec();
-        record.encode_head(&mut stream);
-        record.stream_value(&mut |piece: &[u8]| stream.extend_from_slice(piece));
+        let stream = stream_of(&record);
         for cut in [0, 3, LENGTH_LEN, 11, 50_000, stream.len() - 1] {
             let (first, mut rest) = stream.split_at(cut);
             let mut reader = CopyReader::default();
