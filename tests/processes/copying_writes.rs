@@ -179,6 +179,55 @@ fn a_full_node_survives_a_swap_of_databases_and_its_replay() {
     assert_eq!(ask(client, "DBSIZE").number(), Some(count));
 }
 
+/// Writes this many small hashes with long names, and creates an index of them.
+fn index_hashes(node: &Node, count: usize) {
+    let client = &mut patient_client(node);
+    for first in (0..count).step_by(1_000) {
+        let set = |n: usize| format!("HSET {n:0200} tag t{} number {n}", n % 10);
+        let words = |n| Vec::from_iter(set(n).split(' ').map(String::from));
+        let replies = client.pipeline(&Vec::from_iter((first..first + 1_000).map(words))).unwrap();
+        assert!(replies.iter().all(|reply| reply.error().is_none()), "{:?}", replies.last());
+    }
+    write(client, "FT.CREATE docs SCHEMA tag TAG number NUMERIC");
+}
+
+fn await_documents(node: &Node, count: usize) {
+    eventually("the index has all documents", 4 * SOON, || {
+        let reply = ask(&mut patient_client(node), "FT.SEARCH docs * LIMIT 0 0");
+        let found = reply.error().is_none().then(|| reply.items()[0].number());
+        found.inspect(|found| assert_eq!(*found, Some(count as u64))).map(drop)
+    });
+}
+
+#[test]
+fn a_swap_of_databases_does_not_hold_the_documents_of_an_index_a_third_time() {
+    if is_forced_cold() {
+        return;
+    }
+    let _busy = busy();
+    for (count, is_built) in [(130_000, true), (180_000, false)] {
+        let mut cluster = Cluster::new(1, &[]);
+        let node = &mut cluster.nodes[0];
+        let start = |node: &mut Node| {
+            node.start_by(limited(&node.command(), "-d", 256));
+            node.wait_until_ready();
+        };
+        start(node);
+        index_hashes(node, count);
+        if is_built {
+            await_documents(node, count);
+        }
+        eventually("the swap is done", SOON, || {
+            ask(&mut patient_client(node), "SWAPDB 0 1").is_ok().then_some(())
+        });
+        await_documents(node, 0);
+        node.kill();
+        start(node);
+        write(&mut patient_client(node), "HSET new tag t");
+        await_documents(node, 1);
+    }
+}
+
 #[test]
 fn a_swap_of_databases_stays_within_a_small_process_that_lists_all_changes() {
     if is_forced_cold() {

@@ -56,6 +56,7 @@ impl BatchKeyspace<'_> {
             return Rejected::TooMuchToLoad.into();
         }
         let pairs = pairs_by_name(live);
+        self.let_indexes_give_way([one, other]);
         self.with_lists(Writes::of(&pairs), self.accounting.unnamed_bytes, |keys| {
             let mut written = Vec::with_capacity(2 * pairs.len());
             for pair in pairs {
@@ -91,6 +92,7 @@ impl BatchKeyspace<'_> {
         let age =
             |pair: &Pair| pair.iter().flatten().map(Record::version).min().unwrap_or_default();
         pairs.sort_by_cached_key(age);
+        self.let_indexes_give_way(databases);
         // A running snapshot would keep each old value.
         self.process().wait_for_snapshots();
         // A load may fail, and must not do so halfway.
@@ -107,6 +109,21 @@ impl BatchKeyspace<'_> {
             }
         });
         Outcome::Done
+    }
+
+    /// Empties the indexes, unless the process can hold their old documents beside the new ones.
+    fn let_indexes_give_way(&mut self, databases: [Database; 2]) {
+        let (store, process) = (self.store, self.process());
+        let copy_bytes = self.accounting.unnamed_bytes as usize;
+        let Some(changes) = self.purpose.changes_mut() else { return };
+        // A build takes the free memory as it finds it, so no measurement holds beside one.
+        let is_short = || {
+            store.indexes.count_building() > 0
+                || !store.working_memory().may_overdraw(2 * copy_bytes)
+        };
+        if databases.contains(&Database::ZERO) && changes.indexes.is_active() && is_short() {
+            changes.indexes.empty_indexes(store, process);
+        }
     }
 
     /// Runs a swap that allocates the `needed` bytes. The lists of changed keys get only the memory
@@ -205,8 +222,8 @@ fn pairs_by_name(mut live: [Vec<Record>; 2]) -> Vec<Pair> {
 /// The most memory that a swap in place adds. Like RENAME, it does not count the copy of one value:
 /// memory stays free for that (`accounting/huge_values.rs`).
 fn bytes_in_place(pairs: &[Pair], has_indexes: bool) -> u64 {
-    // An index keeps its old documents until it has followed the entry, and a running build keeps
-    // whole slots of database 0. Replicas differ in their builds, so any index counts as one.
+    // An index may keep its old documents until it has followed the entry. Their names do not
+    // count: the index gives way if the process lacks the memory.
     let kept_bytes = |held: &Record| {
         let may_be_kept = has_indexes && Database::split(held.key()).0 == Database::ZERO;
         if may_be_kept { copied_value_bytes(held) } else { 0 }

@@ -47,6 +47,14 @@ impl<'a> ProcessMemory<'a> {
         }
     }
 
+    /// Waits for some seconds at most, while other threads read data that the writer has dropped.
+    pub fn wait_for_readers(self, is_read: &dyn Fn() -> bool) {
+        if let Some(throttle) = self.throttle {
+            // No reply holds such data, so no client is closed for it.
+            throttle(WaitFor::Readers { bytes: usize::MAX, is_read });
+        }
+    }
+
     /// Waits until running snapshots have freed their old values. Call it while no slot is locked.
     pub fn wait_for_snapshots(self) {
         match self.throttle {

@@ -17,6 +17,7 @@ use super::backlog::{Backlog, LogPosition, Reload};
 use super::build_limit::FitHistory;
 use super::shared::{Backlogs, DerivedIndex, is_same};
 use crate::accounting::keyspace::Accounting;
+use crate::apply::throttle::ProcessMemory;
 use crate::records::map::{Map, TABLE_BYTES_PER_RECORD};
 use crate::records::slot::slot_number;
 use crate::{Store, optional_memory};
@@ -43,6 +44,8 @@ pub(crate) struct Feeder {
     /// … and the number for which the process has memory.
     count_max: usize,
     reloaded: Option<SlotSet>,
+    /// The indexes that the current entry has [emptied](Feeder::empty_indexes), with their past.
+    emptied: Vec<(Arc<Definition>, FitHistory)>,
     /// Set while it takes the catalog of a snapshot: the past of those indexes.
     inherited: Option<FitHistory>,
     /// True while a transaction across groups writes.
@@ -120,6 +123,24 @@ impl Feeder {
         }
     }
 
+    /// Frees the indexes before a command replaces all their documents, and builds them anew after
+    /// the entry. They would keep each old record until then, and a running build would grow.
+    pub fn empty_indexes(&mut self, store: &Store, process: ProcessMemory<'_>) {
+        let mut backlogs = store.indexes.backlogs.lock();
+        // A discarded index holds nothing, and must stay failed.
+        let taken = backlogs.indexes.extract_if(.., |_, (index, _)| !index.is_discarded());
+        let taken = Vec::from_iter(taken.map(|(_, it)| it));
+        drop(backlogs);
+        self.changed.clear();
+        self.note_reload(SlotRange::ALL);
+        let mut shares = Vec::new();
+        for (index, _backlog) in taken {
+            self.emptied.push((Arc::clone(index.definition()), index.history(store)));
+            shares.push(index.abandon());
+        }
+        process.wait_for_readers(&|| shares.iter().any(|share| share.strong_count() > 0));
+    }
+
     /// Notes that the records of these slots were replaced as a whole.
     pub fn note_reload(&mut self, slots: SlotRange) {
         self.reloaded.get_or_insert_default().set(slots, true);
@@ -159,6 +180,12 @@ impl Feeder {
         backlogs.position = position;
         let Backlogs { indexes, dropped: to_free, .. } = &mut *backlogs;
         dropped.iter().for_each(|it| store.indexes.documents.forget_release(&it.name));
+        // Under the lock that also adds their reload, so no query takes them for complete.
+        for (definition, history) in self.emptied.drain(..) {
+            let name = definition.name.clone();
+            let index = Arc::new(DerivedIndex::new(definition, history, &store.indexes));
+            indexes.insert(name, (index, Backlog::default()));
+        }
         to_free.extend(dropped.iter().filter_map(|definition| indexes.remove(&definition.name)));
         if let Some(reload) = &reload {
             for (_, backlog) in indexes.values_mut() {

@@ -4,6 +4,7 @@
 use std::io::{self, Write};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use nodesync_base::clock::Now;
@@ -146,7 +147,7 @@ fn save(
     let unsaved = builder.unsaved_work;
     drop(builder);
     let len = cache.files.write(id, &mut |file| {
-        let mut out = YieldingWriter { file, store, context };
+        let mut out = YieldingWriter { file, store, derived, context };
         let save = || index.save(Index::stamp(index.definition()), &mut out);
         catch_unwind(AssertUnwindSafe(save)).unwrap_or_else(|_| Err(io::Error::other("a panic")))
     })?;
@@ -160,6 +161,7 @@ fn save(
 struct YieldingWriter<'a> {
     file: &'a mut dyn Write,
     store: &'a Store,
+    derived: &'a DerivedIndex,
     context: &'a SaveContext<'a>,
 }
 
@@ -169,7 +171,9 @@ impl Write for YieldingWriter<'_> {
             "the node is stopping"
         } else if (self.context.disk_headroom)() < HEADROOM_MIN {
             "the disk is nearly full"
-        } else if self.store.working_memory().is_short() {
+        } else if self.store.working_memory().is_short()
+            || self.derived.is_abandoned.load(Ordering::Relaxed)
+        {
             // The share keeps the pages and the records that writes replace meanwhile.
             "memory is short"
         } else {

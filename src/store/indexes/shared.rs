@@ -6,14 +6,14 @@
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 use std::{mem, ptr};
 
 use bytes::Bytes;
 use nodesync_base::clock::Now;
 use nodesync_base::types::{GroupId, MemoryLimit, Replicated, WorkingMemory};
 use nodesync_search::schema::Source;
-use nodesync_search::{Catalog, Definition, IndexFailure};
+use nodesync_search::{Catalog, Definition, Index, IndexFailure};
 use parking_lot::{Mutex, MutexGuard};
 
 use super::backlog::{Backlog, LogPosition};
@@ -106,6 +106,8 @@ pub struct DerivedIndex {
     build_data_bytes: AtomicU64,
     /// Its history when it was made.
     history: FitHistory,
+    /// True once the writer waits for the end of its versions.
+    pub(super) is_abandoned: AtomicBool,
     /// Set once it has failed for lack of memory. No other lock is taken under this one.
     pub(super) retry: Mutex<Option<RetryMarks>>,
     /// The id of its file in the cache.
@@ -151,6 +153,7 @@ impl DerivedIndex {
             other_bytes: AtomicU64::new(0),
             build_data_bytes: AtomicU64::new(0),
             history,
+            is_abandoned: AtomicBool::new(false),
             retry: Mutex::default(),
             data_bytes,
             added_bytes: AtomicU64::new(0),
@@ -342,7 +345,7 @@ impl DerivedIndex {
         self.completed.load(Ordering::Relaxed) > 0
     }
 
-    fn history(&self, store: &Store) -> FitHistory {
+    pub(super) fn history(&self, store: &Store) -> FitHistory {
         // Releases before 0.5.0 keep no record, but give only a complete index a file.
         let has_file =
             || store.indexes.cache.get().is_some_and(|it| it.file_len(self.file_id).is_some());
@@ -444,6 +447,17 @@ impl DerivedIndex {
         *builder = Builder::new(Arc::clone(&self.definition));
         self.set_failure(Some(failure));
         self.note_size(builder);
+    }
+
+    /// Frees an index that the writer has taken out of the backlogs. Returns the version that
+    /// queries and the saver may still share.
+    pub(super) fn abandon(&self) -> Weak<Index> {
+        self.is_abandoned.store(true, Ordering::Relaxed);
+        let mut builder = self.builder.lock();
+        let share = Arc::downgrade(&builder.current().index);
+        *builder = Builder::new(Arc::clone(&self.definition));
+        self.note_size(&builder);
+        share
     }
 
     fn note_size(&self, builder: &Builder) {
