@@ -169,6 +169,32 @@ fn a_full_process_refuses_a_list_of_all_keys_in_a_script_and_a_transaction() {
 }
 
 #[test]
+fn a_full_node_lists_long_names_only_within_its_process() {
+    if is_forced_cold() {
+        return;
+    }
+    let cluster = single_node(&[]);
+    let (node, client) = (&cluster.nodes[0], &mut patient_client(&cluster.nodes[0]));
+    let mut fill = |first: usize| {
+        let pairs = (first..first + 100).flat_map(|key| [format!("{key:02000}"), "1".into()]);
+        client.call(&Vec::from_iter(["MSET".to_owned()].into_iter().chain(pairs))).unwrap()
+    };
+    let refusal = (0..).step_by(100).map(&mut fill).find(|reply| !reply.is_ok()).unwrap();
+    assert!(is_oom(&refusal), "{refusal:?}");
+    let range = "KEYRANGE - + LIMIT 100000";
+    assert!(is_oom(&ask(client, range)));
+    for read in [range, "KEYS *", "SCAN 0 COUNT 1000000"] {
+        assert!(in_transaction(client, read).items().iter().all(is_oom), "{read}");
+    }
+    // A tenth of the names fits, and is packed.
+    let keys = ask(client, "KEYS *7");
+    assert!(keys.items().len() > 1_000 && in_transaction(client, "KEYS *7").items() == [keys]);
+    let page = ask(client, "SCAN 0 COUNT 1000");
+    assert!(in_transaction(client, "SCAN 0 COUNT 1000").items() == [page]);
+    assert!(node.peak_resident_bytes() <= LIMIT_MB << 20, "{}", node.peak_resident_bytes());
+}
+
+#[test]
 fn a_sorted_set_of_long_members_fills_maxmemory_and_stays_within_the_process() {
     // With tiering the members would leave the memory.
     if is_forced_cold() {

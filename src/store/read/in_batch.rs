@@ -7,6 +7,7 @@ use nodesync_base::types::{
 };
 use nodesync_commands::{Command, Find, Headroom, Ran, Records, unless_expired};
 
+use super::packed_names::pack_in_entry;
 use super::walk::Walk;
 use crate::apply::keyspace::BatchKeyspace;
 use crate::records::entropy::random;
@@ -57,7 +58,12 @@ impl Records for BatchKeyspace<'_> {
             // No other entry is applied meanwhile.
             (_, Some(mut walk)) => {
                 let outcome = self.view().walk(&mut walk, WALK_WORK_MAX);
-                outcome.unwrap_or(Outcome::Failed(Failure::TooManyNames))
+                let outcome = outcome.unwrap_or(Outcome::Failed(Failure::TooManyNames));
+                // A script copies the names into its own memory, which has a limit.
+                if !self.purpose.is_apply() {
+                    return outcome;
+                }
+                pack_in_entry(outcome, self.store.working_memory())
             }
             ((database, Command::RandomKey(_)), _) => self.view().random_key(database),
             // Only the client's own node wants this outcome, so replicas may differ in it.

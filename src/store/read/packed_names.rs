@@ -3,11 +3,18 @@
 
 use std::sync::Arc;
 
-use nodesync_base::types::{Consumer, Elements, NoMemory, Outcome, Reserved, Value, WorkingMemory};
+use nodesync_base::types::{
+    Consumer, Elements, NoMemory, Outcome, Rejected, Reserved, Value, WorkingMemory,
+};
 use nodesync_base::values::{Collection, Kind};
+
+use super::walk::try_take;
 
 /// About the memory of an item of a reply, beside its bytes.
 const ITEM_BYTES: usize = 64;
+
+/// The most bytes for the length of a packed name.
+const LENGTH_BYTES: usize = 5;
 
 /// Names that take less memory as items are not packed.
 const UNPACKED_BYTES_MAX: usize = 256 << 10;
@@ -51,13 +58,30 @@ impl PackedNames {
 
     /// The outcome of KEYS, or with a cursor that of SCAN, and its memory.
     pub fn finish(self, cursor: Option<u64>) -> (Outcome, Reserved) {
-        let names = Outcome::Elements(Elements::of_list(self.list));
-        let outcome = match cursor {
-            Some(cursor) => {
-                Outcome::All(vec![Outcome::string(cursor.to_string().as_bytes()), names])
-            }
-            None => names,
-        };
-        (outcome, self.reserved)
+        (with_cursor(Elements::of_list(self.list), cursor), self.reserved)
+    }
+}
+
+/// Packs the names in the outcome of a KEYS or SCAN that an entry has run, if they are many. An
+/// entry cannot wait for working memory, so the measurement of the process decides.
+pub fn pack_in_entry(outcome: Outcome, memory: &WorkingMemory) -> Outcome {
+    let (cursor, names) = match &outcome {
+        Outcome::Names(names) if PackedNames::are_many(names) => (None, names),
+        Outcome::Page(cursor, names) if PackedNames::are_many(names) => (Some(*cursor), names),
+        _ => return outcome,
+    };
+    let len: usize = names.iter().map(|name| name.len() + LENGTH_BYTES).sum();
+    // The allocator rounds the pages of the list up.
+    if !try_take(len + len / 4, memory) {
+        return Rejected::OutOfMemory.into();
+    }
+    with_cursor(Elements::of_names(&mut names.iter().map(|name| &name[..])), cursor)
+}
+
+fn with_cursor(names: Elements, cursor: Option<u64>) -> Outcome {
+    let names = Outcome::Elements(names);
+    match cursor {
+        Some(cursor) => Outcome::All(vec![Outcome::string(cursor.to_string().as_bytes()), names]),
+        None => names,
     }
 }

@@ -11,10 +11,11 @@ use std::sync::Arc;
 
 use nodesync_base::codec::{BorrowedForm, Reader};
 use nodesync_base::types::groups::{SlotRange, SlotSet, key_slot};
-use nodesync_base::types::{Database, Index, Outcome, Record, Value};
+use nodesync_base::types::{Database, Index, Outcome, Record, Rejected, Value};
 use nodesync_commands::{KeyRange, NameBound};
 
 use super::cold_strings::{Form, capture};
+use super::walk::try_take;
 use crate::Store;
 use crate::records::key_order::{KeyOrder, Name};
 use crate::records::map::Map;
@@ -36,6 +37,13 @@ const STEP_NAMES_MAX: usize = 256;
 
 /// A look-up or an insertion of a name takes as long as this many names of a scan.
 const LOOKUP_COST: usize = 4;
+
+/// The memory of a key while the page is chosen: in the heap and in the list of candidates, which
+/// both double.
+const CANDIDATE_BYTES: usize = 128;
+
+/// The memory of a key on the page beside its name: the head of its copy, an outcome and a reply.
+const ITEM_BYTES: usize = 128;
 
 /// The page of a walk so far.
 #[derive(Debug)]
@@ -67,6 +75,8 @@ enum Phase {
     /// Visits the slots from this one on.
     Scan(usize),
     Done,
+    /// The process has no memory for the page.
+    Refused,
 }
 
 /// The first names of a range.
@@ -113,7 +123,7 @@ impl Page {
     }
 
     pub fn is_done(&self) -> bool {
-        matches!(self.phase, Phase::Done)
+        matches!(self.phase, Phase::Done | Phase::Refused)
     }
 
     /// Does one step, and returns its cost in names of a scan. With `may_build` it may also work on
@@ -140,7 +150,7 @@ impl Page {
             Phase::Collect(candidates) => self.collect(candidates),
             Phase::Read(candidates, slot) => self.read(view, candidates, slot),
             Phase::Scan(slot) => self.scan(view, slot),
-            Phase::Done => (Phase::Done, 0),
+            ended @ (Phase::Done | Phase::Refused) => (ended, 0),
         };
         self.phase = phase;
         cost
@@ -149,6 +159,11 @@ impl Page {
     fn begin(&self, view: View<'_>, may_build: bool) -> Phase {
         let store = view.store;
         let now = view.clock.max(view.store.time());
+        let count = store.published.stats_of(self.database).keys;
+        let count = count.min(decoded(&self.range).limit.into()) as usize;
+        if !try_take(count * CANDIDATE_BYTES, store.working_memory()) {
+            return Phase::Refused;
+        }
         // The writes of a transaction are in no order yet.
         if view.stage.is_some() {
             return Phase::Scan(0);
@@ -297,10 +312,18 @@ impl Page {
 
     /// The outcome at the end of the walk. It is deferred if it has cold values.
     pub fn outcome(self, store: &Store) -> Outcome {
+        let with_values = decoded(&self.range).with_values;
+        let item_bytes = if with_values { 3 * ITEM_BYTES } else { ITEM_BYTES };
+        let names_len: usize = self.best.iter().map(|it| it.record.key().len()).sum();
+        // The allocator rounds the copies up.
+        let bytes = names_len + names_len / 4 + self.best.len() * item_bytes;
+        if matches!(self.phase, Phase::Refused) || !try_take(bytes, store.working_memory()) {
+            return Rejected::OutOfMemory.into();
+        }
         let page = self.best.into_sorted_vec();
         // Copies: a share of a key would keep a collection until the client has read it.
         let names = page.iter().map(|it| Value::from(Database::split(it.record.key()).1));
-        if !decoded(&self.range).with_values {
+        if !with_values {
             return Outcome::All(names.map(Outcome::Value).collect());
         }
         let strings = page.iter().map(|it| capture(Some(&it.record))).collect();

@@ -31,8 +31,11 @@ const NAME_STEPS: u64 = 200;
 /// The highest COUNT of SCAN in a cluster with several groups, whose pages are not packed.
 const SHARED_PAGE_RECORDS_MAX: u64 = 100_000;
 
-/// The margin of a process holds a list of names of this size, so it costs no measurement.
+/// The margin of a process holds names of this size, so they cost no measurement.
 const UNMEASURED_BYTES: usize = 256 << 10;
+
+/// The first capacity of a list of names: enough for a usual page of SCAN.
+const CAPACITY_MIN: usize = 16;
 
 /// A walk under way.
 #[derive(Debug)]
@@ -208,17 +211,26 @@ impl Walk {
 enum SlotProgress {
     Done,
     OutOfSteps,
-    /// The list of names is full, and long enough to need a measurement before it grows.
+    /// The list of names is full, and may need a measurement before it grows.
     ListIsFull,
 }
 
 /// Doubles a full list of names. False if the process lacks the memory.
 fn try_double(names: &mut Vec<Value>, memory: &WorkingMemory) -> bool {
-    let bytes = 2 * size_of_val(&names[..]);
-    let fits = memory.may_overdraw(bytes);
+    // Outside database 0 the names are copies, and as many again will follow.
+    let copies = names.iter().filter(|name| !name.is_key()).map(Value::record_bytes);
+    let fits = try_take(2 * size_of_val(&names[..]) + copies.sum::<usize>(), memory);
+    if fits {
+        names.reserve_exact(names.len().max(CAPACITY_MIN));
+    }
+    fits
+}
+
+/// True if the process has this many bytes for the names of a walk.
+pub(super) fn try_take(bytes: usize, memory: &WorkingMemory) -> bool {
+    let fits = bytes <= UNMEASURED_BYTES || memory.may_overdraw(bytes);
     if fits {
         allocations::admit(bytes as u64);
-        names.reserve_exact(names.len());
     }
     fits
 }
@@ -237,7 +249,7 @@ impl SlotWalk {
         // records were left out before `skip`, the walk would skip other names.
         let records = base.chain(self.over.iter());
         for record in records.skip(self.done) {
-            if names.len() == names.capacity() && size_of_val(&names[..]) >= UNMEASURED_BYTES {
+            if names.len() == names.capacity() {
                 return SlotProgress::ListIsFull;
             }
             let (_, key) = Database::split(record.key());
