@@ -112,9 +112,10 @@ impl Gauge {
         let limit = self.limit();
         let last_quarter = limit / 4 * 3;
         let held_old_values = self.old_values.are_held();
+        let is_exact = heap::is_exact();
         // Under `ulimit` one script may take nearly all addresses, and soon gives them back.
         let measure = || {
-            if !heap::is_exact() {
+            if !is_exact {
                 return resident_bytes();
             }
             // A reservation may begin or end during the measurement.
@@ -128,7 +129,10 @@ impl Gauge {
             self.reclaim();
             size = measure();
         }
-        let left_before = |margin: u64| limit.saturating_sub(margin).saturating_sub(size);
+        // Under `ulimit` one failed allocation ends the node, and a snapshot or the tombstones of a
+        // few deletions take half of that small margin. So data leaves the whole of it.
+        let data_limit = limit.saturating_sub(if is_exact { self.margin() / 2 } else { 0 });
+        let left_before = |margin: u64| data_limit.saturating_sub(margin).saturating_sub(size);
         // The allocator rounds values up.
         let growth_max = left_before(self.margin() / 4) / 8 * 7;
         ProcessHeadroom {
