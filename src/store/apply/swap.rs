@@ -122,7 +122,8 @@ impl BatchKeyspace<'_> {
                 || !store.working_memory().may_overdraw(2 * copy_bytes)
         };
         if databases.contains(&Database::ZERO) && changes.indexes.is_active() && is_short() {
-            changes.indexes.empty_indexes(store, process);
+            let is_read = changes.indexes.empty_indexes(store);
+            process.wait_for_readers(&is_read);
         }
     }
 

@@ -17,7 +17,6 @@ use super::backlog::{Backlog, LogPosition, Reload};
 use super::build_limit::FitHistory;
 use super::shared::{Backlogs, DerivedIndex, is_same};
 use crate::accounting::keyspace::Accounting;
-use crate::apply::throttle::ProcessMemory;
 use crate::records::map::{Map, TABLE_BYTES_PER_RECORD};
 use crate::records::slot::slot_number;
 use crate::{Store, optional_memory};
@@ -125,7 +124,8 @@ impl Feeder {
 
     /// Frees the indexes before a command replaces all their documents, and builds them anew after
     /// the entry. They would keep each old record until then, and a running build would grow.
-    pub fn empty_indexes(&mut self, store: &Store, process: ProcessMemory<'_>) {
+    /// Returns a function that is true while a query or the saver still reads one of them.
+    pub fn empty_indexes(&mut self, store: &Store) -> impl Fn() -> bool + use<> {
         let mut backlogs = store.indexes.backlogs.lock();
         // A discarded index holds nothing, and must stay failed.
         let taken = backlogs.indexes.extract_if(.., |_, (index, _)| !index.is_discarded());
@@ -138,7 +138,7 @@ impl Feeder {
             self.emptied.push((Arc::clone(index.definition()), index.history(store)));
             shares.push(index.abandon());
         }
-        process.wait_for_readers(&|| shares.iter().any(|share| share.strong_count() > 0));
+        move || shares.iter().any(|share| share.strong_count() > 0)
     }
 
     /// Notes that the records of these slots were replaced as a whole.
