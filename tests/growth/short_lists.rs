@@ -1,6 +1,7 @@
 //! The lists of changed keys in a process that has no memory for them. Whoever reads a list must
 //! learn that it is incomplete.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use nodesync::allocations;
@@ -75,28 +76,39 @@ fn a_list_that_overflows_says_so_and_the_next_entry_has_a_whole_one() {
     assert!(!writer.has_lost_notifications() && !writer.changes_are_bare());
 }
 
-#[test]
-fn indexes_without_memory_to_list_the_swapped_documents_read_all_slots_anew() {
-    static FREE_BYTES: AtomicUsize = AtomicUsize::new(usize::MAX);
+/// Runs a command beside ten indexes, with and without free memory. It leaves `count` documents.
+fn assert_indexes_give_way(data: &str, command: &str, count: usize) {
     let peaks = [usize::MAX, 1 << 20].map(|free_bytes| {
         let mut writer = Writer::new();
-        let store = writer.store();
-        let free = || FreeMemory::exactly(FREE_BYTES.load(Ordering::Relaxed));
+        let (store, free_now) = (writer.store(), Arc::new(AtomicUsize::new(usize::MAX)));
+        let measured = Arc::clone(&free_now);
+        let free = move || FreeMemory::exactly(measured.load(Ordering::Relaxed));
         store.working_memory().set_gauge(Box::new(free));
         writer.derive_indexes();
-        run(&mut writer, "n{HSET doc:# n 1 ;} SWAPDB 0 1 ; HSET doc:old n 1");
+        run(&mut writer, data);
         for name in 0..10 {
             run(&mut writer, &format!("FT.CREATE {name} PREFIX 1 doc: SCHEMA n NUMERIC"));
         }
-        let version = || catch_up(&store, store.applied(), usize::MAX).unwrap();
-        let documents = || by_key(version().index.records());
-        assert_eq!(documents().len(), 1);
+        while store.work_on_indexes() {}
 
-        FREE_BYTES.store(free_bytes, Ordering::Relaxed);
-        let peak = allocations::measure(|| _ = run(&mut writer, "SWAPDB 0 1")).peak;
-        FREE_BYTES.store(usize::MAX, Ordering::Relaxed);
-        assert!(documents() == scan(&store) && documents().len() == 30_000);
+        free_now.store(free_bytes, Ordering::Relaxed);
+        let peak = allocations::measure(|| _ = run(&mut writer, command)).peak;
+        free_now.store(usize::MAX, Ordering::Relaxed);
+        let version = catch_up(&store, store.applied(), usize::MAX).unwrap();
+        let documents = by_key(version.index.records());
+        assert!(documents == scan(&store) && documents.len() == count);
         peak
     });
     assert!(peaks[1] + (2 << 20) < peaks[0], "{peaks:?}");
+}
+
+#[test]
+fn indexes_without_memory_to_list_the_swapped_documents_read_all_slots_anew() {
+    let data = "n{HSET doc:# n 1 ;} SWAPDB 0 1 ; HSET doc:old n 1";
+    assert_indexes_give_way(data, "SWAPDB 0 1", 30_000);
+}
+
+#[test]
+fn indexes_without_memory_to_list_the_documents_of_an_entry_read_all_slots_anew() {
+    assert_indexes_give_way("HSET doc:old n 1", "n{HSET doc:# n 1 ;} DEL doc:old", 30_000);
 }

@@ -3,12 +3,11 @@
 
 use std::sync::Arc;
 
+use nodesync_base::allocations;
 use nodesync_base::types::{
     Consumer, Elements, NoMemory, Outcome, Rejected, Reserved, Value, WorkingMemory,
 };
 use nodesync_base::values::{Collection, Kind};
-
-use super::walk::try_take;
 
 /// About the memory of an item of a reply, beside its bytes.
 const ITEM_BYTES: usize = 64;
@@ -18,6 +17,9 @@ const LENGTH_BYTES: usize = 5;
 
 /// Names that take less memory as items are not packed.
 const UNPACKED_BYTES_MAX: usize = 256 << 10;
+
+/// The margin of a process holds names of this size, so they cost no measurement.
+const UNMEASURED_BYTES: usize = 256 << 10;
 
 /// Names in the order of their reply.
 #[derive(Debug)]
@@ -60,6 +62,15 @@ impl PackedNames {
     pub fn finish(self, cursor: Option<u64>) -> (Outcome, Reserved) {
         (with_cursor(Elements::of_list(self.list), cursor), self.reserved)
     }
+}
+
+/// True if the process has this many bytes for the names of a walk.
+pub(super) fn try_take(bytes: usize, memory: &WorkingMemory) -> bool {
+    let fits = bytes <= UNMEASURED_BYTES || memory.may_overdraw(bytes);
+    if fits {
+        allocations::admit(bytes as u64);
+    }
+    fits
 }
 
 /// Packs the names in the outcome of a KEYS or SCAN that an entry has run, if they are many. An

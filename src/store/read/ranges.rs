@@ -15,7 +15,7 @@ use nodesync_base::types::{Database, Index, Outcome, Record, Rejected, Value};
 use nodesync_commands::{KeyRange, NameBound};
 
 use super::cold_strings::{Form, capture};
-use super::walk::try_take;
+use super::packed_names::try_take;
 use crate::Store;
 use crate::records::key_order::{KeyOrder, Name};
 use crate::records::map::Map;

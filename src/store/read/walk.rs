@@ -6,7 +6,6 @@ use std::mem;
 use std::sync::Arc;
 use std::time::Duration;
 
-use nodesync_base::allocations;
 use nodesync_base::types::glob::{Glob, Place};
 use nodesync_base::types::groups::SlotSet;
 use nodesync_base::types::{
@@ -15,7 +14,7 @@ use nodesync_base::types::{
 };
 use nodesync_commands::{Command, Keys, Scan};
 
-use super::packed_names::PackedNames;
+use super::packed_names::{PackedNames, try_take};
 use super::ranges::Page;
 use crate::Store;
 use crate::records::map::Map;
@@ -30,9 +29,6 @@ const NAME_STEPS: u64 = 200;
 
 /// The highest COUNT of SCAN in a cluster with several groups, whose pages are not packed.
 const SHARED_PAGE_RECORDS_MAX: u64 = 100_000;
-
-/// The margin of a process holds names of this size, so they cost no measurement.
-const UNMEASURED_BYTES: usize = 256 << 10;
 
 /// The first capacity of a list of names: enough for a usual page of SCAN.
 const CAPACITY_MIN: usize = 16;
@@ -222,15 +218,6 @@ fn try_double(names: &mut Vec<Value>, memory: &WorkingMemory) -> bool {
     let fits = try_take(2 * size_of_val(&names[..]) + copies.sum::<usize>(), memory);
     if fits {
         names.reserve_exact(names.len().max(CAPACITY_MIN));
-    }
-    fits
-}
-
-/// True if the process has this many bytes for the names of a walk.
-pub(super) fn try_take(bytes: usize, memory: &WorkingMemory) -> bool {
-    let fits = bytes <= UNMEASURED_BYTES || memory.may_overdraw(bytes);
-    if fits {
-        allocations::admit(bytes as u64);
     }
     fits
 }
