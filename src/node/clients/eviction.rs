@@ -267,9 +267,16 @@ impl Clients {
         let received = |client: &Arc<ConnectedClient>| {
             client.rests.load(Ordering::Relaxed).then(|| client.traffic.input())
         };
-        let is_above_half = self.memory.bytes() > self.memory.max() / 2;
-        self.read_turns.lock().end_overdue(Instant::now(), is_above_half, received);
+        let is_near_eviction = self.is_near_eviction();
+        self.read_turns.lock().end_overdue(Instant::now(), is_near_eviction, received);
         begin_turns(&self.read_turns, &self.memory);
+    }
+
+    /// True if clients would be closed once their memory has doubled. A request that loses its turn
+    /// may still double, and [`Clients::relieve_process`] lowers the limit to half.
+    fn is_near_eviction(&self) -> bool {
+        let (memory, bytes) = (&self.memory, self.memory.bytes());
+        bytes > memory.max() / 2 || memory.is_tight() && memory.working.is_short_with(bytes)
     }
 
     /// If the clients exceed the limit, closes those with the most memory until the others are
@@ -545,6 +552,28 @@ mod tests {
                 clients.read_turns.lock().end_overdue(later, false, |_| Some(0));
             }
         });
+    }
+
+    #[test]
+    fn a_slow_writer_keeps_its_turn_if_the_process_cannot_hold_further_writers() {
+        let turns_left = [usize::MAX, 0].map(|free_bytes| {
+            let clients = Clients::new(MIB, Writer::new().store());
+            clients.memory.working.set_max(64 * MIB);
+            clients.memory.working.set_gauge(Box::new(move || FreeMemory::exactly(free_bytes)));
+            let _others = clients.memory.hold(MIB / 3);
+            let (client, mut charge) = client(&clients);
+            let mut request = b"*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$99999\r\n".to_vec();
+            request.resize(READ_BYTES, b'v');
+            let mut driver = SessionDriver::new(received(&request), Duration::from_secs(1));
+            assert_eq!(charge.read_len_max(&mut driver), Some(READ_BYTES));
+            client.traffic.add_input(READ_BYTES);
+            client.rests.store(true, Ordering::Relaxed);
+
+            std::thread::sleep(Duration::from_millis(20));
+            clients.end_overdue_turns();
+            clients.read_turns.lock().uploads().count()
+        });
+        assert_eq!(turns_left, [0, 1]);
     }
 
     #[test]

@@ -39,8 +39,7 @@ const SHORT_READ_BYTES: usize = 256;
 /// A turn ends if the node has waited this long for a doubling, …
 const PATIENCE_MIN: Duration = Duration::from_millis(10);
 
-/// … or above half of the limit, this long for [`READ_BYTES`]: further requests could then cause
-/// evictions.
+/// … or this long for [`READ_BYTES`], if further requests could cause evictions.
 const PATIENCE_MAX: Duration = Duration::from_secs(1);
 
 /// A turn ends after this time in any case: its client may be blocked in a later command.
@@ -211,15 +210,15 @@ impl<C: Clone> ReadTurns<C> {
     pub fn end_overdue(
         &mut self,
         now: Instant,
-        is_above_half: bool,
+        is_near_eviction: bool,
         received: impl Fn(&C) -> Option<u64>,
     ) {
-        let patience = if is_above_half { PATIENCE_MAX } else { PATIENCE_MIN };
+        let patience = if is_near_eviction { PATIENCE_MAX } else { PATIENCE_MIN };
         let goes_on = |turn: &mut Turn<C>| {
             let Some(received) = received(&turn.request.client).filter(|_| turn.is_used) else {
                 return now < turn.since + TURN_MAX;
             };
-            if is_above_half && received >= turn.received + READ_BYTES as u64 {
+            if is_near_eviction && received >= turn.received + READ_BYTES as u64 {
                 (turn.since, turn.received) = (now, received);
             }
             now < turn.since + patience

@@ -26,7 +26,12 @@ impl WorkingMemory {
 
     /// True if the process is near its limit, so that work which can stop should do so.
     pub fn is_short(&self) -> bool {
-        !self.may_overdraw(self.short_bytes())
+        self.is_short_with(0)
+    }
+
+    /// True if this many further bytes would make the process [short](WorkingMemory::is_short).
+    pub fn is_short_with(&self, bytes: usize) -> bool {
+        !self.may_overdraw(self.short_bytes().saturating_add(bytes))
     }
 
     /// True if `added` bytes make the process [short](WorkingMemory::is_short). They join values
@@ -34,7 +39,7 @@ impl WorkingMemory {
     pub fn is_short_after(&self, before: usize, added: usize) -> bool {
         before >= PILE_STEP_BYTES
             && before % PILE_STEP_BYTES + added >= PILE_STEP_BYTES
-            && !self.may_overdraw(self.short_bytes() + added)
+            && self.is_short_with(added)
     }
 
     fn short_bytes(&self) -> usize {
