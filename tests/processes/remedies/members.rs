@@ -101,7 +101,8 @@ pub fn recover_the_most_complete_directory(kind: Kind) -> Option<Ended> {
 
 pub fn empty_the_directories_beside_the_recovered_node(kind: Kind) -> Option<Ended> {
     let mut cluster = without_two_directories();
-    Raised::at(&cluster.nodes[2], kind, "nodesync recover");
+    // The new directories must have met the survivor, or they would simply join it later.
+    Raised::at(&cluster.nodes[2], kind, "among the former ones");
     cluster.nodes[2].stop();
     recover(&cluster.nodes[2]);
     cluster.start_all();
