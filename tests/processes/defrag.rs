@@ -72,7 +72,9 @@ fn fragment_beside_queries(indexes: &[&str], write: &str, query: &str) {
     let node = &cluster.nodes[0];
     let client = &mut patient_client(node);
     indexes.iter().for_each(|create| assert!(ask(client, create).is_ok(), "{create}"));
-    let before = number(client, "used_memory_rss");
+    // Each index keeps its own copy of the surviving values.
+    let copies = indexes.len() * (COUNT / 16) * value(0).len();
+    let before = number(client, "used_memory_rss") + copies as u64;
     send_each(client, write, 0..COUNT);
     let (query, is_over) =
         (query.replace('@', &value(160)).replace('%', "@"), AtomicBool::new(false));
