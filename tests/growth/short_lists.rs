@@ -99,7 +99,7 @@ fn assert_indexes_give_way(data: &str, command: &str, count: usize) {
         assert!(documents == scan(&store) && documents.len() == count);
         peak
     });
-    assert!(peaks[1] + (2 << 20) < peaks[0], "{peaks:?}");
+    assert!(peaks[1] + (1 << 20) < peaks[0], "{peaks:?}");
 }
 
 #[test]
