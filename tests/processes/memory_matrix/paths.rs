@@ -297,6 +297,11 @@ pub fn copy_and_rename(groups: &Groups) {
 
 /// Moves the remaining slots to the second group.
 pub fn move_all(groups: &Groups) {
+    // A RENAME across groups is answered before its source has freed the value.
+    eventually("the destination is empty", SOON, || {
+        let [used, max] = ["used_memory", "maxmemory"].map(|it| groups.node(2).info_number(it));
+        (used < max / 10).then_some(())
+    });
     for slots in groups.row(1).slots {
         groups.order(slots.clone(), 2, &[]);
         eventually("the slots have moved", 4 * SOON, || groups.row(2).owns(&slots).then_some(()));
