@@ -209,8 +209,8 @@ impl Store {
         })
     }
 
-    /// True if the store keeps the record of a key that has this address.
-    /// The largest loaded value counts as kept, so that clients can read a cold value of any size.
+    /// True if the store keeps the record that a reply holds for this key, at this address. The
+    /// largest loaded value in any reply counts as kept, so that clients can read any cold value.
     pub fn has_record_at(&self, key: &[u8], address: usize) -> bool {
         if self.memory.is_replacing(address) {
             return false;
@@ -220,6 +220,6 @@ impl Store {
             [slot.base.get(key), slot.newest(key, self.published.floor_of(Database::of(key)))];
         held.iter()
             .flatten()
-            .any(|it| it.address() == address || huge_loads::is_largest(it, address))
+            .any(|it| it.address() == address || huge_loads::note_in_reply(it, address))
     }
 }

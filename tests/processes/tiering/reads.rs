@@ -126,6 +126,22 @@ fn the_readers_of_a_huge_cold_value_share_one_copy_beyond_the_memory_for_clients
 }
 
 #[test]
+fn the_reader_of_a_huge_cold_value_stays_beside_a_larger_value_that_no_reply_holds() {
+    const LEN: usize = 24 << 20;
+    let _shared = shared();
+    let cluster = cold_cluster(1, &["--max-client-memory", "8mb", "--max-value-size", "32mb"]);
+    let node = &cluster.nodes[0];
+    send_all(node, [format!("SETRANGE huge {} x", LEN - 1), format!("SETRANGE larger {LEN} x")]);
+    await_cold(node, 2);
+    let client = &mut node.resp();
+    // Both values stay loaded for a while.
+    let script = "return #redis.call('GET', KEYS[1]) - #redis.call('GET', KEYS[2])";
+    let difference = client.call(&["EVAL_RO", script, "2", "larger", "huge"]).unwrap();
+    assert_eq!(difference.number(), Some(1), "{difference:?}");
+    assert!(ask(client, "GET huge") == *("\0".repeat(LEN - 1) + "x"), "another value");
+}
+
+#[test]
 fn the_cold_reads_of_another_group_leave_the_disk_to_the_readers() {
     let _shared = shared();
     let mut groups = Groups::new([1, 1], &["--request-timeout", "60000"]);

@@ -31,6 +31,8 @@ struct HugeLoad {
     stubs: Vec<Record>,
     plain: Record,
     wanted_at: Option<UnixTime>,
+    /// True if a reply has held the value since it was last unused.
+    is_in_reply: bool,
 }
 
 impl LoadTable {
@@ -47,7 +49,7 @@ impl LoadTable {
             }
         } else if self.swept_at.is_some() {
             let (stubs, plain) = (vec![stub.clone()], plain.clone());
-            self.loads.push(HugeLoad { stubs, plain, wanted_at });
+            self.loads.push(HugeLoad { stubs, plain, wanted_at, is_in_reply: false });
         }
     }
 }
@@ -99,13 +101,19 @@ pub fn hand_over(old: &Record, new: &Record) {
     }
 }
 
-/// True if the largest loaded value is that of this stub, and has this [address](Record::address).
-pub fn is_largest(stub: &Record, address: usize) -> bool {
+/// Notes that a reply holds the record at this [address](Record::address). True if that is the
+/// value of this stub, and the largest loaded value in any reply.
+pub fn note_in_reply(stub: &Record, address: usize) -> bool {
     let Some(mut table) = covers(stub).then(|| TABLE.lock()) else { return false };
+    let Some(load) = table.find(stub).filter(|load| load.plain.address() == address) else {
+        return false;
+    };
+    load.is_in_reply = true;
+    // A value that only lingers, or that a backup reads, must not cost a client its reply.
+    let in_replies = table.loads.iter().filter(|load| load.is_in_reply && load.plain.is_shared());
     // Among equals the oldest wins, so that a further load ends no reply.
-    let largest = table.loads.iter().rev().max_by_key(|load| load.plain.value_weight());
+    let largest = in_replies.rev().max_by_key(|load| load.plain.value_weight());
     largest.is_some_and(|load| load.plain.address() == address)
-        && table.find(stub).is_some_and(|load| load.plain.address() == address)
 }
 
 /// The weight of the loaded values.
@@ -125,6 +133,7 @@ fn free_unused(now: Option<UnixTime>) {
     let is_unused = |load: &mut HugeLoad| {
         let idle_ms = now.zip(load.wanted_at).map_or(u64::MAX, |(now, at)| now.0.abs_diff(at.0));
         load.stubs.retain(Record::is_shared);
+        load.is_in_reply &= load.plain.is_shared();
         load.stubs.is_empty() || !load.plain.is_shared() && idle_ms >= LINGER_MS
     };
     let unused = Vec::from_iter(table.loads.extract_if(.., is_unused));
