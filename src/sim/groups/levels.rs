@@ -14,6 +14,9 @@ use crate::workloads::cluster::Cluster;
 
 const INVARIANT: &str = "a group gets nothing above its feature level";
 
+/// The newest level whose catalog does not record whether an index has fitted.
+const WITHOUT_FITS: Level = Level(Level::INDEX_FITS.0 - 1);
+
 /// The highest level of encoded commands, and of the commands that they carry.
 fn level_of(commands: &[u8]) -> Level {
     let level = |command: Command<'_>| {
@@ -64,6 +67,9 @@ impl Federation {
         if users.iter().any(|(_, user)| user.has_database_rules()) {
             needed = needed.max(Level::TENANTS);
         }
+        if self.ownership.states[place].store().catalog().downgraded(WITHOUT_FITS).is_some() {
+            needed = needed.max(Level::INDEX_FITS);
+        }
         if needed > level {
             let commands: Vec<_> = Command::decode_all(&proposal.commands).flatten().collect();
             let how = format!("group {place} at level {level}: {commands:?} need {needed}");
@@ -82,9 +88,10 @@ impl Federation {
         let digest = self.metadata_digest(place);
         // A new group enters with the copy for the lowest level.
         if layout.is_none_or(Layout::keeps_metadata) {
-            // This copy has all kinds too, but no rules about databases.
-            let older = self.ownership.states[place].store().metadata().copy_digest(Level::SEARCH);
-            return self.ownership.metadata_digests.extend([former, digest, older]);
+            // These copies have all kinds too, but no rules about databases, or no records of fit.
+            let store = self.ownership.states[place].store();
+            let older = [Level::SEARCH, WITHOUT_FITS].map(|it| store.metadata().copy_digest(it));
+            return self.ownership.metadata_digests.extend([[former, digest], older].concat());
         }
         // Such a group may still log a copy that it has asked for before its upgrade.
         let began_lower = self.worlds[place].plan().has(Feature::UpgradeFrom6);

@@ -137,7 +137,8 @@ pub fn downgrade_metadata(copy: &Bytes, level: Level) -> Bytes {
 
 /// A copy with the users and the catalog for a group at this feature level, if those differ.
 fn downgrade_parts(copy: &[u8], level: Level) -> Option<Bytes> {
-    if level.rules().has_tenants {
+    // Any older level may lack a part, and only the users and the catalog know which one.
+    if level >= Level::NEWEST {
         return None;
     }
     Some(MetadataSnapshot::decode_copy(copy).ok()?.downgraded(level)?.encode_copy(level))

@@ -148,6 +148,23 @@ fn only_the_metadata_group_changes_the_catalog_and_the_others_copy_it() {
 }
 
 #[test]
+fn a_copy_loses_the_records_of_fit_for_a_log_that_older_programs_read() {
+    let mut writer = writer_with(&["a"]);
+    let copy = |writer: &Writer| writer.store().metadata().snapshot().encode_copy(Level::NEWEST);
+    let without_fit = copy(&writer);
+    let digest = writer.store().catalog().get(b"a").unwrap().digest();
+    let note = NoteIndexFit { index: b"a", digest, group: 1, fits: true };
+    assert_eq!(apply(&mut writer, ChangeCatalog::new(note).into()), Outcome::Done);
+
+    let with_fit = copy(&writer);
+    assert_ne!(with_fit, without_fit);
+    assert_eq!(downgrade_metadata(&with_fit, Level::INDEX_FITS), with_fit);
+    for level in [Level(9), Level(10)] {
+        assert_eq!(downgrade_metadata(&with_fit, level), without_fit);
+    }
+}
+
+#[test]
 fn a_group_below_the_level_gets_no_catalog_until_it_has_risen() {
     let [first, mut second] = two_groups(&["a"], Level::STREAMS);
     let digest = |writer: &Writer, level| writer.store().metadata().copy_digest(level);
