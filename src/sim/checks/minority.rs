@@ -33,6 +33,10 @@ const FREE_SEGMENTS: u64 = 16;
 /// The pause after each write. Each node measures its disk before a few segments are filled.
 const PACE: Duration = Duration::from_millis(40);
 
+/// The most writes in each half of a drawn trouble. A run with much data has spare space for
+/// thousands, and the cost of simulating a pause grows with the square of its length.
+const DRAWN_WRITES_MAX: usize = 300;
+
 /// After this time each node has measured its memory and its disk.
 const SETTLING: Duration = Duration::from_millis(1_500);
 
@@ -77,12 +81,18 @@ pub(super) fn serve_beside_drawn_trouble(stage: &mut impl Stage) {
     if is_possible && stage.plan().has(Feature::Slowness) && !stage.has_failed() {
         let trouble = Trouble::ALL[stage.below(Trouble::ALL.len() as u64) as usize];
         let shortage = Shortage::ALL[stage.below(Shortage::ALL.len() as u64) as usize];
-        serve_beside(stage, trouble, shortage);
+        serve_beside(stage, trouble, shortage, DRAWN_WRITES_MAX);
     }
 }
 
-/// A client of the leader writes while the member is in trouble, and while it catches up.
-pub fn serve_beside(stage: &mut impl Stage, trouble: Trouble, shortage: Shortage) {
+/// A client of the leader writes while the member is in trouble, and while it catches up. It
+/// sends at most `writes_max` writes in each of these halves.
+pub fn serve_beside(
+    stage: &mut impl Stage,
+    trouble: Trouble,
+    shortage: Shortage,
+    writes_max: usize,
+) {
     stage.wait_for_idle_logs();
     let leader = stage.nodes().len() - 1;
     let case = format!("{trouble:?}, {shortage:?}");
@@ -101,8 +111,8 @@ pub fn serve_beside(stage: &mut impl Stage, trouble: Trouble, shortage: Shortage
     let spare_bytes = begin_shortage(stage, shortage, (KEYS * value_len) as u64);
     let evicted = evicted_keys(&stage.nodes()[leader]);
     // Each half of the writes is more log than the spare memory or space holds.
-    let count =
-        (spare_bytes as usize / value_len).max(SETTLING.div_duration_f32(PACE) as usize * 2);
+    let count_min = SETTLING.div_duration_f32(PACE) as usize * 2;
+    let count = (spare_bytes as usize / value_len).clamp(count_min, writes_max);
     let write = |stage: &mut _, number: usize| write(stage, client, number, value_len, &case);
 
     begin_trouble(stage, trouble);

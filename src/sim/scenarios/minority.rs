@@ -18,7 +18,7 @@ pub(super) fn serve_beside_each_trouble(stage: &mut impl Stage, shortages: &[Sho
     calm_down(stage);
     for shortage in shortages {
         for trouble in Trouble::ALL {
-            serve_beside(stage, trouble, *shortage);
+            serve_beside(stage, trouble, *shortage, usize::MAX);
         }
     }
 }
