@@ -188,10 +188,12 @@ impl<'a> View<'a> {
         processes.all(|process| process.pops.borrow().is_idle())
     }
 
-    /// True if no node holds a field with a deadline any more.
+    /// True if no node holds a field with an expiry that a run can reach.
     pub fn all_fields_are_swept(&self) -> bool {
-        let has_timed =
-            |store: &Store| store.slots.base_records().iter().any(Record::has_field_expiries);
+        // The greedy client gives its fields expiries from this time on, a thousand years ahead.
+        const UNREACHED_MS: u64 = 1 << 45;
+        let is_timed = |it: &Record| it.first_field_expiry().is_some_and(|at| at.0 < UNREACHED_MS);
+        let has_timed = |store: &Store| store.slots.base_records().iter().any(is_timed);
         let mut processes = self.nodes.iter().filter_map(|node| node.process.as_ref());
         !self.plan.has(Feature::FieldExpiry) || !processes.any(|it| has_timed(&it.writer.store()))
     }

@@ -34,7 +34,7 @@ const FREE_SEGMENTS: u64 = 16;
 const PACE: Duration = Duration::from_millis(40);
 
 /// The most writes in each half of a drawn trouble. A run with much data has spare space for
-/// thousands, and the cost of simulating a pause grows with the square of its length.
+/// thousands, which would take many minutes to simulate.
 const DRAWN_WRITES_MAX: usize = 300;
 
 /// After this time each node has measured its memory and its disk.
