@@ -76,8 +76,9 @@ fn a_list_that_overflows_says_so_and_the_next_entry_has_a_whole_one() {
     assert!(!writer.has_lost_notifications() && !writer.changes_are_bare());
 }
 
-/// Runs a command beside ten indexes, with and without free memory. It leaves `count` documents.
-fn assert_indexes_give_way(data: &str, command: &str, count: usize) {
+/// Runs a command beside ten indexes, with and without free memory. It replaces one document by
+/// 30,000, and must save `saved_bytes_min` without that memory.
+fn assert_indexes_give_way(data: &str, command: &str, saved_bytes_min: u64) {
     let peaks = [usize::MAX, 1 << 20].map(|free_bytes| {
         let mut writer = Writer::new();
         let (store, free_now) = (writer.store(), Arc::new(AtomicUsize::new(usize::MAX)));
@@ -89,26 +90,27 @@ fn assert_indexes_give_way(data: &str, command: &str, count: usize) {
         for name in 0..10 {
             run(&mut writer, &format!("FT.CREATE {name} PREFIX 1 doc: SCHEMA n NUMERIC"));
         }
+        let version = || catch_up(&store, store.applied(), usize::MAX).unwrap();
+        let documents = || by_key(version().index.records());
+        assert_eq!(documents().len(), 1);
         while store.work_on_indexes() {}
 
         free_now.store(free_bytes, Ordering::Relaxed);
         let peak = allocations::measure(|| _ = run(&mut writer, command)).peak;
         free_now.store(usize::MAX, Ordering::Relaxed);
-        let version = catch_up(&store, store.applied(), usize::MAX).unwrap();
-        let documents = by_key(version.index.records());
-        assert!(documents == scan(&store) && documents.len() == count);
+        assert!(documents() == scan(&store) && documents().len() == 30_000);
         peak
     });
-    assert!(peaks[1] + (1 << 20) < peaks[0], "{peaks:?}");
+    assert!(peaks[1] + saved_bytes_min < peaks[0], "{peaks:?}");
 }
 
 #[test]
 fn indexes_without_memory_to_list_the_swapped_documents_read_all_slots_anew() {
     let data = "n{HSET doc:# n 1 ;} SWAPDB 0 1 ; HSET doc:old n 1";
-    assert_indexes_give_way(data, "SWAPDB 0 1", 30_000);
+    assert_indexes_give_way(data, "SWAPDB 0 1", 2 << 20);
 }
 
 #[test]
 fn indexes_without_memory_to_list_the_documents_of_an_entry_read_all_slots_anew() {
-    assert_indexes_give_way("HSET doc:old n 1", "n{HSET doc:# n 1 ;} DEL doc:old", 30_000);
+    assert_indexes_give_way("HSET doc:old n 1", "n{HSET doc:# n 1 ;} DEL doc:old", 1 << 20);
 }
