@@ -43,6 +43,8 @@ pub struct ClusterView {
     pub level: Level,
     /// The level of the metadata group, once the node has heard of it.
     pub metadata_level: Option<Level>,
+    /// The digest of the metadata group's metadata, as last heard. `None` within that group.
+    pub metadata_digest: Option<u64>,
     /// False while the node replays its log or fetches a state, and so passes through old values.
     pub is_current: bool,
     /// True if each peer has announced that it runs without `maxmemory-policy`.
@@ -63,6 +65,12 @@ impl ClusterView {
     /// The level that a declaration may have.
     fn common_level(&self) -> Level {
         self.metadata_level.map_or(self.level, |level| level.min(self.level))
+    }
+
+    /// True if the node's copy of the metadata is not the one that the metadata group has.
+    fn has_stale_copy(&self) -> bool {
+        let own = || self.store.metadata().copy_digest(Level::NEWEST);
+        self.metadata_digest.is_some_and(|digest| digest != own())
     }
 
     /// The members of all groups.
@@ -170,7 +178,9 @@ impl Declarer {
         // that all members lack it, and it knows only those of its own group.
         let all_lack_flag =
             view.peers_lack_policy && view.store.layout().is_none_or(|it| it.is_last_group());
-        let is_withheld = is_edit && setting.is_none() && !all_lack_flag;
+        // A stale copy may lack the node's last record, by which the metadata group sees an edit.
+        let is_withheld =
+            setting.is_none() && !all_lack_flag && (is_edit || is_due && view.has_stale_copy());
         (is_due && !is_withheld).then(|| PendingDeclaration {
             verdict: if is_edit { Verdict::Edit } else { Verdict::Noted },
             command: DeclarePolicy { node, setting: setting.cloned() }.into(),
@@ -204,5 +214,45 @@ impl Declarer {
         // A peer has not declared its keys yet, or cannot at this level.
         let candidates = [own, &*cluster, &view.peer_encryption];
         Some(candidates.into_iter().find(|it| !it.is_default()).cloned().unwrap_or_default())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use nodesync_base::types::{Founding, MemoryLimit};
+    use nodesync_commands::SetEvictionPolicy;
+    use nodesync_store::Writer;
+    use nodesync_store::testing::requests::apply;
+
+    use super::*;
+
+    #[test]
+    fn at_level_10_a_missing_flag_waits_for_a_current_copy_of_the_metadata() {
+        let mut writer = Writer::new();
+        let set = SetEvictionPolicy { change: "allkeys-lfu".parse().unwrap(), is_initial: false };
+        apply(&mut writer, Command::from(set).to_vec(), MemoryLimit::default());
+        let declarer = Declarer {
+            id: NodeId(1),
+            directory: 1,
+            policy: None,
+            encryption: Encryption::Unset,
+            password: None,
+            declares_password: false,
+            uploads: false,
+        };
+        let founding = Founding { id: 1, at_ms: 1 };
+        let view = |digest| ClusterView {
+            store: writer.store(),
+            group: Group { founding, members_epoch: 0, members: Vec::new() },
+            level: Level::DECLARED_POLICIES,
+            metadata_level: Some(Level::DECLARED_POLICIES),
+            metadata_digest: Some(digest),
+            is_current: true,
+            peers_lack_policy: false,
+            peer_encryption: Encryption::Unset,
+        };
+        let own_digest = writer.store().metadata().copy_digest(Level::NEWEST);
+        assert_eq!(declarer.next(&view(own_digest + 1)), None);
+        assert!(declarer.next(&view(own_digest)).is_some());
     }
 }

@@ -48,10 +48,9 @@ impl Shared {
         let is_current = self.is_current();
         let facts = self.core.facts();
         let group = facts.group?;
-        let metadata_level = match self.store.layout().filter(|it| !it.keeps_metadata()) {
-            None => Some(facts.level),
-            Some(layout) => self.groups.level_of(layout.metadata_group()),
-        };
+        let layout = self.store.layout().filter(|layout| !layout.keeps_metadata());
+        let keeper = layout.map(|layout| layout.metadata_group());
+        let metadata_level = keeper.map_or(Some(facts.level), |group| self.groups.level_of(group));
         let peers = group.members.iter().filter(|(id, _)| *id != self.id);
         let peers = Vec::from_iter(peers.map(|(id, _)| self.contacts.settings(*id)));
         let mut keys = peers.iter().filter_map(|it| Some(Encryption::of(it.get(ENCRYPT_TO)?)));
@@ -59,6 +58,7 @@ impl Shared {
             store: Arc::clone(&self.store),
             level: facts.level,
             metadata_level,
+            metadata_digest: keeper.and_then(|group| self.groups.metadata_digest_of(group)),
             is_current,
             peers_lack_policy: peers.iter().all(|it| it.get(POLICY).is_some_and(String::is_empty)),
             peer_encryption: keys.find(Encryption::is_on).unwrap_or_default(),

@@ -95,6 +95,11 @@ impl GroupsThread {
         level.rules().has_groups.then_some(level)
     }
 
+    /// The digest of another group's metadata. `None` before this node has heard of one.
+    pub fn metadata_digest_of(&self, group: GroupId) -> Option<u64> {
+        Some(self.picture.lock().as_ref()?.others.get(&group)?.1.metadata_digest)
+    }
+
     /// Gives the thread an input.
     pub fn give(&self, input: GroupInput) {
         self.mailbox.post(|mail| mail.inputs.push(input));

@@ -203,6 +203,7 @@ impl Federation {
             group: facts.group?,
             level: facts.level,
             metadata_level: Some(self.level(A)),
+            metadata_digest: None,
             peers_lack_policy: false,
             peer_encryption: Encryption::Unset,
         };
