@@ -117,7 +117,7 @@ pub use stream::{
     StreamRef,
 };
 pub use touch::touch;
-pub use tree::{ColdMatches, Demotion, HUGE_LEN_MIN, PutBlock, ReadAhead};
+pub use tree::{BLOCK_LEN_MAX, ColdMatches, Demotion, HUGE_LEN_MIN, PutBlock, ReadAhead};
 pub use value_type::{CommandWords, ValueType};
 pub use window::{Window, Windows};
 

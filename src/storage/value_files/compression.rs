@@ -62,9 +62,14 @@ impl BlockEncoder {
         let mut address = Address { offset, len, plain_len: len, checksum: 0 };
         let mut stored = content;
         if plain_len <= COMPRESSED_LEN_MAX && !matches!(content, BlockContent::Uncompressed(_)) {
-            self.joined.clear();
-            content.show(&mut |piece| self.joined.extend_from_slice(piece));
-            let bytes = compress(&self.joined, &mut self.compressed);
+            let plain = if let BlockContent::Bytes(bytes) = content {
+                bytes
+            } else {
+                self.joined.clear();
+                content.show(&mut |piece| self.joined.extend_from_slice(piece));
+                &self.joined
+            };
+            let bytes = compress(plain, &mut self.compressed);
             (stored, address.len) = (BlockContent::Bytes(bytes), bytes.len() as u32);
         }
         let mut checksum = crc32fast::Hasher::new();

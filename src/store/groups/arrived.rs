@@ -7,8 +7,10 @@
 use std::mem;
 use std::sync::Arc;
 
+use nodesync_base::allocations;
 use nodesync_base::codec::{ByteForm, Malformed, Reader, pieces};
 use nodesync_base::types::{Discount, Key, Level, Record, Rules, Spill, UnixTime, Version};
+use nodesync_base::values::BLOCK_LEN_MAX;
 
 use super::copy::{SlotCopy, StubDigests, encode_record, weight};
 use super::copy_reader::{CopyItem, CopyReader};
@@ -92,6 +94,8 @@ impl Arrived {
     }
 
     fn spill(&mut self, spill: &dyn Spill) {
+        // A spill holds one block at a time: its leaves, their joined bytes and the compressed ones.
+        allocations::admit(3 * BLOCK_LEN_MAX as u64);
         for key in mem::take(&mut self.unspilled) {
             let Some(resident) = self.copy.get(&key).filter(|it| !it.is_stub()) else { continue };
             // On a full disk the values stay resident. Then they count as memory, and the leader
