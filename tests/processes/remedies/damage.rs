@@ -25,6 +25,14 @@ fn stopped(size: usize) -> Cluster {
 /// The warning about the disk outlasts the repair. This follows its remedy too.
 fn restart_after_repair(node: &mut Node) -> Raised {
     let raised = Raised::at(node, Kind::DiskDamage, "A restart ends the warning");
+    // A start before the next snapshot would find the same damage again.
+    let log = node.log();
+    let words =
+        log.lines().filter(|line| line.contains("Damage on")).flat_map(str::split_whitespace);
+    let damaged = Vec::from_iter(words.filter(|word| word.ends_with(".values")));
+    let is_replaced =
+        || !files(node, "values").iter().any(|it| damaged.iter().any(|name| it.ends_with(name)));
+    eventually("the damaged file is replaced", SOON, || is_replaced().then_some(()));
     restart(node);
     raised
 }
