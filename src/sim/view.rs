@@ -6,6 +6,7 @@ use nodesync_base::clock::Now;
 use nodesync_base::types::{Index, Member, MemberChange, MemberRole, Progress, Record};
 use nodesync_raft::replica::RoleName;
 use nodesync_store::Store;
+use nodesync_store::testing::large_values::FAR_EXPIRY_MS;
 
 use crate::features::Feature;
 use crate::journal::Journal;
@@ -190,9 +191,7 @@ impl<'a> View<'a> {
 
     /// True if no node holds a field with an expiry that a run can reach.
     pub fn all_fields_are_swept(&self) -> bool {
-        // The greedy client gives its fields expiries from this time on, a thousand years ahead.
-        const UNREACHED_MS: u64 = 1 << 45;
-        let is_timed = |it: &Record| it.first_field_expiry().is_some_and(|at| at.0 < UNREACHED_MS);
+        let is_timed = |it: &Record| it.first_field_expiry().is_some_and(|at| at.0 < FAR_EXPIRY_MS);
         let has_timed = |store: &Store| store.slots.base_records().iter().any(is_timed);
         let mut processes = self.nodes.iter().filter_map(|node| node.process.as_ref());
         !self.plan.has(Feature::FieldExpiry) || !processes.any(|it| has_timed(&it.writer.store()))

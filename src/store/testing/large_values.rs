@@ -8,6 +8,9 @@ pub const PLAIN_TYPES: u64 = 4;
 /// Then come streams, strings, documents, filters, top-k, and hashes whose fields expire.
 pub const ALL_TYPES: u64 = 10;
 
+/// The expiries of [`edit`] lie after this time, about a thousand years ahead.
+pub const FAR_EXPIRY_MS: u64 = 1 << 45;
+
 /// A request, with blanks between its words, on a value of one of the first `types` types. The
 /// value has at most about `count` elements, and its key begins with `prefix`. Each type has a
 /// second key, which shares pages with the first one and seldom changes.
@@ -28,14 +31,16 @@ pub fn edit(rng: &mut Rng, prefix: &str, types: u64, count: u64) -> String {
         (0, ..12) => format!("LSET {key} {number} {value}"),
         (0, _) => format!("RPUSH {key} {value}"),
         (1 | 9, ..4) => format!("HDEL {key} {number}"),
-        (9, ..12) => format!("HPEXPIREAT {key} {} FIELDS 1 {number}", (1 << 45) + rng.below(99)),
+        (9, ..12) => {
+            format!("HPEXPIREAT {key} {} FIELDS 1 {number}", FAR_EXPIRY_MS + rng.below(99))
+        }
         (1 | 9, _) => format!("HSET {key} {number} {value}"),
         (2, ..8) => format!("SREM {key} {name}"),
         (2, _) => format!("SADD {key} {name}"),
         (3, ..4) => format!("ZREM {key} {name}"),
         (3, _) => format!("ZADD {key} {} {name}", rng.below(count)),
         (4, _) => format!("XADD {key} MAXLEN {count} 1-* field {value}"),
-        (5, ..4) => format!("PEXPIREAT {key} {}", (1 << 45) + number),
+        (5, ..4) => format!("PEXPIREAT {key} {}", FAR_EXPIRY_MS + number),
         (5, _) => format!("SETRANGE {key} {} {value}", number * 500),
         (6, ..3) => format!(r#"JSON.SET {key} $ {{"a":[],"n":1,"o":{{}},"s":""}} NX"#),
         (6, ..5) => format!("JSON.DEL {key} $.o.m{number}"),
@@ -58,7 +63,7 @@ pub fn edit_long_members(rng: &mut Rng, prefix: &str) -> String {
         1 => format!("SREM {prefix}-set {name}{name}"),
         2 => format!("HDEL {prefix}-hash {name}"),
         3..5 => format!("SADD {prefix}-set {name}{name}"),
-        5..7 => format!("HSETEX {prefix}-hash PXAT {} FIELDS 1 {name} 1", (1 << 45) + number),
+        5..7 => format!("HSETEX {prefix}-hash PXAT {} FIELDS 1 {name} 1", FAR_EXPIRY_MS + number),
         _ => format!("ZADD {prefix}-zset {} {name}", rng.below(9)),
     }
 }
