@@ -94,7 +94,7 @@ impl Arrived {
     }
 
     fn spill(&mut self, spill: &dyn Spill) {
-        // A spill holds one block at a time: its leaves, their joined bytes and the compressed ones.
+        // A spill holds one block at a time, as leaves, as joined bytes and compressed.
         allocations::admit(3 * BLOCK_LEN_MAX as u64);
         for key in mem::take(&mut self.unspilled) {
             let Some(resident) = self.copy.get(&key).filter(|it| !it.is_stub()) else { continue };
