@@ -219,7 +219,8 @@ impl<'a> CollectionEdit<'a> for LRem<'a> {
     }
 
     fn propagate(&self, _: CollectionRef<'_>, _: &Outcome, out: &mut Vec<u8>) {
-        self.encode(out);
+        // Redis 8 and Valkey refuse the lowest count. No list is long enough to tell the next one.
+        LRem { count: self.count.max(-i64::MAX), ..*self }.encode(out);
     }
 
     fn rewrite(&self, key: &'a [u8]) -> Option<Words<'a>> {

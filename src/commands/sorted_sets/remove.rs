@@ -136,9 +136,15 @@ impl<'a> CollectionEdit<'a> for ZRemRange<'a> {
         estimate.may_remove(key)
     }
 
-    fn apply(&self, set: &mut Collection, _: EditContext<'_>) -> Result<Edited, Failure> {
+    fn apply(&self, set: &mut Collection, at: EditContext<'_>) -> Result<Edited, Failure> {
         let ranks = self.range.ranks(set.as_ref(), false);
         let removed = ranks.len();
+        // Among unequal scores, a range of names depends on the search that finds its ends. Each
+        // encoding of Redis has another search, but all agree on ranks.
+        if let (MemberRange::Names(..), Some(out), 1..) = (&*self.range, at.propagated, removed) {
+            let range = MemberRange::Ranks(ranks.start as i64, ranks.end as i64 - 1);
+            ZRemRange { range: range.into() }.encode(out);
+        }
         if removed == set.as_ref().count() && set.as_ref().is_partly_cold() {
             *set = Collection::new(Kind::SortedSet);
         } else {
@@ -153,18 +159,15 @@ impl<'a> CollectionEdit<'a> for ZRemRange<'a> {
     }
 
     fn propagate(&self, _: CollectionRef<'_>, _: &Outcome, out: &mut Vec<u8>) {
-        self.encode(out);
+        // Only `apply` knows the ranks of a range of names, and has propagated them.
+        if !matches!(*self.range, MemberRange::Names(..)) {
+            self.encode(out);
+        }
     }
 
     fn rewrite(&self, key: &'a [u8]) -> Option<Words<'a>> {
         let score = |(score, is_exclusive): (Score, bool)| {
             format!("{}{score}", if is_exclusive { "(" } else { "" })
-        };
-        let name = |bound: NameBound<'_>| match bound {
-            NameBound::Lowest => b"-".to_vec(),
-            NameBound::Highest => b"+".to_vec(),
-            NameBound::At(name, true) => [&b"("[..], name].concat(),
-            NameBound::At(name, false) => [&b"["[..], name].concat(),
         };
         Some(match *self.range {
             MemberRange::Ranks(start, end) => {
@@ -173,9 +176,7 @@ impl<'a> CollectionEdit<'a> for ZRemRange<'a> {
             MemberRange::Scores(min, max) => {
                 Words::new("ZREMRANGEBYSCORE", key).text(score(min)).text(score(max))
             }
-            MemberRange::Names(min, max) => {
-                Words::new("ZREMRANGEBYLEX", key).all([name(min), name(max)])
-            }
+            MemberRange::Names(..) => return None,
         })
     }
 

@@ -10,7 +10,7 @@ use std::collections::VecDeque;
 use std::io::Write;
 
 use nodesync_base::types::{Database, Index};
-use nodesync_base::values::Kind;
+use nodesync_base::values::{DEADLINE_MAX, Kind};
 use nodesync_commands::Event;
 use nodesync_commands::rdb::{Format, LeftOut, Reason, replica_loss};
 use nodesync_protocol::Reply;
@@ -163,6 +163,15 @@ impl ReplicaStream {
             match word(&command[0]) {
                 b"HPEXPIREAT" | b"HPERSIST" if self.format == Format::Redis70 => {
                     return Err(lacking(change, Reason::ReplicaFieldExpiries));
+                }
+                // Redis's HPERSIST skips a field that has expired by the replica's own clock, and a
+                // replica may be late. Its HPEXPIREAT has no such check.
+                b"HPERSIST" => {
+                    let (key, never) = (word(&command[1]), DEADLINE_MAX.to_string());
+                    let mut words = vec![&b"HPEXPIREAT"[..], key, never.as_bytes()];
+                    words.extend(command[2..].iter().map(word));
+                    self.put(words, out);
+                    self.put(command.iter().map(word), out);
                 }
                 b"XNACK" => return Err(lacking(change, Reason::ReleasedEntry)),
                 // The state of IDMP stays behind, as in the full copy.
