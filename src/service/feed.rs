@@ -4,7 +4,10 @@
 //! Changes are the same on every node, so a client may continue at any node from a position that
 //! another one has given it. No position lies between the changes of one entry, so they always come
 //! together. Only a client that asks for [`commands`] gets a long entry in parts.
+//!
+//! Replicas of Redis read the same changes, and before them those of the [`backlog`].
 
+mod backlog;
 mod commands;
 mod replica_stream;
 mod replicas;
@@ -16,11 +19,12 @@ use nodesync_base::clock::Now;
 use nodesync_base::types::glob::Glob;
 use nodesync_base::types::libraries::{Libraries, Library};
 use nodesync_base::types::{Database, GroupId, Index, Record, Version};
-use nodesync_commands::Event;
+use nodesync_commands::{Delta, Event};
 use nodesync_protocol::{Position, Reply};
 use nodesync_store::{Change, Handover, Writer};
 
 use super::subscriptions::matches;
+use backlog::Backlog;
 use commands::Commands;
 pub(crate) use replica_stream::ReplicaStream;
 pub(crate) use replicas::{Checkpoint, HistoryId};
@@ -32,9 +36,14 @@ pub(super) const NO_FEED: &str = "ERR this node keeps no changes: start it with 
 /// The latest changes that a node has applied, up to a number of bytes.
 #[derive(Debug)]
 pub struct Feed {
+    /// The limit of `changes` and `backlog` together.
     bytes_max: usize,
+    /// The memory of `changes`.
     bytes: usize,
     changes: VecDeque<Change>,
+    backlog: Backlog,
+    /// The latest entry that would take notably less memory in the backlog.
+    latest_shrinkable: Index,
     /// The slots that have left among these changes, each with the index of its entry.
     departures: VecDeque<(Index, Handover)>,
     /// The earliest position from which no change is missing.
@@ -64,9 +73,17 @@ pub struct Compacted {
 impl Feed {
     /// The feed of a node that has applied the log up to `applied`.
     pub fn new(bytes_max: usize, applied: Index) -> Feed {
-        let (changes, departures, libraries) = Default::default();
-        let (oldest, latest) = (applied, applied);
-        Feed { bytes_max, bytes: 0, changes, departures, oldest, latest, libraries }
+        Feed {
+            bytes_max,
+            bytes: 0,
+            changes: VecDeque::new(),
+            backlog: Backlog::after(applied),
+            latest_shrinkable: 0,
+            departures: VecDeque::new(),
+            oldest: applied,
+            latest: applied,
+            libraries: Arc::default(),
+        }
     }
 
     /// The feed of a node with this writer.
@@ -82,7 +99,7 @@ impl Feed {
 
     /// The memory that its changes keep. They may share some of it with the store.
     pub fn bytes(&self) -> usize {
-        self.bytes
+        self.bytes + self.backlog.bytes()
     }
 
     /// The earliest position from which no change is missing.
@@ -112,6 +129,8 @@ impl Feed {
         let (index, mut old) = (writer.applied().index, Vec::new());
         if writer.changes_are_bare() {
             self.restart(index);
+        } else if writer.changes_are_shortened() {
+            old = self.add_to_backlog(index, writer.changes());
         } else {
             old = self.add(index, writer.changes());
         }
@@ -123,16 +142,32 @@ impl Feed {
     pub fn add(&mut self, index: Index, changes: &[Change]) -> Vec<Change> {
         self.latest = index;
         let bytes = changes.iter().map(Change::bytes).sum::<usize>();
-        // They would push out all changes, and themselves. So no copy of their list is made.
         if bytes > self.bytes_max {
-            (self.bytes, self.oldest) = (0, index);
-            self.departures.clear();
-            return std::mem::take(&mut self.changes).into();
+            return self.add_to_backlog(index, changes);
+        }
+        if bytes >= short_bytes(changes) + Delta::SAVING_MIN {
+            self.latest_shrinkable = index;
         }
         self.bytes += bytes;
         self.changes.extend(changes.iter().cloned());
         self.departures.extend(changes.iter().filter_map(Change::departure).map(|it| (index, it)));
         self.trim()
+    }
+
+    /// Adds an entry that CHANGES cannot have, and returns the old changes that no longer fit.
+    fn add_to_backlog(&mut self, index: Index, changes: &[Change]) -> Vec<Change> {
+        let mut old = Vec::from(std::mem::take(&mut self.changes));
+        (self.bytes, self.oldest, self.latest) = (0, index, index);
+        self.departures.clear();
+        // They would push out all changes, and themselves. So no copy of their list is made.
+        if short_bytes(changes) > self.bytes_max {
+            old.extend(std::mem::replace(&mut self.backlog, Backlog::after(index)).into_changes());
+            return old;
+        }
+        self.backlog.extend(&old);
+        self.backlog.extend(changes);
+        old.extend(self.trim());
+        old
     }
 
     /// Changes the limit, and returns the old changes that no longer fit.
@@ -144,17 +179,26 @@ impl Feed {
     /// Takes out the oldest changes, until the others fit.
     fn trim(&mut self) -> Vec<Change> {
         let mut old = Vec::new();
-        while self.bytes > self.bytes_max {
-            let Some(change) = self.changes.pop_front() else { break };
-            self.bytes -= change.bytes();
-            self.oldest = change.index;
-            old.push(change);
-        }
-        // Drop the rest of the same entry too: its changes are only useful together.
-        while self.changes.front().is_some_and(|change| change.index == self.oldest) {
-            let change = self.changes.pop_front().expect("there is a front");
-            self.bytes -= change.bytes();
-            old.push(change);
+        while self.bytes() > self.bytes_max {
+            // A backlog gains nothing for replicas unless an entry shrinks in it. If one does,
+            // CHANGES and the backlog each have a claim to half of the memory.
+            let feeds_backlog = self.latest_shrinkable > self.oldest;
+            let backlog_bytes_max = if feeds_backlog { self.bytes_max / 2 } else { 0 };
+            if self.backlog.bytes() > backlog_bytes_max && self.backlog.drop_entry(&mut old) {
+                continue;
+            }
+            // An entry goes as a whole: its changes are only useful together.
+            let Some(index) = self.changes.front().map(|change| change.index) else { break };
+            let count = self.changes.iter().take_while(|change| change.index == index).count();
+            old.extend(self.changes.drain(..count));
+            let entry = &old[old.len() - count..];
+            self.bytes -= entry.iter().map(Change::bytes).sum::<usize>();
+            self.oldest = index;
+            if feeds_backlog {
+                self.backlog.extend(entry);
+            } else {
+                self.backlog = Backlog::after(index);
+            }
         }
         while self.departures.front().is_some_and(|(index, _)| *index <= self.oldest) {
             self.departures.pop_front();
@@ -165,7 +209,7 @@ impl Feed {
     /// Takes the libraries of functions after the latest entry, and adds their changes to it.
     fn note_libraries(&mut self, libraries: Arc<Libraries>) {
         let former = std::mem::replace(&mut self.libraries, libraries);
-        if self.latest == self.oldest || Arc::ptr_eq(&former, &self.libraries) {
+        if self.latest == self.backlog.oldest() || Arc::ptr_eq(&former, &self.libraries) {
             return;
         }
         let lacks =
@@ -176,8 +220,13 @@ impl Feed {
         for (library, code) in deleted.chain(loaded.map(|it| (it, Some(&it.code[..])))) {
             let record = Record::new(Version::default(), library.name.as_bytes(), code);
             let change = Change::new(self.latest, Event::Library, record.share_key());
-            self.bytes += change.bytes();
-            self.changes.push_back(Change { value: record.share_value(), ..change });
+            let change = Change { value: record.share_value(), ..change };
+            if self.latest == self.oldest {
+                self.backlog.extend(&[change]);
+            } else {
+                self.bytes += change.bytes();
+                self.changes.push_back(change);
+            }
         }
     }
 
@@ -197,17 +246,46 @@ impl Feed {
         if since < self.oldest {
             return Err(Compacted { oldest: self.oldest });
         }
-        let first = self.changes.partition_point(|change| change.index <= since);
-        let last = self.changes.get(first.saturating_add(count.max(1)) - 1);
+        Ok(Page::of(&self.changes, self.latest, since, count))
+    }
+
+    /// [`Feed::page`] for a replica of Redis: changes that have a delta may lack their values.
+    ///
+    /// # Errors
+    /// [`Compacted`] if some of them are no longer kept.
+    pub fn replica_page(&self, since: Option<Index>, count: usize) -> Result<Page, Compacted> {
+        let oldest = self.backlog.oldest();
+        match since {
+            Some(since) if since < oldest => Err(Compacted { oldest }),
+            Some(since) if since < self.oldest => {
+                Ok(Page::of(self.backlog.changes(), self.oldest, since, count))
+            }
+            _ => self.page(since, count),
+        }
+    }
+}
+
+impl Page {
+    /// About `count` changes after `since`, from a list of `all` changes up to the entry `latest`.
+    fn of(all: &VecDeque<Change>, latest: Index, since: Index, count: usize) -> Page {
+        let first = all.partition_point(|change| change.index <= since);
+        let last = all.get(first.saturating_add(count.max(1)) - 1);
         let Some(last) = last.map(|change| change.index) else {
             // A position never goes back, even if the client comes from a node that was ahead of
             // this one.
-            let changes = self.changes.range(first..).cloned().collect();
-            return Ok(Page { next: self.latest.max(since), changes });
+            return Page {
+                next: latest.max(since),
+                changes: all.range(first..).cloned().collect(),
+            };
         };
-        let end = self.changes.partition_point(|change| change.index <= last);
-        Ok(Page { next: last, changes: self.changes.range(first..end).cloned().collect() })
+        let end = all.partition_point(|change| change.index <= last);
+        Page { next: last, changes: all.range(first..end).cloned().collect() }
     }
+}
+
+/// About the memory of these changes in the backlog.
+fn short_bytes(changes: &[Change]) -> usize {
+    changes.iter().map(Change::short_bytes).sum()
 }
 
 /// A client's CHANGES that is under way.

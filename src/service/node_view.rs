@@ -161,6 +161,13 @@ pub trait StoreReads {
     /// The latest changes of keys. `None` if the node does not keep them: see
     /// [`Feed::page`](super::Feed::page).
     fn changes(&self, since: Option<Index>, count: usize) -> Option<Result<Page, Compacted>>;
+
+    /// Those changes for a replica of Redis: see [`Feed::replica_page`](super::Feed::replica_page).
+    fn replica_changes(
+        &self,
+        since: Option<Index>,
+        count: usize,
+    ) -> Option<Result<Page, Compacted>>;
 }
 
 /// Commands that the node executes for the client: questions, subscriptions, scripts, queries.

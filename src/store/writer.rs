@@ -215,6 +215,11 @@ impl Writer {
         self.changes.are_wanted = are_wanted;
     }
 
+    /// Sets whether the wanted changes also have their [deltas](Change::delta).
+    pub fn want_deltas(&mut self, are_wanted: bool) {
+        self.changes.deltas.are_wanted = are_wanted;
+    }
+
     /// Sets whether the wanted changes also note the fields of hashes that they touch.
     pub fn want_subkeys(&mut self, are_wanted: bool) {
         self.changes.subkeys.are_wanted = are_wanted;
@@ -252,6 +257,11 @@ impl Writer {
     /// or a snapshot has brought them.
     pub fn changes_are_bare(&self) -> bool {
         self.changes.are_bare
+    }
+
+    /// True if the changes of the latest entry that have a delta lack their values.
+    pub fn changes_are_shortened(&self) -> bool {
+        self.changes.are_shortened
     }
 
     /// What the latest entry has changed, in order, if that was wanted. The next entry forgets it.

@@ -369,6 +369,13 @@ pub fn run_to_end(mut command: Command, limit: Duration) -> (Option<i32>, String
 #[derive(Debug)]
 pub struct KillOnDrop(pub Child);
 
+impl KillOnDrop {
+    /// Sends a signal to the process. After SIGSTOP, waits until all its threads stand still.
+    pub fn signal(&self, signal: Signal) {
+        signal_child(&self.0, signal).unwrap();
+    }
+}
+
 impl Drop for KillOnDrop {
     fn drop(&mut self) {
         let _ = self.0.kill();

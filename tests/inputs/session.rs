@@ -175,6 +175,10 @@ impl StoreReads for FakeNode<'_> {
     fn changes(&self, _: Option<Index>, _: usize) -> Option<Result<Page, Compacted>> {
         None
     }
+
+    fn replica_changes(&self, _: Option<Index>, _: usize) -> Option<Result<Page, Compacted>> {
+        None
+    }
 }
 
 impl NodeCommands for FakeNode<'_> {

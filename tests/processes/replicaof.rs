@@ -1,7 +1,8 @@
 //! REPLICAOF with real servers of Redis and Valkey as the source. `switch` moves an application by
 //! hand, `migrate` with the tool of docs/guides/coming-from-redis.md, and `failovers` beside
-//! Sentinels. In `psync` and `way_back` those servers follow the cluster instead.
+//! Sentinels. In `psync`, `effects` and `way_back` those servers follow the cluster instead.
 
+mod effects;
 mod failovers;
 mod migrate;
 mod psync;

@@ -367,6 +367,14 @@ impl StoreReads for FakeNode {
         feed.add(12, &[Change { value, deadline, ..Change::new(12, Event::Set, key) }]);
         Some(feed.page(since, 1))
     }
+
+    fn replica_changes(
+        &self,
+        since: Option<Index>,
+        count: usize,
+    ) -> Option<Result<Page, Compacted>> {
+        self.changes(since, count)
+    }
 }
 
 impl NodeCommands for FakeNode {

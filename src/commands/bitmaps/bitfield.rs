@@ -1,11 +1,13 @@
 //! BITFIELD and BITFIELD_RO.
 
+use std::ops::Range;
+
 use nodesync_base::types::{CHUNKED_LEN_MIN, Content};
 
 use super::bit::bit_offset;
 use super::integers::{BitAction, BitOperation, Overflow, WINDOW_LEN};
 use crate::prelude::*;
-use crate::strings::{NewValue, edit_string};
+use crate::strings::{NewValue, edit_ranges};
 
 /// Without one of these options, BITFIELD changes nothing.
 const BITFIELD_KEY: &[KeySpec] = &[key(1, "RW access update")
@@ -160,7 +162,9 @@ impl<'a> Operation<'a> for BitField<'a> {
         if self.operations.len() > 1 {
             keys.admit_clone(self.key, self.operations.len(), true)?;
         }
-        edit_string(keys, Event::SetBit, self.key, |old| Ok(self.change(old.unwrap_or_default())))
+        edit_ranges(keys, Event::SetBit, self.key, Some(self.written()), |old| {
+            Ok(self.change(old.unwrap_or_default()))
+        })
     }
 
     fn footprint(&self) -> Footprint<'a> {
@@ -171,8 +175,15 @@ impl<'a> Operation<'a> for BitField<'a> {
 impl BitField<'_> {
     /// The least length of the value afterwards; 0 if no operation writes.
     fn len_min(&self) -> usize {
-        let writes = self.operations.iter().filter(|it| it.is_write());
-        writes.map(|it| (it.offset as usize + usize::from(it.bits)).div_ceil(8)).max().unwrap_or(0)
+        self.written().map(|range| range.end).max().unwrap_or(0)
+    }
+
+    /// The range of bytes of each operation that writes.
+    fn written(&self) -> impl Iterator<Item = Range<usize>> {
+        self.operations.iter().filter(|it| it.is_write()).map(|it| {
+            let first_bit = it.offset as usize;
+            first_bit / 8..(first_bit + usize::from(it.bits)).div_ceil(8)
+        })
     }
 
     /// The new value, unless it equals the old one, and the outcome.

@@ -2,8 +2,10 @@
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
+use std::iter;
 
-use nodesync_base::values::hyperloglog::{HyperLogLog, LEN_MAX, REGISTERS};
+use nodesync_base::types::Content;
+use nodesync_base::values::hyperloglog::{HEAD_LEN, HyperLogLog, LEN_MAX, REGISTERS};
 
 use crate::prelude::*;
 
@@ -50,8 +52,26 @@ pub fn store(
     let Some(new) = new else { return Outcome::Integer(0) };
     let expiry = held.and_then(Record::deadline);
     let record = Record::expiring(keys.version(), key, Some(&new[..]), expiry);
-    keys.put(Event::PfAdd, record);
+    let old = held.filter(|_| keys.wants_delta()).and_then(Record::content);
+    let delta = old.and_then(|old| patch(key, &old.join(), &new));
+    keys.with_delta(delta, |keys| _ = keys.put(Event::PfAdd, record));
     Outcome::Integer(1)
+}
+
+/// The patch from one HyperLogLog to the next one, unless that is shorter.
+fn patch(key: &[u8], old: &[u8], new: &[u8]) -> Option<Delta> {
+    if new.len() < old.len() {
+        return None;
+    }
+    // PFCOUNT at a replica caches its result in the head, so the head may differ there.
+    let differs = |at: &usize| *at < HEAD_LEN || old.get(*at) != Some(&new[*at]);
+    let mut end = 0;
+    let runs = iter::from_fn(|| {
+        let start = (end..new.len()).find(differs)?;
+        end = (start..new.len()).find(|at| !differs(at)).unwrap_or(new.len());
+        Some(start..end)
+    });
+    Delta::patch(key, Content::Whole(new), runs)
 }
 
 /// The cost of [`store`].

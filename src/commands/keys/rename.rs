@@ -114,7 +114,10 @@ impl<'a> Operation<'a> for Move<'a> {
             let moved = keys.share(held, to, expiry, copy);
             // The old name goes first, as in Redis's notifications.
             let gone = (!copy).then(|| Record::new(keys.version(), from, None));
-            keys.put_all(event, gone.into_iter().chain([moved]).collect());
+            let records = gone.into_iter().chain([moved]).collect();
+            let delta = if copy { Delta::Copy } else { Delta::Move };
+            let delta = keys.wants_delta().then(|| delta(from.into()));
+            keys.with_delta(delta, |keys| _ = keys.put_all(event, records));
         }
         Ok(if is_series { Move::OF_SERIES } else { Outcome::Integer(1) })
     }

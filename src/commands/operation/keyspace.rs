@@ -10,6 +10,7 @@ use nodesync_base::types::{
 use nodesync_base::values::{Collection, Kind, Listed};
 
 use super::cost::{ELEMENT_WORK, Headroom, Size};
+use super::delta::Delta;
 use super::event::Event;
 use super::modify::{Held, Propagation, typed};
 use super::needs::KeyInfo;
@@ -151,6 +152,12 @@ pub trait Keyspace: Records {
 
     /// Puts records atomically. Returns how many of their keys existed.
     fn put_all(&mut self, event: Event, records: Vec<Record>) -> i64;
+
+    /// True if a replica of Redis may get the next write, so that its [`Delta`] is worth making.
+    fn wants_delta(&self) -> bool;
+
+    /// Runs the puts that this delta describes.
+    fn with_delta(&mut self, delta: Option<Delta>, put: impl FnOnce(&mut Self));
 
     /// Makes all changes of `work` atomic for every reader.
     fn atomically<T>(&mut self, work: impl FnOnce(&mut Self) -> T) -> T;

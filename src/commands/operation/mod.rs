@@ -5,6 +5,7 @@
 //! | `access` | whether operations write, and how much of a value |
 //! | `bindings` | the parts that a node fills in or checks: limits, settings, seeds and times |
 //! | `cost` | their work and their memory |
+//! | `delta` | how a write follows from the former values |
 //! | `encoding` | their bytes, and the enums that hold them |
 //! | `event` | what a write does to a key |
 //! | `keyspace` | the records that they read and write |
@@ -15,6 +16,7 @@
 mod access;
 mod bindings;
 mod cost;
+mod delta;
 mod encoding;
 mod event;
 mod keyspace;
@@ -26,6 +28,7 @@ mod scope;
 pub use access::*;
 pub use bindings::*;
 pub use cost::*;
+pub use delta::Delta;
 pub use encoding::*;
 pub use event::Event;
 pub use keyspace::*;

@@ -18,7 +18,7 @@ pub use incr::{IncrBy, IncrByFloat};
 pub use increx::{Amounts, IncrEx};
 pub use lcs::{Lcs, LcsForm};
 pub use mset::{MSet, MSetEx};
-pub(super) use patch::{NewValue, Patch, edit_string};
+pub(super) use patch::{NewValue, Patch, edit_ranges, edit_string};
 pub use set::Set;
 
 pub(super) const ROWS: &[&[super::table::Row]] = &[

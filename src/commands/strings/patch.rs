@@ -4,6 +4,8 @@
 //! chunks, and a change copies only those that it touches.
 
 use std::borrow::Cow;
+use std::iter;
+use std::ops::Range;
 
 use nodesync_base::types::{CHUNKED_LEN_MIN, Chunks, Content};
 
@@ -55,10 +57,32 @@ pub fn edit_string<'v>(
     key: &[u8],
     change: impl FnOnce(Option<Content<'_>>) -> Result<(Option<NewValue<'v>>, Outcome), Failure>,
 ) -> Ran {
+    edit_ranges(keys, event, key, None::<iter::Empty<_>>, change)
+}
+
+/// [`edit_string`] for a change that may name the ranges that it writes, because its new value
+/// does not show them.
+pub fn edit_ranges<'v>(
+    keys: &mut impl Keyspace,
+    event: Event,
+    key: &[u8],
+    written: Option<impl Iterator<Item = Range<usize>>>,
+    change: impl FnOnce(Option<Content<'_>>) -> Result<(Option<NewValue<'v>>, Outcome), Failure>,
+) -> Ran {
     let held = keys.find_string(key)?.map(|held| keys.before_change(held));
     let (new, outcome) = change(held.as_ref().and_then(Record::content))?;
     if let Some(new) = new {
-        keys.put(event, record_of(keys.version(), key, held.as_ref(), new));
+        let patched = match &new {
+            NewValue::Patched(patch) => patch.at..patch.at + patch.bytes.len(),
+            NewValue::Chunked(value) => 0..value.len(),
+        };
+        let record = record_of(keys.version(), key, held.as_ref(), new);
+        let delta = match (keys.wants_delta().then(|| record.content()).flatten(), written) {
+            (None, _) => None,
+            (Some(value), Some(written)) => Delta::patch(key, value, written),
+            (Some(value), None) => Delta::patch(key, value, iter::once(patched)),
+        };
+        keys.with_delta(delta, |keys| _ = keys.put(event, record));
     }
     Ok(outcome)
 }

@@ -138,6 +138,17 @@ impl StoreReads for ClientView<'_> {
         let feed = self.shared.feed.read();
         feed.is_on().then(|| feed.page(since, count))
     }
+
+    fn replica_changes(
+        &self,
+        since: Option<Index>,
+        count: usize,
+    ) -> Option<Result<Page, Compacted>> {
+        // A replica's first call comes before its full copy, so each entry after that has deltas.
+        self.shared.feeds_replicas.store(true, Ordering::Relaxed);
+        let feed = self.shared.feed.read();
+        feed.is_on().then(|| feed.replica_page(since, count))
+    }
 }
 
 impl NodeCommands for ClientView<'_> {

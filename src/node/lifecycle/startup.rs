@@ -172,6 +172,7 @@ pub fn start_on(
         start_trace: Arc::new(trace),
         core: Core::new(shell, queues, clock, writer.store(), caches, Arc::clone(&stop)),
         feed: RwLock::new(Feed::of(config.feed_bytes_max, &writer)),
+        feeds_replicas: false.into(),
         redis_replicas: Mutex::new(RedisReplicas::new(replication_seed)),
         store: writer.store(),
         value_size: Arc::new(move |key: &[u8]| ServedSizes(Some(&store)).size(key)),

@@ -133,6 +133,8 @@ pub(crate) struct Shared {
     pub groups: Arc<GroupsThread>,
     /// The latest changes of keys. The apply thread adds to them.
     pub feed: RwLock<Feed>,
+    /// True once a replica of Redis has asked for changes. Only then are their deltas noted.
+    pub feeds_replicas: AtomicBool,
     /// The replicas of Redis that get those changes.
     pub redis_replicas: Mutex<RedisReplicas>,
     /// The statistics of commands.

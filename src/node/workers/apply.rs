@@ -356,6 +356,7 @@ impl<'a> Applier<'a> {
         // Another group names its classes only when it fetches the events.
         self.writer.want_subkeys(is_heard_elsewhere || is_heard && pubsub.wants_subkeys());
         self.writer.want_changes(is_heard || wanted.feed || wanted.caches);
+        self.writer.want_deltas(wanted.feed && self.shared.feeds_replicas.load(Ordering::Relaxed));
         // Another group's watch may begin while the entry is applied.
         self.writer.want_filled(wanted.blocked_clients || store.layout_revision() > 0);
         wanted

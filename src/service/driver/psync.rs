@@ -97,7 +97,7 @@ impl PsyncWait {
     /// Continues the replica's stream if the feed still has it, or else asks for a copy.
     fn begin(&mut self, cx: &mut RunContext, view: &impl NodeView) -> Polled {
         let start = view.redis_replicas(|replicas| replicas.checkpoint(&self.asked));
-        let Some(page) = view.changes(start.map(|it| it.index), 1) else {
+        let Some(page) = view.replica_changes(start.map(|it| it.index), 1) else {
             return self.fail(cx, view, NO_FEED);
         };
         if let (Some(start), Some(from), Ok(_)) = (start, &self.asked.from, page) {
@@ -189,7 +189,8 @@ impl PsyncWait {
         }
         view.wake_at(&Signal::Progress);
         if stream.needs_page() {
-            let Some(Ok(page)) = view.changes(Some(stream.written().index), PAGE_CHANGES) else {
+            let Some(Ok(page)) = view.replica_changes(Some(stream.written().index), PAGE_CHANGES)
+            else {
                 return self.fail(cx, view, IS_BEHIND);
             };
             stream.take_page(page);

@@ -11,8 +11,8 @@ use std::io::Write;
 
 use nodesync_base::types::{Database, Index};
 use nodesync_base::values::{DEADLINE_MAX, Kind};
-use nodesync_commands::Event;
 use nodesync_commands::rdb::{Format, LeftOut, Reason, replica_loss};
+use nodesync_commands::{Delta, Event};
 use nodesync_protocol::Reply;
 use nodesync_script::first_luau_line;
 use nodesync_store::Change;
@@ -130,7 +130,52 @@ impl ReplicaStream {
             }
             (Event::Library, Some(code)) => self.put([&b"FUNCTION"[..], b"LOAD", code], out),
             (Event::Library, None) => self.put([&b"FUNCTION"[..], b"DELETE", &change.key], out),
+            _ if let Some(delta) = &change.delta => return self.write_delta(change, delta, out),
             _ => return self.write_key(change, out),
+        }
+        Ok(None)
+    }
+
+    /// Appends one command of a delta, as [`Self::write_change`] does. It must not read the value
+    /// of the change: the feed may have dropped that when the stream is written again.
+    fn write_delta(
+        &mut self,
+        change: &Change,
+        delta: &Delta,
+        out: &mut Vec<u8>,
+    ) -> Result<Option<u64>, String> {
+        let (database, key) = Database::split(&change.key);
+        let (at, next) = (self.at as usize, self.at + 1);
+        let number = |database: Database| database.0.to_string().into_bytes();
+        match delta {
+            Delta::Implied => {}
+            Delta::Expiry => return self.write_key(change, out),
+            Delta::Patch(pieces) => {
+                let (offset, piece) = &pieces[at];
+                self.select(database, out);
+                self.put([&b"SETRANGE"[..], key, offset.to_string().as_bytes(), piece], out);
+                return Ok((at + 1 < pieces.len()).then_some(next));
+            }
+            Delta::Move(from) | Delta::Copy(from) => {
+                let ((source, from), to) = (Database::split(from), number(database));
+                self.select(source, out);
+                match delta {
+                    Delta::Copy(_) => {
+                        self.put([&b"COPY"[..], from, key, b"DB", &to, b"REPLACE"], out);
+                    }
+                    _ if source == database => self.put([&b"RENAME"[..], from, key], out),
+                    _ => self.put([&b"MOVE"[..], from, &to], out),
+                }
+            }
+            Delta::Swap { expired, .. } if let Some(expired) = expired.get(at) => {
+                let (database, key) = Database::split(expired);
+                self.select(database, out);
+                self.put([&b"DEL"[..], key], out);
+                return Ok(Some(next));
+            }
+            Delta::Swap { databases: [one, other], .. } => {
+                self.put([&b"SWAPDB"[..], &number(*one), &number(*other)], out);
+            }
         }
         Ok(None)
     }
@@ -226,7 +271,7 @@ fn word(reply: &Reply) -> &[u8] {
 mod tests {
     use nodesync_protocol::psync::CommandStream;
     use nodesync_store::Writer;
-    use nodesync_store::testing::requests::run;
+    use nodesync_store::testing::requests::{encoded, entry_at};
 
     use super::*;
     use crate::Feed;
@@ -234,12 +279,19 @@ mod tests {
     const START: Checkpoint = Checkpoint { index: 0, offset: 0 };
 
     fn feed_of(entries: &[&str]) -> Feed {
+        limited_feed_of(usize::MAX, entries)
+    }
+
+    /// The feed of a node with a replica. The entries are ten milliseconds apart.
+    fn limited_feed_of(bytes_max: usize, entries: &[&str]) -> Feed {
         let mut writer = Writer::new();
+        let mut feed = Feed::of(bytes_max, &writer);
         writer.want_changes(true);
-        let mut feed = Feed::of(usize::MAX, &writer);
-        for requests in entries {
-            run(&mut writer, requests);
+        writer.want_deltas(true);
+        for (time, requests) in (10..).step_by(10).zip(entries) {
+            writer.apply(&entry_at(&writer, encoded(requests), time), false).unwrap();
             feed.take_entry(&writer);
+            assert!(feed.bytes() <= bytes_max);
         }
         feed
     }
@@ -249,7 +301,7 @@ mod tests {
         let (mut stream, mut bytes) = (ReplicaStream::new(Format::Redis70, START, offset), vec![]);
         while stream.written().index < feed.latest() {
             if stream.needs_page() {
-                stream.take_page(feed.page(Some(stream.written().index), count).unwrap());
+                stream.take_page(feed.replica_page(Some(stream.written().index), count).unwrap());
             }
             if let Err(reason) = stream.write_part(&mut bytes) {
                 return (bytes, Err(reason));
@@ -271,13 +323,61 @@ mod tests {
 
     #[test]
     fn the_bytes_depend_neither_on_the_pages_nor_on_the_offset_of_a_resumption() {
-        let feed =
-            feed_of(&["SET a 1 ; RPUSH l x y", "DEL none", "SETRANGE b 2500000 x", "LPOP l 2"]);
+        let long = "SETRANGE a 2500000 x ; BITOP NOT b a";
+        let feed = feed_of(&["SET a 1 ; RPUSH l x y", "DEL none", long, "LPOP l 2"]);
         let (all, _) = stream(&feed, 0, 100);
-        assert_eq!(transactions(&all), ["SET RPUSH", "SET APPEND APPEND", "DEL"]);
+        assert_eq!(transactions(&all), ["SET RPUSH", "SETRANGE SET APPEND APPEND", "DEL"]);
         for offset in [0, 15, 100, 2_000_000, all.len() - 1, all.len()] {
             assert!(stream(&feed, offset as u64, 1).0 == all[offset..], "{offset}");
         }
+    }
+
+    #[test]
+    fn the_bytes_stay_the_same_when_the_feed_drops_values() {
+        let append = format!("APPEND a {}", "x".repeat(70_000));
+        let entries = [
+            "SETBIT a 8000000 1",
+            &append,
+            "BITFIELD a SET u8 0 1 GET u8 8 SET u8 800 1 ; EXPIRE a 900",
+            "RENAME a b ; COPY b c ; SET d 1",
+            "SWAPDB 0 1",
+        ];
+        let (all, _) = stream(&feed_of(&entries), 0, 100);
+        let expected = ["SETRANGE", "SETRANGE SETRANGE", "SETRANGE SETRANGE PEXPIREAT"];
+        assert_eq!(transactions(&all), [&expected[..], &["RENAME COPY SET", "SWAPDB"]].concat());
+        for bytes_max in [200_000, 2_500_000, 5_000_000] {
+            let feed = limited_feed_of(bytes_max, &entries);
+            assert!(feed.page(Some(0), 1).is_err(), "CHANGES has lost the values");
+            for offset in [0, 100, 68_000] {
+                assert!(stream(&feed, offset as u64, 1).0 == all[offset..], "{bytes_max} {offset}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_replica_deletes_expired_keys_before_a_delta_would_use_or_move_them() {
+        for (requests, expected) in [
+            ("SETRANGE gone 900 x", "DEL SETRANGE"),
+            ("RENAME kept gone", "DEL RENAME"),
+            ("SWAPDB 0 1", "DEL SWAPDB"),
+        ] {
+            let (bytes, _) = stream(&feed_of(&["SET gone 1 PX 5 ; SET kept 1", requests]), 0, 100);
+            assert_eq!(transactions(&bytes), ["SET SET", expected]);
+        }
+    }
+
+    #[test]
+    fn replicas_and_readers_of_values_each_keep_half_of_the_feed() {
+        let entries = Vec::from_iter((0..2_000).map(|bit| format!("SETBIT a {} 1", 80_000 + bit)));
+        let feed = limited_feed_of(100_000, &Vec::from_iter(entries.iter().map(String::as_str)));
+        let bytes = |page: Page| page.changes.iter().map(Change::bytes).sum::<usize>();
+        let whole = feed.page(Some(feed.oldest()), usize::MAX).unwrap();
+        assert!(whole.changes.iter().all(|change| change.text().is_some()));
+        assert_eq!(whole.changes.len(), 4, "a fifth value of 10 KB would exceed the half");
+        let oldest = feed.replica_page(Some(0), 1).unwrap_err().oldest;
+        let short = bytes(feed.replica_page(Some(oldest), usize::MAX).unwrap());
+        assert!(short > 49_000, "{short}");
+        assert_eq!(feed.bytes(), short + bytes(whole));
     }
 
     #[test]

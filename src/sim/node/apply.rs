@@ -264,7 +264,7 @@ impl Node<'_> {
         // A copy of a damaged collection cannot be told, so this node's feed begins anew.
         if !machine.is_sound()
             && let Some(process) = &mut machine.process
-            && process.writer.changes_are_bare()
+            && (process.writer.changes_are_bare() || process.writer.changes_are_shortened())
         {
             process.snapshot = index;
             return;
@@ -359,7 +359,7 @@ impl Threads<'_> {
             pops.get_mut().changed(changes.iter().map(|change| &change.key));
         }
         drop(feed.take_entry(writer));
-        if let Ok(page) = feed.page(Some(index.saturating_sub(1)), 1) {
+        if let Ok(page) = feed.replica_page(Some(index.saturating_sub(1)), 1) {
             let libraries = page.changes.iter().filter(|change| change.event == Event::Library);
             *feed_library_bytes += libraries.map(Change::bytes).sum::<usize>();
         }

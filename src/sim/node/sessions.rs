@@ -172,6 +172,14 @@ impl StoreReads for RecordingView<'_> {
     fn changes(&self, since: Option<Index>, count: usize) -> Option<Result<Page, Compacted>> {
         Some(self.process.feed.page(since, count))
     }
+
+    fn replica_changes(
+        &self,
+        since: Option<Index>,
+        count: usize,
+    ) -> Option<Result<Page, Compacted>> {
+        Some(self.process.feed.replica_page(since, count))
+    }
 }
 
 impl NodeCommands for RecordingView<'_> {

@@ -158,6 +158,8 @@ pub struct Process {
 /// Asks a writer for all that the checks need.
 fn prepare_writer(writer: &mut Writer, plan: &Plan) {
     writer.want_changes(true);
+    // Also before a replica has come: the changes of all nodes are compared.
+    writer.want_deltas(true);
     writer.want_filled(true);
     writer.audit_installs();
     if plan.has_searchers() {

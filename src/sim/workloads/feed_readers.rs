@@ -196,7 +196,11 @@ impl FeedReaders {
         let applied = process.writer.applied().index;
         let changes = oracle.changes.between(call.since, applied);
         let bytes = changes.map(Change::bytes).sum::<usize>() + process.feed_library_bytes;
-        let has_gone = call.since < process.snapshot || bytes > plan.feed_bytes_max;
+        // Only for an entry that shrinks there may the backlog of replicas take half of the feed.
+        let mut changes = oracle.changes.between(call.since, applied);
+        let shrinks = changes.any(|change| change.short_bytes() < change.bytes());
+        let bytes_max = if shrinks { plan.feed_bytes_max / 2 } else { plan.feed_bytes_max };
+        let has_gone = call.since < process.snapshot || bytes > bytes_max;
         if !has_gone || oldest <= call.since || oldest > applied {
             let how = format!("#{node}, {call:?}: only from {oldest} on, at {applied}");
             return Err(("changes are kept while there is memory", how));

@@ -9,8 +9,10 @@ use std::fmt;
 
 use nodesync_base::rng::Rng;
 use nodesync_base::types::{Database, Index};
+use nodesync_commands::Delta;
 use nodesync_protocol::psync::{Command, CommandStream, Position};
 use nodesync_service::SessionDriver;
+use nodesync_store::Change;
 
 use crate::journal::Checked;
 use crate::oracle::changes::ChangeHistory;
@@ -161,6 +163,12 @@ impl RedisReplica {
     fn apply(&mut self, commands: &[Command], history: &ChangeHistory) -> Checked {
         let mut keys = Vec::new();
         for Command { database, words, .. } in commands {
+            let named = |at: usize| {
+                Database(String::from_utf8_lossy(&words[at]).parse().unwrap_or(u8::MAX))
+            };
+            if let b"RENAME" | b"MOVE" | b"COPY" = &words[0][..] {
+                keys.push((Database(*database as u8), &words[1][..]));
+            }
             let key = match (&words[0][..], words.get(1).map(Vec::as_slice)) {
                 (b"FUNCTION", Some(b"LOAD")) => {
                     let name = words[2].split(|byte| b"=\n".contains(byte)).nth(1);
@@ -172,7 +180,13 @@ impl RedisReplica {
                     continue;
                 }
                 (b"FLUSHALL", _) => (Database::ZERO, &[][..]),
-                (b"XGROUP", _) => (Database(*database as u8), &words[2][..]),
+                (b"SWAPDB", _) => {
+                    keys.push((named(1), &[][..]));
+                    (named(2), &[][..])
+                }
+                (b"MOVE", _) => (named(2), &words[1][..]),
+                (b"COPY", _) => (named(4), &words[2][..]),
+                (b"XGROUP" | b"RENAME", _) => (Database(*database as u8), &words[2][..]),
                 (_, key) => (Database(*database as u8), key.unwrap_or_default()),
             };
             keys.push(key);
@@ -181,8 +195,7 @@ impl RedisReplica {
             return Ok(());
         }
         let next = history.between(self.index, Index::MAX).next().map_or(0, |it| it.index);
-        let mut expected: Vec<_> =
-            history.between(self.index, next).map(|it| Database::split(&it.key)).collect();
+        let mut expected: Vec<_> = history.between(self.index, next).flat_map(keys_of).collect();
         keys.dedup();
         expected.dedup();
         if keys != expected {
@@ -204,6 +217,20 @@ impl RedisReplica {
             return Err((PROMISE, format!("{self:?} has other libraries")));
         }
         Ok(())
+    }
+}
+
+/// The keys that the commands of a change name. An empty one stands for its database.
+fn keys_of(change: &Change) -> Vec<(Database, &[u8])> {
+    let key = Database::split(&change.key);
+    match change.delta.as_deref() {
+        None | Some(Delta::Patch(_) | Delta::Expiry) => vec![key],
+        Some(Delta::Implied) => Vec::new(),
+        Some(Delta::Move(from) | Delta::Copy(from)) => vec![Database::split(from), key],
+        Some(Delta::Swap { databases, expired }) => {
+            let expired = expired.iter().map(|key| Database::split(key));
+            expired.chain(databases.map(|database| (database, &[][..]))).collect()
+        }
     }
 }
 

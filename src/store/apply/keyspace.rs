@@ -15,7 +15,7 @@ use nodesync_base::types::{
 };
 use nodesync_base::values::{Listed, cold};
 use nodesync_commands::{
-    Command, Edit, Event, Headroom, Held, Keyspace, Propagation, Ran, Records,
+    Command, Delta, Edit, Event, Headroom, Held, Keyspace, Propagation, Ran, Records,
 };
 
 use super::capacity::COPIES_MIN;
@@ -27,7 +27,7 @@ use super::replies::Replies;
 use super::throttle::{ProcessMemory, Throttle, WaitFor};
 use crate::Store;
 use crate::accounting::keyspace::{Accounting, resident_bytes};
-use crate::changes::hook::Modification;
+use crate::changes::hook::{Changes, Modification};
 use crate::changes::mass_deletion::DeletionScope;
 use crate::changes::pop_attempts::PopAttempt;
 use crate::records::loaded_values::LoadedValue;
@@ -148,6 +148,23 @@ impl Keyspace for BatchKeyspace<'_> {
             existed += i64::from(self.settle(event, record, replaced).is_some());
         }
         existed
+    }
+
+    #[inline]
+    fn wants_delta(&self) -> bool {
+        self.purpose.changes().is_some_and(Changes::wants_delta)
+    }
+
+    #[inline]
+    fn with_delta(&mut self, delta: Option<Delta>, put: impl FnOnce(&mut Self)) {
+        let Some((delta, changes)) = delta.zip(self.purpose.changes_mut()) else {
+            return put(self);
+        };
+        changes.deltas.begin(delta);
+        put(self);
+        if let Some(changes) = self.purpose.changes_mut() {
+            changes.deltas.end();
+        }
     }
 
     fn atomically<T>(&mut self, work: impl FnOnce(&mut Self) -> T) -> T {

@@ -6,8 +6,8 @@
 //! the memory, readers of the two databases wait, and each value is freed as soon as it has moved.
 
 use nodesync_base::allocations;
-use nodesync_base::types::{Database, Failure, Outcome, Record, Rejected};
-use nodesync_commands::{Event, Keyspace, SMALL_LEN_MAX};
+use nodesync_base::types::{Database, Failure, Outcome, Record, Rejected, UnixTime};
+use nodesync_commands::{Delta, Event, Keyspace, SMALL_LEN_MAX};
 
 use super::capacity::COPIES_MIN;
 use super::keyspace::BatchKeyspace;
@@ -57,6 +57,7 @@ impl BatchKeyspace<'_> {
         }
         let pairs = pairs_by_name(live);
         self.let_indexes_give_way([one, other]);
+        let delta = self.delta_of_swap([one, other]);
         self.with_lists(Writes::of(&pairs), self.accounting.unnamed_bytes, |keys| {
             let mut written = Vec::with_capacity(2 * pairs.len());
             for pair in pairs {
@@ -65,7 +66,7 @@ impl BatchKeyspace<'_> {
             }
             // By name: the order of the changes must be the same on every replica.
             written.sort_unstable_by(|one, other| one.key().cmp(other.key()));
-            keys.put_all(Event::SwapTo, written);
+            keys.with_delta(delta, |keys| _ = keys.put_all(Event::SwapTo, written));
         });
         Outcome::Done
     }
@@ -97,7 +98,8 @@ impl BatchKeyspace<'_> {
         self.process().wait_for_snapshots();
         // A load may fail, and must not do so halfway.
         let pairs: Vec<Pair> = pairs.into_iter().map(|pair| self.loaded(pair)).collect();
-        self.with_lists(Writes::of(&pairs), bytes, |keys| {
+        let (writes, delta) = (Writes::of(&pairs), self.delta_of_swap(databases));
+        let swap = |keys: &mut Self| {
             let store = keys.store;
             let mut locked = store.slot_writer().lock_databases(databases);
             for pair in pairs {
@@ -107,8 +109,26 @@ impl BatchKeyspace<'_> {
                     keys.settle(Event::SwapTo, &record, replaced);
                 }
             }
-        });
+        };
+        self.with_lists(writes, bytes, |keys| keys.with_delta(delta, swap));
         Outcome::Done
+    }
+
+    /// The swap for replicas of Redis, if the node feeds any. Call it before the swap.
+    fn delta_of_swap(&self, databases: [Database; 2]) -> Option<Delta> {
+        if !self.wants_delta() {
+            return None;
+        }
+        let mut expired = Vec::new();
+        for database in databases {
+            let all = self.view().live_records(database, UnixTime(0));
+            allocations::admit_briefly(size_of_val(&all[..]) as u64);
+            let ended = all.iter().filter(|record| !record.is_live(self.accounting.time()));
+            expired.extend(ended.map(|record| Box::from(record.key())));
+        }
+        expired.sort_unstable();
+        expired.shrink_to_fit();
+        Some(Delta::Swap { databases, expired })
     }
 
     /// Empties the indexes, unless the process can hold their old documents beside the new ones.

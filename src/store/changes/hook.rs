@@ -11,14 +11,15 @@
 //! transaction is rolled back, and the lists leave the writer only after the whole entry.
 //!
 //! A change of a string has the whole new string. A change of an object has only what was done to
-//! its elements, unless all of it is new: a list of a million jobs changes with each job.
+//! its elements, unless all of it is new: a list of a million jobs changes with each job. For
+//! replicas of Redis, a change may have a [`Delta`] beside its value.
 //!
 //! The writer notes nothing until somebody asks for it
 //! ([`Writer::want_changes`](crate::Writer::want_changes)), and then keeps the changes of one entry
 //! until the next one. A few short commands can make a long value again and again. So if the
-//! changes take too much memory, they lose their values. If the process has no memory for the list
-//! itself, an [`Event::Load`] stands for the missing changes. Each consumer then assumes that any
-//! key has changed, as it does after a snapshot.
+//! changes take too much memory, they lose their values: first those that have a delta, then all.
+//! If the process has no memory for the list itself, an [`Event::Load`] stands for the missing
+//! changes. Each consumer then assumes that any key has changed, as it does after a snapshot.
 
 use std::sync::Arc;
 
@@ -30,10 +31,11 @@ use nodesync_base::types::{
     Version, WorkingMemory,
 };
 use nodesync_base::values::{Collection, Kind, ObjectType, cold};
-use nodesync_commands::Event;
+use nodesync_commands::{Delta, Event};
 use parking_lot::Mutex;
 
 use super::bursts::{BurstMeter, ReadAhead};
+use super::deltas::Deltas;
 use super::mass_deletion::{DeletionScope, MassDeletion};
 use super::subkeys::Subkeys;
 use crate::indexes::{Feeder, LabelFeeder};
@@ -76,6 +78,8 @@ pub struct Change {
     /// For a move its [`Handover`], and for a flush of some slots their [`SlotSet`]. In a copy for
     /// notifications, the encoded names of the fields that it has touched.
     pub edits: Option<Value>,
+    /// How a replica of Redis repeats it without `value`.
+    pub delta: Option<Arc<Delta>>,
     /// The deadline that the key has now.
     pub deadline: Option<UnixTime>,
     /// True if the key did not exist before.
@@ -115,6 +119,7 @@ impl Change {
             key,
             value: None,
             edits: None,
+            delta: None,
             deadline: None,
             is_new: false,
             has_new_type: false,
@@ -163,13 +168,41 @@ impl Change {
 
     /// The memory that it keeps.
     pub fn bytes(&self) -> usize {
-        size_of::<Change>() + self.key.record_bytes()
+        size_of::<Change>()
+            + self.key.record_bytes()
+            + self.delta.as_deref().map_or(0, Delta::bytes)
+    }
+
+    /// True if a replica of Redis needs nothing of it: see [`Delta::Implied`].
+    pub fn is_implied(&self) -> bool {
+        matches!(self.delta.as_deref(), Some(Delta::Implied))
+    }
+
+    /// About the memory that a replica of Redis needs of it, after [`Change::shorten`].
+    pub fn short_bytes(&self) -> usize {
+        match self.delta.as_deref() {
+            None => self.bytes(),
+            Some(Delta::Implied) => 0,
+            Some(delta) => {
+                let key_bytes = self.key.len() + Record::OVERHEAD_BYTES as usize;
+                size_of::<Change>() + key_bytes + delta.bytes()
+            }
+        }
+    }
+
+    /// Gives the value back if it has a delta.
+    pub fn shorten(&mut self) {
+        if let Some(delta) = self.delta.take() {
+            self.strip();
+            self.delta = Some(delta);
+        }
     }
 
     /// Gives the value back, and the record that the key shares with it.
     fn strip(&mut self) {
         self.value = None;
         self.edits = None;
+        self.delta = None;
         // Its share of the record has counted for at least as much.
         allocations::admit(self.key.len() as u64 + Record::OVERHEAD_BYTES);
         self.key = Key::from(&self.key[..]);
@@ -212,6 +245,9 @@ pub(crate) struct Changes {
     memory: Arc<WorkingMemory>,
     /// The values are missing: they are too large, or a snapshot has brought them.
     pub are_bare: bool,
+    /// The values of the changes that have a delta are missing, and `bytes` counts short forms.
+    pub are_shortened: bool,
+    pub deltas: Deltas,
     pub list: Vec<Change>,
     /// True while the lists take no further key, because the process has no memory for them.
     pub is_closed: bool,
@@ -402,6 +438,12 @@ impl Changes {
         (!self.are_bare).then_some(&mut self.edits)
     }
 
+    /// True if the next write should come with its [`Delta`].
+    #[inline]
+    pub fn wants_delta(&self) -> bool {
+        self.deltas.are_wanted && self.are_wanted && !self.are_bare && !self.lacks_memory
+    }
+
     /// Call it before commands whose edits may have this length.
     #[inline]
     pub fn expect_edits(&mut self, len: usize) {
@@ -452,6 +494,14 @@ impl Changes {
         }
     }
 
+    /// Gives back the values that replicas of Redis do not need, also those of later changes.
+    fn shorten(&mut self) {
+        if !self.are_bare && !std::mem::replace(&mut self.are_shortened, true) {
+            self.list.iter_mut().for_each(Change::shorten);
+            self.bytes = self.list.iter().map(Change::short_bytes).sum();
+        }
+    }
+
     /// The key of a record, with its value or with the edits that have made it.
     fn news(&mut self, event: Event, record: &Record) -> (Key, Option<Value>, Option<Value>) {
         let is_new = self.edits.is_empty() && !matches!(event, Event::Expire | Event::Persist);
@@ -479,12 +529,18 @@ impl Changes {
             }
             copy
         };
-        let fits = !self.are_bare && record.value_weight() <= self.bytes_max.max(LONG_EDITS_LEN);
+        let has_delta = self.deltas.is_pending();
+        let is_kept = !(self.are_bare || has_delta && self.are_shortened);
+        let fits = is_kept && record.value_weight() <= self.bytes_max.max(LONG_EDITS_LEN);
         if fits && let Ok(copy) = cold::catch(load) {
             allocations::admit(copy.value_weight() as u64);
             return copy;
         }
-        self.make_bare();
+        if has_delta {
+            self.shorten();
+        } else {
+            self.make_bare();
+        }
         Record::new(record.version(), record.key(), None)
     }
 
@@ -532,6 +588,9 @@ impl Changes {
         self.index = index;
         self.bytes = 0;
         self.are_bare = false;
+        self.are_shortened = false;
+        // A failed read may have ended a command halfway.
+        self.deltas.end();
         self.is_closed = false;
         self.has_lost_notifications = false;
         self.has_cleared = false;
@@ -555,18 +614,31 @@ impl Changes {
         self.add(Change::new(self.index, event, key));
     }
 
-    fn add(&mut self, change: Change) {
+    fn add(&mut self, mut change: Change) {
         if self.are_bare || self.list.len() == self.list.capacity() {
             return self.add_if_it_fits(change);
         }
+        if self.deltas.are_wanted {
+            change.delta = self.deltas.next(change.event, change.text().map_or(0, Value::len));
+        }
         let before = self.bytes;
-        let added = change.bytes();
+        let added = if self.are_shortened {
+            change.shorten();
+            change.short_bytes()
+        } else {
+            change.bytes()
+        };
         self.bytes += added;
         self.list.push(change);
         if self.bytes > self.bytes_max
             && (self.bytes > BYTES_MIN || self.memory.is_short_after(before, added))
         {
-            self.make_bare();
+            if self.deltas.are_wanted {
+                self.shorten();
+            }
+            if self.bytes > self.bytes_max {
+                self.make_bare();
+            }
         }
     }
 

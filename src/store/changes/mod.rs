@@ -5,10 +5,11 @@
 //! | module | holds |
 //! |---|---|
 //! | `hook` | the list of changes |
-//! | `subkeys`, `mass_deletion`, `pop_attempts` | details that some consumers ask for |
+//! | `deltas`, `subkeys`, `mass_deletion`, `pop_attempts` | details that some consumers ask for |
 //! | `bursts` | the rate at which queues are consumed |
 
 pub mod bursts;
+pub mod deltas;
 pub mod hook;
 pub mod mass_deletion;
 pub mod pop_attempts;

@@ -21,7 +21,7 @@ fn point_at(replica: &Redis, node: &Node) {
     replica.call(&format!("REPLICAOF 127.0.0.1 {}", node.port));
 }
 
-fn start_replica(program: &Program, node: &Node) -> Redis {
+pub fn start_replica(program: &Program, node: &Node) -> Redis {
     let replica = program.start(&[]);
     point_at(&replica, node);
     replica
@@ -29,7 +29,7 @@ fn start_replica(program: &Program, node: &Node) -> Redis {
 
 /// Waits until a replica has all writes so far, and compares it with the cluster.
 #[track_caller]
-fn assert_follows(replica: &Redis, node: &Node) {
+pub fn assert_follows(replica: &Redis, node: &Node) {
     // A counter in the cluster would repeat its values after a flush.
     static MARKS: AtomicU64 = AtomicU64::new(0);
     let mark = MARKS.fetch_add(1, Ordering::Relaxed).to_string();
@@ -43,7 +43,7 @@ fn assert_follows(replica: &Redis, node: &Node) {
 }
 
 /// The full copies and the resumptions that a node has served.
-fn syncs(node: &Node) -> [u64; 2] {
+pub fn syncs(node: &Node) -> [u64; 2] {
     ["full", "partial"].map(|kind| node.info_number(&format!("redis_replica_{kind}_syncs")))
 }
 
@@ -115,11 +115,14 @@ fn a_replica_gets_all_databases_functions_and_long_values_and_resumes_after_a_br
         load("first", "other");
         load("second", "one");
         say(leader, "FUNCTION DELETE first, SETRANGE long 3000000 x, PEXPIRE long 900000");
+        say(leader, "BITOP NOT whole long");
         let fill = "for i = 1, 30000 do redis.call('SADD', 'set', string.rep('x', 99) .. i) end";
         leader.call(&["EVAL", fill, "0"]).unwrap();
         // XCLAIM cannot make a pending entry that is deleted.
         say(leader, "XADD s 1 f v, XADD s 2 f v, XGROUP CREATE s g 0");
-        say(leader, "XREADGROUP GROUP g c STREAMS s >, XDEL s 1, RENAME s stream");
+        say(leader, "XREADGROUP GROUP g c STREAMS s >, XDEL s 1");
+        let Reply::Bulk(dump) = ask(leader, "DUMP s") else { panic!("DUMP") };
+        assert!(leader.call(&[&b"RESTORE"[..], b"stream", b"0", &dump]).unwrap().is_ok());
         say(
             leader,
             "COPY set copy DB 3, SWAPDB 15 4, FT.CREATE docs SCHEMA n TAG, FT.DROPINDEX docs",

@@ -1,0 +1,64 @@
+//! The changes that CHANGES has lost already, and that replicas of Redis can still get.
+//!
+//! CHANGES returns the whole value of each change, so a few SETBITs on a long string fill the feed.
+//! A replica needs only their deltas, and the backlog keeps the changes in that short form.
+
+use std::collections::VecDeque;
+
+use nodesync_base::types::Index;
+use nodesync_store::Change;
+
+/// The short forms of whole entries, up to the entry after which CHANGES begins.
+#[derive(Debug)]
+pub struct Backlog {
+    changes: VecDeque<Change>,
+    bytes: usize,
+    /// The earliest position from which no change is missing.
+    oldest: Index,
+}
+
+impl Backlog {
+    /// An empty backlog, which lacks the changes up to this entry.
+    pub fn after(oldest: Index) -> Backlog {
+        Backlog { changes: VecDeque::new(), bytes: 0, oldest }
+    }
+
+    pub fn changes(&self) -> &VecDeque<Change> {
+        &self.changes
+    }
+
+    /// The memory that its changes keep.
+    pub fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// The earliest position from which no change is missing.
+    pub fn oldest(&self) -> Index {
+        self.oldest
+    }
+
+    /// Adds the next changes, without the values that a replica does not need.
+    pub fn extend(&mut self, changes: &[Change]) {
+        for change in changes.iter().filter(|change| !change.is_implied()) {
+            let mut change = change.clone();
+            change.shorten();
+            self.bytes += change.bytes();
+            self.changes.push_back(change);
+        }
+    }
+
+    /// Moves the changes of its oldest entry to `old`. False if it has none.
+    pub fn drop_entry(&mut self, old: &mut Vec<Change>) -> bool {
+        let Some(index) = self.changes.front().map(|change| change.index) else { return false };
+        let count = self.changes.iter().take_while(|change| change.index == index).count();
+        self.bytes -= self.changes.range(..count).map(Change::bytes).sum::<usize>();
+        self.oldest = index;
+        old.extend(self.changes.drain(..count));
+        true
+    }
+
+    /// Its changes, for a caller that frees them later.
+    pub fn into_changes(self) -> VecDeque<Change> {
+        self.changes
+    }
+}
