@@ -376,6 +376,11 @@ impl<L> WaitingPops<L> {
         keys.iter().any(|key| self.queues.by_key().contains_key(key))
     }
 
+    /// The ways to all clients.
+    pub fn ways(&self) -> impl Iterator<Item = &L> {
+        self.clients.values().map(|client| &client.way)
+    }
+
     /// The number of keys that clients wait for, and of those among them with waiting consumers.
     pub fn count_keys(&self) -> (usize, usize) {
         let is_consumer = |awaited: &Awaited| awaited.group().is_some();

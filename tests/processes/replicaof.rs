@@ -3,6 +3,10 @@
 //! Sentinels. In `psync`, `effects` and `way_back` those servers follow the cluster instead.
 
 mod effects;
+//! Sentinels. In `psync` and `way_back` those servers follow the cluster instead.
+//! `blocked_clients` wait while the cluster becomes a replica.
+
+mod blocked_clients;
 mod failovers;
 mod migrate;
 mod psync;

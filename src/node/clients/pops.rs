@@ -36,6 +36,8 @@ pub struct Pops {
     table: Mutex<WaitingPops<Arc<ConnectedClient>>>,
     /// False if the table is unused. Then the apply thread need not report changes.
     are_there: AtomicBool,
+    /// True if the store had a source or a fence after the latest entry.
+    is_replica: AtomicBool,
     /// Wakes the thread. It holds one note.
     news: Receiver<()>,
     /// Sends such a note.
@@ -72,7 +74,7 @@ impl Pops {
         let (sender, news) = bounded(1);
         // If the queue is full, there is a note already.
         let waker = waker(move || _ = sender.try_send(()));
-        Pops { table, are_there, news, waker, clock }
+        Pops { table, are_there, is_replica: AtomicBool::new(false), news, waker, clock }
     }
 
     /// Uses the table, and wakes the thread if there is work for it afterwards.
@@ -131,6 +133,18 @@ impl Pops {
                 table.note_pops(self.clock.now(), proposer, attempts);
                 table.changed(keys);
             });
+        }
+    }
+
+    /// Wakes all clients if the store has begun or ceased to refuse writes. Their drivers decide
+    /// whether that ends the wait. Only the apply thread calls it.
+    pub fn note_role(&self, store: &Store) {
+        let is_replica = store.following.refuses_writes();
+        if self.is_replica.load(Ordering::Relaxed) != is_replica {
+            self.is_replica.store(is_replica, Ordering::Relaxed);
+            // A client that joins after this lock finds the new role by itself.
+            let clients: Vec<_> = self.table.lock().ways().cloned().collect();
+            ConnectedClient::wake_all(clients.into_iter());
         }
     }
 

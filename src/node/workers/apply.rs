@@ -374,6 +374,7 @@ impl<'a> Applier<'a> {
                 Some(keys) => caches.changed(&keys, ChangeSource::Entry(index)),
             }
         }
+        pops.note_role(&self.shared.store);
         if pops.are_there() {
             if wanted.blocked_clients && !writer.has_cleared() {
                 pops.changed(writer, proposer);

@@ -27,6 +27,10 @@ use crate::shell::Request;
 /// longer than this. Otherwise the element would have to go back. It is enough for a new leader.
 const WAIT_MAX: Duration = Duration::from_millis(500);
 
+/// Redis's reply to the blocked clients of a master that becomes a replica.
+const BECAME_REPLICA: &str =
+    "UNBLOCKED force unblock from blocking operation, instance state changed (master -> replica?)";
+
 /// A client's blocking pop.
 pub(super) struct PopWait {
     pop: Arc<BlockingPop>,
@@ -39,6 +43,9 @@ pub(super) struct PopWait {
     must_ask: bool,
     /// True until a strong XREAD has asked for a tick.
     may_tick: bool,
+    /// True if a source or a fence ends the wait. An XREAD that begins under one waits, as at a
+    /// replica of Redis.
+    needs_master: bool,
 }
 
 enum PopStage {
@@ -65,7 +72,8 @@ impl PopWait {
         let deadline = wait_max.map(|wait_max| now + wait_max);
         let stage = PopStage::Look { is_sure: !is_strong };
         let must_ask = pop.is_of_consumer();
-        PopWait { pop, deadline, stage, has_waited: false, must_ask, may_tick: is_strong }
+        let (may_tick, needs_master) = (is_strong, !pop.only_reads());
+        PopWait { pop, deadline, stage, has_waited: false, must_ask, may_tick, needs_master }
     }
 
     /// The memory of the pop, with its entries in queues.
@@ -206,8 +214,15 @@ impl PopWait {
             self.stage = PopStage::Overdue(id, view.now() + wait_max);
             return Polled::Continue;
         }
-        match view.pop_state(id, false) {
+        // Check this after joining the queues: the node wakes their clients at each change of role.
+        let is_replica = view.store().is_some_and(|store| store.following.refuses_writes());
+        self.needs_master |= !is_replica;
+        let has_lost_master = is_replica && self.needs_master;
+        // A pop that is under way may precede the fence in the log. Its client must get the
+        // element, because the log would refuse to put it back.
+        match view.pop_state(id, has_lost_master) {
             PopState::Popped(popped) => end_with(cx, view, popped),
+            PopState::Nothing if has_lost_master => end_at_replica(cx, view),
             // The client has left its queues, so the pop begins anew.
             PopState::Denied => {
                 self.stage = PopStage::Look { is_sure: false };
@@ -264,6 +279,14 @@ fn end_without_element(cx: &mut RunContext, view: &impl NodeView) -> Polled {
     // For all forms alike, also those whose reply is a single element.
     let nothing = if is_error { Reply::error(UNBLOCKED) } else { Reply::NullArray };
     cx.session.finish_ask(nothing);
+    count_wait(cx, view)
+}
+
+/// Ends a wait as Redis does when it becomes a replica. The closed connection makes the client look
+/// for the new master.
+fn end_at_replica(cx: &mut RunContext, view: &impl NodeView) -> Polled {
+    cx.session.finish_ask(Reply::error(BECAME_REPLICA));
+    cx.session.conn_mut().close();
     count_wait(cx, view)
 }
 
