@@ -1,27 +1,31 @@
 //! Changes of the members that clients have requested with MEMBER. A client's loop must not wait
 //! for the log. So it leaves the change here, and the node wakes the client when it has made
 //! progress. The sweep thread proposes one change after the other.
+//!
+//! A request holds only for the epoch of the members at which it was made. A client that still
+//! waits repeats it. Otherwise a node that was frozen could remove a member that has joined anew.
 
 use std::collections::VecDeque;
 
 use nodesync_base::types::MemberChange;
 use parking_lot::Mutex;
 
-/// Changes that are not proposed yet.
+/// Changes that are not proposed yet, each with the epoch of its latest request.
 #[derive(Default)]
-pub struct PendingMemberChanges(Mutex<VecDeque<MemberChange>>);
+pub struct PendingMemberChanges(Mutex<VecDeque<(MemberChange, u64)>>);
 
 impl PendingMemberChanges {
-    /// Takes the next change to propose.
-    pub fn take(&self) -> Option<MemberChange> {
+    /// Takes the next change to propose, with its epoch.
+    pub fn take(&self) -> Option<(MemberChange, u64)> {
         self.0.lock().pop_front()
     }
 
-    /// Adds a change, unless it is already here.
-    pub fn add(&self, change: &MemberChange) {
+    /// Adds a change, or renews it if it is already here.
+    pub fn add(&self, change: &MemberChange, epoch: u64) {
         let mut changes = self.0.lock();
-        if !changes.contains(change) {
-            changes.push_back(change.clone());
+        match changes.iter_mut().find(|(pending, _)| pending == change) {
+            Some((_, requested_at)) => *requested_at = epoch,
+            None => changes.push_back((change.clone(), epoch)),
         }
     }
 }

@@ -332,8 +332,16 @@ impl Shared {
 
     /// Leaves a change of the members to the sweep thread, which proposes it.
     pub fn request_change(&self, change: &MemberChange) {
-        self.member_changes.add(change);
+        self.member_changes.add(change, self.core.members().epoch());
         self.sweep.wake();
+    }
+
+    /// The proposal for the next requested change, unless that is made, impossible or outdated.
+    pub fn take_requested_change(&self) -> Option<Bytes> {
+        let (change, epoch) = self.member_changes.take()?;
+        let proposal = self.plan_change(&change).ok()??;
+        // Compare after planning. The proposal has the next epoch, so from here on the log decides.
+        (self.core.members().epoch() == epoch).then_some(proposal)
     }
 
     /// The availability zone of a member, if this node knows of one.

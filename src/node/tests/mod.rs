@@ -8,6 +8,7 @@
 //! comes. So the tests cause these moments as often as possible, and check the state after each.
 
 pub mod harness;
+mod member_changes;
 pub mod time;
 
 use std::collections::BTreeMap;

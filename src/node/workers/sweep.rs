@@ -26,8 +26,7 @@ pub fn run(shared: &Arc<Shared>, sooner: &Receiver<()>) {
         follow.start_if_needed(shared);
         index_expiry.start_if_needed(shared);
         // Changes of the members come first, because they are rare and a client waits for them.
-        let requested = shared.member_changes.take();
-        let requested = requested.and_then(|change| shared.plan_change(&change).ok().flatten());
+        let requested = shared.take_requested_change();
         let own = requested.or_else(|| shared.core.own_change()).map(Sweep::Ask);
         let next = || sweeper.next(shared.core.entry_time(), &shared.store);
         match own.unwrap_or_else(next).or_else(|| evict(shared, &mut evictor)) {
