@@ -16,7 +16,8 @@
 //! | `destination` | connects to the cluster, and outlasts its elections |
 //!
 //! Every item is one command that replaces a whole value. If a batch fails for a reason that
-//! passes, such as an election, it is sent again: a second SET or RESTORE does no harm.
+//! passes, such as an election, it is sent again: a second SET or RESTORE does no harm. A late one
+//! would overwrite newer data, so the node cancels the writes of a connection that is closed.
 
 mod aof;
 mod destination;

@@ -8,9 +8,9 @@ use super::address::{Addresses, Url};
 use super::after;
 use super::command::{Batch, Command};
 use super::connection::client_config;
-use super::pool::Pool;
+use super::pool::{Connect, Pool};
 use super::value::FromReply;
-use super::{ClientError, Consistency, Options, Reply, Result};
+use super::{ClientError, Connection, Consistency, Options, Reply, Result};
 use crate::tls::Files;
 
 /// Settings for a new [`Client`]: login, TLS, time-outs.
@@ -28,6 +28,7 @@ use crate::tls::Files;
 /// ```
 #[derive(Clone, Debug)]
 pub struct Builder {
+    open: Connect,
     options: Options,
     database: Option<u32>,
     files: Files,
@@ -41,6 +42,13 @@ impl Builder {
     #[doc(hidden)] // For the node and its tools.
     pub fn options(self, options: Options) -> Builder {
         Builder { options, ..self }
+    }
+
+    /// Makes all connections with [`Connection::connect_cancellable`].
+    #[cfg(feature = "server")]
+    #[doc(hidden)] // For the node and its tools.
+    pub fn cancellable(self) -> Builder {
+        Builder { open: Connection::connect_cancellable, ..self }
     }
 
     /// Logs in as the user `default`.
@@ -113,7 +121,8 @@ impl Builder {
             self.options.tls = Some(client_config(self.files)?);
         }
         let database = self.database.unwrap_or(0);
-        let pool = Pool::new(nodes, self.options, database, self.timeout, self.connections_max);
+        let pool =
+            Pool::new(nodes, self.open, self.options, database, self.timeout, self.connections_max);
         let consistency = Consistency::Strong;
         let client = Client { pool: Arc::new(pool), consistency, is_idempotent: false };
         client.run::<()>(Command::read("PING"))?;
@@ -188,6 +197,7 @@ impl Client {
     /// Begins a client with a login, TLS or other time-outs.
     pub fn builder() -> Builder {
         Builder {
+            open: Connection::connect,
             options: Options { connect_timeout: Duration::from_secs(1), ..Options::default() },
             database: None,
             files: Files::default(),

@@ -222,6 +222,23 @@ impl Connection {
         Connection::over(stream, tls, options)
     }
 
+    /// Connects with `CLIENT CAPA cancel-on-close`: once this connection is dropped, or this
+    /// process ends, the node cancels its commands. A frozen node drops them when it wakes.
+    #[cfg(feature = "server")]
+    #[doc(hidden)] // For the node and its tools.
+    pub fn connect_cancellable(address: &str, options: &Options) -> Result<Connection, Error> {
+        let mut connection = Connection::connect(address, options)?;
+        // Close with a reset. A FIN would wait behind the bytes that a frozen node has not taken.
+        let socket = socket2::SockRef::from(&connection.stream);
+        socket.set_linger(Some(Duration::ZERO)).map_err(Error::NotSent)?;
+        match connection.greet(&["CLIENT", "CAPA", "cancel-on-close"]) {
+            // An older server lacks the command, or the user the right. The error may also be the
+            // reason why the server closes all connections, which the caller must get to see.
+            Err(Error::Refused(_)) => Connection::connect(address, options),
+            greeted => greeted.map(|()| connection),
+        }
+    }
+
     /// Takes a stream whose handshakes are over, and logs in if the options have a password.
     #[doc(hidden)] // For the node.
     pub fn over(
@@ -260,7 +277,7 @@ impl Connection {
         Ok(self)
     }
 
-    /// Sends AUTH, HELLO or SELECT. They write nothing, so without a reply nothing was done.
+    /// Sends a command that sets up the connection. It writes nothing, so it counts as not sent.
     fn greet(&mut self, words: &[&str]) -> Result<(), Error> {
         match self.call(words) {
             Ok(Reply::Error(text)) => Err(Error::Refused(text)),

@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 use parking_lot::{Condvar, Mutex};
 
 use super::command::Batch;
-use super::{ClientError, Connection, Consistency, Options, Reply, Result};
+use super::{ClientError, Connection, Consistency, Error, Options, Reply, Result};
 
 /// Within the time of one call, a read without a reply is tried at this many nodes.
 const READ_ATTEMPTS: u32 = 3;
@@ -27,8 +27,12 @@ const REST_MAX: Duration = Duration::from_secs(10);
 /// The longest pause of a call while all nodes are avoided.
 const PAUSE_MAX: Duration = Duration::from_millis(250);
 
+/// The function that opens a connection to an address.
+pub(super) type Connect = fn(&str, &Options) -> std::result::Result<Connection, Error>;
+
 #[derive(Debug)]
 pub(super) struct Pool {
+    open: Connect,
     pub(super) options: Options,
     /// Each new connection selects it.
     database: u32,
@@ -69,6 +73,7 @@ pub(super) struct Session {
 impl Pool {
     pub(super) fn new(
         addresses: Vec<String>,
+        open: Connect,
         options: Options,
         database: u32,
         timeout: Duration,
@@ -82,7 +87,7 @@ impl Pool {
         };
         let nodes = addresses.into_iter().map(node).collect();
         let state = Mutex::new(State { nodes, busy: 0, idle: VecDeque::new() });
-        Pool { options, database, timeout, connections_max, state, freed: Condvar::new() }
+        Pool { open, options, database, timeout, connections_max, state, freed: Condvar::new() }
     }
 
     /// The longest wait for the reply of one node. A command that may be repeated leaves time for
@@ -174,7 +179,7 @@ impl Pool {
         let address = self.state.lock().nodes[node].address.clone();
         let connect_timeout = self.options.connect_timeout.min(timeout);
         let options = Options { connect_timeout, timeout, ..self.options.clone() };
-        let connection = Connection::connect(&address, &options)?.select(self.database)?;
+        let connection = (self.open)(&address, &options)?.select(self.database)?;
         Ok(Session { connection, node, mode: None })
     }
 

@@ -31,8 +31,9 @@ use nodesync_store::Store;
 
 use self::split::SplittingInbox;
 pub use self::split::{LoopClient, RequestTag, Requester, SharedAnswer, SharedInbox};
+use super::cancellation::CancellableInbox;
 use super::commit_delay::{CommitDelay, DelayClass, SIBLINGS_MIN};
-use super::completion::{Answer, Answers, Inbox, ReplyTo, Ticket};
+use super::completion::{Answer, Answers, CancelToken, Inbox, ReplyTo, Ticket};
 use super::forwarded::ForwardedRequest;
 use super::shell::{Request, RequestHandle};
 
@@ -120,6 +121,8 @@ struct Coalesced {
     contents: Contents,
     /// Ordered by their loops, so that the outcomes of each loop are adjacent.
     requesters: Vec<Requester>,
+    /// Set if its only client can cancel it.
+    token: Option<Arc<dyn CancelToken>>,
 }
 
 impl Coalesced {
@@ -299,6 +302,22 @@ impl Coalescer {
         }
     }
 
+    /// Adds the request of a client that can cancel it. A write must have the count `WHOLE_ENTRY`.
+    pub fn add_cancellable(
+        &mut self,
+        requester: Requester,
+        request: Request,
+        token: Arc<dyn CancelToken>,
+    ) {
+        // Other clients share a ReadIndex or a stamping.
+        let is_alone = matches!(request, Request::Write(_) | Request::Forwarded(_));
+        self.add(requester, request);
+        if let Some(own) = self.coalesced.last_mut().filter(|_| is_alone) {
+            debug_assert_eq!(own.requesters.len(), 1, "it would cancel other clients' commands");
+            own.token = Some(token);
+        }
+    }
+
     fn add_write(&mut self, mut requester: Requester, mut run: Bytes) {
         let Requester { client, count, follows, .. } = requester;
         if follows && let Some(predecessor) = self.latest_write(client) {
@@ -315,7 +334,8 @@ impl Coalescer {
             let index = self.batch_for(&run, count);
             (index, of_loop(&self.coalesced[index].requesters, client.io_loop).end)
         };
-        let Coalesced { contents: Contents::Batch(batch), requesters } = &mut self.coalesced[index]
+        let Coalesced { contents: Contents::Batch(batch), requesters, .. } =
+            &mut self.coalesced[index]
         else {
             unreachable!("both searches find batches");
         };
@@ -338,7 +358,7 @@ impl Coalescer {
         }
         let contents = Contents::Batch(WriteBatch::default());
         let requesters = self.spare.pop().unwrap_or_default();
-        self.coalesced.push(Coalesced { contents, requesters });
+        self.coalesced.push(Coalesced { contents, requesters, token: None });
         self.coalesced.len() - 1
     }
 
@@ -432,7 +452,7 @@ impl Coalescer {
     fn begin(&mut self, contents: Contents, requester: Requester) {
         let mut requesters = self.spare.pop().unwrap_or_default();
         requesters.push(requester);
-        self.coalesced.push(Coalesced { contents, requesters });
+        self.coalesced.push(Coalesced { contents, requesters, token: None });
     }
 
     /// The number of clients whose requests are not sent yet.
@@ -460,7 +480,7 @@ impl Coalescer {
         let before = self.delay;
         let due = self.coalesced.extract_if(.., |it| it.is_due(now, &before));
         for (ticket, coalesced) in (self.next_ticket..).zip(due) {
-            let (class, Coalesced { contents, requesters }) = (coalesced.class(), coalesced);
+            let (class, Coalesced { contents, requesters, token }) = (coalesced.class(), coalesced);
             if let Some(class) = class {
                 self.delay.sent(class, now, requesters.len());
             }
@@ -476,7 +496,11 @@ impl Coalescer {
                 Contents::ReadAfterTick => Request::ReadAfterTick,
                 Contents::Forwarded(request) => Request::Forwarded(request),
             };
-            let reply_to = ReplyTo { inbox: inbox_for(&self.loops, &requesters), ticket, deadline };
+            let mut inbox = inbox_for(&self.loops, &requesters);
+            if let Some(token) = token {
+                inbox = Arc::new(CancellableInbox { inbox, token });
+            }
+            let reply_to = ReplyTo { inbox, ticket, deadline };
             requests.push((request, reply_to.clone()));
             let waiting = move |handle| Waiting { handle, class, requesters, reply_to, bytes };
             sent.push((waiting, has_boundaries));

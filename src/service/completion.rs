@@ -136,6 +136,17 @@ pub trait Inbox: Send + Sync {
     fn is_shared(&self) -> bool {
         false
     }
+
+    /// The token of a client that can cancel its requests.
+    fn cancel_token(&self) -> Option<&dyn CancelToken> {
+        None
+    }
+}
+
+/// Tells any thread whether a client has cancelled its requests (`cancellation.rs`).
+pub trait CancelToken: Send + Sync {
+    /// True once the client has closed its connection. It costs a system call, and never waits.
+    fn is_cancelled(&self) -> bool;
 }
 
 /// The place to which an answer goes.
@@ -147,6 +158,19 @@ pub struct ReplyTo {
     pub ticket: Ticket,
     /// After this time, nobody reads the answer.
     pub deadline: Now,
+}
+
+impl ReplyTo {
+    /// True if the client has cancelled the request.
+    pub(super) fn is_cancelled(&self) -> bool {
+        self.inbox.cancel_token().is_some_and(CancelToken::is_cancelled)
+    }
+}
+
+impl fmt::Debug for dyn CancelToken {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a cancel token")
+    }
 }
 
 impl fmt::Debug for ReplyTo {

@@ -166,6 +166,9 @@ impl SessionDriver {
     /// Does all work that needs no waiting, then returns what the client needs next. The client has
     /// one request at a time.
     pub fn next(&mut self, view: &impl NodeView) -> Next {
+        if self.is_cancelled(view) {
+            return Next::Close;
+        }
         match self.checked(|driver| driver.serve_oldest(view)) {
             Some(next) => next,
             // The job has time-outs of its own, so this time only has to be far.
@@ -188,6 +191,9 @@ impl SessionDriver {
         coalescer: &dyn Fn() -> C,
         client: LoopClient,
     ) -> Next {
+        if self.is_cancelled(view) {
+            return Next::Close;
+        }
         self.checked(|driver| match driver.serve_oldest(view) {
             Some(next) => next,
             None if driver.has_later_requests() && driver.pipeline.is_open() => {
@@ -196,6 +202,12 @@ impl SessionDriver {
             }
             None => Next::Read,
         })
+    }
+
+    /// True if the client has cancelled its commands (`cancellation.rs`).
+    #[inline]
+    fn is_cancelled(&self, view: &impl NodeView) -> bool {
+        self.cx.session.profile().cancels_on_close && view.has_hung_up()
     }
 
     /// Describes the latest [`Next::Ask`] of this client to its coalescer.
@@ -515,7 +527,8 @@ impl SessionDriver {
             (Request::Write(_), Some(WriteWait::Whole(_))) if !has_withheld => SentAs::Log(None),
             _ => SentAs::Exclusive,
         };
-        let count = if self.cx.own_changes.is_some() { WHOLE_ENTRY } else { count };
+        let is_alone = self.cx.own_changes.is_some() || self.cx.session.profile().cancels_on_close;
+        let count = if is_alone { WHOLE_ENTRY } else { count };
         self.pipeline.send(0, way, count, false);
         request
     }

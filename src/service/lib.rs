@@ -33,6 +33,7 @@
 //! | `shell` | one node: steps the replica, keeps its waiting requests, routes effects |
 //! | `classifier` | the facts about commands that the replica needs to admit a proposal |
 //! | `completion` | answers and where they go; why three tables keep a waiting request |
+//! | `cancellation` | the commands of a tool end with its connection, also at a frozen node |
 //! | `request_tickets` | the tickets by which members take turns for long requests |
 //! | `parked_reads` | reads that wait until their index is applied |
 //! | `held_work` | the work that the apply thread holds back while its writer is blocked |
@@ -63,6 +64,7 @@
 
 #![warn(clippy::unwrap_used)]
 
+mod cancellation;
 mod chunks;
 mod classifier;
 mod coalescer;
@@ -104,13 +106,14 @@ mod wait_queues;
 mod write_chunks;
 mod write_loads;
 
+pub use cancellation::CancellableInbox;
 pub use classifier::CommandClassifier;
 pub use coalescer::{
     Coalescer, LoopClient, OverdueRequests, RequestTag, Requester, SharedAnswer, SharedInbox,
 };
 pub use completion::{
-    Answer, Answers, ClientAnswer, Consequence, Inbox, ReplyTo, Superseded, Ticket, consequence,
-    own_request,
+    Answer, Answers, CancelToken, ClientAnswer, Consequence, Inbox, ReplyTo, Superseded, Ticket,
+    consequence, own_request,
 };
 pub use declarer::{ClusterView, Declarer, PendingDeclaration};
 pub use driver::{InFlight, Next, ParkedDriver, SessionDriver, wrong_password_delay};

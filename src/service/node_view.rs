@@ -258,6 +258,10 @@ pub trait Administration {
     /// True once the client has closed its own connection with CLIENT KILL.
     fn has_closed_itself(&self) -> bool;
 
+    /// True once a client with `cancel-on-close` has closed its connection, also if some of its
+    /// requests are still unread.
+    fn has_hung_up(&self) -> bool;
+
     /// True if the node has just lost its majority and the client may use Sentinel. It then gets a
     /// closed connection instead of CLUSTERDOWN.
     fn must_rediscover(&self, profile: &Profile) -> bool;

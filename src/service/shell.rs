@@ -17,6 +17,7 @@
 use std::collections::BTreeMap;
 use std::mem;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use nodesync_base::clock::Now;
@@ -35,6 +36,10 @@ use nodesync_store::{Snapshot, Store};
 use super::completion::{Answer, Answers, ReplyTo};
 use super::forwarded::{ForwardedRequest, Forwarder};
 use super::outside::{ApplyWork, Delegate, Outside};
+
+/// The time between two checks for cancelled writes. Each check costs system calls, and only a much
+/// longer pause of the node lets an operator go on elsewhere.
+const CANCEL_CHECK_INTERVAL: Duration = Duration::from_millis(10);
 
 /// A client's request to the replicated state.
 #[derive(Debug)]
@@ -74,6 +79,11 @@ pub struct Shell {
     store: Arc<Store>,
     /// The clients whose requests wait. Ordered, so that a simulated run can be repeated.
     waiting: BTreeMap<RequestHandle, ReplyTo>,
+    /// The waiting writes that their clients can cancel, and the time of the next check for that.
+    cancellable: Vec<RequestHandle>,
+    cancel_check_at: Now,
+    /// The answers to cancelled writes, until the end of the next turn.
+    cancelled: Vec<(ReplyTo, Answer)>,
     /// The way to the node's [`Groups`](super::groups::Groups), if it has any.
     forwarder: Option<Arc<dyn Forwarder>>,
     /// The way to the node's scripts. Without one, delegated calls return after their time-out.
@@ -158,6 +168,9 @@ impl Shell {
             effects: Effects::default(),
             store,
             waiting: BTreeMap::new(),
+            cancellable: Vec::new(),
+            cancel_check_at: Now(0),
+            cancelled: Vec::new(),
             forwarder: None,
             delegate: None,
             arrived: None,
@@ -225,13 +238,37 @@ impl Shell {
 
     /// Steps the replica.
     pub fn step(&mut self, now: Now, input: Input) {
+        self.drop_cancelled(now);
         self.replica.step(now, input, &mut self.effects);
+    }
+
+    /// Takes the writes that their clients have cancelled from the replica. It would send them to
+    /// each new leader, so call this before anything that may send.
+    #[inline]
+    fn drop_cancelled(&mut self, now: Now) {
+        if self.cancellable.is_empty() || now < self.cancel_check_at {
+            return;
+        }
+        self.cancel_check_at = now + CANCEL_CHECK_INTERVAL;
+        for handle in mem::take(&mut self.cancellable) {
+            let Some(reply_to) = self.waiting.get(&handle).cloned() else { continue };
+            if reply_to.is_cancelled() {
+                let answer = self.cancel(now, handle);
+                self.cancelled.extend(answer.map(|answer| (reply_to, answer)));
+            } else {
+                self.cancellable.push(handle);
+            }
+        }
     }
 
     /// Passes a client's request to the replica. The answer comes by an [`AfterStep`] of this turn
     /// or of a later one.
     pub fn ask(&mut self, now: Now, request: Request, reply_to: ReplyTo) -> RequestHandle {
         let (handle, input) = match request {
+            Request::Write(_) if reply_to.is_cancelled() => {
+                self.cancelled.push((reply_to, Answer::Unserved(Rejected::Busy.into())));
+                return RequestHandle::Write(self.replica.next_request());
+            }
             Request::Write(commands) => {
                 let id = self.replica.next_request();
                 (RequestHandle::Write(id), Input::Propose { id, commands })
@@ -267,8 +304,12 @@ impl Shell {
                 (RequestHandle::Read(id), Input::Read(id))
             }
         };
+        let is_cancellable =
+            matches!(handle, RequestHandle::Write(_)) && reply_to.inbox.cancel_token().is_some();
         self.waiting.insert(handle, reply_to);
         self.step(now, input);
+        // Only after the step can the replica forget the write.
+        self.cancellable.extend(is_cancellable.then_some(handle));
         handle
     }
 
@@ -380,6 +421,7 @@ impl Shell {
             return None;
         }
         self.in_turn = true;
+        self.drop_cancelled(now);
         let pulled = self.replica.pull(now, peer, bytes_max);
         self.in_turn = false;
         pulled
@@ -437,6 +479,9 @@ impl Shell {
 
     /// Ends a turn: carries out its effects in the order that [`Effects`] needs.
     pub fn route(&mut self, outside: &mut impl Outside, after: &mut AfterStep) {
+        while let Some((reply_to, answer)) = self.cancelled.pop() {
+            after.answers.push(reply_to, answer);
+        }
         if let Some(failure) = self.failure() {
             self.has_failed = true;
             after.failure.get_or_insert(failure);
@@ -581,14 +626,16 @@ impl Shell {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+
     use nodesync_base::rng::Rng;
     use nodesync_base::types::{Entry, Payload, Proposal};
-    use nodesync_commands::{Command, Merge};
+    use nodesync_commands::{Command, FlushAll, Merge};
     use nodesync_raft::replica::{Envelope, JobNo, Recovered, Settings, WalRecord};
     use nodesync_store::Writer;
 
     use super::*;
-    use crate::CommandClassifier;
+    use crate::{CancelToken, CancellableInbox, CommandClassifier};
 
     /// Counts the effects that leave the shell.
     #[derive(Default)]
@@ -679,16 +726,41 @@ mod tests {
 
     /// An inbox that keeps the answers.
     #[derive(Default)]
-    struct Told(std::sync::atomic::AtomicU64);
+    struct Told(AtomicU64);
 
     impl crate::Inbox for Told {
         fn put(&self, _: crate::Ticket, answer: Answer) -> bool {
             assert!(matches!(answer, Answer::Unserved(_)), "{answer:?}");
-            self.0.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
+            self.0.fetch_add(1, Ordering::Relaxed);
             false
         }
 
         fn wake(&self) {}
+    }
+
+    /// A client that has closed its connection once the flag is set.
+    impl CancelToken for AtomicBool {
+        fn is_cancelled(&self) -> bool {
+            self.load(Ordering::Relaxed)
+        }
+    }
+
+    #[test]
+    fn a_write_that_is_cancelled_on_its_way_to_the_shell_is_answered_and_not_proposed() {
+        for is_cancelled in [false, true] {
+            let (mut shell, told) = (shell(), Arc::<Told>::default());
+            ring(&mut shell);
+            let token = Arc::new(AtomicBool::new(is_cancelled));
+            let inbox = Arc::new(CancellableInbox { inbox: Arc::clone(&told) as _, token });
+            let write = Request::Write(Command::FlushAll(FlushAll::default()).to_vec().into());
+            let mut after = AfterStep::default();
+            shell.begin_turn();
+            let handle = shell.ask(LONG, write, ReplyTo { inbox, ticket: 0, deadline: LONG });
+            shell.route(&mut Left::default(), &mut after);
+            after.complete(&Writer::new().store(), |_| {});
+            assert_eq!(shell.waits_for(handle), !is_cancelled);
+            assert_eq!(told.0.load(Ordering::Relaxed), u64::from(is_cancelled));
+        }
     }
 
     #[test]
@@ -705,7 +777,7 @@ mod tests {
             shell.ask(LONG, request, ReplyTo { inbox, ticket: ticket as u64, deadline: LONG });
             shell.route(&mut left, &mut after);
             after.complete(&Writer::new().store(), |_| {});
-            assert_eq!(told.0.load(std::sync::atomic::Ordering::Relaxed), ticket as u64 + 1);
+            assert_eq!(told.0.load(Ordering::Relaxed), ticket as u64 + 1);
         }
         assert!(shell.snapshot().is_none() && shell.waiting().len() == 0);
     }

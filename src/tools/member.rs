@@ -140,7 +140,7 @@ fn act(args: &MemberArgs) -> Result<String, ToolError> {
         return Ok(done);
     }
     let failed = |error| (IO, format!("{address}: {}", CallError::from(error)));
-    let mut node = Connection::connect(address, options).map_err(failed)?;
+    let mut node = Connection::connect_cancellable(address, options).map_err(failed)?;
     if let Action::Replace { id }
     | Action::Remove { id }
     | Action::Move { id, .. }

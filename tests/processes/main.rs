@@ -48,6 +48,7 @@ mod labels;
 mod large_edits;
 mod last_words;
 mod lasting_memory;
+mod late_commands;
 mod libraries;
 mod load_balancer;
 mod long_requests;

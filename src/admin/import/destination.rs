@@ -60,7 +60,8 @@ impl Destination {
 
     /// A connection to the first reachable node, in this database.
     pub fn connect(&self, database: u32) -> Result<Connection, Refusal> {
-        let connection = Connection::connect(self.nodes.first_reachable(), &self.nodes.options)?;
+        let address = self.nodes.first_reachable();
+        let connection = Connection::connect_cancellable(address, &self.nodes.options)?;
         connection.select(database).map_err(|error| match error {
             Error::Refused(text) if !is_not_done_yet(&text) => {
                 Refusal::ForGood(format!("database {database}: {text}: see --databases"))

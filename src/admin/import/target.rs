@@ -147,7 +147,7 @@ impl Target {
     fn begin_parts(&self, key: &[u8]) -> Result<LongValue, ClientError> {
         let nodes = &self.destination.nodes;
         let client = Client::builder().options(nodes.options.clone()).database(self.database);
-        LongValue::begin(client.connect(nodes.addresses.clone())?, key, self.keeps)
+        LongValue::begin(client.cancellable().connect(nodes.addresses.clone())?, key, self.keeps)
     }
 
     /// Sends a long RESTORE alone. False if its payload is above the node's limit.

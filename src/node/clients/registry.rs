@@ -12,8 +12,9 @@ use std::thread::{self, Thread};
 use std::time::Instant;
 
 use crossbeam_channel::Receiver;
+use nodesync_base::platform::sockets;
 use nodesync_protocol::{JobEnd, Profile, Reply, Unblocked};
-use nodesync_service::{Inbox, SearchEnd};
+use nodesync_service::{CancelToken, Inbox, SearchEnd};
 use nodesync_store::Store;
 use parking_lot::Mutex;
 
@@ -205,6 +206,16 @@ pub struct ConnectedClient {
     pub has_lost_redirect: AtomicBool,
     /// The local address and the number of its socket.
     local: OnceLock<(Box<str>, i32)>,
+    /// With `cancel-on-close`: a duplicate of its socket, which any thread can ask for its end.
+    watched_socket: Mutex<Option<mio::net::TcpStream>>,
+}
+
+impl CancelToken for ConnectedClient {
+    fn is_cancelled(&self) -> bool {
+        // Lock first: `Clients::leave` sets the flag before it takes the socket.
+        let socket = self.watched_socket.lock();
+        self.has_left.load(Ordering::Relaxed) || socket.as_ref().is_some_and(sockets::has_hung_up)
+    }
 }
 
 impl ConnectedClient {
@@ -236,6 +247,18 @@ impl ConnectedClient {
     pub fn set_thread(&self, socket: Weak<TcpStream>) {
         // A client has at most one thread, so this is called once.
         let _ = self.thread.set((thread::current(), socket));
+    }
+
+    /// Lets the end of this socket cancel the client's commands. Further calls do nothing.
+    ///
+    /// # Errors
+    /// The process has no free descriptor.
+    pub fn watch_socket(&self, socket: impl AsFd) -> io::Result<()> {
+        let mut watched = self.watched_socket.lock();
+        if watched.is_none() {
+            *watched = Some(socket.as_fd().try_clone_to_owned()?.into());
+        }
+        Ok(())
     }
 
     /// Records that the task of this waker serves it.
@@ -508,6 +531,7 @@ impl Clients {
             has_left: AtomicBool::new(false),
             has_lost_redirect: AtomicBool::new(false),
             local: OnceLock::new(),
+            watched_socket: Mutex::default(),
         });
         table.clients.insert(id, Arc::clone(&client));
         Some(client)
@@ -519,6 +543,8 @@ impl Clients {
         if let Some(client) = table.clients.remove(&id) {
             client.traffic.add_to(&mut table.left);
             client.has_left.store(true, Ordering::Relaxed);
+            // The duplicate would keep the connection open.
+            *client.watched_socket.lock() = None;
         }
     }
 }

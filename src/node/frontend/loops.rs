@@ -12,7 +12,8 @@
 //! there may be more to read, and is registered only once.
 //!
 //! The loop reads on and writes replies while runs of a client are in flight. If the other end
-//! closes meanwhile, the requests that have arrived are still executed and answered.
+//! closes meanwhile, the requests that have arrived are still executed and answered, unless the
+//! client has asked for `cancel-on-close` (`service/cancellation.rs`).
 
 mod arrivals;
 mod closing;
@@ -473,9 +474,19 @@ impl ServingLoop<'_> {
             if conn.stranger.is_some() && client.driver.is_authenticated() {
                 conn.stranger = None;
             }
+            let is_cancellable = client.driver.profile().cancels_on_close;
             match next {
+                _ if is_cancellable && client.client.watch_socket(&conn.stream).is_err() => {
+                    self.remove(key);
+                }
                 Next::Ask(request) => {
-                    coalescer.lock().add(client.driver.requester(id), request);
+                    let requester = client.driver.requester(id);
+                    if is_cancellable {
+                        let token = Arc::clone(&client.client);
+                        coalescer.lock().add_cancellable(requester, request, token);
+                    } else {
+                        coalescer.lock().add(requester, request);
+                    }
                     client.requests += 1;
                     if client.driver.has_later_requests() || !client.driver.output().is_empty() {
                         continue;

@@ -20,7 +20,8 @@ use std::time::{Duration, Instant};
 use nodesync_base::clock::Now;
 use nodesync_client::tls::{Tls, Wire};
 use nodesync_service::{
-    Inbox, LoopClient, Next, NodeState, ReplyTo, Request, RequestHandle, SessionDriver, SharedInbox,
+    CancellableInbox, Inbox, LoopClient, Next, NodeState, ReplyTo, Request, RequestHandle,
+    SessionDriver, SharedInbox,
 };
 use rustix::event::{PollFd, PollFlags, Timespec};
 
@@ -266,6 +267,9 @@ impl ClientThread<'_> {
             if self.stranger.is_some() && self.driver.is_authenticated() {
                 self.stranger = None;
             }
+            if self.driver.profile().cancels_on_close {
+                self.client.watch_socket(wire.socket)?;
+            }
             match next {
                 Next::Read => {
                     self.driver.rest(&view);
@@ -336,7 +340,11 @@ impl ClientThread<'_> {
     fn ask(&mut self, view: &ClientView<'_>, socket: &TcpStream, request: Request) -> bool {
         let (shared, start) = (self.shared, view.now());
         let deadline = start + shared.config.request_timeout;
-        let reply_to = ReplyTo { inbox: Arc::clone(&self.inbox), ..self.waiter.open(deadline) };
+        let mut inbox = Arc::clone(&self.inbox);
+        if self.driver.profile().cancels_on_close {
+            inbox = Arc::new(CancellableInbox { inbox, token: Arc::clone(self.client) as _ });
+        }
+        let reply_to = ReplyTo { inbox, ..self.waiter.open(deadline) };
         let handle = shared.core.ask_one(request, reply_to);
         let may_overlap = self.may_overlap();
         let (mut now, mut overlaps) = (start, may_overlap && self.driver.has_later_requests());

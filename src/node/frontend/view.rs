@@ -16,9 +16,10 @@ use nodesync_protocol::{
 };
 use nodesync_raft::replica::Status;
 use nodesync_service::{
-    Administration, AwaitedEntry, BlockedId, BlockingPops, ChangeSource, Compacted, KeyTracking,
-    Kind, Monitoring, NodeCommands, NodeState, Page, PopState, Prefetching, RedisReplicas,
-    ReplicaNews, SearchEnd, SearchJob, Signal, StoreReads, Throttling, WakeUps, WorkPermit,
+    Administration, AwaitedEntry, BlockedId, BlockingPops, CancelToken, ChangeSource, Compacted,
+    KeyTracking, Kind, Monitoring, NodeCommands, NodeState, Page, PopState, Prefetching,
+    RedisReplicas, ReplicaNews, SearchEnd, SearchJob, Signal, StoreReads, Throttling, WakeUps,
+    WorkPermit,
 };
 use nodesync_store::{ReaderJob, Store};
 
@@ -299,6 +300,10 @@ impl Administration for ClientView<'_> {
 
     fn has_closed_itself(&self) -> bool {
         self.client.closes_itself.load(Ordering::Relaxed)
+    }
+
+    fn has_hung_up(&self) -> bool {
+        self.client.is_cancelled()
     }
 
     fn must_rediscover(&self, profile: &Profile) -> bool {

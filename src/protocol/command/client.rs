@@ -174,9 +174,12 @@ pub fn kill(args: Args<'_>, conn: &mut ConnState) -> Handled {
 }
 
 /// `CLIENT CAPA capability …` (Valkey 8). As in Valkey, an unknown one is no error. Every node
-/// takes writes, so no client needs its ability to follow a redirect.
+/// takes writes, so no client needs its ability to follow a redirect. `cancel-on-close` is
+/// NodeSync's own: see `service/cancellation.rs`.
 pub fn capa(args: Args<'_>, conn: &mut ConnState) -> Handled {
-    conn.profile.follows_redirects |= (2..args.count()).any(|at| args.is(at, "redirect"));
+    let names = |capability| (2..args.count()).any(|at| args.is(at, capability));
+    conn.profile.follows_redirects |= names("redirect");
+    conn.profile.cancels_on_close |= names("cancel-on-close");
     conn.profile.revision += 1;
     now(Reply::OK)
 }

@@ -71,6 +71,8 @@ pub struct Profile {
     pub is_replica: bool,
     /// CLIENT CAPA redirect.
     pub follows_redirects: bool,
+    /// CLIENT CAPA cancel-on-close: the end of the connection cancels its commands.
+    pub cancels_on_close: bool,
     /// The latest command, in lower case, such as `client|list`; empty at first.
     pub last_command: &'static str,
     /// The length of the latest request that was answered at once.

@@ -163,7 +163,9 @@ impl<C: Deref<Target = Coalescer>> Lookahead<'_, C> {
         follows: bool,
     ) -> SendResult {
         // NOLOOP knows the client's own changes by their entry, which must hold nothing else.
-        let is_alone = !self.cx.session.run_at(at).keys().written.is_empty();
+        // Neither may a cancellation take the writes of other clients along.
+        let is_alone = !self.cx.session.run_at(at).keys().written.is_empty()
+            || self.cx.session.profile().cancels_on_close;
         let count = if is_alone { WHOLE_ENTRY } else { self.cx.session.run_at(at).command_count() };
         if follows && !(self.coalescer)().may_follow(self.client, &commands, count) {
             return self.await_proposal();

@@ -308,7 +308,7 @@ impl Groups {
             replies.tick(cx);
             router.tick(cx, coordinator);
             waits.tick(cx);
-            coordinator.tick(cx);
+            coordinator.tick(cx, &|request| router.is_cancelled(request));
             mover.tick(cx);
             for (group, call) in self.polls.take_due(cx.node.now(), cx.hints) {
                 cx.call(group, call, Purpose::Poll(group), cx.node.now() + polls::POLL_TIMEOUT);

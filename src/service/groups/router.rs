@@ -188,6 +188,12 @@ impl Router {
     ) {
         let Some(request) = self.requests.get_mut(&number) else { return };
         debug_assert_eq!(request.calls, 0, "a round must not overtake the one before it");
+        if request.reply_to.is_cancelled() {
+            // Its earlier rounds may be done.
+            cx.answers.push(request.reply_to.clone(), Answer::Unserved(Unknown::TimedOut.into()));
+            self.requests.remove(&number);
+            return;
+        }
         let deadline = request.schedule.deadline();
         let fan_out = match &mut request.task {
             Task::Commands(fan_out, _) => fan_out,
@@ -482,6 +488,11 @@ impl Router {
             };
             cx.answers.push(reply_to, answer);
         }
+    }
+
+    /// True if the client of this request has cancelled it.
+    pub fn is_cancelled(&self, number: u64) -> bool {
+        self.requests.get(&number).is_some_and(|request| request.reply_to.is_cancelled())
     }
 
     /// The time at which [`Router::tick`] has work.

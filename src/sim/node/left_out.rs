@@ -63,8 +63,8 @@ impl Throttling for RecordingView<'_> {
     }
 }
 
-/// No client calls MEMBER, MIGRATE, CLIENT PAUSE or CLIENT KILL. The `operators` propose changes of
-/// the members directly at a shell. MIGRATE logs nothing but transactions with a watched key.
+/// No client calls MEMBER, MIGRATE, or CLIENT PAUSE, KILL or CAPA. The `operators` propose changes
+/// of the members directly at a shell. MIGRATE logs nothing but transactions with a watched key.
 impl Administration for RecordingView<'_> {
     fn change_members(&self, _: &MemberChange) -> Option<Reply> {
         Some(Reply::error("ERR the members of this node do not change"))
@@ -79,6 +79,10 @@ impl Administration for RecordingView<'_> {
     }
 
     fn has_closed_itself(&self) -> bool {
+        false
+    }
+
+    fn has_hung_up(&self) -> bool {
         false
     }
 

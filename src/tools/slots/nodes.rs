@@ -76,7 +76,8 @@ impl Nodes {
         self.call_at(address, words).ok()
     }
 
-    /// Sends a request until a node answers it. Each request of SLOTS may be repeated.
+    /// Sends a request until a node answers it. Each request of SLOTS may be repeated, and dropping
+    /// a silent connection cancels the earlier copy.
     pub fn call(&mut self, words: &[&str]) -> Result<Reply, ToolError> {
         let begun = Instant::now();
         loop {
@@ -102,7 +103,8 @@ impl Nodes {
         let quick =
             Options { connect_timeout: LIST_MAX, timeout: LIST_MAX, ..self.options.clone() };
         let kept = self.connections.remove(address);
-        let mut connection = kept.map_or_else(|| Connection::connect(address, &quick), Ok)?;
+        let mut connection =
+            kept.map_or_else(|| Connection::connect_cancellable(address, &quick), Ok)?;
         connection.set_timeout(if words == LIST { LIST_MAX } else { self.options.timeout });
         let reply = connection.call(words)?;
         self.connections.insert(address.to_owned(), connection);

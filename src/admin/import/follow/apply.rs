@@ -147,6 +147,10 @@ mod tests {
                 let mut byte = [0];
                 stream.read_exact(&mut byte).unwrap();
                 received.extend(byte);
+                if received.ends_with(b"cancel-on-close\r\n") {
+                    stream.write_all(b"+OK\r\n").unwrap();
+                    received.clear();
+                }
             }
             stream.write_all(replies.as_bytes()).unwrap();
             received.into_iter().filter(u8::is_ascii_lowercase).map(char::from).collect()

@@ -7,6 +7,8 @@ use std::time::Duration;
 
 use mio::{Events, Poll};
 use rustix::event::{PollFd, PollFlags, Timespec};
+use rustix::io::Errno;
+use rustix::net::{RecvFlags, recv};
 
 /// macOS and the BSDs refuse a second bind to the same address, also with `SO_REUSEADDR`.
 pub const CAN_SHARE_BOUND_PORT: bool = false;
@@ -33,10 +35,16 @@ pub fn send_slices_without_waiting(_: &TcpStream, _: &[IoSlice<'_>]) -> io::Resu
     Err(ErrorKind::WouldBlock.into())
 }
 
-/// True if the other end has closed or reset a connection, unless unread bytes come before that.
+/// True if the other end has reset a connection, or has closed it after bytes that are all read.
+/// It never waits, not even on a blocking socket.
 pub fn has_hung_up(stream: &mio::net::TcpStream) -> bool {
-    let peeked = stream.peek(&mut [0]).map_err(|error| error.kind());
-    matches!(peeked, Ok(0) | Err(ErrorKind::ConnectionReset))
+    let mut polled = [PollFd::new(stream, PollFlags::IN)];
+    if rustix::event::poll(&mut polled, Some(&Timespec::default())) != Ok(1) {
+        return false;
+    }
+    let peek = || recv(stream, &mut [0_u8], RecvFlags::PEEK | RecvFlags::DONTWAIT);
+    polled[0].revents().intersects(PollFlags::HUP | PollFlags::ERR)
+        || matches!(peek(), Ok((0, _)) | Err(Errno::CONNRESET))
 }
 
 /// Always fails.

@@ -23,7 +23,7 @@ use bytes::Bytes;
 use nodesync_base::clock::Now;
 use nodesync_base::types::groups::{Action, Branch, Participant, TransactionId};
 use nodesync_base::types::{
-    Failure, GroupId, Key, NoMemory, Outcome, StopReason, Unknown, Unserved,
+    Failure, GroupId, Key, NoMemory, Outcome, Rejected, StopReason, Unknown, Unserved,
 };
 use nodesync_commands::{Command, Exists};
 use nodesync_protocol::JobEnd;
@@ -139,6 +139,9 @@ pub(super) struct Attempt {
     has_staged: bool,
 }
 
+/// Tells by the router's number of a request whether its client has cancelled it.
+pub(super) type IsCancelled<'a> = &'a dyn Fn(u64) -> bool;
+
 /// `Ok(None)`: the attempt has begun its next phase.
 type Progress = Result<Option<Conclusion>, StopReason>;
 
@@ -175,9 +178,14 @@ impl Attempt {
     }
 
     /// Goes on until it has to wait. Call it when no call or step of it is under way.
-    pub fn advance(&mut self, cx: &mut Context<'_>, steps: &mut Steps) -> Option<Conclusion> {
+    pub fn advance(
+        &mut self,
+        cx: &mut Context<'_>,
+        steps: &mut Steps,
+        is_cancelled: IsCancelled<'_>,
+    ) -> Option<Conclusion> {
         while self.calls == 0 && !self.is_over() {
-            match self.next_phase(cx, steps) {
+            match self.next_phase(cx, steps, is_cancelled) {
                 Ok(None) => {}
                 Ok(Some(conclusion)) => return Some(conclusion),
                 Err(reason) => {
@@ -192,7 +200,12 @@ impl Attempt {
         None
     }
 
-    fn next_phase(&mut self, cx: &mut Context<'_>, steps: &mut Steps) -> Progress {
+    fn next_phase(
+        &mut self,
+        cx: &mut Context<'_>,
+        steps: &mut Steps,
+        is_cancelled: IsCancelled<'_>,
+    ) -> Progress {
         let reason = self.stop_reason.take();
         let outcome = self.outcome.take();
         let unknown = match reason {
@@ -248,6 +261,12 @@ impl Attempt {
             (Phase::Validate, None) => {
                 self.unlock(cx, steps);
                 Ok(Some(Conclusion::Done(TransactionEnd::Validated)))
+            }
+            // This is the last chance to abort. The other requests of the batch then try alone.
+            (Phase::Prepare(_), None)
+                if self.batch.requests.iter().any(|(request, _)| is_cancelled(*request)) =>
+            {
+                Err(StopReason::Failed(Failure::Unserved(Rejected::Busy.into())))
             }
             (Phase::Prepare(branch), None) => {
                 let Participant { group, log } =

@@ -28,7 +28,7 @@ use nodesync_base::clock::Now;
 use nodesync_base::types::groups::TransactionId;
 use nodesync_base::types::{Failure, QueuePlace, RequestId, StopReason, Unserved};
 
-use self::attempt::{Attempt, Conclusion};
+use self::attempt::{Attempt, Conclusion, IsCancelled};
 use self::batch::Batch;
 use self::key_counts::KeyCounts;
 use self::queue::Queue;
@@ -187,9 +187,9 @@ impl Coordinator {
     }
 
     /// Does all that is due.
-    pub fn tick(&mut self, cx: &mut Context<'_>) {
+    pub fn tick(&mut self, cx: &mut Context<'_>, is_cancelled: IsCancelled<'_>) {
         let now = cx.node.now();
-        self.advance(cx);
+        self.advance(cx, is_cancelled);
         self.resume(cx);
         self.end_memory_waits(cx);
         for batch in self.queue.take_ready(now, |slot| cx.hints.owner(slot)) {
@@ -205,7 +205,7 @@ impl Coordinator {
             self.attempts.insert(seq, Attempt::new(cx, id, batch));
             self.due.insert(seq);
         }
-        self.advance(cx);
+        self.advance(cx, is_cancelled);
         if self.renew_at.is_none_or(|at| at <= now) {
             for attempt in self.attempts.values_mut() {
                 attempt.renew(cx, &mut self.steps);
@@ -217,10 +217,10 @@ impl Coordinator {
         self.steps.send(cx);
     }
 
-    fn advance(&mut self, cx: &mut Context<'_>) {
+    fn advance(&mut self, cx: &mut Context<'_>, is_cancelled: IsCancelled<'_>) {
         while let Some(number) = self.due.pop_first() {
             let Some(attempt) = self.attempts.get_mut(&number) else { continue };
-            let conclusion = attempt.advance(cx, &mut self.steps);
+            let conclusion = attempt.advance(cx, &mut self.steps, is_cancelled);
             if let Some(conclusion) = &conclusion {
                 self.steps.undecided.remove(&number);
                 self.queue.release(&mut attempt.batch);
