@@ -84,7 +84,8 @@ impl Translator {
         let spec = command::find(args.at(0)).ok_or("NodeSync has no such command")?;
         let spec = spec.resolve(args).map_err(text_of)?;
         let key_len = spec.key_words(args, args.count()).map(|(word, _)| args.at(word).len()).max();
-        let value_len = args.rest(1).map(<[u8]>::len).max();
+        // The value in a payload is checked when it is decoded.
+        let value_len = args.rest(1).map(<[u8]>::len).max().filter(|_| !command::is_restore(spec));
         self.check_lengths(key_len.unwrap_or(0), value_len.unwrap_or(0))?;
         match (spec.handler, spec.name) {
             (Handler::Store(_), _) => {}

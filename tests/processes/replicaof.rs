@@ -185,6 +185,21 @@ fn collections_of_many_parts_are_copied_whole() {
 }
 
 #[test]
+fn a_source_may_restore_a_collection_above_max_value_size() {
+    let _shared = shared();
+    let Some(source) = Redis::start(&AT_ONCE) else { return };
+    let cluster = empty_cluster(1, &["--max-value-size", "1kb"]);
+    let node = &cluster.nodes[0];
+    follow(node, source.port.number);
+    catch_up(node, &source);
+    let members: Vec<String> = (0..1000).map(|number| format!("m{number}")).collect();
+    source.call(&format!("SADD set {}", members.join(" ")));
+    source.call("EVAL return(redis.call('RESTORE','copy',0,redis.call('DUMP','set'))) 0");
+    catch_up(node, &source);
+    assert_equal(node, &source);
+}
+
+#[test]
 fn the_writes_of_a_source_change_cold_values() {
     let _shared = shared();
     let Some(source) = Redis::start(&AT_ONCE) else { return };

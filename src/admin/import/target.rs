@@ -62,7 +62,7 @@ impl Target {
                 }
                 reply => Ok(limit_of(&reply)),
             };
-        // `--max-value-size` limits the payload of RESTORE, but not the size of a collection.
+        // `--max-value-size` limits a collection in NodeSync's own payload, but not its parts.
         let limit = setting("proto-max-bulk-len")?;
         let whole_bytes_max = match (setting("maxmemory")?, setting("maxmemory-clients")?) {
             (Some(data), Some(clients)) => (data / MEMORY_SHARE).min(clients / CLIENT_MEMORY_SHARE),
@@ -122,7 +122,9 @@ impl Target {
     fn needs_parts(&self, value: &Content) -> bool {
         // Parts cannot bring a string above the limit either, and the reply to SET says why.
         let len = value.encoded_len();
-        len > self.whole_bytes_max && (!value.is_string() || len <= self.value_bytes_max)
+        // RESTORE would take a longer filter or document, but hold up other clients meanwhile.
+        len > self.whole_bytes_max.min(self.value_bytes_max)
+            && (!value.is_string() || len <= self.value_bytes_max)
     }
 
     /// Sends a whole item in parts. False if the cluster refuses them, and may take one request.

@@ -21,7 +21,7 @@ use nodesync_base::values::time_series::Links;
 use nodesync_base::values::{CollectionRef, Consumer, Kind, ObjectRef, StreamRef};
 
 use super::error::Error;
-use super::format::{CHECKSUM, Family, Format, VALKEY_VERSION_MIN, opcodes};
+use super::format::{CHECKSUM, Family, Format, VALKEY_VERSION_MIN, opcodes, types};
 use super::input::Input;
 use super::item::{Content, Reason};
 use super::output::Output;
@@ -156,6 +156,11 @@ fn finish(mut out: Output<impl Write>, format: Format) -> io::Result<()> {
 /// True if the bytes end with a version and the right checksum.
 pub fn is_payload(payload: &[u8]) -> bool {
     open(payload).is_ok()
+}
+
+/// True if this payload holds a string. Its checksum is not verified.
+pub fn is_of_string(payload: &[u8]) -> bool {
+    payload.first() == Some(&types::STRING)
 }
 
 /// The content of a payload, if its checksum is right.

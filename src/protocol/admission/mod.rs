@@ -131,9 +131,8 @@ pub fn admit_as<'a>(
     command::check_listener(conn, call.spec)?;
     let limits = &conn.server_info.limits;
     check_keys(&call, limits)?;
-    // For RESP, the parser has already checked the length of each word.
-    if conn.profile.protocol == Protocol::Line || conn.is_script {
-        check_values(call.args, limits)?;
+    if call.args.end() > limits.value_bytes_max {
+        check_values(&call, limits)?;
     }
     Ok(call)
 }
@@ -217,8 +216,14 @@ pub fn too_long(args: Args<'_>, word: TooLong, limits: &Limits) -> Reply {
     Reply::error(text)
 }
 
-fn check_values(args: Args<'_>, limits: &Limits) -> Result<(), Reply> {
-    if args.rest(1).any(|word| word.len() > limits.value_bytes_max) {
+/// Checks the words of a line or of a script's call. The parser of RESP has checked all but the
+/// payload of RESTORE.
+#[cold]
+fn check_values(call: &Call<'_>, limits: &Limits) -> Result<(), Reply> {
+    if command::is_restore(call.spec) {
+        return restore::check_own_payload(call.args.at(command::PAYLOAD_AT), limits);
+    }
+    if call.args.rest(1).any(|word| word.len() > limits.value_bytes_max) {
         return Err(Reply::error(format!("ERR {}", Failure::TooLong)));
     }
     Ok(())

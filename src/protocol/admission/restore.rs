@@ -1,12 +1,17 @@
 //! RESTORE of a payload of Redis or Valkey. It is decoded before the log, so replicas apply only
 //! NodeSync's own encoding, and the cost of an entry follows from its length.
+//!
+//! `--max-value-size` limits a string and each element, as in the commands that write them. A whole
+//! collection, document or filter may be longer.
 
-use nodesync_base::types::{Database, Rejected, Unserved};
-use nodesync_base::values::{Object, ObjectType};
+use nodesync_base::types::dump::{Dumped, unpack};
+use nodesync_base::types::{Database, Rejected, Unserved, VALUE_LEN_MAX};
+use nodesync_base::values::{CollectionRef, Object, ObjectType};
 use nodesync_commands::rdb::{Content, Error, payload};
 use nodesync_commands::table::{Args, Reply};
 use nodesync_commands::{Command, Restore};
 
+use crate::command::PAYLOAD_AT;
 use crate::server::info::Limits;
 
 /// Decoding takes about this many times the length of the value: as a collection with its index,
@@ -17,6 +22,19 @@ const COPIES: usize = 4;
 pub const SHORT_OF_MEMORY: Reply = Reply::Unserved(Unserved::Rejected(Rejected::Busy));
 
 const TOO_LARGE: &str = "OOM the value does not fit into working memory: use nodesync import";
+
+/// Applies `--max-value-size` to one of NodeSync's own payloads. These reach the log undecoded, so
+/// a collection must fit as a whole: only that bounds its elements.
+pub fn check_own_payload(payload: &[u8], limits: &Limits) -> Result<(), Reply> {
+    match unpack(payload) {
+        Some(Dumped::Text(value) | Dumped::Object(ObjectType::Collection(_), value))
+            if value.len() > limits.value_bytes_max =>
+        {
+            Err(refusal(Error::TooLong(limits.value_bytes_max), limits))
+        }
+        _ => Ok(()),
+    }
+}
 
 /// The command with the decoded value of the payload in `args`, and with the stored name of its
 /// key. `buffer` gets both. An error is the reply.
@@ -30,13 +48,15 @@ pub fn decoded<'a>(
 ) -> Result<Command<'a>, Reply> {
     let key_len = database.stored_len(restore.key);
     let memory = &limits.working_memory;
+    let dump = args.at(PAYLOAD_AT);
+    let limit = if payload::is_of_string(dump) { limits.value_bytes_max } else { VALUE_LEN_MAX };
     let mut result = None;
     // The payload may be compressed, so its own length does not tell the memory.
     let mut fits = |bytes: usize| {
-        let len_max = limits.value_bytes_max.min(bytes / COPIES);
-        let is_cut_short =
-            |error: &Error| matches!(error, Error::TooLong(_)) && len_max < limits.value_bytes_max;
-        let converted = convert(args.at(3), len_max, key_len, buffer);
+        let len_max = limit.min(bytes / COPIES);
+        let is_cut_short = |error: &Error| matches!(error, Error::TooLong(_)) && len_max < limit;
+        let converted = payload::restore(dump, len_max)
+            .and_then(|value| convert(value, limits.value_bytes_max, key_len, buffer));
         result = Some(converted).filter(|it| !it.as_ref().is_err_and(is_cut_short));
         result.is_some()
     };
@@ -46,7 +66,8 @@ pub fn decoded<'a>(
         }
         fits(memory.overdraft());
     }
-    let kind = result.ok_or_else(|| Reply::error(TOO_LARGE))?.map_err(refusal)?;
+    let kind = result.ok_or_else(|| Reply::error(TOO_LARGE))?;
+    let kind = kind.map_err(|error| refusal(error, limits))?;
     let len = buffer.len();
     buffer.reserve_exact(key_len);
     database.qualify_into(restore.key, buffer);
@@ -56,20 +77,40 @@ pub fn decoded<'a>(
 
 /// Fills `buffer` with the value of a payload. Returns its type, unless it is a string.
 fn convert(
-    bytes: &[u8],
-    len_max: usize,
+    value: Content,
+    element_len_max: usize,
     key_len: usize,
     buffer: &mut Vec<u8>,
 ) -> Result<Option<ObjectType>, Error> {
-    Ok(match payload::restore(bytes, len_max)? {
+    Ok(match value {
         Content::String(string) => {
             *buffer = string;
             None
+        }
+        Content::Collection(it) if has_longer_element(it.as_ref(), element_len_max) => {
+            return Err(Error::Unsupported(format!(
+                "an element is longer than {element_len_max} bytes, which --max-value-size allows: \
+                 not done"
+            )));
         }
         Content::Collection(it) => Some(encode(&Object::Collection(it), key_len, buffer)),
         Content::Suggestions(it) => Some(encode(&Object::Suggestions(it), key_len, buffer)),
         Content::Json(it) => Some(encode(&Object::Json(it), key_len, buffer)),
     })
+}
+
+/// True if an element, a member, a field or the value of a field has more than `len_max` bytes.
+fn has_longer_element(collection: CollectionRef<'_>, len_max: usize) -> bool {
+    // The rows of a time series are the store's own chunks of samples.
+    if collection.len() <= len_max || collection.series().is_some() {
+        return false;
+    }
+    let is_longer = |pair: [&[u8]; 2]| pair.iter().any(|word| word.len() > len_max);
+    let Some(stream) = collection.stream() else {
+        return collection.from(0).any(|entry| is_longer([entry.first, entry.second]));
+    };
+    let (shapes, rows) = (stream.shapes(), stream.entries());
+    collection.from(rows.start).take(rows.len()).flat_map(|row| shapes.read(row).1).any(is_longer)
 }
 
 /// Appends the encoding of an object, with space for a key after it. Returns the object's type.
@@ -81,14 +122,16 @@ fn encode(object: &Object, key_len: usize, buffer: &mut Vec<u8>) -> ObjectType {
 }
 
 /// The reply for a payload that cannot be decoded.
-fn refusal(error: Error) -> Reply {
+fn refusal(error: Error, limits: &Limits) -> Reply {
     Reply::error(match error {
-        Error::TooLong(max) => {
+        Error::TooLong(max) if max == limits.value_bytes_max => {
             format!(
                 "ERR the value is longer than {max} bytes, which --max-value-size allows: not done"
             )
         }
-        Error::UnknownType { .. } | Error::Unsupported(_) => format!("ERR {error}"),
+        Error::TooLong(_) | Error::UnknownType { .. } | Error::Unsupported(_) => {
+            format!("ERR {error}")
+        }
         _ => "ERR Bad data format".into(),
     })
 }

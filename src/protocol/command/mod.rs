@@ -34,6 +34,7 @@ mod question;
 mod reach;
 mod renames;
 mod replicaof;
+mod restore;
 mod rights;
 mod scripting;
 mod search;
@@ -65,6 +66,7 @@ pub use question::Migration;
 pub use question::{HotKeysOptions, HotKeysQuestion, Question, RdbContent, Unblocked};
 pub use reach::Reach;
 pub use renames::parse_renames;
+pub(super) use restore::{PAYLOAD_AT, calls_restore, is_restore, precedes_payload};
 pub(super) use rights::{
     Denied, allows_command, changeable_prefixes, check, check_indexes, check_patterns,
 };

@@ -10,7 +10,7 @@ use nodesync_base::types::{
     Consistency, Consumer, Database, EndpointKind, Level, Reserved, TopicKind, User, Users,
 };
 use nodesync_commands::Command;
-use nodesync_commands::table::excerpt;
+use nodesync_commands::table::{Args, excerpt};
 use parking_lot::Mutex;
 
 use crate::connection::calls::{Answered, Calls};
@@ -516,12 +516,13 @@ impl ConnState {
         self.server_info.limits.working_memory.force(Consumer::Request, bytes)
     }
 
-    /// The limits on a RESP request.
-    pub(crate) fn bounds(&self) -> Bounds {
+    /// The limits on a RESP request. Only the table of commands knows what `precedes_payload`.
+    pub(crate) fn bounds(&self, precedes_payload: fn(Args<'_>) -> bool) -> Bounds {
         let limits = &self.server_info.limits;
         let bounds = Bounds {
             arguments_max: limits.arguments_max,
             value_bytes_max: limits.value_bytes_max,
+            precedes_payload,
             request_bytes_max: limits.request_bytes_max,
             complaint: "invalid",
             forgives: true,
@@ -534,6 +535,7 @@ impl ConnState {
         Bounds {
             arguments_max: bounds.arguments_max.min(limits.unauthenticated_arguments_max),
             value_bytes_max: bounds.value_bytes_max.min(limits.unauthenticated_value_bytes_max),
+            precedes_payload: |_| false,
             complaint: "unauthenticated",
             forgives: false,
             ..bounds

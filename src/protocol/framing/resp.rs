@@ -17,7 +17,7 @@
 //! error.
 
 use nodesync_base::types::{Rejected, Unserved, VALUE_LEN_MAX, parse_integer};
-use nodesync_commands::table::{Reply, Span};
+use nodesync_commands::table::{Args, Reply, Span};
 
 use crate::framing::Protocol;
 use crate::framing::elements::ElementsWriter;
@@ -42,6 +42,8 @@ pub struct Bounds {
     pub arguments_max: usize,
     /// Most bytes of a word.
     pub value_bytes_max: usize,
+    /// True if a serialized value follows these words. It may have up to [`VALUE_LEN_MAX`] bytes.
+    pub precedes_payload: fn(Args<'_>) -> bool,
     /// Most bytes of the whole request.
     pub request_bytes_max: usize,
     /// How errors describe a length beyond the limits: `unauthenticated` before AUTH, otherwise
@@ -101,7 +103,14 @@ impl Parser {
         spans: &mut Vec<Span>,
         bounds: &Bounds,
     ) -> Result<Option<usize>, BadRequest> {
-        self.parse(unread, spans, bounds).map_err(|bad| {
+        let parsed = match self.parse(unread, spans, bounds) {
+            // Ask only about a long word, so that other requests pay nothing.
+            Err(BadRequest::TooLong(_)) if (bounds.precedes_payload)(Args::new(unread, spans)) => {
+                self.parse_payload(unread, spans, bounds)
+            }
+            parsed => parsed,
+        };
+        parsed.map_err(|bad| {
             self.reset(); // the same bytes give the same error again
             match bad {
                 // The first word is the name of the command. Without it, no command can be refused.
@@ -113,6 +122,18 @@ impl Parser {
         })
     }
 
+    /// Continues at the word that was too long for `bounds`.
+    #[cold]
+    fn parse_payload(
+        &mut self,
+        unread: &[u8],
+        spans: &mut Vec<Span>,
+        bounds: &Bounds,
+    ) -> Result<Option<usize>, BadRequest> {
+        self.parse(unread, spans, &Bounds { value_bytes_max: VALUE_LEN_MAX, ..*bounds })
+    }
+
+    #[inline(always)] // as for a single caller: the second one is cold
     fn parse(
         &mut self,
         unread: &[u8],
@@ -243,6 +264,7 @@ impl Rest {
         let bounds = Bounds {
             arguments_max: 0,
             value_bytes_max: VALUE_LEN_MAX,
+            precedes_payload: |_| false,
             request_bytes_max: usize::MAX,
             complaint: "invalid",
             forgives: false,

@@ -11,7 +11,7 @@ use super::request_reader::RequestReader;
 use super::transaction::Transaction;
 use super::work::Work;
 use super::{Session, Taken};
-use crate::command::calls;
+use crate::command::calls_restore;
 use crate::connection::state::ConnState;
 use crate::server::info::Limits;
 use crate::server::long_requests::RequestPermit;
@@ -161,7 +161,7 @@ impl LongRequest {
         }
         permit.note_allocated(size.arrived_len);
         // RESTORE reserves its memory itself, and would wait for this reservation.
-        if calls(reader.request(), "restore") {
+        if calls_restore(reader.request()) {
             permit.release_memory();
         }
         reader.reserve(needed.max(estimate));

@@ -132,7 +132,7 @@ impl RequestReader {
             let found = self.inline.poll(self.input.unread_mut(), &mut self.words, bytes_max);
             return found.map_err(|text| BadFrame::Last(Some(broken(text))));
         }
-        let bounds = conn.bounds();
+        let bounds = conn.bounds(command::precedes_payload);
         self.parser.poll(unread, &mut self.words, &bounds).map_err(|bad| match bad {
             BadRequest::Broken(text) => BadFrame::Last(Some(broken(text))),
             BadRequest::TooLong(word) => BadFrame::TooLong(word),

@@ -17,6 +17,7 @@ const NAME_BYTES_MAX: usize = 1 << 10;
 const UNBOUNDED: Bounds = Bounds {
     arguments_max: usize::MAX,
     value_bytes_max: usize::MAX,
+    precedes_payload: |_| false,
     request_bytes_max: usize::MAX,
     complaint: "",
     forgives: false,

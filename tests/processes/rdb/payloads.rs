@@ -1,7 +1,7 @@
 //! DUMP, RESTORE and their relatives for functions.
 
 use nodesync::rdb::{Family, payload};
-use nodesync::types::dump::{Dumped, unpack};
+use nodesync::types::dump::{Dumped, pack, unpack};
 
 use super::{
     Features, LIBRARY, STRICT, assert_error, assert_same, contents, fill, keys, payload_in, run,
@@ -133,6 +133,75 @@ fn a_payload_that_cannot_be_restored_is_refused_before_the_log() {
     let reply = node.call(&[&b"FUNCTION"[..], b"RESTORE", &string]).unwrap();
     assert_error(&reply, "given type is not a function");
     assert_eq!(keys(&mut node), ["fits"]);
+}
+
+#[test]
+fn a_node_restores_its_own_dump_of_a_hash_of_20_mb() {
+    let _shared = shared();
+    let cluster = Cluster::start(2, &[]);
+    let (mut node, value) = (cluster.nodes[0].resp(), "x".repeat(1 << 20));
+    for field in 0..20 {
+        run(&mut node, &[format!("HSET hash {field} {value}")]);
+    }
+    let payload = payload_in(ask(&mut node, "DUMP hash"));
+    assert_eq!(node.call(&[&b"RESTORE"[..], b"copy", b"0", &payload]).unwrap(), *"OK");
+    assert!(payload_in(ask(&mut cluster.nodes[1].resp(), "DUMP copy")) == payload);
+}
+
+#[test]
+fn max_value_size_limits_the_strings_and_elements_in_a_payload_but_not_their_sum() {
+    let _shared = shared();
+    let (wide, narrow) = (Cluster::start(1, &[]), Cluster::start(1, &["--max-value-size", "1kb"]));
+    let (mut source, mut node) = (wide.nodes[0].resp(), narrow.nodes[0].resp());
+    for (len, fits) in [(1024, true), (1025, false)] {
+        let [a, b] = ["a", "b"].map(|letter| letter.repeat(len));
+        run(&mut source, &["FLUSHALL"]);
+        run(
+            &mut source,
+            &[
+                format!("SET string {a}"),
+                format!("RPUSH list x {a} {b}"),
+                format!("HSET fields {a} 1 {b} 1"),
+                format!("HSET values x {a} y {b}"),
+                format!("SADD set {a} {b}"),
+                format!("ZADD zset 1 {a} 2 {b}"),
+                format!("XADD stream * x {a} y {b}"),
+            ],
+        );
+        for key in keys(&mut source) {
+            for way in [Way::Plain, Way::InTransaction] {
+                run(&mut node, &["FLUSHALL"]);
+                let reply = copy(&mut source, &mut node, &key, way);
+                if fits {
+                    assert_eq!(reply, *"OK", "{key} {way:?}");
+                } else {
+                    assert_error(&reply, "longer than 1024 bytes, which --max-value-size allows");
+                }
+            }
+        }
+    }
+
+    let text = format!("\"{}\"", "x".repeat(900));
+    run(&mut node, &["BF.RESERVE filter 0.01 10000", "JSON.SET json $ []"]);
+    run(&mut node, &[format!("JSON.ARRAPPEND json $ {text} {text}")]);
+    let script = "redis.call('RESTORE',KEYS[2],0,redis.call('DUMP',KEYS[1]),'REPLACE')return(1)";
+    for key in ["filter", "json"] {
+        assert_eq!(ask(&mut node, &format!("EVAL {script} 2 {key} copy")), Reply::Integer(1));
+        let payload = payload_in(ask(&mut node, "DUMP copy"));
+        for head in ["RESTORE", "restore-asking", "WITH STRONG RESTORE"] {
+            let mut words: Vec<&[u8]> = head.split(' ').map(str::as_bytes).collect();
+            words.extend([&b"copy"[..], b"0", &payload, b"REPLACE"]);
+            assert_eq!(node.call(&words).unwrap(), *"OK", "{key} {head}");
+        }
+    }
+    let own = pack(&vec![b'x'; 1025].into());
+    let reply = node.call(&[&b"RESTORE"[..], b"own", b"0", &own]).unwrap();
+    assert_error(&reply, "--max-value-size allows");
+    // Before a login, no command may announce a long word.
+    assert!(ask(&mut source, "CONFIG SET requirepass secret").is_ok());
+    let mut stranger = Resp::connect(wide.nodes[0].port).unwrap();
+    stranger.send_bytes(b"*4\r\n$7\r\nRESTORE\r\n$1\r\nk\r\n$1\r\n0\r\n$100000\r\n").unwrap();
+    assert_error(&stranger.receive().unwrap(), "unauthenticated bulk length");
 }
 
 #[test]

@@ -73,8 +73,6 @@ fn payloads_of_documents_are_those_of_redis() {
     assert_eq!(text_of(node, "old"), "[1]");
 
     let deep = "[".repeat(200) + &"]".repeat(200);
-    // One byte, and then that byte for another 264 in each run.
-    let compressed = [&b"\x05\xc3\x0e\x44\x21\x001"[..], &b"\xe0\xff\x00".repeat(4), &[0]].concat();
     for (payload, error) in [
         (payload_in(5, "[1]", b"\x00"), "a JSON document in the binary encoding 5"),
         (payload_in(3, "[1", b"\x00"), "its JSON text is refused"),
@@ -82,12 +80,19 @@ fn payloads_of_documents_are_those_of_redis() {
         (payload_in(3, "[1]", b""), "Bad data format"),
         (payload_in(3, "[1]", b"\x00\x00"), "Bad data format"),
         (payload(&[&USER_VALUE[..=ENCODING_AT], b"\x02\x01\x00"].concat()), "Bad data format"),
-        (payload(&[&USER_VALUE[..=ENCODING_AT], &compressed].concat()), "--max-value-size"),
     ] {
         let reply = restore(node, "user", &payload);
         assert!(reply.error().is_some_and(|it| it.contains(error)), "{error}: {reply:?}");
     }
     assert_eq!(text_of(node, "user"), USER);
+
+    // A document may grow beyond `--max-value-size`, and so may its payload. This one has a blank,
+    // then another 264 in each run, and a digit.
+    let runs = b"\xe0\xff\x00".repeat(4);
+    let compressed = [&b"\x05\xc3\x10\x44\x22\x00 "[..], &runs, b"\x007\x00"].concat();
+    let long = payload(&[&USER_VALUE[..=ENCODING_AT], &compressed].concat());
+    assert!(restore(node, "long", &long).is_ok());
+    assert_eq!(text_of(node, "long"), "7");
 }
 
 #[test]
@@ -194,11 +199,13 @@ fn documents_in_cbor_are_restored_and_imported_within_the_limits() {
     for key in ["restored", "imported"] {
         assert_eq!(text_of(node, key), r#"{"v":[0.1],"n":-2}"#);
     }
-    for (cbor, error) in [
-        ([&b"\xd8\x54\x59\x03\0"[..], &[0; 768]].concat(), "--max-value-size"),
-        (vec![0x81; 900], "recursion limit exceeded"),
-        (vec![0x9b; 9], "invalid or unknown CBOR"),
-    ] {
+    // These floats take more than `--max-value-size` in a document.
+    let floats = [&b"\xd8\x54\x59\x03\0"[..], &[0; 768]].concat();
+    assert!(restore(node, "long", &payload_in(4, floats, b"\0")).is_ok());
+    assert_eq!(ask(node, "JSON.ARRLEN long").number(), Some(384));
+    for (cbor, error) in
+        [(vec![0x81; 900], "recursion limit exceeded"), (vec![0x9b; 9], "invalid or unknown CBOR")]
+    {
         let reply = restore(node, "restored", &payload_in(4, cbor, b"\0"));
         assert!(reply.error().is_some_and(|it| it.contains(error)), "{error}: {reply:?}");
     }
