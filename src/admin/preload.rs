@@ -14,6 +14,7 @@ use log::LevelFilter;
 use nodesync_client::Options;
 use nodesync_node::config::{Config, ConnectionInfo, NodeArgs, PreloadPhase};
 use nodesync_node::{Fatal, Node, data_dir_error, process_bytes, survey};
+use nodesync_protocol::parse_renames;
 use nodesync_raft::wal::{DataDir, PreloadMark};
 
 use super::{Failure, import};
@@ -46,6 +47,8 @@ pub fn preload(config: &mut Config) -> Result<(), Fatal> {
 }
 
 fn load(config: &Config, source: &Path) -> Result<(), Fatal> {
+    // An AOF has the new names. The private node keeps the original ones, which the import sends.
+    parse_renames(&config.renamed_commands()).map_err(Fatal::Config)?.register();
     let mark = PreloadMark(&config.dir);
     let is_repeated = DataDir::exists(&config.dir);
     mark.set_if_new().map_err(|error| data_dir_error(&error))?;

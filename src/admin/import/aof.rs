@@ -17,6 +17,7 @@ use std::collections::HashSet;
 use std::io::{BufRead, ErrorKind};
 
 use nodesync_commands::rdb;
+use nodesync_protocol::original_name;
 use nodesync_protocol::psync::{Command, CommandStream};
 use nodesync_script::split_library;
 use xxhash_rust::xxh3::xxh3_64;
@@ -131,7 +132,7 @@ fn read_commands(
     is_last: bool,
     see: &mut dyn FnMut(Command),
 ) -> Result<u64, Failure> {
-    let mut stream = CommandStream::new(0, 0);
+    let mut stream = CommandStream::new(0, 0).with_renames(original_name);
     loop {
         match stream.read_unit(reader) {
             Ok(Some(unit)) => unit.commands.into_iter().for_each(&mut *see),

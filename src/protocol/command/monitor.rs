@@ -31,7 +31,12 @@ pub fn shown(args: Args<'_>) -> Option<String> {
             put_escaped(&mut text, word);
         }
         text.push('"');
-        is_secret |= matches!(spec.name, "auth" | "hello") && args.is(index, "auth");
+        is_secret |= match spec.name {
+            // Its name may be a new one of `rename-command`.
+            "auth" => index == prefix_len,
+            "hello" => args.is(index, "auth"),
+            _ => false,
+        };
     }
     Some(text)
 }

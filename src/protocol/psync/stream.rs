@@ -116,6 +116,9 @@ pub struct Unit {
     pub wants_ack: bool,
 }
 
+/// Returns the original name of the command that `rename-command` has given this new one.
+type OriginalName = fn(&[u8]) -> Option<&'static str>;
+
 /// Turns bytes into [`Unit`]s. It is of no use after an error.
 #[derive(Debug)]
 pub struct CommandStream {
@@ -136,6 +139,7 @@ pub struct CommandStream {
     unit: Unit,
     unit_bytes: usize,
     is_in_transaction: bool,
+    original_name: OriginalName,
 }
 
 impl CommandStream {
@@ -155,7 +159,13 @@ impl CommandStream {
             unit: Unit::default(),
             unit_bytes: 0,
             is_in_transaction: false,
+            original_name: |_| None,
         }
+    }
+
+    /// The same stream from a Redis with renamed commands. Its units have the original names.
+    pub fn with_renames(self, original_name: OriginalName) -> CommandStream {
+        CommandStream { original_name, ..self }
     }
 
     /// The offset after the last unit that was returned.
@@ -204,7 +214,14 @@ impl CommandStream {
 
     /// The next unit; `None` if its last byte has not come yet.
     pub fn next_unit(&mut self) -> Result<Option<Unit>, Malformed> {
-        while let Some(words) = self.next_words()? {
+        while let Some(mut words) = self.next_words()? {
+            // Redis passes a renamed command on by its new name, but writes those that it makes
+            // itself, such as the DEL of an expired key, by their original names.
+            if let Some(called) = words.first_mut()
+                && let Some(name) = (self.original_name)(called)
+            {
+                *called = name.as_bytes().to_vec();
+            }
             self.take(Command::new(self.selected, words))?;
             if !self.is_in_transaction {
                 (self.offset, self.database, self.unit_bytes) = (self.parsed, self.selected, 0);

@@ -103,6 +103,7 @@ use crate::framing::input::{IDLE_BYTES, KEEP_BYTES};
 use crate::framing::output::Output;
 use crate::framing::resp::{Rest, TooLong};
 use crate::server::info::{Limits, ServerInfo};
+use crate::server::renames::Renames;
 use crate::session::counting::save_requests;
 use crate::session::index_check::IndexChecks;
 use crate::session::long_request::LongRequest;
@@ -189,6 +190,11 @@ impl Session {
     #[inline]
     pub fn conn(&self) -> &ConnState {
         &self.conn
+    }
+
+    /// The node's `rename-command`.
+    pub fn renames(&self) -> &Renames {
+        &self.conn.server_info.access.renames
     }
 
     /// The state of the connection, for changes from outside of its commands.

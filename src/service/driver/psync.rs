@@ -128,7 +128,8 @@ impl PsyncWait {
             let history = replicas.begin(cx.session.conn().id(), &self.asked, start, resumes);
             (history, replicas.replication_id(history))
         });
-        let stream = ReplicaStream::new(self.asked.format, start, resumes.unwrap_or(0));
+        let stream = ReplicaStream::new(self.asked.format, start, resumes.unwrap_or(0))
+            .with_renames(cx.session.renames().clone());
         self.handshake = Handshake::Done { history, copy_len, stream };
         cx.session.become_replica();
         cx.note_time(view);

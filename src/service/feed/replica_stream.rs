@@ -13,7 +13,7 @@ use nodesync_base::types::{Database, Index};
 use nodesync_base::values::{DEADLINE_MAX, Kind};
 use nodesync_commands::rdb::{Format, LeftOut, Reason, replica_loss};
 use nodesync_commands::{Delta, Event};
-use nodesync_protocol::Reply;
+use nodesync_protocol::{Renames, Reply};
 use nodesync_script::first_luau_line;
 use nodesync_store::Change;
 
@@ -41,6 +41,7 @@ pub struct ReplicaStream {
     has_deleted: bool,
     /// Set from a MULTI to its EXEC, with the database that is selected in between.
     open: Option<Option<Database>>,
+    renames: Renames,
 }
 
 impl ReplicaStream {
@@ -56,7 +57,14 @@ impl ReplicaStream {
             at: 0,
             has_deleted: false,
             open: None,
+            renames: Renames::default(),
         }
+    }
+
+    /// The same stream with the node's new names of commands. As with Redis, a replica needs the
+    /// `rename-command` lines of its master.
+    pub fn with_renames(self, renames: Renames) -> ReplicaStream {
+        ReplicaStream { renames, ..self }
     }
 
     /// The end of the latest whole page.
@@ -243,7 +251,8 @@ impl ReplicaStream {
         const GROWS: &str = "a vector takes all bytes";
         let (words, start) = (words.into_iter(), out.len());
         write!(out, "*{}\r\n", words.len()).expect(GROWS);
-        for word in words {
+        for (at, word) in words.enumerate() {
+            let word = if at == 0 { self.renames.name_at_replica(word) } else { word };
             write!(out, "${}\r\n", word.len()).expect(GROWS);
             out.extend_from_slice(word);
             out.extend_from_slice(b"\r\n");

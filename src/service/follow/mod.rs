@@ -34,8 +34,8 @@ use nodesync_base::types::{
 };
 use nodesync_commands::rdb::Item;
 use nodesync_commands::{FollowStep, SourceBatch};
-use nodesync_protocol::Translator;
 use nodesync_protocol::psync::{CommandStream, Position, Resync};
+use nodesync_protocol::{Translator, original_name};
 use nodesync_store::Store;
 
 use self::draft::Draft;
@@ -278,7 +278,7 @@ impl Follower {
     }
 
     fn begin_stream(&mut self, Position { id, offset }: Position, database: u32) {
-        let stream = Box::new(CommandStream::new(offset, database));
+        let stream = Box::new(CommandStream::new(offset, database).with_renames(original_name));
         self.propose(reached(&id, &stream), true);
         self.stage = Stage::Streaming { id, stream };
     }

@@ -8,6 +8,7 @@ mod directives;
 mod edits;
 mod every_setting;
 mod image;
+mod renames;
 mod save;
 mod stock;
 

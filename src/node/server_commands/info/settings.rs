@@ -39,6 +39,11 @@ pub fn fields(shared: &Shared, out: &mut String) {
     for (name, text) in shared.settings_fields.lock().iter() {
         line(out, name, plain(text));
     }
+    // The new names serve as passwords, so no reply has them.
+    let renamed: Vec<&str> = shared.server_info.access.renames.original_names().collect();
+    if !renamed.is_empty() {
+        line(out, "renamed_commands", renamed.join(","));
+    }
     if let Some(refusals) = shared.refusals.field() {
         line(out, "refused_links", refusals);
     }
