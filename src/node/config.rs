@@ -7,6 +7,7 @@ mod access;
 mod address;
 mod archive;
 mod checks;
+mod config_set;
 mod connection;
 mod denial;
 mod directives;
@@ -46,6 +47,7 @@ pub use access::{AccessArgs, PeerSecretArgs, read_password, read_peer_secrets, w
 pub use address::{AdvertisedAddress, PeerAddress, PeerList, server_address};
 pub use archive::{ArchiveFlags, ArchivePlan};
 pub(crate) use checks::NO_PEERS;
+pub(crate) use config_set::{directive_warning, parse_directive};
 #[doc(hidden)]
 pub use connection::{ConnectionArgs, ConnectionInfo, NodeList};
 #[doc(hidden)]
@@ -153,8 +155,6 @@ impl Config {
             ("aclfile", path(&self.users.aclfile)),
             ("advertise-external", self.endpoints.listed(true)),
             ("advertise-internal", self.endpoints.listed(false)),
-            ("appendfsync", "always".into()),
-            ("appendonly", "yes".into()),
             ("archive", archive.map_or(String::new(), |it| it.location.display().to_string())),
             ("archive-keep", archive.map_or(0, |plan| plan.keep.as_secs()).to_string()),
             (
@@ -192,6 +192,7 @@ impl Config {
             ("unixsocket", path(&self.unix_socket.unixsocket)),
             ("unixsocketperm", format!("{:o}", self.unix_socket.unixsocketperm)),
         ]);
+        all.extend(config_set::DURABILITY.map(|(name, value)| (name, value.into())));
         all.extend(self.dbfilename().map(|name| ("dbfilename", name.display().to_string())));
         all.sort();
         all

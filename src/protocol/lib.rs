@@ -138,7 +138,7 @@ pub use server::access::{Access, Reason};
 pub use server::audit::{AuditEvent, AuditKind, AuditLog, AuditedClient};
 pub use server::event_classes::EventClasses;
 pub use server::info::{Awaited, Limits, Password, PurgeRequest, REDIS_VERSION, ServerInfo};
-pub use server::parameters::{BesidePolicy, Changes, Parameters};
+pub use server::parameters::{BesidePolicy, Changes, DirectiveParser, Parameters};
 pub use server::renames::{Renames, original_name};
 pub use server::sentinel::{SentinelQuestion, SentinelSettings, SentinelView};
 pub use server::setting;

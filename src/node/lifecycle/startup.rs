@@ -33,7 +33,7 @@ use crate::clients::descriptors::ConnectionLimits;
 use crate::clients::mailbox::Loops;
 use crate::clients::registry::Clients;
 use crate::clients::strangers::Strangers;
-use crate::config::{Config, Http, Io, NO_PEERS, PeerAddress, PreloadPhase};
+use crate::config::{Config, Http, Io, NO_PEERS, PeerAddress, PreloadPhase, parse_directive};
 use crate::frontend::listener::{self, hand_over, hand_to_web};
 use crate::frontend::loops::PollLoop;
 use crate::frontend::unix_socket::UnixSocket;
@@ -645,7 +645,9 @@ fn server_info(config: &Config, port: u16, memory: &MemoryLimits, writer: &Write
         password: config.password.as_ref().map(|password| Password::new(password.as_bytes())),
         limits,
         consistency: config.consistency,
-        config: Parameters::new(described).with_policies(writer.store().policies()),
+        config: Parameters::new(described)
+            .with_policies(writer.store().policies())
+            .with_directives(parse_directive),
         awaited: Awaited::default(),
         purge_request: PurgeRequest::default(),
         access: Access::new(

@@ -3,7 +3,7 @@
 use nodesync_protocol::{Changes, Reply, setting};
 use nodesync_raft::replica::Input;
 
-use crate::config::redis_log_level;
+use crate::config::{directive_warning, redis_log_level};
 use crate::process::memory::{MemoryLimits, check_process_memory, process_limit};
 use crate::process::tiering::set_limits;
 use crate::state::pubsub::{announce_settings, announce_zone};
@@ -108,6 +108,9 @@ pub fn configure(shared: &Shared, changes: &Changes) -> Reply {
     }
     for (name, value) in changes {
         shared.stop.settings.set(name, value);
+        if let Some(warning) = directive_warning(name, value) {
+            log::warn!(target: "NodeSync", "{warning}");
+        }
     }
     apply(shared, changes);
     if stated.is_some() {

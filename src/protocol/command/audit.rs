@@ -85,8 +85,7 @@ fn shortened(word: &[u8]) -> String {
 }
 
 fn is_setting(config: &Parameters, name: &[u8]) -> bool {
-    let is_named = |known: &str| name.eq_ignore_ascii_case(known.as_bytes());
-    is_named("requirepass") || !config.list(is_named).is_empty()
+    name.eq_ignore_ascii_case(b"requirepass") || config.knows(name)
 }
 
 fn is_public_value(config: &Parameters, name: &[u8], value: &[u8]) -> bool {

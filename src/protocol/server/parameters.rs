@@ -134,6 +134,8 @@ struct Shared {
     numbers: [AtomicI64; TABLE.len()],
     /// `maxmemory-policy`, which belongs to the cluster.
     policies: OnceLock<SharedPolicies>,
+    /// Only a node reads a redis.conf, and knows its further directives.
+    directives: OnceLock<DirectiveParser>,
 }
 
 impl Default for Shared {
@@ -148,12 +150,18 @@ impl Default for Shared {
             values: Mutex::default(),
             numbers: numbers.map(AtomicI64::new),
             policies: OnceLock::new(),
+            directives: OnceLock::new(),
         }
     }
 }
 
 /// Changes by CONFIG SET: known names with values in their canonical form.
 pub type Changes = Vec<(&'static str, String)>;
+
+/// Reads the name and the value of a directive that has no row here; `None` if it is unknown. It
+/// returns the name of the setting that the directive stands for, or its own if it has no effect.
+/// An error is the reason for a refusal.
+pub type DirectiveParser = fn(&str, &str) -> Option<Result<(&'static str, String), String>>;
 
 /// The changes of a CONFIG SET beside `maxmemory-policy`, which takes a round trip through the log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -167,6 +175,9 @@ pub struct BesidePolicy {
 }
 
 impl Parameters {
+    /// Redis's reason for refusing a setting that only a start can change.
+    pub const IMMUTABLE: &str = "can't set immutable config";
+
     /// The settings with which the node was `started`, with names in lower case, and those of
     /// Redis.
     pub fn new(started: Vec<(&'static str, String)>) -> Parameters {
@@ -217,6 +228,22 @@ impl Parameters {
     pub fn with_policies(self, policies: &SharedPolicies) -> Parameters {
         self.0.policies.get_or_init(|| policies.clone());
         self
+    }
+
+    /// The same settings, in which CONFIG SET also takes the directives of `parser`.
+    pub fn with_directives(self, parser: DirectiveParser) -> Parameters {
+        self.0.directives.get_or_init(|| parser);
+        self
+    }
+
+    /// True if a setting or a directive has this name, in any case.
+    pub(crate) fn knows(&self, name: &[u8]) -> bool {
+        let name = String::from_utf8_lossy(name).to_ascii_lowercase();
+        self.0.values.lock().contains_key(&*name) || self.directive(&name, "").is_some()
+    }
+
+    fn directive(&self, name: &str, value: &str) -> Option<Result<(&'static str, String), String>> {
+        self.0.directives.get()?(name, value)
     }
 
     /// The `maxmemory-policy` of a database.
@@ -330,21 +357,27 @@ impl Parameters {
         if let Some((name, kind, _)) = changeable().find(|(known, ..)| *known == own) {
             return kind.parse(&value).map(|value| (*name, value)).map_err(failed);
         }
-        let values = self.0.values.lock();
-        match values.get_key_value(&*name) {
-            // Accept a value that holds anyway, such as appendonly yes, because tools set it.
-            Some((name, own)) if *own == value => Ok((name, own.clone())),
-            Some((name, own))
-                if FIXED.contains(&(*name, own.as_str())) && own.eq_ignore_ascii_case(&value) =>
+        let present = self.0.values.lock().get_key_value(&*name).map(|(k, v)| (*k, v.clone()));
+        match (present, self.directive(&name, &value)) {
+            // Accept a value that holds anyway, such as the port, because tools set it.
+            (Some((name, own)), _) if own == value => Ok((name, own)),
+            (Some((name, own)), _)
+                if FIXED.contains(&(name, own.as_str())) && own.eq_ignore_ascii_case(&value) =>
             {
-                Ok((name, own.clone()))
+                Ok((name, own))
             }
-            Some(_) if name == "port" => Err(failed(
+            (_, Some(Ok((own, value)))) if own != name => {
+                self.parse(own.as_bytes(), value.as_bytes())
+            }
+            (_, Some(without_effect)) => without_effect.map_err(failed),
+            (Some(_), None) if name == "port" => Err(failed(
                 "Unable to listen on this port: a node keeps the one that it was started with"
                     .into(),
             )),
-            None => Err(format!("Unknown option or number of arguments for CONFIG SET - '{name}'")),
-            _ => Err(failed("can't set immutable config".into())),
+            (Some(_), None) => Err(failed(Parameters::IMMUTABLE.into())),
+            (None, None) => {
+                Err(format!("Unknown option or number of arguments for CONFIG SET - '{name}'"))
+            }
         }
     }
 }

@@ -10,8 +10,10 @@ config() { nodesync cli CONFIG "$@"; }
 
 prints '^OK$' config SET slowlog-max-len 7 save '60 1' hz 20 lua-time-limit 1
 prints '^OK$' config SET appendonly yes maxmemory-policy noeviction
-prints immutable config SET slowlog-max-len 8 appendonly no
-prints 'Unknown option' config SET slowlog-max-len 8 repl-timeout 60
+prints '^OK$' config SET tcp-keepalive 60 appendonly no
+prints '^yes$' config GET appendonly
+prints immutable config SET slowlog-max-len 8 databases 2
+prints 'Unknown option' config SET slowlog-max-len 8 nosuch 60
 prints 'set it alone' config SET slowlog-max-len 8 requirepass new
 prints ERR config REWRITE
 prints '^7$' config GET slowlog-max-len

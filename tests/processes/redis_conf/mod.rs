@@ -3,6 +3,7 @@
 //! Each start names a port. `src/node/config/redis/tests.rs` checks the default without a node.
 
 mod beside_data;
+mod config_set;
 mod data;
 mod directives;
 mod edits;

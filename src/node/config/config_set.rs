@@ -1,0 +1,55 @@
+//! The directives of Redis in CONFIG SET. Scripts and operators send the lines of their redis.conf
+//! that way too, so a line that the file accepts without an effect is accepted here.
+
+use nodesync_protocol::{Parameters, parse_bytes};
+
+use super::directives::{Rule, names, rule};
+
+/// CONFIG GET shows these values whatever is set, because they say how a node keeps its data.
+pub const DURABILITY: [(&str, &str); 2] = [("appendfsync", "always"), ("appendonly", "yes")];
+
+/// The most bytes of a value without an effect. A restart passes all values on in one variable.
+const VALUE_LEN_MAX: usize = 256;
+
+/// The node's [`DirectiveParser`](nodesync_protocol::DirectiveParser).
+pub fn parse_directive(name: &str, value: &str) -> Option<Result<(&'static str, String), String>> {
+    // `replicaof no one` must not seem to have ended a link.
+    let name = names().find(|known| *known == name && Parameters::fixed(name).is_none())?;
+    Some(match rule(name)? {
+        Rule::Flag(flag) => Ok((flag, value.into())),
+        Rule::Size(flag) => match parse_bytes(value) {
+            Some(bytes) => Ok((flag, bytes.to_string())),
+            None => Err("argument must be a memory value".into()),
+        },
+        Rule::Unnecessary(_) => without_effect(name, value),
+        Rule::Special(_) if is_priority(name) => without_effect(name, value),
+        Rule::Only(allowed, _) if allowed.split('|').any(|it| it.eq_ignore_ascii_case(value)) => {
+            Ok((name, value.into()))
+        }
+        Rule::Only(_, advice) | Rule::Refused(advice) => Err(advice.into()),
+        // These have an effect, but only at the start.
+        Rule::Special(_) | Rule::Path => Err(Parameters::IMMUTABLE.into()),
+    })
+}
+
+/// The warning for an accepted change on which an operator may rely in vain.
+pub fn directive_warning(name: &str, value: &str) -> Option<String> {
+    match rule(name)? {
+        Rule::Special(how) if is_priority(name) && value != "100" => {
+            Some(format!("CONFIG SET {name} has no effect: unlike in Redis, {how}"))
+        }
+        _ => None,
+    }
+}
+
+fn is_priority(name: &str) -> bool {
+    name.ends_with("-priority")
+}
+
+fn without_effect(name: &'static str, value: &str) -> Result<(&'static str, String), String> {
+    if value.len() > VALUE_LEN_MAX {
+        return Err(format!("argument must have at most {VALUE_LEN_MAX} bytes"));
+    }
+    let lasting = DURABILITY.into_iter().find(|(own, _)| *own == name);
+    Ok((name, lasting.map_or(value, |(_, lasting)| lasting).into()))
+}
