@@ -36,7 +36,7 @@ mod users;
 mod values;
 mod warnings;
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use nodesync_base::types::{NodeId, TieringMode};
 use nodesync_client::tls::{Certificates, Unfit};
@@ -170,7 +170,6 @@ impl Config {
                 self.bind_also.iter().fold(self.bind.to_string(), |all, it| format!("{all} {it}")),
             ),
             ("daemonize", switch(self.process.daemonizes())),
-            ("dir", self.dir.display().to_string()),
             ("id", self.id.to_string()),
             ("logfile", path(&self.process.logfile().map(PathBuf::from))),
             ("masteruser", self.source_login.user.clone().unwrap_or_default()),
@@ -193,18 +192,21 @@ impl Config {
             ("unixsocketperm", format!("{:o}", self.unix_socket.unixsocketperm)),
         ]);
         all.extend(config_set::DURABILITY.map(|(name, value)| (name, value.into())));
-        all.extend(self.dbfilename().map(|name| ("dbfilename", name.display().to_string())));
+        all.extend(self.describe_dir());
         all.sort();
         all
     }
 
-    /// The dump file as seen from the data directory. Backup jobs join `dir` and `dbfilename`.
-    fn dbfilename(&self) -> Option<PathBuf> {
-        let file = std::path::absolute(self.dump_file()?).ok()?;
-        let dir = std::path::absolute(&self.dir).ok()?;
-        let below = |(up, parent)| Some((up, file.strip_prefix::<&Path>(parent).ok()?));
-        let (up, rest) = dir.ancestors().enumerate().find_map(below)?;
-        Some(Path::new(&"../".repeat(up)).join(rest))
+    /// `dir` and `dbfilename`. With a dump file they mean what they mean in Redis: backup jobs join
+    /// them in another working directory, or name their copy by `dbfilename`.
+    fn describe_dir(&self) -> Vec<(&'static str, String)> {
+        let file = self.dump_file().and_then(|file| std::path::absolute(file).ok());
+        match file.as_deref().and_then(|file| file.parent().zip(file.file_name())) {
+            Some((dir, name)) => {
+                vec![("dir", dir.display().to_string()), ("dbfilename", name.display().to_string())]
+            }
+            None => vec![("dir", self.dir.display().to_string())],
+        }
     }
 
     /// The settings in which all members must agree, with their values.

@@ -64,6 +64,7 @@ fn contents(items: &[Item]) -> Vec<String> {
             Content::Collection(collection) => lines(collection),
             Content::Suggestions(set) => set.starting_at(0).map(|it| format!("{it:?}")).collect(),
             Content::Json(document) => vec![format!("{:?}", document.to_text())],
+            Content::Own(object) => vec![format!("{object:?}")],
         };
         all.extend(lines.iter().map(|line| format!("{:?} {:?} {line}", key.name, key.expiry)));
     }
@@ -77,12 +78,17 @@ fn stored(content: &Content) -> Value {
         Content::Collection(collection) => Object::Collection(collection.clone()),
         Content::Suggestions(set) => Object::Suggestions(set.clone()),
         Content::Json(document) => Object::Json(document.clone()),
+        Content::Own(object) => object.clone(),
     };
     let record = Record::of_object(Version::default(), &[], object, None);
     record.share_object().expect("no collection is empty")
 }
 
 fn check_value(content: &Content) {
+    // DUMP has no payload of Redis for it.
+    if matches!(content, Content::Own(_)) {
+        return;
+    }
     if let Content::Collection(collection) = content {
         let mut encoded = Vec::new();
         collection.as_ref().encode(&mut |piece| encoded.extend_from_slice(piece));
@@ -113,6 +119,7 @@ pub fn run(case: &Case<'_>) -> bool {
             Content::Suggestions(set) => set.starting_at(0).map(|it| it.payload.len()).sum(),
             // The limit holds for the text in the payload. `1e15` is printed with 18 bytes.
             Content::Json(document) => document.to_text().len() / 5,
+            Content::Own(_) => panic!("only a file has such a value"),
         };
         assert!(len <= PAYLOAD_VALUE_LEN_MAX, "{len} bytes");
         check_value(&content);

@@ -20,6 +20,7 @@ use nodesync_commands::rdb;
 use nodesync_protocol::original_name;
 use nodesync_protocol::psync::{Command, CommandStream};
 use nodesync_script::split_library;
+use nodesync_search::Catalog;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::found::{Found, excerpt};
@@ -86,7 +87,10 @@ pub fn import(files: &[Input], target: &mut Target, found: &mut Found) -> Result
             }
         }
     }
-    found.catalog = store.catalog();
+    // The file of a node's SAVE has a catalog. It comes here if its checksum ends like a line.
+    if found.catalog == Catalog::default() {
+        found.catalog = store.catalog();
+    }
     target.progress = Progress::new();
     store.for_each_item(|database, mut item| {
         if let Content::Elements(hash) = &mut item.value

@@ -40,11 +40,13 @@ pub fn read(
                     rdb::Content::Collection(collection) => Content::Elements(collection),
                     rdb::Content::Suggestions(set) => Content::Object(Object::Suggestions(set)),
                     rdb::Content::Json(document) => Content::Object(Object::Json(document)),
+                    rdb::Content::Own(object) => Content::Object(object),
                 };
                 let item = Item { key: name, value, deadline: expiry, has_more };
                 put(target, found, database.0.into(), item)?;
             }
             rdb::Item::Library(code) => found.libraries.push(code),
+            rdb::Item::Catalog(catalog) => found.catalog = catalog,
             aux @ rdb::Item::Aux { .. } => selected = aux.stream_database().unwrap_or(selected),
             rdb::Item::LeftOut(left_out) => found.leave_out(left_out),
         }

@@ -3,13 +3,16 @@
 use std::collections::VecDeque;
 use std::io::Read;
 
+use nodesync_base::codec::ByteForm;
 use nodesync_base::types::{Database, UnixTime};
+use nodesync_search::Catalog;
 
 use super::error::Error;
 use super::format::{Family, opcodes};
 use super::input::Input;
 use super::item::{Content, Item, Key, LeftOut, Reason};
 use super::modules::{skip_key_metadata, skip_module_data};
+use super::own_data::CATALOG_FIELD;
 use super::read_value::{Begun, CollectionReader, Encoding};
 
 /// Files have a checksum from this version on.
@@ -105,10 +108,7 @@ impl<R: Read> Decoder<R> {
                 (opcodes::SLOT_INFO, _) => input.skip_lengths(3)?,
                 (opcodes::IDLE, _) => input.skip_lengths(1)?,
                 (opcodes::FREQ, _) => _ = input.byte()?,
-                (opcodes::AUX, _) => {
-                    let (name, value) = (input.string()?, input.string()?);
-                    self.ready.push_back(Item::Aux { name, value });
-                }
+                (opcodes::AUX, _) => self.ready.push_back(read_aux(input)?),
                 (opcodes::FUNCTION2, _) => self.ready.push_back(Item::Library(input.string()?)),
                 (opcodes::FUNCTION_PRE_GA, _) => self.skip_old_library()?,
                 (opcodes::MODULE_AUX, _) => {
@@ -211,6 +211,14 @@ impl<R: Read> Decoder<R> {
         let key = Some((self.database, name.to_vec()));
         self.ready.push_back(Item::LeftOut(LeftOut { key, reason }));
     }
+}
+
+fn read_aux(input: &mut Input<impl Read>) -> Result<Item, Error> {
+    let (name, value) = (input.string()?, input.string()?);
+    if name != CATALOG_FIELD {
+        return Ok(Item::Aux { name, value });
+    }
+    Catalog::from_bytes(&value).map(Item::Catalog).map_err(|_| Error::Damaged("catalog of indexes"))
 }
 
 /// An expiry of a file. RESTORE takes 0 for none, so the earliest one is 1.

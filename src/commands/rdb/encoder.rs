@@ -2,13 +2,17 @@
 
 use std::io::{self, Write};
 
+use nodesync_base::codec::ByteForm;
 use nodesync_base::codec::resumable::run_to_end;
 use nodesync_base::types::{Database, Record, UnixTime};
 use nodesync_base::values::{ObjectRef, cold};
+use nodesync_search::Catalog;
 
-use super::format::{Format, opcodes};
+use super::format::{Format, opcodes, types};
 use super::item::{LeftOut, Reason};
 use super::output::Output;
+use super::own_data::{CATALOG_FIELD, write_own_value};
+use super::series::has_newer_rule;
 use super::write_value::{Writable, replica_loss};
 
 /// Writes an RDB file. It buffers its writes, and keeps no value.
@@ -21,7 +25,10 @@ pub struct Encoder<W: Write> {
     now: UnixTime,
     writes_json: bool,
     writes_series: bool,
+    writes_own_values: bool,
     is_for_replica: bool,
+    /// The first key that was written in NodeSync's own form.
+    first_own_value: Option<LeftOut>,
     /// The database of the latest key.
     selected: Option<Database>,
     keys: u64,
@@ -42,7 +49,9 @@ impl<W: Write> Encoder<W> {
             now,
             writes_json: false,
             writes_series: false,
+            writes_own_values: false,
             is_for_replica: false,
+            first_own_value: None,
             selected: None,
             keys: 0,
         })
@@ -57,6 +66,12 @@ impl<W: Write> Encoder<W> {
     /// Says whether time series are written. At first they are left out, as documents are.
     pub fn with_time_series(self, writes_series: bool) -> Encoder<W> {
         Encoder { writes_series, ..self }
+    }
+
+    /// Says whether values that RDB lacks are written in NodeSync's own form. At first they are
+    /// left out: Redis refuses the whole file at the first one.
+    pub fn with_own_values(self, writes_own_values: bool) -> Encoder<W> {
+        Encoder { writes_own_values, ..self }
     }
 
     /// Says whether the file is a replica's full copy. Then only a [`replica_loss`] is reported.
@@ -75,15 +90,19 @@ impl<W: Write> Encoder<W> {
     }
 
     fn live_record(&mut self, record: &Record) -> io::Result<Option<LeftOut>> {
-        let (database, key) = Database::split(record.key());
+        let (_, key) = Database::split(record.key());
         let left_out = |reason| LeftOut::of_key(record.key(), reason);
         let checked = record.object().filter(|_| self.is_for_replica);
         if let Some(reason) = checked.and_then(|object| replica_loss(object, self.format)) {
             return Ok(Some(left_out(reason)));
         }
         let value = match (record.object(), record.content()) {
-            (Some(ObjectRef::Collection(collection)), _) => match collection.series() {
+            (Some(object @ ObjectRef::Collection(collection)), _) => match collection.series() {
                 None => Writable::Collection { collection, format: self.format, now: self.now },
+                Some(series) if self.writes_own_values && has_newer_rule(series) => {
+                    let reason = Reason::OwnType("rules with countNaN or countAll");
+                    return self.own_record(record, object, reason);
+                }
                 Some(series) if self.writes_series => Writable::Series(series, Some(key)),
                 Some(_) => return Ok(Some(left_out(Reason::NoSeriesModule))),
             },
@@ -97,11 +116,37 @@ impl<W: Write> Encoder<W> {
                 return Ok(Some(left_out(Reason::NoSearchModule)));
             }
             (Some(object), _) => {
-                return Ok(Some(left_out(Reason::OwnType(object.object_type().name()))));
+                let reason = Reason::OwnType(object.object_type().name());
+                return self.own_record(record, object, reason);
             }
             (None, Some(string)) => Writable::String(string),
             (None, None) => return Ok(None),
         };
+        self.begin_key(record, value.type_number())?;
+        run_to_end(value.write(&mut self.output))?;
+        Ok(value.loss().filter(|_| !self.is_for_replica).map(left_out))
+    }
+
+    /// Writes an object in NodeSync's own form if the file may have that, or else leaves it out.
+    fn own_record(
+        &mut self,
+        record: &Record,
+        object: ObjectRef<'_>,
+        reason: Reason,
+    ) -> io::Result<Option<LeftOut>> {
+        let left_out = LeftOut::of_key(record.key(), reason);
+        if !self.writes_own_values {
+            return Ok(Some(left_out));
+        }
+        self.begin_key(record, types::MODULE_2)?;
+        write_own_value(object, &mut self.output)?;
+        self.first_own_value.get_or_insert(left_out);
+        Ok(None)
+    }
+
+    /// Writes what stands before the value of a record.
+    fn begin_key(&mut self, record: &Record, type_number: u8) -> io::Result<()> {
+        let (database, key) = Database::split(record.key());
         if self.selected.replace(database) != Some(database) {
             self.output.byte(opcodes::SELECTDB)?;
             self.output.length(database.0.into())?;
@@ -110,11 +155,14 @@ impl<W: Write> Encoder<W> {
             self.output.byte(opcodes::EXPIRETIME_MS)?;
             self.output.time(expiry.0)?;
         }
-        self.output.byte(value.type_number())?;
-        self.output.string(key)?;
-        run_to_end(value.write(&mut self.output))?;
         self.keys += 1;
-        Ok(value.loss().filter(|_| !self.is_for_replica).map(left_out))
+        self.output.byte(type_number)?;
+        self.output.string(key)
+    }
+
+    /// Writes the indexes and dictionaries in a field that only NodeSync reads.
+    pub fn catalog(&mut self, catalog: &Catalog) -> io::Result<()> {
+        self.aux(CATALOG_FIELD, &catalog.to_bytes())
     }
 
     /// Writes the code of a library of functions, before or after any record.
@@ -133,6 +181,11 @@ impl<W: Write> Encoder<W> {
     /// The number of keys that have been written.
     pub fn keys(&self) -> u64 {
         self.keys
+    }
+
+    /// The first key that has got NodeSync's own form, with the reason.
+    pub fn first_own_value(&self) -> Option<&LeftOut> {
+        self.first_own_value.as_ref()
     }
 
     /// Ends the file with its checksum, and returns the writer, which it does not flush.

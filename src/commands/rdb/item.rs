@@ -5,7 +5,8 @@ use std::fmt;
 use nodesync_base::types::{Database, UnixTime};
 use nodesync_base::values::json::{CborError, Json};
 use nodesync_base::values::suggestions::Suggestions;
-use nodesync_base::values::{Collection, STREAM_NAME_LEN_MAX};
+use nodesync_base::values::{Collection, Object, STREAM_NAME_LEN_MAX};
+use nodesync_search::Catalog;
 
 /// One thing in a file.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -14,6 +15,8 @@ pub enum Item {
     Key(Key),
     /// The code of a library of functions.
     Library(Vec<u8>),
+    /// The indexes and dictionaries that a node has saved.
+    Catalog(Catalog),
     /// A fact about the file, such as `redis-ver`, `repl-id` or `repl-stream-db`.
     Aux {
         /// Its name.
@@ -64,6 +67,8 @@ pub enum Content {
     Json(Json),
     /// Suggestions, which never come in parts.
     Suggestions(Suggestions),
+    /// A filter or a sketch that a node has saved. It never comes in parts.
+    Own(Object),
 }
 
 /// Data that a decoder or an encoder has left out.

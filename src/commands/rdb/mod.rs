@@ -30,6 +30,7 @@
 //! | `read_stream`, `write_stream` | a stream with its groups |
 //! | `modules` | JSON documents, and the other values of modules |
 //! | `module_fields`, `series`, `suggestions` | the fields of such a value; two such types |
+//! | `own_data` | filters, sketches and the catalog, in forms that only NodeSync reads |
 //! | `input`, `output` | lengths and strings |
 //! | `listpack`, `packed`, `lzf` | the encodings inside a string |
 //!
@@ -47,6 +48,7 @@ mod lzf;
 mod module_fields;
 mod modules;
 mod output;
+mod own_data;
 mod packed;
 pub mod payload;
 mod read_stream;

@@ -11,6 +11,7 @@ use super::input::Input;
 use super::item::{Content, Reason};
 use super::listpack::Element;
 use super::modules::read_module_value;
+use super::own_data::{OWN_ID, read_own_value};
 use super::packed::{Packed, Packing};
 use super::read_stream::StreamReader;
 use super::series::{SERIES_ENCODING, SERIES_ID, SeriesReader};
@@ -116,6 +117,8 @@ impl Encoding {
                     Ok(set) => Begun::Whole(Content::Suggestions(set)),
                     Err(reason) => Begun::Skipped(reason),
                 },
+                // DUMP has another payload for these values, and this reader keeps no limit.
+                OWN_ID if input.value_len_max.is_none() => Begun::Whole(read_own_value(input)?),
                 id => match read_module_value(id, input)? {
                     Ok(document) => Begun::Whole(Content::Json(document)),
                     Err(reason) => Begun::Skipped(reason),

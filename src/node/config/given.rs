@@ -24,6 +24,8 @@ pub struct SeenFiles {
     pub(crate) configuration: Vec<PathBuf>,
     /// Redis's only data, in the format that `appendonly` does not choose.
     pub(crate) passed_over: Option<PathBuf>,
+    /// Redis's AOF or its manifest, whether or not the node loads it.
+    pub(crate) aof: Option<PathBuf>,
     /// Redis's `cluster-config-file`, if the node takes the place of a server in cluster mode.
     pub(crate) cluster_file: Option<PathBuf>,
 }

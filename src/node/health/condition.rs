@@ -166,6 +166,8 @@ kinds! {
     DataNotLoaded: "data_not_loaded", Warning;
     /// The dump file is still that of Redis, or over a day old.
     DumpStale: "dump_stale", Warning;
+    /// The AOF of the replaced Redis is still there, and gets no writes.
+    AofStale: "aof_stale", Warning;
     /// The latest SAVE or BGSAVE has failed.
     SaveFailed: "save_failed", Warning;
     /// A running member builds an index.

@@ -38,6 +38,12 @@ pub fn conditions(id: u32, report: &Report) -> Vec<Condition> {
                       directory";
         add(Kind::DataNotLoaded, &text, remedy);
     }
+    if !report.is("stale_aof", "-") {
+        let text = format!("never writes {}, not even for BGREWRITEAOF", report.text("stale_aof"));
+        let remedy = "let any job that copies it send `SAVE` and copy the RDB file instead. Then \
+                      move it away";
+        add(Kind::AofStale, &text, remedy);
+    }
     if !report.is("dump_error", "-") {
         let remedy = "mend that, and repeat `BGSAVE`. Until then, use `nodesync backup`";
         add(Kind::SaveFailed, report.text("dump_error"), remedy);

@@ -179,3 +179,11 @@ pub fn unloaded(config: &Config) -> Option<PathBuf> {
     let path = PathBuf::from(OsString::from_vec(fs::read(config.dir.join(UNLOADED)).ok()?));
     path.exists().then_some(path)
 }
+
+/// The AOF that Redis has left, while it is there: its directory, or before Redis 7 its one file.
+pub fn stale_aof(config: &Config) -> Option<PathBuf> {
+    // The directory may be a volume, which can only be emptied.
+    let file = config.further.given.files.aof.as_ref().filter(|file| file.exists())?;
+    let is_manifest = file.extension().is_some_and(|it| it == "manifest");
+    std::path::absolute(if is_manifest { file.parent()? } else { file }).ok()
+}

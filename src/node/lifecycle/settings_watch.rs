@@ -108,6 +108,9 @@ impl Watch {
         if let Some(path) = directory::unloaded(config) {
             add("unloaded_data", path.display().to_string());
         }
+        if let Some(path) = directory::stale_aof(config) {
+            add("stale_aof", path.display().to_string());
+        }
         if let Some(path) = config.dump_file()
             && let Some((modified, _)) = stamp(&path)
         {

@@ -2,8 +2,10 @@
 //!
 //! The thread of the backup first finds the oldest format that holds all data, and the file's
 //! length. So a client learns before the first byte that something cannot be written, and never
-//! gets a file that silently lacks it.
+//! gets a file that silently lacks it. SAVE writes such data in forms that only NodeSync reads, and
+//! warns: a backup job needs its file.
 
+use std::fmt::Display;
 use std::io::{self, Write};
 use std::mem;
 use std::sync::Arc;
@@ -135,6 +137,14 @@ pub struct RdbFile {
     now: UnixTime,
 }
 
+/// The end of one pass over a snapshot.
+enum Encoded {
+    /// The file has all data. The warning says what Redis would do with the file of SAVE.
+    Whole { warning: Option<String> },
+    /// The format cannot hold this data.
+    StoppedAt(LeftOut),
+}
+
 impl BackupFormat for RdbFile {
     fn note_snapshot(&self, shared: &Shared) {
         if self.purpose == Purpose::Save {
@@ -153,12 +163,15 @@ impl BackupFormat for RdbFile {
         if !has_all_slots(snapshot.layout()) {
             return Err(io::Error::other(SEVERAL_GROUPS));
         }
-        while let Some(left_out) = self.encode(snapshot, meter)? {
+        while let Encoded::StoppedAt(left_out) = self.encode(snapshot, meter)? {
             meter.len = 0;
             self.format = match (&left_out.reason, self.format) {
                 _ if self.is_for_replica() => return Err(io::Error::other(left_out.to_string())),
                 (Reason::FieldExpiries, Format::Redis70) => Format::Redis74,
-                (Reason::StreamState, Format::Redis70 | Format::Redis74) => Format::Redis88,
+                (
+                    Reason::StreamState | Reason::DisputedLength,
+                    Format::Redis70 | Format::Redis74,
+                ) => Format::Redis88,
                 _ => {
                     let remedy = "nodesync export --form rdb writes the other keys";
                     return Err(io::Error::other(format!("{left_out}: {remedy}")));
@@ -169,7 +182,10 @@ impl BackupFormat for RdbFile {
     }
 
     fn write(&self, snapshot: Snapshot, out: &mut dyn Write) -> io::Result<()> {
-        self.encode(&snapshot, out).map(drop)
+        if let Encoded::Whole { warning: Some(warning) } = self.encode(&snapshot, out)? {
+            log::warn!(target: "NodeSync", "Only NodeSync loads all of the saved file. {warning}");
+        }
+        Ok(())
     }
 }
 
@@ -188,37 +204,49 @@ impl RdbFile {
         matches!(self.purpose, Purpose::Replica(_))
     }
 
-    /// Writes the file, or stops at the first data that the format cannot hold, and returns that.
-    fn encode(&self, snapshot: &Snapshot, out: &mut dyn Write) -> io::Result<Option<LeftOut>> {
+    /// Writes the file, or stops at the first data that the format cannot hold.
+    fn encode(&self, snapshot: &Snapshot, out: &mut dyn Write) -> io::Result<Encoded> {
+        let is_save = self.purpose == Purpose::Save;
+        let stopped = |reason| Ok(Encoded::StoppedAt(LeftOut { key: None, reason }));
         // The file stands in for a backup, so it must not lack the types of modules.
         let mut encoder =
             Encoder::new(out, self.format, self.now)?.with_json(true).with_time_series(true);
-        encoder = encoder.for_replica(self.is_for_replica());
-        if self.purpose == Purpose::Save {
+        encoder = encoder.with_own_values(is_save).for_replica(self.is_for_replica());
+        if is_save {
             encoder.aux(MARK, VERSION.as_bytes())?;
         }
         for record in snapshot.sorted_records() {
             if let Some(left_out) = encoder.record(record)? {
-                return Ok(Some(left_out));
+                return Ok(Encoded::StoppedAt(left_out));
             }
         }
+        let refusal = |why: &dyn Display| format!("Redis refuses it: {why}");
+        let mut warning = encoder.first_own_value().map(|first| refusal(first));
         let metadata = snapshot.metadata();
-        // An index holds no data, so a replica is whole without it.
-        let needs_catalog = !self.is_for_replica();
-        if needs_catalog && !metadata.catalog.is_empty() {
-            return Ok(Some(LeftOut { key: None, reason: Reason::OwnIndexes }));
-        }
-        if needs_catalog && !metadata.catalog.dictionaries().is_empty() {
-            return Ok(Some(LeftOut { key: None, reason: Reason::OwnType("dictionaries") }));
-        }
         for Library { name, code, .. } in metadata.libraries.iter() {
-            // A replica would delete its data, and then fail to load the file.
-            if let Some(line) = self.is_for_replica().then(|| first_luau_line(code)).flatten() {
-                let reason = Reason::LuauSyntax(name.clone(), line);
-                return Ok(Some(LeftOut { key: None, reason }));
+            let line = (self.purpose != Purpose::Client).then(|| first_luau_line(code)).flatten();
+            match line.map(|line| Reason::LuauSyntax(name.clone(), line)) {
+                Some(reason) if is_save => _ = warning.get_or_insert_with(|| refusal(&reason)),
+                // A replica would delete its data, and then fail to load the file.
+                Some(reason) => return stopped(reason),
+                None => {}
             }
             encoder.library(code)?;
         }
-        encoder.finish().map(|_| None)
+        let catalog = &metadata.catalog;
+        match self.purpose {
+            _ if catalog.is_empty() && catalog.dictionaries().is_empty() => {}
+            // An index holds no data, so a replica is whole without it.
+            Purpose::Replica(_) => {}
+            Purpose::Client if catalog.is_empty() => {
+                return stopped(Reason::OwnType("dictionaries"));
+            }
+            Purpose::Client => return stopped(Reason::OwnIndexes),
+            Purpose::Save => {
+                encoder.catalog(catalog)?;
+                warning.get_or_insert_with(|| "Redis skips its indexes and dictionaries".into());
+            }
+        }
+        encoder.finish().map(|_| Encoded::Whole { warning })
     }
 }

@@ -96,6 +96,7 @@ fn convert(
         Content::Collection(it) => Some(encode(&Object::Collection(it), key_len, buffer)),
         Content::Suggestions(it) => Some(encode(&Object::Suggestions(it), key_len, buffer)),
         Content::Json(it) => Some(encode(&Object::Json(it), key_len, buffer)),
+        Content::Own(it) => Some(encode(&it, key_len, buffer)),
     })
 }
 

@@ -81,6 +81,7 @@ impl Draft {
             }
             // A module may save data of its own although no key uses it.
             Item::Aux { .. } | Item::LeftOut(LeftOut { key: None, .. }) => Ok(()),
+            Item::Catalog(_) => Err("the copy is the file of a node's SAVE".into()),
             Item::LeftOut(left_out) => Err(format!("cannot copy {left_out}")),
         }
     }
@@ -128,6 +129,7 @@ impl Draft {
                 self.add_whole(key, ObjectRef::Suggestions(set), expiry)
             }
             (Content::Json(document), _) => self.add_whole(key, ObjectRef::Json(document), expiry),
+            (Content::Own(object), _) => self.add_whole(key, object.as_ref(), expiry),
             (Content::Collection(first), false) => {
                 self.add_whole(key, ObjectRef::Collection(first.as_ref()), expiry);
             }

@@ -240,6 +240,7 @@ fn shown(value: &Content) -> String {
         Content::Collection(collection) => collection.as_ref(),
         Content::Suggestions(set) => return format!("{} suggestions", set.starting_at(0).count()),
         Content::Json(document) => return format!("JSON {}", short(&document.to_text())),
+        Content::Own(object) => return object.as_ref().object_type().name().into(),
     };
     if let Some(stream) = held.stream() {
         let command = |words: Vec<_>| words.join(&b' ').escape_ascii().to_string();
@@ -265,6 +266,7 @@ fn assert_items(file: &[u8], expected: &[&str]) {
             format!("{} {}{expiry}: {}", key.database, short(&key.name), shown(&key.value))
         }
         Item::Library(code) => format!("library {}", short(code)),
+        Item::Catalog(catalog) => format!("{} indexes", catalog.names().len()),
         Item::Aux { name, value } => format!("{} is {}", short(name), short(value)),
         Item::LeftOut(left_out) => format!("without {left_out}"),
     };

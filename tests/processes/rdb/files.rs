@@ -46,6 +46,7 @@ fn records(items: &[Item]) -> Vec<Record> {
                 Record::of_object(version, &name, Object::Suggestions(it), expiry)
             }
             Content::Json(it) => Record::of_object(version, &name, Object::Json(it), expiry),
+            Content::Own(it) => Record::of_object(version, &name, it, expiry),
         })
     };
     items.iter().filter_map(record).collect()

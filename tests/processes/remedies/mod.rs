@@ -141,6 +141,7 @@ walk! {
     ConfigInvalid: settings::mend_what_config_check_names;
     DataNotLoaded: redis::import_the_file;
     DumpStale: redis::save_first, redis::move_the_dump_file_away;
+    AofStale: redis::save_and_move_the_aof_away;
     SaveFailed: redis::repeat_the_save;
     IndexesBuilding: indexes::wait_for_the_build;
     TakeoverDelayed: leaders::let_the_member_stay_sound;

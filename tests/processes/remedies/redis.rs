@@ -136,13 +136,27 @@ pub fn move_the_dump_file_away(kind: Kind) -> Option<Ended> {
 }
 
 pub fn repeat_the_save(kind: Kind) -> Option<Ended> {
-    let (cluster, _) = with_dump_file();
+    let (cluster, file) = with_dump_file();
     let node = &cluster.nodes[0];
-    // No RDB file holds a node's indexes.
-    say(node, "FT.CREATE index SCHEMA text TAG");
-    say(node, "BGSAVE");
+    // Docker makes a directory of a file that it mounts, if the host lacks it.
+    fs::remove_file(&file).unwrap();
+    fs::create_dir(&file).unwrap();
+    ask(&mut node.resp(), "BGSAVE");
     let raised = Raised::at(node, kind, "mend that");
-    say(node, "FT.DROPINDEX index");
+    fs::remove_dir(&file).unwrap();
     raised.send(node, "BGSAVE");
     raised.ends(node)
+}
+
+pub fn save_and_move_the_aof_away(kind: Kind) -> Option<Ended> {
+    let mut cluster = cluster(1, &[]);
+    let node = &mut cluster.nodes[0];
+    let file = node.dir.join("appendonly.aof");
+    fs::write(&file, "").unwrap();
+    restart_with(node, "--appendonly=yes");
+    let raised = Raised::at(node, kind, "move it away");
+    raised.send(node, "SAVE");
+    assert!(node.dir.join("dump.rdb").exists());
+    fs::rename(&file, cluster.scratch.path().join("moved.aof")).unwrap();
+    raised.ends(&cluster.nodes[0])
 }

@@ -42,6 +42,8 @@ pub struct RedisFiles {
     pub loaded: Option<PathBuf>,
     /// The data in the other format.
     pub other: Option<PathBuf>,
+    /// Its AOF, or the manifest of that. It is also one of the two above.
+    pub aof: Option<PathBuf>,
     /// Its RDB file, which need not exist.
     pub dump: PathBuf,
     /// Its `cluster-config-file`.
@@ -65,11 +67,15 @@ impl RedisFiles {
         let (aof, rdb) = (find(&[&manifest, aof]), find(&[dump]));
         let dump =
             rdb.clone().unwrap_or_else(|| dirs.last().expect("there is a directory").join(dump));
-        let (loaded, other) =
-            if translation.is("appendonly", "yes") { (aof, rdb) } else { (rdb, aof) };
+        let (loaded, other) = if translation.is("appendonly", "yes") {
+            (aof.clone(), rdb)
+        } else {
+            (rdb, aof.clone())
+        };
         RedisFiles {
             loaded,
             other,
+            aof,
             dump,
             cluster: find(&[name("cluster-config-file", "nodes.conf")]),
         }

@@ -233,6 +233,7 @@ impl Line {
             let dump = files.dump.to_string_lossy();
             self.add_unless_set(&[("dump-file", &dump), ("aof-load-truncated", "yes")]);
         }
+        self.completed.seen.aof = files.aof;
         if args.is_some_and(|args| args.cluster_enabled == Switch::Yes) {
             self.completed.seen.cluster_file = files.cluster;
         }

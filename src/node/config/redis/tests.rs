@@ -41,7 +41,7 @@ fn directives_become_settings() {
         ("commandlog-execution-slower-than -1", "slowlog-log-slower-than", "-1"),
         ("latency-tracking-info-percentiles 1 2", "latency-tracking-info-percentiles", "1 2"),
         ("logfile a.log\ndir /", "logfile", "/a.log"),
-        ("dir /\nport 7", "dir", "/nodesync-data/7"),
+        ("dir /\nport 7", "dir", "/"),
         ("cluster-announce-port 7\ncluster-announce-ip ::1", "advertise", "[::1]:7"),
         ("election-timeout 1s", "election-timeout", "1000"),
         ("keep-flushed 7 days", "keep-flushed", "604800"),
@@ -49,7 +49,7 @@ fn directives_become_settings() {
         ("timeout 5m", "timeout", "300"),
         ("lua-time-limit 60000", "script-time-limit", "60000"),
         ("script-time-limit 7\nlua-time-limit 60000", "script-time-limit", "7"),
-        ("dir /\ndbfilename my.rdb", "dbfilename", "../../my.rdb"),
+        ("dir /\ndbfilename my.rdb", "dbfilename", "my.rdb"),
         ("", "bind", "127.0.0.1"),
         ("requirepass \"\"", "bind", "127.0.0.1"),
         ("requirepass x", "bind", "0.0.0.0 -::"),
@@ -73,6 +73,11 @@ fn flags_after_the_file_win() {
 }
 
 #[test]
+fn the_data_lies_below_the_dir_of_the_file() {
+    assert_eq!(from_file("dir /\nport 7", &[]).unwrap().dir.to_str(), Some("/nodesync-data/7"));
+}
+
+#[test]
 fn only_the_name_or_a_file_changes_the_meaning_of_the_nodes_own_flags() {
     let words = ["--port", "7", "--save", "", "--maxmemory 1g", "--dir", "/", "--requirepass=a b"];
     for (is_redis_server, expected) in [
@@ -80,7 +85,8 @@ fn only_the_name_or_a_file_changes_the_meaning_of_the_nodes_own_flags() {
         (true, ["1000000000", "/nodesync-data/7", "0.0.0.0 -::"]),
     ] {
         let (config, notes) = configured(&words, is_redis_server).unwrap();
-        assert_eq!(["maxmemory", "dir", "bind"].map(|name| get(&config, name)), expected);
+        let dir = config.dir.display().to_string();
+        assert_eq!([get(&config, "maxmemory"), dir, get(&config, "bind")], expected);
         assert_eq!(config.password.as_deref(), Some("a b"));
         assert!(notes[0].ends_with("restart: save"), "{notes:?}");
     }
