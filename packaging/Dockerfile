@@ -18,7 +18,8 @@ RUN cargo build --release --locked --target "$(rustc --print host-tuple)" \
     && mv target/*/release/nodesync /nodesync
 
 # `--target redis`: replaces the image of Redis or Valkey in a compose file. Commands and health
-# checks there expect Bash and the real redis-cli.
+# checks there expect Bash and the real redis-cli. With `cap_drop: ALL` the node stays root, and
+# may write to /data only through its group.
 FROM debian:bookworm-slim AS redis
 RUN groupadd --system --gid 999 redis \
     && useradd --system --gid redis --uid 999 redis \
@@ -29,7 +30,7 @@ RUN groupadd --system --gid 999 redis \
     && ln -s nodesync /usr/local/bin/valkey-server \
     && ln -s /usr/bin/redis-cli /usr/local/bin/redis-cli \
     && ln -s /usr/bin/redis-cli /usr/local/bin/valkey-cli \
-    && install -d -o redis -g redis /data
+    && install -d -o redis -g root -m 775 /data
 COPY --from=build /nodesync /usr/local/bin/nodesync
 COPY packaging/docker-entrypoint.sh /usr/local/bin/
 VOLUME /data

@@ -42,6 +42,7 @@ use nodesync_base::types::{NodeId, TieringMode};
 use nodesync_client::tls::{Certificates, Unfit};
 use nodesync_raft::replica::Settings;
 
+pub(crate) use self::redis::password_variable;
 pub use self::redis::{complete_redis, is_redis_server, translate_redis_conf};
 pub use access::{AccessArgs, PeerSecretArgs, read_password, read_peer_secrets, without_secrets};
 pub use address::{AdvertisedAddress, PeerAddress, PeerList, server_address};

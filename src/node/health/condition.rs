@@ -152,6 +152,8 @@ kinds! {
     CertificateExpiring: "certificate_expiring", Warning;
     /// A member has a password, but `default` was opened to clients without one.
     PasswordWaived: "password_waived", Warning;
+    /// A member serves all clients, although a variable of another image has a password.
+    PasswordIgnored: "password_ignored", Warning;
     /// A member runs with another value than its settings have.
     SettingDiffers: "setting_differs", Warning;
     /// Two members differ in a setting that must be equal.

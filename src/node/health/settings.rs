@@ -30,6 +30,12 @@ pub fn conditions(id: u32, report: &Report) -> Vec<Condition> {
             "`nodesync config check ARGUMENTS`, with the node's arguments, names it",
         );
     }
+    if !report.is("ignored_password_variable", "-") {
+        let variable = report.text("ignored_password_variable");
+        let text = format!("serves clients without a password, because it ignores {variable}");
+        let remedy = "add `--requirepass PASSWORD` to its command, or remove that variable";
+        add(Kind::PasswordIgnored, &text, remedy);
+    }
     if !report.is("unloaded_data", "-") {
         let text = format!("began without the data in {}", report.text("unloaded_data"));
         // Without --keep, the import would overwrite what clients have written since.

@@ -1,6 +1,7 @@
 //! The thread `settings`. It declares the node's users and settings to the cluster. Then it keeps
 //! those fields of INFO current that need files, because no client may wait for a disk.
 
+use std::mem;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -10,7 +11,7 @@ use nodesync_commands::Command;
 use nodesync_service::{Answer, Request};
 
 use super::{declared_users, differences, directory};
-use crate::config::GivenSettings;
+use crate::config::{GivenSettings, password_variable};
 use crate::process::dump_file::is_own_dump;
 use crate::state::shared::Shared;
 
@@ -65,6 +66,9 @@ struct Watch {
     /// The revision of the users and the stamp of their file, for which `users` holds.
     users_key: Option<(u64, Stamp)>,
     users: Option<String>,
+    /// The variable from which another image would take a password.
+    password_variable: Option<&'static str>,
+    has_warned_of_password: bool,
 }
 
 impl Watch {
@@ -77,6 +81,8 @@ impl Watch {
             has_mistake: false,
             users_key: None,
             users: None,
+            password_variable: password_variable(),
+            has_warned_of_password: false,
         }
     }
 
@@ -105,6 +111,9 @@ impl Watch {
         if self.has_mistake {
             add("config_file_valid", "no".into());
         }
+        if is_current && let Some(name) = self.ignored_password(shared) {
+            add("ignored_password_variable", name.into());
+        }
         if let Some(path) = directory::unloaded(config) {
             add("unloaded_data", path.display().to_string());
         }
@@ -119,6 +128,22 @@ impl Watch {
             add("dump_written_by", if is_own_dump(&path) { "nodesync" } else { "redis" }.into());
         }
         fields
+    }
+
+    /// The name of the variable with a password, while clients need none. The users decide that,
+    /// and not the node's flags: an ACL file or CONFIG SET may have closed `default`.
+    fn ignored_password(&mut self, shared: &Shared) -> Option<&'static str> {
+        let name = self.password_variable?;
+        if shared.store.users().get().need_login(shared.server_info.password_digest()) {
+            return None;
+        }
+        if !mem::replace(&mut self.has_warned_of_password, true) {
+            log::warn!(
+                target: "NodeSync",
+                "{name} has no effect, and clients need no password: start with --requirepass"
+            );
+        }
+        Some(name)
     }
 
     fn follow_edits(&mut self) {

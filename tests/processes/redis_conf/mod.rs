@@ -9,6 +9,7 @@ mod directives;
 mod edits;
 mod every_setting;
 mod image;
+mod password_variables;
 mod renames;
 mod save;
 mod stock;

@@ -126,6 +126,7 @@ walk! {
     DiskDamage: damage::start_the_member_with_a_good_copy;
     CertificateExpiring: credentials::replace_the_certificate;
     PasswordWaived: credentials::require_the_password_again;
+    PasswordIgnored: redis::pass_the_password_by_its_flag, redis::remove_the_variable;
     SettingDiffers: settings::edit_the_file, settings::restart_to_apply_the_file,
         settings::restart_with_more_open_files, settings::edit_the_declared_users,
         settings::load_or_save_the_acl_file, settings::edit_the_feature_level,

@@ -4,7 +4,7 @@ use std::fs;
 use std::path::PathBuf;
 
 use super::Kind;
-use super::raised::{Ended, Raised, cluster, restart_with, say, started, write_kept};
+use super::raised::{Ended, Raised, cluster, restart, restart_with, say, started, write_kept};
 use crate::common::client::ask;
 use crate::common::cluster::Cluster;
 use crate::common::{SOON, eventually};
@@ -159,4 +159,30 @@ pub fn save_and_move_the_aof_away(kind: Kind) -> Option<Ended> {
     assert!(node.dir.join("dump.rdb").exists());
     fs::rename(&file, cluster.scratch.path().join("moved.aof")).unwrap();
     raised.ends(&cluster.nodes[0])
+}
+
+/// A node in the image that replaces Redis's, with the variable of Bitnami's image.
+fn with_ignored_password() -> Cluster {
+    let mut cluster = Cluster::new(1, &[]);
+    let variables = [("NODESYNC_REDIS_IMAGE", "yes"), ("REDIS_PASSWORD", "secret")];
+    cluster.nodes[0].env.extend(variables.map(|(name, value)| (name, value.into())));
+    started(cluster)
+}
+
+pub fn pass_the_password_by_its_flag(kind: Kind) -> Option<Ended> {
+    let mut cluster = with_ignored_password();
+    let node = &mut cluster.nodes[0];
+    let raised = Raised::at(node, kind, "add `--requirepass PASSWORD`");
+    node.password = Some("secret".into());
+    restart(node);
+    raised.ends(node)
+}
+
+pub fn remove_the_variable(kind: Kind) -> Option<Ended> {
+    let mut cluster = with_ignored_password();
+    let node = &mut cluster.nodes[0];
+    let raised = Raised::at(node, kind, "remove that variable");
+    node.env.retain(|(name, _)| !raised.cause.ends_with(name));
+    restart(node);
+    raised.ends(node)
 }

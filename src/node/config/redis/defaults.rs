@@ -3,7 +3,6 @@
 use std::path::{Path, PathBuf};
 
 use super::translation::Translation;
-use crate::config::environment::REDIS_IMAGE;
 use crate::config::values::Switch;
 use crate::config::{DATA_DIRS, NodeArgs};
 
@@ -29,11 +28,6 @@ pub fn other_ports(dir: &Path) -> Option<String> {
     let parent = dir.parent().filter(|it| it.ends_with(DATA_DIRS) && !dir.exists())?;
     let other = parent.read_dir().ok()?.flatten().next()?.path();
     Some(format!("{} is new: {} has the data of another port", dir.display(), other.display()))
-}
-
-/// True in the container image that replaces Redis's.
-pub fn is_in_image() -> bool {
-    std::env::var_os(REDIS_IMAGE).is_some_and(|value| value == "yes")
 }
 
 /// The files of the Redis that these directives describe.

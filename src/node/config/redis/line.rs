@@ -9,7 +9,7 @@ use clap::{Arg, Command, FromArgMatches};
 
 use super::syntax::Origin;
 use super::translation::{Setting, Translation};
-use super::{defaults, refused};
+use super::{defaults, image, refused};
 use crate::config::NodeArgs;
 use crate::config::access::without_secrets;
 use crate::config::file::{self, Completed, add_file, is_overruled, settings};
@@ -180,7 +180,7 @@ impl Line {
     /// Adds Redis's port and addresses, and a data directory inside of its working directory.
     pub fn add_defaults(&mut self, translation: &Translation<'_>) {
         self.add_unless_set(&defaults::FLAGS);
-        if defaults::is_in_image() {
+        if image::is_in_image() {
             self.add_image_defaults();
         }
         let Some(args) = self.args() else { return };

@@ -6,6 +6,7 @@
 //! | `includes`, `input` | the files, and standard input |
 //! | `translation` | directives to the flags of a node, by the table in `../directives.rs` |
 //! | `defaults` | Redis's port, addresses and data |
+//! | `image` | the variables of the container image |
 //! | `line` | all sources of settings as one command line |
 //! | `refused` | the words of that line that the parser has refused |
 //!
@@ -14,6 +15,7 @@
 //! `--appendonly yes` neither moves the data nor opens the port.
 
 mod defaults;
+mod image;
 mod includes;
 mod input;
 mod line;
@@ -32,6 +34,7 @@ use super::directives::rule;
 use super::file::{self, Completed, complete, settings};
 use super::place::is_file;
 use super::values::BindAddress;
+pub use image::password_variable;
 use includes::Reader;
 pub use input::standard_input;
 pub use line::DEFAULT_ORIGIN;

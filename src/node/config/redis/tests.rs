@@ -78,6 +78,16 @@ fn the_data_lies_below_the_dir_of_the_file() {
 }
 
 #[test]
+fn an_empty_password_is_none_only_in_the_place_of_redis() {
+    let (config, notes) = configured(&["--requirepass", ""], true).unwrap();
+    assert_eq!((get(&config, "bind"), config.password), ("127.0.0.1".into(), None));
+    assert!(notes.iter().any(|note| note.contains("sets no password")), "{notes:?}");
+    assert_eq!(from_file("requirepass x", &["--requirepass", ""]).unwrap().password, None);
+    let error = configured(&["7", "--save", "", "--requirepass", ""], false).unwrap_err();
+    assert!(error.contains("the password is empty"), "{error}");
+}
+
+#[test]
 fn only_the_name_or_a_file_changes_the_meaning_of_the_nodes_own_flags() {
     let words = ["--port", "7", "--save", "", "--maxmemory 1g", "--dir", "/", "--requirepass=a b"];
     for (is_redis_server, expected) in [

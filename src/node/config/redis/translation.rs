@@ -193,8 +193,14 @@ impl<'a> Translation<'a> {
             "dir" => Ok(()),
             "port" if self.port("port").is_none() && self.port("tls-port").is_some() => Ok(()),
             "port" if self.port("port").is_none() => self.set(directive, "tcp", "no"),
-            // On the command line an empty password is most likely a variable that was not set.
-            "requirepass" if value.is_empty() && *origin != Origin::CommandLine => Ok(()),
+            // As in Redis, an empty password is none. Compose files rely on that for an optional
+            // one, but on the command line it may also be a variable that was forgotten.
+            "requirepass" if value.is_empty() => {
+                if *origin == Origin::CommandLine {
+                    self.differences.push(directive.problem("it is empty, and sets no password"));
+                }
+                Ok(())
+            }
             "log-format" if self.is(name, "legacy") => self.set(directive, name, "tagged"),
             _ => self.set(directive, name, value),
         }
