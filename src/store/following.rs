@@ -3,9 +3,34 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use nodesync_base::types::{Rejected, Source};
+use nodesync_base::codec::{ByteForm, byte_form};
+use nodesync_base::types::{Index, Rejected, Source};
 use nodesync_commands::{Command, EnvelopeKind, Scope};
 use parking_lot::RwLock;
+use xxhash_rust::xxh3::xxh3_64;
+
+/// The part of a migration that outlasts its source and its fence.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Switchover {
+    /// The entry that has begun the present revision of source and fence; 0 before the first one.
+    /// A REPLICAOF that names another revision is late, and changes nothing.
+    pub revision: Index,
+    /// `HOST:PORT` of the Redis that is to stay a replica of the cluster.
+    pub kept_replica: Option<String>,
+}
+
+byte_form!(struct Switchover { revision, kept_replica });
+
+impl Switchover {
+    /// True in a cluster that has never had REPLICAOF at a level with revisions.
+    pub(crate) fn is_unused(&self) -> bool {
+        *self == Switchover::default()
+    }
+
+    pub(crate) fn digest(&self) -> u64 {
+        if self.is_unused() { 0 } else { xxh3_64(&self.to_bytes()) }
+    }
+}
 
 /// The source of a store, and the progress of its full copy.
 ///
@@ -13,6 +38,7 @@ use parking_lot::RwLock;
 #[derive(Default)]
 pub struct Following {
     source: RwLock<Option<Arc<Source>>>,
+    pub(crate) switchover: RwLock<Switchover>,
     /// True if there is a source. It is all that the writer reads if there is none.
     refuses_writes: AtomicBool,
     /// True if that source is no fence.
@@ -55,6 +81,11 @@ impl Following {
     /// The source as of the last applied entry.
     pub fn source(&self) -> Option<Arc<Source>> {
         self.source.read().clone()
+    }
+
+    /// The revision and the kept replica as of the last applied entry.
+    pub fn switchover(&self) -> Switchover {
+        self.switchover.read().clone()
     }
 
     /// Grows when the store begins to wait for a full copy, and when that is whole. It is odd in

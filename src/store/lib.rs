@@ -209,7 +209,7 @@ pub use counters::{Counters, ReadCounts};
 pub use defrag::cursor::{DefragCounts, DefragCursor, DefragStep};
 pub use defrag::occupancy::Occupancy;
 pub use defrag::schedule::{DefragSchedule, HeapUse};
-pub use following::Following;
+pub use following::{Following, Switchover};
 pub use groups::{
     CopyError, CopyStream, Groups, Locks, OpenTransaction, SharedLocks, SlotCopy, Verdict,
     serves_all, verdict,

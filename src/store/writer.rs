@@ -179,6 +179,7 @@ impl Writer {
             ^ deletions
             ^ metadata.digest(Level::SCRIPTS..)
             ^ store.groups.digest()
+            ^ store.following.switchover().digest()
             ^ store.following.source().map_or(0, |source| source.digest());
         StateDigest { users, others, ..self.accounting.totals.digest(self.accounting.unread()) }
     }
@@ -655,6 +656,7 @@ impl Writer {
             deletions,
             groups: self.store.groups.snapshot(),
             source: self.store.following.source().map(Arc::unwrap_or_clone),
+            switchover: self.store.following.switchover(),
             requests,
             completions: self.store.completions.read().clone(),
             slots,
@@ -702,6 +704,7 @@ impl Writer {
             deletions,
             groups,
             source,
+            switchover,
             requests,
             completions,
             slots,
@@ -743,6 +746,7 @@ impl Writer {
             self.store.slot_writer().replace_all(&databases, slots, &self.accounting, &[], publish)
         };
         let replace = || self.store.groups.restore(groups, replace);
+        *self.store.following.switchover.write() = switchover;
         let (slots, _) = self.store.following.replace(source, replace);
         self.applied = meta;
         self.founding = founding;

@@ -46,6 +46,7 @@
 //! | 11 | nodes declare their settings with the members; the public keys of the cluster |
 //! | | snapshots and archived entries have the level that they need as their version |
 //! | | the catalog records whether an index has fitted into the memory of a group with tiering |
+//! | | the source and the fence have a revision; the log names a kept replica of Redis |
 //!
 //! **Levels up to [`Level::RELEASED`] are frozen:** their bytes and the results of their entries
 //! never change. All work for the coming release shares the next level. Each addition gets a few
@@ -189,6 +190,9 @@ impl Level {
 
     /// The catalog records whether an index has fitted into the memory of a group with tiering.
     pub const INDEX_FITS: Level = Level(11);
+
+    /// REPLICAOF may name the revision of the source and the fence.
+    pub const SOURCE_REVISIONS: Level = Level(11);
 
     /// The newest level of the last release.
     pub const RELEASED: Level = Level(10);
@@ -444,6 +448,9 @@ rules! {
 
     /// A leader records in the catalog whether an index has fitted into its memory.
     has_index_fits: Level::INDEX_FITS,
+
+    /// Each REPLICAOF without a revision begins a new one.
+    has_source_revisions: Level::SOURCE_REVISIONS,
 
     /// A program that knows this level reads a welcome with several proofs.
     reads_all_proofs: Level::ALL_PROOFS,

@@ -1,7 +1,8 @@
 //! REPLICAOF: the cluster follows a Redis or Valkey, or stops doing so. With FENCE it only refuses
-//! writes, so that this server can take over.
+//! writes, so that this server can take over. `nodesync migrate` names a revision, so that a late
+//! command of it changes nothing.
 
-use nodesync_commands::FollowStep;
+use nodesync_commands::SourceChange;
 use nodesync_commands::table::{Args, Reply, not_allowed_yet, parse_u64, syntax_error};
 
 use crate::command::connection::ask;
@@ -9,21 +10,40 @@ use crate::command::question::Question;
 use crate::command::spec::Handled;
 use crate::connection::state::ConnState;
 
+/// The arguments, for COMMAND DOCS.
+pub const SYNTAX: &str =
+    "<(host port [FENCE|COPY|KEEP])|(NO ONE [FORCE])|RENEW|CHECK> [REVISION revision]";
+
 /// The longest name of a host (RFC 1035 §2.3.4).
 const HOST_BYTES_MAX: usize = 255;
 
-/// `REPLICAOF <host port [FENCE]|NO ONE [FORCE]>`
+/// `REPLICAOF <host port [FENCE|COPY|KEEP]|NO ONE [FORCE]|RENEW|CHECK> [REVISION revision]`
 pub fn replicaof(args: Args<'_>, conn: &mut ConnState) -> Handled {
-    let step = match (args.is(1, "no") && args.is(2, "one"), args.count()) {
-        (true, 3) => FollowStep::End { is_forced: false },
-        (true, 4) if args.is(3, "force") => FollowStep::End { is_forced: true },
-        (false, 3) => FollowStep::Start { host: host(args.at(1))?, port: port(args.at(2))? },
+    // A host may have the name `revision`.
+    let (count, revision) = match args.count() {
+        count @ 4.. if args.is(count - 2, "revision") => {
+            (count - 2, Some(parse_u64(args.at(count - 1)).ok_or_else(syntax_error)?))
+        }
+        count => (count, None),
+    };
+    let change = match (args.is(1, "no") && args.is(2, "one"), count) {
+        (true, 3) => SourceChange::End { is_forced: false },
+        (true, 4) if args.is(3, "force") => SourceChange::End { is_forced: true },
+        (false, 2) if args.is(1, "renew") => SourceChange::Renew,
+        (false, 2) if args.is(1, "check") => SourceChange::Check,
+        (false, 3) => SourceChange::Start { host: host(args.at(1))?, port: port(args.at(2))? },
         (false, 4) if args.is(3, "fence") => {
-            FollowStep::Fence { host: host(args.at(1))?, port: port(args.at(2))? }
+            SourceChange::Fence { host: host(args.at(1))?, port: port(args.at(2))? }
+        }
+        (false, 4) if args.is(3, "copy") => {
+            SourceChange::Copy { host: host(args.at(1))?, port: port(args.at(2))? }
+        }
+        (false, 4) if args.is(3, "keep") => {
+            SourceChange::Keep { host: host(args.at(1))?, port: port(args.at(2))? }
         }
         _ => return Err(syntax_error()),
     };
-    let command = step.command();
+    let command = change.step(revision).ok_or_else(syntax_error)?.command();
     if !conn.may_log(&command) {
         return Err(not_allowed_yet());
     }

@@ -10,6 +10,8 @@
 //! **A part of a copy is never read.** Until a full copy is whole, reads get LOADING.
 //!
 //! **A fence only refuses.** It keeps the data, and the eventual writes on their way to the log.
+//!
+//! **A late REPLICAOF changes nothing** if it names its revision: see [`Switchover`].
 
 use std::mem;
 use std::sync::Arc;
@@ -17,14 +19,18 @@ use std::sync::Arc;
 use nodesync_base::codec::Malformed;
 use nodesync_base::types::groups::GroupStep;
 use nodesync_base::types::libraries::Libraries;
-use nodesync_base::types::{Database, LinkStatus, Outcome, Progress, Source};
+use nodesync_base::types::{
+    Database, Index, LinkStatus, Outcome, Progress, Source, join_host_port,
+};
 use nodesync_commands::table::{Reply, excerpt};
-use nodesync_commands::{Command, FollowStep, Keyspace, Scope, Scripted, SourceBatch, error};
+use nodesync_commands::{
+    Command, FollowStep, Keyspace, Scope, Scripted, SourceBatch, SourceChange, error,
+};
 use nodesync_search::Catalog;
 
 use super::batch::Batch;
 use super::keyspace::BatchKeyspace;
-use crate::Store;
+use crate::{Store, Switchover};
 
 const HOLDS_DATA: &str = "ERR this cluster holds data, which the full copy would replace: send \
     FLUSHALL and FUNCTION FLUSH first, or keep the data and use nodesync import --follow";
@@ -77,13 +83,18 @@ impl Batch<'_> {
         let source = self.store.following.source().map(Arc::unwrap_or_clone);
         let mut control = LinkControl { store: self.store, keys: &mut self.keys };
         Ok(match (step, source) {
-            // The data under a fence is the cluster's own, so no copy may replace it.
-            (FollowStep::Start { host, port }, former) => {
-                control.start(host, *port, former.filter(|it| !it.is_fence()))
+            (&FollowStep::Start { ref host, port }, former) => {
+                control.change(&SourceChange::Start { host: host.clone(), port }, None, former)
             }
-            (FollowStep::Fence { host, port }, former) => control.fence(host, *port, former),
-            (FollowStep::End { is_forced }, Some(source)) => control.end(&source, *is_forced),
-            (FollowStep::End { .. }, None) => Outcome::Done,
+            (&FollowStep::Fence { ref host, port }, former) => {
+                control.change(&SourceChange::Fence { host: host.clone(), port }, None, former)
+            }
+            (&FollowStep::End { is_forced }, former) => {
+                control.change(&SourceChange::End { is_forced }, None, former)
+            }
+            (FollowStep::AtRevision { revision, change }, former) => {
+                control.change(change, Some(*revision), former)
+            }
             (_, None) => Outcome::Nil,
             (_, Some(source)) if !source.needs_link() => Outcome::Nil,
             (FollowStep::Claim, Some(source)) => {
@@ -118,8 +129,59 @@ struct LinkControl<'b, 'a> {
 }
 
 impl LinkControl<'_, '_> {
+    /// REPLICAOF, with the revision that it names.
+    fn change(
+        &mut self,
+        change: &SourceChange,
+        named: Option<Index>,
+        former: Option<Source>,
+    ) -> Outcome {
+        let Switchover { mut revision, mut kept_replica } = self.store.following.switchover();
+        if named.is_some_and(|named| named != revision) {
+            let text = format!("{} {revision} is the present revision", SourceChange::STALE);
+            return Outcome::Error(text.as_bytes().into());
+        }
+        // This is the index of the entry that is being applied.
+        let next = self.store.applied() + 1;
+        let outcome = match change {
+            SourceChange::Start { host, port } | SourceChange::Copy { host, port } => {
+                kept_replica = None;
+                let copies_anew = matches!(change, SourceChange::Copy { .. });
+                // The data under a fence is the cluster's own, so no copy may replace it.
+                self.start(host, *port, former.filter(|it| !it.is_fence()), copies_anew)
+            }
+            SourceChange::Fence { host, port } => self.fence(host, *port, former),
+            SourceChange::End { is_forced } => {
+                // The operator's way to say that the replica is no longer needed.
+                if former.is_none() && named.is_none() {
+                    kept_replica = None;
+                }
+                former.map_or(Outcome::Done, |source| self.end(&source, *is_forced))
+            }
+            SourceChange::Keep { host, port } => {
+                kept_replica = Some(join_host_port(host, *port));
+                Outcome::Done
+            }
+            SourceChange::Renew => Outcome::Integer(next.cast_signed()),
+            SourceChange::Check => Outcome::Done,
+        };
+        if named.is_none() || matches!(change, SourceChange::End { .. } | SourceChange::Renew) {
+            revision = next;
+        }
+        if self.keys.level.rules().has_source_revisions && !matches!(outcome, Outcome::Error(_)) {
+            *self.store.following.switchover.write() = Switchover { revision, kept_replica };
+        }
+        outcome
+    }
+
     /// `REPLICAOF host port`.
-    fn start(&mut self, host: &str, port: u16, former: Option<Source>) -> Outcome {
+    fn start(
+        &mut self,
+        host: &str,
+        port: u16,
+        former: Option<Source>,
+        copies_anew: bool,
+    ) -> Outcome {
         let holds_data =
             self.keys.accounting.totals.stats.keys > 0 || !self.store.libraries().is_empty();
         let (progress, behind_since, full_copies) = match former {
@@ -132,7 +194,9 @@ impl LinkControl<'_, '_> {
             None if holds_data => return error(HOLDS_DATA),
             None => (Progress::Nothing, None, 0),
             // The store lacks a write before its offset, so only a full copy can mend it.
-            Some(it) if it.is_stopped() => (Progress::EMPTIED, it.behind_since, it.full_copies),
+            Some(it) if it.is_stopped() || copies_anew => {
+                (Progress::EMPTIED, it.behind_since, it.full_copies)
+            }
             Some(it) if it.host == host && it.port == port => return Outcome::Done,
             // A promoted replica of the former source continues its stream.
             Some(it) => (it.progress, it.behind_since, it.full_copies),

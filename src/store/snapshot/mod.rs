@@ -28,9 +28,10 @@
 //! each with such a floor, ascending; in a cluster of several groups one of *groups* (8) and the
 //! pieces of a *copy* (9) that is on its way in, one of *locks* (12) once a transaction has come,
 //! and the pieces of *staged values* (21; layouts: `groups/`); one of the *source* (11, layout:
-//! `types/source.rs`), while the cluster follows one; one of *deletions* (20, layout:
-//! `removal/deletions.rs`) and one of *completions* (22, layout: `proposals/completions.rs`), if
-//! there are any; the *end*. Nothing may follow.
+//! `types/source.rs`), while the cluster follows one; one of the *switchover* (26, layout:
+//! `following.rs`) after a REPLICAOF; one of *deletions* (20, layout: `removal/deletions.rs`) and
+//! one of *completions* (22, layout: `proposals/completions.rs`), if there are any; the *end*.
+//! Nothing may follow.
 //!
 //! | record | |
 //! |---|---|
@@ -91,6 +92,7 @@ use crate::Stats;
 use crate::accounting::changed_keys::ChangedKeys;
 use crate::accounting::keyspace::PerDatabase;
 use crate::accounting::totals::Totals;
+use crate::following::Switchover;
 use crate::groups::{GroupsSnapshot, Locks, OpenTransaction, SpillRule};
 use crate::metadata::scripts::Scripts;
 use crate::metadata::{MetadataSnapshot, kinds};
@@ -125,6 +127,7 @@ const LOCKS: u8 = 12;
 const DELETIONS: u8 = 20;
 const STAGED: u8 = 21;
 const COMPLETIONS: u8 = 22;
+const SWITCHOVER: u8 = 26;
 
 /// A section of records is closed before it would become longer than this.
 const SECTION_LEN: usize = 256 << 10;
@@ -142,6 +145,7 @@ pub struct Snapshot {
     pub(super) deletions: Arc<Deletions>,
     pub(super) groups: Option<GroupsSnapshot>,
     pub(super) source: Option<Source>,
+    pub(super) switchover: Switchover,
     pub(super) requests: AppliedRequests,
     pub(super) completions: Completions,
     pub(super) slots: Maps,
@@ -274,6 +278,7 @@ impl Snapshot {
             deletions: Arc::default(),
             groups: self.groups.map(|groups| groups.restored(founding)),
             source: self.source.and_then(|source| source.restored()),
+            switchover: Switchover::default(),
             requests: AppliedRequests::default(),
             completions: Completions::default(),
             ..self
@@ -306,9 +311,10 @@ impl Snapshot {
         for (_, map) in &mut self.slots {
             *map = map.iter().map(Record::for_long_hold).collect();
         }
-        // No WATCH or proposal outlives a restore, and older programs cannot read these sections.
-        let (deletions, completions, freed) = Default::default();
-        Snapshot { deletions, completions, freed, ..self }
+        // No WATCH, proposal or migration outlives a restore, and older programs cannot read these
+        // sections.
+        let (deletions, completions, switchover, freed) = Default::default();
+        Snapshot { deletions, completions, switchover, freed, ..self }
     }
 
     /// The size of the state.
@@ -367,6 +373,10 @@ impl Snapshot {
         if let Some(source) = self.source {
             source.put(&mut content);
             sink.section(SOURCE, &mut content)?;
+        }
+        if !self.switchover.is_unused() {
+            self.switchover.put(&mut content);
+            sink.section(SWITCHOVER, &mut content)?;
         }
         if !self.deletions.is_empty() {
             self.deletions.encode(&mut content);
@@ -474,6 +484,7 @@ impl Snapshot {
         let groups = (section == GROUPS).then(|| read_groups(&mut source, &mut section, rule));
         let groups = groups.transpose()?;
         let followed = source.optional(&mut section, SOURCE, Source::take)?;
+        let switchover = source.optional(&mut section, SWITCHOVER, Switchover::take)?;
         let deletions = source.optional(&mut section, DELETIONS, Deletions::decode)?;
         let completions = source.optional(&mut section, COMPLETIONS, Completions::take)?;
         if section != END {
@@ -494,6 +505,7 @@ impl Snapshot {
             deletions: Arc::new(deletions.unwrap_or_default()),
             groups,
             source: followed,
+            switchover: switchover.unwrap_or_default(),
             requests,
             completions: completions.unwrap_or_default(),
             slots,

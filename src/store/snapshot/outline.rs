@@ -47,7 +47,7 @@ impl Snapshot {
         source.sound(totals.read_outline(&mut Reader::new(&source.content)))?;
         source.finish()?;
         let (metadata, scripts, deletions, completions, groups, source) = Default::default();
-        let (requests, slots, parts, unread, freed) = Default::default();
+        let (requests, slots, parts, unread, freed, switchover) = Default::default();
         Ok(Snapshot {
             meta,
             founding,
@@ -58,6 +58,7 @@ impl Snapshot {
             completions,
             groups,
             source,
+            switchover,
             requests,
             slots,
             totals,

@@ -28,6 +28,7 @@ impl Snapshot {
         // each type counts that the cluster may hold.
         let types = ObjectType::all().map(|it| Level(it.level()));
         let mut held = types.filter(|needed| *needed <= self.level());
-        self.metadata.is_whole_at(level) && held.all(|needed| needed <= level)
+        let knows_switchover = self.switchover.is_unused() || level.rules().has_source_revisions;
+        knows_switchover && self.metadata.is_whole_at(level) && held.all(|needed| needed <= level)
     }
 }

@@ -52,7 +52,7 @@ pub static SERVER: &[CommandSpec] = &[
         "Shows the commands that the clients of this node call.").shows(ShownKeys::All),
     spec("replicaof", -3, "admin noscript stale", NO_KEY, Session(replicaof::replicaof), "server",
         "Makes the cluster follow a Redis or Valkey server, or ends that.")
-        .syntax("<(host port [FENCE])|(NO ONE [FORCE])>"),
+        .syntax(replicaof::SYNTAX),
     spec("role", 1, "noscript loading stale fast", NO_KEY, Session(con::role), "server",
         "Returns the replication role.").categories("@admin @dangerous"),
     spec("save", 1, "admin noscript no_multi", NO_KEY, Session(admin::save), "server",
@@ -61,7 +61,7 @@ pub static SERVER: &[CommandSpec] = &[
         Session(admin::shutdown), "server", "Shuts this node down cleanly.")
         .syntax("[NOSAVE|SAVE] [NOW] [FORCE] [ABORT]"),
     spec("slaveof", -3, "admin noscript stale", NO_KEY, Session(replicaof::replicaof), "server",
-        "Is the former name of REPLICAOF.").syntax("<(host port [FENCE])|(NO ONE [FORCE])>"),
+        "Is the former name of REPLICAOF.").syntax(replicaof::SYNTAX),
     spec("slowlog", -2, "", NO_KEY, Catalog(cat::help), "server",
         "Groups the commands about the log of slow commands."),
     spec("sync", 1, "admin noscript no_multi", NO_KEY, Session(sync::sync), "server",
