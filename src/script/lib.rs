@@ -55,7 +55,7 @@ pub use call::{CallReply, CallWords, ItemSink, ReplyItem, ReplyItems};
 pub use engine::Engine;
 pub use functions::{Declared, split_library};
 pub use isolated::{Channel, Invocation, Isolated};
-pub use lua51::first_luau_line;
+pub use lua51::{first_luau_line, first_server_line};
 pub use version::{redis_version, set_redis_version};
 
 /// The stack that a thread needs to run any script. Luau, its compiler and the libraries recurse.

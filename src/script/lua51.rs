@@ -1,5 +1,6 @@
 //! Recognizes the grammar of Lua 5.1 (its reference manual, §8). Luau accepts more, such as `+=`
-//! and annotations of types, and Redis cannot load a library that uses them.
+//! and annotations of types, and Redis cannot load a library that uses them. It also cannot load one
+//! that uses `server`, Valkey's name for the global `redis`.
 
 use super::source::{line_breaks, long, opening, quoted};
 
@@ -13,16 +14,37 @@ const BINARY_OPERATORS: &str = "+ - * / ^ % .. < <= > >= == ~= and or";
 
 /// The number of the first line of a library that Lua 5.1 cannot parse, if it has such a line.
 pub fn first_luau_line(library: &[u8]) -> Option<usize> {
+    let (parser, is_lua) = parse(library);
+    (!is_lua).then(|| line_before(library, parser.rest))
+}
+
+/// The number of the first line in which a library uses the global `server` while it loads.
+pub fn first_server_line(library: &[u8]) -> Option<usize> {
+    parse(library).0.after_server.map(|rest| line_before(library, rest))
+}
+
+/// The parser at its end, and whether all of the library is Lua 5.1.
+fn parse(library: &[u8]) -> (Parser<'_>, bool) {
     let after_shebang = memchr::memchr(b'\n', library).unwrap_or(library.len());
-    let mut parser = Parser { rest: &library[after_shebang..], token: Token::End, depth: 0 };
+    let mut parser = Parser {
+        rest: &library[after_shebang..],
+        token: Token::End,
+        depth: 0,
+        scope: Scope::default(),
+        after_server: None,
+    };
     parser.advance();
     let is_lua = parser.block().is_some() && parser.token == Token::End;
-    (!is_lua).then(|| 1 + line_breaks(&library[..library.len() - parser.rest.len()]))
+    (parser, is_lua)
+}
+
+fn line_before(library: &[u8], rest: &[u8]) -> usize {
+    1 + line_breaks(&library[..library.len() - rest.len()])
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Token<'a> {
-    Name,
+    Name(&'a [u8]),
     Number,
     String,
     /// A keyword, an operator, or anything that Lua 5.1 does not know.
@@ -37,7 +59,19 @@ struct Parser<'a> {
     rest: &'a [u8],
     token: Token<'a>,
     depth: usize,
+    scope: Scope,
+    /// The text after the first use of the global `server` that a load would run.
+    after_server: Option<&'a [u8]>,
 }
+
+/// The block that is being parsed.
+#[derive(Clone, Copy, Default)]
+struct Scope {
+    is_in_function: bool,
+    has_local_server: bool,
+}
+
+const SERVER: Token<'static> = Token::Name(b"server");
 
 fn is_among(symbol: &[u8], words: &str) -> bool {
     words.split(' ').any(|word| word.as_bytes() == symbol)
@@ -66,7 +100,7 @@ fn token(text: &[u8]) -> (Token<'_>, usize) {
         },
         [b'a'..=b'z' | b'A'..=b'Z' | b'_', ..] => match &text[..word_len(text, b"_")] {
             word if is_among(word, KEYWORDS) => (Token::Symbol(word), word.len()),
-            word => (Token::Name, word.len()),
+            word => (Token::Name(word), word.len()),
         },
         [b'.', b'.', b'.', ..] => (Token::Symbol(&text[..3]), 3),
         [b'.', b'.', ..] | [b'=' | b'~' | b'<' | b'>', b'=', ..] => (Token::Symbol(&text[..2]), 2),
@@ -100,7 +134,26 @@ impl Parser<'_> {
     }
 
     fn name(&mut self) -> Option<()> {
-        (self.token == Token::Name).then(|| self.advance())
+        matches!(self.token, Token::Name(_)).then(|| self.advance())
+    }
+
+    /// The name of a local variable or a parameter.
+    fn declaration(&mut self) -> Option<()> {
+        self.scope.has_local_server |= self.token == SERVER;
+        self.name()
+    }
+
+    /// The name of a variable that is used.
+    fn variable(&mut self) -> Option<()> {
+        let (is_global_server, rest) =
+            (self.token == SERVER && !self.scope.has_local_server, self.rest);
+        self.name()?;
+        // A function that registers another one runs during the load too.
+        let registers = || self.rest.trim_ascii_start().starts_with(b"register_function");
+        if is_global_server && (!self.scope.is_in_function || registers()) {
+            self.after_server.get_or_insert(rest);
+        }
+        Some(())
     }
 
     /// One or more items, with one of these symbols between two of them.
@@ -124,10 +177,12 @@ impl Parser<'_> {
     }
 
     fn block(&mut self) -> Option<()> {
+        let outer = self.scope;
         while !self.is_at_end_of_block() {
             self.nested(Self::statement)?;
             self.takes(";");
         }
+        self.scope = outer;
         Some(())
     }
 
@@ -152,13 +207,14 @@ impl Parser<'_> {
                 self.expression()
             }
             b"while" | b"for" => {
+                let outer = self.scope;
                 if keyword == b"for" {
-                    self.list(",", Self::name)?;
+                    self.list(",", Self::declaration)?;
                     self.expect("= in")?;
                 }
                 self.list(",", Self::expression)?;
                 self.expect("do")?;
-                self.block_and_end()
+                self.block_and_end().map(|()| self.scope = outer)
             }
             b"if" => {
                 self.list("elseif", |it| {
@@ -170,12 +226,18 @@ impl Parser<'_> {
                 self.block_and_end()
             }
             b"local" if !self.takes("function") => {
-                self.list(",", Self::name)?;
-                if self.takes("=") { self.list(",", Self::expression) } else { Some(()) }
+                let outer = self.scope;
+                self.list(",", Self::declaration)?;
+                // The values do not see the new variables yet.
+                let inner = std::mem::replace(&mut self.scope, outer);
+                if self.takes("=") {
+                    self.list(",", Self::expression)?;
+                }
+                self.scope = inner;
+                Some(())
             }
-            b"local" | b"function" => {
-                self.list(". :", Self::name).and_then(|()| self.function_body())
-            }
+            b"local" => self.declaration().and_then(|()| self.function_body()),
+            b"function" => self.list(". :", Self::name).and_then(|()| self.function_body()),
             _ => None,
         }
     }
@@ -192,12 +254,14 @@ impl Parser<'_> {
     }
 
     fn function_body(&mut self) -> Option<()> {
+        let outer = self.scope;
+        self.scope.is_in_function = true;
         self.expect("(")?;
         if !self.sees(")") {
-            self.list(",", |it| it.name().or_else(|| it.expect("...")))?;
+            self.list(",", |it| it.declaration().or_else(|| it.expect("...")))?;
         }
         self.expect(")")?;
-        self.block_and_end()
+        self.block_and_end().map(|()| self.scope = outer)
     }
 
     /// Precedence does not matter to whether a text parses.
@@ -224,7 +288,7 @@ impl Parser<'_> {
         if self.takes("(") {
             self.expression_and(")")?;
         } else {
-            self.name()?;
+            self.variable()?;
         }
         let mut is_call = false;
         while self.sees(". [ : ( {") || self.token == Token::String {
@@ -299,6 +363,26 @@ mod tests {
             "function t.a.b:c() repeat break until x ~= nil or y >= 2 end",
             "for i = 1, 2 do end for k, v in pairs(t) do while true do do end end end return;",
             "if a then continue() elseif b then type = 1 else local continue end",
+        ] {
+            assert_eq!(line(body), None, "{body}");
+        }
+    }
+
+    #[test]
+    fn the_global_server_is_found_where_a_load_runs_it() {
+        let line = |body: &str| first_server_line(format!("#!lua name=test\n{body}").as_bytes());
+        for body in [
+            "server.register_function('f', f)",
+            "local server = server",
+            "local function add(f) server . register_function('f', f) end",
+            "do local server end function f(server) end for server in f do end x = {server}",
+        ] {
+            assert_eq!(line(&format!("local a\n{body}\nlocal b")), Some(3), "{body}");
+        }
+        for body in [
+            "local server = redis server.register_function('f', f)",
+            "redis.register_function('f', function() return server.call('PING') end)",
+            "x = {server = 'server'} x.server = x:server() -- server",
         ] {
             assert_eq!(line(body), None, "{body}");
         }

@@ -21,12 +21,13 @@ use nodesync_base::types::libraries::{Libraries, Library};
 use nodesync_base::types::{Database, GroupId, Index, Record, Version};
 use nodesync_commands::{Delta, Event};
 use nodesync_protocol::{Position, Reply};
-use nodesync_store::{Change, Handover, Writer};
+use nodesync_store::{Change, Handover, Store, Writer};
 
 use super::subscriptions::matches;
 use backlog::Backlog;
 use commands::Commands;
 pub(crate) use replica_stream::ReplicaStream;
+pub use replica_stream::{library_loss, replica_commands};
 pub(crate) use replicas::{Checkpoint, HistoryId};
 pub use replicas::{RedisReplicas, ReplicaLink, ReplicaNews};
 
@@ -168,6 +169,12 @@ impl Feed {
         self.backlog.extend(changes);
         old.extend(self.trim());
         old
+    }
+
+    /// Forgets all changes, and goes on from the present state of a store. A feed that was off
+    /// lacks the entries of that time.
+    pub fn begin_at(&mut self, store: &Store) {
+        *self = Feed { libraries: store.libraries(), ..Feed::new(self.bytes_max, store.applied()) };
     }
 
     /// Changes the limit, and returns the old changes that no longer fit.

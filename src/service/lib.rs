@@ -56,6 +56,7 @@
 //! | `snapshot_target` | the state that the backup of a single group must reach |
 //! | `message_order` | the merge of the messages in the log with those beside it |
 //! | `subscriptions` | the listeners of each channel; messages come at most once and in order |
+//! | `switchover` | the order of the steps by which `nodesync migrate` switches, and switches back |
 //! | `sweeper` | expiry on the leader: brings time into the log, and removes expired keys |
 //! | `evictor` | eviction on the leader: chooses the keys that make way for new data |
 //! | `declarer` | the settings of the cluster that a node has yet to declare |
@@ -99,6 +100,7 @@ mod snapshot_target;
 mod speculation;
 mod subscriptions;
 mod sweeper;
+pub mod switchover;
 mod tracking;
 mod turns;
 mod wait;
@@ -121,6 +123,7 @@ pub use error_counts::ErrorCounts;
 pub use evictor::Evictor;
 pub use feed::{
     Compacted, Feed, Followed, Following, Page, RedisReplicas, ReplicaLink, ReplicaNews,
+    library_loss, replica_commands,
 };
 pub use follow::{Follower, Need};
 pub use forwarded::{

@@ -94,7 +94,7 @@ fn every_setting_at_run_time_has_its_row_and_its_default() {
             "keep-flushed" | "maxclients" | "maxdisk" | "maxmemory" | "maxmemory-clients" => {
                 "as started".into()
             }
-            "masterauth" | "masteruser" | "process-memory" | "search-timeout"
+            "feed-memory" | "masterauth" | "masteruser" | "process-memory" | "search-timeout"
             | "tls-replication" => "as started".into(),
             _ if value.is_empty() => "empty".into(),
             _ => format!("`{value}`"),

@@ -286,6 +286,28 @@ fn a_browser_shows_elections() {
 }
 
 #[test]
+fn a_browser_shows_a_replica_of_redis_and_warns_when_the_kept_one_has_gone() {
+    let _shared = shared();
+    let Some((mut browser, redis)) = Browser::start().zip(crate::real_redis::Redis::start(&[]))
+    else {
+        return;
+    };
+    let cluster = Cluster::start(3, &["--feed-memory", "8mb"]);
+    let (feeder, port) = (&cluster.nodes[1], redis.port.number);
+    let keep = ["REPLICAOF", "127.0.0.1", &port.to_string(), "KEEP", "REVISION", "0"];
+    assert!(feeder.resp().call(&keep).unwrap().is_ok());
+    let mut page = browser.open(&format!("http://127.0.0.1:{}/", cluster.nodes[0].port));
+    page.shows("#conditions", &format!("kept replica 127.0.0.1:{port} follows no member"));
+    redis.call(&format!("REPLICAOF 127.0.0.1 {}", feeder.port));
+    page.shows(
+        "#replicas",
+        &format!("127.0.0.1:{port} follows node {}: online, lag 0.0 s", feeder.port),
+    );
+    assert_eq!(page.run("byId('conditions').textContent.includes('kept replica')"), false);
+    assert!(page.errors.is_empty(), "{:?}", page.errors);
+}
+
+#[test]
 fn a_browser_shows_limits_and_the_events_from_before_it_came() {
     let _shared = shared();
     let Some(mut browser) = Browser::start() else { return };

@@ -170,6 +170,9 @@ pub enum Reason {
     /// The library with this name does not parse as Lua 5.1, from this line on.
     #[error("the library {0} has syntax of Luau in line {1}, which Redis cannot load")]
     LuauSyntax(String, usize),
+    /// The library with this name uses Valkey's global `server` while it loads, in this line.
+    #[error("the library {0} uses `server` in line {1}, which only Valkey has: write `redis`")]
+    ValkeyGlobal(String, usize),
     /// The hash is written, but its fields no longer expire.
     #[error("the expiries of its fields, which need Redis 7.4 or Valkey 9")]
     FieldExpiries,

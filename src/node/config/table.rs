@@ -333,8 +333,8 @@ pub struct NodeArgs {
         where |it| it.0 <= 1 << 30 => "is at most 1gb";
 
     /// Memory for the change feed of CHANGES; 0 disables it
-    #[arg(long, env = "NODESYNC_FEED_MEMORY", value_name = "BYTES", default_value = "0")]
-    #[arg(help_heading = heading::CLIENTS)]
+    #[arg(long, env = "NODESYNC_FEED_MEMORY", value_name = "BYTES")]
+    #[arg(default_value = setting::FEED_MEMORY.default_text(), help_heading = heading::CLIENTS)]
     feed_memory: ByteSize => feed_bytes_max: usize as Bytes;
 
     /// Longest time to keep a tombstone for a member that may hold older writes

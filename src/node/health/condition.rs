@@ -144,6 +144,8 @@ kinds! {
     MoveUnconfirmed: "move_unconfirmed", Warning;
     /// A member has refused or dropped a replica of Redis within a minute.
     RedisReplicaFailing: "redis_replica_failing", Warning;
+    /// No member feeds the Redis that `migrate --keep-replica` has kept.
+    RedisReplicaGone: "redis_replica_gone", Warning;
     /// A member still has the state before a flush.
     FlushUndoable: "flush_undoable", Warning;
     /// A member has found damage on its disk since its start.

@@ -18,6 +18,7 @@
 //! | `settings` | the rules for a member's settings and for Redis's files |
 //! | `credentials` | the rules for nodes with a wrong peer secret or certificate |
 //! | [`group`] | the rules for a whole group |
+//! | `redis_replicas` | the replicas of Redis, and the rule for a kept one |
 //! | `merge` | one line for a fact that several members report |
 
 mod condition;
@@ -27,6 +28,7 @@ mod group_report;
 mod leader;
 pub mod member;
 mod merge;
+mod redis_replicas;
 mod report;
 mod settings;
 #[cfg(test)]
@@ -36,6 +38,7 @@ pub use condition::{Condition, ConditionKind, ReadyCheck, Severity};
 pub use credentials::drop_repeats;
 pub use group_report::GroupReport;
 pub use merge::merged;
+pub use redis_replicas::{KeptReplica, ReplicaReport};
 pub use report::{PeerReport, Report, SECTIONS};
 
 /// All conditions that one node knows of, the worst first.

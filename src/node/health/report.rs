@@ -164,6 +164,6 @@ impl PeerReport {
 }
 
 /// The parts of a field such as `calls=7,usec=90`.
-fn parts(value: &str) -> impl Iterator<Item = (&str, &str)> {
+pub(super) fn parts(value: &str) -> impl Iterator<Item = (&str, &str)> {
     value.split(',').filter_map(|part| part.split_once('='))
 }

@@ -99,8 +99,8 @@ impl MemoryLimits {
 
     /// The bound on the change feed. A start refuses one that does not fit, but CONFIG SET and a
     /// resized container may lower `maxmemory` later.
-    pub(crate) fn feed_bytes(&self, config: &Config) -> usize {
-        let (wanted, data) = (config.feed_bytes_max, bound(self.data));
+    pub(crate) fn feed_bytes(&self, wanted: u64) -> usize {
+        let (wanted, data) = (usize::try_from(wanted).unwrap_or(usize::MAX), bound(self.data));
         // If the feed could fill `maxmemory`, deleting keys would free no memory for writes.
         if wanted < data { wanted } else { data.div_ceil(SHRUNK_FEED_PARTS) }
     }

@@ -2,6 +2,7 @@
 
 use nodesync_protocol::{Changes, Reply, setting};
 use nodesync_raft::replica::Input;
+use nodesync_store::Change;
 
 use crate::config::{directive_warning, redis_log_level};
 use crate::process::memory::{MemoryLimits, check_process_memory, process_limit};
@@ -50,13 +51,22 @@ pub fn kept_maxdisk(stop: &Stop) -> Option<u64> {
         .ok()
 }
 
-/// Applies `maxmemory` and `maxdisk` together, if `changes` has one. Returns the refusal, if any.
+/// Applies `maxmemory`, `maxdisk` and `feed-memory` together, if `changes` has one. Returns the
+/// refusal, if any.
 fn change_limits(shared: &Shared, changes: &Changes) -> Option<Reply> {
     let Shared { store, core, config, .. } = shared;
     let memory_max = setting::MAXMEMORY.changed(changes);
     let disk_max = setting::MAXDISK.changed(changes);
-    memory_max.or(disk_max)?;
+    let feed_max = setting::FEED_MEMORY.changed(changes);
+    memory_max.or(disk_max).or(feed_max)?;
     let memory_max = memory_max.unwrap_or(store.memory.max());
+    if feed_max.is_some_and(|feed_max| (1..=feed_max).contains(&memory_max)) {
+        return Some(Reply::error(
+            "ERR CONFIG SET failed (possibly related to argument 'feed-memory') - it leaves no \
+             memory within maxmemory",
+        ));
+    }
+    let feed_max = feed_max.unwrap_or(shared.server_info.config.read(setting::FEED_MEMORY));
     let disk_max = disk_max.unwrap_or(store.memory.disk_max());
     let (data, process) = (store.data_bytes(), shared.gauge.limit());
     let data_max = if memory_max == 0 { process } else { memory_max.min(process) };
@@ -69,7 +79,7 @@ fn change_limits(shared: &Shared, changes: &Changes) -> Option<Reply> {
     }
     let limits = MemoryLimits { data: memory_max, ..shared.memory_limits() };
     // The feed shrinks first, or keys would be evicted for its old changes.
-    let old_changes = shared.feed.write().set_bytes_max(limits.feed_bytes(config));
+    let old_changes = resize_feed(shared, limits.feed_bytes(feed_max));
     set_limits(config, store, &shared.snapshots, memory_max, disk_max);
     // The client's next write must be judged by the new limits.
     let is_outdated = was_tiered || disk_max > 0 || !old_changes.is_empty();
@@ -79,6 +89,16 @@ fn change_limits(shared: &Shared, changes: &Changes) -> Option<Reply> {
     core.step(inputs.chain([Input::MemoryBound(memory_max), Input::BufferBounds(buffers)]));
     let _ = shared.snapshot_work.send(SnapshotWork::Discard(Box::new(old_changes)));
     None
+}
+
+/// Returns the old changes that no longer fit.
+fn resize_feed(shared: &Shared, bytes_max: usize) -> Vec<Change> {
+    let mut feed = shared.feed.write();
+    // Under the lock: the apply thread looks at the feed again after each entry.
+    if !feed.is_on() {
+        feed.begin_at(&shared.store);
+    }
+    feed.set_bytes_max(bytes_max)
 }
 
 /// Applies all `changes`, or none of them.

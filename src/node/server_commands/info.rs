@@ -560,18 +560,20 @@ fn replication(shared: &Shared, status: &Status, out: &mut String) {
     }
     line(out, "master_failover_state", "no-failover");
     line(out, "master_repl_offset", status.commit);
+    let switchover = shared.store.following.switchover();
+    line(out, "source_revision", switchover.revision);
     if let Some(source) = shared.store.following.source() {
         source_lines(shared, status, &source, out);
     }
-    redis_replica_lines(shared, out);
+    redis_replica_lines(shared, switchover.kept_replica, out);
 }
 
 /// The replicas that have sent PSYNC. They are no `slave` lines: clients and Sentinels would take
 /// them for members.
-fn redis_replica_lines(shared: &Shared, out: &mut String) {
+fn redis_replica_lines(shared: &Shared, kept_replica: Option<String>, out: &mut String) {
     let replicas = shared.redis_replicas.lock();
-    let links = replicas.links();
-    let error = replicas.error(shared.clock.now()).unwrap_or_default().to_owned();
+    let (links, now) = (replicas.links(), shared.clock.now());
+    let error = replicas.error(now).unwrap_or_default();
     let (full_copies, resumptions) = (replicas.full_copies, replicas.resumptions);
     drop(replicas);
     line(out, "backups_in_progress", shared.clients.backups());
@@ -579,15 +581,19 @@ fn redis_replica_lines(shared: &Shared, out: &mut String) {
     line(out, "redis_replica_full_syncs", full_copies);
     line(out, "redis_replica_partial_syncs", resumptions);
     line(out, "redis_replica_error", error);
+    line(out, "redis_replica_kept", kept_replica.unwrap_or_default());
     for (number, (id, link)) in links.into_iter().enumerate() {
-        let ReplicaLink { client, port, index, offset, acknowledged } = link;
+        let ReplicaLink { client, port, index, offset, acknowledged, behind_since, heard_at } =
+            link;
         let ip = shared.clients.get(client).map(|it| it.address.ip().to_canonical().to_string());
         let state = if acknowledged.is_some() { "online" } else { "sync" };
         let value = format!(
             "ip={},port={port},state={state},replid={id},index={index},sent_offset={offset},\
-             offset={}",
+             offset={},lag_ms={},silent_ms={}",
             ip.unwrap_or_default(),
-            acknowledged.unwrap_or(0)
+            acknowledged.unwrap_or(0),
+            behind_since.map_or(0, |since| now.since(since).as_millis()),
+            now.since(heard_at).as_millis(),
         );
         line(out, &format!("redis_replica{number}"), value);
     }

@@ -16,8 +16,8 @@ use nodesync_base::types::libraries::{Libraries, Library};
 use nodesync_base::types::{Rejected, UnixTime};
 use nodesync_commands::rdb::{Encoder, Format, LeftOut, Reason};
 use nodesync_protocol::{RdbContent, Reply};
-use nodesync_script::first_luau_line;
 use nodesync_service::groups::SnapshotBytes;
+use nodesync_service::library_loss;
 use nodesync_store::Snapshot;
 
 use super::backup;
@@ -52,7 +52,7 @@ fn advance(
             Some((stream, counted)) => {
                 let numbers = [stream.meta.index, stream.total()];
                 let head = match content {
-                    RdbContent::FullCopy(_) => {
+                    RdbContent::FullCopy { .. } | RdbContent::BeforeStream { .. } => {
                         Reply::Array(numbers.map(|it| Reply::Integer(it.cast_signed())).into())
                     }
                     RdbContent::All | RdbContent::Functions => Reply::bulk(&head(stream.total())),
@@ -86,8 +86,9 @@ fn begin(
         return Err(Reply::Unserved(Rejected::Loading.into()));
     }
     let purpose = match content {
-        RdbContent::All => Purpose::Client,
-        RdbContent::FullCopy(format) => Purpose::Replica(format),
+        RdbContent::All | RdbContent::BeforeStream { is_shard: false } => Purpose::Client,
+        RdbContent::BeforeStream { is_shard: true } => Purpose::Shard,
+        RdbContent::FullCopy { format, is_valkey } => Purpose::Replica { format, is_valkey },
         // Every group has all libraries, and they are small.
         RdbContent::Functions => {
             let file = libraries_file(&shared.store.libraries()).expect("a vector takes all bytes");
@@ -95,16 +96,11 @@ fn begin(
             return Ok((BackupState::RdbSent, reply));
         }
     };
-    if !has_all_slots(shared.store.layout().as_deref()) {
+    if !purpose.has_its_slots(shared.store.layout().as_deref()) {
         return Err(Reply::error(format!("ERR {SEVERAL_GROUPS}")));
     }
     let file = RdbFile::new(purpose);
     Ok((BackupState::AwaitingRdb(backup::begin(shared, earlier, file)?), Reply::Null))
-}
-
-fn has_all_slots(layout: Option<&Layout>) -> bool {
-    layout
-        .is_none_or(|it| it.ownership == Ownership::Valid && it.held().len() == usize::from(SLOTS))
 }
 
 /// The line before a file of this length.
@@ -125,8 +121,18 @@ pub enum Purpose {
     Client,
     /// The dump file of SAVE.
     Save,
+    /// A client of SYNC that asks each group.
+    Shard,
     /// A replica that reads this format, and may lack all modules.
-    Replica(Format),
+    Replica { format: Format, is_valkey: bool },
+}
+
+impl Purpose {
+    fn has_its_slots(self, layout: Option<&Layout>) -> bool {
+        let has_enough =
+            |it: &Layout| self == Purpose::Shard || it.held().len() == usize::from(SLOTS);
+        layout.is_none_or(|layout| layout.ownership == Ownership::Valid && has_enough(layout))
+    }
 }
 
 /// A backup in the format of Redis.
@@ -160,7 +166,7 @@ impl BackupFormat for RdbFile {
 
     fn measure(&mut self, snapshot: &Snapshot, meter: &mut Meter<'_>) -> io::Result<()> {
         // Slots may have left between the request and the snapshot.
-        if !has_all_slots(snapshot.layout()) {
+        if !self.purpose.has_its_slots(snapshot.layout()) {
             return Err(io::Error::other(SEVERAL_GROUPS));
         }
         while let Encoded::StoppedAt(left_out) = self.encode(snapshot, meter)? {
@@ -194,14 +200,16 @@ impl RdbFile {
         let (format, now) = match purpose {
             // Only the stream removes a replica's keys. By the log's time, a key that this clock
             // calls expired may still get a write or a longer life.
-            Purpose::Replica(format) => (format, 0),
-            Purpose::Client | Purpose::Save => (Format::Redis70, wall_micros() / 1000),
+            Purpose::Replica { format, .. } => (format, 0),
+            Purpose::Client | Purpose::Shard | Purpose::Save => {
+                (Format::Redis70, wall_micros() / 1000)
+            }
         };
         RdbFile { purpose, format, now: UnixTime(now) }
     }
 
     fn is_for_replica(&self) -> bool {
-        matches!(self.purpose, Purpose::Replica(_))
+        matches!(self.purpose, Purpose::Replica { .. })
     }
 
     /// Writes the file, or stops at the first data that the format cannot hold.
@@ -224,8 +232,14 @@ impl RdbFile {
         let mut warning = encoder.first_own_value().map(|first| refusal(first));
         let metadata = snapshot.metadata();
         for Library { name, code, .. } in metadata.libraries.iter() {
-            let line = (self.purpose != Purpose::Client).then(|| first_luau_line(code)).flatten();
-            match line.map(|line| Reason::LuauSyntax(name.clone(), line)) {
+            let loss = match self.purpose {
+                Purpose::Client | Purpose::Shard => None,
+                Purpose::Save => library_loss(name.as_bytes(), code, false),
+                Purpose::Replica { is_valkey, .. } => {
+                    library_loss(name.as_bytes(), code, is_valkey)
+                }
+            };
+            match loss {
                 Some(reason) if is_save => _ = warning.get_or_insert_with(|| refusal(&reason)),
                 // A replica would delete its data, and then fail to load the file.
                 Some(reason) => return stopped(reason),
@@ -237,11 +251,11 @@ impl RdbFile {
         match self.purpose {
             _ if catalog.is_empty() && catalog.dictionaries().is_empty() => {}
             // An index holds no data, so a replica is whole without it.
-            Purpose::Replica(_) => {}
-            Purpose::Client if catalog.is_empty() => {
+            Purpose::Replica { .. } => {}
+            Purpose::Client | Purpose::Shard if catalog.is_empty() => {
                 return stopped(Reason::OwnType("dictionaries"));
             }
-            Purpose::Client => return stopped(Reason::OwnIndexes),
+            Purpose::Client | Purpose::Shard => return stopped(Reason::OwnIndexes),
             Purpose::Save => {
                 encoder.catalog(catalog)?;
                 warning.get_or_insert_with(|| "Redis skips its indexes and dictionaries".into());

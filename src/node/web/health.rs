@@ -9,7 +9,12 @@ use crate::state::shared::Shared;
 
 /// The conditions that this node knows of.
 pub fn conditions(shared: &Shared) -> Vec<Condition> {
-    health::conditions(&Report::parse(&info(shared, &SECTIONS.map(String::from), Database::ZERO)))
+    health::conditions(&report(shared))
+}
+
+/// The sections of this node's INFO from which its health follows.
+pub fn report(shared: &Shared) -> Report {
+    Report::parse(&info(shared, &SECTIONS.map(String::from), Database::ZERO))
 }
 
 /// `/livez`: always 200, because a node that answers is alive.

@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 
 use super::request::Request;
 use super::{Response, health, lab};
-use crate::health::Condition;
+use crate::health::{Condition, KeptReplica, ReplicaReport, conditions};
 use crate::monitoring::distribution::Distribution;
 use crate::monitoring::samples::Moment;
 use crate::server_commands::info::groups::{GroupView, doubts, groups};
@@ -135,6 +135,7 @@ pub fn view(shared: &Shared, request: &Request) -> Value {
     let tiering = tiering.map(|(name, value)| (name.to_owned(), Value::from(value)));
     let founding = shared.core.greeting().founding;
     let archive_lag = shared.archive.as_ref().map(|it| archive::lag(shared, &it.progress.lock()));
+    let report = health::report(shared);
     let mut view = json!({
         "at_ms": wall_micros() / 1000,
         "id": shared.id.0,
@@ -170,7 +171,7 @@ pub fn view(shared: &Shared, request: &Request) -> Value {
         "stages": serde_json::Map::from_iter(stages),
         "tiering": serde_json::Map::from_iter(tiering),
         "lab": lab::token(shared, request),
-        "conditions": health::conditions(shared).iter().map(Condition::json).collect::<Value>(),
+        "conditions": conditions(&report).iter().map(Condition::json).collect::<Value>(),
         "transactions": shared.statistics.transactions.sums().across_groups,
         "locked_keys": shared.store.groups.locks.locked_keys(),
         "transactions_in_doubt": doubts(shared).len(),
@@ -179,6 +180,9 @@ pub fn view(shared: &Shared, request: &Request) -> Value {
     view["commands"]["errors"] = usage.failed.into();
     // With more fields, `json!` would exceed the compiler's recursion limit.
     view["limits"] = limits(shared, &status);
+    view["redis_replicas"] =
+        ReplicaReport::all_of(&report).iter().map(ReplicaReport::json).collect();
+    view["kept_replica"] = KeptReplica::of(&report).map(|kept| kept.json()).into();
     view["peers"] = peers(shared, &status);
     view["groups"] = groups(shared).into_iter().map(group).collect();
     view

@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, Select, Sender};
 use nodesync_base::types::{Entry, Evictable, Index, Level, Members, NodeId, Rejected, RequestId};
+use nodesync_protocol::setting;
 use nodesync_raft::replica::Input;
 use nodesync_service::groups::GroupInput;
 use nodesync_service::{
@@ -344,10 +345,10 @@ impl<'a> Applier<'a> {
 
     /// Lets the writer note the changes that anybody wants now.
     fn subscribe(&mut self) -> Subscribers {
-        let Shared { core, pubsub, config, store, groups, .. } = self.shared;
+        let Shared { core, pubsub, feed, store, groups, .. } = self.shared;
         let wanted = Subscribers {
             notifications: pubsub.wants_changes(),
-            feed: config.feed_bytes_max > 0,
+            feed: feed.read().is_on(),
             caches: core.caches.are_used(),
             blocked_clients: core.pops.are_there(),
         };
@@ -387,6 +388,9 @@ impl<'a> Applier<'a> {
             if old.iter().any(Change::has_object) {
                 let _ = self.snapshot_work.send(SnapshotWork::Discard(Box::new(old)));
             }
+        } else if self.shared.feed.read().is_on() {
+            // CONFIG SET has turned it on during this entry, whose changes were not noted.
+            self.shared.feed.write().begin_at(&self.shared.store);
         }
     }
 
@@ -482,8 +486,8 @@ impl<'a> Applier<'a> {
     /// Applies the entries. Returns the time that it took.
     fn apply_entries(&mut self, entries: &[Entry]) -> Result<Duration, Fatal> {
         let begun = Instant::now();
-        let Shared { id, boot, config, start_trace, .. } = self.shared;
-        self.writer.let_changes_take(config.feed_bytes_max);
+        let Shared { id, boot, server_info, start_trace, .. } = self.shared;
+        self.writer.let_changes_take(server_info.config.read(setting::FEED_MEMORY) as usize);
         start_trace.note_entry(entries.first().map(|entry| entry.index));
         let notes_each_entry = start_trace.wants_each_entry();
         for entry in entries {

@@ -79,6 +79,7 @@ pub fn run_heartbeat(shared: &Arc<Shared>, mut roster: Roster, stopped: &Receive
         if looked_at.elapsed() >= IDLE_STEP {
             looked_at = Instant::now();
             close_idle(shared);
+            wake_replicas(shared);
             tend_memory_each_second(shared, &mut system_bytes);
         }
         users.look(shared);
@@ -101,6 +102,14 @@ pub fn run_heartbeat(shared: &Arc<Shared>, mut roster: Roster, stopped: &Receive
                 told = text;
             }
         }
+    }
+}
+
+/// Lets the replicas of Redis get their PING, also those that acknowledge nothing.
+fn wake_replicas(shared: &Shared) {
+    let ids = shared.redis_replicas.lock().clients();
+    for client in ids.into_iter().filter_map(|id| shared.clients.get(id)) {
+        client.wake();
     }
 }
 

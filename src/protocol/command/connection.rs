@@ -19,6 +19,7 @@ use crate::framing::Protocol;
 use crate::server::access::Reason;
 use crate::server::info::Password;
 use crate::server::setting;
+use crate::server::shard::ShardQuestion;
 
 /// Longest client name, library name or library version, in bytes. Redis has no such limit.
 const NAME_BYTES_MAX: usize = 1024;
@@ -327,6 +328,12 @@ pub fn leader(_: Args<'_>, _: &mut ConnState) -> Handled {
 /// `NODES`
 pub fn nodes(_: Args<'_>, _: &mut ConnState) -> Handled {
     Ok(Response::Ask(Question::Nodes, ReplyShape::Nodes))
+}
+
+/// `CLUSTER NODES`
+pub fn cluster_nodes(_: Args<'_>, conn: &mut ConnState) -> Handled {
+    conn.replication.knows_shards = true;
+    ask(Question::Shard(ShardQuestion::Nodes))
 }
 
 /// `ROLE`

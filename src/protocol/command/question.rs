@@ -88,7 +88,17 @@ pub enum RdbContent {
     Functions,
     /// The full copy for a replica that reads this format. The first answer that is not null is an
     /// `Array` with the index of the snapshot and the length of the file. No `OK` ends the file.
-    FullCopy(Format),
+    FullCopy {
+        /// The newest format that it reads.
+        format: Format,
+        /// True if it has Valkey's names in Lua.
+        is_valkey: bool,
+    },
+    /// [`RdbContent::All`] before the stream of SYNC, with the answers of a full copy.
+    BeforeStream {
+        /// True if the keys of the node's group suffice.
+        is_shard: bool,
+    },
 }
 
 /// A question that only the node can answer.

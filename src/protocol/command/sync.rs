@@ -1,4 +1,4 @@
-//! REPLCONF, SYNC and PSYNC: a node as the master of a Redis, or of `redis-cli --rdb`.
+//! REPLCONF, SYNC and PSYNC: a node as the master of a Redis, or of `redis-cli`.
 
 use nodesync_commands::table::{Args, Reply, syntax_error};
 
@@ -18,11 +18,11 @@ pub fn replconf(args: Args<'_>, conn: &mut ConnState) -> Handled {
 
 /// `SYNC`
 pub fn sync(_: Args<'_>, conn: &mut ConnState) -> Handled {
-    // A replica would load the file, and then take the silence for a master without writes.
-    if !conn.replication.is_rdb_only {
-        return Err(Reply::error(
-            "ERR SYNC needs REPLCONF rdb-only 1, as in redis-cli --rdb: a replica uses PSYNC",
-        ));
+    if !conn.replication.is_rdb_only && !conn.replication.wants_functions_only {
+        // A server falls back to SYNC after a refused PSYNC. The file of a tool may have data that
+        // it cannot load, and then it would have emptied itself for nothing.
+        let refusal = || Reply::error("ERR SYNC serves only tools: a replica uses PSYNC");
+        return ask(Question::Psync(Box::new(conn.replication.sync().ok_or_else(refusal)?)));
     }
     let only_functions = conn.replication.wants_functions_only;
     ask(Question::Rdb(if only_functions { RdbContent::Functions } else { RdbContent::All }))

@@ -41,7 +41,7 @@ mod requests;
 mod stream;
 
 pub use link::{FullCopy, Link, Login, Position, Resync, SILENCE_MAX, without_arguments};
-pub use requests::Psync;
+pub use requests::{Psync, SyncFile};
 pub(crate) use requests::{ReplicationOptions, acknowledged_offset};
 pub use stream::{Command, CommandStream, Malformed, Unit};
 

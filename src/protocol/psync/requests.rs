@@ -15,7 +15,12 @@ pub struct ReplicationOptions {
     pub is_rdb_only: bool,
     /// `rdb-filter-only functions`
     pub wants_functions_only: bool,
+    /// `rdb-filter-only ""`: the client discards the file.
+    wants_no_data: bool,
+    /// True after CLUSTER NODES: the client takes each group for a shard.
+    pub knows_shards: bool,
     port: u16,
+    is_valkey: bool,
     /// The newest format that its options prove it to read.
     format: Option<Format>,
 }
@@ -29,6 +34,21 @@ pub struct Psync {
     pub port: u16,
     /// The format that it surely reads. It also has the commands for all data of that format.
     pub format: Format,
+    /// True if it has named its version, which only Valkey does.
+    pub is_valkey: bool,
+    /// Set if a tool has sent SYNC instead: it gets no replication id, and acknowledges nothing.
+    pub tool: Option<SyncFile>,
+}
+
+/// The file that precedes the stream of SYNC.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SyncFile {
+    /// A file without data, for `redis-cli --replica`.
+    Empty,
+    /// The keys of the cluster.
+    All,
+    /// The keys of the node's group, for `redis-cli --cluster backup`.
+    Shard,
 }
 
 impl ReplicationOptions {
@@ -38,6 +58,7 @@ impl ReplicationOptions {
         match &args.at(at).to_ascii_lowercase()[..] {
             b"rdb-only" => self.is_rdb_only = value == b"1",
             b"rdb-filter-only" if args.is(at + 1, "functions") => self.wants_functions_only = true,
+            b"rdb-filter-only" if value.is_empty() => self.wants_no_data = true,
             b"listening-port" => {
                 self.port = parse_u64(value).and_then(|it| it.try_into().ok()).unwrap_or(0);
             }
@@ -47,6 +68,7 @@ impl ReplicationOptions {
             b"version" => {
                 let major = value.split(|byte| *byte == b'.').next().and_then(parse_u64);
                 self.format = (major >= Some(VALKEY_FIELD_EXPIRIES)).then_some(Format::Valkey9);
+                self.is_valkey = true;
             }
             b"capa" | b"ip-address" => {}
             _ => {
@@ -62,7 +84,26 @@ impl ReplicationOptions {
         // PSYNC names the first byte that the replica lacks, and counts from 1.
         let offset = parse_u64(args.at(2)).and_then(|next| next.checked_sub(1));
         let from = offset.map(|offset| Position { id: excerpt(args.at(1)).into(), offset });
-        Psync { from, port: self.port, format: self.format.unwrap_or(Format::Redis70) }
+        let ReplicationOptions { port, is_valkey, .. } = self;
+        Psync { from, port, format: self.format.unwrap_or(Format::Redis70), is_valkey, tool: None }
+    }
+
+    /// The request SYNC of a tool with these options. `None` for a server, which names its port.
+    pub fn sync(self) -> Option<Psync> {
+        let file = match self {
+            ReplicationOptions { wants_no_data: true, .. } => SyncFile::Empty,
+            ReplicationOptions { knows_shards: true, .. } => SyncFile::Shard,
+            _ => SyncFile::All,
+        };
+        // A tool only shows the commands, so it can take those of the newest servers.
+        let (format, is_valkey) = (Format::Valkey9, true);
+        (self.port == 0).then_some(Psync {
+            from: None,
+            port: 0,
+            format,
+            is_valkey,
+            tool: Some(file),
+        })
     }
 }
 

@@ -119,6 +119,8 @@ settings! {
     OwnFlag {
         /// The zone that the node announces to clients and peers; empty for none.
         AVAILABILITY_ZONE: String = ("availability-zone", Zone, "");
+        /// The memory for the latest changes; 0 for no feed.
+        FEED_MEMORY: u64 = ("feed-memory", Bytes, "0");
         /// The time for which the state before a flush is kept. 0 purges the kept states.
         KEEP_FLUSHED: Duration = ("keep-flushed", Time(Seconds, 0, i64::MAX), "3600");
         /// The password at the source of REPLICAOF; empty for none.

@@ -3,16 +3,22 @@
 //!
 //! The next part is written only when the socket has taken the last one. So a slow replica holds up
 //! no write: the feed forgets its changes, and the replica is dropped.
+//!
+//! A tool that sends SYNC gets the same without the line of PSYNC. At a node without a feed its
+//! connection ends after the file.
 
 use std::time::Duration;
 
 use nodesync_base::clock::Now;
-use nodesync_protocol::psync::Psync;
-use nodesync_protocol::{Question, RdbContent, Reply};
+use nodesync_base::types::UnixTime;
+use nodesync_commands::rdb::Encoder;
+use nodesync_protocol::psync::{Psync, SyncFile};
+use nodesync_protocol::{Question, RdbContent, Renames, Reply};
 
 use super::Next;
 use super::context::{Polled, RunContext};
 use super::rdb::{LOOK_INTERVAL, must_end};
+use crate::completion::ClientAnswer;
 use crate::feed::{Checkpoint, HistoryId, ReplicaStream};
 use crate::node_view::{NodeView, Signal};
 
@@ -22,7 +28,7 @@ const SILENCE_MAX: Duration = Duration::from_secs(1);
 /// The changes that one look at the feed takes, besides the rest of their last entry.
 const PAGE_CHANGES: usize = 1_000;
 
-const NO_FEED: &str = "this node keeps no changes: start it with --feed-memory";
+const NO_FEED: &str = "this node keeps no changes: it needs --feed-memory, also by CONFIG SET";
 
 /// Each of the two would empty itself for a copy of the other.
 const IS_FOLLOWING: &str = "this cluster follows a source, so it feeds no replicas";
@@ -55,12 +61,28 @@ impl PsyncWait {
         Box::new(PsyncWait { asked, handshake: Handshake::New, spoke_at: Now::default() })
     }
 
+    /// Takes the ReadIndex, after which the node has every write that was acknowledged before.
+    pub fn take(
+        &self,
+        cx: &mut RunContext,
+        view: &impl NodeView,
+        answer: &ClientAnswer<'_>,
+    ) -> Polled {
+        match answer {
+            ClientAnswer::MayRead => Polled::Continue,
+            answer => self.refuse(cx, view, &answer.unserved().to_string()),
+        }
+    }
+
     /// Sends what is due.
     pub fn poll(&mut self, cx: &mut RunContext, view: &impl NodeView) -> Polled {
         let is_following = view.store().is_some_and(|store| store.following.is_following());
         match self.handshake {
             _ if must_end(cx, view) => self.close(view),
-            Handshake::New | Handshake::Done { .. } if is_following => {
+            Handshake::New if self.asked.tool.is_some() => self.begin_sync(cx, view),
+            Handshake::New | Handshake::Done { .. }
+                if is_following && self.asked.tool.is_none() =>
+            {
                 self.fail(cx, view, IS_FOLLOWING)
             }
             Handshake::New => self.begin(cx, view),
@@ -73,7 +95,7 @@ impl PsyncWait {
     /// Keeps the history of a replica whose connection ends, so that it may resume.
     pub fn leave(&self, view: &impl NodeView) {
         if let Handshake::Done { history, .. } = self.handshake {
-            view.redis_replicas(|replicas| replicas.end(history));
+            view.redis_replicas(|replicas| replicas.end(history, view.now()));
         }
     }
 
@@ -84,14 +106,35 @@ impl PsyncWait {
 
     /// Refuses the replica, or drops it once it has a link.
     fn fail(&self, cx: &mut RunContext, view: &impl NodeView, reason: &str) -> Polled {
-        let now = view.now();
-        if let Handshake::Done { history, .. } = self.handshake {
-            view.redis_replicas(|replicas| replicas.fail(Some(history), now, reason));
-            return Polled::Disconnect;
+        let history = match self.handshake {
+            Handshake::Done { .. } if self.asked.tool.is_some() => return self.close(view),
+            Handshake::Done { history, .. } => Some(history),
+            Handshake::New | Handshake::Preparing(_) => None,
+        };
+        view.redis_replicas(|replicas| replicas.fail(history, view.now(), reason));
+        if history.is_some() { Polled::Disconnect } else { self.refuse(cx, view, reason) }
+    }
+
+    fn refuse(&self, cx: &mut RunContext, view: &impl NodeView, reason: &str) -> Polled {
+        // After this code a replica logs the text, and tries again a second later. After any other
+        // one it falls back to SYNC, and then connects again at once (`syncWithMaster`).
+        let code = if self.asked.tool.is_some() { "" } else { "NOMASTERLINK " };
+        cx.reply(view, Reply::error(format!("{code}{reason}")))
+    }
+
+    /// Begins the file of SYNC.
+    fn begin_sync(&mut self, cx: &mut RunContext, view: &impl NodeView) -> Polled {
+        if self.asked.tool != Some(SyncFile::Empty) {
+            (self.handshake, self.spoke_at) = (Handshake::Preparing(view.now()), view.now());
+            return Polled::Continue;
         }
-        view.redis_replicas(|replicas| replicas.fail(None, now, reason));
-        // With this code a replica logs the text and tries again. With ERR it falls back to SYNC.
-        cx.reply(view, Reply::error(format!("NOMASTERLINK {reason}")))
+        let Some(Ok(page)) = view.changes(None, 1) else {
+            return self.refuse(cx, view, &format!("ERR {NO_FEED}"));
+        };
+        let file = Encoder::new(Vec::new(), self.asked.format, UnixTime::default());
+        let file = file.and_then(Encoder::finish).expect("a vector takes all bytes");
+        self.link(cx, view, Checkpoint { index: page.next, offset: 0 }, None, 0);
+        self.say(cx, view, &[format!("${}\r\n", file.len()).into_bytes(), file].concat())
     }
 
     /// Continues the replica's stream if the feed still has it, or else asks for a copy.
@@ -107,8 +150,8 @@ impl PsyncWait {
         if view.store().is_some_and(|store| store.following.refuses_writes()) {
             return self.fail(cx, view, IS_FENCED);
         }
-        let (format, now) = (self.asked.format, view.now());
-        if let Some(reason) = view.redis_replicas(|it| it.recent_failure(format, now)) {
+        let now = view.now();
+        if let Some(reason) = view.redis_replicas(|it| it.recent_failure(&self.asked, now)) {
             return self.fail(cx, view, &reason);
         }
         (self.handshake, self.spoke_at) = (Handshake::Preparing(now), now);
@@ -125,11 +168,19 @@ impl PsyncWait {
         copy_len: u64,
     ) -> String {
         let (history, id) = view.redis_replicas(|replicas| {
-            let history = replicas.begin(cx.session.conn().id(), &self.asked, start, resumes);
+            let client = cx.session.conn().id();
+            let history = replicas.begin(client, &self.asked, start, resumes, view.now());
             (history, replicas.replication_id(history))
         });
+        // The new names serve as passwords, and a tool needs none of them.
+        let renames = if self.asked.tool.is_some() {
+            Renames::default()
+        } else {
+            cx.session.renames().clone()
+        };
         let stream = ReplicaStream::new(self.asked.format, start, resumes.unwrap_or(0))
-            .with_renames(cx.session.renames().clone());
+            .for_valkey(self.asked.is_valkey)
+            .with_renames(renames);
         self.handshake = Handshake::Done { history, copy_len, stream };
         cx.session.become_replica();
         cx.note_time(view);
@@ -137,7 +188,12 @@ impl PsyncWait {
     }
 
     fn ask_for_copy(&self, cx: &RunContext, view: &impl NodeView) -> Reply {
-        view.answer(cx.session.profile(), &Question::Rdb(RdbContent::FullCopy(self.asked.format)))
+        let Psync { format, is_valkey, tool, .. } = self.asked;
+        let content = match tool {
+            None => RdbContent::FullCopy { format, is_valkey },
+            Some(file) => RdbContent::BeforeStream { is_shard: file == SyncFile::Shard },
+        };
+        view.answer(cx.session.profile(), &Question::Rdb(content))
     }
 
     /// The replica keeps its data until the node knows that the whole copy can be written.
@@ -149,8 +205,11 @@ impl PsyncWait {
             Reply::Array(head) if let [Reply::Integer(index), Reply::Integer(len)] = head[..] => {
                 let start = Checkpoint { index: index.cast_unsigned(), offset: 0 };
                 let id = self.link(cx, view, start, None, len.cast_unsigned());
-                self.say(cx, view, format!("+FULLRESYNC {id} 0\r\n${len}\r\n").as_bytes())
+                let line = self.asked.tool.map_or(format!("+FULLRESYNC {id} 0\r\n"), |_| "".into());
+                self.say(cx, view, format!("{line}${len}\r\n").as_bytes())
             }
+            refusal if self.asked.tool.is_some() => cx.reply(view, refusal),
+            Reply::Unserved(unserved) => self.refuse(cx, view, &unserved.to_string()),
             Reply::Error(text) => {
                 let reason = text.strip_prefix("ERR ").unwrap_or(&text);
                 let (format, took) = (self.asked.format, now.since(since));
@@ -202,19 +261,18 @@ impl PsyncWait {
         }
         let (mut part, has_changes) = (Vec::new(), !stream.needs_page());
         let result = stream.write_part(&mut part);
-        // A replica acknowledges every second, so no timer is needed. It hears nothing from a node
-        // without a leader, and so notices that its data may be stale.
-        let is_ping = !has_changes
-            && acknowledged.is_some()
-            && view.now() >= self.spoke_at + SILENCE_MAX
-            && view.leader().is_some();
+        // A replica hears nothing from a node without a leader, and so notices that its data may be
+        // stale.
+        let now = view.now();
+        let is_ping = !has_changes && now >= self.spoke_at + SILENCE_MAX && view.leader().is_some();
         if is_ping {
             stream.write_ping(&mut part);
         }
         view.redis_replicas(|replicas| {
             replicas.advance(history, stream.offset(), stream.written(), is_ping);
+            replicas.note_look(history, has_changes, now);
             if let Some(offset) = acknowledged {
-                replicas.acknowledge(history, offset);
+                replicas.acknowledge(history, offset, now);
             }
         });
         if !part.is_empty() {

@@ -100,7 +100,8 @@ impl RunWait {
             RunWait::Job(scripting) => scripting.take(cx, view, answer),
             RunWait::Pop(popping) => popping.take(cx, view, answer),
             RunWait::Search(searching) => searching.take(cx, view, answer),
-            RunWait::Rdb(_) | RunWait::Psync(_) => RdbTransfer::take(cx, view, &answer),
+            RunWait::Rdb(_) => RdbTransfer::take(cx, view, &answer),
+            RunWait::Psync(replica) => replica.take(cx, view, &answer),
             RunWait::Exchange(exchange) => exchange.take(cx, view, answer),
             RunWait::Idle
             | RunWait::Held(_)

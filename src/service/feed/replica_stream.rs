@@ -14,7 +14,7 @@ use nodesync_base::values::{DEADLINE_MAX, Kind};
 use nodesync_commands::rdb::{Format, LeftOut, Reason, replica_loss};
 use nodesync_commands::{Delta, Event};
 use nodesync_protocol::{Renames, Reply};
-use nodesync_script::first_luau_line;
+use nodesync_script::{first_luau_line, first_server_line};
 use nodesync_store::Change;
 
 use super::Page;
@@ -26,6 +26,8 @@ use super::replicas::Checkpoint;
 pub struct ReplicaStream {
     /// The format that the replica reads, which stands for its commands too.
     format: Format,
+    /// True if it has Valkey's names in Lua.
+    is_valkey: bool,
     /// The end of the latest page that is written whole.
     written: Checkpoint,
     /// The length of the stream so far, …
@@ -49,6 +51,7 @@ impl ReplicaStream {
     pub fn new(format: Format, start: Checkpoint, offset: u64) -> ReplicaStream {
         ReplicaStream {
             format,
+            is_valkey: false,
             written: start,
             offset: start.offset,
             skipped: offset,
@@ -65,6 +68,11 @@ impl ReplicaStream {
     /// `rename-command` lines of its master.
     pub fn with_renames(self, renames: Renames) -> ReplicaStream {
         ReplicaStream { renames, ..self }
+    }
+
+    /// The same stream for a replica that has Valkey's names in Lua, or lacks them.
+    pub fn for_valkey(self, is_valkey: bool) -> ReplicaStream {
+        ReplicaStream { is_valkey, ..self }
     }
 
     /// The end of the latest whole page.
@@ -132,9 +140,10 @@ impl ReplicaStream {
                 return Err(lacking(change, Reason::NotCoreChange(change.event.name())));
             }
             (Event::Clear, _) => self.put([&b"FLUSHALL"[..]], out),
-            (Event::Library, Some(code)) if let Some(line) = first_luau_line(code) => {
-                let name = String::from_utf8_lossy(&change.key).into_owned();
-                return Err(Reason::LuauSyntax(name, line).to_string());
+            (Event::Library, Some(code))
+                if let Some(reason) = library_loss(&change.key, code, self.is_valkey) =>
+            {
+                return Err(reason.to_string());
             }
             (Event::Library, Some(code)) => self.put([&b"FUNCTION"[..], b"LOAD", code], out),
             (Event::Library, None) => self.put([&b"FUNCTION"[..], b"DELETE", &change.key], out),
@@ -262,6 +271,26 @@ impl ReplicaStream {
         out.drain(start..start + known as usize);
         self.offset += len;
     }
+}
+
+/// The commands that the stream in this format may hold.
+pub fn replica_commands(format: Format) -> impl Iterator<Item = &'static str> {
+    const OF_ALL: &str = "APPEND COPY DEL EXEC FLUSHALL FLUSHDB FUNCTION HDEL HSET LINSERT LPOP \
+        LPUSH LREM LSET LTRIM MOVE MULTI PERSIST PEXPIREAT PING RENAME RESTORE RPOP RPUSH SADD \
+        SELECT SET SETRANGE SREM SWAPDB XACK XADD XCLAIM XDEL XGROUP XSETID XTRIM ZADD ZREM \
+        ZREMRANGEBYRANK ZREMRANGEBYSCORE";
+    let of_fields = if format == Format::Redis70 { "" } else { "HPERSIST HPEXPIREAT" };
+    [OF_ALL, of_fields].into_iter().flat_map(str::split_whitespace)
+}
+
+/// The reason why a replica cannot load a library. It would exit during its full copy.
+pub fn library_loss(name: &[u8], code: &[u8], is_valkey: bool) -> Option<Reason> {
+    let name = || String::from_utf8_lossy(name).into_owned();
+    if let Some(line) = first_luau_line(code) {
+        return Some(Reason::LuauSyntax(name(), line));
+    }
+    let line = if is_valkey { None } else { first_server_line(code) };
+    line.map(|line| Reason::ValkeyGlobal(name(), line))
 }
 
 fn lacking(change: &Change, reason: Reason) -> String {

@@ -32,6 +32,10 @@ const BACK_OFF_MAX: Duration = Duration::from_secs(60);
 /// A failure that is not repeated within this time is forgotten: its replica has given up.
 const ERROR_KEPT: Duration = Duration::from_secs(60);
 
+/// The pause after the second copy in a row that a replica has not loaded. Each further one doubles
+/// it.
+const UNLOADED_PAUSE: Duration = Duration::from_secs(2);
+
 /// An offset of a stream at which it has exactly the entries up to an index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Checkpoint {
@@ -56,6 +60,10 @@ pub struct ReplicaLink {
     pub offset: u64,
     /// The bytes that the replica has applied. `None` until it has loaded its copy.
     pub acknowledged: Option<u64>,
+    /// The time since which the node has had writes that the replica has not acknowledged.
+    pub behind_since: Option<Now>,
+    /// The time of its latest acknowledgement, or of its PSYNC.
+    pub heard_at: Now,
 }
 
 /// An event for the node's log.
@@ -70,7 +78,7 @@ pub enum ReplicaNews {
 }
 
 /// The replicas of a node.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct RedisReplicas {
     /// The number of full copies that have begun.
     pub full_copies: u64,
@@ -78,6 +86,7 @@ pub struct RedisReplicas {
     pub resumptions: u64,
     /// A part of each replication id, which tells this process from all others.
     seed: u64,
+    latest_id: u64,
     histories: BTreeMap<HistoryId, History>,
     /// The histories without a connection, the oldest first.
     ended: VecDeque<HistoryId>,
@@ -85,12 +94,43 @@ pub struct RedisReplicas {
     error: Option<(Now, String)>,
     /// No copy in this format is tried before this time, for this reason.
     back_off: Option<(Format, Now, String)>,
+    unloaded: Option<UnloadedCopies>,
     news: Option<ReplicaNews>,
+}
+
+/// The full copies in a row after which a replica has left without an acknowledgement. Redis 6.2
+/// does so, because it cannot read the file, and a node cannot tell it from 7.0.
+#[derive(Debug)]
+struct UnloadedCopies {
+    /// The port on which it listens.
+    port: u16,
+    count: u32,
+    /// It gets no further copy before this time.
+    retry_at: Now,
+}
+
+impl UnloadedCopies {
+    /// One such copy may be due to the network.
+    fn reason(&self) -> Option<String> {
+        let UnloadedCopies { port, count, .. } = *self;
+        (count > 1).then(|| {
+            format!(
+                "the replica with the port {port} has loaded none of its last {count} full \
+                 copies: see its log. Redis before 7.0 cannot read them"
+            )
+        })
+    }
 }
 
 #[derive(Debug)]
 struct History {
     format: Format,
+    /// True for the stream of SYNC. Its tool is no replica, and never resumes.
+    is_of_tool: bool,
+    /// The end of the latest change that was sent.
+    changes_end: u64,
+    /// An offset, and a time at which the stream had all of the node's writes within that offset.
+    complete: Option<(u64, Now)>,
     /// The stream between two of them has only entries, and perhaps a PING at its very end.
     checkpoints: VecDeque<Checkpoint>,
     link: ReplicaLink,
@@ -99,20 +139,30 @@ struct History {
 impl RedisReplicas {
     /// A node without replicas. `seed` must be random.
     pub fn new(seed: u64) -> RedisReplicas {
-        let (full_copies, resumptions, histories, ended, error, back_off, news) =
-            Default::default();
-        RedisReplicas { full_copies, resumptions, seed, histories, ended, error, back_off, news }
+        RedisReplicas { seed, ..RedisReplicas::default() }
     }
 
     /// The connected replicas, each with its replication id.
     pub fn links(&self) -> Vec<(String, ReplicaLink)> {
-        let connected = self.histories.iter().filter(|(id, _)| !self.ended.contains(id));
-        connected.map(|(id, history)| (self.replication_id(*id), history.link)).collect()
+        let replicas = self.connected().filter(|(_, history)| !history.is_of_tool);
+        replicas.map(|(id, history)| (self.replication_id(*id), history.link)).collect()
+    }
+
+    /// The clients that get a stream. The node wakes them each second, so that they get a PING.
+    pub fn clients(&self) -> Vec<u64> {
+        self.connected().map(|(_, history)| history.link.client).collect()
+    }
+
+    fn connected(&self) -> impl Iterator<Item = (&HistoryId, &History)> {
+        self.histories.iter().filter(|(id, _)| !self.ended.contains(id))
     }
 
     /// The reason why a replica was just refused or dropped, unless a link has begun since then.
-    pub fn error(&self, now: Now) -> Option<&str> {
-        self.error.as_ref().filter(|it| now < it.0 + ERROR_KEPT).map(|it| &it.1[..])
+    pub fn error(&self, now: Now) -> Option<String> {
+        let latest = self.error.as_ref().filter(|it| now < it.0 + ERROR_KEPT);
+        // The beginning of yet another copy does not end this reason.
+        let unloaded = self.unloaded.as_ref().filter(|it| now < it.retry_at + ERROR_KEPT);
+        latest.map(|it| it.1.clone()).or_else(|| unloaded?.reason())
     }
 
     /// The event of the latest call, if it had one.
@@ -143,19 +193,41 @@ impl RedisReplicas {
         asked: &Psync,
         start: Checkpoint,
         resumes: Option<u64>,
+        now: Now,
     ) -> HistoryId {
-        let (count, news) = match resumes {
-            Some(_) => (&mut self.resumptions, ReplicaNews::Resumed),
-            None => (&mut self.full_copies, ReplicaNews::Copied),
+        let is_of_tool = asked.tool.is_some();
+        if !is_of_tool {
+            let (count, news) = match resumes {
+                Some(_) => (&mut self.resumptions, ReplicaNews::Resumed),
+                None => (&mut self.full_copies, ReplicaNews::Copied),
+            };
+            *count += 1;
+            (self.error, self.news) = (None, Some(news));
+        }
+        if resumes.is_some() {
+            self.unloaded.take_if(|it| it.port == asked.port);
+        }
+        self.latest_id += 1;
+        let offset = resumes.unwrap_or(start.offset);
+        let link = ReplicaLink {
+            client,
+            port: asked.port,
+            index: start.index,
+            offset,
+            acknowledged: resumes,
+            behind_since: Some(now),
+            heard_at: now,
         };
-        *count += 1;
-        (self.error, self.news) = (None, Some(news));
-        let id = HistoryId(self.full_copies + self.resumptions);
-        let (index, offset) = (start.index, resumes.unwrap_or(start.offset));
-        let link = ReplicaLink { client, port: asked.port, index, offset, acknowledged: resumes };
-        let history = History { format: asked.format, checkpoints: [start].into(), link };
-        self.histories.insert(id, history);
-        id
+        let history = History {
+            format: asked.format,
+            is_of_tool,
+            changes_end: offset,
+            complete: None,
+            checkpoints: [start].into(),
+            link,
+        };
+        self.histories.insert(HistoryId(self.latest_id), history);
+        HistoryId(self.latest_id)
     }
 
     /// Notes that a stream has `offset` bytes, and the end of its latest whole page or PING.
@@ -171,21 +243,59 @@ impl RedisReplicas {
         }
     }
 
+    /// Notes that the latest bytes of a stream are changes, or else that no change is left to send.
+    pub(crate) fn note_look(&mut self, id: HistoryId, has_changes: bool, now: Now) {
+        let Some(history) = self.histories.get_mut(&id) else { return };
+        if has_changes {
+            history.changes_end = history.link.offset;
+            history.link.behind_since.get_or_insert(now);
+        } else if history.link.behind_since.is_some() {
+            history.complete.get_or_insert((history.changes_end, now));
+        }
+    }
+
     /// Notes the offset that a replica has applied.
-    pub(crate) fn acknowledge(&mut self, id: HistoryId, offset: u64) {
-        if let Some(history) = self.histories.get_mut(&id) {
-            history.link.acknowledged = Some(offset);
+    pub(crate) fn acknowledge(&mut self, id: HistoryId, offset: u64, now: Now) {
+        let Some(History { link, complete, changes_end, .. }) = self.histories.get_mut(&id) else {
+            return;
+        };
+        if link.acknowledged.replace(offset).is_none() {
+            self.unloaded.take_if(|it| it.port == link.port);
+        }
+        link.heard_at = now;
+        if let Some((_, time)) = complete.take_if(|(end, _)| *end <= offset) {
+            link.behind_since = (offset < *changes_end).then_some(time);
         }
     }
 
     /// The connection of a history has ended. Its replica may resume.
-    pub(crate) fn end(&mut self, id: HistoryId) {
+    pub(crate) fn end(&mut self, id: HistoryId, now: Now) {
+        let Some(history) = self.histories.get(&id) else { return };
+        if history.is_of_tool {
+            self.histories.remove(&id);
+            return;
+        }
+        // Only a server names a port. A tool may leave once it has the file.
+        if history.link.acknowledged.is_none() && history.link.port != 0 {
+            self.note_unloaded(history.link.port, now);
+        }
         self.ended.push_back(id);
         if self.ended.len() > ENDED_MAX
             && let Some(oldest) = self.ended.pop_front()
         {
             self.histories.remove(&oldest);
         }
+    }
+
+    fn note_unloaded(&mut self, port: u16, now: Now) {
+        let earlier = self.unloaded.take().filter(|it| it.port == port).map_or(0, |it| it.count);
+        let pause = match earlier.checked_sub(1) {
+            None => Duration::ZERO,
+            Some(doublings) => (UNLOADED_PAUSE * (1 << doublings.min(10))).min(BACK_OFF_MAX),
+        };
+        let unloaded = UnloadedCopies { port, count: earlier + 1, retry_at: now + pause };
+        self.news = unloaded.reason().map(ReplicaNews::Failed);
+        self.unloaded = Some(unloaded);
     }
 
     /// A replica is refused, or dropped with its history. It needs a full copy then.
@@ -201,10 +311,11 @@ impl RedisReplicas {
         self.back_off = Some((format, now + pause, reason.into()));
     }
 
-    /// The reason of such a failure, if it is too early for the next attempt.
-    pub(crate) fn recent_failure(&self, format: Format, now: Now) -> Option<String> {
-        let (_, _, reason) = self.back_off.as_ref().filter(|it| it.0 == format && now < it.1)?;
-        Some(reason.clone())
+    /// The reason why this replica gets no full copy yet: a recent one has failed, here or there.
+    pub(crate) fn recent_failure(&self, asked: &Psync, now: Now) -> Option<String> {
+        let failed = self.back_off.as_ref().filter(|it| it.0 == asked.format && now < it.1);
+        let unloaded = self.unloaded.as_ref().filter(|it| it.port == asked.port);
+        failed.map(|it| it.2.clone()).or_else(|| unloaded.filter(|it| now < it.retry_at)?.reason())
     }
 }
 
@@ -214,7 +325,8 @@ mod tests {
 
     use super::*;
 
-    const NEW: Psync = Psync { from: None, port: 6379, format: Format::Redis70 };
+    const NEW: Psync =
+        Psync { from: None, port: 6379, format: Format::Redis70, is_valkey: false, tool: None };
     const START: Checkpoint = Checkpoint { index: 10, offset: 0 };
 
     fn resuming(replicas: &RedisReplicas, id: HistoryId, offset: u64) -> Psync {
@@ -224,7 +336,7 @@ mod tests {
     #[test]
     fn a_replica_resumes_at_the_latest_checkpoint_of_its_own_history() {
         let mut replicas = RedisReplicas::new(7);
-        let id = replicas.begin(1, &NEW, START, None);
+        let id = replicas.begin(1, &NEW, START, None, Now(0));
         let pinged = Checkpoint { index: 11, offset: 114 };
         replicas.advance(id, 100, Checkpoint { index: 11, offset: 100 }, false);
         replicas.advance(id, 114, pinged, true);
@@ -236,19 +348,22 @@ mod tests {
         let asked = resuming(&replicas, id, 200);
         assert_eq!(replicas.checkpoint(&Psync { format: Format::Valkey9, ..asked.clone() }), None);
         let mut restarted = RedisReplicas::new(8);
-        let other = restarted.begin(1, &NEW, START, None);
+        let other = restarted.begin(1, &NEW, START, None, Now(0));
         restarted.advance(other, 200, START, false);
         assert_eq!(restarted.checkpoint(&asked), None);
         replicas.fail(Some(id), Now(0), "a reason");
-        assert_eq!((replicas.checkpoint(&asked), replicas.error(Now(0))), (None, Some("a reason")));
+        assert_eq!(
+            (replicas.checkpoint(&asked), replicas.error(Now(0))),
+            (None, Some("a reason".into()))
+        );
         assert_eq!(replicas.error(Now(0) + ERROR_KEPT), None);
     }
 
     #[test]
     fn only_the_latest_histories_outlive_their_connections() {
         let mut replicas = RedisReplicas::new(7);
-        let ids = [(); ENDED_MAX + 2].map(|()| replicas.begin(1, &NEW, START, None));
-        ids[1..].iter().for_each(|id| replicas.end(*id));
+        let ids = [(); ENDED_MAX + 2].map(|()| replicas.begin(1, &NEW, START, None, Now(0)));
+        ids[1..].iter().for_each(|id| replicas.end(*id, Now(0)));
         let is_kept = |at: usize| replicas.checkpoint(&resuming(&replicas, ids[at], 0)).is_some();
         assert_eq!([0, 1, 2].map(is_kept), [true, false, true]);
         assert_eq!(replicas.links().len(), 1);
@@ -258,8 +373,50 @@ mod tests {
     fn a_failed_copy_is_not_tried_again_for_a_multiple_of_its_time() {
         let (mut replicas, took) = (RedisReplicas::new(7), Duration::from_secs(1));
         replicas.back_off(Format::Redis70, Now(0), took, "a reason");
-        let at = |format, seconds| replicas.recent_failure(format, Now(0) + took * seconds);
+        let at = |format, seconds| {
+            replicas.recent_failure(&Psync { format, ..NEW }, Now(0) + took * seconds)
+        };
         assert_eq!(at(Format::Redis70, 19).as_deref(), Some("a reason"));
         assert_eq!([at(Format::Redis70, 20), at(Format::Valkey9, 0)], [None, None]);
+    }
+
+    #[test]
+    fn copies_that_a_replica_never_loads_back_off_until_it_acknowledges_one() {
+        let (mut replicas, mut now) = (RedisReplicas::new(7), Now(0));
+        let mut pauses = Vec::new();
+        for _ in 0..8 {
+            let id = replicas.begin(1, &NEW, START, None, now);
+            assert_eq!(replicas.error(now).is_some(), pauses.len() >= 2);
+            replicas.end(id, now);
+            assert_eq!(replicas.recent_failure(&Psync { port: 1, ..NEW }, now), None);
+            let ended = now;
+            while replicas.recent_failure(&NEW, now).is_some() {
+                now = now + Duration::from_secs(1);
+            }
+            pauses.push(now.since(ended).as_secs());
+        }
+        assert_eq!(pauses, [0, 2, 4, 8, 16, 32, 60, 60]);
+        let id = replicas.begin(1, &NEW, START, None, now);
+        replicas.acknowledge(id, 0, now);
+        assert_eq!(replicas.error(now), None);
+    }
+
+    #[test]
+    fn a_replica_lags_since_the_latest_time_whose_writes_it_has_acknowledged() {
+        let mut replicas = RedisReplicas::new(7);
+        let id = replicas.begin(1, &NEW, START, None, Now(1));
+        let mut look = |offset, has_changes, acknowledged: Option<u64>, now| {
+            replicas.advance(id, offset, START, false);
+            replicas.note_look(id, has_changes, Now(now));
+            if let Some(offset) = acknowledged {
+                replicas.acknowledge(id, offset, Now(now));
+            }
+            replicas.links()[0].1.behind_since.map(|since| since.0)
+        };
+        assert_eq!([look(0, false, None, 2), look(0, false, Some(0), 3)], [Some(1), None]);
+        // A PING is no write.
+        assert_eq!([look(14, false, None, 4), look(50, true, None, 5)], [None, Some(5)]);
+        assert_eq!([look(50, false, None, 6), look(90, true, Some(14), 7)], [Some(5), Some(5)]);
+        assert_eq!([look(90, false, Some(50), 8), look(90, false, Some(90), 9)], [Some(6), None]);
     }
 }

@@ -2,7 +2,7 @@
 
 use nodesync_base::types::groups::SlotSet;
 use nodesync_base::types::size;
-use nodesync_node::health::{Condition, GroupReport, Report};
+use nodesync_node::health::{Condition, GroupReport, ReplicaReport, Report};
 
 use crate::tools::json::quoted;
 use crate::tools::table::{Column, fitting_table, span};
@@ -48,8 +48,13 @@ pub fn page(view: &ClusterView, width: Option<usize>) -> String {
     }
     let members = member_table(view, &columns, rows, &LEAST, width);
     let gap = if view.conditions.is_empty() { "" } else { "\n" };
-    let source = view.source().map(|source| source.line() + "\n").unwrap_or_default();
-    format!("{}\n{source}\n{members}{gap}{}", view.headline(), view.concern_lines(width))
+    let mut links = view.source().map(|source| source.line() + "\n").unwrap_or_default();
+    for (id, replica) in view.redis_replicas() {
+        let (address, state) = (&replica.address, replica.state());
+        let lag = replica.lag_ms.map_or("unknown".into(), span);
+        links += &format!("replica {address} of node {id}: {state}, lag {lag}\n");
+    }
+    format!("{}\n{links}\n{members}{gap}{}", view.headline(), view.concern_lines(width))
 }
 
 /// The table with a row for each member. With several groups, the table of the groups precedes it,
@@ -104,9 +109,19 @@ pub fn json(view: &ClusterView) -> String {
         groups => format!(", \"groups\": [{}]", groups.join(", ")),
     };
     let source = view.source().map(|it| format!(", \"source\": {}", it.json())).unwrap_or_default();
+    let of_replica = |(id, replica): (u32, ReplicaReport)| {
+        let mut object = replica.json();
+        object["node"] = id.into();
+        object
+    };
+    let replicas = match Vec::from_iter(view.redis_replicas().into_iter().map(of_replica)) {
+        replicas if replicas.is_empty() => String::new(),
+        replicas => format!(", \"redis_replicas\": {}", serde_json::Value::from(replicas)),
+    };
     format!(
         "{{\"health\": {}, \"cluster\": {}, \"cluster_id\": {}, \"leader\": {leader}, \
-         \"concerns\": [{}], \"members\": [{}]{groups}{source}, \"conditions\": {conditions}}}\n",
+         \"concerns\": [{}], \"members\": [{}]{groups}{source}{replicas}, \
+         \"conditions\": {conditions}}}\n",
         quoted(view.health.as_str()),
         quoted(&view.name),
         quoted(&view.id),

@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 
 use nodesync_node::config::CallError;
-use nodesync_node::health::{self, Condition, ConditionKind, GroupReport, Report, Severity};
+use nodesync_node::health::{
+    self, Condition, ConditionKind, GroupReport, KeptReplica, ReplicaReport, Report, Severity,
+};
 
 use super::ask::Answer;
 use super::source::SourceReport;
@@ -136,6 +138,7 @@ impl ClusterView {
         let may_catch_up = has_quorum && can_elect;
         conditions.extend(members.iter().flat_map(|it| it.conditions(answers, may_catch_up)));
         conditions.extend(latest_report(&members).into_iter().flat_map(health::group::of_data));
+        conditions.extend(gone_replica(&members));
         health::drop_repeats(&mut conditions);
         let health = Health::of(&conditions);
         ClusterView {
@@ -153,6 +156,15 @@ impl ClusterView {
     /// The link of REPLICAOF, if the cluster has one.
     pub(super) fn source(&self) -> Option<SourceReport<'_>> {
         SourceReport::of(latest_report(&self.members)?)
+    }
+
+    /// The replicas of Redis, each with the id of the member that it follows.
+    pub(super) fn redis_replicas(&self) -> Vec<(u32, ReplicaReport)> {
+        let of_member = |member: &Member| {
+            let replicas = member.report.iter().flat_map(ReplicaReport::all_of);
+            Vec::from_iter(replicas.map(|replica| (member.id, replica)))
+        };
+        self.members.iter().flat_map(of_member).collect()
     }
 
     /// Health, name and leader in a line.
@@ -200,6 +212,16 @@ impl ClusterView {
 pub(super) fn latest_report(members: &[Member]) -> Option<&Report> {
     let reports = members.iter().filter_map(|member| member.report.as_ref());
     reports.max_by_key(|report| report.number("raft_applied_index"))
+}
+
+/// The condition of a kept replica of Redis that no member feeds.
+fn gone_replica(members: &[Member]) -> Option<Condition> {
+    // A member that runs, but does not answer this tool, may feed it.
+    if members.iter().any(|member| member.is_heard && member.report.is_none()) {
+        return None;
+    }
+    let reports = members.iter().filter_map(|member| member.report.as_ref());
+    KeptReplica::of(latest_report(members)?)?.condition(reports)
 }
 
 /// The leader, and whether a majority is alive.

@@ -34,7 +34,7 @@ pub static FAMILY: &[CommandSpec] = &[
         "Returns the name of the node."),
     spec("cluster|myshardid", 2, ABOUT, NO_KEY, shard!(ShardName), "cluster",
         "Returns the name of the node's shard."),
-    spec("cluster|nodes", 2, ABOUT, NO_KEY, shard!(Nodes), "cluster",
+    spec("cluster|nodes", 2, ABOUT, NO_KEY, Session(con::cluster_nodes), "cluster",
         "Returns a line for each node: a leader is the master of its group's slots."),
     spec("cluster|shards", 2, ABOUT, NO_KEY, shard!(Shards), "cluster",
         "Returns a shard for each group, with its slots and nodes."),

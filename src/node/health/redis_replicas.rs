@@ -1,0 +1,104 @@
+//! The replicas of Redis that follow a member.
+//!
+//! Only the member that feeds a replica knows of it. So no single report shows that a kept replica
+//! has gone: `nodesync status` and the page judge that by the reports of all members.
+
+use nodesync_base::types::join_host_port;
+use serde_json::{Value, json};
+
+use super::condition::{Condition, ConditionKind};
+use super::report::{Report, parts};
+
+/// A replica acknowledges each second. After this silence Redis drops one too (`repl-timeout`).
+const SILENCE_MAX_MS: u64 = 60_000;
+
+/// A replica, as its member describes it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ReplicaReport {
+    /// The address of its connection, with the port on which it listens.
+    pub address: String,
+    /// That port.
+    pub port: u16,
+    /// True once it has loaded its full copy.
+    pub is_online: bool,
+    /// The time since it last had all writes. Older releases do not report it.
+    pub lag_ms: Option<u64>,
+    /// True if it is online, but has stopped acknowledging.
+    pub is_silent: bool,
+}
+
+impl ReplicaReport {
+    /// The replicas that follow this member.
+    pub fn all_of(report: &Report) -> Vec<ReplicaReport> {
+        let count = report.number("redis_replicas").unwrap_or(0);
+        let of_line = |number| {
+            let line = report.text(&format!("redis_replica{number}"));
+            let part = |name| parts(line).find(|(own, _)| *own == name).map(|(_, value)| value);
+            let millis = |name| part(name).and_then(|text| text.parse::<u64>().ok());
+            let (port, is_online) = (part("port")?.parse().ok()?, part("state") == Some("online"));
+            Some(ReplicaReport {
+                address: join_host_port(part("ip")?, port),
+                port,
+                is_online,
+                lag_ms: millis("lag_ms"),
+                is_silent: is_online && millis("silent_ms") > Some(SILENCE_MAX_MS),
+            })
+        };
+        (0..count).filter_map(of_line).collect()
+    }
+
+    /// `online`, `sync` during its full copy, or `silent`.
+    pub fn state(&self) -> &'static str {
+        match self {
+            ReplicaReport { is_silent: true, .. } => "silent",
+            ReplicaReport { is_online: true, .. } => "online",
+            _ => "sync",
+        }
+    }
+
+    /// Its form for the page and for `status --json`.
+    pub fn json(&self) -> Value {
+        let ReplicaReport { address, port, lag_ms, .. } = self;
+        json!({ "address": address, "port": port, "state": self.state(), "lag_ms": lag_ms })
+    }
+}
+
+/// The Redis that `migrate --keep-replica` has kept for the way back.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct KeptReplica {
+    address: String,
+    /// It is known by this port, because it may connect from any of its addresses.
+    port: u16,
+}
+
+impl KeptReplica {
+    /// `None` if there is none, or if it is taking over from the cluster.
+    pub fn of(report: &Report) -> Option<KeptReplica> {
+        let address = report.text("redis_replica_kept");
+        let port = address.rsplit_once(':')?.1.parse().ok()?;
+        let kept = KeptReplica { address: address.into(), port };
+        (!report.is("source_link_status", "fenced")).then_some(kept)
+    }
+
+    /// Its condition, unless it is among the replicas in these reports of all members.
+    pub fn condition<'r>(&self, reports: impl Iterator<Item = &'r Report>) -> Option<Condition> {
+        let mut replicas = reports.flat_map(ReplicaReport::all_of);
+        (!replicas.any(|it| it.port == self.port && !it.is_silent)).then(|| self.gone())
+    }
+
+    fn gone(&self) -> Condition {
+        let address = &self.address;
+        let cause = format!("the kept replica {address} follows no member: the way back is stale");
+        let remedy = format!(
+            "start it, and run `nodesync migrate --node NODE --from-redis {address} --switch \
+             --keep-replica --new-copy`, which replaces its data. If you need no way back, send \
+             the cluster `REPLICAOF NO ONE`"
+        );
+        Condition::new(ConditionKind::RedisReplicaGone, cause, &remedy)
+    }
+
+    /// Its form for the page: the port, and the condition for the case that no member feeds it.
+    pub fn json(&self) -> Value {
+        json!({ "port": self.port, "if_gone": self.gone().json() })
+    }
+}

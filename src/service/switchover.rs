@@ -1,0 +1,291 @@
+//! The order in which `nodesync migrate` changes a cluster and a Redis, so that they never both
+//! take writes. The tool and the simulator run it, each with its own [`Sides`].
+//!
+//! ```text
+//! switch:      fence Redis       ─▶ drain ─▶ REPLICAOF NO ONE at the cluster
+//! switch back: fence the cluster ─▶ drain ─▶ REPLICAOF NO ONE at Redis
+//! ```
+//!
+//! A run that fails before the last step lifts its fence. Once that step may have been sent, the
+//! fence stays. A run may also be killed at any point, and any of its commands may arrive after a
+//! later run has ended. So a run first takes the authority of all earlier ones away:
+//!
+//! - **At the cluster** it begins a new revision, which each of its changes names.
+//! - **At Redis**, which has no revisions, it closes the connections of earlier runs. A run that
+//!   has lost its connection checks its revision before it changes anything over a new one. That
+//!   connection then existed before any later run began, so such a run closes it.
+
+use nodesync_base::types::Index;
+use nodesync_commands::SourceChange;
+
+/// What a side does with the writes of clients.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Role {
+    /// It takes them.
+    Master,
+    /// It refuses them, and follows another server.
+    Replica,
+    /// It refuses them, and follows nothing.
+    Fenced,
+}
+
+/// The cluster's reply to REPLICAOF.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ReplicaofReply {
+    /// The change is made.
+    Done,
+    /// This revision has begun.
+    Renewed(Index),
+    /// Nothing is changed, because the cluster is at this other revision.
+    Stale(Index),
+    /// The cluster's release or feature level has no revisions.
+    Unsupported,
+}
+
+impl ReplicaofReply {
+    /// The reply for this error, if it names another revision.
+    pub fn stale(error: &str) -> Option<ReplicaofReply> {
+        let revision = error.strip_prefix(SourceChange::STALE)?.split_whitespace().next()?;
+        revision.parse().ok().map(ReplicaofReply::Stale)
+    }
+}
+
+/// A command for Redis.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RedisChange {
+    /// As a master it refuses writes from now on.
+    Fence,
+    /// It loses the fence that this run has set.
+    UndoFence,
+    /// It loses the fence of any run.
+    RemoveFence,
+    /// It becomes a replica of a live node.
+    Follow,
+    /// It becomes a master.
+    Promote,
+}
+
+/// Why a run must not go on.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Conflict {
+    /// The cluster has left the run's revision.
+    Superseded,
+    /// The step does not begin from the present roles.
+    Roles,
+}
+
+/// The cluster and the Redis. A command that has failed may still arrive at any later time.
+pub trait Sides {
+    /// Why a step has failed.
+    type Error: From<Conflict>;
+
+    /// Sends REPLICAOF to the cluster, perhaps several times.
+    fn replicaof(
+        &mut self,
+        change: &SourceChange,
+        revision: Option<Index>,
+    ) -> Result<ReplicaofReply, Self::Error>;
+
+    /// The cluster's role, at a node that has reached this revision.
+    fn cluster_role(&mut self, revision: Option<Index>) -> Result<Role, Self::Error>;
+
+    /// The role of Redis.
+    fn redis_role(&mut self) -> Result<Role, Self::Error>;
+
+    /// Replaces a lost connection to Redis. Returns true if the connection is newer than the latest
+    /// call of [`Sides::close_other_connections`].
+    fn reconnect(&mut self) -> Result<bool, Self::Error>;
+
+    /// Closes all connections that runs have to Redis, but the present one.
+    fn close_other_connections(&mut self) -> Result<(), Self::Error>;
+
+    /// Changes Redis over the present connection, and never over a new one.
+    fn change_redis(&mut self, change: RedisChange) -> Result<(), Self::Error>;
+
+    /// Does all that can be done while writers go on.
+    fn prepare(&mut self) -> Result<(), Self::Error>;
+
+    /// Waits until the replica has the last write of its fenced master.
+    fn drain(&mut self) -> Result<(), Self::Error>;
+}
+
+/// A switch that has not succeeded.
+#[derive(Debug)]
+pub enum Unfinished<E> {
+    /// The roles are not exchanged.
+    Abandoned {
+        /// The failure.
+        cause: E,
+        /// False if the former master may still be fenced.
+        is_writable: bool,
+    },
+    /// The roles may be exchanged, so the fence stays.
+    Unknown(E),
+}
+
+/// The authority of one run.
+#[derive(Clone, Copy, Debug)]
+pub struct Run {
+    /// `None` if the cluster has no revisions.
+    revision: Option<Index>,
+}
+
+/// A repeated RENEW may be refused because of its own first copy, or of an earlier run's late one.
+const RENEW_ATTEMPTS: usize = 10;
+
+impl Run {
+    /// Takes over from all earlier runs. Nothing that they have sent has an effect from then on.
+    pub fn begin<S: Sides>(sides: &mut S) -> Result<Run, S::Error> {
+        // The connection must be older than the revision.
+        sides.reconnect()?;
+        let mut known = 0;
+        for _ in 0..RENEW_ATTEMPTS {
+            let revision = match sides.replicaof(&SourceChange::Renew, Some(known))? {
+                ReplicaofReply::Stale(present) => {
+                    known = present;
+                    continue;
+                }
+                ReplicaofReply::Renewed(revision) => Some(revision),
+                ReplicaofReply::Done | ReplicaofReply::Unsupported => None,
+            };
+            sides.close_other_connections()?;
+            return Ok(Run { revision });
+        }
+        Err(Conflict::Superseded.into())
+    }
+
+    /// False if the cluster cannot refuse a late command.
+    pub fn has_revision(self) -> bool {
+        self.revision.is_some()
+    }
+
+    /// True if the cluster says that another run, or a REPLICAOF, has come since this run began.
+    pub fn is_superseded<S: Sides>(self, sides: &mut S) -> bool {
+        let check = |sides: &mut S| sides.replicaof(&SourceChange::Check, self.revision);
+        self.has_revision() && matches!(check(sides), Ok(ReplicaofReply::Stale(_)))
+    }
+
+    /// Makes the cluster follow Redis, by [`SourceChange::Start`] or [`SourceChange::Copy`].
+    pub fn follow<S: Sides>(self, sides: &mut S, start: &SourceChange) -> Result<(), S::Error> {
+        match (sides.cluster_role(self.revision)?, sides.redis_role()?) {
+            (Role::Master, Role::Master) | (Role::Replica, Role::Master | Role::Fenced) => {
+                self.change_cluster(sides, start)
+            }
+            _ => Err(Conflict::Roles.into()),
+        }
+    }
+
+    /// Makes Redis refuse writes, and the cluster take them.
+    pub fn switch<S: Sides>(self, sides: &mut S) -> Result<(), Unfinished<S::Error>> {
+        let mut is_fence_sent = false;
+        let mut fence_and_drain = || {
+            self.expect_cluster(sides, &[Role::Replica])?;
+            sides.prepare()?;
+            self.renew_connection(sides)?;
+            is_fence_sent = true;
+            sides.change_redis(RedisChange::Fence)?;
+            sides.drain()
+        };
+        if let Err(cause) = fence_and_drain() {
+            let is_writable =
+                !is_fence_sent || self.change_redis(sides, RedisChange::UndoFence).is_ok();
+            return Err(Unfinished::Abandoned { cause, is_writable });
+        }
+        self.end_source(sides).map_err(Unfinished::Unknown)
+    }
+
+    /// Makes Redis a replica of the cluster, which `keep` records. With `copies_anew` it gets a
+    /// full copy even if it could continue.
+    pub fn keep_replica<S: Sides>(
+        self,
+        sides: &mut S,
+        keep: &SourceChange,
+        copies_anew: bool,
+    ) -> Result<(), S::Error> {
+        self.expect_cluster(sides, &[Role::Master])?;
+        if self.has_revision() {
+            self.change_cluster(sides, keep)?;
+        }
+        if copies_anew {
+            // A promotion gives Redis a history of its own, which no node can continue.
+            self.change_redis(sides, RedisChange::Fence)?;
+            self.change_redis(sides, RedisChange::Promote)?;
+        }
+        self.change_redis(sides, RedisChange::Follow)
+    }
+
+    /// Makes the cluster refuse writes by `fence`, and Redis take them.
+    pub fn switch_back<S: Sides>(
+        self,
+        sides: &mut S,
+        fence: &SourceChange,
+    ) -> Result<(), Unfinished<S::Error>> {
+        let (mut former, mut is_fence_sent) = (None, false);
+        let mut fence_and_drain = || {
+            former = Some(self.expect_cluster(sides, &[Role::Master, Role::Fenced])?);
+            if sides.redis_role()? != Role::Replica {
+                return Err(Conflict::Roles.into());
+            }
+            self.change_redis(sides, RedisChange::Follow)?;
+            sides.prepare()?;
+            is_fence_sent = true;
+            self.change_cluster(sides, fence)?;
+            sides.drain()?;
+            // That fence does not apply to a replica, so it can go before the promotion.
+            self.change_redis(sides, RedisChange::RemoveFence)
+        };
+        if let Err(cause) = fence_and_drain() {
+            // Behind an earlier run's fence, Redis may have been a master already.
+            let is_writable =
+                former == Some(Role::Master) && (!is_fence_sent || self.end_source(sides).is_ok());
+            return Err(Unfinished::Abandoned { cause, is_writable });
+        }
+        self.change_redis(sides, RedisChange::Promote).map_err(Unfinished::Unknown)
+    }
+
+    /// Lets the cluster take writes.
+    fn end_source<S: Sides>(self, sides: &mut S) -> Result<(), S::Error> {
+        match sides.replicaof(&SourceChange::End { is_forced: false }, self.revision)? {
+            // The first copy of a repeated command has ended the revision, unless another has.
+            ReplicaofReply::Stale(present)
+                if sides.cluster_role(Some(present))? != Role::Master =>
+            {
+                Err(Conflict::Superseded.into())
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn expect_cluster<S: Sides>(self, sides: &mut S, roles: &[Role]) -> Result<Role, S::Error> {
+        let role = sides.cluster_role(self.revision)?;
+        if roles.contains(&role) { Ok(role) } else { Err(Conflict::Roles.into()) }
+    }
+
+    fn change_cluster<S: Sides>(
+        self,
+        sides: &mut S,
+        change: &SourceChange,
+    ) -> Result<(), S::Error> {
+        match sides.replicaof(change, self.revision)? {
+            ReplicaofReply::Stale(_) => Err(Conflict::Superseded.into()),
+            _ => Ok(()),
+        }
+    }
+
+    fn change_redis<S: Sides>(self, sides: &mut S, change: RedisChange) -> Result<(), S::Error> {
+        self.renew_connection(sides)?;
+        sides.change_redis(change)
+    }
+
+    /// Makes sure that the connection to Redis is one that any later run closes.
+    fn renew_connection<S: Sides>(self, sides: &mut S) -> Result<(), S::Error> {
+        if sides.reconnect()? {
+            if self.has_revision() {
+                self.change_cluster(sides, &SourceChange::Check)?;
+            }
+            // The run's own former connection may still hold a command.
+            sides.close_other_connections()?;
+        }
+        Ok(())
+    }
+}
