@@ -154,10 +154,27 @@ impl Comparison {
         let other =
             Side::connect(other).map_err(|it| it.with_password_flag("--with-password-file"))?;
         let (unverified, outside_core, expiring_fields) = Default::default();
-        let pair =
-            Pair { sides: [node, other], tolerance_ms, unverified, outside_core, expiring_fields };
+        let pair = Pair {
+            sides: [node, other],
+            tolerance_ms,
+            ignores_idle_consumers: false,
+            unverified,
+            outside_core,
+            expiring_fields,
+        };
         let (differences, baseline) = Default::default();
         Ok(Comparison { pair, keys: 0, libraries: 0, indexes: 0, differences, baseline })
+    }
+
+    /// The same comparison for a master and its replica.
+    pub fn of_replica(mut self) -> Comparison {
+        self.pair.ignores_idle_consumers = true;
+        self
+    }
+
+    /// True if a difference has been found.
+    pub fn has_differences(&self) -> bool {
+        !self.differences.is_empty()
     }
 
     /// The index of the latest change at the first side, which must be one group with a feed.

@@ -24,14 +24,26 @@ pub struct Program {
 impl Program {
     /// The program at this path, or the reason why it is not used.
     pub fn at(path: &str) -> Result<Program, String> {
+        let program = Program::of_any_version(path)?;
+        if !program.is_at_least(7, 0) {
+            return Err(format!("it takes a redis-server 7.0 or newer, and here is: {program:?}"));
+        }
+        Ok(program)
+    }
+
+    /// The Redis 6.2 of `.ci/install`. If there is none, says that the test is skipped.
+    pub fn before_7() -> Option<Program> {
+        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/target/redis-6/bin/redis-server");
+        Program::of_any_version(path).inspect_err(|_| skip("redis-server 6.2")).ok()
+    }
+
+    fn of_any_version(path: &str) -> Result<Program, String> {
         let said = Command::new(path).arg("--version").output();
         let said = said.map_err(|error| format!("{path}: {error}"))?;
         let said = String::from_utf8_lossy(&said.stdout).trim().to_owned();
         let version = said.split("v=").nth(1).and_then(|rest| rest.split(' ').next());
         let (is_valkey, version) = (said.starts_with("Valkey"), version.unwrap_or_default().into());
-        Some(Program { path: path.into(), is_valkey, version })
-            .filter(|program| program.is_at_least(7, 0))
-            .ok_or_else(|| format!("it takes a redis-server 7.0 or newer, and here is: {said}"))
+        Ok(Program { path: path.into(), is_valkey, version })
     }
 
     /// The Redis on the path. If there is none, says that the test is skipped.
@@ -50,6 +62,12 @@ impl Program {
     pub fn is_at_least(&self, major: u32, minor: u32) -> bool {
         let mut numbers = self.version.split('.').map(|number| number.parse().unwrap_or(0));
         (numbers.next(), numbers.next()) >= (Some(major), Some(minor))
+    }
+
+    /// The path of its client.
+    pub fn cli(&self) -> String {
+        let (before, after) = self.path.rsplit_once("-server").unwrap();
+        format!("{before}-cli{after}")
     }
 
     /// True if the fields of its hashes can expire.
@@ -84,7 +102,9 @@ impl Program {
         let bus = Port::take();
         let bus_port = bus.number.to_string();
         let own = ["--dir", dir.path().to_str().unwrap(), "--cluster-port", &bus_port];
-        let (process, port) = self.spawn(&[&own, options].concat());
+        // Redis 6 has no `cluster-port`.
+        let own = if self.is_at_least(7, 0) { &own[..] } else { &own[..2] };
+        let (process, port) = self.spawn(&[own, options].concat());
         Redis { process, port, bus, dir }
     }
 }

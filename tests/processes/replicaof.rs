@@ -1,15 +1,18 @@
 //! REPLICAOF with real servers of Redis and Valkey as the source. `switch` moves an application by
 //! hand, `migrate` with the tool of docs/guides/coming-from-redis.md, and `failovers` beside
-//! Sentinels. In `psync`, `effects` and `way_back` those servers follow the cluster instead.
-
-mod effects;
-//! Sentinels. In `psync` and `way_back` those servers follow the cluster instead.
-//! `blocked_clients` wait while the cluster becomes a replica.
+//! Sentinels. In `psync`, `effects`, `replica_status` and `way_back` those servers follow the
+//! cluster instead. `preconditions`, `late_commands`, `blocked_clients` and `drawn` leave the
+//! straight path in both directions.
 
 mod blocked_clients;
+mod drawn;
+mod effects;
 mod failovers;
+mod late_commands;
 mod migrate;
+mod preconditions;
 mod psync;
+mod replica_status;
 mod switch;
 mod way_back;
 

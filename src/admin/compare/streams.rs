@@ -43,9 +43,12 @@ pub fn difference(pair: &mut Pair, key: &[u8]) -> Result<Option<String>, Failure
     }
     for (group, _) in first {
         let name = group.escape_ascii();
-        let consumers = pair.ask(Request::new("XINFO CONSUMERS", key).with([group]))?;
-        if named(&consumers[0], "name") != named(&consumers[1], "name") {
-            return Ok(Some(format!("the consumers of the group {name} differ")));
+        // The pending entries name all consumers that are not idle.
+        if !pair.ignores_idle_consumers {
+            let consumers = pair.ask(Request::new("XINFO CONSUMERS", key).with([group]))?;
+            if named(&consumers[0], "name") != named(&consumers[1], "name") {
+                return Ok(Some(format!("the consumers of the group {name} differ")));
+            }
         }
         let pending = |start: &str, count: &str| {
             Request::new("XPENDING", key).with([group]).with([start, "+", count])

@@ -1,44 +1,39 @@
-//! The way back: the former source as a replica of one node, and the switch to it.
-//!
-//! ```text
-//! --keep-replica: compare ─▶ fence the source ─▶ catch up ─▶ compare ─▶ switch ─▶ REPLICAOF there
-//! --switch-back:  compare ─▶ fence the cluster ─▶ catch up ─▶ compare ─▶ promote the source
-//! ```
-//!
-//! As on the way there, a run that fails before the promotion lifts its fence. Once the promotion
-//! may have been sent, the fence stays.
+//! The way back: the former source as a replica of one node.
 
-use std::net::IpAddr;
 use std::time::Duration;
 
-use nodesync_base::types::{Level, counted};
-use nodesync_client::{Connection, Options, host_of};
-use nodesync_commands::FollowStep;
+use nodesync_base::types::{counted, join_host_port};
+use nodesync_client::host_of;
+use nodesync_commands::SourceChange;
 use nodesync_node::config::ConnectionInfo;
 
 use super::comparison::LiveComparison;
 use super::members::{Member, Members};
+use super::preconditions::{DataAt, Preconditions};
 use super::source::{Server, master_of, port_of};
-use super::target::{Target, source_address};
 use super::wait::{self, LinkState, POLL_INTERVAL, Pause, Replication};
-use super::{INCONCLUSIVE, fence};
-use crate::admin::compare::Scope;
+use super::{fence, login};
 use crate::admin::failure::Failure;
 use crate::admin::indexes;
 use crate::admin::info::{Info, part};
 
-/// The tool gives up after this many full copies: each has outlasted the feed.
+/// The tool gives up after this many full copies: each has outlasted the feed, or was not loaded.
 const FULL_COPIES_MAX: u64 = 3;
 
-/// A Redis, and the node that it follows or is to follow.
-pub struct WayBack<'a> {
-    redis: &'a mut Server,
+/// The node that a Redis follows, or is to follow.
+pub struct Route {
     /// The first member that is reached is that node.
-    members: Members,
+    pub members: Members,
     /// The node's address for the Redis.
     address: String,
     /// The node's count of full copies at the first look, and at the latest one.
     full_copies: Option<(u64, u64)>,
+}
+
+/// A Redis with its route.
+pub struct WayBack<'a> {
+    pub redis: &'a mut Server,
+    pub route: &'a mut Route,
 }
 
 /// A position in the cluster's writes. Its parts are learnt one after the other.
@@ -50,14 +45,14 @@ pub struct Goal {
     end: Option<(String, u64)>,
 }
 
-impl<'a> WayBack<'a> {
+impl Route {
     /// Chooses the node: the one that the Redis follows, or else the first of `--node`. `address`
     /// is `--node-address`.
     pub fn new(
-        redis: &'a mut Server,
+        redis: &mut Server,
         nodes: &ConnectionInfo,
         address: Option<&str>,
-    ) -> Result<WayBack<'a>, Failure> {
+    ) -> Result<Route, Failure> {
         let (mut members, info) = (Members::connect(nodes)?, redis.info()?);
         let master = master_of(&info);
         let is_master = |member: &mut Member| {
@@ -82,179 +77,89 @@ impl<'a> WayBack<'a> {
             }
             _ => address.unwrap_or(&members.reached[0].advertised).to_owned(),
         };
-        Ok(WayBack { redis, members, address, full_copies: None })
+        Ok(Route { members, address, full_copies: None })
     }
 
-    fn node(&mut self) -> &mut Server {
-        &mut self.members.reached[0].server
+    /// Adds the preconditions of the way back.
+    pub fn check(&mut self, checks: &mut Preconditions<'_>, master: DataAt) -> Result<(), Failure> {
+        checks.of_way_back(&mut self.members, &self.address, master)
+    }
+}
+
+impl WayBack<'_> {
+    /// The node.
+    pub fn node(&mut self) -> &mut Server {
+        &mut self.route.members.reached[0].server
     }
 
     /// The command that makes the Redis a replica of the node.
     pub fn command_to_follow(&self) -> String {
-        format!("REPLICAOF {} {}", host_of(&self.address), port_of(&self.address))
+        format!("REPLICAOF {} {}", host_of(&self.route.address), port_of(&self.route.address))
     }
 
-    /// Fails if the Redis, which is still a master, could not follow the node later.
+    /// True if the Redis has a working link to the node.
+    fn is_linked(&mut self) -> Result<bool, Failure> {
+        let info = self.redis.info()?;
+        Ok(link_of(&self.node().info()?, &info).is_some())
+    }
+
+    /// Fails unless the Redis, which holds older data than the cluster, can follow the node.
     pub fn check(&mut self) -> Result<(), Failure> {
-        let (redis, address) = (self.redis.address.clone(), self.address.clone());
-        let refused = |why: String| Err(Failure::refused(format!("no way back: {why}")));
-        let level = self.node().info()?.field("feature_level").and_then(|it| it.parse().ok());
-        let needed = FollowStep::Fence { host: String::new(), port: 0 }.command().level();
-        if level.map(Level) < Some(needed) {
-            return refused(format!("it needs feature level {needed}: upgrade all nodes"));
-        }
-        // After the loss of this node, any other one may have to serve the replica.
-        for Member { server, .. } in &mut self.members.reached {
-            if server.setting("feed-memory")? == "0" {
-                return refused(format!("start {} with --feed-memory", server.address));
-            }
-        }
-        if is_local(&address) && !is_local(&redis) {
-            return refused(format!("{redis} cannot reach {address}: pass --node-address"));
-        }
-        if self.redis.info()?.field("cluster_enabled") == Some("1") {
-            return refused(format!("{redis} is in cluster mode, which has no REPLICAOF"));
-        }
-        // `min-replicas-to-write` does not apply to a replica (`checkGoodReplicasStatus`).
-        if self.redis.setting("replica-read-only").is_ok_and(|it| it == "no") {
-            return refused(format!(
-                "as a replica {redis} would take writes: see replica-read-only"
-            ));
-        }
-        if self.redis.has_sentinels()? {
-            return refused(format!(
-                "the Sentinels of {redis} would replace a master that becomes a replica: stop \
-                 them, or send them SENTINEL REMOVE"
-            ));
-        }
-        // After a refused SELECT, a replica writes into the database before it.
-        let databases = self.node().setting("databases")?;
-        let last = databases.parse::<u32>().map_or(0, |it| it.saturating_sub(1)).to_string();
-        if Server::connect(&redis, &self.redis.login)?.call(&["SELECT", &last]).is_err() {
-            return refused(format!("{redis} has fewer than the cluster's {databases} databases"));
-        }
-        self.login().map(drop)
+        let master = if self.is_linked()? { DataAt::Both } else { DataAt::Cluster };
+        let mut preconditions = Preconditions::new(self.redis);
+        self.route.check(&mut preconditions, master)?;
+        preconditions.verdict()
     }
 
-    /// Makes the Redis a replica of the node, and waits until it has caught up.
-    pub fn follow(&mut self, timeout: Duration) -> Result<(), Failure> {
-        let info = self.redis.info()?;
-        if link_of(&self.node().info()?, &info).is_none() {
-            if let Some(login) = self.login()? {
-                self.redis.set_master_login(&login)?;
-                eprintln!("changed masteruser and masterauth of {}", self.redis.address);
-            }
-            self.redis.call(&["REPLICAOF", host_of(&self.address), port_of(&self.address)])?;
+    /// The address under which the cluster keeps the Redis. A node knows a replica by the port that
+    /// it announces (`syncWithMaster`).
+    pub fn kept_address(&mut self) -> String {
+        let has_tls = self.redis.setting("tls-replication").is_ok_and(|it| it == "yes");
+        let names = ["replica-announce-port", if has_tls { "tls-port" } else { "port" }, "port"];
+        let port = |name| self.redis.setting(name).ok()?.parse::<u16>().ok().filter(|it| *it > 0);
+        let port = names.into_iter().find_map(port).unwrap_or(port_of(&self.redis.address));
+        join_host_port(host_of(&self.redis.address), port)
+    }
+
+    /// The change that records the Redis as the cluster's kept replica.
+    pub fn keep(&mut self) -> SourceChange {
+        let address = self.kept_address();
+        SourceChange::Keep { host: host_of(&address).into(), port: port_of(&address) }
+    }
+
+    /// Makes the Redis a replica of the node, unless its link works.
+    pub fn follow(&mut self) -> Result<(), Failure> {
+        if self.is_linked()? {
+            return Ok(());
         }
+        let Route { members, address, .. } = &*self.route;
+        if let Some(login) = login::needed_login(self.redis, &members.reached[0].server)? {
+            login::lend(self.redis, &login)?;
+        }
+        self.redis.change(&["REPLICAOF", host_of(address), &port_of(address).to_string()], 3)
+    }
+
+    /// Waits until the Redis has caught up.
+    pub fn catch_up(&mut self, timeout: Duration) -> Result<(), Failure> {
         wait::catch_up(self, timeout)?;
-        eprintln!("{} follows {}", self.redis.address, self.address);
+        eprintln!("{} follows {}", self.redis.address, self.route.address);
         Ok(())
     }
 
-    /// The tool's own login at the cluster, if the Redis needs it because its own does not work.
-    fn login(&mut self) -> Result<Option<Options>, Failure> {
-        let mut setting = |name| self.redis.setting(name).ok().filter(|it| !it.is_empty());
-        let (user, password) = (setting("masteruser"), setting("masterauth"));
-        let has_tls = setting("tls-replication").is_some_and(|it| it == "yes");
-        let Server { address, login, .. } = self.node();
-        let may_follow = |login: &Options| {
-            // The node refuses this option, but only after it has checked the rights.
-            let ask = |mut it: Connection| it.call(&["PSYNC", "?", "-1", "FAILOVER"]);
-            let reply = Connection::connect(address, login).and_then(ask);
-            reply.is_ok_and(|it| it.error().is_some_and(|text| text.starts_with("ERR PSYNC")))
-        };
-        if may_follow(&Options { user, password, ..login.clone() }) {
-            return Ok(None);
-        }
-        if login.tls.is_some() && !has_tls {
-            let text = "no way back: without tls-replication, Redis sends passwords in clear text";
-            return Err(Failure::refused(text));
-        }
-        let lacking = "no way back: a replica needs the rights to PSYNC, SYNC and all keys";
-        may_follow(login).then(|| Some(login.clone())).ok_or_else(|| Failure::refused(lacking))
+    /// Compares both sides while writers go on.
+    pub fn compare(&mut self, timeout: Duration) -> Result<LiveComparison, Failure> {
+        let mut comparison = LiveComparison::connect(&self.node().named(), self.redis)?;
+        comparison.prepare(self, timeout)?;
+        Ok(comparison)
     }
 
-    /// Makes the cluster refuse writes, and the Redis accept them. `link` is the cluster's INFO.
-    pub fn switch(
-        &mut self,
-        target: &mut Target,
-        link: &Info,
-        timeout: Duration,
-    ) -> Result<(), Failure> {
-        let redis = self.redis.address.clone();
-        let was_fenced = link.field("source_link_status") == Some("fenced");
-        if let Some(source) = source_address(link).filter(|_| !was_fenced) {
-            let text = format!("the cluster still follows {source}: REPLICAOF NO ONE ends that");
-            return Err(Failure::refused(text));
-        }
-        let info = self.redis.info()?;
-        if master_of(&info).is_none() {
-            return Err(self.refusal_of_master(was_fenced)?);
-        }
-        self.follow(timeout).map_err(|Failure { code, mut text, .. }| {
-            if was_fenced {
-                text += &format!(
-                    "\nIf you have switched back before, send {redis} `REPLICAOF NO ONE`, and \
-                     remove replicaof from its configuration. If not, send that to the cluster."
-                );
-            }
-            Failure::new(code, format!("not switched: {text}"))
-        })?;
-        self.name_what_stays();
-        wait::catch_signals()?;
-        let pause = self.fence_and_drain(target, timeout).map_err(|failure| {
-            // The promotion of an earlier run may still take effect.
-            let is_lifted = !was_fenced && target.end_link().is_ok();
-            let state =
-                if is_lifted { "is not fenced" } else { "stays fenced until `REPLICAOF NO ONE`" };
-            eprintln!("the cluster {state}");
-            Failure::new(failure.code, format!("not switched: {}", failure.text))
-        })?;
-        self.redis.call(&["REPLICAOF", "NO", "ONE"]).map_err(|Failure { text, .. }| {
-            let next = "Redis may be a master, so the cluster stays fenced: repeat this command.";
-            Failure::new(INCONCLUSIVE, format!("{text}\n{next}"))
-        })?;
-        eprintln!(
-            "switched back in {} ms: point the clients of the cluster at {redis}",
-            pause.millis()
-        );
-        if info.field("config_file").is_some_and(|it| !it.is_empty()) {
-            eprintln!("if you have added replicaof to the configuration of {redis}, remove it");
-        }
-        self.take_login_back();
-        Ok(())
+    /// Gives a Redis that has taken over its own login back.
+    pub fn restore_login(&mut self) {
+        login::restore(self.redis, &self.route.members.reached[0].server.login);
     }
 
-    /// Every client that may read the settings of the Redis could read the tool's password there.
-    fn take_login_back(&mut self) {
-        let password = self.node().login.password.clone();
-        if self.redis.setting("masterauth").ok().is_some_and(|own| Some(own) == password)
-            && let Err(failure) = self.redis.set_master_login(&Options::default())
-        {
-            eprintln!("warning: the cluster's password stays in masterauth: {}", failure.text);
-        }
-    }
-
-    fn refusal_of_master(&mut self, is_fenced: bool) -> Result<Failure, Failure> {
-        let is_empty = self.node().info()?.numbered("db").next().is_none();
-        let (redis, command) = (&self.redis.address, self.command_to_follow());
-        // A replica that has restarted is a master too, with old data or none.
-        if is_fenced {
-            let text = format!(
-                "nothing done: {redis} is a master and the cluster is fenced, as after a switch \
-                 back. Only if {redis} has never taken over, send the cluster `REPLICAOF NO ONE`, \
-                 and {redis} `{command}`, which replaces all its data"
-            );
-            return Ok(Failure::new(INCONCLUSIVE, text));
-        }
-        Ok(Failure::refused(if is_empty {
-            format!("{redis} is no replica, and the cluster has no key to take back")
-        } else {
-            format!("{redis} is no replica: send it `{command}`, which replaces all its data")
-        }))
-    }
-
-    fn name_what_stays(&mut self) {
+    /// Names the state of the cluster that Redis does not get.
+    pub fn name_what_stays(&mut self) {
         let Server { address, connection, .. } = self.node();
         let indexes =
             indexes::read(address, connection).ok().flatten().map_or(0, |it| it.indexes.len());
@@ -262,38 +167,18 @@ impl<'a> WayBack<'a> {
             eprintln!("stays behind: {}", counted(indexes, "index", "indexes"));
         }
         eprintln!("stays behind: changes of users and settings, and the cached scripts");
-        for address in &self.members.unreached {
+        for address in &self.route.members.unreached {
             eprintln!(
                 "warning: {address} does not answer: eventual writes that only it has stay there"
             );
         }
     }
 
-    /// Stops all writers, waits for their last write, compares, and readies the Redis.
-    fn fence_and_drain(
-        &mut self,
-        target: &mut Target,
-        timeout: Duration,
-    ) -> Result<Pause, Failure> {
-        let mut comparison = LiveComparison::connect(&self.node().named(), self.redis)?;
-        comparison.prepare(self, timeout)?;
-        let pause = Pause::begin(timeout);
-        target.fence(&self.redis.address)?;
-        eprintln!("fenced the cluster (to undo: REPLICAOF NO ONE)");
-        self.drain(pause)?;
-        // The full copy of a replica has no indexes.
-        comparison.finish(pause, Scope::WithoutIndexes)?;
-        // An eventual write may have been on its way between two nodes. An operator may have lifted
-        // the fence, or given the Redis another master.
-        self.drain(pause)?;
-        wait::check_interrupt()?;
-        self.lift_fences()?;
-        Ok(pause)
-    }
-
     /// Waits until each member has the fence and no eventual write, and the Redis has all entries.
-    fn drain(&mut self, pause: Pause) -> Result<(), Failure> {
-        for Member { server, .. } in self.members.reached.iter_mut().filter(|it| !it.is_standby) {
+    pub fn drain(&mut self, pause: Pause) -> Result<(), Failure> {
+        for Member { server, .. } in
+            self.route.members.reached.iter_mut().filter(|it| !it.is_standby)
+        {
             loop {
                 let info = server.info()?;
                 let activity = match info.field("source_link_status") {
@@ -309,7 +194,7 @@ impl<'a> WayBack<'a> {
     }
 
     /// Lifts the fences from the way there. They do not apply to a replica, so this may come first.
-    fn lift_fences(&mut self) -> Result<(), Failure> {
+    pub fn lift_fences(&mut self) -> Result<(), Failure> {
         fence::remove(self.redis)?;
         let id = self.redis.info()?.field("master_replid").unwrap_or_default().to_owned();
         for address in self.redis.replicas()? {
@@ -334,7 +219,7 @@ impl<'a> WayBack<'a> {
         let applied = number(node.field("raft_applied_index")).ok_or_else(unexpected)?;
         let index = *goal.index.get_or_insert(applied);
         let copies = number(node.field("redis_replica_full_syncs")).ok_or_else(unexpected)?;
-        self.full_copies.get_or_insert((copies, copies)).1 = copies;
+        self.route.full_copies.get_or_insert((copies, copies)).1 = copies;
         let Some((id, link)) = link_of(&node, &redis) else { return Ok(unlinked(&node, &redis)) };
         if goal.end.as_ref().is_none_or(|(own, _)| own != id) {
             let has_entry = number(part(link, "index")) >= Some(index);
@@ -356,9 +241,9 @@ impl Replication for WayBack<'_> {
     }
 
     fn state(&mut self, goal: &mut Goal) -> Result<LinkState, Failure> {
-        if self.full_copies.is_some_and(|(first, latest)| latest > first + FULL_COPIES_MAX) {
+        if self.route.full_copies.is_some_and(|(first, latest)| latest > first + FULL_COPIES_MAX) {
             return Err(Failure::refused(
-                "one full copy follows the other: raise --feed-memory, and see the node's log",
+                "one full copy follows the other: raise --feed-memory, and see the logs of both",
             ));
         }
         // A strong read fails during an election.
@@ -366,13 +251,13 @@ impl Replication for WayBack<'_> {
     }
 
     fn advice(&self) -> String {
-        let (redis, address) = (&self.redis.address, &self.address);
+        let (redis, address) = (&self.redis.address, &self.route.address);
         let mut text = format!(
             "{redis} keeps trying to follow {address}: see its log. If a key or a library stops \
              the link, delete it, or go back by an export."
         );
-        if self.members.reached[0].server.login.tls.is_some() {
-            text += " For TLS, it needs tls-replication yes.";
+        if self.route.members.reached[0].server.login.tls.is_some() {
+            text += " For TLS, it must trust the cluster's authority.";
         }
         text
     }
@@ -396,11 +281,4 @@ fn unlinked(node: &Info, redis: &Info) -> LinkState {
         "" => LinkState::Down("the link is down".into()),
         error => LinkState::Down(format!("the link is down: {error}")),
     }
-}
-
-/// True for an address that leads to another server on each machine.
-fn is_local(address: &str) -> bool {
-    let host = host_of(address);
-    host == "localhost"
-        || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback() || ip.is_unspecified())
 }

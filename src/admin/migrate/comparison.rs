@@ -4,7 +4,7 @@
 
 use std::time::{Duration, Instant};
 
-use nodesync_commands::rdb::Reason;
+use nodesync_commands::rdb::{Format, Reason};
 use nodesync_node::config::ConnectionInfo;
 
 use super::source::Server;
@@ -26,7 +26,7 @@ pub struct LiveComparison {
 impl LiveComparison {
     /// Connects to both. The node must have a feed.
     pub fn connect(nodes: &ConnectionInfo, redis: &Server) -> Result<LiveComparison, Failure> {
-        let comparison = Comparison::connect(nodes, &redis.named(), TTL_TOLERANCE_MS)?;
+        let comparison = Comparison::connect(nodes, &redis.named(), TTL_TOLERANCE_MS)?.of_replica();
         let mut redis = Server::connect(&redis.address, &redis.login)?;
         Ok(LiveComparison { history: history_of(&mut redis)?, comparison, redis })
     }
@@ -77,15 +77,22 @@ impl LiveComparison {
         Ok(begun.elapsed())
     }
 
-    /// Makes the last pass while writers wait. Fails unless the servers are equal.
-    pub fn finish(mut self, pause: Pause, scope: Scope) -> Result<(), Failure> {
+    /// Makes the last pass while writers wait. Fails unless the servers are equal. `replica` names
+    /// the one that follows.
+    pub fn finish(mut self, pause: Pause, scope: Scope, replica: &str) -> Result<(), Failure> {
         // A full copy replaces keys of the Redis that the feed does not name.
         if history_of(&mut self.redis)? != self.history {
             self.comparison.forget_baseline();
         }
         self.comparison.compare_all(scope, &|| pause.check("the comparison needs more time"))?;
         self.check_types()?;
-        self.comparison.verdict()
+        self.comparison.verdict().map_err(|mut failure| {
+            if self.comparison.has_differences() {
+                failure.text +=
+                    &format!(". To replace {replica}'s data by a new copy, add --new-copy");
+            }
+            failure
+        })
     }
 
     /// Fails if a key that was compared would stop the link of a replica.
@@ -93,10 +100,8 @@ impl LiveComparison {
         if let Some(left_out) = self.comparison.outside_core() {
             return Err(Failure::refused(format!("no way back: {left_out}")));
         }
-        // Only these servers show a node that they have expiries of fields: see `psync::requests`.
         if let Some(key) = self.comparison.expiring_fields()
-            && self.redis.info()?.field("valkey_version").is_none()
-            && self.redis.setting("repl-rdb-channel").is_ok_and(|it| it != "yes")
+            && self.redis.format_as_replica() == Format::Redis70
         {
             let (key, reason) = (key.escape_ascii(), Reason::ReplicaFieldExpiries);
             return Err(Failure::refused(format!("no way back: {key}: {reason}")));

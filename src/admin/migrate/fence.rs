@@ -1,8 +1,6 @@
 //! A fence makes a master answer all writes with NOREPLICAS: it demands more replicas than exist.
 //! Unlike CLIENT PAUSE, it never ends by itself, and holds no writes that would run afterwards.
 
-use nodesync_client::Options;
-
 use super::source::Server;
 use crate::admin::failure::Failure;
 use crate::admin::reply::{bytes, field};
@@ -13,11 +11,8 @@ const MAX_LAG: &str = "min-replicas-max-lag";
 /// A fence adds this to [`MIN_REPLICAS`], so that the former value outlives a killed run.
 const ADDED_REPLICAS: u64 = 99;
 
-/// The fences of one run.
-#[derive(Default)]
-pub struct Fences(Vec<Fence>);
-
-struct Fence {
+/// A fence that this run has set, or has found.
+pub struct Fence {
     address: String,
     /// The settings before this run.
     former: Settings,
@@ -29,35 +24,53 @@ struct Settings {
     max_lag_s: u64,
 }
 
-impl Fences {
-    /// Fences a server, unless it is fenced already.
-    pub fn set(&mut self, server: &mut Server) -> Result<(), Failure> {
-        let former = Settings::read(server)?;
-        // Note the fence first: a command whose reply is lost may have been executed.
-        self.0.push(Fence { address: server.address.clone(), former });
+impl Fence {
+    /// Notes the settings of a server. Keep the result before [`Fence::set`]: a command whose reply
+    /// is lost may have been executed.
+    pub fn plan(server: &mut Server) -> Result<Fence, Failure> {
+        Ok(Fence { address: server.address.clone(), former: Settings::read(server)? })
+    }
+
+    /// Fences the server, unless it is fenced already.
+    pub fn set(&self, server: &mut Server) -> Result<(), Failure> {
+        let Fence { address, former } = self;
         if !former.is_fence() {
             let min_replicas = former.demanded_replicas() + ADDED_REPLICAS;
             Settings { min_replicas, max_lag_s: former.max_lag_s.max(1) }.write(server)?;
         }
         // Say so at once: a killed run leaves its fences.
-        eprintln!("fenced {} (to undo: {})", server.address, former.command_to_lift());
+        eprintln!("fenced {address} (to undo: {})", former.command_to_lift());
+        if former.max_lag_s == 0 {
+            let demand = former.min_replicas;
+            eprintln!(
+                "changed {MAX_LAG} of {address} from 0 to 1, and {MIN_REPLICAS} from {demand}"
+            );
+        }
         Ok(())
     }
 
-    /// Lifts the fences that this run has set, the source's first. Returns a line for each server.
-    pub fn lift(self, login: &Options) -> Vec<String> {
-        let lift = |Fence { address, former }: Fence| {
-            let stays = format!("{address} stays fenced until `{}`", former.command_to_lift());
-            // The REPLICAOF NO ONE of an earlier run may still take effect.
-            if former.is_fence() {
-                return stays;
-            }
-            match Server::connect(&address, login).and_then(|mut it| former.write(&mut it)) {
-                Ok(()) => format!("{address} is not fenced"),
-                Err(failure) => format!("{stays}: {}", failure.text),
-            }
-        };
-        self.0.into_iter().rev().map(lift).collect()
+    /// Puts the former settings back. Fails if the fence is that of an earlier run.
+    pub fn undo(&self, server: &mut Server) -> Result<(), Failure> {
+        // That run may have sent its REPLICAOF NO ONE to a cluster without revisions.
+        if self.former.is_fence() {
+            return Err(Failure::refused("an earlier run has set the fence"));
+        }
+        self.former.write(server)
+    }
+
+    /// The server.
+    pub fn address(&self) -> &str {
+        &self.address
+    }
+
+    /// Its state after a failed switch.
+    pub fn describe(&self, is_undone: bool) -> String {
+        let Fence { address, former } = self;
+        if is_undone {
+            format!("{address} is not fenced")
+        } else {
+            format!("{address} stays fenced until `{}`", former.command_to_lift())
+        }
     }
 }
 
@@ -65,6 +78,12 @@ impl Fences {
 pub fn command_to_lift(server: &mut Server) -> Result<Option<String>, Failure> {
     let settings = Settings::read(server)?;
     Ok(settings.is_fence().then(|| settings.command_to_lift()))
+}
+
+/// Adds the way to switch a server that cannot be fenced.
+pub fn with_remedy(failure: Failure) -> Failure {
+    let text = format!("{}. To switch, stop the writers and add --fence none", failure.text);
+    Failure { text, ..failure }
 }
 
 /// Lifts the fence of an earlier run, if the server has one.
@@ -92,10 +111,10 @@ impl Settings {
         let present = Settings::read(server)?;
         // Redis before version 7 takes one setting in a command.
         if present.min_replicas != self.min_replicas {
-            server.call(&["CONFIG", "SET", MIN_REPLICAS, &self.min_replicas.to_string()])?;
+            server.change(&["CONFIG", "SET", MIN_REPLICAS, &self.min_replicas.to_string()], 4)?;
         }
         if present.max_lag_s != self.max_lag_s {
-            server.call(&["CONFIG", "SET", MAX_LAG, &self.max_lag_s.to_string()])?;
+            server.change(&["CONFIG", "SET", MAX_LAG, &self.max_lag_s.to_string()], 4)?;
         }
         Ok(())
     }

@@ -1,12 +1,19 @@
 //! Connections to single members. Their settings, their eventual writes and their replicas of Redis
 //! are not in the log.
 
+use nodesync_base::types::size;
 use nodesync_client::Reply;
 use nodesync_node::config::ConnectionInfo;
 
 use super::source::Server;
 use crate::admin::failure::Failure;
 use crate::admin::reply::{items, word};
+
+/// The feed that a member gets for the way back, …
+const FEED_BYTES: u64 = 256 << 20;
+
+/// … unless `maxmemory` divided by this is less. The feed counts against that limit.
+const FEED_PARTS: u64 = 8;
 
 /// The members of a cluster.
 pub struct Members {
@@ -59,5 +66,25 @@ impl Members {
             return Err(Failure::refused(format!("{first} is no member of its cluster")));
         }
         Ok(Members { reached, unreached: missing.into_iter().map(|[.., it]| it).collect() })
+    }
+
+    /// Gives each member a feed that lacks one. After the loss of one, any other one may have to
+    /// serve the replica.
+    pub fn start_feeds(&mut self) -> Result<(), Failure> {
+        for Member { server, .. } in &mut self.reached {
+            if server.setting("feed-memory")? == "0" {
+                let bytes = match server.setting("maxmemory")?.parse::<u64>() {
+                    Ok(memory @ 1..) => FEED_BYTES.min(memory / FEED_PARTS),
+                    _ => FEED_BYTES,
+                };
+                server.call(&["CONFIG", "SET", "feed-memory", &bytes.to_string()])?;
+                eprintln!(
+                    "set feed-memory of {} to {}: add that to its settings, or a restart ends it",
+                    server.address,
+                    size(bytes)
+                );
+            }
+        }
+        Ok(())
     }
 }

@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 
 use nodesync_base::types::join_host_port;
 use nodesync_client::{Connection, Options, Reply};
+use nodesync_commands::rdb::Format;
 use nodesync_node::config::ConnectionInfo;
 use nodesync_protocol::psync::{self, Position, without_arguments};
 
@@ -19,6 +20,9 @@ const HELLO_CHANNEL: &str = "__sentinel__:hello";
 /// Those two seconds, and one in which a Sentinel notices that its promotion has succeeded.
 const HELLO_WAIT: Duration = Duration::from_secs(3);
 
+/// The name of the connections over which runs change their Redis.
+const CONNECTION_NAME: &str = "nodesync-migrate";
+
 /// A Redis, a Valkey or a node.
 pub struct Server {
     pub address: String,
@@ -26,6 +30,10 @@ pub struct Server {
     pub connection: Connection,
     /// Its INFO at the beginning of the connection, which identifies the process.
     pub identity: Info,
+    /// True if later runs must find its connections: see [`Server::close_other_connections`].
+    is_changed: bool,
+    /// True if the connection has been replaced since the latest call of that function.
+    has_new_connection: bool,
 }
 
 impl Server {
@@ -34,7 +42,9 @@ impl Server {
         let connection =
             Connection::connect(address, login).map_err(Failure::connection(address))?;
         let (address, login) = (address.to_owned(), login.clone());
-        let mut server = Server { address, login, connection, identity: Info::default() };
+        let (identity, is_changed, has_new_connection) = Default::default();
+        let mut server =
+            Server { address, login, connection, identity, is_changed, has_new_connection };
         let identity = server.info()?;
         if identity.field("nodesync_version").is_some() {
             server.send(&["CONSISTENCY", "STRONG"])?;
@@ -44,25 +54,80 @@ impl Server {
 
     /// Sends an idempotent command. A server that has restarted has lost its fence, so a closed
     /// connection is replaced only by one to the same process.
-    fn send(&mut self, words: &[&str]) -> Result<Reply, Failure> {
+    pub fn send(&mut self, words: &[&str]) -> Result<Reply, Failure> {
         let reopen = || {
             let run_id = self.identity.field("run_id")?;
-            let server = Server::connect(&self.address, &self.login).ok()?;
-            (server.identity.field("run_id") == Some(run_id)).then_some(server.connection)
+            let server = Server::connect(&self.address, &self.login).ok();
+            let mut server = server.filter(|it| it.identity.field("run_id") == Some(run_id))?;
+            if self.is_changed {
+                server.connection.call(&["CLIENT", "SETNAME", CONNECTION_NAME]).ok()?;
+                self.has_new_connection = true;
+            }
+            Some(server.connection)
         };
         let reply = reconnect::call(&mut self.connection, words, reopen);
         reply.map_err(Failure::connection(&self.address))
     }
 
-    /// Sends a command. An error reply is a failure.
+    /// Sends an idempotent command. An error reply is a failure.
     pub fn call(&mut self, words: &[&str]) -> Result<Reply, Failure> {
-        match self.send(words)? {
+        let reply = self.send(words)?;
+        self.accepted(&words.join(" "), reply)
+    }
+
+    /// Sends a command that changes the server, and never over a new connection: a later run may
+    /// have closed the former one. A failure quotes the first `shown` words.
+    pub fn change(&mut self, words: &[&str], shown: usize) -> Result<(), Failure> {
+        if self.has_new_connection {
+            return Err(Failure::io(format!("{} has closed the connection", self.address)));
+        }
+        let reply = self.connection.call(words).map_err(Failure::connection(&self.address))?;
+        self.accepted(&words[..shown].join(" "), reply).map(drop)
+    }
+
+    fn accepted(&self, command: &str, reply: Reply) -> Result<Reply, Failure> {
+        match reply {
             Reply::Error(text) => {
-                let context = format!("{} refuses {}", self.address, words.join(" "));
+                let context = format!("{} refuses {command}", self.address);
                 Err(Failure::reply(&context, without_arguments(&text)))
             }
             reply => Ok(reply),
         }
+    }
+
+    /// Readies the connection for changes. Returns true if it is newer than the latest call of
+    /// [`Server::close_other_connections`].
+    pub fn reconnect(&mut self) -> Result<bool, Failure> {
+        self.is_changed = true;
+        // Its error is no obstacle: `close_other_connections` warns of a server without CLIENT.
+        self.send(&["CLIENT", "SETNAME", CONNECTION_NAME])?;
+        Ok(self.has_new_connection)
+    }
+
+    /// Closes the other connections of runs. Their commands may still wait in a buffer or a proxy.
+    pub fn close_other_connections(&mut self) -> Result<(), Failure> {
+        let lost = Failure::connection(&self.address);
+        let asked = [vec!["CLIENT", "ID"], vec!["CLIENT", "LIST", "TYPE", "normal"]];
+        let replies = self.connection.pipeline(&asked).map_err(lost)?;
+        let list = String::from_utf8_lossy(bytes(replies.get(1)).unwrap_or_default());
+        let (own, name) = (number(replies.first()), format!("name={CONNECTION_NAME}"));
+        let named = list.lines().filter(|line| line.split(' ').any(|word| word == name));
+        let ids = named.filter_map(|line| line.strip_prefix("id=")?.split(' ').next());
+        let (own_ids, others): (Vec<_>, Vec<_>) = ids.partition(|id| id.parse().ok() == own);
+        let mut are_closed = !own_ids.is_empty();
+        for id in others {
+            let reply = self.connection.call(&["CLIENT", "KILL", "ID", id]).map_err(lost)?;
+            are_closed &= reply.error().is_none();
+        }
+        if !are_closed {
+            eprintln!(
+                "warning: {} refuses CLIENT, so a late command of an earlier run could still \
+                 change it",
+                self.address
+            );
+        }
+        self.has_new_connection = false;
+        Ok(())
     }
 
     /// The default sections of its INFO.
@@ -79,11 +144,28 @@ impl Server {
     /// Sets the user and the password with which it logs in as a replica.
     pub fn set_master_login(&mut self, login: &Options) -> Result<(), Failure> {
         let [user, password] = [&login.user, &login.password].map(|it| it.as_deref().unwrap_or(""));
-        let words = ["CONFIG", "SET", "masteruser", user, "masterauth", password];
-        // `call` would quote the password.
-        let reply = self.send(&words)?;
-        let context = format!("{} refuses CONFIG SET masterauth", self.address);
-        reply.error().map_or(Ok(()), |text| Err(Failure::reply(&context, without_arguments(text))))
+        self.change(&["CONFIG", "SET", "masterauth", password, "masteruser", user], 3)
+    }
+
+    /// True for a Valkey that names its version to its master, as it does from 8.0 on.
+    pub fn is_valkey(&self) -> bool {
+        self.major_version("valkey_version") >= Some(8)
+    }
+
+    /// The first number in this field of its INFO.
+    pub fn major_version(&self, field: &str) -> Option<u32> {
+        self.identity.field(field)?.split('.').next()?.parse().ok()
+    }
+
+    /// The format that a node would send it: see `psync::requests`.
+    pub fn format_as_replica(&mut self) -> Format {
+        match self.major_version("valkey_version") {
+            Some(9..) => Format::Valkey9,
+            None if self.setting("repl-rdb-channel").map_or(true, |it| it == "yes") => {
+                Format::Redis74
+            }
+            _ => Format::Redis70,
+        }
     }
 
     /// Its address and login, for a further connection.
@@ -92,16 +174,15 @@ impl Server {
         ConnectionInfo { addresses, options, database: 0, is_default: false }
     }
 
-    /// Fails unless this is a master that serves replicas and has all keys.
-    pub fn check(&mut self) -> Result<(), Failure> {
-        self.position()?;
+    /// Fails unless it serves replicas.
+    pub fn check_psync(&mut self) -> Result<(), Failure> {
         // Without arguments PSYNC does nothing, and the error shows whether it exists.
         let command = "PSYNC";
         let reply = self.send(&[command])?;
         if reply.error().is_some_and(|text| text.starts_with("ERR unknown command")) {
             return Err(Failure::refused(psync::Error::NoReplication { command }.to_string()));
         }
-        self.refuse_shard()
+        Ok(())
     }
 
     /// Fails if another master of its Redis Cluster has slots.
@@ -196,8 +277,11 @@ impl Server {
 }
 
 /// The port of `HOST:PORT`.
-pub fn port_of(address: &str) -> &str {
-    address.rsplit_once(':').expect("each address has a port").1
+pub fn port_of(address: &str) -> u16 {
+    address
+        .rsplit_once(':')
+        .and_then(|(_, port)| port.parse().ok())
+        .expect("each address has a port")
 }
 
 /// The address of a replica's master; `None` in the INFO of a master.

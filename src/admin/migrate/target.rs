@@ -1,21 +1,26 @@
 //! The cluster of a migration. Its leader, and with it the link, may move at any time.
 
+use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
-use nodesync_base::types::{LinkStatus, join_host_port};
-use nodesync_client::{Connection, Reply, host_of};
+use nodesync_base::types::{Index, LinkStatus, join_host_port};
+use nodesync_client::{Connection, Reply};
+use nodesync_commands::SourceChange;
+use nodesync_commands::table::{self, not_allowed_yet, syntax_error};
 use nodesync_node::config::ConnectionInfo;
 use nodesync_protocol::psync::Position;
+use nodesync_service::switchover::{ReplicaofReply, Role};
 
-use super::source::port_of;
 use super::wait::{LinkState, POLL_INTERVAL};
 use crate::admin::failure::Failure;
 use crate::admin::info::Info;
-use crate::admin::reply::{bytes, field};
 
 /// The nodes of `--node`.
 pub struct Target {
     pub nodes: ConnectionInfo,
+    /// The addresses to try, the next one first. A frozen node accepts connections, so a node that
+    /// has failed goes last.
+    addresses: VecDeque<String>,
     connection: Option<Connection>,
 }
 
@@ -23,12 +28,22 @@ impl Target {
     /// A cluster that may need `timeout` for a request.
     pub fn new(mut nodes: ConnectionInfo, timeout: Duration) -> Target {
         nodes.options.timeout = timeout;
-        Target { nodes, connection: None }
+        let mut addresses = VecDeque::from(nodes.addresses.clone());
+        let first = nodes.first_reachable();
+        addresses.rotate_left(nodes.addresses.iter().position(|it| it == first).unwrap_or(0));
+        Target { nodes, addresses, connection: None }
+    }
+
+    /// Adds the address of a member, through which a run can lift its fence if its own node fails.
+    pub fn add_member(&mut self, address: &str) {
+        if !self.addresses.iter().any(|known| known == address) {
+            self.addresses.push_back(address.into());
+        }
     }
 
     /// A new connection to a node.
     pub fn connect(&self) -> Result<Connection, Failure> {
-        let address = self.nodes.first_reachable();
+        let address = &self.addresses[0];
         let connection = Connection::connect(address, &self.nodes.options);
         connection.map_err(Failure::connection(address)).map_err(Failure::with_remedy)
     }
@@ -41,25 +56,20 @@ impl Target {
         info.ok_or_else(|| Failure::refused("--node does not name a NodeSync node"))
     }
 
-    /// True if the node says that it keeps no changes.
-    pub fn lacks_feed(&mut self) -> bool {
-        let reply = self.call(&["CONFIG", "GET", "feed-memory"]);
-        reply.is_ok_and(|it| bytes(field(&it, "feed-memory")) == Some(b"0"))
-    }
-
-    /// Starts the link. A link to this source goes on, unless it has stopped: then it copies anew.
-    pub fn follow(&mut self, address: &str) -> Result<(), Failure> {
-        self.replicaof(&[host_of(address), port_of(address)])
-    }
-
-    /// Makes the cluster refuse writes, so that the server at this address can take over.
-    pub fn fence(&mut self, address: &str) -> Result<(), Failure> {
-        self.replicaof(&[host_of(address), port_of(address), "FENCE"])
-    }
-
-    /// Lets the cluster accept writes.
-    pub fn end_link(&mut self) -> Result<(), Failure> {
-        self.replicaof(&["NO", "ONE"])
+    /// The role of the cluster, at a node that has reached this revision.
+    pub fn role(&mut self, revision: Option<Index>) -> Result<Role, Failure> {
+        let deadline = Instant::now() + self.nodes.options.timeout;
+        loop {
+            let info = self.info();
+            let own = |info: &Info| info.field("source_revision").and_then(|it| it.parse().ok());
+            match info {
+                Ok(info) if own(&info) >= revision => return Ok(role_of(&info)),
+                info if Instant::now() > deadline => {
+                    return Err(info.err().unwrap_or(Failure::refused("the node lags")));
+                }
+                _ => std::thread::sleep(POLL_INTERVAL),
+            }
+        }
     }
 
     /// Compares the link with a position of the source. Fails if the link has stopped.
@@ -93,28 +103,71 @@ impl Target {
         })
     }
 
-    /// Sends REPLICAOF. It is idempotent, so it is repeated through an election.
-    fn replicaof(&mut self, arguments: &[&str]) -> Result<(), Failure> {
+    /// Sends REPLICAOF. It is idempotent, so it is repeated through an election, and at each node.
+    pub fn replicaof(
+        &mut self,
+        change: &SourceChange,
+        revision: Option<Index>,
+    ) -> Result<ReplicaofReply, Failure> {
+        let arguments = change.arguments(revision);
+        let words =
+            Vec::from_iter(["REPLICAOF"].into_iter().chain(arguments.iter().map(|it| &**it)));
         let deadline = Instant::now() + self.nodes.options.timeout;
+        let mut attempts = 0;
         loop {
-            let reply = self.call(&[&["REPLICAOF"], arguments].concat());
+            let reply = self.call(&words);
+            attempts += 1;
             let is_final = match &reply {
+                Ok(Reply::Integer(begun)) => {
+                    return Ok(ReplicaofReply::Renewed(begun.cast_unsigned()));
+                }
+                Ok(Reply::Error(text)) if let Some(stale) = ReplicaofReply::stale(text) => {
+                    return Ok(stale);
+                }
+                Ok(Reply::Error(text)) if *change == SourceChange::Renew && is_too_new(text) => {
+                    return Ok(ReplicaofReply::Unsupported);
+                }
                 Ok(Reply::Error(text)) => text.starts_with("ERR ") || text.starts_with("NOPERM "),
                 reply => reply.is_ok(),
             };
-            if is_final || Instant::now() > deadline {
-                return accepted("REPLICAOF", reply?).map(drop);
+            if is_final || Instant::now() > deadline && attempts >= self.addresses.len() {
+                return accepted("REPLICAOF", reply?).map(|_| ReplicaofReply::Done);
+            }
+            // A node that is cut off from its majority answers, but in vain.
+            if reply.is_ok() {
+                self.leave_node();
             }
             std::thread::sleep(POLL_INTERVAL);
         }
     }
 
-    /// Sends a command once. After a failure, the next command gets a new connection.
+    /// Sends a command once. After a failure, the next command goes to the next node.
     fn call(&mut self, words: &[&str]) -> Result<Reply, Failure> {
-        let mut connection = self.connection.take().map_or_else(|| self.connect(), Ok)?;
-        let reply = connection.call(words).map_err(Failure::connection("the cluster"))?;
-        self.connection = Some(connection);
-        Ok(reply)
+        let connection = self.connection.take().map_or_else(|| self.connect(), Ok);
+        let reply = connection.and_then(|connection| {
+            let reply = self.connection.insert(connection).call(words);
+            reply.map_err(Failure::connection("the cluster"))
+        });
+        reply.inspect_err(|_| self.leave_node())
+    }
+
+    fn leave_node(&mut self) {
+        self.connection = None;
+        self.addresses.rotate_left(1);
+    }
+}
+
+/// True for the error by which an older release, or a lower feature level, refuses a revision.
+fn is_too_new(error: &str) -> bool {
+    [syntax_error(), not_allowed_yet()].contains(&table::Reply::error(error.to_owned()))
+}
+
+/// The role of the cluster in a node's INFO.
+pub fn role_of(info: &Info) -> Role {
+    match info.field("source_link_status") {
+        None => Role::Master,
+        Some("fenced") => Role::Fenced,
+        Some(_) => Role::Replica,
     }
 }
 

@@ -12,6 +12,7 @@ redis-server --port 6379 --bind 127.0.0.1 --save '' --repl-diskless-sync-delay 0
 eventually prints '^OK$' redis-cli -p 6379 SET before 1 EX 900
 healthy 3
 
+recipe coming-from-redis 'nodesync migrate --node 5000 --from-redis 127.0.0.1:6379 --check --switch --keep-replica'
 recipe coming-from-redis 'redis-cli -p 6379 CONFIG SET repl-backlog-size'
 has before 1
 prints '^source 127.0.0.1:6379: link up' nodesync status

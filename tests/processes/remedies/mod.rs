@@ -122,6 +122,7 @@ walk! {
     BackupsDropped: disks::move_the_backups, disks::keep_fewer_backups;
     RedisReplicaFailing: redis::remove_what_the_replica_cannot_hold,
         #[ignore = "long: .ci/release"] redis::detach_the_replica;
+    RedisReplicaGone: redis::copy_to_the_kept_replica, redis::give_up_the_way_back;
     FlushUndoable: archive::undo_the_flush;
     DiskDamage: damage::start_the_member_with_a_good_copy;
     CertificateExpiring: credentials::replace_the_certificate;

@@ -7,7 +7,7 @@ use super::Kind;
 use super::raised::{Ended, Raised, cluster, restart, restart_with, say, started, write_kept};
 use crate::common::client::ask;
 use crate::common::cluster::Cluster;
-use crate::common::{SOON, eventually};
+use crate::common::{SOON, eventually, tool};
 use crate::damage::value;
 use crate::real_redis::Redis;
 use crate::redis_conf::DUMP;
@@ -93,6 +93,34 @@ pub fn detach_the_replica(kind: Kind) -> Option<Ended> {
     replica.call(raised.quoted("REPLICAOF"));
     assert_eq!(replica.call("GET kept:1"), *"1");
     raised.ends_within(&cluster.nodes[0], 3 * SOON)
+}
+
+/// A node whose kept replica is a master again, as after its restart.
+fn with_restarted_replica() -> Option<(Cluster, Redis)> {
+    let (cluster, redis) = following(|_| ())?;
+    let servers =
+        format!("--node {} --from-redis 127.0.0.1:{}", cluster.nodes[0].port, redis.port.number);
+    assert_eq!(tool::run(&format!("migrate {servers} --switch --keep-replica")).0, Some(0));
+    for line in ["REPLICAOF NO ONE", "CONFIG SET min-replicas-to-write 0", "FLUSHALL"] {
+        redis.call(line);
+    }
+    Some((cluster, redis))
+}
+
+pub fn copy_to_the_kept_replica(kind: Kind) -> Option<Ended> {
+    let (cluster, redis) = with_restarted_replica()?;
+    let node = &cluster.nodes[0];
+    let raised = Raised::at(node, kind, "--new-copy");
+    raised.run("nodesync migrate", &[("NODE", &node.port.to_string())]);
+    assert_eq!(redis.call("GET kept:1"), *"1");
+    raised.ends(node)
+}
+
+pub fn give_up_the_way_back(kind: Kind) -> Option<Ended> {
+    let (cluster, _redis) = with_restarted_replica()?;
+    let raised = Raised::at(&cluster.nodes[0], kind, "If you need no way back");
+    raised.send(&cluster.nodes[0], "REPLICAOF");
+    raised.ends(&cluster.nodes[0])
 }
 
 pub fn import_the_file(kind: Kind) -> Option<Ended> {

@@ -243,10 +243,10 @@ fn a_failed_switch_lifts_its_fences_and_a_killed_one_can_be_repeated() {
 /// The end of the request that fences a source.
 pub const FENCE: &[u8] = b"to-write\r\n$2\r\n99\r\n";
 
-/// Starts a proxy of a server, and returns its port. It reports each request that has this end with
+/// Starts a proxy of a server, and returns its port. It reports each request that has this part with
 /// a sender, and holds the request back until that sender is dropped.
 pub fn proxy_that_holds(
-    end: &'static [u8],
+    part: &'static [u8],
     server: u16,
     held: mpsc::Sender<mpsc::Sender<()>>,
 ) -> u16 {
@@ -259,9 +259,10 @@ pub fn proxy_that_holds(
         });
         let mut bytes = [0; 4096];
         while let Ok(len @ 1..) = client.read(&mut bytes) {
-            if bytes[..len].ends_with(end) {
+            if bytes[..len].windows(part.len()).any(|window| window == part) {
                 let (hold, released) = mpsc::channel();
-                held.send(hold).unwrap();
+                // A test that no longer listens holds nothing.
+                drop(held.send(hold));
                 released.recv().unwrap_err();
             }
             server.write_all(&bytes[..len])?;

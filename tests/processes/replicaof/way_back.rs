@@ -9,7 +9,7 @@ use std::thread::{self, JoinHandle};
 use super::failovers::start_sentinel;
 use super::migrate::{FENCE, address, assert_ends, migrate, proxy_that_holds, replica_of};
 use super::psync::FEED;
-use super::{AT_ONCE, assert_refused, empty_cluster, field};
+use super::{AT_ONCE, assert_refused, empty_cluster, field, wait_for};
 use crate::common::client::{Reply, Resp, ask};
 use crate::common::cluster::{Cluster, Node};
 use crate::common::tool::{command, output_of, result_of, run};
@@ -118,8 +118,6 @@ fn no_switch_replaces_the_data_of_a_redis_that_could_not_follow() {
         assert_eq!(redis.call("DEL none"), Reply::Integer(0), "it is a master without a fence");
     };
     let redis = program.start(&AT_ONCE);
-    assert_ends(migrate(&empty_cluster(1, &[]).nodes[0], &redis, ""), 0, "with --feed-memory");
-    refused(&redis, &[], "with --feed-memory");
     refused(&redis, &[&FEED[..], &["--feature-level", "9"]].concat(), "feature level 10");
     refused(&redis, &[&FEED[..], &["--databases", "20"]].concat(), "fewer than the cluster's 20");
 
@@ -132,7 +130,7 @@ fn no_switch_replaces_the_data_of_a_redis_that_could_not_follow() {
         // A node takes this server for Redis 7.0.
         let redis = newer.start(&[&AT_ONCE[..], &["--repl-rdb-channel", "no"]].concat());
         redis.call("HSETEX session EX 900 FIELDS 1 f v");
-        refused(&redis, &FEED, "session: the expiries of its fields");
+        refused(&redis, &FEED, "a hash has the expiries of its fields");
     }
 
     // The source does not replicate this write, so the copy differs.
@@ -238,15 +236,16 @@ fn a_failed_switch_back_lifts_its_fence_and_a_good_one_frees_the_replicas_of_red
     assert_ends(migrate(node, &redis, "--switch"), 3, "follows the cluster");
 
     say(client, "JSON.SET doc $ 1");
-    let tool = migrate(node, &redis, "--switch-back --timeout 2");
+    wait_for(node, "redis_replica_error", "doc");
+    let tool = migrate(node, &redis, "--switch-back");
     assert_ends(tool, 1, "doc: its type ReJSON-RL is outside Redis's core");
     let (_, out, _) = run(&format!("status --node {}", node.port));
     assert!(out.contains("cannot feed a replica of Redis: doc"), "{out}");
     say(client, "DEL doc, FT.CREATE docs SCHEMA n TAG");
     redis.wait_for("INFO replication", "master_link_status:up");
 
-    redis.call("CONFIG SET replica-read-only no");
-    redis.call("SET local 1");
+    let stray = "CONFIG SET replica-read-only no, SET local 1, CONFIG SET replica-read-only yes";
+    say(&mut redis.resp(), stray);
     assert_ends(migrate(node, &redis, "--switch-back"), 1, "not switched: different: 1 key");
     assert_eq!(field(&mut redis.resp(), "role"), "slave");
     say(client, "SET local 1");

@@ -23,8 +23,7 @@ fn loaded(program: &Program, file: &Path) -> Redis {
 /// Runs the client that comes with a server. Returns its error output if it fails.
 fn cli(program: &Program, port: u16, options: &str, file: &Path) -> Result<(), String> {
     let _ = fs::remove_file(file);
-    let (before, after) = program.path.rsplit_once("-server").unwrap();
-    let mut command = Command::new(format!("{before}-cli{after}"));
+    let mut command = Command::new(program.cli());
     command.args(["-p", &port.to_string()]).args(options.split(' ')).arg(file);
     let child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
     let (code, _, errors) = result_of(output_of(child));
@@ -101,6 +100,7 @@ fn the_cli_of_each_server_gets_all_data_from_any_node_or_an_error() {
     say(&mut cluster.nodes[0].resp(), "GET latest");
     assert!(refusal("--user some --pass secret --rdb").contains("NOPERM"));
     cli(&oldest, port, "--user all --pass secret --rdb", &file).unwrap();
+    say(leader, "REPLCONF listening-port 6379");
     let replica = ask(leader, "SYNC");
     assert!(
         replica.error().is_some_and(|text| text.contains("a replica uses PSYNC")),

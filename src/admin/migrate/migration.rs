@@ -1,0 +1,446 @@
+//! One run of `migrate`: what it does from each state of the two sides, and what it reports.
+
+use std::time::{Duration, Instant};
+
+use nodesync_base::types::Level;
+use nodesync_client::host_of;
+use nodesync_commands::SourceChange;
+use nodesync_service::switchover::{Role, Run, Sides, Unfinished};
+
+use super::back::{Route, WayBack};
+use super::comparison::LiveComparison;
+use super::fence::{self, Fence};
+use super::members::Members;
+use super::preconditions::{DataAt, Preconditions};
+use super::source::{Server, port_of};
+use super::target::{Target, role_of, source_address};
+use super::wait::{self, Pause};
+use super::{FenceScope, MigrateArgs};
+use crate::admin::carry::Carry;
+use crate::admin::failure::{Failure, named_nodes};
+use crate::admin::info::Info;
+
+/// The exit code if the cluster may have switched, in this run or in an earlier one.
+const INCONCLUSIVE: u8 = 3;
+
+/// One run of the command.
+pub struct Migration<'a> {
+    pub args: &'a MigrateArgs,
+    pub source: Server,
+    pub target: Target,
+    pub timeout: Duration,
+    /// The way back, once a step has needed it.
+    route: Option<Route>,
+    /// The time at which the nodes have got the tool's login at the source.
+    pub login_given_at: Option<Instant>,
+    /// The reason why the link is still down. It may be older than that login.
+    pub login_refusal: Option<String>,
+    /// The fence of the source, and those of its replicas.
+    pub fence: Option<Fence>,
+    pub replica_fences: Vec<Fence>,
+    /// The comparison that awaits its last pass.
+    pub comparison: Option<LiveComparison>,
+    /// The time in which writers wait.
+    pub pause: Pause,
+}
+
+impl<'a> Migration<'a> {
+    /// Connects to Redis.
+    pub fn connect(args: &'a MigrateArgs) -> Result<Migration<'a>, Failure> {
+        let nodes = named_nodes(&args.connection)?.without_database("all databases are migrated");
+        let timeout = Duration::from_secs(args.timeout);
+        let target = Target::new(nodes.map_err(Failure::usage)?, timeout);
+        let login = args.login.options()?;
+        let source = Server::connect(&args.from_redis, &login).map_err(|mut failure| {
+            // A server that replies with an error, or refuses the login, is not gone.
+            if args.switch_back && failure.code == 74 && failure.denial.is_none() {
+                failure.text += "\nIf it is gone, start a Redis, send it REPLICAOF with a node's \
+                                 address, and repeat this command.";
+            }
+            failure.with_password_flag("--from-password-file")
+        })?;
+        Ok(Migration {
+            args,
+            source,
+            target,
+            timeout,
+            route: None,
+            login_given_at: None,
+            login_refusal: None,
+            fence: None,
+            replica_fences: Vec::new(),
+            comparison: None,
+            pause: Pause::begin(timeout),
+        })
+    }
+
+    /// Does what the flags ask for.
+    pub fn run(&mut self) -> Result<(), Failure> {
+        let (redis, link) = (self.redis_role()?, self.target.info()?);
+        if self.args.switch_back {
+            return self.go_back(redis, &link);
+        }
+        // An earlier run may have switched already. A replica of another server is refused below.
+        if redis == Role::Replica && self.way_back().is_ok() && !self.args.keep_replica {
+            return Err(self.nothing_done(
+                "follows the cluster, as after a switch. --switch-back makes it the master again",
+            ));
+        }
+        if self.args.keep_replica && self.has_switched(redis, &link)? {
+            self.way_back()?.check()?;
+            return if self.ends_after_check() {
+                Ok(())
+            } else {
+                self.keep_replica(self.args.new_copy)
+            };
+        }
+        self.move_in(&link)
+    }
+
+    /// The way back, with a connection to each member.
+    pub fn way_back(&mut self) -> Result<WayBack<'_>, Failure> {
+        let route = match self.route.take() {
+            Some(route) => route,
+            None => {
+                Route::new(&mut self.source, &self.target.nodes, self.args.node_address.as_deref())?
+            }
+        };
+        route.members.reached.iter().for_each(|it| self.target.add_member(&it.server.address));
+        Ok(WayBack { redis: &mut self.source, route: self.route.insert(route) })
+    }
+
+    /// True if Redis is a replica of the cluster, or `--new-copy` may make it one again.
+    fn has_switched(&mut self, redis: Role, link: &Info) -> Result<bool, Failure> {
+        if redis == Role::Replica {
+            return Ok(self.way_back().is_ok());
+        }
+        if !self.args.new_copy || role_of(link) != Role::Master {
+            return Ok(false);
+        }
+        // A kept replica that has restarted is a master without a fence.
+        let is_kept = link.field("redis_replica_kept") == Some(&self.way_back()?.kept_address());
+        Ok(is_kept || redis == Role::Fenced)
+    }
+
+    fn nothing_done(&self, state: &str) -> Failure {
+        Failure::new(INCONCLUSIVE, format!("nothing done: {} {state}", self.args.from_redis))
+    }
+
+    fn ends_after_check(&self) -> bool {
+        if self.args.check {
+            eprintln!("all preconditions hold");
+        }
+        self.args.check
+    }
+
+    /// Takes over from all earlier runs.
+    fn begin(&mut self) -> Result<Run, Failure> {
+        let run = Run::begin(self)?;
+        if !run.has_revision() && (self.args.switch || self.args.switch_back) {
+            eprintln!(
+                "warning: below feature level {}, the cluster cannot refuse a late command. If this \
+                 run fails at a node, restart that node before you repeat the command",
+                Level::SOURCE_REVISIONS
+            );
+        }
+        Ok(run)
+    }
+
+    /// Makes the cluster follow Redis, and take over if that is asked for. `link` is its INFO.
+    fn move_in(&mut self, link: &Info) -> Result<(), Failure> {
+        let MigrateArgs { from_redis: address, switch, new_copy, .. } = self.args;
+        self.source.position()?;
+        let is_fenced = self.check_roles(link)?;
+        self.check_move(link)?;
+        if self.ends_after_check() {
+            return Ok(());
+        }
+        let has_stopped = link.field("source_link_status") == Some("stopped");
+        let is_linked = source_address(link).as_ref() == Some(address) && !has_stopped;
+        // A run that changes no role must not disturb a switch.
+        let run = (*switch || *new_copy || !is_linked).then(|| self.begin()).transpose()?;
+        // Without a revision, a lagging node may still show a link that the run which set the fence
+        // has ended. In the other cases REPLICAOF proves the right to it before any writer waits.
+        if let Some(run) = run.filter(|_| *new_copy || !(is_fenced && is_linked)) {
+            let (host, port) = (host_of(address).to_owned(), port_of(address));
+            let start = if *new_copy {
+                SourceChange::Copy { host, port }
+            } else {
+                SourceChange::Start { host, port }
+            };
+            run.follow(self, &start)?;
+        }
+        if has_stopped {
+            let reason = link.field("source_error").unwrap_or_default();
+            eprintln!("copying anew, because the link had stopped: {reason}");
+        }
+        eprintln!("the cluster follows {address}");
+        wait::catch_up(self, self.timeout)?;
+        // Not earlier: a new cluster gets its level just after its first election.
+        warn_of_old_level(&self.target.info()?);
+        self.carry()?;
+        match run.filter(|_| *switch) {
+            Some(run) => self.switch(run),
+            None => {
+                eprintln!("the cluster has caught up with {address}: add --switch to take over");
+                Ok(())
+            }
+        }
+    }
+
+    /// Fails if an earlier run has switched, or if following would replace data that may be needed.
+    /// Returns true if the source is fenced already. `link` is the cluster's INFO.
+    fn check_roles(&mut self, link: &Info) -> Result<bool, Failure> {
+        const SWITCHED: &str = "is fenced and the cluster follows nothing, as after a switch";
+        let (address, role) = (&self.args.from_redis, role_of(link));
+        if role == Role::Fenced {
+            return Err(Failure::refused(
+                "the cluster is fenced, as after a switch back. To migrate anew, send it \
+                 REPLICAOF NO ONE, FLUSHALL and FUNCTION FLUSH",
+            ));
+        }
+        // The cluster may hold the last copy of a dead source.
+        if let Some(id) = link.field("source_replid").filter(|id| *id != "?")
+            && let Some(former) = source_address(link).filter(|former| former != address)
+            && !self.source.continues(id)?
+        {
+            return Err(Failure::refused(format!(
+                "the cluster holds a copy of {former}, and {address} has another history: to \
+                 replace that copy, send REPLICAOF yourself"
+            )));
+        }
+        match fence::command_to_lift(&mut self.source) {
+            Ok(Some(lift)) if role == Role::Replica => {
+                eprintln!("warning: {address} is fenced, and refuses writes until `{lift}`");
+                return Ok(true);
+            }
+            Ok(Some(_)) if self.args.keep_replica => {
+                let remedy = "To make it a replica, add --new-copy, which replaces its data";
+                return Err(self.nothing_done(&format!("{SWITCHED}. {remedy}")));
+            }
+            // A cluster that has drained its queues is empty, and would copy finished jobs again.
+            Ok(Some(lift)) => {
+                let remedy = format!("To migrate anew, send {address} `{lift}`");
+                return Err(self.nothing_done(&format!("{SWITCHED}. {remedy}")));
+            }
+            Err(failure) if !self.args.switch => {
+                eprintln!("warning: {}", fence::with_remedy(failure).text);
+            }
+            Ok(None) | Err(_) => {}
+        }
+        // Without a fence, nothing marks the source of a finished migration.
+        if self.args.fence == FenceScope::None && role == Role::Master && !self.args.check {
+            let text = "nothing done: the cluster follows nothing. Begin without --switch";
+            return Err(Failure::new(INCONCLUSIVE, text));
+        }
+        Ok(false)
+    }
+
+    /// Fails unless all preconditions of the move hold.
+    fn check_move(&mut self, link: &Info) -> Result<(), Failure> {
+        let target = &mut self.target.connect()?;
+        let mut carry = Carry { source: &mut self.source.connection, target };
+        carry.unknown_commands()?.iter().for_each(|text| eprintln!("warning: {text}"));
+        if self.args.keep_replica {
+            self.way_back()?;
+        }
+        // Only the way back needs the right to list the members.
+        let mut listed =
+            self.route.is_none().then(|| Members::connect(&self.target.nodes).ok()).flatten();
+        listed
+            .iter()
+            .flat_map(|it| &it.reached)
+            .for_each(|it| self.target.add_member(&it.server.address));
+        let mut checks = Preconditions::new(&mut self.source);
+        checks.of_source(self.route.as_mut().map(|it| &mut it.members).or(listed.as_mut()))?;
+        if self.args.switch && self.args.fence != FenceScope::None {
+            checks.of_fence()?;
+        }
+        if self.args.new_copy {
+            checks.of_new_copy(link);
+        }
+        if let Some(route) = &mut self.route {
+            route.check(&mut checks, DataAt::Redis)?;
+        }
+        checks.verdict()
+    }
+
+    /// Copies users and indexes if they are wanted, and names all that stays behind.
+    fn carry(&mut self) -> Result<(), Failure> {
+        let target = &mut self.target.connect()?;
+        let mut carry = Carry { source: &mut self.source.connection, target };
+        let mut missing = Vec::new();
+        if self.args.indexes {
+            missing.extend(carry.copy_indexes()?);
+        }
+        if self.args.users {
+            missing.extend(carry.copy_users()?);
+        }
+        if !missing.is_empty() {
+            missing.iter().for_each(|text| eprintln!("not copied: {text}"));
+            let text = "the cluster only follows: create these by hand, or drop the flag for them";
+            return Err(Failure::refused(text));
+        }
+        carry.left_behind()?.iter().for_each(|text| eprintln!("stays behind: {text}"));
+        if carry.can_copy_users()? {
+            eprintln!("--users copies users");
+        }
+        if carry.can_copy_indexes()? {
+            eprintln!("--indexes copies indexes");
+        }
+        Ok(())
+    }
+
+    /// Makes the source refuse writes, and the cluster accept them.
+    fn switch(&mut self, run: Run) -> Result<(), Failure> {
+        wait::catch_signals()?;
+        match run.switch(self) {
+            Ok(()) => {}
+            Err(Unfinished::Abandoned { cause, is_writable }) => {
+                self.fence.iter().for_each(|fence| eprintln!("{}", fence.describe(is_writable)));
+                self.undo_replica_fences(run);
+                return Err(not_switched(cause));
+            }
+            Err(Unfinished::Unknown(Failure { text, .. })) => {
+                let next =
+                    "The cluster may have switched, so all fences stay: repeat this command.";
+                return Err(Failure::new(INCONCLUSIVE, format!("{text}\n{next}")));
+            }
+        }
+        let (address, millis) = (&self.args.from_redis, self.pause.millis());
+        eprintln!("switched in {millis} ms: point the clients of {address} at the cluster");
+        if !self.args.keep_replica {
+            return Ok(());
+        }
+        self.keep_replica(false).map_err(|Failure { text, .. }| {
+            Failure::new(INCONCLUSIVE, format!("switched, but {address} does not follow: {text}"))
+        })
+    }
+
+    fn undo_replica_fences(&mut self, run: Run) {
+        // A later run may rely on them.
+        let may_undo = self.replica_fences.is_empty() || !run.is_superseded(self);
+        for fence in &self.replica_fences {
+            let undo = || fence.undo(&mut Server::connect(fence.address(), &self.source.login)?);
+            eprintln!("{}", fence.describe(may_undo && undo().is_ok()));
+        }
+    }
+
+    /// Makes Redis a replica of the cluster, and waits until it has caught up.
+    fn keep_replica(&mut self, copies_anew: bool) -> Result<(), Failure> {
+        let (run, timeout) = (Run::begin(self)?, self.timeout);
+        self.way_back()?.route.members.start_feeds()?;
+        let keep = self.way_back()?.keep();
+        run.keep_replica(self, &keep, copies_anew)?;
+        self.way_back()?.catch_up(timeout)
+    }
+
+    /// Makes the cluster refuse writes, and Redis accept them. `link` is the cluster's INFO.
+    fn go_back(&mut self, redis: Role, link: &Info) -> Result<(), Failure> {
+        let (address, role) = (&self.args.from_redis, role_of(link));
+        self.way_back()?;
+        if let Some(source) = source_address(link).filter(|_| role == Role::Replica) {
+            let text = format!("the cluster still follows {source}: REPLICAOF NO ONE ends that");
+            return Err(Failure::refused(text));
+        }
+        if !self.has_switched(redis, link)? {
+            return Err(self.refusal_of_master(role)?);
+        }
+        if self.args.new_copy && role == Role::Fenced {
+            return Err(Failure::refused(format!(
+                "a fenced cluster gives no copy. {}",
+                if_fenced(address)
+            )));
+        }
+        self.way_back()?.check()?;
+        if self.ends_after_check() {
+            return Ok(());
+        }
+        if self.args.new_copy {
+            self.keep_replica(true)?;
+        }
+        let run = self.begin()?;
+        self.way_back()?.route.members.start_feeds()?;
+        wait::catch_signals()?;
+        let fence = SourceChange::Fence { host: host_of(address).into(), port: port_of(address) };
+        run.switch_back(self, &fence).map_err(|end| unfinished_way_back(end, role, address))?;
+        let millis = self.pause.millis();
+        eprintln!("switched back in {millis} ms: point the clients of the cluster at {address}");
+        if self.source.identity.field("config_file").is_some_and(|it| !it.is_empty()) {
+            eprintln!("if you have added replicaof to the configuration of {address}, remove it");
+        }
+        self.way_back()?.restore_login();
+        Ok(())
+    }
+
+    /// The reason why Redis, which is a master, cannot take over from a cluster in this role.
+    fn refusal_of_master(&mut self, role: Role) -> Result<Failure, Failure> {
+        let may_change = !self.args.check;
+        let mut back = self.way_back()?;
+        let is_empty = back.node().info()?.numbered("db").next().is_none();
+        let (redis, command) = (back.redis.address.clone(), back.command_to_follow());
+        // A replica that has restarted is a master too, with old data or none.
+        if role == Role::Fenced {
+            // The earlier run may have been killed just after the promotion.
+            if may_change {
+                back.restore_login();
+            }
+            return Ok(self.nothing_done(&format!(
+                "is a master and the cluster is fenced, as after a switch back. Only if {redis} \
+                 has never taken over, send the cluster `REPLICAOF NO ONE`, and {redis} \
+                 `{command}`, which replaces all its data"
+            )));
+        }
+        Ok(Failure::refused(if is_empty {
+            format!("{redis} is no replica, and the cluster has no key to take back")
+        } else {
+            format!("{redis} is no replica: send it `{command}`, which replaces all its data")
+        }))
+    }
+}
+
+fn not_switched(cause: Failure) -> Failure {
+    Failure::new(cause.code, format!("not switched: {}", cause.text))
+}
+
+/// The advice for a cluster that an earlier run has fenced.
+fn if_fenced(redis: &str) -> String {
+    format!(
+        "If you have switched back before, send {redis} `REPLICAOF NO ONE`, and remove replicaof \
+         from its configuration. If not, send that to the cluster."
+    )
+}
+
+/// Reports a failed switch back of a cluster that had the role `former`.
+fn unfinished_way_back(end: Unfinished<Failure>, former: Role, redis: &str) -> Failure {
+    match end {
+        Unfinished::Abandoned { cause, is_writable: true } => {
+            eprintln!("the cluster is not fenced");
+            not_switched(cause)
+        }
+        Unfinished::Abandoned { mut cause, .. } if former == Role::Fenced => {
+            eprintln!("the cluster stays fenced until `REPLICAOF NO ONE`");
+            cause.text += &format!("\n{}", if_fenced(redis));
+            not_switched(cause)
+        }
+        Unfinished::Abandoned { cause, .. } => {
+            eprintln!("the cluster may be fenced: repeat this command");
+            not_switched(cause)
+        }
+        Unfinished::Unknown(Failure { text, .. }) => {
+            let next = "Redis may be a master, so the cluster stays fenced: repeat this command.";
+            Failure::new(INCONCLUSIVE, format!("{text}\n{next}"))
+        }
+    }
+}
+
+/// Warns if the cluster with this INFO gives some of the source's writes another result.
+fn warn_of_old_level(info: &Info) {
+    let level = info.field("feature_level").and_then(|text| text.parse().ok()).map(Level);
+    if let Some(level) = level.filter(|level| !level.rules().has_corrected_results) {
+        eprintln!(
+            "warning: at feature level {level}, stored sorts, geo searches and sums of scores can \
+             differ from the source's: check the copy with nodesync compare"
+        );
+    }
+}
