@@ -188,6 +188,8 @@ pub enum Scenario {
     UndrainedDemotion,
     /// A fence refuses writes across a failover, but takes an eventual write from before it.
     Fence,
+    /// Late commands and killed runs of `migrate` never give both the cluster and Redis writes.
+    Switchover,
     /// A leader keeps the entries after a snapshot that it sends, although it has a newer one.
     SlowTransfer,
     /// Writes come between the loads of cold values, and during the snapshot that stores them.

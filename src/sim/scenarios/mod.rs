@@ -9,6 +9,7 @@ mod minority;
 mod requests;
 mod slowness;
 mod storage;
+mod switchover;
 mod working_memory;
 
 use self::elections::{
@@ -33,6 +34,7 @@ use self::storage::{
     cut_power_twice, damage_the_log, race_with_cold_values, refuse_overwrites,
     snapshot_during_transfer,
 };
+use self::switchover::switch_there_and_back;
 use self::working_memory::run_short_of_working_memory;
 use crate::checks::ending::live;
 use crate::checks::minority::Shortage;
@@ -75,6 +77,7 @@ pub fn play(stage: &mut impl Stage, scenario: Scenario, options: &Options) -> Re
         Scenario::RivalRemoval => remove_and_add_at_once(stage),
         Scenario::UndrainedDemotion => demote_with_undrained_write(stage),
         Scenario::Fence => fence_with_undrained_write(stage),
+        Scenario::Switchover => switch_there_and_back(stage),
         Scenario::SlowTransfer => snapshot_during_transfer(stage),
         Scenario::LogDamage => damage_the_log(stage),
         Scenario::ColdRaces => race_with_cold_values(stage),
