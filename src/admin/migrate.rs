@@ -3,7 +3,7 @@
 //!
 //! ```text
 //! check ─▶ REPLICAOF ─▶ catch up ─▶ users and indexes
-//! --switch:       fence its replicas ─▶ hear its Sentinels ─▶ fence it ─▶ drain ─▶ REPLICAOF NO ONE
+//! --switch:       fence its replicas ─▶ hear Sentinels ─▶ fence it ─▶ drain ─▶ REPLICAOF NO ONE
 //! --keep-replica: the same between two comparisons, and then REPLICAOF at Redis
 //! --switch-back:  compare ─▶ fence the cluster ─▶ drain ─▶ compare ─▶ promote Redis
 //! ```

@@ -175,12 +175,18 @@ impl Run {
         }
     }
 
-    /// Makes Redis refuse writes, and the cluster take them.
-    pub fn switch<S: Sides>(self, sides: &mut S) -> Result<(), Unfinished<S::Error>> {
+    /// Makes Redis refuse writes, and the cluster take them. `keep` records Redis as the kept
+    /// replica before that, so that `status` misses it if this run is killed after the switch.
+    pub fn switch<S: Sides>(
+        self,
+        sides: &mut S,
+        keep: Option<&SourceChange>,
+    ) -> Result<(), Unfinished<S::Error>> {
         let mut is_fence_sent = false;
         let mut fence_and_drain = || {
             self.expect_cluster(sides, &[Role::Replica])?;
             sides.prepare()?;
+            keep.map_or(Ok(()), |keep| self.record(sides, keep))?;
             self.renew_connection(sides)?;
             is_fence_sent = true;
             sides.change_redis(RedisChange::Fence)?;
@@ -203,9 +209,7 @@ impl Run {
         copies_anew: bool,
     ) -> Result<(), S::Error> {
         self.expect_cluster(sides, &[Role::Master])?;
-        if self.has_revision() {
-            self.change_cluster(sides, keep)?;
-        }
+        self.record(sides, keep)?;
         if copies_anew {
             // A promotion gives Redis a history of its own, which no node can continue.
             self.change_redis(sides, RedisChange::Fence)?;
@@ -241,6 +245,11 @@ impl Run {
             return Err(Unfinished::Abandoned { cause, is_writable });
         }
         self.change_redis(sides, RedisChange::Promote).map_err(Unfinished::Unknown)
+    }
+
+    /// Names the kept replica in the log, unless that has no revisions, and no place for it either.
+    fn record<S: Sides>(self, sides: &mut S, keep: &SourceChange) -> Result<(), S::Error> {
+        if self.has_revision() { self.change_cluster(sides, keep) } else { Ok(()) }
     }
 
     /// Lets the cluster take writes.

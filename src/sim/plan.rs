@@ -510,6 +510,8 @@ pub fn for_scenario(drawn: Plan, scenario: Scenario, place: usize) -> Plan {
     };
     let old_release = old_level.map(|level| OldRelease { level, until: Duration::MAX });
     let has_newcomers = matches!(scenario, Scenario::RivalChanges | Scenario::RivalRemoval);
+    // One flushes its keys, and the other follows a source, which takes an empty cluster.
+    let needs_no_seed = matches!(scenario, Scenario::LateUpgrade | Scenario::Switchover);
     let request_seconds = match (scenario, place) {
         (Scenario::ColdReplies, 0) => 1,
         _ if is_slow => 10,
@@ -519,7 +521,7 @@ pub fn for_scenario(drawn: Plan, scenario: Scenario, place: usize) -> Plan {
         nodes: if has_newcomers { 5 } else { 3 },
         founders: 3,
         old_releases: Vec::from_iter(old_release),
-        flushes_documents: drawn.flushes_documents || scenario == Scenario::LateUpgrade,
+        flushes_documents: drawn.flushes_documents || needs_no_seed,
         old_programs: false,
         quiet: Duration::ZERO,
         trouble: Duration::ZERO,

@@ -13,7 +13,7 @@ use super::fence::{self, Fence};
 use super::members::Members;
 use super::preconditions::{DataAt, Preconditions};
 use super::source::{Server, port_of};
-use super::target::{Target, role_of, source_address};
+use super::target::{Target, level_of, role_of, source_address};
 use super::wait::{self, Pause};
 use super::{FenceScope, MigrateArgs};
 use crate::admin::carry::Carry;
@@ -87,6 +87,10 @@ impl<'a> Migration<'a> {
             ));
         }
         if self.args.keep_replica && self.has_switched(redis, &link)? {
+            if role_of(&link) == Role::Fenced {
+                let advice = if_fenced(&self.args.from_redis);
+                return Err(Failure::refused(format!("the cluster is fenced. {advice}")));
+            }
             self.way_back()?.check()?;
             return if self.ends_after_check() {
                 Ok(())
@@ -114,12 +118,26 @@ impl<'a> Migration<'a> {
         if redis == Role::Replica {
             return Ok(self.way_back().is_ok());
         }
-        if !self.args.new_copy || role_of(link) != Role::Master {
-            return Ok(false);
-        }
-        // A kept replica that has restarted is a master without a fence.
-        let is_kept = link.field("redis_replica_kept") == Some(&self.way_back()?.kept_address());
-        Ok(is_kept || redis == Role::Fenced)
+        Ok(self.args.new_copy && self.is_kept(link)?)
+    }
+
+    /// True if the cluster has taken over from Redis with `--keep-replica`. Only that proves the
+    /// data of this master to be older: a restart lifts its fence, and any run may set one.
+    fn is_kept(&mut self, link: &Info) -> Result<bool, Failure> {
+        let kept = link.field("redis_replica_kept").filter(|_| role_of(link) == Role::Master);
+        Ok(kept == Some(&self.way_back()?.kept_address()))
+    }
+
+    /// The way in which Redis, which is a master, becomes a replica of a cluster that has taken
+    /// over. Fails if it could not follow.
+    fn advice_to_follow(&mut self, link: &Info) -> Result<String, Failure> {
+        self.way_back()?.check()?;
+        let step = if self.is_kept(link)? {
+            "add --new-copy".into()
+        } else {
+            format!("send it `{}`", self.way_back()?.command_to_follow())
+        };
+        Ok(format!("{step}, which replaces all its data"))
     }
 
     fn nothing_done(&self, state: &str) -> Failure {
@@ -138,8 +156,8 @@ impl<'a> Migration<'a> {
         let run = Run::begin(self)?;
         if !run.has_revision() && (self.args.switch || self.args.switch_back) {
             eprintln!(
-                "warning: below feature level {}, the cluster cannot refuse a late command. If this \
-                 run fails at a node, restart that node before you repeat the command",
+                "warning: below feature level {}, the cluster cannot refuse a late command. If \
+                 this run fails at a node, restart that node before you repeat the command",
                 Level::SOURCE_REVISIONS
             );
         }
@@ -215,8 +233,10 @@ impl<'a> Migration<'a> {
                 return Ok(true);
             }
             Ok(Some(_)) if self.args.keep_replica => {
-                let remedy = "To make it a replica, add --new-copy, which replaces its data";
-                return Err(self.nothing_done(&format!("{SWITCHED}. {remedy}")));
+                let advice = self.advice_to_follow(link)?;
+                return Err(
+                    self.nothing_done(&format!("{SWITCHED}. To make it a replica, {advice}"))
+                );
             }
             // A cluster that has drained its queues is empty, and would copy finished jobs again.
             Ok(Some(lift)) => {
@@ -294,7 +314,8 @@ impl<'a> Migration<'a> {
     /// Makes the source refuse writes, and the cluster accept them.
     fn switch(&mut self, run: Run) -> Result<(), Failure> {
         wait::catch_signals()?;
-        match run.switch(self) {
+        let keep = if self.args.keep_replica { Some(self.way_back()?.keep()) } else { None };
+        match run.switch(self, keep.as_ref()) {
             Ok(()) => {}
             Err(Unfinished::Abandoned { cause, is_writable }) => {
                 self.fence.iter().for_each(|fence| eprintln!("{}", fence.describe(is_writable)));
@@ -344,7 +365,7 @@ impl<'a> Migration<'a> {
             return Err(Failure::refused(text));
         }
         if !self.has_switched(redis, link)? {
-            return Err(self.refusal_of_master(role)?);
+            return Err(self.refusal_of_master(link)?);
         }
         if self.args.new_copy && role == Role::Fenced {
             return Err(Failure::refused(format!(
@@ -373,14 +394,14 @@ impl<'a> Migration<'a> {
         Ok(())
     }
 
-    /// The reason why Redis, which is a master, cannot take over from a cluster in this role.
-    fn refusal_of_master(&mut self, role: Role) -> Result<Failure, Failure> {
+    /// The reason why Redis, which is a master, cannot take over from the cluster with this INFO.
+    fn refusal_of_master(&mut self, link: &Info) -> Result<Failure, Failure> {
         let may_change = !self.args.check;
         let mut back = self.way_back()?;
         let is_empty = back.node().info()?.numbered("db").next().is_none();
         let (redis, command) = (back.redis.address.clone(), back.command_to_follow());
         // A replica that has restarted is a master too, with old data or none.
-        if role == Role::Fenced {
+        if role_of(link) == Role::Fenced {
             // The earlier run may have been killed just after the promotion.
             if may_change {
                 back.restore_login();
@@ -394,7 +415,7 @@ impl<'a> Migration<'a> {
         Ok(Failure::refused(if is_empty {
             format!("{redis} is no replica, and the cluster has no key to take back")
         } else {
-            format!("{redis} is no replica: send it `{command}`, which replaces all its data")
+            format!("{redis} is no replica: {}", self.advice_to_follow(link)?)
         }))
     }
 }
@@ -436,8 +457,7 @@ fn unfinished_way_back(end: Unfinished<Failure>, former: Role, redis: &str) -> F
 
 /// Warns if the cluster with this INFO gives some of the source's writes another result.
 fn warn_of_old_level(info: &Info) {
-    let level = info.field("feature_level").and_then(|text| text.parse().ok()).map(Level);
-    if let Some(level) = level.filter(|level| !level.rules().has_corrected_results) {
+    if let Some(level) = level_of(info).filter(|level| !level.rules().has_corrected_results) {
         eprintln!(
             "warning: at feature level {level}, stored sorts, geo searches and sums of scores can \
              differ from the source's: check the copy with nodesync compare"

@@ -9,13 +9,14 @@ use std::net::IpAddr;
 use nodesync_base::types::{KeyType, Level, counted, size};
 use nodesync_base::values::ObjectType;
 use nodesync_client::{Reply, host_of};
+use nodesync_commands::FollowStep;
 use nodesync_commands::rdb::{Format, Reason};
 use nodesync_service::switchover::Role;
 use nodesync_service::{library_loss, replica_commands};
 
 use super::members::{Member, Members};
 use super::source::Server;
-use super::target::role_of;
+use super::target::{level_of, role_of};
 use super::{fence, login};
 use crate::admin::failure::Failure;
 use crate::admin::info::{Info, part};
@@ -130,8 +131,7 @@ impl<'a> Preconditions<'a> {
 
     /// Checks that the cluster with this INFO can replace its copy of Redis.
     pub fn of_new_copy(&mut self, cluster: &Info) {
-        let level = cluster.field("feature_level").and_then(|it| it.parse().ok()).map(Level);
-        self.require(level >= Some(Level::SOURCE_REVISIONS), || {
+        self.require(level_of(cluster).is_some_and(|it| it.rules().has_source_revisions), || {
             format!(
                 "--new-copy needs feature level {}: send the cluster `REPLICAOF NO ONE`, FLUSHALL \
                  and FUNCTION FLUSH instead",
@@ -184,9 +184,9 @@ impl<'a> Preconditions<'a> {
         // This read waits until a new cluster has its feature level.
         node.send(&["XLEN", "none"])?;
         let info = node.info()?;
-        let level = info.field("feature_level").and_then(|it| it.parse().ok()).map(Level);
-        self.require(level >= Some(Level::FENCE), || {
-            format!("it needs feature level {}: upgrade all nodes", Level::FENCE)
+        let needed = FollowStep::Fence { host: String::new(), port: 0 }.command().level();
+        self.require(level_of(&info) >= Some(needed), || {
+            format!("it needs feature level {needed}: upgrade all nodes")
         });
         self.require(info.groups().is_empty(), || {
             "the cluster has several groups: drain and remove all but one".into()

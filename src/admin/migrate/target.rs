@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
-use nodesync_base::types::{Index, LinkStatus, join_host_port};
+use nodesync_base::types::{Index, Level, LinkStatus, join_host_port};
 use nodesync_client::{Connection, Reply};
 use nodesync_commands::SourceChange;
 use nodesync_commands::table::{self, not_allowed_yet, syntax_error};
@@ -160,6 +160,11 @@ impl Target {
 /// True for the error by which an older release, or a lower feature level, refuses a revision.
 fn is_too_new(error: &str) -> bool {
     [syntax_error(), not_allowed_yet()].contains(&table::Reply::error(error.to_owned()))
+}
+
+/// The feature level in a node's INFO.
+pub fn level_of(info: &Info) -> Option<Level> {
+    info.field("feature_level")?.parse().ok().map(Level)
 }
 
 /// The role of the cluster in a node's INFO.

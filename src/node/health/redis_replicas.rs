@@ -72,12 +72,12 @@ pub struct KeptReplica {
 }
 
 impl KeptReplica {
-    /// `None` if there is none, or if it is taking over from the cluster.
+    /// `None` if there is none, or while a switch in either direction is unfinished.
     pub fn of(report: &Report) -> Option<KeptReplica> {
         let address = report.text("redis_replica_kept");
         let port = address.rsplit_once(':')?.1.parse().ok()?;
         let kept = KeptReplica { address: address.into(), port };
-        (!report.is("source_link_status", "fenced")).then_some(kept)
+        report.is("source_link_status", "-").then_some(kept)
     }
 
     /// Its condition, unless it is among the replicas in these reports of all members.

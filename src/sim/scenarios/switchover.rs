@@ -1,5 +1,5 @@
 //! Runs of `nodesync migrate` that switch there and back, against the real cluster and a model of
-//! Redis. Their commands are delayed and repeated, and the runs are killed or suspended at any step.
+//! Redis. Commands are delayed and repeated, and runs are killed or suspended at any step.
 //!
 //! The model has only the role of Redis. Real servers test the data (`tests/processes/replicaof`).
 
@@ -175,10 +175,10 @@ impl<'a, S: Stage> Tool<'a, S> {
             _ = run.switch_back(self, &SourceChange::Fence { host: host(), port });
             return;
         }
+        let keep = SourceChange::Keep { host: host(), port };
         _ = run
             .follow(self, &SourceChange::Start { host: host(), port })
-            .map(|()| run.switch(self));
-        let keep = SourceChange::Keep { host: host(), port };
+            .map(|()| run.switch(self, Some(&keep)));
         let copies_anew = self.stage.chance(1, 3);
         _ = Run::begin(self).and_then(|run| run.keep_replica(self, &keep, copies_anew));
     }

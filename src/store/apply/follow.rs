@@ -152,8 +152,8 @@ impl LinkControl<'_, '_> {
             }
             SourceChange::Fence { host, port } => self.fence(host, *port, former),
             SourceChange::End { is_forced } => {
-                // The operator's way to say that the replica is no longer needed.
-                if former.is_none() && named.is_none() {
+                // An operator who ends a source, or nothing, gives the way back up.
+                if named.is_none() && !former.as_ref().is_some_and(Source::is_fence) {
                     kept_replica = None;
                 }
                 former.map_or(Outcome::Done, |source| self.end(&source, *is_forced))
