@@ -21,6 +21,12 @@ impl Cache {
         Cache { reader, listener }
     }
 
+    /// Waits for the message about this key, or about all keys. A node sends the latter if its
+    /// first client begins to track keys during an entry, such as a transaction's late commit.
+    pub fn hear_of_key_or_all(&mut self, key: &str) {
+        self.hear_any(&[Reply::Array(vec![Reply::Bulk(key.into())]), Reply::Nil]);
+    }
+
     /// Waits for the message that this key has changed, or all keys without one. It may be told
     /// twice of a key that it has read at the moment of the change, so others are skipped.
     pub fn hear(&mut self, key: Option<&str>) {
@@ -28,9 +34,15 @@ impl Cache {
             Some(key) => Reply::Array(vec![Reply::Bulk(key.into())]),
             None => Reply::Nil,
         };
+        self.hear_any(&[expected]);
+    }
+
+    fn hear_any(&mut self, expected: &[Reply]) {
         loop {
             match self.listener.receive() {
-                Ok(Reply::Array(items)) if items.last() == Some(&expected) => return,
+                Ok(Reply::Array(items)) if items.last().is_some_and(|it| expected.contains(it)) => {
+                    return;
+                }
                 Ok(_) => {}
                 Err(error) => panic!("{expected:?}: {error}"),
             }

@@ -142,7 +142,7 @@ fn caches_hear_of_a_transaction(side: &Side<'_>) {
             let mut cache = Cache::new(side.node, &[]);
             expect(&mut cache.reader, &format!("{read} {near} {far}"), r#"["1", "1"]"#);
             expect(writer, &write, "+OK");
-            cache.hear(Some(key));
+            cache.hear_of_key_or_all(key);
         }
     }
 }
