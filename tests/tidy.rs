@@ -276,7 +276,12 @@ const EXCEPTIONS: &[Exception] = &[
     except("sockets", "src/node/config/values.rs", "std::net", "an address is a value"),
     except("sockets", "src/node/config/address.rs", "std::net::IpAddr", "an address is a value"),
     except("sockets", "src/base/types/endpoints.rs", "std::net::IpAddr", "an address is a value"),
-    except("sockets", "src/admin/migrate/back.rs", "std::net::IpAddr", "an address is a value"),
+    except(
+        "sockets",
+        "src/admin/migrate/preconditions.rs",
+        "std::net::IpAddr",
+        "an address is a value",
+    ),
     except("sockets", "src/service/sentinel.rs", "std::net::IpAddr", "an address is a value"),
     except("sockets", "src/node/config/address.rs", "std::net::Ipv4Addr", "an address is a value"),
     except("sockets", "src/node/config/address.rs", "std::net::Ipv6Addr", "an address is a value"),

@@ -1,5 +1,5 @@
 //! Recognizes the grammar of Lua 5.1 (its reference manual, §8). Luau accepts more, such as `+=`
-//! and annotations of types, and Redis cannot load a library that uses them. It also cannot load one
+//! and annotations of types, and Redis cannot load a library that uses them. Nor can it load one
 //! that uses `server`, Valkey's name for the global `redis`.
 
 use super::source::{line_breaks, long, opening, quoted};

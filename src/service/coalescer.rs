@@ -302,19 +302,22 @@ impl Coalescer {
         }
     }
 
-    /// Adds the request of a client that can cancel it. A write must have the count `WHOLE_ENTRY`.
+    /// Adds a request that its client can cancel, if there is a token. A write must then have the
+    /// count `WHOLE_ENTRY`.
+    #[inline]
     pub fn add_cancellable(
         &mut self,
         requester: Requester,
         request: Request,
-        token: Arc<dyn CancelToken>,
+        token: Option<Arc<dyn CancelToken>>,
     ) {
         // Other clients share a ReadIndex or a stamping.
-        let is_alone = matches!(request, Request::Write(_) | Request::Forwarded(_));
+        let is_alone =
+            token.is_some() && matches!(request, Request::Write(_) | Request::Forwarded(_));
         self.add(requester, request);
         if let Some(own) = self.coalesced.last_mut().filter(|_| is_alone) {
             debug_assert_eq!(own.requesters.len(), 1, "it would cancel other clients' commands");
-            own.token = Some(token);
+            own.token = token;
         }
     }
 

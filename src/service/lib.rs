@@ -56,7 +56,7 @@
 //! | `snapshot_target` | the state that the backup of a single group must reach |
 //! | `message_order` | the merge of the messages in the log with those beside it |
 //! | `subscriptions` | the listeners of each channel; messages come at most once and in order |
-//! | `switchover` | the order of the steps by which `nodesync migrate` switches, and switches back |
+//! | `switchover` | the order of the steps by which `nodesync migrate` switches there and back |
 //! | `sweeper` | expiry on the leader: brings time into the log, and removes expired keys |
 //! | `evictor` | eviction on the leader: chooses the keys that make way for new data |
 //! | `declarer` | the settings of the cluster that a node has yet to declare |

@@ -275,6 +275,10 @@ impl Throttling for FakeNode<'_> {
 }
 
 impl Administration for FakeNode<'_> {
+    fn has_hung_up(&self) -> bool {
+        false
+    }
+
     fn change_members(&self, _: &MemberChange) -> Option<Reply> {
         Some(Reply::error("ERR the members of this node do not change"))
     }

@@ -470,6 +470,10 @@ impl Throttling for FakeNode {
 }
 
 impl Administration for FakeNode {
+    fn has_hung_up(&self) -> bool {
+        false
+    }
+
     fn change_members(&self, _: &MemberChange) -> Option<Reply> {
         Some(Reply::error("ERR the members of this node do not change"))
     }

@@ -481,12 +481,8 @@ impl ServingLoop<'_> {
                 }
                 Next::Ask(request) => {
                     let requester = client.driver.requester(id);
-                    if is_cancellable {
-                        let token = Arc::clone(&client.client);
-                        coalescer.lock().add_cancellable(requester, request, token);
-                    } else {
-                        coalescer.lock().add(requester, request);
-                    }
+                    let token = is_cancellable.then(|| Arc::clone(&client.client) as _);
+                    coalescer.lock().add_cancellable(requester, request, token);
                     client.requests += 1;
                     if client.driver.has_later_requests() || !client.driver.output().is_empty() {
                         continue;

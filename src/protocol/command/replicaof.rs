@@ -11,13 +11,13 @@ use crate::command::spec::Handled;
 use crate::connection::state::ConnState;
 
 /// The arguments, for COMMAND DOCS.
-pub const SYNTAX: &str =
-    "<(host port [FENCE|COPY|KEEP])|(NO ONE [FORCE])|RENEW|CHECK> [REVISION revision]";
+pub const SYNTAX: &str = "<(host port [FENCE|COPY|KEEP] [REVISION revision])|\
+    (NO ONE [FORCE] [REVISION revision])|(<RENEW|CHECK> REVISION revision)>";
 
 /// The longest name of a host (RFC 1035 §2.3.4).
 const HOST_BYTES_MAX: usize = 255;
 
-/// `REPLICAOF <host port [FENCE|COPY|KEEP]|NO ONE [FORCE]|RENEW|CHECK> [REVISION revision]`
+/// `REPLICAOF`, with the arguments of [`SYNTAX`].
 pub fn replicaof(args: Args<'_>, conn: &mut ConnState) -> Handled {
     // A host may have the name `revision`.
     let (count, revision) = match args.count() {

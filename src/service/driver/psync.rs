@@ -249,8 +249,13 @@ impl PsyncWait {
         }
         view.wake_at(&Signal::Progress);
         if stream.needs_page() {
-            let Some(Ok(page)) = view.replica_changes(Some(stream.written().index), PAGE_CHANGES)
-            else {
+            let since = Some(stream.written().index);
+            // A tool must not turn the deltas on: they may take half of the feed from CHANGES.
+            let page = match self.asked.tool {
+                Some(_) => view.changes(since, PAGE_CHANGES),
+                None => view.replica_changes(since, PAGE_CHANGES),
+            };
+            let Some(Ok(page)) = page else {
                 return self.fail(cx, view, IS_BEHIND);
             };
             stream.take_page(page);

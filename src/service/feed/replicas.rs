@@ -391,7 +391,7 @@ mod tests {
             assert_eq!(replicas.recent_failure(&Psync { port: 1, ..NEW }, now), None);
             let ended = now;
             while replicas.recent_failure(&NEW, now).is_some() {
-                now = now + Duration::from_secs(1);
+                now += Duration::from_secs(1);
             }
             pauses.push(now.since(ended).as_secs());
         }

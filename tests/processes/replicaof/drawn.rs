@@ -173,7 +173,7 @@ impl Migration {
         let ports = [self.redis.port.number, self.cluster.nodes[2].port];
         let written = thread::scope(|scope| {
             let _guard = EndOnDrop(&ends);
-            // Each writer stays at its side. A write of both masters would be missing at one of them.
+            // Each writer stays at its side. With two masters, its writes would be lost.
             let at_redis = scope.spawn(|| write(ports[0], "redis", &ends[0]));
             let at_cluster = scope.spawn(|| write(ports[1], "cluster", &ends[1]));
             let _workers = block_workers(|| self.redis.resp());

@@ -243,8 +243,8 @@ fn a_failed_switch_lifts_its_fences_and_a_killed_one_can_be_repeated() {
 /// The end of the request that fences a source.
 pub const FENCE: &[u8] = b"to-write\r\n$2\r\n99\r\n";
 
-/// Starts a proxy of a server, and returns its port. It reports each request that has this part with
-/// a sender, and holds the request back until that sender is dropped.
+/// Starts a proxy of a server, and returns its port. It reports each request that has this part
+/// with a sender, and holds the request back until that sender is dropped.
 pub fn proxy_that_holds(
     part: &'static [u8],
     server: u16,

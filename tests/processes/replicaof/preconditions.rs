@@ -1,5 +1,5 @@
-//! `nodesync migrate` checks all that could damage Redis before its first change, and puts back what
-//! it has changed there.
+//! `nodesync migrate` checks all that could damage Redis before its first change, and puts back
+//! what it has changed there.
 
 use std::fs;
 use std::process::Child;
@@ -98,6 +98,7 @@ fn redis_6_is_a_source_but_never_made_a_replica() {
     assert_ends(migrate(node, &redis, KEEP), 1, "is Redis 6.2");
     assert_unchanged(&mut redis.resp(), &mut node.resp());
     assert_ends(migrate(node, &redis, "--switch"), 0, "switched in");
+    assert_ends(migrate(node, &redis, KEEP), 1, "is Redis 6.2");
     assert_ends(migrate(node, &redis, "--switch-back --new-copy"), 1, "is Redis 6.2");
     assert_eq!(
         [node.resp().get("old"), redis.resp().get("old")],
@@ -254,6 +255,44 @@ fn a_cluster_with_only_tls_names_the_setting_that_redis_needs() {
     );
     assert_ends(tool("--switch-back"), 0, "switched back in");
     assert_eq!(redis.call("INCR k"), Reply::Integer(2));
+}
+
+#[test]
+fn a_new_copy_never_comes_from_a_cluster_that_has_not_taken_over() {
+    let _shared = shared();
+    let Some(program) = Program::on_path() else { return };
+    let (redis, cluster) = (start(&program, &[]), Cluster::start(1, &FEED));
+    // A killed run has left its fence, and the operator names another cluster.
+    say(&mut redis.resp(), "SET only 1, CONFIG SET min-replicas-to-write 99");
+    for (flags, code) in
+        [("--switch --keep-replica --new-copy", 3), ("--switch-back --new-copy", 1)]
+    {
+        assert_ends(migrate(&cluster.nodes[0], &redis, flags), code, "send it `REPLICAOF");
+        assert_eq!(
+            [field(&mut redis.resp(), "role"), redis.call("GET only").text()],
+            ["master", "1"]
+        );
+    }
+}
+
+#[test]
+fn a_type_that_would_stop_a_link_is_named_before_the_link_begins() {
+    let _shared = shared();
+    for program in Program::all() {
+        let (redis, cluster) = (start(&program, &[]), empty_cluster(1, &FEED));
+        let node = &cluster.nodes[0];
+        // Only Redis 8 has vector sets.
+        if ask(&mut redis.resp(), "VADD vectors VALUES 2 1 1 a").error().is_none() {
+            assert_ends(migrate(node, &redis, ""), 1, "vectors: its type vectorset would stop");
+            assert_unchanged(&mut redis.resp(), &mut node.resp());
+            redis.call("DEL vectors");
+        }
+        assert_ends(migrate(node, &redis, KEEP), 0, "switched in");
+        say(&mut node.resp(), "SELECT 2, BF.ADD filter a");
+        wait_for(node, "redis_replica_error", "filter");
+        let check = migrate(node, &redis, "--switch-back --check");
+        assert_ends(check, 1, "filter (database 2): its type MBbloom-- is outside");
+    }
 }
 
 #[test]

@@ -1,5 +1,5 @@
-//! What a node says about its replicas of Redis, and what it answers to `redis-cli` and to a replica
-//! that it cannot serve.
+//! What a node says about its replicas of Redis, and what it answers to `redis-cli` and to a
+//! replica that it cannot serve.
 
 use std::fs;
 use std::io::{BufRead, BufReader, Read};
