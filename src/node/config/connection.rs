@@ -3,6 +3,7 @@
 //! The flags of earlier releases (`-p`, `--at`, `--from`, `--to`, `--peers`, `--url`) are hidden
 //! aliases of it. Messages quote only `HOST:PORT`, never the URL, which may hold a password.
 
+use std::io::ErrorKind;
 use std::str::FromStr;
 use std::time::Duration;
 
@@ -106,8 +107,8 @@ impl ConnectionArgs {
 }
 
 impl ConnectionInfo {
-    /// The address for a tool that needs one node: the first that accepts a connection, or else the
-    /// last, whose error the tool then reports.
+    /// The address for a tool that needs one node: the first that answers, or else the last, whose
+    /// error the tool then reports.
     pub fn first_reachable(&self) -> &str {
         let (last, others) =
             self.addresses.split_last().expect("`resolve` gives at least one node");
@@ -116,8 +117,13 @@ impl ConnectionInfo {
             timeout: PROBE_TIMEOUT,
             ..self.options.clone()
         };
-        let is_reachable = |address: &&String| {
-            !matches!(Connection::connect(address, &options), Err(Error::NotSent(_)))
+        // The kernel accepts connections for a frozen node too.
+        let is_reachable = |address: &&String| match Connection::connect(address, &options)
+            .and_then(|mut it| it.call(&["PING"]))
+        {
+            Err(Error::NotSent(_)) => false,
+            Err(Error::Lost(error)) => error.kind() != ErrorKind::TimedOut,
+            Ok(_) | Err(Error::Refused(_)) => true,
         };
         others.iter().find(is_reachable).unwrap_or(last)
     }
