@@ -172,6 +172,11 @@ impl Comparison {
         self
     }
 
+    /// Changes the longest wait for a server's replies.
+    pub fn set_timeout(&mut self, timeout: Duration) {
+        self.pair.sides.iter_mut().for_each(|side| side.set_timeout(timeout));
+    }
+
     /// True if a difference has been found.
     pub fn has_differences(&self) -> bool {
         !self.differences.is_empty()

@@ -18,7 +18,8 @@ use super::reply::strings;
 pub struct Servers {
     /// The address that the operator has named.
     named: String,
-    options: Options,
+    /// The login and the timeouts of each new connection.
+    pub options: Options,
     state: State,
 }
 

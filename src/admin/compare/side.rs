@@ -107,6 +107,12 @@ impl Side {
         })
     }
 
+    /// Changes the longest wait for replies, also over later connections.
+    pub fn set_timeout(&mut self, timeout: Duration) {
+        self.servers.options.timeout = timeout;
+        self.masters.iter_mut().for_each(|it| it.connection.set_timeout(timeout));
+    }
+
     /// Replaces the connections that were closed while idle. A pipeline is not sent twice.
     fn reconnect(&mut self) -> Result<(), Failure> {
         let mut is_new = false;

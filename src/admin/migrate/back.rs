@@ -136,6 +136,10 @@ impl WayBack<'_> {
         if let Some(login) = login::needed_login(self.redis, &members.reached[0].server)? {
             login::lend(self.redis, &login)?;
         }
+        // While it loads a copy, Redis refuses even the REPLICAOF that would change nothing.
+        if master_of(&self.redis.info()?).as_ref() == Some(address) {
+            return Ok(());
+        }
         self.redis.change(&["REPLICAOF", host_of(address), &port_of(address).to_string()], 3)
     }
 
@@ -193,9 +197,9 @@ impl WayBack<'_> {
         pause.drain(self).map(drop)
     }
 
-    /// Lifts the fences from the way there. They do not apply to a replica, so this may come first.
-    pub fn lift_fences(&mut self) -> Result<(), Failure> {
-        fence::remove(self.redis)?;
+    /// Lifts the fences that the replicas of Redis have from the way there. This comes before a new
+    /// copy, during which Redis does not list them, and before the pause, which one may hold up.
+    pub fn lift_fences_of_replicas(&mut self) -> Result<(), Failure> {
         let id = self.redis.info()?.field("master_replid").unwrap_or_default().to_owned();
         for address in self.redis.replicas()? {
             let lifted = Server::connect(&address, &self.redis.login).and_then(|mut replica| {
@@ -203,7 +207,11 @@ impl WayBack<'_> {
                 fence::remove(&mut replica)
             });
             if let Err(failure) = lifted {
-                eprintln!("warning: {address} may keep min-replicas-to-write: {}", failure.text);
+                eprintln!(
+                    "warning: {address} may stay fenced until `CONFIG SET min-replicas-to-write \
+                     0`: {}",
+                    failure.text
+                );
             }
         }
         Ok(())

@@ -80,6 +80,7 @@ impl LiveComparison {
     /// Makes the last pass while writers wait. Fails unless the servers are equal. `replica` names
     /// the one that follows.
     pub fn finish(mut self, pause: Pause, scope: Scope, replica: &str) -> Result<(), Failure> {
+        self.comparison.set_timeout(pause.timeout);
         // A full copy replaces keys of the Redis that the feed does not name.
         if history_of(&mut self.redis)? != self.history {
             self.comparison.forget_baseline();

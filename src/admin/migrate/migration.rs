@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use nodesync_base::types::Level;
 use nodesync_client::host_of;
 use nodesync_commands::SourceChange;
-use nodesync_service::switchover::{Role, Run, Sides, Unfinished};
+use nodesync_service::switchover::{Conflict, Role, Run, Sides, Unfinished};
 
 use super::back::{Route, WayBack};
 use super::comparison::LiveComparison;
@@ -98,6 +98,9 @@ impl<'a> Migration<'a> {
                 self.keep_replica(self.args.new_copy)
             };
         }
+        if self.args.keep_replica && self.is_kept(&link)? {
+            return Err(self.refusal_of_master(&link)?);
+        }
         self.move_in(&link)
     }
 
@@ -113,16 +116,18 @@ impl<'a> Migration<'a> {
         Ok(WayBack { redis: &mut self.source, route: self.route.insert(route) })
     }
 
-    /// True if Redis is a replica of the cluster, or `--new-copy` may make it one again.
+    /// True if Redis is a replica of the cluster, or can become one without losing a write.
     fn has_switched(&mut self, redis: Role, link: &Info) -> Result<bool, Failure> {
-        if redis == Role::Replica {
-            return Ok(self.way_back().is_ok());
-        }
-        Ok(self.args.new_copy && self.is_kept(link)?)
+        Ok(match redis {
+            Role::Replica => self.way_back().is_ok(),
+            // The fence alone proves nothing, because a run with any cluster may have set it.
+            Role::Fenced => self.is_kept(link)?,
+            // Clients may have written to it since its restart or its promotion.
+            Role::Master => self.args.new_copy && self.is_kept(link)? && self.source.is_empty()?,
+        })
     }
 
-    /// True if the cluster has taken over from Redis with `--keep-replica`. Only that proves the
-    /// data of this master to be older: a restart lifts its fence, and any run may set one.
+    /// True if the cluster has taken over from Redis with `--keep-replica`.
     fn is_kept(&mut self, link: &Info) -> Result<bool, Failure> {
         let kept = link.field("redis_replica_kept").filter(|_| role_of(link) == Role::Master);
         Ok(kept == Some(&self.way_back()?.kept_address()))
@@ -132,12 +137,17 @@ impl<'a> Migration<'a> {
     /// over. Fails if it could not follow.
     fn advice_to_follow(&mut self, link: &Info) -> Result<String, Failure> {
         self.way_back()?.check()?;
-        let step = if self.is_kept(link)? {
-            "add --new-copy".into()
-        } else {
-            format!("send it `{}`", self.way_back()?.command_to_follow())
-        };
-        Ok(format!("{step}, which replaces all its data"))
+        let command = self.way_back()?.command_to_follow();
+        let by_hand = format!("send it `{command}`, which replaces all its data");
+        Ok(match (self.is_kept(link)?, self.source.is_empty()?) {
+            (false, _) => by_hand,
+            (true, true) => "add --new-copy".into(),
+            (true, false) => format!(
+                "it takes writes, and so does the cluster. If the cluster has the data that you \
+                 need, {by_hand}. If it has that data itself, send the cluster `REPLICAOF NO \
+                 ONE`, FLUSHALL and FUNCTION FLUSH, and migrate anew"
+            ),
+        })
     }
 
     fn nothing_done(&self, state: &str) -> Failure {
@@ -179,7 +189,7 @@ impl<'a> Migration<'a> {
         let run = (*switch || *new_copy || !is_linked).then(|| self.begin()).transpose()?;
         // Without a revision, a lagging node may still show a link that the run which set the fence
         // has ended. In the other cases REPLICAOF proves the right to it before any writer waits.
-        if let Some(run) = run.filter(|_| *new_copy || !(is_fenced && is_linked)) {
+        if let Some(run) = run.filter(|it| it.has_revision() || !(is_fenced && is_linked)) {
             let (host, port) = (host_of(address).to_owned(), port_of(address));
             let start = if *new_copy {
                 SourceChange::Copy { host, port }
@@ -187,6 +197,9 @@ impl<'a> Migration<'a> {
                 SourceChange::Start { host, port }
             };
             run.follow(self, &start)?;
+            if *new_copy {
+                eprintln!("replacing the cluster's data by a new copy of {address}");
+            }
         }
         if has_stopped {
             let reason = link.field("source_error").unwrap_or_default();
@@ -227,9 +240,9 @@ impl<'a> Migration<'a> {
                  replace that copy, send REPLICAOF yourself"
             )));
         }
-        match fence::command_to_lift(&mut self.source) {
+        match fence::way_to_lift(&mut self.source) {
             Ok(Some(lift)) if role == Role::Replica => {
-                eprintln!("warning: {address} is fenced, and refuses writes until `{lift}`");
+                eprintln!("warning: {address} is fenced, and refuses writes until {lift}");
                 return Ok(true);
             }
             Ok(Some(_)) if self.args.keep_replica => {
@@ -240,7 +253,7 @@ impl<'a> Migration<'a> {
             }
             // A cluster that has drained its queues is empty, and would copy finished jobs again.
             Ok(Some(lift)) => {
-                let remedy = format!("To migrate anew, send {address} `{lift}`");
+                let remedy = format!("To migrate anew, send {address} {lift}");
                 return Err(self.nothing_done(&format!("{SWITCHED}. {remedy}")));
             }
             Err(failure) if !self.args.switch => {
@@ -320,6 +333,9 @@ impl<'a> Migration<'a> {
             Err(Unfinished::Abandoned { cause, is_writable }) => {
                 self.fence.iter().for_each(|fence| eprintln!("{}", fence.describe(is_writable)));
                 self.undo_replica_fences(run);
+                // The later run has closed this run's connection, which is all that `cause` says.
+                let is_superseded = !is_writable && run.is_superseded(self);
+                let cause = if is_superseded { Conflict::Superseded.into() } else { cause };
                 return Err(not_switched(cause));
             }
             Err(Unfinished::Unknown(Failure { text, .. })) => {
@@ -353,6 +369,9 @@ impl<'a> Migration<'a> {
         self.way_back()?.route.members.start_feeds()?;
         let keep = self.way_back()?.keep();
         run.keep_replica(self, &keep, copies_anew)?;
+        if copies_anew {
+            eprintln!("replacing the data of {} by a new copy", self.args.from_redis);
+        }
         self.way_back()?.catch_up(timeout)
     }
 
@@ -377,14 +396,20 @@ impl<'a> Migration<'a> {
         if self.ends_after_check() {
             return Ok(());
         }
-        if self.args.new_copy {
-            self.keep_replica(true)?;
+        self.way_back()?.lift_fences_of_replicas()?;
+        if self.args.new_copy || redis != Role::Replica {
+            self.keep_replica(self.args.new_copy)?;
         }
         let run = self.begin()?;
         self.way_back()?.route.members.start_feeds()?;
         wait::catch_signals()?;
         let fence = SourceChange::Fence { host: host_of(address).into(), port: port_of(address) };
-        run.switch_back(self, &fence).map_err(|end| unfinished_way_back(end, role, address))?;
+        if let Err(end) = run.switch_back(self, &fence) {
+            if matches!(end, Unfinished::Abandoned { .. }) {
+                self.warn_of_second_master();
+            }
+            return Err(unfinished_way_back(end, role, address));
+        }
         let millis = self.pause.millis();
         eprintln!("switched back in {millis} ms: point the clients of the cluster at {address}");
         if self.source.identity.field("config_file").is_some_and(|it| !it.is_empty()) {
@@ -394,7 +419,16 @@ impl<'a> Migration<'a> {
         Ok(())
     }
 
-    /// The reason why Redis, which is a master, cannot take over from the cluster with this INFO.
+    /// Warns if Redis has restarted during an abandoned switch back.
+    fn warn_of_second_master(&self) {
+        let address = &self.source.address;
+        let info = Server::connect(address, &self.source.login).and_then(|mut it| it.info());
+        if info.is_ok_and(|it| it.field("role") == Some("master")) {
+            eprintln!("warning: {address} is a master by now, and may take writes too");
+        }
+    }
+
+    /// The reason why Redis, which is a master, is no way back for the cluster with this INFO.
     fn refusal_of_master(&mut self, link: &Info) -> Result<Failure, Failure> {
         let may_change = !self.args.check;
         let mut back = self.way_back()?;
@@ -412,7 +446,7 @@ impl<'a> Migration<'a> {
                  `{command}`, which replaces all its data"
             )));
         }
-        Ok(Failure::refused(if is_empty {
+        Ok(Failure::refused(if is_empty && self.args.switch_back {
             format!("{redis} is no replica, and the cluster has no key to take back")
         } else {
             format!("{redis} is no replica: {}", self.advice_to_follow(link)?)

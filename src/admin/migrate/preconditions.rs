@@ -14,10 +14,11 @@ use nodesync_commands::rdb::{Format, Reason};
 use nodesync_service::switchover::Role;
 use nodesync_service::{library_loss, replica_commands};
 
+use super::fence::{self, Fence};
+use super::login;
 use super::members::{Member, Members};
 use super::source::Server;
 use super::target::{level_of, role_of};
-use super::{fence, login};
 use crate::admin::failure::Failure;
 use crate::admin::info::{Info, part};
 use crate::admin::reply::{bytes, field, items, page, strings};
@@ -25,9 +26,17 @@ use crate::admin::reply::{bytes, field, items, page, strings};
 /// Older servers cannot read the full copy of a node.
 const REPLICA_VERSION_MIN: u32 = 7;
 
-/// The types of Redis's and Valkey's modules whose RDB forms a node cannot read.
-const UNREADABLE_TYPES: [&str; 7] =
-    ["MBbloom--", "MBbloomCF", "CMSk-TYPE", "TopK-TYPE", "TDIS-TYPE", "vectorset", "bloomfltr"];
+/// The types of Redis 8 and of modules whose RDB forms a node cannot read.
+const UNREADABLE_TYPES: [&str; 8] = [
+    "MBbloom--",
+    "MBbloomCF",
+    "CMSk-TYPE",
+    "TopK-TYPE",
+    "TDIS-TYPE",
+    "vectorset",
+    "bloomfltr",
+    "array",
+];
 
 /// The stream lacks these commands if the nodes disable them, as hardened servers often do.
 const SENT_ONLY_IF_CALLED: [&str; 3] = ["FLUSHALL", "FLUSHDB", "SWAPDB"];
@@ -142,7 +151,7 @@ impl<'a> Preconditions<'a> {
 
     /// Checks that Redis can be fenced.
     pub fn of_fence(&mut self) -> Result<(), Failure> {
-        let fence = fence::command_to_lift(self.redis).map_err(fence::with_remedy);
+        let fence = Fence::plan(self.redis).map_err(fence::with_remedy);
         self.note(fence)
     }
 
@@ -162,6 +171,7 @@ impl<'a> Preconditions<'a> {
         if self.redis.major_version("redis_version").is_none_or(|it| it >= REPLICA_VERSION_MIN) {
             self.check_commands(node)?;
         }
+        self.check_rights()?;
         let memory = check_memory(self.redis);
         self.note(memory)?;
         self.check_login(node)?;
@@ -192,8 +202,12 @@ impl<'a> Preconditions<'a> {
             "the cluster has several groups: drain and remove all but one".into()
         });
         for Member { server, .. } in &mut members.reached {
+            let feed = server.setting("feed-memory").map_err(|failure| {
+                let text = format!("{}\nThe way back needs CONFIG GET at each node.", failure.text);
+                Failure { text, ..failure }
+            })?;
             // With its present value, the command only shows whether the node takes it.
-            if server.setting("feed-memory")? == "0"
+            if feed == "0"
                 && let Err(refusal) = server.call(&["CONFIG", "SET", "feed-memory", "0"])
             {
                 self.failed.push(format!("{}: start it with --feed-memory", refusal.text));
@@ -288,11 +302,21 @@ impl<'a> Preconditions<'a> {
                 unverified.join(", ")
             );
         }
+        Ok(())
+    }
+
+    fn check_rights(&mut self) -> Result<(), Failure> {
+        let redis = self.redis.address.clone();
         let user = self.redis.login.user.clone().unwrap_or("default".into());
-        let dry_run = self.redis.send(&["ACL", "DRYRUN", &user, "REPLICAOF", "NO", "ONE"])?;
-        self.require(!matches!(dry_run, Reply::Bulk(_)), || {
-            format!("the user {user} of {redis} may not send REPLICAOF: pass --from-user")
-        });
+        // The comparison reads all keys. No prefix allows the key `*`.
+        for (command, action) in
+            [(&["REPLICAOF", "NO", "ONE"][..], "send REPLICAOF"), (&["GET", "*"], "read all keys")]
+        {
+            let dry_run = self.redis.send(&[&["ACL", "DRYRUN", &user], command].concat())?;
+            self.require(!matches!(dry_run, Reply::Bulk(_)), || {
+                format!("the user {user} of {redis} may not {action}: pass --from-user")
+            });
+        }
         Ok(())
     }
 
@@ -404,7 +428,7 @@ fn losses(master: &mut Server, format: Format, is_valkey: bool) -> Result<Vec<St
     Ok(losses)
 }
 
-/// A key of one of these types of modules, and its type.
+/// A key of one of these types, which are outside the core of Redis 7, and its type.
 fn first_key_of(
     server: &Server,
     types: &[&'static str],
@@ -412,7 +436,8 @@ fn first_key_of(
     // The run's own connection stays in database 0.
     let mut server = Server::connect(&server.address, &server.login)?;
     let is_node = server.identity.field("nodesync_version").is_some();
-    if !is_node && server.identity.field("module").is_none() {
+    let is_redis_8 = server.major_version("redis_version") >= Some(8);
+    if !is_node && !is_redis_8 && server.identity.field("module").is_none() {
         return Ok(None);
     }
     let databases = Vec::from_iter(server.identity.numbered("db").map(|(number, _)| number));

@@ -135,6 +135,12 @@ impl Server {
         Ok(Info::of(&self.call(&["INFO"])?).unwrap_or_default())
     }
 
+    /// True if it has no key and no library of functions.
+    pub fn is_empty(&mut self) -> Result<bool, Failure> {
+        let has_keys = self.info()?.numbered("db").next().is_some();
+        Ok(!has_keys && items(&self.send(&["FUNCTION", "LIST"])?).is_empty())
+    }
+
     /// The value of a setting.
     pub fn setting(&mut self, name: &str) -> Result<String, Failure> {
         let reply = self.call(&["CONFIG", "GET", name])?;

@@ -54,7 +54,7 @@ impl Sides for Migration<'_> {
         if master_of(&self.source.redis_info()?).is_some() {
             return Ok(Role::Replica);
         }
-        match fence::command_to_lift(&mut self.source) {
+        match fence::way_to_lift(&mut self.source) {
             Ok(Some(_)) => Ok(Role::Fenced),
             // A server that does not show its settings to this tool has got no fence from it.
             Ok(None) | Err(Failure { code: 1, .. }) => Ok(Role::Master),
@@ -79,7 +79,7 @@ impl Sides for Migration<'_> {
             RedisChange::UndoFence => {
                 self.fence.as_ref().map_or(Ok(()), |it| it.undo(&mut self.source))
             }
-            RedisChange::RemoveFence => self.way_back()?.lift_fences(),
+            RedisChange::RemoveFence => fence::remove(&mut self.source),
             RedisChange::Follow => self.way_back()?.follow(),
             RedisChange::Promote => self.source.change(&["REPLICAOF", "NO", "ONE"], 3),
         }
@@ -186,8 +186,7 @@ impl Migration<'_> {
             comparison.finish(self.pause, Scope::Everything, "the cluster")?;
         }
         // A failover or an operator may have come between. After a restart, calls fail.
-        let lacks_fence =
-            self.fence.is_some() && fence::command_to_lift(&mut self.source)?.is_none();
+        let lacks_fence = self.fence.is_some() && fence::way_to_lift(&mut self.source)?.is_none();
         if self.source.position()?.id != last.id || lacks_fence {
             return Err(Failure::refused("the source has lost its fence or its role meanwhile"));
         }

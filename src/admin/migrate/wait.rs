@@ -91,7 +91,8 @@ pub fn catch_up(link: &mut impl Replication, timeout: Duration) -> Result<(), Fa
 #[derive(Clone, Copy)]
 pub struct Pause {
     since: Instant,
-    timeout: Duration,
+    /// The length after which writers get their master back.
+    pub timeout: Duration,
 }
 
 impl Pause {

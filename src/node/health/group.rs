@@ -97,8 +97,10 @@ fn source(report: &Report) -> Option<Condition> {
         link => {
             let error = report.text("source_error");
             let cause = format!("the link to the source is {link}: {error}");
-            let remedy = "mend that, or stop following the source with `REPLICAOF NO ONE`";
-            Some(Condition::new(Kind::SourceDown, cause, remedy))
+            let force = if link == "stopped" { " FORCE" } else { "" };
+            let remedy =
+                format!("mend that, or stop following the source with `REPLICAOF NO ONE{force}`");
+            Some(Condition::new(Kind::SourceDown, cause, &remedy))
         }
     }
 }

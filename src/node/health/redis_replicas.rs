@@ -91,8 +91,8 @@ impl KeptReplica {
         let cause = format!("the kept replica {address} follows no member: the way back is stale");
         let remedy = format!(
             "start it, and run `nodesync migrate --node NODE --from-redis {address} --switch \
-             --keep-replica --new-copy`, which replaces its data. If you need no way back, send \
-             the cluster `REPLICAOF NO ONE`"
+             --keep-replica --new-copy`, which copies anew unless that Redis may have taken \
+             writes. If you need no way back, send the cluster `REPLICAOF NO ONE`"
         );
         Condition::new(ConditionKind::RedisReplicaGone, cause, &remedy)
     }

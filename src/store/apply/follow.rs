@@ -152,8 +152,8 @@ impl LinkControl<'_, '_> {
             }
             SourceChange::Fence { host, port } => self.fence(host, *port, former),
             SourceChange::End { is_forced } => {
-                // An operator who ends a source, or nothing, gives the way back up.
-                if named.is_none() && !former.as_ref().is_some_and(Source::is_fence) {
+                // An operator's own command gives the way back up.
+                if named.is_none() {
                     kept_replica = None;
                 }
                 former.map_or(Outcome::Done, |source| self.end(&source, *is_forced))

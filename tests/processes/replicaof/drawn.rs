@@ -230,13 +230,8 @@ impl Migration {
         }
         lines.for_each(|line| println!("  {line}"));
         output_of(tool);
-        let mut flags = flags.to_owned();
         eventually("a repeated run ends the switch", 10 * SOON, || {
-            let (code, said) = self.run(2, &flags);
-            // The switch itself is done. As the tool says, only the replica is missing.
-            if said.contains("To make it a replica, add --new-copy") {
-                flags += " --new-copy";
-            }
+            let (code, said) = self.run(2, flags);
             (code == Some(0) || said.contains("as after a switch back")).then_some(())
         });
         match fault {

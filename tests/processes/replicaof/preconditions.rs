@@ -1,12 +1,14 @@
 //! `nodesync migrate` checks all that could damage Redis before its first change, and puts back
 //! what it has changed there.
 
-use std::fs;
+use std::net::TcpListener;
 use std::process::Child;
+use std::sync::mpsc;
+use std::{fs, iter};
 
-use super::migrate::{address, assert_ends, migrate};
+use super::migrate::{FENCE, address, assert_ends, migrate, proxy_that_holds};
 use super::psync::FEED;
-use super::{AT_ONCE, assert_equal, empty_cluster, field, wait_for};
+use super::{AT_ONCE, assert_equal, assert_refused, empty_cluster, field, wait_for};
 use crate::common::client::{Reply, Resp, ask};
 use crate::common::cluster::{Cluster, Node};
 use crate::common::tool::{command, output_of, result_of, run};
@@ -89,6 +91,17 @@ fn redis_must_have_each_command_under_the_name_that_a_node_sends() {
 }
 
 #[test]
+fn the_way_back_needs_a_login_that_may_read_all_keys_and_change_the_role() {
+    let _shared = shared();
+    let Some(program) = Program::on_path() else { return };
+    let (redis, cluster) = (start(&program, &[]), empty_cluster(1, &FEED));
+    say(&mut redis.resp(), "ACL SETUSER default -replicaof resetkeys ~app:*");
+    for part in ["may not send REPLICAOF", "may not read all keys"] {
+        assert_ends(migrate(&cluster.nodes[0], &redis, KEEP), 1, part);
+    }
+}
+
+#[test]
 fn redis_6_is_a_source_but_never_made_a_replica() {
     let _shared = shared();
     let Some(program) = Program::before_7() else { return };
@@ -110,6 +123,88 @@ fn redis_6_is_a_source_but_never_made_a_replica() {
     wait_for(node, "redis_replica_error", "has loaded none of its last");
     let (_, status, _) = run(&format!("status --node {}", node.port));
     assert!(status.contains("Redis before 7.0 cannot read them"), "{status}");
+}
+
+#[test]
+fn the_fence_of_redis_6_holds_for_scripts_and_a_failed_switch_gives_them_back() {
+    let _shared = shared();
+    let Some(program) = Program::before_7() else { return };
+    let (redis, cluster) = (start(&program, &[]), empty_cluster(1, &["--max-value-size=1kb"]));
+    say(&mut redis.resp(), "ACL SETUSER app on nopass ~* +@read +set +eval");
+    let (users, node) = (redis.call("ACL LIST"), &cluster.nodes[0]);
+    let (held, drains) = mpsc::channel();
+    let proxy = proxy_that_holds(FENCE, redis.port.number, held);
+    let line = format!("migrate --node {} --from-redis 127.0.0.1:{proxy} --switch", node.port);
+    let tool = command(&line).spawn().unwrap();
+    let hold = drains.recv_timeout(SOON).unwrap();
+    redis.call("SETRANGE long 2000 x");
+    drop((hold, drains));
+    assert_ends(tool, 1, "not switched: the link has stopped");
+    assert_eq!(redis.call("ACL LIST"), users);
+    let (_, status, _) = run(&format!("status --node {}", node.port));
+    assert!(status.contains("`REPLICAOF NO ONE FORCE`"), "{status}");
+
+    redis.call("DEL long");
+    assert_ends(migrate(node, &redis, "--switch"), 0, "switched in");
+    for login in ["PING", "AUTH app any"] {
+        let client = &mut redis.resp();
+        say(client, login);
+        assert_refused(client, "EVAL return(redis.call('SET','late',1)) 0", "NOPERM");
+    }
+    assert_ends(migrate(node, &redis, "--switch"), 3, "+eval +evalsha");
+
+    let without_acl = start(&program, &["--rename-command", "ACL", ""]);
+    let other = empty_cluster(1, &[]);
+    assert_ends(migrate(&other.nodes[0], &without_acl, "--switch --check"), 0, "hold");
+    without_acl.call("EVAL return(1) 0");
+    assert_ends(migrate(&other.nodes[0], &without_acl, "--switch"), 1, "add --fence none");
+}
+
+#[test]
+fn no_copy_replaces_a_kept_replica_that_may_have_taken_writes() {
+    let _shared = shared();
+    let Some(program) = Program::on_path() else { return };
+    let (redis, cluster) = (start(&program, &[]), empty_cluster(1, &FEED));
+    let node = &cluster.nodes[0];
+    redis.call("SET old 1");
+    assert_ends(migrate(node, &redis, KEEP), 0, "switched in");
+    // Behind its fence it has taken none, as after a run that was killed just after the switch.
+    for (flags, part) in [(KEEP, "follows 127.0.0.1"), ("--switch-back", "switched back in")] {
+        redis.call("REPLICAOF NO ONE");
+        assert_ends(migrate(node, &redis, flags), 0, part);
+    }
+    say(&mut node.resp(), "REPLICAOF NO ONE");
+    assert_eq!(field(&mut node.resp(), "redis_replica_kept"), "");
+
+    say(&mut node.resp(), "FLUSHALL");
+    assert_ends(migrate(node, &redis, KEEP), 0, "switched in");
+    say(&mut redis.resp(), "REPLICAOF NO ONE, CONFIG SET min-replicas-to-write 0, SET only 1");
+    for flags in [KEEP, "--switch --keep-replica --new-copy", "--switch-back --new-copy"] {
+        assert_ends(migrate(node, &redis, flags), 1, "it takes writes, and so does the cluster");
+        assert_eq!(field(&mut redis.resp(), "role"), "master");
+    }
+}
+
+#[test]
+fn a_frozen_server_holds_up_neither_the_start_nor_the_writers() {
+    let _shared = shared();
+    let Some(program) = Program::on_path() else { return };
+    let (redis, cluster) = (start(&program, &[]), empty_cluster(1, &FEED));
+    // The kernel accepts connections for it, and nothing answers.
+    let frozen = TcpListener::bind("127.0.0.1:0").unwrap();
+    let nodes = format!("{},{}", frozen.local_addr().unwrap().port(), cluster.nodes[0].port);
+    let line = format!("migrate --node {nodes} --from-redis {}", address(&redis));
+    assert_ends(command(&line).spawn().unwrap(), 0, "caught up");
+
+    // The last pass of the comparison asks for the indexes, and gets no answer.
+    let (held, requests) = mpsc::channel();
+    let proxy = proxy_that_holds(b"FT._LIST", redis.port.number, held);
+    let line = format!("migrate --node {} --from-redis 127.0.0.1:{proxy}", cluster.nodes[0].port);
+    let tool = command(&format!("{line} {KEEP} --timeout 5")).spawn().unwrap();
+    let is_fenced = || setting(&mut redis.resp(), "min-replicas-to-write") != "0";
+    let _hold = iter::from_fn(|| requests.recv_timeout(SOON).ok()).find(|_| is_fenced()).unwrap();
+    eventually("the writers get Redis back", SOON, || (!is_fenced()).then_some(()));
+    assert_ends(tool, 74, "not switched");
 }
 
 #[test]
@@ -286,6 +381,10 @@ fn a_type_that_would_stop_a_link_is_named_before_the_link_begins() {
             assert_ends(migrate(node, &redis, ""), 1, "vectors: its type vectorset would stop");
             assert_unchanged(&mut redis.resp(), &mut node.resp());
             redis.call("DEL vectors");
+        }
+        if ask(&mut redis.resp(), "ARSET cells 0 a").error().is_none() {
+            assert_ends(migrate(node, &redis, ""), 1, "cells: its type array would stop");
+            redis.call("DEL cells");
         }
         assert_ends(migrate(node, &redis, KEEP), 0, "switched in");
         say(&mut node.resp(), "SELECT 2, BF.ADD filter a");
