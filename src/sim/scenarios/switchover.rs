@@ -15,6 +15,7 @@ use crate::linearizability::Seen;
 use crate::stage::{SERVICE_MAX, Stage};
 
 const ONE_MASTER: &str = "at most one side of a migration takes writes";
+const KEEPS_WRITES: &str = "no copy replaces a Redis that takes writes";
 const ENDS_WITH_MASTER: &str = "a repeated switch ends with exactly one master";
 
 /// The switches of a run, there and back in turn.
@@ -111,7 +112,7 @@ fn deliver_late(stage: &mut impl Stage, model: &mut Model) {
         Late::Cluster(line) => {
             call(stage, &line).is_err_and(|it| ReplicaofReply::stale(&it).is_some())
         }
-        Late::Redis(connection, change) => !model.execute(connection, change),
+        Late::Redis(connection, change) => !model.execute(stage, connection, change),
     };
     model.refused += u64::from(is_refused);
     check_one_master(stage, model);
@@ -137,13 +138,23 @@ impl Model {
         self.role() == Role::Master
     }
 
+    /// Returns the number of a new connection.
+    fn connect(&mut self) -> u64 {
+        self.latest_connection += 1;
+        self.open_connections.insert(self.latest_connection);
+        self.latest_connection
+    }
+
     /// False if the connection is closed.
-    fn execute(&mut self, connection: u64, change: RedisChange) -> bool {
+    fn execute(&mut self, stage: &mut impl Stage, connection: u64, change: RedisChange) -> bool {
         let is_open = self.open_connections.contains(&connection);
         match change {
             _ if !is_open => {}
             RedisChange::Fence => self.is_fenced = true,
             RedisChange::UndoFence | RedisChange::RemoveFence => self.is_fenced = false,
+            RedisChange::Follow if self.takes_writes() => {
+                stage.fail(KEEPS_WRITES, "a master without a fence gets REPLICAOF".into());
+            }
             RedisChange::Follow => self.is_replica = true,
             RedisChange::Promote => self.is_replica = false,
         }
@@ -153,7 +164,8 @@ impl Model {
 
 impl<'a, S: Stage> Tool<'a, S> {
     fn new(stage: &'a mut S, model: &'a mut Model, goes_back: bool, is_disturbed: bool) -> Self {
-        let (is_killed, connection, has_new_connection, has_set_fence) = Default::default();
+        let (is_killed, has_new_connection, has_set_fence) = Default::default();
+        let connection = model.connect();
         Tool {
             stage,
             model,
@@ -267,9 +279,7 @@ impl<S: Stage> Sides for Tool<'_, S> {
     fn reconnect(&mut self) -> Result<bool, Failed> {
         self.pause()?;
         if !self.model.open_connections.contains(&self.connection) {
-            self.model.latest_connection += 1;
-            (self.connection, self.has_new_connection) = (self.model.latest_connection, true);
-            self.model.open_connections.insert(self.connection);
+            (self.connection, self.has_new_connection) = (self.model.connect(), true);
         }
         Ok(self.has_new_connection)
     }
@@ -294,7 +304,7 @@ impl<S: Stage> Sides for Tool<'_, S> {
             self.model.late.push(Late::Redis(std::mem::take(&mut self.connection), change));
             return Err(Failed);
         }
-        let is_done = self.model.execute(self.connection, change);
+        let is_done = self.model.execute(self.stage, self.connection, change);
         check_one_master(self.stage, self.model);
         is_done.then_some(()).ok_or(Failed)
     }
