@@ -1,6 +1,7 @@
 //! Mutants: mistakes planted into the real lines, to prove that the simulator finds them.
 //! `tests/mutants/` holds one file for each: the right lines, and the same lines with the mistake
-//! behind a switch. The source itself knows nothing of them.
+//! behind a switch. The source itself knows nothing of them. If the source has two guards against a
+//! mistake, the lines of the second one follow after `--- and`.
 //!
 //! The first test checks that each file still fits the source. The second takes some minutes: it
 //! builds a copy of the simulator with all mistakes in it, and searches a seed that catches each.
@@ -48,13 +49,18 @@ pub fn planted(name: &str) -> bool {
 }
 "#;
 
-/// One mistake.
-struct Mutant {
-    name: String,
+/// One place of a mistake.
+struct Edit {
     /// From the project's root.
     file: String,
     right: String,
     wrong: String,
+}
+
+/// One mistake.
+struct Mutant {
+    name: String,
+    edits: Vec<Edit>,
     /// The number of groups in its runs.
     groups: String,
     /// The scenario that its runs play, if random runs lack its case.
@@ -80,24 +86,31 @@ fn mutants() -> Vec<Mutant> {
 fn mutant(path: &Path) -> Mutant {
     let text = fs::read_to_string(path).unwrap();
     let name = path.file_stem().unwrap().to_str().unwrap().to_owned();
-    let parts = text.split_once("--- right\n").and_then(|(head, rest)| {
+    let header = |text: &str, key: &str| {
+        text.lines().find_map(|line| line.strip_prefix(key)).map(str::to_owned)
+    };
+    let edit = |text: &str| {
+        let (head, rest) = text.split_once("--- right\n")?;
         let (right, wrong) = rest.split_once("--- wrong\n")?;
-        let file = head.lines().find_map(|line| line.strip_prefix("file: "))?;
-        let groups = head.lines().find_map(|line| line.strip_prefix("groups: ")).unwrap_or("1");
-        Some([file, right, wrong, groups].map(str::to_owned))
-    });
-    let [file, right, wrong, groups] =
-        parts.unwrap_or_else(|| panic!("{}: no mutant", path.display()));
-    assert!(wrong.contains(&format!("planted(\"{name}\")")), "{name}: not behind its switch");
-    let scenario = text.lines().find_map(|line| line.strip_prefix("scenario: ")).map(str::to_owned);
-    Mutant { name, file, right, wrong, groups, scenario }
+        assert!(wrong.contains(&format!("planted(\"{name}\")")), "{name}: not behind its switch");
+        Some(Edit { file: header(head, "file: ")?, right: right.into(), wrong: wrong.into() })
+    };
+    let edits = text.split("--- and\n").map(edit).collect::<Option<_>>();
+    let edits = edits.unwrap_or_else(|| panic!("{}: no mutant", path.display()));
+    let groups = header(&text, "groups: ").unwrap_or("1".into());
+    Mutant { name, edits, groups, scenario: header(&text, "scenario: ") }
+}
+
+/// All edits, each with the name of its mutant.
+fn edits(mutants: &[Mutant]) -> impl Iterator<Item = (&str, &Edit)> {
+    mutants.iter().flat_map(|mutant| mutant.edits.iter().map(|edit| (mutant.name.as_str(), edit)))
 }
 
 #[test]
 fn each_planted_mistake_fits_the_source_and_has_its_row() {
     let rows = MutantTable::read("planted").rows;
     let mutants = mutants();
-    for Mutant { name, file, right, .. } in &mutants {
+    for (name, Edit { file, right, .. }) in edits(&mutants) {
         let source = fs::read_to_string(root().join(file)).unwrap();
         let found = source.matches(right.as_str()).count();
         assert_eq!(found, 1, "tests/mutants/{name}.mutant: its right lines in {file}");
@@ -111,7 +124,7 @@ fn each_planted_mistake_fits_the_source_and_has_its_row() {
 fn planted_content(file: &Path, mutants: &[Mutant]) -> Vec<u8> {
     let mut content = fs::read(root().join(file)).unwrap();
     let base = if file.starts_with("src/base") { "crate" } else { "nodesync_base" };
-    for Mutant { name, right, wrong, .. } in mutants.iter().filter(|it| file == &it.file) {
+    for (name, Edit { right, wrong, .. }) in edits(mutants).filter(|(_, edit)| file == &edit.file) {
         let text = String::from_utf8(content).unwrap();
         assert!(text.contains(right), "{name}: another mutant has changed its right lines");
         let wrong = wrong.replace("planted(", &format!("{base}::planted("));
