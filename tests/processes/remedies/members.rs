@@ -7,6 +7,7 @@ use rustix::process::Signal;
 use super::raised::{Ended, Raised, cluster, restart, say, started, succeed, write_kept};
 use super::{Kind, WAIT};
 use crate::backup::for_node;
+use crate::common::client::ask;
 use crate::common::cluster::{Cluster, Node, patient_client};
 use crate::common::{Port, SOON, eventually, tool};
 use crate::crash_loop::{self, crash, write_fatal_entry};
@@ -101,8 +102,15 @@ pub fn recover_the_most_complete_directory(kind: Kind) -> Option<Ended> {
 
 pub fn empty_the_directories_beside_the_recovered_node(kind: Kind) -> Option<Ended> {
     let mut cluster = without_two_directories();
-    // The new directories must have met the survivor, or they would simply join it later.
+    // The new directories must have met the survivor, or they would simply join it later. Each
+    // link has its own time, so the survivor may know of them before they know of it.
     Raised::at(&cluster.nodes[2], kind, "among the former ones");
+    for node in &cluster.nodes[..2] {
+        eventually("the new directory has heard all members", SOON, || {
+            let info = ask(&mut node.resp(), "INFO").text();
+            info.contains("raft_waits_for:none").then_some(())
+        });
+    }
     cluster.nodes[2].stop();
     recover(&cluster.nodes[2]);
     cluster.start_all();
