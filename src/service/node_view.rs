@@ -112,6 +112,9 @@ pub trait NodeState {
     /// The node that leads, if one is known.
     fn leader(&self) -> Option<NodeId>;
 
+    /// The id of the cluster, once the node knows its founding.
+    fn cluster_id(&self) -> Option<u64>;
+
     /// The replica's state at this moment.
     fn status(&self) -> Status;
 

@@ -121,6 +121,10 @@ impl NodeState for FakeNode<'_> {
         Some(NodeId(5003))
     }
 
+    fn cluster_id(&self) -> Option<u64> {
+        None
+    }
+
     fn status(&self) -> Status {
         self.status.clone()
     }

@@ -308,6 +308,10 @@ impl NodeState for FakeNode {
         self.leader
     }
 
+    fn cluster_id(&self) -> Option<u64> {
+        None
+    }
+
     fn status(&self) -> Status {
         self.status.clone()
     }

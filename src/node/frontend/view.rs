@@ -79,6 +79,10 @@ impl NodeState for ClientView<'_> {
         self.shared.core.leader()
     }
 
+    fn cluster_id(&self) -> Option<u64> {
+        self.shared.core.greeting().founding.map(|founding| founding.id)
+    }
+
     fn status(&self) -> Status {
         self.shared.core.status()
     }

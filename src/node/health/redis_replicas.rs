@@ -12,6 +12,9 @@ use super::report::{Report, parts};
 /// A replica acknowledges each second. After this silence Redis drops one too (`repl-timeout`).
 const SILENCE_MAX_MS: u64 = 60_000;
 
+/// While it loads a copy, a replica says nothing. This time suffices for tens of gigabytes.
+const LOADING_MAX_MS: u64 = 10 * SILENCE_MAX_MS;
+
 /// A replica, as its member describes it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReplicaReport {
@@ -23,7 +26,7 @@ pub struct ReplicaReport {
     pub is_online: bool,
     /// The time since it last had all writes. Older releases do not report it.
     pub lag_ms: Option<u64>,
-    /// True if it is online, but has stopped acknowledging.
+    /// True if it has stopped acknowledging, or has got stuck in its copy.
     pub is_silent: bool,
 }
 
@@ -36,12 +39,13 @@ impl ReplicaReport {
             let part = |name| parts(line).find(|(own, _)| *own == name).map(|(_, value)| value);
             let millis = |name| part(name).and_then(|text| text.parse::<u64>().ok());
             let (port, is_online) = (part("port")?.parse().ok()?, part("state") == Some("online"));
+            let silence_max = if is_online { SILENCE_MAX_MS } else { LOADING_MAX_MS };
             Some(ReplicaReport {
                 address: join_host_port(part("ip")?, port),
                 port,
                 is_online,
                 lag_ms: millis("lag_ms"),
-                is_silent: is_online && millis("silent_ms") > Some(SILENCE_MAX_MS),
+                is_silent: millis("silent_ms") > Some(silence_max),
             })
         };
         (0..count).filter_map(of_line).collect()
@@ -100,5 +104,27 @@ impl KeptReplica {
     /// Its form for the page: the port, and the condition for the case that no member feeds it.
     pub fn json(&self) -> Value {
         json!({ "port": self.port, "if_gone": self.gone().json() })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_kept_replica_may_be_silent_for_longer_while_it_loads_its_copy() {
+        for (state, silent_ms, is_gone) in [
+            ("online", 60_000, false),
+            ("online", 60_001, true),
+            ("sync", 600_000, false),
+            ("sync", 600_001, true),
+        ] {
+            let report = Report::parse(&format!(
+                "redis_replica_kept:old:6379\r\nredis_replicas:1\r\n\
+                 redis_replica0:ip=10.0.0.1,port=6379,state={state},silent_ms={silent_ms}\r\n"
+            ));
+            let condition = KeptReplica::of(&report).unwrap().condition([&report].into_iter());
+            assert_eq!(condition.is_some(), is_gone, "{state} {silent_ms}");
+        }
     }
 }

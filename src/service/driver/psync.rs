@@ -19,7 +19,7 @@ use super::Next;
 use super::context::{Polled, RunContext};
 use super::rdb::{LOOK_INTERVAL, must_end};
 use crate::completion::ClientAnswer;
-use crate::feed::{Checkpoint, HistoryId, ReplicaStream};
+use crate::feed::{Checkpoint, HistoryId, RedisReplicas, ReplicaStream};
 use crate::node_view::{NodeView, Signal};
 
 /// A replica hears a sign of life after this much silence. By default it gives up after a minute.
@@ -35,6 +35,10 @@ const IS_FOLLOWING: &str = "this cluster follows a source, so it feeds no replic
 
 /// After a switch back, a Redis may restart with `replicaof` still in its configuration.
 const IS_FENCED: &str = "this cluster is fenced, so a full copy could replace newer data";
+
+const IS_FOREIGN: &str = "the replica is the way back of another cluster, and may have the only \
+    copy of its data. To keep that data, send it REPLICAOF NO ONE. To replace it, then send \
+    REPLICAOF again";
 
 const IS_BEHIND: &str = "the feed no longer has its next changes: is --feed-memory too small?";
 
@@ -139,6 +143,9 @@ impl PsyncWait {
 
     /// Continues the replica's stream if the feed still has it, or else asks for a copy.
     fn begin(&mut self, cx: &mut RunContext, view: &impl NodeView) -> Polled {
+        if RedisReplicas::is_kept_by_other(&self.asked, view.cluster_id()) {
+            return self.fail(cx, view, IS_FOREIGN);
+        }
         let start = view.redis_replicas(|replicas| replicas.checkpoint(&self.asked));
         let Some(page) = view.replica_changes(start.map(|it| it.index), 1) else {
             return self.fail(cx, view, NO_FEED);
@@ -167,9 +174,13 @@ impl PsyncWait {
         resumes: Option<u64>,
         copy_len: u64,
     ) -> String {
+        let kept = view.store().and_then(|store| store.following.switchover().kept_replica);
+        let is_kept = kept.is_some_and(|it| it.ends_with(&format!(":{}", self.asked.port)));
+        let keeper = view.cluster_id().filter(|_| is_kept);
         let (history, id) = view.redis_replicas(|replicas| {
             let client = cx.session.conn().id();
             let history = replicas.begin(client, &self.asked, start, resumes, view.now());
+            replicas.keep(history, keeper);
             (history, replicas.replication_id(history))
         });
         // The new names serve as passwords, and a tool needs none of them.
@@ -223,8 +234,9 @@ impl PsyncWait {
     fn send_copy(&mut self, cx: &mut RunContext, view: &impl NodeView) -> Polled {
         match (self.ask_for_copy(cx, view), &mut self.handshake) {
             (Reply::Null, _) => Polled::sleep_until(view.now() + LOOK_INTERVAL),
-            (Reply::Bulk(piece), Handshake::Done { copy_len, .. }) => {
+            (Reply::Bulk(piece), Handshake::Done { history, copy_len, .. }) => {
                 *copy_len -= piece.len() as u64;
+                view.redis_replicas(|replicas| replicas.note_copied(*history, view.now()));
                 self.say(cx, view, &piece)
             }
             (Reply::Error(text), _) => self.fail(cx, view, &text),

@@ -3,6 +3,9 @@
 //! Each connection has a *history* with a replication id of its own, also one that resumes. Two
 //! connections place their PINGs differently, so their offsets agree only up to the point where one
 //! has continued the other. Redis handles that as it handles the promotion of a replica.
+//!
+//! The id of a kept replica also names its cluster. Once that cluster is lost, the replica has the
+//! only copy of the data, and a new cluster at the same address must not replace it.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -36,6 +39,10 @@ const ERROR_KEPT: Duration = Duration::from_secs(60);
 /// it.
 const UNLOADED_PAUSE: Duration = Duration::from_secs(2);
 
+/// The hexadecimal digits before the cluster in the replication id of a kept replica, and their
+/// position. The random id of a Redis has them once in four billion times.
+const KEPT_MARK: (usize, &str) = (16, "6b657074");
+
 /// An offset of a stream at which it has exactly the entries up to an index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Checkpoint {
@@ -62,7 +69,7 @@ pub struct ReplicaLink {
     pub acknowledged: Option<u64>,
     /// The time since which the node has had writes that the replica has not acknowledged.
     pub behind_since: Option<Now>,
-    /// The time of its latest acknowledgement, or of its PSYNC.
+    /// The time of its latest acknowledgement, or at which it last took a part of its copy.
     pub heard_at: Now,
 }
 
@@ -127,6 +134,8 @@ struct History {
     format: Format,
     /// True for the stream of SYNC. Its tool is no replica, and never resumes.
     is_of_tool: bool,
+    /// The id of the cluster, if that keeps the replica for the way back.
+    keeper: Option<u64>,
     /// The end of the latest change that was sent.
     changes_end: u64,
     /// An offset, and a time at which the stream had all of the node's writes within that offset.
@@ -172,7 +181,21 @@ impl RedisReplicas {
 
     /// The 40 hexadecimal digits by which Redis knows a history.
     pub(crate) fn replication_id(&self, id: HistoryId) -> String {
-        format!("{:016x}{:024x}", self.seed, id.0)
+        let keeper = self.histories.get(&id).and_then(|history| history.keeper);
+        let keeper = keeper.map(digits_of_keeper).unwrap_or_default();
+        format!("{:016x}{keeper:0>16}{:08x}", self.seed, id.0 as u32)
+    }
+
+    /// Notes that this cluster keeps the replica of a new history. That changes its id.
+    pub(crate) fn keep(&mut self, id: HistoryId, cluster: Option<u64>) {
+        self.histories.entry(id).and_modify(|history| history.keeper = cluster);
+    }
+
+    /// True if the replica has its data from another cluster, which has kept it.
+    pub(crate) fn is_kept_by_other(asked: &Psync, cluster: Option<u64>) -> bool {
+        let (at, mark) = KEPT_MARK;
+        let rest = asked.from.as_ref().and_then(|from| from.id.get(at..)).unwrap_or_default();
+        rest.starts_with(mark) && cluster.is_none_or(|id| !rest.starts_with(&digits_of_keeper(id)))
     }
 
     /// The checkpoint from which the stream that a replica asks for can be written again.
@@ -221,6 +244,7 @@ impl RedisReplicas {
         let history = History {
             format: asked.format,
             is_of_tool,
+            keeper: None,
             changes_end: offset,
             complete: None,
             checkpoints: [start].into(),
@@ -252,6 +276,11 @@ impl RedisReplicas {
         } else if history.link.behind_since.is_some() {
             history.complete.get_or_insert((history.changes_end, now));
         }
+    }
+
+    /// Notes that a replica has taken a part of its full copy.
+    pub(crate) fn note_copied(&mut self, id: HistoryId, now: Now) {
+        self.histories.entry(id).and_modify(|history| history.link.heard_at = now);
     }
 
     /// Notes the offset that a replica has applied.
@@ -319,6 +348,11 @@ impl RedisReplicas {
     }
 }
 
+/// The 16 digits of a replication id that name this cluster.
+fn digits_of_keeper(cluster: u64) -> String {
+    format!("{}{:08x}", KEPT_MARK.1, cluster as u32)
+}
+
 #[cfg(test)]
 mod tests {
     use nodesync_protocol::psync::Position;
@@ -357,6 +391,20 @@ mod tests {
             (None, Some("a reason".into()))
         );
         assert_eq!(replicas.error(Now(0) + ERROR_KEPT), None);
+    }
+
+    #[test]
+    fn only_the_id_of_a_kept_replica_binds_it_to_its_cluster() {
+        let mut replicas = RedisReplicas::new(7);
+        let [plain, kept] = [1, 2].map(|client| replicas.begin(client, &NEW, START, None, Now(0)));
+        replicas.keep(kept, Some(5));
+        for (id, expected) in [(plain, [false; 3]), (kept, [false, true, true])] {
+            let asked = resuming(&replicas, id, 0);
+            let is_foreign = |cluster| RedisReplicas::is_kept_by_other(&asked, cluster);
+            assert_eq!([Some(5), Some(6), None].map(is_foreign), expected);
+            assert_eq!(replicas.replication_id(id).len(), 40);
+            assert_eq!(replicas.checkpoint(&asked), Some(START));
+        }
     }
 
     #[test]

@@ -105,6 +105,10 @@ impl NodeState for RecordingView<'_> {
         self.process.shell.replica().leader()
     }
 
+    fn cluster_id(&self) -> Option<u64> {
+        self.process.shell.replica().greeting().founding.map(|founding| founding.id)
+    }
+
     fn status(&self) -> Status {
         self.process.shell.replica().status()
     }

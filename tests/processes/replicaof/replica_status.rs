@@ -9,7 +9,7 @@ use rustix::process::{Pid, Signal, kill_process};
 
 use super::migrate::{address, assert_ends, migrate};
 use super::psync::FEED;
-use super::{AT_ONCE, assert_refused, empty_cluster};
+use super::{AT_ONCE, assert_refused, empty_cluster, wait_for};
 use crate::common::client::{Reply, ask};
 use crate::common::cluster::{Cluster, KillOnDrop, Node};
 use crate::common::groups::{Groups, UPPER};
@@ -50,6 +50,30 @@ fn status_shows_the_lag_of_a_replica_and_warns_when_the_kept_one_has_lost_its_no
     eventually("the warning", SOON, || {
         status(other)["conditions"].to_string().contains("redis_replica_gone").then_some(())
     });
+}
+
+#[test]
+fn only_the_cluster_that_has_kept_a_replica_replaces_its_data() {
+    let _shared = shared();
+    for program in Program::all() {
+        let (redis, mut cluster) = (program.start(&AT_ONCE), empty_cluster(1, &FEED));
+        let node = &mut cluster.nodes[0];
+        assert_ends(migrate(node, &redis, "--switch --keep-replica"), 0, "switched in");
+        node.kill();
+        node.start();
+        node.wait_until_ready();
+        node.resp().set("only", "1");
+        redis.wait_for("INFO keyspace", "keys=1");
+
+        node.kill();
+        fs::remove_dir_all(&node.dir).unwrap();
+        node.start();
+        node.wait_until_ready();
+        wait_for(node, "redis_replica_error", "the way back of another cluster");
+        assert_eq!(redis.call("GET only"), *"1");
+        say(&mut redis.resp(), &format!("REPLICAOF NO ONE, REPLICAOF 127.0.0.1 {}", node.port));
+        redis.wait_for("INFO replication", "master_link_status:up");
+    }
 }
 
 #[test]
