@@ -76,6 +76,12 @@ impl Failure {
         Failure::new(self.code, CallError { text: self.text, denial: self.denial }.to_string())
     }
 
+    /// Appends this text, which begins with its own separator.
+    pub fn followed_by(mut self, text: &str) -> Failure {
+        self.text += text;
+        self
+    }
+
     /// Adds the flag to pass, if a server that is not the cluster of `--node` needs a password.
     #[must_use]
     pub fn with_password_flag(mut self, flag: &str) -> Failure {

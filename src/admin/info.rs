@@ -47,6 +47,11 @@ impl Info {
         })
     }
 
+    /// True if any database has a key.
+    pub fn has_keys(&self) -> bool {
+        self.numbered("db").next().is_some()
+    }
+
     /// The groups of a cluster that has several, and otherwise none.
     pub fn groups(&self) -> Vec<ListedGroup> {
         let own = self.field("group_id").and_then(|number| number.parse().ok());

@@ -92,7 +92,7 @@ fn end(
     if let Err(failure) = followed {
         let rest = released.err().map(|it| format!("; {}", it.text)).unwrap_or_default();
         let remedy = "the copy is incomplete: delete the imported keys, and begin anew";
-        return Err(Failure { text: format!("{}; {remedy}{rest}", failure.text), ..failure });
+        return Err(failure.followed_by(&format!("; {remedy}{rest}")));
     }
     released?;
     let [keys, commands, left_out] =

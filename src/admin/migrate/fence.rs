@@ -110,8 +110,7 @@ fn exempts_scripts(server: &Server) -> bool {
 
 /// Adds the way to switch a server that cannot be fenced.
 pub fn with_remedy(failure: Failure) -> Failure {
-    let text = format!("{}. To switch, stop the writers and add --fence none", failure.text);
-    Failure { text, ..failure }
+    failure.followed_by(". To switch, stop the writers and add --fence none")
 }
 
 /// Lifts the fence of an earlier run, if the server has one.

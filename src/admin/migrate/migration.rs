@@ -432,7 +432,7 @@ impl<'a> Migration<'a> {
     fn refusal_of_master(&mut self, link: &Info) -> Result<Failure, Failure> {
         let may_change = !self.args.check;
         let mut back = self.way_back()?;
-        let is_empty = back.node().info()?.numbered("db").next().is_none();
+        let is_empty = !back.node().info()?.has_keys();
         let (redis, command) = (back.redis.address.clone(), back.command_to_follow());
         // A replica that has restarted is a master too, with old data or none.
         if role_of(link) == Role::Fenced {

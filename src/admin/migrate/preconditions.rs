@@ -95,8 +95,9 @@ impl<'a> Preconditions<'a> {
             "the cluster has several groups: use nodesync import --follow".into()
         });
         // A restart lifts the fence by which this tool knows a finished switch.
-        let has_keys = cluster.numbered("db").next().is_some();
-        self.require(!has_keys || role_of(&cluster) != Role::Master, || holds_data(&address));
+        self.require(!cluster.has_keys() || role_of(&cluster) != Role::Master, || {
+            holds_data(&address)
+        });
         let databases = node.setting("databases").ok().and_then(|it| it.parse::<u32>().ok());
         if let Some(count) = databases
             && let Some(number) = info.numbered("db").map(|it| it.0).filter(|it| *it >= count).max()
@@ -203,8 +204,7 @@ impl<'a> Preconditions<'a> {
         });
         for Member { server, .. } in &mut members.reached {
             let feed = server.setting("feed-memory").map_err(|failure| {
-                let text = format!("{}\nThe way back needs CONFIG GET at each node.", failure.text);
-                Failure { text, ..failure }
+                failure.followed_by("\nThe way back needs CONFIG GET at each node.")
             })?;
             // With its present value, the command only shows whether the node takes it.
             if feed == "0"

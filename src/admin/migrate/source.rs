@@ -137,8 +137,7 @@ impl Server {
 
     /// True if it has no key and no library of functions.
     pub fn is_empty(&mut self) -> Result<bool, Failure> {
-        let has_keys = self.info()?.numbered("db").next().is_some();
-        Ok(!has_keys && items(&self.send(&["FUNCTION", "LIST"])?).is_empty())
+        Ok(!self.info()?.has_keys() && items(&self.send(&["FUNCTION", "LIST"])?).is_empty())
     }
 
     /// The value of a setting.

@@ -171,9 +171,7 @@ impl Migration<'_> {
         }
         if self.args.fence == FenceScope::All {
             self.guard_against_failover().map_err(|failure| {
-                let text =
-                    format!("{}\n--fence source skips replicas and Sentinels.", failure.text);
-                Failure { text, ..failure }
+                failure.followed_by("\n--fence source skips replicas and Sentinels.")
             })?;
         }
         wait::catch_up(self, timeout)
