@@ -12,7 +12,7 @@ use bytes::Bytes;
 use criterion::{BatchSize, BenchmarkId, Criterion, Throughput, criterion_group, criterion_main};
 use nodesync::clock::Now;
 use nodesync::commands::{Command, Get};
-use nodesync::protocol::{ServerInfo, Session, Work};
+use nodesync::protocol::ServerInfo;
 use nodesync::replica::log::Log;
 use nodesync::replica::{
     Alarm, Append, AppendAck, Apply, Effects, Envelope, HardState, Heartbeat, Input, Message, Pull,
@@ -20,6 +20,7 @@ use nodesync::replica::{
 };
 use nodesync::rng::Rng;
 use nodesync::service::CommandClassifier;
+use nodesync::service::{Session, Work};
 use nodesync::store::Writer;
 use nodesync::testing::MemoryDisk;
 use nodesync::types::{

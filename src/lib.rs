@@ -30,16 +30,18 @@
 //! |---|---|---|
 //! | `base` | encodings, time, values, shared types, system-specific calls | |
 //! | `client` | a blocking client of a cluster, and TLS | |
-//! | `script` | the sandbox of Lua scripts | |
+//! | `lua` | the sandbox of Lua scripts | |
 //! | `raft` | the replica, the write-ahead log, frames between peers | `base` |
 //! | `search` | indexes and queries | `base` |
 //! | `commands` | the commands on data, and the RDB format | `search` |
 //! | `store` | the replicated state machine | `commands`, `raft` |
-//! | `protocol` | client bytes to commands, and replies to bytes | `commands`, `script` |
-//! | `storage` | snapshots, value files, repair, the archive | `store`, `client` |
-//! | `service` | which client waits for which answer; calls to other groups | `store`, `protocol` |
-//! | `node` | threads, channels, sockets, settings, health | `service`, `storage` |
-//! | `sim` | the simulator and the checkers of histories | `service`, `storage` |
+//! | `protocol` | client bytes to commands, and replies to bytes | `commands`, `lua` |
+//! | `persistence` | snapshots, value files, repair, the archive | `store`, `client` |
+//! | `service` | connections, batching, blocked clients, Pub/Sub | `store`, `protocol` |
+//! | `script_runs` | scripts and transactions that run before they are logged | `service` |
+//! | `groups` | calls, transactions and moves between groups | `script_runs` |
+//! | `node` | threads, channels, sockets, settings, health | `groups`, `persistence` |
+//! | `sim` | the simulator and the checkers of histories | `groups`, `persistence` |
 //!
 //! This crate stands on `node` and `sim`. It has the program, and the modules of its commands:
 //!
@@ -117,10 +119,11 @@ pub use nodesync_client::tls;
 pub use {
     nodesync_base::{allocations, clock, codec, platform, rng, types, values},
     nodesync_commands::{self as commands, rdb},
+    nodesync_groups as groups, nodesync_lua as lua,
     nodesync_node::health,
+    nodesync_persistence::{self as persistence, archive, repair},
     nodesync_protocol::{self as protocol, psync},
     nodesync_raft::{replica, wal, wire},
-    nodesync_script as script, nodesync_search as search, nodesync_service as service,
-    nodesync_storage::{self as storage, archive, repair},
+    nodesync_script_runs as script_runs, nodesync_search as search, nodesync_service as service,
     nodesync_store as store,
 };

@@ -74,7 +74,7 @@ const RESERVED: &[Reserved] = &[
             "src/node/",
             "src/tools/",
             "src/client/",
-            "src/storage/archive/objects/s3/transport.rs",
+            "src/persistence/archive/objects/s3/transport.rs",
             "src/base/platform/",
             "src/main.rs",
         ],
@@ -87,7 +87,7 @@ const RESERVED: &[Reserved] = &[
             "src/raft/wal/disk/",
             "src/raft/wal/data_dir.rs",
             "src/raft/wal/data_dir/",
-            "src/storage/archive/objects/",
+            "src/persistence/archive/objects/",
             "src/client/tls/files.rs",
             "src/client/tls/testing.rs",
             "src/admin/",
@@ -202,10 +202,11 @@ const SYSTEM_SIGNS: &[&str] =
 
 /// The places that may compare with a numbered feature level. The simulator checks the levels
 /// themselves, and the other two compare the level that a command needs.
-const LEVEL_COMPARERS: &[&str] = &["src/sim/", "src/protocol/", "src/service/"];
+const LEVEL_COMPARERS: &[&str] =
+    &["src/sim/", "src/protocol/", "src/service/", "src/script_runs/", "src/groups/"];
 
 /// Modules whose results depend on their inputs alone.
-const PURE: &[&str] = &["src/raft/replica/", "src/service/"];
+const PURE: &[&str] = &["src/raft/replica/", "src/service/", "src/script_runs/", "src/groups/"];
 
 /// Names that would let something else into a pure module.
 const IMPURE: &[&str] = &[
@@ -246,6 +247,8 @@ const EXCEPTIONS: &[Exception] = &[
         "seeded by the replica's own generator, which is an input",
     ),
     except(PURITY, "src/service/", "std::sync::Arc", "shared values, no shared state"),
+    except(PURITY, "src/script_runs/", "std::sync::Arc", "shared values, no shared state"),
+    except(PURITY, "src/groups/", "std::sync::Arc", "shared values, no shared state"),
     except(
         "threads and channels",
         "src/client/pool.rs",
@@ -254,7 +257,7 @@ const EXCEPTIONS: &[Exception] = &[
     ),
     except(
         "threads and channels",
-        "src/storage/archive/objects/s3/client.rs",
+        "src/persistence/archive/objects/s3/client.rs",
         "std::thread::sleep",
         "the caller's own thread pauses between two attempts",
     ),
@@ -282,7 +285,12 @@ const EXCEPTIONS: &[Exception] = &[
         "std::net::IpAddr",
         "an address is a value",
     ),
-    except("sockets", "src/service/sentinel.rs", "std::net::IpAddr", "an address is a value"),
+    except(
+        "sockets",
+        "src/service/discovery/sentinel.rs",
+        "std::net::IpAddr",
+        "an address is a value",
+    ),
     except("sockets", "src/node/config/address.rs", "std::net::Ipv4Addr", "an address is a value"),
     except("sockets", "src/node/config/address.rs", "std::net::Ipv6Addr", "an address is a value"),
     except(
@@ -734,8 +742,8 @@ fn the_rules_find_what_breaks_them() {
     assert!(!names("src/node/config/table.rs", "use std::net::IpAddr;"));
     assert!(names("src/raft/wal/mod.rs", "fn f() { crossbeam_channel::unbounded::<u8>(); }"));
     assert!(names("src/raft/replica/mod.rs", "use std::collections::HashMap;"));
-    assert!(names("src/service/shell.rs", "use std::sync::{Arc, Mutex};"));
-    assert!(!names("src/service/shell.rs", "use std::sync::Arc;"));
+    assert!(names("src/service/shell/mod.rs", "use std::sync::{Arc, Mutex};"));
+    assert!(!names("src/service/shell/mod.rs", "use std::sync::Arc;"));
     assert!(!names("src/node/state/core.rs", "use std::thread;"));
     let measures = "use nodesync_base::platform::own_process::resident_bytes;";
     assert!(names("src/node/workers/apply.rs", measures));

@@ -6,7 +6,7 @@
 //! next. The snapshot is verified as it arrives, one value after the other.
 //!
 //! In a cluster of several groups the node collects the snapshots of all groups at one instant
-//! (`service/groups/backup`). With `--single-group`, or below feature level 8, it sends its own.
+//! (`groups/backup`). With `--single-group`, or below feature level 8, it sends its own.
 //!
 //! Not included: eventual writes that are not in the log yet, which are those of the last
 //! milliseconds.
@@ -23,7 +23,7 @@ use nodesync_base::types::groups::{Layout, SlotSet, key_slot};
 use nodesync_base::types::{Encryption, GroupId, Record, UnixTime, counted, counted_keys};
 use nodesync_client::{Connection, Options, Reply, encode};
 use nodesync_node::config::ConnectionArgs;
-use nodesync_storage::archive::{Identities, Recipients};
+use nodesync_persistence::archive::{Identities, Recipients};
 use nodesync_store::{BackupFile, Summary};
 
 use super::failure::{Failure, named_nodes};

@@ -10,10 +10,10 @@ use std::sync::Arc;
 use clap::Args;
 use nodesync_base::types::{Members, Record, counted, counted_keys};
 use nodesync_node::{Findings, load_error};
+use nodesync_persistence::archive::{LogFolder, objects};
+use nodesync_persistence::{LoadError, find_unreadable, mendable_outline, verify};
 use nodesync_raft::replica::{Standing, members_by};
 use nodesync_raft::wal::{Crashes, FileDisk, PreloadMark, Survey, WalError};
-use nodesync_storage::archive::{LogFolder, objects};
-use nodesync_storage::{LoadError, find_unreadable, mendable_outline, verify};
 use nodesync_store::Summary;
 
 use super::log_listing::LogListing;

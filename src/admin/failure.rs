@@ -6,8 +6,8 @@ use std::path::Path;
 
 use nodesync_node::config::{CallError, ConnectionArgs, ConnectionInfo, Denial};
 use nodesync_node::{Fatal, data_dir_error, wal_error};
+use nodesync_persistence::LoadError;
 use nodesync_raft::wal::{DataDirError, WalError};
-use nodesync_storage::LoadError;
 use nodesync_store::SnapshotError;
 
 /// The reason why a command has failed.

@@ -4,7 +4,7 @@ use std::fs::File;
 use std::io::{self, BufReader, IsTerminal, Read};
 use std::path::Path;
 
-use nodesync_storage::archive::objects;
+use nodesync_persistence::archive::objects;
 
 use super::Failure;
 use super::output::is_stream;

@@ -5,7 +5,7 @@ use std::io::{self, BufWriter, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
-use nodesync_storage::archive::objects;
+use nodesync_persistence::archive::objects;
 
 use super::Failure;
 

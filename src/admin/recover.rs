@@ -19,8 +19,8 @@ use clap::Args;
 use nodesync_base::clock::wall_micros;
 use nodesync_base::types::{Entry, Index, Payload, Spill, counted_keys};
 use nodesync_node::config::{Config, NodeArgs};
+use nodesync_persistence::load_spilling;
 use nodesync_raft::wal::SalvagedLog;
-use nodesync_storage::load_spilling;
 use nodesync_store::{ApplyError, ReplaySpill, Snapshot, Writer};
 
 use super::survivor::Survivor;

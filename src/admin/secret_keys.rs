@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use nodesync_client::tls::as_utf8;
+use nodesync_persistence::archive::Identities;
 use nodesync_raft::wal::naming;
-use nodesync_storage::archive::Identities;
 
 use super::{Failure, input};
 

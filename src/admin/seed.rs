@@ -14,9 +14,9 @@ use nodesync_base::clock::wall_micros;
 use nodesync_base::types::groups::Layout;
 use nodesync_base::types::{Founding, GroupId, Index, Level, counted};
 use nodesync_node::config::Config;
+use nodesync_persistence::Snapshots;
 use nodesync_raft::replica::{HardState, WalRecord};
 use nodesync_raft::wal::{DataDir, FileDisk, Identity, Wal};
-use nodesync_storage::Snapshots;
 use nodesync_store::{Resolution, Snapshot};
 
 use super::Failure;

@@ -18,8 +18,8 @@ use nodesync_node::config::{
     without_empty_variables, without_secrets,
 };
 use nodesync_node::{AccessFiles, MemoryLimits, read_declared_users, survey};
+use nodesync_persistence::archive::objects;
 use nodesync_raft::wal::{DataDir, FileDisk};
-use nodesync_storage::archive::objects;
 
 use super::Failure;
 

@@ -6,9 +6,9 @@ use std::sync::Arc;
 
 use nodesync_base::types::{Founding, Index, Term};
 use nodesync_node::Findings;
+use nodesync_persistence::{FileSource, Snapshots};
 use nodesync_raft::replica::{Recovered, Standing};
 use nodesync_raft::wal::{FileDisk, OfflineLog, SalvagedLog, Survey, WalError};
-use nodesync_storage::{FileSource, Snapshots};
 use nodesync_store::Promises;
 
 use super::Failure;

@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 use rustls::ClientConfig;
 
 use super::ClientError;
-use crate::tls::{Certificates, Demand, Files, Tls, Wire};
+use crate::tls::{Certificates, Files, Tls, TlsRequirement, Wire};
 
 /// Most levels of nested arrays. COMMAND DOCS has 14.
 const DEPTH_MAX: usize = 16;
@@ -100,7 +100,7 @@ impl Options {
 
 /// Reads the settings for TLS from files.
 pub(super) fn client_config(files: Files) -> super::Result<Arc<ClientConfig>> {
-    let certificates = Certificates::load(files, Demand::No);
+    let certificates = Certificates::load(files, TlsRequirement::No);
     let certificates = certificates.map_err(|e| ClientError::Settings(e.to_string()))?;
     certificates.client().ok_or_else(|| {
         let text = "a certificate needs the authorities of the nodes: see Builder::tls";

@@ -351,7 +351,7 @@ fn reads_of_a_transaction_that_belong_to_two_moments_are_repeated() {
 fn a_connection_by_tls_ends_with_a_word() {
     let scratch = tempfile::tempdir().unwrap();
     let (files, client) = crate::tls::testing::ends(scratch.path());
-    let server = crate::tls::Certificates::load(files, crate::tls::Demand::No).unwrap();
+    let server = crate::tls::Certificates::load(files, crate::tls::TlsRequirement::No).unwrap();
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = format!("localhost:{}", listener.local_addr().unwrap().port());
     let options = Options { tls: Some(client), ..Options::default() };

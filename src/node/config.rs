@@ -39,7 +39,7 @@ mod warnings;
 use std::path::PathBuf;
 
 use nodesync_base::types::{NodeId, TieringMode};
-use nodesync_client::tls::{Certificates, Unfit};
+use nodesync_client::tls::{Certificates, TlsFileError};
 use nodesync_raft::replica::Settings;
 
 pub(crate) use self::redis::password_variable;
@@ -219,7 +219,7 @@ impl Config {
 
     /// Reads the files of TLS.
     #[doc(hidden)] // For the program and its tools.
-    pub fn certificates(&self) -> Result<Certificates, Unfit> {
+    pub fn certificates(&self) -> Result<Certificates, TlsFileError> {
         Certificates::load_for_node(self.tls.files.clone(), self.tls.asks, self.tls_protocols())
     }
 

@@ -28,7 +28,7 @@
 //! run. One table of commands, in `command`, serves both protocols; `admission` decides whether the
 //! client may call the command that the words name. The session answers commands about itself
 //! (`command::connection`) and about the table (`command::catalog`). It asks the node what only a
-//! node can answer ([`Question`]), and collects commands that need the store
+//! node can answer ([`NodeRequest`]), and collects commands that need the store
 //! ([`commands`](nodesync_commands)) into runs: a pipeline of a thousand SETs is one proposal and
 //! one round trip.
 //!
@@ -42,7 +42,7 @@
 //! | `command` | the table, and the commands that need no store |
 //! | `admission` | whether a client may call a command now |
 //! | `replicated` | the commands of a source's replication stream as operations |
-//! | `scripting` | what a session hands to the interpreter of scripts |
+//! | `script_calls` | what a session hands to the interpreter of scripts |
 //! | `session` | the pipeline of one client: its runs and its transaction |
 //!
 //! # Runs and order
@@ -77,7 +77,7 @@
 //!
 //! A client that listens to channels gets messages that no request has asked for. The node makes
 //! one [`Push`] for all receivers, and `Session::push` puts it between two replies. `topics` holds
-//! the client's own subscriptions. The node knows those of all clients ([`Question::Listen`]).
+//! the client's own subscriptions. The node knows those of all clients ([`NodeRequest::Listen`]).
 //! MONITOR subscribes to the requests of all clients: while any client uses it, each session gives
 //! the node its answered requests as text (`monitor`).
 //!
@@ -96,23 +96,22 @@
 
 #![warn(clippy::unwrap_used)]
 
-mod admission;
-mod command;
-mod connection;
-mod framing;
+pub mod admission;
+pub mod command;
+pub mod connection;
+pub mod framing;
 pub mod psync;
 mod replicated;
-mod scripting;
-mod server;
-mod session;
+pub mod script_calls;
+pub mod server;
 
 pub use admission::http::Visit;
 pub use command::Migration;
 pub use command::{
     ACL_FILE_BYTES_MAX, BlockingPop, ClientFilter, ClientKind, ClientTest, ClusterPosition,
-    HotKeysOptions, HotKeysQuestion, LibraryStep, MODULES, Position, Question, Queued, RdbContent,
-    Reach, ScriptCall, SearchCall, SearchQuery, Step, Suspicion, Unblocked, check_acl_line,
-    parse_acl_file, parse_renames,
+    HotKeysOptions, HotKeysRequest, LibraryStep, MODULES, NodeRequest, Position, Queued,
+    RdbContent, Reach, ScriptCall, SearchCall, SearchQuery, Step, Suspicion, Unblocked,
+    check_acl_line, parse_acl_file, parse_renames,
 };
 pub use connection::calls::{Answered, CallCount, KeyUse, MonitorLine};
 pub use connection::node_state::NodeState;
@@ -129,24 +128,18 @@ pub use framing::push::Push;
 pub use framing::windows::WindowWriter;
 pub use nodesync_commands::table::{PortableShape, Reply};
 pub use replicated::{Translated, Translator};
-pub use scripting::caller::{Caller, Permits, ScriptConn, Target};
-pub use scripting::forward::{DelegatedJob, ForwardedEnd, ReplyShapes};
-pub use scripting::items::call_reply;
-pub use scripting::job::{Job, JobAfter, JobEnd, JobHandle, ReadConsistency};
-pub use scripting::values::{result_bytes, script_reply};
+pub use script_calls::caller::{Caller, Permits, ScriptConn, Target};
+pub use script_calls::forward::{DelegatedJob, ForwardedEnd, ReplyShapes};
+pub use script_calls::items::call_reply;
+pub use script_calls::job::{Job, JobAfter, JobEnd, JobHandle, ReadConsistency};
+pub use script_calls::values::{result_bytes, script_reply};
 pub use server::access::{Access, Reason};
 pub use server::audit::{AuditEvent, AuditKind, AuditLog, AuditedClient};
 pub use server::event_classes::EventClasses;
 pub use server::info::{Awaited, Limits, Password, PurgeRequest, REDIS_VERSION, ServerInfo};
 pub use server::parameters::{BesidePolicy, Changes, DirectiveParser, Parameters};
 pub use server::renames::{Renames, original_name};
-pub use server::sentinel::{SentinelQuestion, SentinelSettings, SentinelView};
+pub use server::sentinel::{SentinelQuery, SentinelSettings, SentinelView};
 pub use server::setting;
 pub use server::setting_kind::{parse_bytes, zone_name};
-pub use server::shard::{Condition, Shard, ShardNode, ShardQuestion, Topology};
-pub use session::remote::Rendering;
-pub use session::work::Work;
-pub use session::{
-    DecodingWait, LONG_BATCH_BYTES, LaunchedRun, ParkedSession, Responder, Session, Upload,
-    ValueSize,
-};
+pub use server::shard::{Condition, Shard, ShardNode, ShardQuery, Topology};

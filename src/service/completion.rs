@@ -162,7 +162,7 @@ pub struct ReplyTo {
 
 impl ReplyTo {
     /// True if the client has cancelled the request.
-    pub(super) fn is_cancelled(&self) -> bool {
+    pub fn is_cancelled(&self) -> bool {
         self.inbox.cancel_token().is_some_and(CancelToken::is_cancelled)
     }
 }

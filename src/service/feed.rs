@@ -15,6 +15,8 @@ mod replicas;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use backlog::Backlog;
+use commands::Commands;
 use nodesync_base::clock::Now;
 use nodesync_base::types::glob::Glob;
 use nodesync_base::types::libraries::{Libraries, Library};
@@ -23,16 +25,14 @@ use nodesync_commands::{Delta, Event};
 use nodesync_protocol::{Position, Reply};
 use nodesync_store::{Change, Handover, Store, Writer};
 
-use super::subscriptions::matches;
-use backlog::Backlog;
-use commands::Commands;
+use crate::pubsub::subscriptions::matches;
 pub(crate) use replica_stream::ReplicaStream;
 pub use replica_stream::{library_loss, replica_commands};
 pub(crate) use replicas::{Checkpoint, HistoryId};
 pub use replicas::{RedisReplicas, ReplicaLink, ReplicaNews};
 
 /// The reply to CHANGES at a node without a feed.
-pub(super) const NO_FEED: &str = "ERR this node keeps no changes: start it with --feed-memory";
+pub const NO_FEED: &str = "ERR this node keeps no changes: start it with --feed-memory";
 
 /// The latest changes that a node has applied, up to a number of bytes.
 #[derive(Debug)]

@@ -65,94 +65,87 @@
 
 #![warn(clippy::unwrap_used)]
 
-mod cancellation;
+mod background;
+mod batching;
+mod blocking;
 mod chunks;
-mod classifier;
-mod coalescer;
-mod commit_delay;
+mod cold;
 mod completion;
-mod declarer;
-mod driver;
+mod connection;
+mod discovery;
 mod error_counts;
-mod evictor;
 mod feed;
 mod follow;
-mod forwarded;
-mod gathering;
-pub mod groups;
-mod held_work;
-mod load_wait;
-mod message_order;
+mod forwarding;
 mod node_view;
-mod notifications;
-mod outside;
-mod parked_reads;
-mod plan;
-mod pops;
-mod request_tickets;
-mod retry;
-mod role_reminders;
-mod scripts;
+mod pubsub;
 mod search;
-mod sentinel;
 mod shell;
-mod snapshot_target;
-mod speculation;
-mod subscriptions;
-mod sweeper;
 pub mod switchover;
 mod tracking;
-mod turns;
 mod wait;
-mod wait_queues;
 mod write_chunks;
-mod write_loads;
 
-pub use cancellation::CancellableInbox;
-pub use classifier::CommandClassifier;
-pub use coalescer::{
+pub use background::declarer::{ClusterView, Declarer, PendingDeclaration};
+pub use background::evictor::Evictor;
+pub use background::sweeper::{SWEEP_TIMEOUT, Sweep, Sweeper};
+pub use batching::LONG_BATCH_BYTES;
+pub use batching::coalescer::{
     Coalescer, LoopClient, OverdueRequests, RequestTag, Requester, SharedAnswer, SharedInbox,
 };
+pub use batching::commit_delay::{CommitDelay, DELAY_MAX, DelayClass, SIBLINGS_MIN};
+pub use batching::gathering::Gathering;
+pub use blocking::pops::cold_counts;
+pub use blocking::pops::{
+    BlockedId, Counts, PopState, PopWork, Popped, Served, WaitingPops, Wants,
+};
+pub use blocking::turns::{YIELD_MAX, other_proposer};
+pub use blocking::wait_queues::{Demand, WaitQueues, available};
+pub use cold::load_wait::{LoadAdmission, LoadWait};
+pub use cold::write_loads::{RepairWait, with_damage};
 pub use completion::{
     Answer, Answers, CancelToken, ClientAnswer, Consequence, Inbox, ReplyTo, Superseded, Ticket,
     consequence, own_request,
 };
-pub use declarer::{ClusterView, Declarer, PendingDeclaration};
-pub use driver::{InFlight, Next, ParkedDriver, SessionDriver, wrong_password_delay};
+pub use connection::session::{
+    DecodingWait, LaunchedRun, ParkedSession, Responder, Session, Upload, ValueSize, Work,
+};
+pub use connection::{InFlight, Next, ParkedDriver, SessionDriver, wrong_password_delay};
+pub use discovery::role_reminders::RoleReminders;
+pub use discovery::sentinel::{MasterChange, MasterWatch, SentinelHosts, SentinelPorts};
 pub use error_counts::ErrorCounts;
-pub use evictor::Evictor;
+pub use feed::NO_FEED;
 pub use feed::{
     Compacted, Feed, Followed, Following, Page, RedisReplicas, ReplicaLink, ReplicaNews,
     library_loss, replica_commands,
 };
 pub use follow::{Follower, Need};
-pub use forwarded::{
+pub use forwarding::forwarded::{
     ChangesQuery, ForwardedRequest, Forwarder, ListenRequest, RoutedCommand, SubscribersQuery,
 };
-pub use gathering::Gathering;
-pub use held_work::HeldWork;
-pub use message_order::{Marker, MessageOrder};
+pub use forwarding::forwarded::{Target, with_bytes};
+pub use forwarding::rendering::Rendering;
+pub use forwarding::{plan, retry};
 pub use node_view::{
     Administration, AwaitedEntry, BlockingPops, KeyTracking, Kind, Monitoring, NodeCommands,
     NodeState, NodeView, Prefetching, Signal, StoreReads, Throttling, WORK_PERMITS_MAX, WakeUps,
     WorkPermit,
 };
-pub use notifications::{keyspace_topics, notify};
-pub use outside::{ApplyWork, Delegate, Outside};
-pub use parked_reads::ParkedReads;
-pub use pops::{BlockedId, Counts, PopState, PopWork, Popped, Served, WaitingPops, Wants};
-pub use request_tickets::exchange_request_tickets;
-pub use role_reminders::RoleReminders;
-pub use scripts::{DelegatedCalls, LeaderReport, ScriptNode, ScriptShell, Scripts, Task};
+pub use pubsub::message_order::{Marker, MessageOrder};
+pub use pubsub::notifications::{keyspace_topics, notify};
+pub use pubsub::subscriptions::{Heard, Listeners, Subscriptions};
+pub use search::{CutCheck, admit_partial, query_time};
 pub use search::{
     IndexUpkeep, SearchContext, SearchEnd, SearchJob, SearchProgress, Share, cursor_time,
 };
-pub use sentinel::{MasterChange, MasterWatch, SentinelHosts, SentinelPorts};
+pub use shell::cancellation::CancellableInbox;
+pub use shell::classifier::CommandClassifier;
+pub use shell::held_work::HeldWork;
+pub use shell::outside::{ApplyWork, Delegate, Outside};
+pub use shell::parked_reads::ParkedReads;
+pub use shell::request_tickets::exchange_request_tickets;
+pub use shell::snapshot_target::SnapshotTarget;
 pub use shell::{AfterStep, Failure, Request, RequestHandle, Shell, Taken};
-pub use snapshot_target::SnapshotTarget;
-pub use speculation::{RUNS_BEFORE_SUSPENSION, Speculation};
-pub use subscriptions::{Heard, Listeners, Subscriptions};
-pub use sweeper::{SWEEP_TIMEOUT, Sweep, Sweeper};
 pub use tracking::{ChangeSource, Stale, TrackedKeys, TrackingCounts, TrackingLimits, stale_after};
-pub use turns::{YIELD_MAX, other_proposer};
 pub use wait::{Wait, WaitingForReplicas, held_indexes};
+pub use write_chunks::{CHUNK_WORK_MAX, Withheld, work_done};

@@ -13,17 +13,18 @@ use nodesync_base::types::{
 };
 use nodesync_commands::Command;
 use nodesync_protocol::{
-    Answered, BlockingPop, Job, JobEnd, Listening, Migration, Profile, Push, Question, Reply,
-    RunKeys, Unblocked, Work,
+    Answered, BlockingPop, Job, JobEnd, Listening, Migration, NodeRequest, Profile, Push, Reply,
+    RunKeys, Unblocked,
 };
 use nodesync_raft::replica::Status;
 use nodesync_store::{ReaderJob, Store};
 
-use super::feed::{Compacted, Page, RedisReplicas};
-use super::pops::{BlockedId, PopState};
-use super::search::{SearchEnd, SearchJob};
-use super::tracking::ChangeSource;
-use super::wait::Wait;
+use crate::blocking::pops::{BlockedId, PopState};
+use crate::connection::session::Work;
+use crate::feed::{Compacted, Page, RedisReplicas};
+use crate::search::{SearchEnd, SearchJob};
+use crate::tracking::ChangeSource;
+use crate::wait::Wait;
 
 /// The entry of the log that a client has waited for.
 #[derive(Clone, Copy, Debug)]
@@ -176,7 +177,7 @@ pub trait StoreReads {
 /// Commands that the node executes for the client: questions, subscriptions, scripts, queries.
 pub trait NodeCommands {
     /// Answers a question about the node. The driver itself answers WAIT, CHANGES and `Listen`.
-    fn answer(&self, profile: &Profile, question: &Question) -> Reply;
+    fn answer(&self, profile: &Profile, question: &NodeRequest) -> Reply;
 
     /// Changes the subscriptions of the client. Calls `say` for each message that was published to
     /// it before the change.

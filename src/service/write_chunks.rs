@@ -21,14 +21,14 @@ use nodesync_base::codec::Reader;
 use nodesync_base::types::{Failure, Outcome, Rejected, ReplyBudget, Unserved, WorkingMemory};
 use nodesync_commands::{COMMAND_WORK_MAX, Command, Del, Estimate, Exec, Sizes};
 
-use super::chunks::Chunked;
-use super::forwarded::with_bytes;
-use super::node_view::WorkPermit;
-use super::write_loads::put_placeholder;
+use crate::chunks::Chunked;
+use crate::cold::write_loads::put_placeholder;
+use crate::forwarding::forwarded::with_bytes;
+use crate::node_view::WorkPermit;
 
 /// The most work without a pause, unless a single command is more. It takes a node some ten
 /// milliseconds.
-pub(super) const CHUNK_WORK_MAX: u64 = 64 << 20;
+pub const CHUNK_WORK_MAX: u64 = 64 << 20;
 
 /// From this much work on, a chunk needs a permit.
 const LONG_WORK_MIN: u64 = CHUNK_WORK_MAX / 4;
@@ -49,7 +49,7 @@ fn swaps(command: &Command<'_>) -> bool {
 
 /// The work of a read that was `estimated` before it ran. BITPOS stops at the first match, so it
 /// may have read less.
-pub(super) fn work_done(command: &Command<'_>, outcome: &Outcome, estimated: u64) -> u64 {
+pub fn work_done(command: &Command<'_>, outcome: &Outcome, estimated: u64) -> u64 {
     match (command, outcome) {
         (Command::BitPos(_), Outcome::Integer(at @ 0..)) => at.cast_unsigned() / 8,
         _ => estimated,
@@ -80,7 +80,7 @@ fn work_of_each(commands: &[Command<'_>], sizes: impl Sizes) -> Vec<Result<u64, 
 /// Another member may have proposed a copy of the request already, so only the log can say that a
 /// command is not done. Each of them therefore becomes a transaction whose WATCH never holds.
 #[derive(Debug, Default)]
-pub(super) struct Withheld {
+pub struct Withheld {
     /// The positions of their outcomes.
     positions: Vec<usize>,
 }

@@ -67,7 +67,7 @@ pub struct Plan {
     /// Of 1000 snapshots, the number that find no space on the disk.
     pub snapshots_failed: u64,
     /// `None` for those of a server, within which every simulated snapshot is an image.
-    pub snapshot_limits: Option<nodesync_storage::Limits>,
+    pub snapshot_limits: Option<nodesync_persistence::Limits>,
     pub segment_bytes: u64,
     /// The greatest error of a monotonic clock's speed, in millionths.
     pub rate_ppm_max: u64,
@@ -254,7 +254,7 @@ impl Plan {
             let lap_bytes_min = 16 << rng.below(5);
             // With tiering all values lie in blocks, and hundreds of files would slow a run down.
             let file_bytes = if self.has(Feature::Tiering) { 4 * file_bytes } else { file_bytes };
-            self.snapshot_limits = Some(nodesync_storage::Limits { file_bytes, lap_bytes_min });
+            self.snapshot_limits = Some(nodesync_persistence::Limits { file_bytes, lap_bytes_min });
         }
     }
 

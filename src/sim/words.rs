@@ -10,10 +10,10 @@ use nodesync_base::types::{
     RequestId, SnapshotMeta, Version, Write, Writes,
 };
 use nodesync_commands::{Command, Set};
+use nodesync_groups::{Addressed, Call, Response};
 use nodesync_raft::replica::{
     Append, AppendAck, Envelope, Event, HardState, Heartbeat, Input, Message, Standing, WalRecord,
 };
-use nodesync_service::groups::{Addressed, Call, Response};
 
 use crate::linearizability::Seen;
 use crate::state::documents::{self, is_document};

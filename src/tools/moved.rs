@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use nodesync_client::{Connection, Options};
 use nodesync_node::config::CallError;
 use nodesync_node::health::Report;
-use nodesync_storage::archive::upload::MoveStatus;
+use nodesync_persistence::archive::upload::MoveStatus;
 
 use super::exit::{IO, ToolError, VIOLATION};
 use super::status::{Answer, ask_all_groups};

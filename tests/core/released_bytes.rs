@@ -21,11 +21,11 @@ use std::sync::Arc;
 use bytes::{Bytes, BytesMut};
 use nodesync::codec::{ByteForm, Malformed, Reader};
 use nodesync::commands::Command;
+use nodesync::groups::{Addressed, Response};
 use nodesync::protocol::{ForwardedEnd, Job, REDIS_VERSION, ServerInfo};
 use nodesync::repair::RepairMessage;
 use nodesync::replica::{Claim, Envelope, Greeting, Message};
-use nodesync::service::groups::{Addressed, Response};
-use nodesync::service::{DelegatedCalls, LeaderReport};
+use nodesync::script_runs::{DelegatedCalls, LeaderReport};
 use nodesync::store::{Promises, Snapshot, Writer};
 use nodesync::types::{
     Entry, Founding, Level, Members, NodeId, Outcome, Payload, Proposal, RequestId, UnixTime,

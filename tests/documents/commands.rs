@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use nodesync::protocol::{Access, Awaited, Limits, Parameters, ServerInfo, Session};
+use nodesync::protocol::{Access, Awaited, Limits, Parameters, ServerInfo};
+use nodesync::service::Session;
 use nodesync::types::{Consistency, Endpoints, NodeId};
 
 use crate::assert_none;

@@ -27,8 +27,8 @@ use nodesync::commands::{
     When,
 };
 use nodesync::protocol::{
-    Access, Answered, Awaited, BlockingPop, Job, JobEnd, Limits, Listening, Migration, Parameters,
-    Password, Profile, Push, Question, Reply, RunKeys, ServerInfo, Session, Step, Unblocked, Work,
+    Access, Answered, Awaited, BlockingPop, Job, JobEnd, Limits, Listening, Migration, NodeRequest,
+    Parameters, Password, Profile, Push, Reply, RunKeys, ServerInfo, Step, Unblocked,
 };
 use nodesync::replica::{Recovered, Replica, Settings, Status};
 use nodesync::rng::Rng;
@@ -38,6 +38,7 @@ use nodesync::service::{
     Prefetching, RedisReplicas, Request, SearchEnd, SearchJob, SessionDriver, Signal, StoreReads,
     Throttling, WakeUps, WorkPermit,
 };
+use nodesync::service::{Session, Work};
 use nodesync::store::Store;
 use nodesync::store::Writer;
 use nodesync::types::{
@@ -98,7 +99,7 @@ struct FakeNode<'a> {
     status: Status,
     /// Encoded commands in order, each behind a letter for its route.
     trace: RefCell<Vec<u8>>,
-    questions: RefCell<Vec<Question>>,
+    questions: RefCell<Vec<NodeRequest>>,
     job: RefCell<Option<Job>>,
     /// True once the driver has read undrained writes: the next batch is an eventual session's.
     is_update: Cell<bool>,
@@ -190,7 +191,7 @@ impl NodeCommands for FakeNode<'_> {
         act(&mut RedisReplicas::new(0))
     }
 
-    fn answer(&self, _: &Profile, question: &Question) -> Reply {
+    fn answer(&self, _: &Profile, question: &NodeRequest) -> Reply {
         self.questions.borrow_mut().push(question.clone());
         answer(question)
     }
@@ -700,24 +701,28 @@ fn written(command: &Command<'_>) -> Outcome {
     }
 }
 
-fn answer(question: &Question) -> Reply {
+fn answer(question: &NodeRequest) -> Reply {
     let pair = |name, value| (Reply::text(name), value);
     match question {
-        Question::Leader => Reply::leader(Some(NodeId(5002))),
-        Question::Time => Reply::time(Duration::from_micros(1_700_000_000_000_042)),
-        Question::Wait { .. } => panic!("WAIT is the driver's own"),
-        Question::Nodes => Reply::Array(vec![Reply::Map(vec![
+        NodeRequest::Leader => Reply::leader(Some(NodeId(5002))),
+        NodeRequest::Time => Reply::time(Duration::from_micros(1_700_000_000_000_042)),
+        NodeRequest::Wait { .. } => panic!("WAIT is the driver's own"),
+        NodeRequest::Nodes => Reply::Array(vec![Reply::Map(vec![
             pair("id", Reply::Integer(5001)),
             pair("alive", Reply::Boolean(true)),
         ])]),
-        Question::Role => Reply::Array(vec![Reply::text("master"), Reply::Array(Vec::new())]),
-        Question::Info { sections, .. } => {
+        NodeRequest::Role => Reply::Array(vec![Reply::text("master"), Reply::Array(Vec::new())]),
+        NodeRequest::Info { sections, .. } => {
             Reply::Verbatim(format!("# {}\r\na:b\r\n", sections.join(",")))
         }
-        Question::Listen(..) => panic!("the driver answers this itself"),
-        Question::Publish(_) | Question::Patterns => Reply::Integer(3),
-        Question::ActiveChannels { .. } | Question::Listeners { .. } => Reply::Array(Vec::new()),
-        Question::ClientInfo | Question::ClientList(_) => Reply::Verbatim("id=7 name=\n".into()),
+        NodeRequest::Listen(..) => panic!("the driver answers this itself"),
+        NodeRequest::Publish(_) | NodeRequest::Patterns => Reply::Integer(3),
+        NodeRequest::ActiveChannels { .. } | NodeRequest::Listeners { .. } => {
+            Reply::Array(Vec::new())
+        }
+        NodeRequest::ClientInfo | NodeRequest::ClientList(_) => {
+            Reply::Verbatim("id=7 name=\n".into())
+        }
         _ => Reply::OK,
     }
 }

@@ -12,7 +12,7 @@ use age::secrecy::ExposeSecret;
 use age::x25519::Identity;
 use nodesync::client::{Connection, Options, Reply};
 use nodesync::health::Report;
-use nodesync::tls::{Certificates, Demand, Files};
+use nodesync::tls::{Certificates, Files, TlsRequirement};
 use tempfile::TempDir;
 
 use crate::certificates::Authority;
@@ -155,7 +155,7 @@ impl Site {
         let [certificate, key, authorities] =
             ["app.crt", "app.key", "ca.crt"].map(|name| Some(self.path(name)));
         let files = Files { certificate, key, authorities, ..Files::default() };
-        let tls = Certificates::load(files, Demand::No).unwrap().client();
+        let tls = Certificates::load(files, TlsRequirement::No).unwrap().client();
         let (password, timeout) = (Some(self.password.clone()), Duration::from_secs(15));
         Options { password, tls, timeout, ..Options::default() }
     }

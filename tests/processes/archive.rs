@@ -1,4 +1,4 @@
-//! `--archive` on real nodes. The unit tests of `src/storage/archive/upload` prove its times.
+//! `--archive` on real nodes. The unit tests of `src/persistence/archive/upload` prove its times.
 
 use std::fs;
 use std::process::Command;

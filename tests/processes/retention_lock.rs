@@ -1,5 +1,6 @@
 //! Archives and scheduled backups in stores that keep their objects. The unit tests of
-//! `src/storage/archive/upload` and the simulator have a store that also refuses to replace them.
+//! `src/persistence/archive/upload` and the simulator have a store that also refuses to replace
+//! them.
 
 use std::path::Path;
 use std::process::Command;

@@ -9,7 +9,7 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use nodesync::client::{Client, ClientError, Connection, Options, Reply};
-use nodesync::tls::{Certificates, Demand, Files, Tls, Wire};
+use nodesync::tls::{Certificates, Files, Tls, TlsRequirement, Wire};
 use nodesync::types::Date;
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair};
 
@@ -75,7 +75,7 @@ pub fn flags(files: &Files) -> Vec<String> {
 }
 
 pub fn options(files: &Files) -> Options {
-    let certificates = Certificates::load(files.clone(), Demand::No).unwrap();
+    let certificates = Certificates::load(files.clone(), TlsRequirement::No).unwrap();
     Options { tls: certificates.client(), ..Options::default() }
 }
 
@@ -237,7 +237,7 @@ fn the_session_of_the_live_page_uses_tls_and_refuses_a_page_in_clear_text() {
     let mut cluster = cluster(1, &files, &[]);
     cluster.start_all();
     cluster.wait_until_ready();
-    let certificates = Certificates::load(files, Demand::No).unwrap();
+    let certificates = Certificates::load(files, TlsRequirement::No).unwrap();
     for origin in ["http://127.0.0.1", "https://127.0.0.1"] {
         let stream = TcpStream::connect(("127.0.0.1", cluster.nodes[0].port)).unwrap();
         stream.set_read_timeout(Some(SOON)).unwrap();
@@ -255,7 +255,7 @@ fn the_session_of_the_live_page_uses_tls_and_refuses_a_page_in_clear_text() {
 
 /// What a node answers to these bytes, until it closes.
 fn fetch(port: u16, files: &Files, request: &str) -> String {
-    let certificates = Certificates::load(files.clone(), Demand::No).unwrap();
+    let certificates = Certificates::load(files.clone(), TlsRequirement::No).unwrap();
     let stream = TcpStream::connect(("127.0.0.1", port)).unwrap();
     stream.set_read_timeout(Some(SOON)).unwrap();
     let mut tls = Some(Tls::dial(certificates.client().unwrap(), "localhost").unwrap());

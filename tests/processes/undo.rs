@@ -10,8 +10,8 @@ use std::thread;
 use nodesync::archive::{Catalog, Head, LogFolder, Preamble, StoredHead, objects};
 use nodesync::clock::wall_micros;
 use nodesync::commands::Command;
+use nodesync::persistence::{self, Snapshots};
 use nodesync::rng::Rng;
-use nodesync::storage::{self, Snapshots};
 use nodesync::types::groups::{Action, GroupStep};
 use nodesync::types::{Entry, Index, Payload, Purge, UnixTime};
 use nodesync::wal::FileDisk;
@@ -122,7 +122,7 @@ fn numbers_in(dir: &Path) -> BTreeMap<String, i64> {
     let disk = Arc::new(FileDisk::new(dir));
     let meta = Snapshots::new(Arc::clone(&disk)).list().unwrap()[0];
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-    let snapshot = storage::load(disk, meta).unwrap();
+    let snapshot = persistence::load(disk, meta).unwrap();
     snapshot
         .records()
         .filter_map(|it| Some((text(it.key()), text(it.value()?).parse().ok()?)))

@@ -11,8 +11,8 @@ use nodesync::clock::Now;
 use nodesync::commands::{Command, Cost, Del, Estimate, Event, Set, When};
 use nodesync::protocol::{
     Access, Answered, Awaited, BlockingPop, Condition, Job, JobEnd, Limits, Listening, Migration,
-    Parameters, Password, Profile, Protocol, Push, Question, Reply, RunKeys, ServerInfo, Session,
-    Shard, ShardNode, Topology, Tracking, Unblocked, Work,
+    NodeRequest, Parameters, Password, Profile, Protocol, Push, Reply, RunKeys, ServerInfo, Shard,
+    ShardNode, Topology, Tracking, Unblocked,
 };
 use nodesync::replica::{Recovered, Replica, Settings, Status};
 use nodesync::rng::Rng;
@@ -22,6 +22,7 @@ use nodesync::service::{
     Prefetching, RedisReplicas, Request, SearchEnd, SearchJob, SessionDriver, Signal, StoreReads,
     Throttling, WakeUps, WorkPermit,
 };
+use nodesync::service::{Session, Work};
 use nodesync::store::{Applied, AppliedSizes, Change, Store, Writer};
 use nodesync::testing::cold::{spill_changed, spill_in_memory};
 use nodesync::testing::search::run_at_once;
@@ -122,7 +123,7 @@ pub enum Action {
     /// Commands that share a run, each in its byte form.
     Run(Route, Vec<Vec<u8>>),
     Stamp(Vec<Write>),
-    Ask(Question),
+    Ask(NodeRequest),
     Listen(Listening),
     TrackReads(Vec<Key>),
     TrackWrites(Vec<Key>),
@@ -386,7 +387,7 @@ impl NodeCommands for FakeNode {
         act(&mut RedisReplicas::new(0))
     }
 
-    fn answer(&self, _: &Profile, question: &Question) -> Reply {
+    fn answer(&self, _: &Profile, question: &NodeRequest) -> Reply {
         self.note_local_read();
         self.note(Action::Ask(question.clone()));
         self.reply(question)
@@ -698,7 +699,7 @@ impl Driven {
 }
 
 impl FakeNode {
-    fn reply(&self, question: &Question) -> Reply {
+    fn reply(&self, question: &NodeRequest) -> Reply {
         let node = |id: i64, role: &'static str| {
             let name = Reply::text("id");
             Reply::Map(vec![
@@ -708,53 +709,63 @@ impl FakeNode {
             ])
         };
         match question {
-            Question::Leader => Reply::leader(self.leader),
-            Question::Time => Reply::time(Duration::from_micros(1_700_000_000_000_042)),
-            Question::Nodes => Reply::Array(vec![node(5001, "follower"), node(5002, "unknown")]),
-            Question::Role => Reply::Array(vec![
+            NodeRequest::Leader => Reply::leader(self.leader),
+            NodeRequest::Time => Reply::time(Duration::from_micros(1_700_000_000_000_042)),
+            NodeRequest::Nodes => Reply::Array(vec![node(5001, "follower"), node(5002, "unknown")]),
+            NodeRequest::Role => Reply::Array(vec![
                 Reply::text("master"),
                 Reply::Integer(12),
                 Reply::Array(vec![Reply::Array(vec![Reply::text("127.0.0.1")])]),
             ]),
-            Question::Shard(question) => FakeNode::topology().answer(*question),
-            Question::Info { .. } => {
+            NodeRequest::Shard(question) => FakeNode::topology().answer(*question),
+            NodeRequest::Info { .. } => {
                 Reply::Verbatim("# Server\r\nnodesync_version:0.1.0\r\n\r\n# Raft\r\n".into())
             }
-            Question::Members | Question::Founders => Reply::Array(vec![Reply::Integer(5001)]),
-            Question::Changes { .. } | Question::ChangeMembers(_) | Question::Listen(..) => {
+            NodeRequest::Members | NodeRequest::Founders => {
+                Reply::Array(vec![Reply::Integer(5001)])
+            }
+            NodeRequest::Changes { .. }
+            | NodeRequest::ChangeMembers(_)
+            | NodeRequest::Listen(..) => {
                 panic!("the driver answers this itself")
             }
-            Question::Track(Some(Tracking { redirect: Some(0), .. })) => {
+            NodeRequest::Track(Some(Tracking { redirect: Some(0), .. })) => {
                 Reply::error("ERR The client ID you want redirect to does not exist")
             }
-            Question::Track(tracking) => {
+            NodeRequest::Track(tracking) => {
                 self.tracking.replace(tracking.clone());
                 Reply::OK
             }
-            Question::TrackAhead(_) | Question::EndFormerTracking => Reply::OK,
-            Question::TrackingInfo { is_called } => {
+            NodeRequest::TrackAhead(_) | NodeRequest::EndFormerTracking => Reply::OK,
+            NodeRequest::TrackingInfo { is_called } => {
                 Tracking::describe(self.tracking.borrow().as_ref(), *is_called, false)
             }
-            Question::Backup | Question::BackupCluster | Question::BackupRead => Reply::Null,
-            Question::Publish(_) | Question::Patterns => Reply::Integer(3),
-            Question::ActiveChannels { .. } => Reply::Array(vec![Reply::text("news")]),
-            Question::Listeners { names, .. } => {
+            NodeRequest::Backup | NodeRequest::BackupCluster | NodeRequest::BackupRead => {
+                Reply::Null
+            }
+            NodeRequest::Publish(_) | NodeRequest::Patterns => Reply::Integer(3),
+            NodeRequest::ActiveChannels { .. } => Reply::Array(vec![Reply::text("news")]),
+            NodeRequest::Listeners { names, .. } => {
                 let pair = |name: &Value| [Reply::Bulk(name.clone()), Reply::Integer(1)];
                 Reply::Array(names.iter().flat_map(pair).collect())
             }
-            Question::ClientInfo | Question::ClientList(_) => {
+            NodeRequest::ClientInfo | NodeRequest::ClientList(_) => {
                 Reply::Verbatim("id=7 addr=127.0.0.1:4 name=\n".into())
             }
-            Question::Kill { is_one: false, .. } | Question::Unblock(..) => Reply::Integer(1),
-            Question::SlowLogLen | Question::ResetLatency { .. } => Reply::Integer(0),
-            Question::SlowLog { .. }
-            | Question::SlowExecutions(_)
-            | Question::SlowTransactions(_)
-            | Question::LatencyLatest
-            | Question::LatencyHistory { .. } => Reply::Array(Vec::new()),
-            Question::LatencyHistogram { .. } | Question::MemoryStats => Reply::Map(Vec::new()),
-            Question::LatencyDoctor | Question::MemoryDoctor => Reply::Verbatim("well\n".into()),
-            Question::NewPassword { digits } => Reply::text("7".repeat(*digits)),
+            NodeRequest::Kill { is_one: false, .. } | NodeRequest::Unblock(..) => Reply::Integer(1),
+            NodeRequest::SlowLogLen | NodeRequest::ResetLatency { .. } => Reply::Integer(0),
+            NodeRequest::SlowLog { .. }
+            | NodeRequest::SlowExecutions(_)
+            | NodeRequest::SlowTransactions(_)
+            | NodeRequest::LatencyLatest
+            | NodeRequest::LatencyHistory { .. } => Reply::Array(Vec::new()),
+            NodeRequest::LatencyHistogram { .. } | NodeRequest::MemoryStats => {
+                Reply::Map(Vec::new())
+            }
+            NodeRequest::LatencyDoctor | NodeRequest::MemoryDoctor => {
+                Reply::Verbatim("well\n".into())
+            }
+            NodeRequest::NewPassword { digits } => Reply::text("7".repeat(*digits)),
             _ => Reply::OK,
         }
     }

@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use nodesync::commands::{Command, Exec, IncrBy, Size};
 use nodesync::protocol::{
-    Job, JobEnd, Limits, Push, Question, ReadConsistency, Reply, ServerInfo, Session, Step,
-    Tracking, Work,
+    Job, JobEnd, Limits, NodeRequest, Push, ReadConsistency, Reply, ServerInfo, Step, Tracking,
 };
 use nodesync::rng::Rng;
+use nodesync::service::{Session, Work};
 use nodesync::types::{
     Failure, KeyState, Level, NodeId, Outcome, Rejected, Unknown, Unserved, Version,
 };
@@ -144,13 +144,13 @@ impl Model {
                 Work::Wait => break,
                 Work::WaitFor(_) => {}
                 Work::Flush => self.output.extend(self.session.output().take()),
-                Work::Ask(Question::Track(tracking)) => {
+                Work::Ask(NodeRequest::Track(tracking)) => {
                     self.session.conn_mut().set_tracking(tracking);
                     self.session.finish_ask(Reply::OK);
                 }
-                Work::Ask(Question::EndFormerTracking) => self.session.finish_ask(Reply::OK),
+                Work::Ask(NodeRequest::EndFormerTracking) => self.session.finish_ask(Reply::OK),
                 Work::Ask(question) => {
-                    if let Question::Publish(publication) = question {
+                    if let NodeRequest::Publish(publication) = question {
                         self.publish(&publication.message);
                     }
                     self.session.finish_ask(Reply::Integer(7));
@@ -530,7 +530,7 @@ fn the_session_sends_a_carried_message_only_if_the_log_certainly_has_not() {
         send(&mut session, "EVAL s 0;PUBLISH c m");
         assert!(matches!(session.next(), Work::Script { .. }));
         session.finish_write(Err(why), None);
-        assert_eq!(matches!(session.next(), Work::Ask(Question::Publish(_))), is_sent);
+        assert_eq!(matches!(session.next(), Work::Ask(NodeRequest::Publish(_))), is_sent);
     }
 }
 
@@ -542,7 +542,7 @@ fn a_message_and_an_eventual_read_that_no_write_joins_need_no_majority() {
     send(&mut session, "PUBLISH c m;GET a");
     assert_eq!(session.next_ahead(), None);
     session.finish_write(Err(Rejected::NoQuorum.into()), None);
-    assert!(matches!(session.next(), Work::Ask(Question::Publish(_))));
+    assert!(matches!(session.next(), Work::Ask(NodeRequest::Publish(_))));
     session.finish_ask(Reply::Integer(0));
     assert_eq!(session.next(), Work::ReadLocal);
 }

@@ -6,9 +6,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use nodesync::clock::Now;
-use nodesync::protocol::{Job, JobEnd, Question, Reply};
+use nodesync::protocol::{Job, JobEnd, NodeRequest, Reply};
 use nodesync::replica::ReadId;
-use nodesync::service::{Answer, Request, RequestHandle, ScriptNode, ScriptShell, Scripts, Ticket};
+use nodesync::script_runs::{ScriptNode, ScriptShell, Scripts};
+use nodesync::service::{Answer, Request, RequestHandle, Ticket};
 use nodesync::store::Store;
 use nodesync::types::{Rejected, UnixTime, Version};
 
@@ -33,8 +34,8 @@ impl ScriptNode for Node {
         Duration::MAX
     }
 
-    fn answer(&self, question: &Question) -> Option<Reply> {
-        matches!(question, Question::Publish(_)).then_some(Reply::Integer(0))
+    fn answer(&self, question: &NodeRequest) -> Option<Reply> {
+        matches!(question, NodeRequest::Publish(_)).then_some(Reply::Integer(0))
     }
 }
 

@@ -29,8 +29,8 @@ use std::fmt::Display;
 
 use nodesync::commands::{Command, Exec, Scripted};
 use nodesync::protocol::{
-    Choice, ClientFilter, ClientKind, ClientTest, Listening, MoveNotice, Profile, Protocol,
-    Question, Tracking, Unblocked,
+    Choice, ClientFilter, ClientKind, ClientTest, Listening, MoveNotice, NodeRequest, Profile,
+    Protocol, Tracking, Unblocked,
 };
 use nodesync::service::ChangeSource;
 use nodesync::types::{Database, Key, Level, TopicKind, Write};
@@ -189,58 +189,58 @@ fn flag(name: &str, is_set: bool) -> String {
 }
 
 /// A question as the command that asks it, with the arguments that the node gets.
-fn question(question: &Question) -> String {
+fn question(question: &NodeRequest) -> String {
     match question {
-        Question::Leader => "LEADER".into(),
-        Question::Nodes => "NODES".into(),
-        Question::Role => "ROLE".into(),
-        Question::Time => "TIME".into(),
-        Question::Stop => "SHUTDOWN".into(),
-        Question::Shard(_) => "CLUSTER".into(),
-        Question::Info { sections, .. } => format!("INFO {}", words(sections)),
-        Question::NewPassword { digits } => format!("ACL GENPASS, {digits} digits"),
-        Question::ResetStatistics => "CONFIG RESETSTAT".into(),
-        Question::Configure(changes) => {
+        NodeRequest::Leader => "LEADER".into(),
+        NodeRequest::Nodes => "NODES".into(),
+        NodeRequest::Role => "ROLE".into(),
+        NodeRequest::Time => "TIME".into(),
+        NodeRequest::Stop => "SHUTDOWN".into(),
+        NodeRequest::Shard(_) => "CLUSTER".into(),
+        NodeRequest::Info { sections, .. } => format!("INFO {}", words(sections)),
+        NodeRequest::NewPassword { digits } => format!("ACL GENPASS, {digits} digits"),
+        NodeRequest::ResetStatistics => "CONFIG RESETSTAT".into(),
+        NodeRequest::Configure(changes) => {
             let pairs = changes.iter().flat_map(|(name, value)| [*name, value.as_str()]);
             format!("CONFIG SET {}", words(pairs))
         }
-        Question::SlowLog { count, stages } => {
+        NodeRequest::SlowLog { count, stages } => {
             format!("SLOWLOG {} {count}", if *stages { "STAGES" } else { "GET" })
         }
-        Question::LatencyHistogram { names } => format!("LATENCY HISTOGRAM {}", words(names)),
-        Question::ResetLatency { events } => format!("LATENCY RESET {}", words(events)),
-        Question::Publish(it) => {
+        NodeRequest::LatencyHistogram { names } => format!("LATENCY HISTOGRAM {}", words(names)),
+        NodeRequest::ResetLatency { events } => format!("LATENCY RESET {}", words(events)),
+        NodeRequest::Publish(it) => {
             let name = if it.is_sharded { "SPUBLISH" } else { "PUBLISH" };
             format!("{name} {} {}", word(&it.channel), word(&it.message))
         }
-        Question::ActiveChannels { kind, pattern } => {
+        NodeRequest::ActiveChannels { kind, pattern } => {
             let pattern = option("matching", pattern.as_deref().map(word));
             format!("PUBSUB, each {}{pattern}", topic(*kind))
         }
-        Question::Listeners { kind, names } => {
+        NodeRequest::Listeners { kind, names } => {
             let names = words(names);
             format!("PUBSUB, subscribers of {} {names}", topic(*kind))
         }
-        Question::ClientInfo => "CLIENT INFO".into(),
-        Question::ClientList(filter) => format!("CLIENT LIST{}", filters(filter)),
-        Question::KeysInSlot { slot, listed, .. } => {
+        NodeRequest::ClientInfo => "CLIENT INFO".into(),
+        NodeRequest::ClientList(filter) => format!("CLIENT LIST{}", filters(filter)),
+        NodeRequest::KeysInSlot { slot, listed, .. } => {
             format!("keys in slot {slot}{}", option("up to", *listed))
         }
-        Question::Kill { victims, is_one } => {
+        NodeRequest::Kill { victims, is_one } => {
             format!("CLIENT KILL{}{}", filters(victims), flag("(one client)", *is_one))
         }
-        Question::Pause { timeout_ms, only_writes } => {
+        NodeRequest::Pause { timeout_ms, only_writes } => {
             format!("CLIENT PAUSE {timeout_ms} {}", if *only_writes { "WRITE" } else { "ALL" })
         }
-        Question::Unpause => "CLIENT UNPAUSE".into(),
-        Question::Unblock(id, Unblocked::AsTimedOut) => format!("CLIENT UNBLOCK {id} TIMEOUT"),
-        Question::Unblock(id, Unblocked::WithError) => format!("CLIENT UNBLOCK {id} ERROR"),
-        Question::Track(None) => "CLIENT TRACKING OFF".into(),
-        Question::EndFormerTracking => "end of the former tracking".into(),
-        Question::Track(Some(options)) | Question::TrackAhead(options) => {
+        NodeRequest::Unpause => "CLIENT UNPAUSE".into(),
+        NodeRequest::Unblock(id, Unblocked::AsTimedOut) => format!("CLIENT UNBLOCK {id} TIMEOUT"),
+        NodeRequest::Unblock(id, Unblocked::WithError) => format!("CLIENT UNBLOCK {id} ERROR"),
+        NodeRequest::Track(None) => "CLIENT TRACKING OFF".into(),
+        NodeRequest::EndFormerTracking => "end of the former tracking".into(),
+        NodeRequest::Track(Some(options)) | NodeRequest::TrackAhead(options) => {
             format!("CLIENT TRACKING ON{}", tracking(options))
         }
-        Question::TrackingInfo { is_called } => {
+        NodeRequest::TrackingInfo { is_called } => {
             format!("CLIENT TRACKINGINFO{}", flag("(after CLIENT CACHING)", *is_called))
         }
         other => panic!("give this question its words in transcript.rs: {other:?}"),

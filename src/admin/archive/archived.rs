@@ -12,11 +12,11 @@ use std::time::Duration;
 use nodesync_base::clock::wall_micros;
 use nodesync_base::types::{Founding, GroupId, Index, NodeId, SnapshotMeta, Spill, UnixTime, size};
 use nodesync_node::process_bytes;
-use nodesync_storage::FileSource;
-use nodesync_storage::archive::history::{
+use nodesync_persistence::FileSource;
+use nodesync_persistence::archive::history::{
     EntryBatch, FIRST_SKEW_MS, History, Limit, ObjectForm, Outline, Replay,
 };
-use nodesync_storage::archive::{
+use nodesync_persistence::archive::{
     Catalog, EntriesName, FileList, Head, LogFolder, LogIdentity, StoredEntries,
 };
 use nodesync_store::Snapshot;
@@ -193,7 +193,7 @@ impl History for ArchivedLog {
         self.download = Some(Arc::clone(&download));
         let (meta, object) = (download.meta, folder.store.locate(&name.path(folder.log)));
         let _line = Progress::with(&format!("loading the snapshot at index {index}"));
-        let loaded = nodesync_storage::load_spilling(download, meta, spill::for_state())
+        let loaded = nodesync_persistence::load_spilling(download, meta, spill::for_state())
             .map_err(io::Error::from);
         loaded.map_err(|error| io::Error::new(error.kind(), format!("{object}: {error}")))
     }

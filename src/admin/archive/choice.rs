@@ -4,10 +4,10 @@ use std::io::{self, Cursor, Read, Seek, Write};
 
 use nodesync_base::clock::wall_micros;
 use nodesync_base::types::{Entry, Index, Record, UnixTime, counted_keys};
-use nodesync_storage::archive::history::{
+use nodesync_persistence::archive::history::{
     CLOCK_SKEW_MS, Cut, FIRST_SKEW_MS, History, Limit, RestorePoint, flushes_in, missing_group,
 };
-use nodesync_storage::archive::{Note, entry_time};
+use nodesync_persistence::archive::{Note, entry_time};
 use nodesync_store::{Manifest, ManifestEntry, Snapshot};
 
 use super::archived::is_outage;

@@ -17,14 +17,14 @@ use nodesync_base::types::{
     Entry, Founding, GroupId, Index, SnapshotMeta, Spill, UnixTime, counted,
 };
 use nodesync_commands::Command;
+use nodesync_persistence::archive::flushed::{FlushFile, copy_entries};
+use nodesync_persistence::archive::history::{EntryBatch, EntryFile, History, Origin, Outline};
+use nodesync_persistence::archive::upload::unless_lost;
+use nodesync_persistence::archive::{LogIdentity, entry_time};
+use nodesync_persistence::{FileSource, Snapshots};
 use nodesync_raft::wal::{
     Disk, FileDisk, OfflineLog, Survey, WalOptions, keep_whole, naming, snapshot_name,
 };
-use nodesync_storage::archive::flushed::{FlushFile, copy_entries};
-use nodesync_storage::archive::history::{EntryBatch, EntryFile, History, Origin, Outline};
-use nodesync_storage::archive::upload::unless_lost;
-use nodesync_storage::archive::{LogIdentity, entry_time};
-use nodesync_storage::{FileSource, Snapshots};
 use nodesync_store::Snapshot;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
@@ -105,7 +105,7 @@ impl History for DirectoryLog {
         let meta = self.capture.bases.iter().find(|meta| meta.index == index);
         let _line = Progress::with(&format!("loading the snapshot at index {index}"));
         let (files, meta) = (self.capture.files.clone(), *meta.expect("it is an origin"));
-        let loaded = nodesync_storage::load_spilling(files, meta, spill::for_state());
+        let loaded = nodesync_persistence::load_spilling(files, meta, spill::for_state());
         loaded.map_err(io::Error::from).map_err(|it| self.outline.error(it.kind(), &it.to_string()))
     }
 
@@ -168,7 +168,7 @@ impl Capture {
         stretches.sort_by_key(|stretch| stretch.last);
 
         let (last, uncertain) = (log.commit(), log.uncertain());
-        let promises = nodesync_storage::read_promises(&FileDisk::new(dir))?;
+        let promises = nodesync_persistence::read_promises(&FileDisk::new(dir))?;
         let (mut copy, mut time, mut entered) = (scratch::create()?, UnixTime(0), None);
         let mut read = |first| -> io::Result<Vec<Entry>> {
             let entries = promises.amend(log.read(first)?, last)?;
@@ -215,7 +215,7 @@ impl Capture {
         for meta in &self.bases {
             let _line = Progress::with(&format!("reading the snapshot at index {}", meta.index));
             let visit =
-                || nodesync_storage::verify(self.files.clone(), *meta, spill::for_streaming());
+                || nodesync_persistence::verify(self.files.clone(), *meta, spill::for_streaming());
             let time = match (meta.index > 0).then(visit) {
                 None => UnixTime(0),
                 Some(Ok(summary)) => {

@@ -10,8 +10,8 @@ use std::path::PathBuf;
 
 use clap::Args;
 use nodesync_base::types::{Database, GroupId, Index, UnixTime};
-use nodesync_storage::archive::entry_time;
-use nodesync_storage::archive::history::{History, Limit, Outline, Replay, missing_group};
+use nodesync_persistence::archive::entry_time;
+use nodesync_persistence::archive::history::{History, Limit, Outline, Replay, missing_group};
 
 use super::archived::is_outage;
 use super::events::{Finder, KeyHistory, Line, LogPoint, MassDeletions};

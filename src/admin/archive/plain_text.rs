@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use nodesync_base::types::{Encryption, Index, counted};
-use nodesync_storage::archive::history::{ObjectForm, Replay};
+use nodesync_persistence::archive::history::{ObjectForm, Replay};
 
 /// The cluster's keys from each index on, as a replay has found them.
 #[derive(Default)]

@@ -5,8 +5,8 @@ use std::io;
 use std::ops::RangeInclusive;
 
 use nodesync_base::types::{Founding, GroupId, Index, UnixTime};
-use nodesync_storage::archive::history::{CLOCK_SKEW_MS, IDLE_MS_MAX};
-use nodesync_storage::archive::{Head, Identities, LogFolder};
+use nodesync_persistence::archive::history::{CLOCK_SKEW_MS, IDLE_MS_MAX};
+use nodesync_persistence::archive::{Head, Identities, LogFolder};
 
 use super::time;
 use crate::admin::Failure;

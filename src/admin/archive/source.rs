@@ -5,11 +5,11 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use nodesync_base::types::{GroupId, Index, Spill, UnixTime};
-use nodesync_raft::wal::DataDir;
-use nodesync_storage::archive::history::{
+use nodesync_persistence::archive::history::{
     EntryBatch, History, IDLE_MS_MAX, ObjectForm, Outline, RestorePoint,
 };
-use nodesync_storage::archive::{Head, LogFolder, LogIdentity, Note, entry_time, objects};
+use nodesync_persistence::archive::{Head, LogFolder, LogIdentity, Note, entry_time, objects};
+use nodesync_raft::wal::DataDir;
 use nodesync_store::Snapshot;
 
 use super::archived::{ArchivedLog, is_outage};

@@ -6,7 +6,7 @@ use nodesync_base::types::UnixTime;
 use nodesync_node::config::{Span, millis};
 
 use crate::admin::Failure;
-pub use nodesync_storage::archive::history::exact_time as exact;
+pub use nodesync_persistence::archive::history::exact_time as exact;
 
 /// The output of `date -u` in the C locale and the English ones, and that of `date -R`.
 const DATE_FORMATS: [&str; 5] = [

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use nodesync_base::clock::wall_micros;
 use nodesync_base::types::{Index, UnixTime, counted};
-use nodesync_storage::archive::history::{
+use nodesync_persistence::archive::history::{
     CLOCK_SKEW_MS, History, Limit, Outline, Replay, RestorePoint,
 };
 

@@ -17,9 +17,9 @@ use std::collections::HashSet;
 use std::io::{BufRead, ErrorKind};
 
 use nodesync_commands::rdb;
+use nodesync_lua::split_library;
 use nodesync_protocol::original_name;
 use nodesync_protocol::psync::{Command, CommandStream};
-use nodesync_script::split_library;
 use nodesync_search::Catalog;
 use xxhash_rust::xxh3::xxh3_64;
 

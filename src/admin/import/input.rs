@@ -6,7 +6,7 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 
 use nodesync_commands::rdb::is_rdb;
-use nodesync_storage::archive::objects::is_s3;
+use nodesync_persistence::archive::objects::is_s3;
 use parking_lot::Mutex;
 
 use crate::admin::output::is_stream;

@@ -6,10 +6,10 @@ use std::sync::Arc;
 
 use nodesync_base::types::{Database, Spill, counted_keys};
 use nodesync_node::config::Config;
+use nodesync_persistence::{FileSource, Losses, load_damaged};
 use nodesync_raft::wal::{
     DataDirError, FileDisk, Identity, SalvagedLog, Survey, read_despite_errors, snapshot_name,
 };
-use nodesync_storage::{FileSource, Losses, load_damaged};
 use nodesync_store::Snapshot;
 use nodesync_store::slot::{SLOTS, slot_of};
 

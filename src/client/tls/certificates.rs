@@ -12,7 +12,7 @@ use rustls::pki_types::CertificateDer;
 use rustls::{ClientConfig, ServerConfig};
 
 use super::chain::NotAfter;
-use super::files::{Contents, Demand, Files, Loaded, Policy, Stamp, Unfit};
+use super::files::{Contents, Files, Loaded, Policy, Stamp, TlsFileError, TlsRequirement};
 use super::protocols::Protocols;
 use super::server_only::lacks_client_auth;
 
@@ -55,7 +55,7 @@ impl Certificates {
     ///
     /// # Errors
     /// One of the files cannot be used.
-    pub fn load(files: Files, asks: Demand) -> Result<Certificates, Unfit> {
+    pub fn load(files: Files, asks: TlsRequirement) -> Result<Certificates, TlsFileError> {
         Certificates::load_for(files, asks, Protocols::Both)
     }
 
@@ -65,9 +65,9 @@ impl Certificates {
     /// One of the files cannot be used.
     pub fn load_for(
         files: Files,
-        asks: Demand,
+        asks: TlsRequirement,
         protocols: Protocols,
-    ) -> Result<Certificates, Unfit> {
+    ) -> Result<Certificates, TlsFileError> {
         Certificates::open(files, Policy { asks, admits_peers: false, protocols })
     }
 
@@ -76,13 +76,13 @@ impl Certificates {
     #[doc(hidden)] // For the node.
     pub fn load_for_node(
         files: Files,
-        asks: Demand,
+        asks: TlsRequirement,
         protocols: Protocols,
-    ) -> Result<Certificates, Unfit> {
+    ) -> Result<Certificates, TlsFileError> {
         Certificates::open(files, Policy { asks, admits_peers: true, protocols })
     }
 
-    fn open(files: Files, policy: Policy) -> Result<Certificates, Unfit> {
+    fn open(files: Files, policy: Policy) -> Result<Certificates, TlsFileError> {
         let stamps = files.stamps();
         let loaded = Arc::new(Loaded::new(files.read()?, policy)?);
         let state = State { loaded, stamps, looked_at: Instant::now(), is_pending: false };
@@ -91,7 +91,7 @@ impl Certificates {
 
     /// Loads the files again if they have changed. Call it when a connection begins. `None` if
     /// nothing has changed, or if the last check was less than a second ago.
-    pub fn refresh(&self) -> Option<Result<(), Unfit>> {
+    pub fn refresh(&self) -> Option<Result<(), TlsFileError>> {
         let mut state = self.state.lock();
         if state.looked_at.elapsed() < LOOK_INTERVAL {
             return None;
@@ -153,7 +153,7 @@ impl Certificates {
         Err(format!("--tls-ca-cert-file lacks the authority of a peer ({why})"))
     }
 
-    fn settings(&self, contents: Contents) -> Result<Arc<Loaded>, Unfit> {
+    fn settings(&self, contents: Contents) -> Result<Arc<Loaded>, TlsFileError> {
         Loaded::new(contents, self.policy).map(Arc::new)
     }
 

@@ -20,12 +20,12 @@ use super::protocols::Protocols;
 use super::server_only::{ClientOrPeer, lacks_client_auth};
 use super::text::as_utf8;
 
-impl fmt::Display for Demand {
+impl fmt::Display for TlsRequirement {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Demand::Yes => "yes",
-            Demand::No => "no",
-            Demand::Optional => "optional",
+            TlsRequirement::Yes => "yes",
+            TlsRequirement::No => "no",
+            TlsRequirement::Optional => "optional",
         })
     }
 }
@@ -46,7 +46,7 @@ pub struct Files {
 /// Whether the other end must do something, such as present a certificate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "server", derive(clap::ValueEnum))]
-pub enum Demand {
+pub enum TlsRequirement {
     /// They must
     Yes,
     /// Not asked for
@@ -58,7 +58,7 @@ pub enum Demand {
 /// The reason why the files cannot be used. It names the file and never quotes it, because it may
 /// be a key.
 #[derive(Debug, thiserror::Error)]
-pub enum Unfit {
+pub enum TlsFileError {
     /// A file cannot be read.
     #[error("cannot read {0}: {1}")]
     File(PathBuf, io::Error),
@@ -67,7 +67,7 @@ pub enum Unfit {
     Damaged(PathBuf, Damage),
     /// A file has no certificate, but perhaps something else.
     #[error("there is no certificate in {0}{1}")]
-    Empty(PathBuf, Instead),
+    Empty(PathBuf, PemContent),
     /// A file has certificates in a form that is not supported here. Without this error they would
     /// be ignored.
     #[error("{0} holds {1}")]
@@ -80,7 +80,7 @@ pub enum Unfit {
     OtherKey(PathBuf, PathBuf),
     /// A file has no key, but perhaps something else.
     #[error("there is no key in {0}{1}")]
-    NoKey(PathBuf, Instead),
+    NoKey(PathBuf, PemContent),
     /// The key is protected by a password.
     #[error("the key in {0} is encrypted: `openssl pkey -in FILE -out NEW` removes its password")]
     Encrypted(PathBuf),
@@ -97,11 +97,11 @@ pub enum Unfit {
 
 /// What a file holds instead of the expected content.
 #[derive(Debug)]
-pub struct Instead(Option<&'static str>);
+pub struct PemContent(Option<&'static str>);
 
-impl Instead {
-    fn of(sections: &[Section]) -> Instead {
-        Instead(sections.first().map(|section| match section.content {
+impl PemContent {
+    fn of(sections: &[Section]) -> PemContent {
+        PemContent(sections.first().map(|section| match section.content {
             Content::Certificate | Content::OtherCertificates(_) => "a certificate",
             Content::Key | Content::EncryptedKey => "a private key",
             Content::Other(name) => name,
@@ -109,7 +109,7 @@ impl Instead {
     }
 }
 
-impl fmt::Display for Instead {
+impl fmt::Display for PemContent {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.0.map_or(Ok(()), |name| write!(f, ", but {name}"))
     }
@@ -135,7 +135,7 @@ pub(super) struct Contents {
 #[derive(Clone, Copy)]
 pub(super) struct Policy {
     /// Whether the other end must present a certificate.
-    pub asks: Demand,
+    pub asks: TlsRequirement,
     /// True if a server's certificate will do for that.
     pub admits_peers: bool,
     pub protocols: Protocols,
@@ -156,7 +156,7 @@ impl Files {
         [&self.certificate, &self.key, &self.authorities].map(|path| stamp(path.as_ref()?))
     }
 
-    pub(super) fn read(&self) -> Result<Contents, Unfit> {
+    pub(super) fn read(&self) -> Result<Contents, TlsFileError> {
         let roots = self.authorities.as_deref().map(Authorities::read).transpose()?;
         let trusted = roots.as_ref().map_or(&[][..], |roots| &roots.certificates);
         let own = match (&self.certificate, &self.key) {
@@ -171,13 +171,13 @@ impl Files {
 }
 
 impl Loaded {
-    pub fn new(contents: Contents, policy: Policy) -> Result<Loaded, Unfit> {
+    pub fn new(contents: Contents, policy: Policy) -> Result<Loaded, TlsFileError> {
         let Policy { asks, admits_peers, protocols } = policy;
         let (own, roots) = (contents.own.as_deref(), contents.roots.as_ref());
         let trusted = roots.map_or(&[][..], |roots| &roots.certificates);
         let expiry = own.and_then(|own| chain::expiry(&own.chain, trusted));
         // Without authorities, no client is asked for a certificate.
-        let verifier = match roots.filter(|_| own.is_some() && asks != Demand::No) {
+        let verifier = match roots.filter(|_| own.is_some() && asks != TlsRequirement::No) {
             Some(roots) if admits_peers => Some(roots.verifier_with_peers(asks)?),
             Some(roots) => Some(roots.verifier(asks)?),
             None => None,
@@ -202,29 +202,31 @@ impl Own {
         certificate: &Path,
         key: &Path,
         trusted: &[CertificateDer<'static>],
-    ) -> Result<Own, Unfit> {
+    ) -> Result<Own, TlsFileError> {
         let given = certificates(certificate)?;
         let (path, key_path) = (certificate.to_owned(), key.to_owned());
         let key = private_key(key)?;
         let signing = provider().key_provider.load_private_key(key.clone_key());
         // The error of `rustls` may quote parts of the key.
-        let signing = signing.map_err(|_| Unfit::OtherKind(key_path.clone()))?;
-        let Some(public_key) = signing.public_key() else { return Err(Unfit::OtherKind(key_path)) };
+        let signing = signing.map_err(|_| TlsFileError::OtherKind(key_path.clone()))?;
+        let Some(public_key) = signing.public_key() else {
+            return Err(TlsFileError::OtherKind(key_path));
+        };
         let Some(chain) = chain::complete(&public_key, given, trusted) else {
-            return Err(Unfit::OtherKey(path, key_path));
+            return Err(TlsFileError::OtherKey(path, key_path));
         };
         if Fields::read(&chain[0]).is_some_and(|fields| fields.is_v1) {
-            return Err(Unfit::Worthless(path, VERSION_1));
+            return Err(TlsFileError::Worthless(path, VERSION_1));
         }
         Ok(Own { path, key_path, chain, key })
     }
 
-    fn refused(&self) -> impl Fn(rustls::Error) -> Unfit {
+    fn refused(&self) -> impl Fn(rustls::Error) -> TlsFileError {
         |error| match error {
             rustls::Error::InconsistentKeys(_) => {
-                Unfit::OtherKey(self.path.clone(), self.key_path.clone())
+                TlsFileError::OtherKey(self.path.clone(), self.key_path.clone())
             }
-            error => Unfit::Refused(self.path.clone(), error),
+            error => TlsFileError::Refused(self.path.clone(), error),
         }
     }
 
@@ -237,7 +239,7 @@ impl Own {
     }
 
     /// Checks that the certificate is valid now and, for peers, signed by the authorities.
-    fn check(&self, roots: &Authorities, is_for_peers: bool) -> Result<(), Unfit> {
+    fn check(&self, roots: &Authorities, is_for_peers: bool) -> Result<(), TlsFileError> {
         match self.verify(roots) {
             Err(rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer))
                 if !is_for_peers =>
@@ -245,7 +247,7 @@ impl Own {
                 Ok(())
             }
             Err(error) => match worthless(&error) {
-                Some(why) => Err(Unfit::Worthless(self.path.clone(), why)),
+                Some(why) => Err(TlsFileError::Worthless(self.path.clone(), why)),
                 None => Ok(()),
             },
             Ok(()) => Ok(()),
@@ -294,7 +296,7 @@ impl Own {
         &self,
         verifier: Option<Arc<dyn ClientCertVerifier>>,
         protocols: Protocols,
-    ) -> Result<ServerConfig, Unfit> {
+    ) -> Result<ServerConfig, TlsFileError> {
         let builder = ServerConfig::builder_with_provider(provider());
         let builder =
             builder.with_protocol_versions(&protocols.versions()).map_err(self.refused())?;
@@ -339,11 +341,11 @@ pub(super) struct Authorities {
 }
 
 impl Authorities {
-    fn read(path: &Path) -> Result<Authorities, Unfit> {
+    fn read(path: &Path) -> Result<Authorities, TlsFileError> {
         let (certificates, mut roots) = (certificates(path)?, RootCertStore::empty());
         for certificate in &certificates {
             let added = roots.add(certificate.clone());
-            added.map_err(|error| Unfit::Refused(path.to_owned(), error))?;
+            added.map_err(|error| TlsFileError::Refused(path.to_owned(), error))?;
         }
         Ok(Authorities { path: path.to_owned(), certificates, roots })
     }
@@ -360,32 +362,41 @@ impl Authorities {
 
     /// True if these authorities accept the chain from a client.
     pub fn accept_client(&self, chain: &[CertificateDer<'_>]) -> bool {
-        let (Ok(verifier), [own, between @ ..]) = (self.verifier(Demand::Yes), chain) else {
+        let (Ok(verifier), [own, between @ ..]) = (self.verifier(TlsRequirement::Yes), chain)
+        else {
             return false;
         };
         verifier.verify_client_cert(own, between, UnixTime::now()).is_ok()
     }
 
     /// Checks the certificates of clients and of peers.
-    fn verifier_with_peers(&self, asks: Demand) -> Result<Arc<dyn ClientCertVerifier>, Unfit> {
+    fn verifier_with_peers(
+        &self,
+        asks: TlsRequirement,
+    ) -> Result<Arc<dyn ClientCertVerifier>, TlsFileError> {
         let (clients, roots) = (self.verifier(asks)?, self.roots.clone());
         let algorithms = provider().signature_verification_algorithms;
         Ok(Arc::new(ClientOrPeer { clients, roots, algorithms }))
     }
 
     /// Checks the certificates of clients.
-    fn verifier(&self, asks: Demand) -> Result<Arc<dyn ClientCertVerifier>, Unfit> {
+    fn verifier(&self, asks: TlsRequirement) -> Result<Arc<dyn ClientCertVerifier>, TlsFileError> {
         let roots = Arc::new(self.roots.clone());
         let builder = WebPkiClientVerifier::builder_with_provider(roots, provider());
-        let builder = if asks == Demand::Yes { builder } else { builder.allow_unauthenticated() };
-        builder.build().map_err(|error| Unfit::Authorities(self.path.clone(), error))
+        let builder =
+            if asks == TlsRequirement::Yes { builder } else { builder.allow_unauthenticated() };
+        builder.build().map_err(|error| TlsFileError::Authorities(self.path.clone(), error))
     }
 
     /// The settings for making connections, with a client certificate if there is one.
-    fn client(&self, own: Option<&Own>, protocols: Protocols) -> Result<ClientConfig, Unfit> {
+    fn client(
+        &self,
+        own: Option<&Own>,
+        protocols: Protocols,
+    ) -> Result<ClientConfig, TlsFileError> {
         let builder = ClientConfig::builder_with_provider(provider());
         let builder = builder.with_protocol_versions(&protocols.versions());
-        let builder = builder.map_err(|error| Unfit::Refused(self.path.clone(), error))?;
+        let builder = builder.map_err(|error| TlsFileError::Refused(self.path.clone(), error))?;
         let builder = builder.with_root_certificates(self.roots.clone());
         let Some(own) = own else { return Ok(builder.with_no_client_auth()) };
         builder.with_client_auth_cert(own.chain.clone(), own.key.clone_key()).map_err(own.refused())
@@ -398,37 +409,39 @@ fn provider() -> Arc<CryptoProvider> {
     Arc::new(ring::default_provider())
 }
 
-fn sections(path: &Path) -> Result<Vec<Section>, Unfit> {
-    let bytes = fs::read(path).map_err(|error| Unfit::File(path.to_owned(), error))?;
-    pem::sections(&as_utf8(bytes)).map_err(|damage| Unfit::Damaged(path.to_owned(), damage))
+fn sections(path: &Path) -> Result<Vec<Section>, TlsFileError> {
+    let bytes = fs::read(path).map_err(|error| TlsFileError::File(path.to_owned(), error))?;
+    pem::sections(&as_utf8(bytes)).map_err(|damage| TlsFileError::Damaged(path.to_owned(), damage))
 }
 
 /// All certificates of a file. Any that cannot be read is an error.
-fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, Unfit> {
+fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsFileError> {
     let (sections, mut found) = (sections(path)?, Vec::new());
     for section in &sections {
         match section.content {
             Content::Certificate => found.push(section.certificate()),
             Content::OtherCertificates(form) => {
-                return Err(Unfit::OtherForm(path.to_owned(), form));
+                return Err(TlsFileError::OtherForm(path.to_owned(), form));
             }
             _ => {}
         }
     }
     if found.is_empty() {
-        return Err(Unfit::Empty(path.to_owned(), Instead::of(&sections)));
+        return Err(TlsFileError::Empty(path.to_owned(), PemContent::of(&sections)));
     }
     let found: Result<_, Damage> = found.into_iter().collect();
-    found.map_err(|damage| Unfit::Damaged(path.to_owned(), damage))
+    found.map_err(|damage| TlsFileError::Damaged(path.to_owned(), damage))
 }
 
 /// The first key of a file.
-fn private_key(path: &Path) -> Result<PrivateKeyDer<'static>, Unfit> {
+fn private_key(path: &Path) -> Result<PrivateKeyDer<'static>, TlsFileError> {
     let sections = sections(path)?;
     let first = |content| sections.iter().find(|section| section.content == content);
     match (first(Content::Key), first(Content::EncryptedKey)) {
-        (Some(key), _) => key.key().map_err(|damage| Unfit::Damaged(path.to_owned(), damage)),
-        (None, Some(_)) => Err(Unfit::Encrypted(path.to_owned())),
-        (None, None) => Err(Unfit::NoKey(path.to_owned(), Instead::of(&sections))),
+        (Some(key), _) => {
+            key.key().map_err(|damage| TlsFileError::Damaged(path.to_owned(), damage))
+        }
+        (None, Some(_)) => Err(TlsFileError::Encrypted(path.to_owned())),
+        (None, None) => Err(TlsFileError::NoKey(path.to_owned(), PemContent::of(&sections))),
     }
 }

@@ -29,9 +29,12 @@ pub use certificates::Certificates;
 #[doc(hidden)] // For the node.
 pub use certificates::Peers;
 pub use chain::NotAfter;
-pub use files::{Demand, Files, Unfit};
+pub use files::{Files, TlsFileError, TlsRequirement};
+// `Config` has exposed these types under their released names.
 #[doc(hidden)] // For the node.
 pub use files::{Stamp, stamp};
+#[doc(hidden)]
+pub use files::{TlsFileError as Unfit, TlsRequirement as Demand};
 pub use protocols::Protocols;
 use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::{ClientConfig, ClientConnection, Connection, ServerConfig, ServerConnection};

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair};
 
 use super::certificates::Certificates;
-use super::files::{Demand, Files};
+use super::files::{Files, TlsRequirement};
 
 /// A certificate that may sign others.
 pub struct Authority {
@@ -62,7 +62,7 @@ pub(super) fn trusting(dir: &Path, authorities: impl AsRef<[u8]>) -> Files {
 }
 
 pub(super) fn load(files: &Files) -> Certificates {
-    Certificates::load(files.clone(), Demand::No).unwrap_or_else(|unfit| panic!("{unfit}"))
+    Certificates::load(files.clone(), TlsRequirement::No).unwrap_or_else(|error| panic!("{error}"))
 }
 
 /// The TLS settings of both ends, for tests of a node. Clients need no certificate.

@@ -7,13 +7,13 @@ use std::os::unix::net::UnixStream;
 use rustls::{ClientConnection, ServerConnection};
 
 use super::certificates::Certificates;
-use super::files::{Demand, Files};
+use super::files::{Files, TlsRequirement};
 use super::testing::{Authority, load, own, save, trusting};
 use super::{Tls, Wire};
 
 fn refusal(files: &Files) -> String {
-    let unfit = Certificates::load(files.clone(), Demand::No).unwrap_err();
-    format!("{unfit} {unfit:?}")
+    let error = Certificates::load(files.clone(), TlsRequirement::No).unwrap_err();
+    format!("{error} {error:?}")
 }
 
 /// Does a handshake in memory. Returns the number of certificates that the server presents.
@@ -239,9 +239,9 @@ fn no_error_quotes_a_key() {
     let mut errors = 0;
     for key in damaged {
         let files = own(scratch.path(), &certificate, &key);
-        let Err(unfit) = Certificates::load(files, Demand::No) else { continue };
+        let Err(error) = Certificates::load(files, TlsRequirement::No) else { continue };
         errors += 1;
-        let said = format!("{unfit} {unfit:?}");
+        let said = format!("{error} {error:?}");
         let is_quoted = secret
             .as_bytes()
             .windows(6)

@@ -1,5 +1,5 @@
 //! What scripts leave in the log. The log holds no call of a script, only its effects:
-//! `service/scripts/mod.rs` says why.
+//! `script_runs/lib.rs` says why.
 
 use nodesync_base::types::libraries::LibraryEffects;
 use nodesync_base::types::{KeyState, control};

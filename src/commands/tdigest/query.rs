@@ -39,7 +39,7 @@ const RANK_BEFORE_ALL: i64 = -1;
 /// The arguments of a query, or the error for the first invalid one.
 type Checked<T> = Result<T, &'static str>;
 
-fn query(args: Args<'_>, question: Checked<Question>) -> Parsed<'_> {
+fn query(args: Args<'_>, question: Checked<Statistic>) -> Parsed<'_> {
     match question {
         Ok(question) => formatted(TDigestQuery { key: args.at(1), question }, nil_as_nan),
         Err(error) => invalid(args, error),
@@ -60,16 +60,16 @@ fn quantile(args: Args<'_>) -> Parsed<'_> {
         Some(fraction) if is_fraction(fraction) => Ok(fraction),
         Some(_) => Err("ERR T-Digest: quantile should be in [0,1]"),
     };
-    query(args, args.rest(2).map(fraction).collect::<Checked<_>>().map(Question::Quantile))
+    query(args, args.rest(2).map(fraction).collect::<Checked<_>>().map(Statistic::Quantile))
 }
 
 fn cdf(args: Args<'_>) -> Parsed<'_> {
-    query(args, values(args, "ERR T-Digest: error parsing cdf").map(Question::Cdf))
+    query(args, values(args, "ERR T-Digest: error parsing cdf").map(Statistic::Cdf))
 }
 
 fn rank(args: Args<'_>, is_reverse: bool) -> Parsed<'_> {
     let values = values(args, "ERR T-Digest: error parsing value");
-    query(args, values.map(|values| Question::Rank { values, is_reverse }))
+    query(args, values.map(|values| Statistic::Rank { values, is_reverse }))
 }
 
 fn by_rank(args: Args<'_>, is_reverse: bool) -> Parsed<'_> {
@@ -78,7 +78,7 @@ fn by_rank(args: Args<'_>, is_reverse: bool) -> Parsed<'_> {
         u64::try_from(rank).map_err(|_| "ERR T-Digest: rank needs to be non negative")
     };
     let ranks: Checked<_> = args.rest(2).map(rank).collect();
-    query(args, ranks.map(|ranks| Question::ByRank { ranks, is_reverse }))
+    query(args, ranks.map(|ranks| Statistic::ByRank { ranks, is_reverse }))
 }
 
 fn trimmed_mean(args: Args<'_>) -> Parsed<'_> {
@@ -91,13 +91,13 @@ fn trimmed_mean(args: Args<'_>) -> Parsed<'_> {
         [Some(low), Some(high)] if low.get() >= high.get() => {
             Err("ERR T-Digest: low_cut_percentile should be lower than high_cut_percentile")
         }
-        [Some(low), Some(high)] => Ok(Question::TrimmedMean { low, high }),
+        [Some(low), Some(high)] => Ok(Statistic::TrimmedMean { low, high }),
     };
     query(args, question)
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Question {
+pub enum Statistic {
     Quantile(Vec<Score>),
     Cdf(Vec<Score>),
     Rank { values: Vec<Score>, is_reverse: bool },
@@ -105,7 +105,7 @@ pub enum Question {
     TrimmedMean { low: Score, high: Score },
 }
 
-borrowed_form!(enum Question {
+borrowed_form!(enum Statistic {
     0 Quantile(fractions),
     1 Cdf(values),
     2 Rank { values, is_reverse },
@@ -113,29 +113,29 @@ borrowed_form!(enum Question {
     4 TrimmedMean { low, high },
 });
 
-impl Question {
+impl Statistic {
     fn answer(&self, digest: &TDigest) -> Outcome {
         let distribution = digest.distribution();
         let estimate = |of: &dyn Fn(&Distribution) -> f64| number(distribution.as_deref().map(of));
         Outcome::All(match self {
-            Question::Quantile(fractions) => {
+            Statistic::Quantile(fractions) => {
                 fractions.iter().map(|it| estimate(&|all| all.quantile(it.get()))).collect()
             }
-            Question::Cdf(values) => {
+            Statistic::Cdf(values) => {
                 let cdf = |all: &Distribution, value| all.position_of(value) / all.count() as f64;
                 values.iter().map(|it| estimate(&|all| cdf(all, it.get()))).collect()
             }
-            Question::Rank { values, is_reverse } => {
+            Statistic::Rank { values, is_reverse } => {
                 let rank = |value: &Score| match distribution.as_deref().zip(digest.extremes()) {
                     Some((all, extremes)) => rank_of(value.get(), all, extremes, *is_reverse),
                     None => RANK_IN_EMPTY,
                 };
                 values.iter().map(rank).map(Outcome::Integer).collect()
             }
-            Question::ByRank { ranks, is_reverse } => {
+            Statistic::ByRank { ranks, is_reverse } => {
                 ranks.iter().map(|it| estimate(&|all| value_of(*it, all, *is_reverse))).collect()
             }
-            Question::TrimmedMean { low, high } => {
+            Statistic::TrimmedMean { low, high } => {
                 return estimate(&|all| all.trimmed_mean(low.get(), high.get()));
             }
         })
@@ -173,7 +173,7 @@ fn value_of(rank: u64, all: &Distribution, is_reverse: bool) -> f64 {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TDigestQuery<'a> {
     pub key: &'a [u8],
-    pub question: Question,
+    pub question: Statistic,
 }
 
 scope!(TDigestQuery<'a> = keys { key });

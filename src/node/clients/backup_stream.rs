@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, bounded};
 use nodesync_base::types::SnapshotMeta;
+use nodesync_groups::SnapshotBytes;
 use nodesync_raft::wal::{FileDisk, FileReader};
-use nodesync_service::groups::SnapshotBytes;
 
 /// The bytes of one piece. The thread that sends it serves other clients too.
 pub const PIECE_BYTES: usize = 64 << 10;

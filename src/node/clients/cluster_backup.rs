@@ -4,7 +4,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, unbounded};
-use nodesync_service::groups::{BackupReader, Delivery};
+use nodesync_groups::{BackupReader, Delivery};
 
 /// The most pieces that wait for the reader.
 const PIECES_AHEAD: usize = 16;

@@ -397,7 +397,8 @@ mod tests {
     use std::time::{Duration, Instant};
 
     use nodesync_base::types::{Consistency, FreeMemory, KeyState, NodeId, Outcome, Version};
-    use nodesync_protocol::{Limits, READ_BYTES, ServerInfo, Session, Work};
+    use nodesync_protocol::{Limits, READ_BYTES, ServerInfo};
+    use nodesync_service::{Session, Work};
     use nodesync_store::Writer;
 
     use super::*;

@@ -4,7 +4,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use nodesync_base::clock::Now;
 use nodesync_commands::Command;
-use nodesync_protocol::{Question, Work};
+use nodesync_protocol::NodeRequest;
+use nodesync_service::Work;
 use parking_lot::Mutex;
 
 /// The end of the current CLIENT PAUSE, and what it holds back.
@@ -49,12 +50,12 @@ impl Pause {
             Work::Write { commands, .. } => (Command::any_changes_data(commands), true),
             Work::Script { may_write } => (*may_write, true),
             // As in Redis, a message counts as a write.
-            Work::Stamp { .. } | Work::Ask(Question::Publish(_) | Question::Pop { .. }) => {
+            Work::Stamp { .. } | Work::Ask(NodeRequest::Publish(_) | NodeRequest::Pop { .. }) => {
                 (true, true)
             }
-            Work::Ask(Question::Migrate(_)) => (true, true),
-            Work::Ask(Question::Search(call)) => (call.row.is_write(), true),
-            Work::Ask(Question::Unpause | Question::Level) => (false, false),
+            Work::Ask(NodeRequest::Migrate(_)) => (true, true),
+            Work::Ask(NodeRequest::Search(call)) => (call.row.is_write(), true),
+            Work::Ask(NodeRequest::Unpause | NodeRequest::Level) => (false, false),
             Work::Read | Work::ReadLocal | Work::Ask(_) => (false, true),
             Work::Wait
             | Work::WaitFor(_)
@@ -99,7 +100,7 @@ mod tests {
         let writes = write(&encoded(&[get, set]));
         let (channel, message) = (Value::from(*b"c"), Value::from(*b"m"));
         let publication = Publication { is_sharded: false, channel, message };
-        let publish = Work::Ask(Question::Publish(publication));
+        let publish = Work::Ask(NodeRequest::Publish(publication));
         let holds = |pause: &Pause, work: &Work| pause.holds(|| Now(5), work);
         assert_eq!(holds(&pause, &writes), None, "nothing is paused");
         let until = Now(9);
@@ -111,7 +112,7 @@ mod tests {
         pause.begin(Now(5), (Now(6), false));
         pause.begin(Now(5), (Now(6), true));
         assert_eq!([&reads, &Work::Read].map(|work| holds(&pause, work)), [Some(until); 2]);
-        assert_eq!(holds(&pause, &Work::Ask(Question::Unpause)), None);
+        assert_eq!(holds(&pause, &Work::Ask(NodeRequest::Unpause)), None);
         pause.end();
         assert_eq!(holds(&pause, &writes), None);
     }

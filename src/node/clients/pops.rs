@@ -6,13 +6,14 @@
 //!
 //! # The path of a blocking pop
 //!
-//! 1. `BLPOP jobs 0` finds nothing (`src/service/driver/popping.rs:may_pop`), even after the node
-//!    has applied all that was committed before. So `block_on_keys` queues the client, and its
+//! 1. `BLPOP jobs 0` finds nothing (`src/service/connection/popping.rs:may_pop`), even after the
+//!    node has applied all that was committed before. So `block_on_keys` queues the client, and its
 //!    loop forgets it.
 //! 2. The apply thread reports the keys of an `LPUSH` to `changed`. The thread `pop` proposes pops
-//!    for the clients in front, all in one request (`src/service/pops.rs:next_work`).
-//! 3. The outcomes come back in that order, and `src/service/pops.rs:answered` wakes the clients.
-//!    If a client has left, `src/service/pops/returns.rs:put_back` returns its element.
+//!    for the clients in front, all in one request (`src/service/blocking/pops.rs:next_work`).
+//! 3. The outcomes come back in that order, and `src/service/blocking/pops.rs:answered` wakes the
+//!    clients. If a client has left, `src/service/blocking/pops/returns.rs:put_back` returns its
+//!    element.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

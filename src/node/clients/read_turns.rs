@@ -19,7 +19,8 @@ use std::collections::BTreeMap;
 use std::mem;
 use std::time::{Duration, Instant};
 
-use nodesync_protocol::{READ_BYTES, Upload};
+use nodesync_protocol::READ_BYTES;
+use nodesync_service::Upload;
 
 /// The turns of one lane may take the memory of all clients divided by this.
 const LANE_PARTS: usize = 8;

@@ -15,8 +15,8 @@ use nodesync_base::types::{
     Consistency, Database, Endpoints, Level, NodeId, PolicyChange, RedisVersion,
 };
 use nodesync_client::tls::Protocols;
+use nodesync_persistence::archive::Recipients;
 use nodesync_protocol::setting;
-use nodesync_storage::archive::Recipients;
 
 use super::access::{PeerSecretArgs, read_password};
 use super::address::{AdvertisedAddress, PeerAddress, PeerList, endpoints};

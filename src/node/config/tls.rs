@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use nodesync_client::Options;
-use nodesync_client::tls::{Certificates, Demand, Files, Unfit, UserField};
+use nodesync_client::tls::{Certificates, Files, TlsFileError, TlsRequirement, UserField};
 use nodesync_protocol::setting;
 
 use crate::config::heading;
@@ -39,7 +39,7 @@ impl TlsFileArgs {
     /// The options of a tool's connection with these files, without a login.
     #[doc(hidden)] // For the program and its tools.
     pub fn options(&self) -> Result<Options, String> {
-        let certificates = Certificates::load(self.files()?, Demand::No);
+        let certificates = Certificates::load(self.files()?, TlsRequirement::No);
         let tls = certificates.map_err(|error| error.to_string())?.client();
         Ok(Options { tls, ..Options::default() })
     }
@@ -82,7 +82,7 @@ pub struct TlsArgs {
     /// Require client certificates: yes, no or optional
     #[arg(long, env = "NODESYNC_TLS_AUTH_CLIENTS", default_value = "yes")]
     #[arg(value_name = "MODE", help_heading = heading::TLS)]
-    tls_auth_clients: Demand,
+    tls_auth_clients: TlsRequirement,
 
     /// Certificate field that logs a user in: CN or URI
     #[arg(long, env = "NODESYNC_TLS_AUTH_CLIENTS_USER", default_value = "off")]
@@ -97,7 +97,7 @@ pub struct TlsArgs {
     /// TLS between nodes: `yes` uses and requires it; `optional` uses it, but also accepts peers
     /// without; `no` connects without it [default: as --tls-only]
     #[arg(long, env = "NODESYNC_TLS_PEERS", value_name = "MODE", help_heading = heading::TLS)]
-    tls_peers: Option<Demand>,
+    tls_peers: Option<TlsRequirement>,
 
     /// Use TLS for the link to the source of REPLICAOF
     #[arg(long, env = "NODESYNC_TLS_REPLICATION")]
@@ -112,13 +112,13 @@ pub struct TlsConfig {
     /// The certificate with its key, and the authorities.
     pub files: Files,
     /// Whether clients are asked for a certificate. Peers always are.
-    pub asks: Demand,
+    pub asks: TlsRequirement,
     /// The field of a client's certificate that logs it in.
     pub user_field: UserField,
     /// True if the node refuses clear text.
     pub only: bool,
     /// How peers talk to each other: whether they use TLS and demand it.
-    pub peers: Demand,
+    pub peers: TlsRequirement,
     /// True if the link to the source of REPLICAOF uses TLS, until CONFIG SET changes that.
     pub replication: bool,
 }
@@ -128,10 +128,10 @@ impl Default for TlsConfig {
     fn default() -> TlsConfig {
         TlsConfig {
             files: Files::default(),
-            asks: Demand::Yes,
+            asks: TlsRequirement::Yes,
             user_field: UserField::Off,
             only: false,
-            peers: Demand::No,
+            peers: TlsRequirement::No,
             replication: false,
         }
     }
@@ -142,7 +142,7 @@ impl TlsConfig {
     ///
     /// # Errors
     /// One of the files cannot be used.
-    pub fn load(&self) -> Result<Certificates, Unfit> {
+    pub fn load(&self) -> Result<Certificates, TlsFileError> {
         Certificates::load(self.files.clone(), self.asks)
     }
 }
@@ -155,15 +155,16 @@ impl TlsArgs {
     pub fn read(&self) -> Result<TlsConfig, String> {
         let files = self.files.files()?;
         let only = self.tls_only == Switch::Yes;
-        let peers = self.tls_peers.unwrap_or(if only { Demand::Yes } else { Demand::No });
+        let peers =
+            self.tls_peers.unwrap_or(if only { TlsRequirement::Yes } else { TlsRequirement::No });
         let (has_own, has_authorities) = (files.certificate.is_some(), files.authorities.is_some());
-        if only && peers != Demand::Yes {
+        if only && peers != TlsRequirement::Yes {
             return Err("--tls-only yes needs --tls-peers yes: peers use the same port".into());
         }
-        if (only || peers != Demand::No) && !has_own {
+        if (only || peers != TlsRequirement::No) && !has_own {
             return Err("--tls-only and --tls-peers need --tls-cert-file and --tls-key-file".into());
         }
-        if peers != Demand::No && !has_authorities {
+        if peers != TlsRequirement::No && !has_authorities {
             return Err("--tls-peers needs --tls-ca-cert-file: peers check each other".into());
         }
         let replication = self.tls_replication == Switch::Yes;
@@ -173,7 +174,7 @@ impl TlsArgs {
         if has_authorities && !has_own && !replication {
             return Err("--tls-ca-cert-file has no effect without --tls-cert-file".into());
         }
-        if has_own && self.tls_auth_clients != Demand::No && !has_authorities {
+        if has_own && self.tls_auth_clients != TlsRequirement::No && !has_authorities {
             return Err(
                 "--tls-cert-file needs --tls-ca-cert-file for the certificates of clients, \
                         or --tls-auth-clients no"
@@ -181,15 +182,16 @@ impl TlsArgs {
             );
         }
         let user_field = self.tls_auth_clients_user;
-        if user_field != UserField::Off && (!has_own || self.tls_auth_clients == Demand::No) {
+        if user_field != UserField::Off && (!has_own || self.tls_auth_clients == TlsRequirement::No)
+        {
             let needed = "--tls-cert-file, and --tls-auth-clients yes or optional";
             return Err(format!("--tls-auth-clients-user needs {needed}"));
         }
         let asks = match self.tls_auth_clients {
-            Demand::No if peers != Demand::No => Demand::Optional,
+            TlsRequirement::No if peers != TlsRequirement::No => TlsRequirement::Optional,
             asks => asks,
         };
-        let files = Files { is_for_peers: peers != Demand::No, ..files };
+        let files = Files { is_for_peers: peers != TlsRequirement::No, ..files };
         Ok(TlsConfig { files, asks, user_field, only, peers, replication })
     }
 }

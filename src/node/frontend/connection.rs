@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use nodesync_base::types::error_replies::TLS_ONLY;
-use nodesync_client::tls::{self, Demand, Peek, Tls, Wire};
+use nodesync_client::tls::{self, Peek, Tls, TlsRequirement, Wire};
 use nodesync_raft::wire::handshake;
 use nodesync_service::SessionDriver;
 
@@ -108,7 +108,7 @@ fn objection_to_client(shared: &Shared, tls: Option<&Tls>) -> Option<&'static st
     let Some(tls) = tls else { return shared.config.tls.only.then_some(TLS_ONLY) };
     // The handshake lets such a certificate pass, because it may be a peer's. Where clients need no
     // certificate, it counts as none.
-    let is_needed = shared.config.tls.asks == Demand::Yes;
+    let is_needed = shared.config.tls.asks == TlsRequirement::Yes;
     (is_needed && shared.certificates.is_server_only(tls.chain())).then_some(NO_CLIENT_AUTH)
 }
 

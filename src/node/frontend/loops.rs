@@ -2,7 +2,8 @@
 //!
 //! A loop sleeps until clients have sent bytes or answers have come. It reads from all clients that
 //! are ready, asks the core once for their requests and those that other loops have gathered
-//! (`service/coalescer.rs`), and writes the replies. It is woken once, however many answers come.
+//! (`service/batching/coalescer.rs`), and writes the replies. It is woken once, however many
+//! answers come.
 //!
 //! A turn goes in phases, for a few dozen clients at a time: read from all, run all drivers, write
 //! to all. The kernel's code for a socket call is long, so a driver that runs between two such
@@ -13,7 +14,7 @@
 //!
 //! The loop reads on and writes replies while runs of a client are in flight. If the other end
 //! closes meanwhile, the requests that have arrived are still executed and answered, unless the
-//! client has asked for `cancel-on-close` (`service/cancellation.rs`).
+//! client has asked for `cancel-on-close` (`service/shell/cancellation.rs`).
 
 mod arrivals;
 mod closing;

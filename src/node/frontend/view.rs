@@ -11,15 +11,15 @@ use nodesync_base::types::{
 };
 use nodesync_commands::Command;
 use nodesync_protocol::{
-    Answered, BlockingPop, Job, JobEnd, Listening, Migration, Profile, Push, Question, Reply,
-    RunKeys, Unblocked, Work,
+    Answered, BlockingPop, Job, JobEnd, Listening, Migration, NodeRequest, Profile, Push, Reply,
+    RunKeys, Unblocked,
 };
 use nodesync_raft::replica::Status;
 use nodesync_service::{
     Administration, AwaitedEntry, BlockedId, BlockingPops, CancelToken, ChangeSource, Compacted,
     KeyTracking, Kind, Monitoring, NodeCommands, NodeState, Page, PopState, Prefetching,
     RedisReplicas, ReplicaNews, SearchEnd, SearchJob, Signal, StoreReads, Throttling, WakeUps,
-    WorkPermit,
+    Work, WorkPermit,
 };
 use nodesync_store::{ReaderJob, Store};
 
@@ -157,7 +157,7 @@ impl StoreReads for ClientView<'_> {
 }
 
 impl NodeCommands for ClientView<'_> {
-    fn answer(&self, profile: &Profile, question: &Question) -> Reply {
+    fn answer(&self, profile: &Profile, question: &NodeRequest) -> Reply {
         // Then CLIENT LIST includes this very command.
         self.client.publish(Instant::now(), profile);
         server_commands::answer(self.shared, self.client, question)

@@ -12,9 +12,9 @@ use mio::event::Event;
 use mio::net::TcpStream;
 use mio::{Interest, Registry, Token};
 use nodesync_client::tls::{Tls, Wire};
+use nodesync_groups::{GroupInput, LongCall, LongCalls, Way};
 use nodesync_raft::wire::calls::{FrameHead, put_frame, put_head, take_frame};
 use nodesync_raft::wire::handshake::Secret;
-use nodesync_service::groups::{GroupInput, LongCall, LongCalls, Way};
 
 use crate::peers::group_handshake;
 use crate::state::groups_thread::{LinkNews, Linked};
@@ -159,7 +159,7 @@ impl Links {
         Ok(way)
     }
 
-    /// See [`GroupNode::call`](nodesync_service::groups::GroupNode::call).
+    /// See [`GroupNode::call`](nodesync_groups::GroupNode::call).
     pub fn call(&mut self, shared: &Arc<Shared>, address: &str, number: u64, bytes: Bytes) {
         if let Some(way) = self.dialled.get(address) {
             return self.put_call(*way, number, &bytes);
@@ -181,7 +181,7 @@ impl Links {
         }
     }
 
-    /// See [`GroupNode::respond`](nodesync_service::groups::GroupNode::respond).
+    /// See [`GroupNode::respond`](nodesync_groups::GroupNode::respond).
     pub fn respond(&mut self, way: Way, number: u64, bytes: &Bytes) {
         self.long_calls.end(way, number);
         if let Some(link) = self.open.get_mut(&way) {

@@ -6,11 +6,11 @@
 //!
 //! # The path of a forwarded write
 //!
-//! 1. `src/service/driver/routing.rs:route` decodes it and finds the slots of its keys, and
-//!    `src/service/groups/router.rs:begin_round` joins it with others into a call.
-//! 2. At a member of the owner, `src/service/groups/gateway.rs:propose` checks and proposes it.
+//! 1. `src/service/connection/routing.rs:route` decodes it and finds the slots of its keys, and
+//!    `src/groups/router.rs:begin_round` joins it with others into a call.
+//! 2. At a member of the owner, `src/groups/gateway.rs:propose` checks and proposes it.
 //!    Every member does it once and keeps the outcomes (`src/store/groups/steps.rs:foreign`).
-//! 3. `src/service/groups/router.rs:ended` gives them to the client, or sends again what was
+//! 3. `src/groups/router.rs:ended` gives them to the client, or sends again what was
 //!    elsewhere.
 
 mod links;
@@ -26,14 +26,15 @@ use mio::{Events, Poll, Token, Waker};
 use nodesync_base::clock::Now;
 use nodesync_base::types::groups::SlotRange;
 use nodesync_base::types::{Index, Key, Publication, Rejected, UnixTime, Value, Version};
-use nodesync_protocol::{EventClasses, Job, ServerInfo};
-use nodesync_service::groups::{
+use nodesync_groups::{
     BackupId, Facts, GroupInput, GroupNode, GroupSettings, Groups, Streaming, TransactionReport,
     Way,
 };
+use nodesync_protocol::{EventClasses, Job, ServerInfo};
+use nodesync_script_runs::speculation::Speculation;
 use nodesync_service::{
-    Answer, Counts, Feed, Inbox, ReplyTo, Request, RequestHandle, SearchJob, Speculation,
-    SubscribersQuery, Ticket,
+    Answer, Counts, Feed, Inbox, ReplyTo, Request, RequestHandle, SearchJob, SubscribersQuery,
+    Ticket,
 };
 use nodesync_store::{ReaderJob, Resolution, Snapshot, Store};
 

@@ -11,11 +11,11 @@ use nodesync_base::types::{
 };
 use nodesync_client::tls::Certificates;
 use nodesync_commands::Command;
+use nodesync_persistence::archive::flushed::KeptFlushes;
+use nodesync_persistence::{Pieces, Salvaged};
 use nodesync_protocol::Password;
 use nodesync_raft::replica::{HardState, Recovered, Settings, Standing, WalRecord};
 use nodesync_raft::wal::{Crashes, DataDir, FileDisk, Identity, StartTrace, WalError, WalOptions};
-use nodesync_storage::archive::flushed::KeptFlushes;
-use nodesync_storage::{Pieces, Salvaged};
 use nodesync_store::{Writer, brings_users};
 
 use super::soundness::{Findings, data_dir_error, load_error, wal_error};

@@ -6,8 +6,8 @@
 use std::path::Path;
 
 use nodesync_base::types::{Founding, conflict};
+use nodesync_persistence::{LoadError, read_promises};
 use nodesync_raft::wal::{DataDirError, FileDisk, WalError};
-use nodesync_storage::{LoadError, read_promises};
 use nodesync_store::{Promises, SnapshotError};
 
 use crate::threading::stop::Fatal;

@@ -638,7 +638,7 @@ fn server_info(config: &Config, port: u16, memory: &MemoryLimits, writer: &Write
     }
     described.extend(config.source_login.password.clone().map(|it| ("masterauth", it)));
     described.extend(level_name(log::max_level()).map(|name| ("loglevel", name.into())));
-    nodesync_script::set_redis_version(config.redis_version.0);
+    nodesync_lua::set_redis_version(config.redis_version.0);
     ServerInfo {
         node: config.id,
         version: config.redis_version.to_string(),

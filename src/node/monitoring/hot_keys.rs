@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use nodesync_base::clock::wall_micros;
 use nodesync_base::rng::Rng;
-use nodesync_protocol::{HotKeysOptions, HotKeysQuestion, KeyUse, Reply};
+use nodesync_protocol::{HotKeysOptions, HotKeysRequest, KeyUse, Reply};
 use parking_lot::Mutex;
 
 /// The most keys in a ranking.
@@ -107,23 +107,23 @@ impl HotKeys {
     }
 
     /// Answers a subcommand.
-    pub fn answer(&self, question: HotKeysQuestion, processor: ProcessorClock) -> Reply {
+    pub fn answer(&self, question: HotKeysRequest, processor: ProcessorClock) -> Reply {
         self.end_if_due();
         let mut count = self.count.lock();
         match (question, count.as_mut().filter(|count| count.ended.is_none())) {
-            (HotKeysQuestion::Start(_), Some(_)) => {
+            (HotKeysRequest::Start(_), Some(_)) => {
                 return Reply::error("ERR hotkey tracking session already in progress");
             }
-            (HotKeysQuestion::Reset, Some(_)) => {
+            (HotKeysRequest::Reset, Some(_)) => {
                 return Reply::error(
                     "ERR hotkey tracking session in progress, stop tracking first",
                 );
             }
-            (HotKeysQuestion::Get, _) => return count.as_ref().map_or(Reply::Null, Count::report),
-            (HotKeysQuestion::Stop, None) => return Reply::Null,
-            (HotKeysQuestion::Stop, Some(count)) => self.end(count),
-            (HotKeysQuestion::Reset, None) => *count = None,
-            (HotKeysQuestion::Start(options), None) => {
+            (HotKeysRequest::Get, _) => return count.as_ref().map_or(Reply::Null, Count::report),
+            (HotKeysRequest::Stop, None) => return Reply::Null,
+            (HotKeysRequest::Stop, Some(count)) => self.end(count),
+            (HotKeysRequest::Reset, None) => *count = None,
+            (HotKeysRequest::Start(options), None) => {
                 *count = Some(Count::new(options, processor));
                 self.set_reason(Self::COUNT, true);
             }
@@ -248,14 +248,14 @@ mod tests {
             HotKeysOptions { by_time: true, by_bytes: true, count: 1, duration, ratio: 1 };
         let answer = |question| hot_keys.answer(question, || (0.0, 0.0));
         let uses = [KeyUse { keys: vec![b"a"[..].into(), b"b"[..].into()], micros: 4, bytes: 20 }];
-        assert_eq!(answer(HotKeysQuestion::Start(options)), Reply::OK);
+        assert_eq!(answer(HotKeysRequest::Start(options)), Reply::OK);
         hot_keys.record(&uses);
-        assert_eq!(answer(HotKeysQuestion::Stop), Reply::Null, "it has ended by itself");
+        assert_eq!(answer(HotKeysRequest::Stop), Reply::Null, "it has ended by itself");
         assert!(!hot_keys.is_on());
         hot_keys.record(&uses);
         let top = hot_keys.count.lock().as_ref().map(|count| count.by_bytes.top(1));
         assert_eq!(top, Some(Reply::Array(vec![Reply::bulk(b"a"), Reply::Integer(10)])));
-        assert_eq!(answer(HotKeysQuestion::Reset), Reply::OK);
-        assert_eq!(answer(HotKeysQuestion::Get), Reply::Null);
+        assert_eq!(answer(HotKeysRequest::Reset), Reply::OK);
+        assert_eq!(answer(HotKeysRequest::Get), Reply::Null);
     }
 }

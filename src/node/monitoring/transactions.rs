@@ -5,8 +5,8 @@ use std::collections::VecDeque;
 
 use nodesync_base::clock::wall_micros;
 use nodesync_base::types::Database;
+use nodesync_groups::{TransactionEnd, TransactionReport};
 use nodesync_protocol::{Parameters, Reply, SlowCall};
-use nodesync_service::groups::{TransactionEnd, TransactionReport};
 use parking_lot::Mutex;
 
 /// The number of fast transactions that are kept. They show which keys lack a common hash tag.

@@ -9,7 +9,7 @@ use std::net::{SocketAddr, TcpStream};
 use std::os::fd::AsFd;
 use std::sync::Arc;
 
-use nodesync_client::tls::{Certificates, Demand, Tls, Wire};
+use nodesync_client::tls::{Certificates, Tls, TlsRequirement, Wire};
 use nodesync_client::{Connection, Error, Options};
 use nodesync_raft::replica::Greeting;
 use nodesync_raft::wire::handshake::groups::{self, Purpose};
@@ -65,7 +65,7 @@ pub fn connect_as_client(
     certificates: &Certificates,
     at: &PeerAddress,
 ) -> Result<Connection, Error> {
-    let tls = if config.tls.peers == Demand::No { None } else { certificates.client() };
+    let tls = if config.tls.peers == TlsRequirement::No { None } else { certificates.client() };
     let options = Options { password: config.password.clone(), tls, ..Options::default() };
     let Some(settings) = options.tls.clone().filter(|_| certificates.lacks_client_auth()) else {
         return Connection::connect(&at.address(), &options);

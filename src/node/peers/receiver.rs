@@ -11,7 +11,7 @@ use std::time::Duration;
 use nodesync_base::platform::own_process::set_thread_name;
 use nodesync_base::types::NodeId;
 use nodesync_client::dial;
-use nodesync_client::tls::{Demand, Tls, Wire};
+use nodesync_client::tls::{Tls, TlsRequirement, Wire};
 use nodesync_raft::replica::{Envelope, Input};
 use nodesync_raft::wal::is_full;
 use nodesync_raft::wire::handshake::groups::{self, Purpose};
@@ -176,9 +176,9 @@ fn accept(
 }
 
 /// The reason to refuse a peer because it uses TLS, or does not.
-fn objection_to_tls(demand: Demand, wire: &Wire<'_, TcpStream>) -> Option<&'static str> {
+fn objection_to_tls(demand: TlsRequirement, wire: &Wire<'_, TcpStream>) -> Option<&'static str> {
     match &wire.tls {
-        None if demand == Demand::Yes => Some("peers must use TLS here: see --tls-peers"),
+        None if demand == TlsRequirement::Yes => Some("peers must use TLS here: see --tls-peers"),
         Some(tls) if !tls.has_certificate() => Some("a peer must show a certificate by TLS"),
         _ => None,
     }

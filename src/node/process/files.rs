@@ -1,7 +1,7 @@
 //! The log and the snapshots of a node, on the file system.
 
+use nodesync_persistence::{SnapshotWriter, Snapshots};
 use nodesync_raft::wal::{self, FileDisk, Wal};
-use nodesync_storage::{SnapshotWriter, Snapshots};
 
 /// The log.
 pub type FileWal = Wal<FileDisk>;
@@ -13,10 +13,10 @@ pub type FileLogReader = wal::LogReader<FileDisk>;
 pub type FileSnapshots = Snapshots<FileDisk>;
 
 /// A snapshot on its way to a peer.
-pub type OutgoingSnapshot = nodesync_storage::OutgoingSnapshot<FileDisk>;
+pub type OutgoingSnapshot = nodesync_persistence::OutgoingSnapshot<FileDisk>;
 
 /// A snapshot on its way from a peer.
-pub type IncomingSnapshot = nodesync_storage::IncomingSnapshot<FileDisk>;
+pub type IncomingSnapshot = nodesync_persistence::IncomingSnapshot<FileDisk>;
 
 /// The file of a snapshot that is being written, or that has arrived and is not verified yet.
 pub type SnapshotFile = SnapshotWriter<FileDisk>;

@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use nodesync_base::platform::own_process::{program, volunteer_for_oom_killer};
 use nodesync_base::types::RedisVersion;
-use nodesync_script::{
+use nodesync_lua::{
     Aborted, Channel, Host, Invocation, Isolated, Resp, STACK_BYTES_MIN, redis_version,
     set_redis_version,
 };

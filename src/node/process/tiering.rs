@@ -1,7 +1,7 @@
 //! Passes `maxmemory` and `maxdisk` on to the store and its files, at a start and by CONFIG SET.
 
 use nodesync_base::types::{COLD_LEN_MIN, TierMemory, TieringMode};
-use nodesync_storage::Tiering;
+use nodesync_persistence::Tiering;
 use nodesync_store::Store;
 use rustix::process::{Resource, getrlimit};
 

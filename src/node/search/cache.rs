@@ -5,8 +5,8 @@ use std::cell::OnceCell;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use nodesync_persistence::IndexFiles;
 use nodesync_raft::wal::{Crashes, FileDisk};
-use nodesync_storage::IndexFiles;
 use nodesync_store::{CacheSaver, SaveContext};
 
 use crate::state::shared::Shared;

@@ -32,7 +32,7 @@ pub fn read(path: &Path) -> Result<AclFile, String> {
     parse_acl_file(&text).map_err(|error| format!("{name}: {error}"))
 }
 
-/// Answers [`Question::AclFile`](nodesync_protocol::Question::AclFile).
+/// Answers [`NodeRequest::AclFile`](nodesync_protocol::NodeRequest::AclFile).
 pub fn answer(shared: &Shared, saves: bool) -> Reply {
     let path = shared.config.users.aclfile.as_ref().expect("the session has checked the setting");
     let node = shared.directory;

@@ -5,20 +5,19 @@
 //! lags. The snapshot has all that the node had applied at the first BACKUP, so send a strong
 //! read such as DBSIZE before. A fifth client at a time gets TRYAGAIN.
 //!
-//! BACKUP CLUSTER reads a file with the snapshots of all groups instead (`service/groups/backup`).
+//! BACKUP CLUSTER reads a file with the snapshots of all groups instead (`groups/backup`).
 //! It returns the file's length alone. A chunk is empty until its group has sent it.
 
 use std::fmt::Display;
-use std::io;
-use std::mem;
 use std::sync::Arc;
 use std::time::Duration;
+use std::{io, mem};
 
 use crossbeam_channel::{TryRecvError, bounded};
 use nodesync_base::types::Rejected;
 use nodesync_base::types::error_replies::NO_CLUSTER_BACKUP;
+use nodesync_groups::{Delivery, GroupInput, SnapshotBytes};
 use nodesync_protocol::Reply;
-use nodesync_service::groups::{Delivery, GroupInput, SnapshotBytes};
 
 use super::backup_writer::{self, BackupFormat, NativeFormat, stopping};
 use crate::clients::backup_stream::BackupStream;

@@ -13,9 +13,9 @@ use std::time::Duration;
 
 use crossbeam_channel::{SendTimeoutError, Sender, bounded};
 use nodesync_base::types::{Consumer, NoMemory, QueuePlace, Reserved};
+use nodesync_groups::{GroupInput, SnapshotBytes};
 use nodesync_raft::replica::Input;
 use nodesync_service::SnapshotTarget;
-use nodesync_service::groups::{GroupInput, SnapshotBytes};
 use nodesync_store::{Snapshot, Stats};
 
 use crate::clients::backup_stream::{BackupPart, BackupStream, PIECE_BYTES};

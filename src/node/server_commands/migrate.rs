@@ -22,13 +22,13 @@ use nodesync_client::{write_long_request, write_request_around};
 use nodesync_commands::rdb::{Family, payload};
 use nodesync_commands::table::{excerpt, millis_until};
 use nodesync_commands::{Command, Del, Dump, Exec, Ttl, Watch};
-use nodesync_protocol::{Migration, PortableShape, Protocol, Rendering, Reply};
-use nodesync_service::{Answer, ForwardedRequest, Request, RoutedCommand};
+use nodesync_protocol::{Migration, PortableShape, Protocol, Reply};
+use nodesync_service::{Answer, ForwardedRequest, Rendering, Request, RoutedCommand};
+use target::Target;
 
 use crate::clients::registry::{ConnectedClient, MigrationState};
 use crate::state::shared::{PanicWatch, Shared};
 use crate::threading::waiter::Waiter;
-use target::Target;
 
 /// The clients that may migrate keys at the same time. Each has a thread and a socket.
 const MIGRATIONS_MAX: usize = 16;

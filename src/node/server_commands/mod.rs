@@ -31,126 +31,126 @@ pub mod users;
 use std::sync::Arc;
 use std::time::Duration;
 
+use config_set::configure;
+use info::usage::{client_line, memory_doctor, memory_stats};
+use info::{groups, host_and_port, info, leader, nodes, role, shard};
 use nodesync_base::clock::wall_micros;
 use nodesync_base::platform::own_process::processor_seconds;
 use nodesync_base::types::{Database, NodeId};
-use nodesync_protocol::{Question, Reply, Tracking};
+use nodesync_protocol::{NodeRequest, Reply, Tracking};
 use nodesync_raft::replica::Input;
+use users::new_password;
 
 use crate::clients::registry::ConnectedClient;
 use crate::links::link::LinkNote;
 use crate::state::pubsub;
 use crate::state::shared::Shared;
-use config_set::configure;
-use info::usage::{client_line, memory_doctor, memory_stats};
-use info::{groups, host_and_port, info, leader, nodes, role, shard};
-use users::new_password;
 
 /// The most names of CLUSTER GETKEYSINSLOT. Other clients wait while they are gathered.
 const SLOT_NAMES_MAX: usize = 100_000;
 
 /// Answers a question of `client`.
 #[expect(clippy::too_many_lines, reason = "one flat match")]
-pub fn answer(shared: &Shared, client: &Arc<ConnectedClient>, question: &Question) -> Reply {
+pub fn answer(shared: &Shared, client: &Arc<ConnectedClient>, question: &NodeRequest) -> Reply {
     let (clients, statistics) = (&shared.clients, &shared.statistics);
     match question {
-        Question::Role => role(shared),
-        Question::Sentinel(question) => sentinel::answer(shared, client, *question),
-        Question::Info { sections, .. } if client.latest().1.is_at_sentinel_port => {
+        NodeRequest::Role => role(shared),
+        NodeRequest::Sentinel(question) => sentinel::answer(shared, client, *question),
+        NodeRequest::Info { sections, .. } if client.latest().1.is_at_sentinel_port => {
             sentinel::info(shared, client, sections)
         }
-        Question::KillScript { is_function } => {
+        NodeRequest::KillScript { is_function } => {
             shared.scripts.kill(shared.clock.now(), *is_function)
         }
-        Question::FunctionStats => {
+        NodeRequest::FunctionStats => {
             shared.scripts.function_stats(shared.clock.now(), &shared.store.libraries())
         }
-        Question::ClientList(filter) => {
+        NodeRequest::ClientList(filter) => {
             let is_wanted = |listed: &&Arc<ConnectedClient>| listed.matches(filter, client);
             let listed = clients.list();
             let lines = listed.iter().filter(is_wanted).map(|listed| client_line(listed, client));
             Reply::Verbatim(lines.collect())
         }
-        Question::ClientInfo => Reply::Verbatim(client_line(client, client)),
-        Question::Kill { victims, is_one } => match clients.kill(client, victims) {
+        NodeRequest::ClientInfo => Reply::Verbatim(client_line(client, client)),
+        NodeRequest::Kill { victims, is_one } => match clients.kill(client, victims) {
             0 if *is_one => Reply::error("ERR No such client"),
             _ if *is_one => Reply::OK,
             killed => Reply::Integer(killed),
         },
-        Question::Pause { timeout_ms, only_writes } => {
+        NodeRequest::Pause { timeout_ms, only_writes } => {
             let now = shared.clock.now();
             clients.pause.begin(now, (now + Duration::from_millis(*timeout_ms), *only_writes));
             Reply::OK
         }
-        Question::Unpause => {
+        NodeRequest::Unpause => {
             clients.unpause();
             Reply::OK
         }
-        Question::Unblock(id, how) => {
+        NodeRequest::Unblock(id, how) => {
             let was_blocked = clients.get(*id).is_some_and(|client| client.unblock(*how));
             Reply::Integer(was_blocked.into())
         }
-        Question::Stop => {
+        NodeRequest::Stop => {
             shared.stop.ask();
             Reply::OK
         }
-        Question::Backup => backup::prepare(shared, client),
-        Question::BackupCluster => backup::prepare_cluster(shared, client),
-        Question::BackupRead => backup::read(shared, client),
-        Question::Rdb(content) => sync::next_piece(shared, client, *content),
-        Question::Save { stops, .. } => save::begin(shared, *stops),
-        Question::SaveResult(number, waits) => save::result(shared, *number, *waits),
-        Question::Configure(changes) => configure(shared, changes),
-        Question::ResetStatistics => {
+        NodeRequest::Backup => backup::prepare(shared, client),
+        NodeRequest::BackupCluster => backup::prepare_cluster(shared, client),
+        NodeRequest::BackupRead => backup::read(shared, client),
+        NodeRequest::Rdb(content) => sync::next_piece(shared, client, *content),
+        NodeRequest::Save { stops, .. } => save::begin(shared, *stops),
+        NodeRequest::SaveResult(number, waits) => save::result(shared, *number, *waits),
+        NodeRequest::Configure(changes) => configure(shared, changes),
+        NodeRequest::ResetStatistics => {
             statistics.reset();
             shared.executions.reset_sums();
             clients.reset_counters();
             shared.defrag.lock().reset_counters();
             Reply::OK
         }
-        Question::SlowLog { count, stages } => shared.executions.slow(*count, *stages),
-        Question::SlowExecutions(count) => shared.executions.slow_with_execution(*count),
-        Question::SlowTransactions(count) => statistics.transactions.log(*count),
-        Question::SlowLogLen => shared.executions.slow_len(),
-        Question::ResetSlowLog => {
+        NodeRequest::SlowLog { count, stages } => shared.executions.slow(*count, *stages),
+        NodeRequest::SlowExecutions(count) => shared.executions.slow_with_execution(*count),
+        NodeRequest::SlowTransactions(count) => statistics.transactions.log(*count),
+        NodeRequest::SlowLogLen => shared.executions.slow_len(),
+        NodeRequest::ResetSlowLog => {
             shared.executions.reset_log();
             statistics.transactions.reset_log();
             Reply::OK
         }
-        Question::LargeLog(part, count) => shared.executions.large(*part, *count),
-        Question::LargeLogLen(part) => shared.executions.large_len(*part),
-        Question::ResetLargeLog(part) => {
+        NodeRequest::LargeLog(part, count) => shared.executions.large(*part, *count),
+        NodeRequest::LargeLogLen(part) => shared.executions.large_len(*part),
+        NodeRequest::ResetLargeLog(part) => {
             shared.executions.reset_large(*part);
             Reply::OK
         }
-        Question::TakeSnapshot => take_snapshot(shared),
-        Question::LatencyHistogram { names } => statistics.histograms(names),
-        Question::LatencyLatest => statistics.latest(),
-        Question::LatencyHistory { event } => statistics.history(event),
-        Question::ResetLatency { events } => statistics.reset_events(events),
-        Question::LatencyDoctor => statistics.doctor(),
-        Question::HotKeys(question) => statistics.hot_keys.answer(*question, processor_seconds),
-        Question::MemoryStats => memory_stats(shared),
-        Question::MemoryDoctor => memory_doctor(shared),
-        Question::Publish(_) => pubsub::answer(shared, question),
-        Question::Track(tracking) => track(shared, client, tracking.as_ref(), false),
-        Question::TrackAhead(tracking) => track(shared, client, Some(tracking), true),
-        Question::EndFormerTracking => {
+        NodeRequest::TakeSnapshot => take_snapshot(shared),
+        NodeRequest::LatencyHistogram { names } => statistics.histograms(names),
+        NodeRequest::LatencyLatest => statistics.latest(),
+        NodeRequest::LatencyHistory { event } => statistics.history(event),
+        NodeRequest::ResetLatency { events } => statistics.reset_events(events),
+        NodeRequest::LatencyDoctor => statistics.doctor(),
+        NodeRequest::HotKeys(question) => statistics.hot_keys.answer(*question, processor_seconds),
+        NodeRequest::MemoryStats => memory_stats(shared),
+        NodeRequest::MemoryDoctor => memory_doctor(shared),
+        NodeRequest::Publish(_) => pubsub::answer(shared, question),
+        NodeRequest::Track(tracking) => track(shared, client, tracking.as_ref(), false),
+        NodeRequest::TrackAhead(tracking) => track(shared, client, Some(tracking), true),
+        NodeRequest::EndFormerTracking => {
             shared.core.caches.end_former(client);
             Reply::OK
         }
-        Question::TrackingInfo { is_called } => shared.core.caches.describe(client, *is_called),
-        Question::AclFile { saves } => acl_file::answer(shared, *saves),
-        Question::NewPassword { digits } => new_password(*digits),
-        Question::Links { peer, are_cut } => cut_links(shared, *peer, *are_cut),
-        Question::Members => members::list(shared, |id| host_and_port(shared, id)),
-        Question::Groups => groups::list(shared),
-        Question::SlotMemory(slots) => {
+        NodeRequest::TrackingInfo { is_called } => shared.core.caches.describe(client, *is_called),
+        NodeRequest::AclFile { saves } => acl_file::answer(shared, *saves),
+        NodeRequest::NewPassword { digits } => new_password(*digits),
+        NodeRequest::Links { peer, are_cut } => cut_links(shared, *peer, *are_cut),
+        NodeRequest::Members => members::list(shared, |id| host_and_port(shared, id)),
+        NodeRequest::Groups => groups::list(shared),
+        NodeRequest::SlotMemory(slots) => {
             let memory = shared.store.slots.memory_by_slot(*slots).into_iter();
             Reply::Array(memory.map(|bytes| Reply::Integer(bytes.cast_signed())).collect())
         }
-        Question::Founders => members::founders(shared),
-        Question::ConfirmMove => members::confirm_move(shared),
+        NodeRequest::Founders => members::founders(shared),
+        NodeRequest::ConfirmMove => members::confirm_move(shared),
         question => describe(shared, question).unwrap_or_else(|| {
             debug_assert!(false, "the driver answers this itself");
             Reply::Integer(0)
@@ -160,20 +160,22 @@ pub fn answer(shared: &Shared, client: &Arc<ConnectedClient>, question: &Questio
 
 /// Answers a question that a script may ask too: it changes nothing, and concerns no client. `None`
 /// for all others.
-pub fn describe(shared: &Shared, question: &Question) -> Option<Reply> {
+pub fn describe(shared: &Shared, question: &NodeRequest) -> Option<Reply> {
     Some(match question {
-        Question::Info { sections, database } => Reply::Verbatim(info(shared, sections, *database)),
-        Question::Leader => Reply::leader(leader(shared)),
-        Question::LastSave => Reply::Integer(shared.saves.lock().saved_at.cast_signed()),
-        Question::Nodes => nodes(shared),
-        Question::Shard(question) => shard::answer(shared, *question),
-        Question::KeysInSlot { database, slot, listed } => {
+        NodeRequest::Info { sections, database } => {
+            Reply::Verbatim(info(shared, sections, *database))
+        }
+        NodeRequest::Leader => Reply::leader(leader(shared)),
+        NodeRequest::LastSave => Reply::Integer(shared.saves.lock().saved_at.cast_signed()),
+        NodeRequest::Nodes => nodes(shared),
+        NodeRequest::Shard(question) => shard::answer(shared, *question),
+        NodeRequest::KeysInSlot { database, slot, listed } => {
             keys_in_slot(shared, *database, *slot, *listed)
         }
-        Question::Time => Reply::time(Duration::from_micros(wall_micros())),
-        Question::ActiveChannels { .. } | Question::Listeners { .. } | Question::Patterns => {
-            pubsub::answer(shared, question)
-        }
+        NodeRequest::Time => Reply::time(Duration::from_micros(wall_micros())),
+        NodeRequest::ActiveChannels { .. }
+        | NodeRequest::Listeners { .. }
+        | NodeRequest::Patterns => pubsub::answer(shared, question),
         _ => return None,
     })
 }

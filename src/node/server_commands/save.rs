@@ -17,7 +17,7 @@ use crate::process::atomic_file::replace;
 use crate::process::dump_file::keep_original;
 use crate::state::shared::Shared;
 
-/// Answers [`Question::Save`](nodesync_protocol::Question::Save), in the words of Redis.
+/// Answers [`NodeRequest::Save`](nodesync_protocol::NodeRequest::Save), in the words of Redis.
 pub fn begin(shared: &Shared, stops: bool) -> Reply {
     let mut saves = shared.saves.lock();
     let number = saves.latest + 1;
@@ -39,7 +39,7 @@ pub fn begin(shared: &Shared, stops: bool) -> Reply {
     Reply::Integer(number)
 }
 
-/// Answers [`Question::SaveResult`](nodesync_protocol::Question::SaveResult).
+/// Answers [`NodeRequest::SaveResult`](nodesync_protocol::NodeRequest::SaveResult).
 pub fn result(shared: &Shared, number: i64, waits: bool) -> Reply {
     let saves = shared.saves.lock();
     match &saves.error {

@@ -3,7 +3,7 @@
 use std::net::{IpAddr, SocketAddr};
 
 use nodesync_base::types::{Consistency, GroupId, SentinelChannel};
-use nodesync_protocol::{Profile, Protocol, Reply, SentinelQuestion, SentinelView, ShardNode};
+use nodesync_protocol::{Profile, Protocol, Reply, SentinelQuery, SentinelView, ShardNode};
 use nodesync_raft::replica::Status;
 use nodesync_service::MasterChange;
 
@@ -14,7 +14,7 @@ use crate::state::pubsub;
 use crate::state::shared::Shared;
 
 /// Answers a subcommand of SENTINEL.
-pub fn answer(shared: &Shared, client: &ConnectedClient, question: SentinelQuestion) -> Reply {
+pub fn answer(shared: &Shared, client: &ConnectedClient, question: SentinelQuery) -> Reply {
     // So a master that a client was told is never replaced without an event, however briefly it
     // has led.
     let status = announce_master(shared);

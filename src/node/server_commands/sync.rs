@@ -15,8 +15,8 @@ use nodesync_base::types::groups::{Layout, Ownership, SLOTS};
 use nodesync_base::types::libraries::{Libraries, Library};
 use nodesync_base::types::{Rejected, UnixTime};
 use nodesync_commands::rdb::{Encoder, Format, LeftOut, Reason};
+use nodesync_groups::SnapshotBytes;
 use nodesync_protocol::{RdbContent, Reply};
-use nodesync_service::groups::SnapshotBytes;
 use nodesync_service::library_loss;
 use nodesync_store::Snapshot;
 
@@ -30,7 +30,7 @@ use crate::version::VERSION;
 const SEVERAL_GROUPS: &str = "this node holds only the keys of its group: nodesync export --form \
     rdb writes all groups, and a replica needs all slots in one group";
 
-/// The answer to [`Question::Rdb`](nodesync_protocol::Question::Rdb).
+/// The answer to [`NodeRequest::Rdb`](nodesync_protocol::NodeRequest::Rdb).
 pub fn next_piece(shared: &Shared, client: &Arc<ConnectedClient>, content: RdbContent) -> Reply {
     let mut state = client.backup.lock();
     let advanced = advance(shared, mem::take(&mut *state), content);

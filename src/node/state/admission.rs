@@ -8,8 +8,8 @@ use std::sync::atomic::Ordering;
 
 use nodesync_client::tls::Tls;
 use nodesync_commands::table::excerpt;
-use nodesync_protocol::{AuditEvent, AuditKind, Session};
-use nodesync_service::SessionDriver;
+use nodesync_protocol::{AuditEvent, AuditKind};
+use nodesync_service::{Session, SessionDriver};
 use socket2::SockRef;
 
 use super::shared::Shared;

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use nodesync_base::types::{Index, UnixTime};
-use nodesync_storage::archive::Head;
-use nodesync_storage::archive::objects::{self, ObjectStore};
-use nodesync_storage::archive::upload::{MoveStatus, SnapshotProgress};
+use nodesync_persistence::archive::Head;
+use nodesync_persistence::archive::objects::{self, ObjectStore};
+use nodesync_persistence::archive::upload::{MoveStatus, SnapshotProgress};
 use parking_lot::Mutex;
 
 use crate::config::{ArchivePlan, Config};

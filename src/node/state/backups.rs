@@ -1,6 +1,6 @@
 //! The scheduled backups, as their thread reports them to INFO.
 
-use nodesync_storage::archive::upload::MoveStatus;
+use nodesync_persistence::archive::upload::MoveStatus;
 
 /// The news of the backup thread.
 #[derive(Clone, Default)]

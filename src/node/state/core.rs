@@ -24,13 +24,13 @@ use nodesync_base::types::{
     Entry, Index, Key, Level, MemberChange, Members, NodeId, Rejected, Relayed, RequestId,
     SnapshotMeta, Stamp, Term, Unchangeable, UnixTime, Unknown, Version, Write,
 };
+use nodesync_groups::Facts;
 use nodesync_raft::replica::greeting::Objection;
 use nodesync_raft::replica::timeouts::Timeouts;
 use nodesync_raft::replica::{
     Alarm, Envelope, Greeting, Input, JobNo, LogRead, MemoryPressure, Newcomer, Pull, RepairStatus,
     Status, WalRecord,
 };
-use nodesync_service::groups::Facts;
 use nodesync_service::{
     AfterStep, Answer, Answers, ApplyWork, ChangeSource, Coalescer, Outside, ReplyTo, Request,
     RequestHandle, Shell, held_indexes,

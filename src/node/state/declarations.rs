@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use nodesync_base::types::{ClusterSetting, Encryption};
+use nodesync_persistence::archive::Recipients;
 use nodesync_service::{ClusterView, Declarer};
-use nodesync_storage::archive::Recipients;
 
 use super::shared::Shared;
 use crate::config::Config;

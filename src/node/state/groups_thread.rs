@@ -9,8 +9,8 @@ use std::{fmt, io};
 use mio::Waker;
 use nodesync_base::types::{GroupId, Level, Unknown};
 use nodesync_client::tls::Tls;
+use nodesync_groups::{GroupInput, Picture};
 use nodesync_raft::wire::handshake::Secret;
-use nodesync_service::groups::{GroupInput, Picture};
 use nodesync_service::{Answer, Answers, ForwardedRequest, Forwarder, ReplyTo, Ticket};
 use parking_lot::Mutex;
 

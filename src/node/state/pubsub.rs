@@ -9,14 +9,15 @@
 //!
 //! 1. SUBSCRIBE: `src/protocol/command/pubsub.rs:subscribe` notes the channel in the session, and
 //!    `src/node/state/subscriptions.rs:listen` notes the client in the node's table
-//!    (`src/service/subscriptions.rs:change`). With `--io threads` the client moves to a poll loop
-//!    (`src/node/frontend/threads.rs:move_to_a_loop`).
+//!    (`src/service/pubsub/subscriptions.rs:change`). With `--io threads` the client moves to a
+//!    poll loop (`src/node/frontend/threads.rs:move_to_a_loop`).
 //! 2. PUBLISH: `publish` serves this node's listeners, numbers the message and gives it to each
 //!    link (`src/node/state/core.rs:relay`). No replica takes part. `src/node/links/link.rs:gather`
 //!    sends the message behind the replica's messages (`src/node/links/relay.rs:put_part`).
-//! 3. On the other nodes `relayed` takes it; `src/service/subscriptions.rs:is_news` drops late
-//!    messages and copies. `src/service/message_order.rs:release` orders it with logged messages.
-//! 4. `src/service/subscriptions.rs:publish` finds the listeners.
+//! 3. On the other nodes `relayed` takes it; `src/service/pubsub/subscriptions.rs:is_news` drops
+//!    late messages and copies. `src/service/pubsub/message_order.rs:release` orders it with logged
+//!    messages.
+//! 4. `src/service/pubsub/subscriptions.rs:publish` finds the listeners.
 //!    `src/node/clients/registry.rs:tell` queues the message for each, and closes a client that
 //!    does not read. Keyspace notifications come the same way, from the apply thread of each node
 //!    (`tell_changes`).
@@ -31,8 +32,8 @@ use std::sync::atomic::Ordering;
 
 use nodesync_base::clock::wall_micros;
 use nodesync_base::types::{Index, NodeId, Publication, Relayed, SentinelChannel, Term};
-use nodesync_protocol::{EventClasses, MonitorLine, Push, Question, Reply, zone_name};
-use nodesync_service::groups::GroupInput;
+use nodesync_groups::GroupInput;
+use nodesync_protocol::{EventClasses, MonitorLine, NodeRequest, Push, Reply, zone_name};
 use nodesync_service::{Marker, MessageOrder, SentinelPorts, SubscribersQuery, notify};
 use nodesync_store::Writer;
 use parking_lot::RwLock;
@@ -57,9 +58,9 @@ pub fn show(shared: &Shared, address: Option<&str>, lines: &[MonitorLine]) {
 }
 
 /// Answers PUBLISH and PUBSUB.
-pub fn answer(shared: &Shared, question: &Question) -> Reply {
+pub fn answer(shared: &Shared, question: &NodeRequest) -> Reply {
     match (question, SubscribersQuery::of(question)) {
-        (Question::Publish(it), _) => Reply::Integer(publish(shared, it) as i64),
+        (NodeRequest::Publish(it), _) => Reply::Integer(publish(shared, it) as i64),
         // The table knows this number without a visit to each pattern.
         (_, Some(SubscribersQuery::Patterns) | None) => {
             Reply::Integer(shared.pubsub.counts()[1] as i64)

@@ -16,11 +16,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use crossbeam_channel::Sender;
 use nodesync_base::clock::Now;
 use nodesync_base::types::{Entry, Index, NodeId, Record, Rejected, SnapshotMeta};
+use nodesync_groups::BackupId;
+use nodesync_persistence::repair::FetchedState;
 use nodesync_raft::replica::{Alarm, Envelope, JobNo, WalRecord};
 use nodesync_raft::wal::{FileDisk, SpareJob};
 use nodesync_service::ApplyWork;
-use nodesync_service::groups::BackupId;
-use nodesync_storage::repair::FetchedState;
 use nodesync_store::{Garbage, GoodCopy, Resolution, Snapshot, StateDigest};
 use parking_lot::RwLock;
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use crossbeam_channel::{Receiver, Sender, bounded};
 use nodesync_base::types::{NodeId, Record};
-use nodesync_storage::repair::RepairCounters;
+use nodesync_persistence::repair::RepairCounters;
 use parking_lot::Mutex;
 
 /// The most messages that wait. While the thread is busy, peers repeat their calls.

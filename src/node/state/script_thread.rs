@@ -7,9 +7,11 @@ use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 use nodesync_base::clock::{Clock, Now};
 use nodesync_base::types::libraries::Libraries;
 use nodesync_base::types::{Proposal, Rejected};
+use nodesync_groups::GroupInput;
 use nodesync_protocol::{Job, JobAfter, JobEnd, Reply};
-use nodesync_service::groups::GroupInput;
-use nodesync_service::{Answer, Delegate, Speculation, Task, Ticket};
+use nodesync_script_runs::Task;
+use nodesync_script_runs::speculation::Speculation;
+use nodesync_service::{Answer, Delegate, Ticket};
 use parking_lot::{Condvar, Mutex};
 
 use super::groups_thread::GroupsThread;

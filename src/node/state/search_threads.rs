@@ -6,8 +6,8 @@ use std::sync::atomic::AtomicBool;
 use std::thread::JoinHandle;
 
 use nodesync_base::clock::Now;
+use nodesync_groups::GroupInput;
 use nodesync_search::Cursors;
-use nodesync_service::groups::GroupInput;
 use nodesync_service::{SearchEnd, SearchJob};
 use parking_lot::{Condvar, Mutex};
 

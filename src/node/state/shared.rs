@@ -15,15 +15,15 @@ use nodesync_base::clock::Clock;
 use nodesync_base::types::{
     Date, Founding, MemberChange, NodeId, ProcessSize, Unchangeable, join_host_port,
 };
-use nodesync_client::tls::{Certificates, Demand, NotAfter, Tls};
-use nodesync_protocol::{ServerInfo, ValueSize, setting};
+use nodesync_client::tls::{Certificates, NotAfter, Tls, TlsRequirement};
+use nodesync_lua::STACK_BYTES_MIN;
+use nodesync_persistence::archive::flushed::KeptFlushes;
+use nodesync_persistence::archive::upload::Location;
+use nodesync_protocol::{ServerInfo, setting};
 use nodesync_raft::replica::{Input, Status};
 use nodesync_raft::wal::{DataDir, FileDisk, FileWatch, LogScrubber, StartTrace};
 use nodesync_raft::wire::handshake;
-use nodesync_script::STACK_BYTES_MIN;
-use nodesync_service::{Coalescer, Feed, RedisReplicas};
-use nodesync_storage::archive::flushed::KeptFlushes;
-use nodesync_storage::archive::upload::Location;
+use nodesync_service::{Coalescer, Feed, RedisReplicas, ValueSize};
 use nodesync_store::{HeapUse, Store, StoreMemory};
 use parking_lot::{Mutex, RwLock};
 
@@ -272,7 +272,7 @@ impl Shared {
     /// # Errors
     /// This host cannot be in a certificate.
     pub fn call_by_tls(&self, host: &str) -> io::Result<Option<Tls>> {
-        if self.config.tls.peers == Demand::No {
+        if self.config.tls.peers == TlsRequirement::No {
             return Ok(None);
         }
         let client = self.certificates.client();

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use nodesync_client::tls::Unfit;
+use nodesync_client::tls::TlsFileError;
 use parking_lot::{Condvar, Mutex};
 
 use super::kept_settings::KeptSettings;
@@ -35,9 +35,9 @@ pub enum Fatal {
     Bug(String),
 }
 
-impl From<Unfit> for Fatal {
-    fn from(unfit: Unfit) -> Fatal {
-        Fatal::Config(unfit.to_string())
+impl From<TlsFileError> for Fatal {
+    fn from(error: TlsFileError) -> Fatal {
+        Fatal::Config(error.to_string())
     }
 }
 

@@ -12,9 +12,9 @@ use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, Select, Sender};
 use nodesync_base::types::{Entry, Evictable, Index, Level, Members, NodeId, Rejected, RequestId};
+use nodesync_groups::GroupInput;
 use nodesync_protocol::setting;
 use nodesync_raft::replica::Input;
-use nodesync_service::groups::GroupInput;
 use nodesync_service::{
     Answer, Answers, ApplyWork, ChangeSource, Consequence, HeldWork, ParkedReads, consequence,
     other_proposer, own_request, stale_after,

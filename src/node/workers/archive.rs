@@ -1,20 +1,19 @@
 //! The two threads of `--archive`, which drive the uploaders of
-//! [`nodesync_storage::archive::upload`]. Entries have a thread of their own, so that they never
-//! wait for a snapshot. No other thread waits for either, so an outage stops no write.
+//! [`nodesync_persistence::archive::upload`]. Entries have a thread of their own, so that they
+//! never wait for a snapshot. No other thread waits for either, so an outage stops no write.
 
-use std::io;
 use std::sync::Arc;
-use std::thread;
 use std::time::Duration;
+use std::{io, thread};
 
 use nodesync_base::types::{Entry, Founding, Index};
-use nodesync_raft::replica::Input;
-use nodesync_service::{Answer, Request};
-use nodesync_storage::Pinned;
-use nodesync_storage::archive::upload::{
+use nodesync_persistence::Pinned;
+use nodesync_persistence::archive::upload::{
     EntryUploader, LocalData, Location, MemberView, Next, Schedule, SnapshotUploader,
 };
-use nodesync_storage::archive::{LogFolder, Recipients};
+use nodesync_persistence::archive::{LogFolder, Recipients};
+use nodesync_raft::replica::Input;
+use nodesync_service::{Answer, Request};
 
 use crate::process::files::FileLogReader;
 use crate::state::archive::{Archive, ArchiveProgress};

@@ -8,7 +8,7 @@
 use std::time::Duration;
 
 use nodesync_base::types::{Founding, GroupId, NodeId, UnixTime};
-use nodesync_storage::archive::objects::Object;
+use nodesync_persistence::archive::objects::Object;
 
 /// The parts of one node's names.
 pub struct BackupNames {

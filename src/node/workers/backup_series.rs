@@ -12,10 +12,10 @@ use std::time::Duration;
 use nodesync_base::clock::wall_micros;
 use nodesync_base::types::groups::Layout;
 use nodesync_base::types::{Founding, UnixTime};
+use nodesync_persistence::Expendable;
+use nodesync_persistence::archive::objects::{self, Object, ObjectStore, is_refusal};
+use nodesync_persistence::archive::upload::{LocationRecord, MoveStatus};
 use nodesync_raft::wal::{Disk, FileDisk, UNFINISHED};
-use nodesync_storage::Expendable;
-use nodesync_storage::archive::objects::{self, Object, ObjectStore, is_refusal};
-use nodesync_storage::archive::upload::{LocationRecord, MoveStatus};
 use nodesync_store::BackupFile;
 
 use super::backup_names::{BackupNames, has_ended, series_of};

@@ -6,11 +6,11 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use nodesync_groups::{Delivery, SnapshotBytes};
+use nodesync_persistence::archive::Recipients;
+use nodesync_persistence::archive::objects::{self, ObjectStore};
 use nodesync_raft::wal::FileDisk;
-use nodesync_service::groups::{Delivery, SnapshotBytes};
 use nodesync_service::{Answer, Request};
-use nodesync_storage::archive::Recipients;
-use nodesync_storage::archive::objects::{self, ObjectStore};
 
 use super::backup_series::Series;
 use crate::clients::backup_stream::BackupStream;

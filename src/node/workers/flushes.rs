@@ -1,12 +1,12 @@
-//! Logs flushes, and keeps the states before them by [`nodesync_storage::archive::flushed`]. The
-//! apply thread notes a flush, and the snapshot thread does the rest.
+//! Logs flushes, and keeps the states before them by [`nodesync_persistence::archive::flushed`].
+//! The apply thread notes a flush, and the snapshot thread does the rest.
 
 use std::io;
 
 use nodesync_base::types::Index;
+use nodesync_persistence::archive::flushed::NodeState;
 use nodesync_raft::replica::Input;
 use nodesync_raft::wal::FileDisk;
-use nodesync_storage::archive::flushed::NodeState;
 use nodesync_store::Writer;
 
 use crate::state::shared::Shared;

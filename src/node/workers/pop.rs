@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use nodesync_base::clock::Now;
-use nodesync_service::groups::GroupInput;
+use nodesync_groups::GroupInput;
 use nodesync_service::{Inbox, PopWork, ReplyTo};
 
 use crate::state::shared::Shared;

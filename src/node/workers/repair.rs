@@ -1,5 +1,5 @@
 //! The repair thread: scrubs, heals damaged keys, and is both ends of a catch-up by digests.
-//! [`nodesync_storage::repair`] makes the decisions.
+//! [`nodesync_persistence::repair`] makes the decisions.
 
 use std::mem;
 use std::sync::atomic::Ordering;
@@ -10,10 +10,10 @@ use bytes::Bytes;
 use crossbeam_channel::{Receiver, bounded};
 use nodesync_base::clock::Now;
 use nodesync_base::types::NodeId;
+use nodesync_persistence::Scrubber;
+use nodesync_persistence::repair::{FetchedState, Host, Repair, RepairEvent};
 use nodesync_raft::replica::{Input, RepairInput, RepairStatus};
 use nodesync_raft::wal::{FileDisk, LogScrubber};
-use nodesync_storage::Scrubber;
-use nodesync_storage::repair::{FetchedState, Host, Repair, RepairEvent};
 use nodesync_store::{GoodCopy, Snapshot};
 
 use crate::process::files::{FileSnapshots, OutgoingSnapshot};

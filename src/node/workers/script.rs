@@ -13,13 +13,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use nodesync_base::clock::Now;
 use nodesync_base::types::{Rejected, RequestId, UnixTime, Version};
-use nodesync_protocol::{Question, Reply, setting};
-use nodesync_script::Isolated;
-use nodesync_service::groups::GroupInput;
-use nodesync_service::{
-    Answer, Inbox, ReplyTo, Request, RequestHandle, ScriptNode, ScriptShell, Scripts, SharedInbox,
-    Task, Ticket,
-};
+use nodesync_groups::GroupInput;
+use nodesync_lua::Isolated;
+use nodesync_protocol::{NodeRequest, Reply, setting};
+use nodesync_script_runs::{ScriptNode, ScriptShell, Scripts, Task};
+use nodesync_service::{Answer, Inbox, ReplyTo, Request, RequestHandle, SharedInbox, Ticket};
 use nodesync_store::{ReaderJob, Store};
 
 use crate::clients::registry::ConnectedClient;
@@ -202,9 +200,9 @@ impl ScriptNode for Node {
         self.0.scripts.is_killed() || self.0.stop.is_set()
     }
 
-    fn answer(&self, question: &Question) -> Option<Reply> {
+    fn answer(&self, question: &NodeRequest) -> Option<Reply> {
         match question {
-            Question::Publish(publication) => Some(self.0.pubsub.count_listeners(publication)),
+            NodeRequest::Publish(publication) => Some(self.0.pubsub.count_listeners(publication)),
             question => server_commands::describe(&self.0, question),
         }
     }

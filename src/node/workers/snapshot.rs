@@ -1,23 +1,21 @@
 //! The snapshot thread: writes snapshots, verifies those of peers, makes spare log segments, and
 //! reads long values for digests. So neither the wal nor the apply thread waits for bulk work. The
-//! files themselves are the part of [`nodesync_storage`]. Between its jobs it looks whether
+//! files themselves are the part of [`nodesync_persistence`]. Between its jobs it looks whether
 //! the node's files are still there.
 //!
 //! Left out: spares while a snapshot is being written. A log that fills more than one segment in
 //! that time makes its next segment itself.
 
 use std::cell::Cell;
-use std::io;
-use std::mem;
 use std::sync::atomic::Ordering;
-use std::thread;
 use std::time::{Duration, Instant};
+use std::{io, mem, thread};
 
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender};
 use nodesync_base::types::{COLD_LEN_MIN, NodeId, Record, SnapshotMeta, counted_keys};
+use nodesync_persistence::repair::FetchedState;
 use nodesync_raft::replica::Input;
 use nodesync_raft::wal::{Disk, FileDisk, FileWatch, SpareJob, is_full};
-use nodesync_storage::repair::FetchedState;
 use nodesync_store::{Garbage, Snapshot, SnapshotError};
 
 use super::flushes;

@@ -414,7 +414,7 @@ fn fit(parsed: &mut ParsedCommand<'_>, limits: &Limits, log: Level) -> Result<()
 
 impl BlockingPop {
     /// The request of its client, with its row.
-    pub(crate) fn call(&self) -> Option<(&'static CommandSpec, Args<'_>)> {
+    pub fn call(&self) -> Option<(&'static CommandSpec, Args<'_>)> {
         let args = self.request()?;
         Some((command::find(args.at(0))?, args))
     }

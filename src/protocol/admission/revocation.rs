@@ -12,7 +12,7 @@ use crate::server::access::Access;
 impl ConnState {
     /// Applies changes of the users to this connection: see [`Profile::is_ended_by`].
     #[inline]
-    pub(crate) fn follow_users(&mut self) {
+    pub fn follow_users(&mut self) {
         let revision = self.server_info.access.users.revision();
         if revision != self.users_revision {
             self.apply_users(revision);

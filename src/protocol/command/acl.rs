@@ -16,7 +16,7 @@ use nodesync_commands::{ChangeUser, Command};
 use crate::command::catalog::{self, all_categories, is_in};
 use crate::command::connection::{ask, now};
 use crate::command::missing::is_missing;
-use crate::command::question::Question;
+use crate::command::node_request::NodeRequest;
 use crate::command::rights::{check, check_indexes};
 use crate::command::spec::{CommandSpec, Handled, Handler, WITH_WORDS};
 use crate::connection::state::ConnState;
@@ -60,7 +60,7 @@ pub fn genpass(args: Args<'_>, _: &mut ConnState, _: Table) -> Handled {
              positive number up to 4096",
         ));
     }
-    ask(Question::NewPassword { digits: (bits as usize).div_ceil(4) })
+    ask(NodeRequest::NewPassword { digits: (bits as usize).div_ceil(4) })
 }
 
 /// The user as it is on this node, whose own password may count too.
@@ -127,7 +127,7 @@ fn change(conn: &ConnState, commands: &[Command<'_>]) -> Handled {
         }
         command.encode(&mut encoded);
     }
-    ask(Question::ChangeUsers(encoded.into()))
+    ask(NodeRequest::ChangeUsers(encoded.into()))
 }
 
 /// Reserves the memory of the user that these rules build. Only the finished user shows whether it
@@ -305,5 +305,5 @@ pub fn use_file(args: Args<'_>, conn: &mut ConnState, _: Table) -> Handled {
         return Err(Reply::error("ERR there is no ACL file: the users are in the replicated log"));
     }
     // The feature level needs no check: such a node serves only after the log has taken its file.
-    ask(Question::AclFile { saves: args.is(1, "save") })
+    ask(NodeRequest::AclFile { saves: args.is(1, "save") })
 }

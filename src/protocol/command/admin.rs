@@ -11,7 +11,7 @@ use crate::command::acl;
 use crate::command::catalog::matches;
 use crate::command::connection::{ask, now};
 use crate::command::member::parse_id;
-use crate::command::question::Question;
+use crate::command::node_request::NodeRequest;
 use crate::command::spec::Handled;
 use crate::connection::slow_call::LargePart;
 use crate::connection::state::{ConnState, Replies};
@@ -30,7 +30,7 @@ pub fn monitor(_: Args<'_>, conn: &mut ConnState) -> Handled {
         return now(Reply::OK);
     }
     conn.note_topics();
-    ask(Question::Listen(
+    ask(NodeRequest::Listen(
         Listening { begins: true, topics: vec![(kind, name)], ..Listening::default() },
         Reply::OK,
     ))
@@ -44,7 +44,7 @@ fn has_dump_file(conn: &ConnState) -> bool {
 /// `SAVE`
 pub fn save(_: Args<'_>, conn: &mut ConnState) -> Handled {
     if has_dump_file(conn) {
-        ask(Question::Save { waits: true, stops: false })
+        ask(NodeRequest::Save { waits: true, stops: false })
     } else {
         now(Reply::OK)
     }
@@ -58,20 +58,20 @@ pub fn bgsave(args: Args<'_>, conn: &mut ConnState) -> Handled {
         _ => return Err(syntax_error()),
     }
     if has_dump_file(conn) {
-        return ask(Question::Save { waits: false, stops: false });
+        return ask(NodeRequest::Save { waits: false, stops: false });
     }
     now(Reply::Simple("Background saving started"))
 }
 
 /// `BGREWRITEAOF`
 pub fn bgrewriteaof(_: Args<'_>, _: &mut ConnState) -> Handled {
-    ask(Question::TakeSnapshot)
+    ask(NodeRequest::TakeSnapshot)
 }
 
 /// `LASTSAVE`. Without a dump file it is the present time, because every write is saved.
 pub fn lastsave(_: Args<'_>, conn: &mut ConnState) -> Handled {
     if has_dump_file(conn) {
-        return ask(Question::LastSave);
+        return ask(NodeRequest::LastSave);
     }
     now(Reply::Integer((conn.node.clock.0 / 1000) as i64))
 }
@@ -79,9 +79,9 @@ pub fn lastsave(_: Args<'_>, conn: &mut ConnState) -> Handled {
 /// `BACKUP [CLUSTER|READ]`
 pub fn backup(args: Args<'_>, _: &mut ConnState) -> Handled {
     match args.count() {
-        1 => ask(Question::Backup),
-        2 if args.is(1, "cluster") => ask(Question::BackupCluster),
-        2 if args.is(1, "read") => ask(Question::BackupRead),
+        1 => ask(NodeRequest::Backup),
+        2 if args.is(1, "cluster") => ask(NodeRequest::BackupCluster),
+        2 if args.is(1, "read") => ask(NodeRequest::BackupRead),
         _ => Err(syntax_error()),
     }
 }
@@ -100,9 +100,9 @@ pub fn shutdown(args: Args<'_>, conn: &mut ConnState) -> Handled {
     }
     (conn.replies, conn.closing) = (Replies::Off, true);
     if has_dump_file(conn) && args.rest(1).any(|word| word.eq_ignore_ascii_case(b"save")) {
-        return ask(Question::Save { waits: true, stops: true });
+        return ask(NodeRequest::Save { waits: true, stops: true });
     }
-    ask(Question::Stop)
+    ask(NodeRequest::Stop)
 }
 
 /// `CONFIG GET pattern …`: a setting that matches several patterns is returned once.
@@ -151,7 +151,7 @@ pub fn config_set(args: Args<'_>, conn: &mut ConnState) -> Handled {
     }
     match policy {
         Some(value) => set_policy(value, changes, conn),
-        None => ask(Question::Configure(changes)),
+        None => ask(NodeRequest::Configure(changes)),
     }
 }
 
@@ -174,14 +174,14 @@ fn set_policy(value: &[u8], others: Changes, conn: &ConnState) -> Handled {
             ));
         }
         // Nothing is evicted at this level anyway.
-        return ask(Question::Configure(others));
+        return ask(NodeRequest::Configure(others));
     }
     // The node may still refuse that setting, and the policy could not be taken back.
     if evicts && others.iter().any(|(name, _)| *name == "maxclients") {
         return Err(policy_error("it holds for the whole cluster: set it apart from maxclients"));
     }
     let others = Box::new(conn.server_info.config.beside_policy(others));
-    ask(Question::ChangePolicy { command: command.to_vec().into(), others })
+    ask(NodeRequest::ChangePolicy { command: command.to_vec().into(), others })
 }
 
 /// `CONFIG REWRITE`: refused, because a node never writes its settings. The first words are
@@ -192,28 +192,28 @@ pub fn config_rewrite(_: Args<'_>, _: &mut ConnState) -> Handled {
 
 /// `CONFIG RESETSTAT`
 pub fn config_resetstat(_: Args<'_>, _: &mut ConnState) -> Handled {
-    ask(Question::ResetStatistics)
+    ask(NodeRequest::ResetStatistics)
 }
 
 /// `SLOWLOG GET [count]`; -1 stands for all.
 pub fn slowlog_get(args: Args<'_>, _: &mut ConnState) -> Handled {
-    ask(Question::SlowLog { count: slow_count(args)?, stages: false })
+    ask(NodeRequest::SlowLog { count: slow_count(args)?, stages: false })
 }
 
 /// `SLOWLOG STAGES [count]`: a command of its own, because clients expect exactly the six fields of
 /// `SLOWLOG GET`.
 pub fn slowlog_stages(args: Args<'_>, _: &mut ConnState) -> Handled {
-    ask(Question::SlowLog { count: slow_count(args)?, stages: true })
+    ask(NodeRequest::SlowLog { count: slow_count(args)?, stages: true })
 }
 
 /// `SLOWLOG EXECUTION [count]`
 pub fn slowlog_execution(args: Args<'_>, _: &mut ConnState) -> Handled {
-    ask(Question::SlowExecutions(slow_count(args)?))
+    ask(NodeRequest::SlowExecutions(slow_count(args)?))
 }
 
 /// `SLOWLOG TRANSACTIONS [count]`
 pub fn slowlog_transactions(args: Args<'_>, _: &mut ConnState) -> Handled {
-    ask(Question::SlowTransactions(slow_count(args)?))
+    ask(NodeRequest::SlowTransactions(slow_count(args)?))
 }
 
 fn slow_count(args: Args<'_>) -> Result<usize, Reply> {
@@ -234,18 +234,18 @@ fn entry_count(word: &[u8]) -> Result<usize, Reply> {
 /// `COMMANDLOG GET count type` (Valkey 8.1)
 pub fn commandlog_get(args: Args<'_>, _: &mut ConnState) -> Handled {
     let count = entry_count(args.at(2))?;
-    let slow = Question::SlowLog { count, stages: false };
-    ask(log_type(args.at(3))?.map_or(slow, |part| Question::LargeLog(part, count)))
+    let slow = NodeRequest::SlowLog { count, stages: false };
+    ask(log_type(args.at(3))?.map_or(slow, |part| NodeRequest::LargeLog(part, count)))
 }
 
 /// `COMMANDLOG LEN type`
 pub fn commandlog_len(args: Args<'_>, _: &mut ConnState) -> Handled {
-    ask(log_type(args.at(2))?.map_or(Question::SlowLogLen, Question::LargeLogLen))
+    ask(log_type(args.at(2))?.map_or(NodeRequest::SlowLogLen, NodeRequest::LargeLogLen))
 }
 
 /// `COMMANDLOG RESET type`
 pub fn commandlog_reset(args: Args<'_>, _: &mut ConnState) -> Handled {
-    ask(log_type(args.at(2))?.map_or(Question::ResetSlowLog, Question::ResetLargeLog))
+    ask(log_type(args.at(2))?.map_or(NodeRequest::ResetSlowLog, NodeRequest::ResetLargeLog))
 }
 
 /// The log with this name. `None` for that of slow commands.
@@ -262,37 +262,37 @@ fn log_type(word: &[u8]) -> Result<Option<LargePart>, Reply> {
 
 /// `SLOWLOG LEN`
 pub fn slowlog_len(_: Args<'_>, _: &mut ConnState) -> Handled {
-    ask(Question::SlowLogLen)
+    ask(NodeRequest::SlowLogLen)
 }
 
 /// `SLOWLOG RESET`
 pub fn slowlog_reset(_: Args<'_>, _: &mut ConnState) -> Handled {
-    ask(Question::ResetSlowLog)
+    ask(NodeRequest::ResetSlowLog)
 }
 
 /// `LATENCY HISTOGRAM [command …]`
 pub fn latency_histogram(args: Args<'_>, _: &mut ConnState) -> Handled {
-    ask(Question::LatencyHistogram { names: args.rest(2).map(lower).collect() })
+    ask(NodeRequest::LatencyHistogram { names: args.rest(2).map(lower).collect() })
 }
 
 /// `LATENCY LATEST`
 pub fn latency_latest(_: Args<'_>, _: &mut ConnState) -> Handled {
-    ask(Question::LatencyLatest)
+    ask(NodeRequest::LatencyLatest)
 }
 
 /// `LATENCY HISTORY event`
 pub fn latency_history(args: Args<'_>, _: &mut ConnState) -> Handled {
-    ask(Question::LatencyHistory { event: lower(args.at(2)) })
+    ask(NodeRequest::LatencyHistory { event: lower(args.at(2)) })
 }
 
 /// `LATENCY RESET [event …]`
 pub fn latency_reset(args: Args<'_>, _: &mut ConnState) -> Handled {
-    ask(Question::ResetLatency { events: args.rest(2).map(lower).collect() })
+    ask(NodeRequest::ResetLatency { events: args.rest(2).map(lower).collect() })
 }
 
 /// `LATENCY DOCTOR`
 pub fn latency_doctor(_: Args<'_>, _: &mut ConnState) -> Handled {
-    ask(Question::LatencyDoctor)
+    ask(NodeRequest::LatencyDoctor)
 }
 
 /// `PFSELFTEST`
@@ -308,12 +308,12 @@ pub fn pfselftest(_: Args<'_>, conn: &mut ConnState) -> Handled {
 
 /// `MEMORY STATS`
 pub fn memory_stats(_: Args<'_>, _: &mut ConnState) -> Handled {
-    ask(Question::MemoryStats)
+    ask(NodeRequest::MemoryStats)
 }
 
 /// `MEMORY DOCTOR`
 pub fn memory_doctor(_: Args<'_>, _: &mut ConnState) -> Handled {
-    ask(Question::MemoryDoctor)
+    ask(NodeRequest::MemoryDoctor)
 }
 
 /// `MEMORY PURGE`. A cycle of defragmentation may take minutes, so the reply does not wait for it.
@@ -350,7 +350,7 @@ pub fn debug(args: Args<'_>, conn: &mut ConnState) -> Handled {
             return Err(syntax_error());
         }
         let peer = args.rest(3).next().map(parse_id).transpose()?;
-        return ask(Question::Links { peer, are_cut });
+        return ask(NodeRequest::Links { peer, are_cut });
     }
     if args.count() == 2 && args.is(1, "help") {
         let lines = [

@@ -60,7 +60,7 @@ impl BlockingPop {
     }
 
     /// The same pop for the client that has sent this request.
-    pub(crate) fn called_by(self, conn: &ConnState, args: Args<'_>) -> BlockingPop {
+    pub fn called_by(self, conn: &ConnState, args: Args<'_>) -> BlockingPop {
         let (request, words) = args.to_owned();
         let (user, users) = (conn.profile.user.clone(), conn.server_info.access.users.clone());
         BlockingPop { call: Some(Arc::new(PopCall { request, words, user, users })), ..self }

@@ -5,7 +5,7 @@ use nodesync_commands::table::{Args, Reply, excerpt, integer, misused, syntax_er
 
 use crate::command::client_filter::{ClientFilter, ClientTest};
 use crate::command::connection::{ask, now, parse_timeout, printable_name};
-use crate::command::question::{Question, Unblocked};
+use crate::command::node_request::{NodeRequest, Unblocked};
 use crate::command::spec::Handled;
 use crate::connection::state::{ConnState, MoveNotice, Replies};
 use crate::framing::Protocol;
@@ -141,12 +141,12 @@ pub fn pause(args: Args<'_>, _: &mut ConnState) -> Handled {
         4 => return Err(Reply::error("ERR CLIENT PAUSE mode must be WRITE or ALL")),
         _ => return Err(misused(args)),
     };
-    ask(Question::Pause { timeout_ms: parse_timeout(args.at(2))?, only_writes })
+    ask(NodeRequest::Pause { timeout_ms: parse_timeout(args.at(2))?, only_writes })
 }
 
 /// `CLIENT UNPAUSE`
 pub fn unpause(_: Args<'_>, _: &mut ConnState) -> Handled {
-    ask(Question::Unpause)
+    ask(NodeRequest::Unpause)
 }
 
 /// `CLIENT UNBLOCK id [TIMEOUT|ERROR]`
@@ -160,7 +160,8 @@ pub fn unblock(args: Args<'_>, _: &mut ConnState) -> Handled {
     };
     let id = integer(args.at(2))?;
     // No client has a negative number.
-    u64::try_from(id).map_or_else(|_| now(Reply::Integer(0)), |id| ask(Question::Unblock(id, how)))
+    u64::try_from(id)
+        .map_or_else(|_| now(Reply::Integer(0)), |id| ask(NodeRequest::Unblock(id, how)))
 }
 
 /// `CLIENT KILL address`, or `CLIENT KILL` with filters
@@ -168,14 +169,14 @@ pub fn kill(args: Args<'_>, conn: &mut ConnState) -> Handled {
     if args.count() == 3 {
         let address = ClientTest::Field("addr", String::from_utf8_lossy(args.at(2)).into_owned());
         let victims = ClientFilter { tests: vec![(address, true)], skip_self: false };
-        return ask(Question::Kill { victims, is_one: true });
+        return ask(NodeRequest::Kill { victims, is_one: true });
     }
-    ask(Question::Kill { victims: ClientFilter::parse(args, true, conn)?, is_one: false })
+    ask(NodeRequest::Kill { victims: ClientFilter::parse(args, true, conn)?, is_one: false })
 }
 
 /// `CLIENT CAPA capability …` (Valkey 8). As in Valkey, an unknown one is no error. Every node
 /// takes writes, so no client needs its ability to follow a redirect. `cancel-on-close` is
-/// NodeSync's own: see `service/cancellation.rs`.
+/// NodeSync's own: see `service/shell/cancellation.rs`.
 pub fn capa(args: Args<'_>, conn: &mut ConnState) -> Handled {
     let names = |capability| (2..args.count()).any(|at| args.is(at, capability));
     conn.profile.follows_redirects |= names("redirect");
@@ -186,10 +187,10 @@ pub fn capa(args: Args<'_>, conn: &mut ConnState) -> Handled {
 
 /// `CLIENT INFO`
 pub fn info(_: Args<'_>, _: &mut ConnState) -> Handled {
-    ask(Question::ClientInfo)
+    ask(NodeRequest::ClientInfo)
 }
 
 /// `CLIENT LIST`, perhaps with filters
 pub fn list(args: Args<'_>, conn: &mut ConnState) -> Handled {
-    ask(Question::ClientList(ClientFilter::parse(args, false, conn)?))
+    ask(NodeRequest::ClientList(ClientFilter::parse(args, false, conn)?))
 }

@@ -11,7 +11,7 @@ use nodesync_commands::table::{
 };
 
 use crate::command::modules;
-use crate::command::question::Question;
+use crate::command::node_request::NodeRequest;
 use crate::command::spec::{Handled, Response};
 use crate::connection::state::{Account, ConnState, MoveNotice, Replies};
 use crate::connection::topics::Listening;
@@ -19,7 +19,7 @@ use crate::framing::Protocol;
 use crate::server::access::Reason;
 use crate::server::info::Password;
 use crate::server::setting;
-use crate::server::shard::ShardQuestion;
+use crate::server::shard::ShardQuery;
 
 /// Longest client name, library name or library version, in bytes. Redis has no such limit.
 const NAME_BYTES_MAX: usize = 1024;
@@ -33,7 +33,7 @@ fn status(reply: Reply) -> Handled {
     Ok(Response::Now(reply, ReplyShape::Status))
 }
 
-pub(super) fn ask(question: Question) -> Handled {
+pub(super) fn ask(question: NodeRequest) -> Handled {
     Ok(Response::Ask(question, ReplyShape::Plain))
 }
 
@@ -113,7 +113,7 @@ pub fn reset(_: Args<'_>, conn: &mut ConnState) -> Handled {
     let reply = Reply::Simple("RESET");
     match conn.end_listening() {
         Listening { topics, ends_tracking: false, .. } if topics.is_empty() => now(reply),
-        listening => ask(Question::Listen(listening, reply)),
+        listening => ask(NodeRequest::Listen(listening, reply)),
     }
 }
 
@@ -125,7 +125,7 @@ pub fn key_slot(args: Args<'_>, _: &mut ConnState) -> Handled {
 /// `CLUSTER COUNTKEYSINSLOT slot`
 pub fn count_keys_in_slot(args: Args<'_>, conn: &mut ConnState) -> Handled {
     let slot = as_slot(integer(args.at(2))?).ok_or_else(|| Reply::error("ERR Invalid slot"))?;
-    ask(Question::KeysInSlot { database: conn.profile.database, slot, listed: None })
+    ask(NodeRequest::KeysInSlot { database: conn.profile.database, slot, listed: None })
 }
 
 /// `CLUSTER GETKEYSINSLOT slot count`
@@ -134,7 +134,7 @@ pub fn get_keys_in_slot(args: Args<'_>, conn: &mut ConnState) -> Handled {
     else {
         return Err(Reply::error("ERR Invalid slot or number of keys"));
     };
-    ask(Question::KeysInSlot { database: conn.profile.database, slot, listed: Some(count) })
+    ask(NodeRequest::KeysInSlot { database: conn.profile.database, slot, listed: Some(count) })
 }
 
 fn as_slot(number: i64) -> Option<u16> {
@@ -317,23 +317,23 @@ pub fn info(args: Args<'_>, conn: &mut ConnState) -> Handled {
             sections[at..].iter_mut().filter(|name| *name == "keysizes").for_each(String::clear);
         }
     }
-    ask(Question::Info { sections, database: conn.profile.database })
+    ask(NodeRequest::Info { sections, database: conn.profile.database })
 }
 
 /// `LEADER`
 pub fn leader(_: Args<'_>, _: &mut ConnState) -> Handled {
-    Ok(Response::Ask(Question::Leader, ReplyShape::Leader))
+    Ok(Response::Ask(NodeRequest::Leader, ReplyShape::Leader))
 }
 
 /// `NODES`
 pub fn nodes(_: Args<'_>, _: &mut ConnState) -> Handled {
-    Ok(Response::Ask(Question::Nodes, ReplyShape::Nodes))
+    Ok(Response::Ask(NodeRequest::Nodes, ReplyShape::Nodes))
 }
 
 /// `CLUSTER NODES`
 pub fn cluster_nodes(_: Args<'_>, conn: &mut ConnState) -> Handled {
     conn.replication.knows_shards = true;
-    ask(Question::Shard(ShardQuestion::Nodes))
+    ask(NodeRequest::Shard(ShardQuery::Nodes))
 }
 
 /// `ROLE`
@@ -342,18 +342,18 @@ pub fn role(_: Args<'_>, conn: &mut ConnState) -> Handled {
         let masters = vec![Reply::text(conn.server_info.sentinel.master_name.clone())];
         return now(Reply::Array(vec![Reply::text("sentinel"), Reply::Array(masters)]));
     }
-    ask(Question::Role)
+    ask(NodeRequest::Role)
 }
 
 /// `TIME`
 pub fn time(_: Args<'_>, _: &mut ConnState) -> Handled {
-    ask(Question::Time)
+    ask(NodeRequest::Time)
 }
 
 /// `WAIT numreplicas timeout`, the timeout in milliseconds, 0 for none
 pub fn wait(args: Args<'_>, _: &mut ConnState) -> Handled {
     let replicas = integer(args.at(1))?;
-    ask(Question::Wait { replicas, timeout_ms: parse_timeout(args.at(2))? })
+    ask(NodeRequest::Wait { replicas, timeout_ms: parse_timeout(args.at(2))? })
 }
 
 /// `WAITAOF numlocal numreplicas timeout`
@@ -364,7 +364,7 @@ pub fn waitaof(args: Args<'_>, _: &mut ConnState) -> Handled {
     let Some(replicas @ 0..) = parse_integer(args.at(2)) else {
         return Err(Reply::error("ERR value is out of range, must be positive"));
     };
-    ask(Question::WaitAof {
+    ask(NodeRequest::WaitAof {
         is_local: local == 1,
         replicas,
         timeout_ms: parse_timeout(args.at(3))?,

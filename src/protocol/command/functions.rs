@@ -7,7 +7,7 @@ use nodesync_commands::rdb::{Error, payload};
 use nodesync_commands::table::{Args, Reply, check_len, excerpt, misused};
 
 use crate::command::connection::ask;
-use crate::command::question::Question;
+use crate::command::node_request::NodeRequest;
 use crate::command::scripting::{check_flush, keys};
 use crate::command::spec::Handled;
 use crate::command::step::{LibraryStep, ScriptCall, Step};
@@ -107,10 +107,10 @@ pub fn dump(_: Args<'_>) -> Result<Step, Reply> {
 
 /// `FUNCTION KILL`
 pub fn kill(_: Args<'_>, _: &mut ConnState) -> Handled {
-    ask(Question::KillScript { is_function: true })
+    ask(NodeRequest::KillScript { is_function: true })
 }
 
 /// `FUNCTION STATS`. It is no step, because it must not wait for the function that runs.
 pub fn stats(_: Args<'_>, _: &mut ConnState) -> Handled {
-    ask(Question::FunctionStats)
+    ask(NodeRequest::FunctionStats)
 }

@@ -6,7 +6,7 @@ use nodesync_base::types::parse_integer;
 use nodesync_commands::table::{Args, Reply, syntax_error};
 
 use crate::command::connection::ask;
-use crate::command::question::{HotKeysOptions, HotKeysQuestion, Question};
+use crate::command::node_request::{HotKeysOptions, HotKeysRequest, NodeRequest};
 use crate::command::spec::Handled;
 use crate::connection::state::ConnState;
 
@@ -47,7 +47,7 @@ pub fn start(args: Args<'_>, _: &mut ConnState) -> Handled {
             return Err(syntax_error());
         }
     }
-    ask(Question::HotKeys(HotKeysQuestion::Start(options)))
+    ask(NodeRequest::HotKeys(HotKeysRequest::Start(options)))
 }
 
 /// A number from 1 to `max`.
@@ -58,15 +58,15 @@ fn up_to(word: &[u8], max: u32, complaint: &'static str) -> Result<u32, Reply> {
 
 /// `HOTKEYS STOP`
 pub fn stop(_: Args<'_>, _: &mut ConnState) -> Handled {
-    ask(Question::HotKeys(HotKeysQuestion::Stop))
+    ask(NodeRequest::HotKeys(HotKeysRequest::Stop))
 }
 
 /// `HOTKEYS GET`
 pub fn get(_: Args<'_>, _: &mut ConnState) -> Handled {
-    ask(Question::HotKeys(HotKeysQuestion::Get))
+    ask(NodeRequest::HotKeys(HotKeysRequest::Get))
 }
 
 /// `HOTKEYS RESET`
 pub fn reset(_: Args<'_>, _: &mut ConnState) -> Handled {
-    ask(Question::HotKeys(HotKeysQuestion::Reset))
+    ask(NodeRequest::HotKeys(HotKeysRequest::Reset))
 }

@@ -4,7 +4,7 @@ use nodesync_base::types::{MemberChange, NodeId};
 use nodesync_commands::table::{Args, Reply, parse_u64, syntax_error};
 
 use crate::command::connection::ask;
-use crate::command::question::Question;
+use crate::command::node_request::NodeRequest;
 use crate::command::spec::Handled;
 use crate::connection::state::ConnState;
 
@@ -30,17 +30,17 @@ fn parse_address(word: &[u8]) -> Result<String, Reply> {
 
 /// `MEMBER LIST`
 pub fn list(_: Args<'_>, _: &mut ConnState) -> Handled {
-    ask(Question::Members)
+    ask(NodeRequest::Members)
 }
 
 /// `MEMBER FOUNDERS`
 pub fn founders(_: Args<'_>, _: &mut ConnState) -> Handled {
-    ask(Question::Founders)
+    ask(NodeRequest::Founders)
 }
 
 /// `MEMBER CONFIRMMOVE`
 pub fn confirm_move(_: Args<'_>, _: &mut ConnState) -> Handled {
-    ask(Question::ConfirmMove)
+    ask(NodeRequest::ConfirmMove)
 }
 
 /// `MEMBER JOIN|JOINSTANDBY id directory address`: a new node asks to become a member. `directory`
@@ -52,7 +52,7 @@ pub fn join(args: Args<'_>, _: &mut ConnState) -> Handled {
     let directory = directory.ok_or_else(|| Reply::error("ERR invalid number of a directory"))?;
     let (id, address) = (parse_id(args.at(2))?, parse_address(args.at(4))?);
     let is_standby = args.at(1).eq_ignore_ascii_case(b"joinstandby");
-    ask(Question::ChangeMembers(MemberChange::Add { id, directory, address, is_standby }))
+    ask(NodeRequest::ChangeMembers(MemberChange::Add { id, directory, address, is_standby }))
 }
 
 /// `MEMBER ADD …`: always an error that explains how to add a node. Only a running node can join.
@@ -64,12 +64,12 @@ pub fn add(_: Args<'_>, _: &mut ConnState) -> Handled {
 
 /// `MEMBER PROMOTE id`: waits until the learner or standby has its vote.
 pub fn promote(args: Args<'_>, _: &mut ConnState) -> Handled {
-    ask(Question::ChangeMembers(MemberChange::Promote(parse_id(args.at(2))?)))
+    ask(NodeRequest::ChangeMembers(MemberChange::Promote(parse_id(args.at(2))?)))
 }
 
 /// `MEMBER DEMOTE id`: waits until the member is a standby.
 pub fn demote(args: Args<'_>, _: &mut ConnState) -> Handled {
-    ask(Question::ChangeMembers(MemberChange::Demote(parse_id(args.at(2))?)))
+    ask(NodeRequest::ChangeMembers(MemberChange::Demote(parse_id(args.at(2))?)))
 }
 
 /// `MEMBER MAINTENANCE id ON|OFF`: `ON` waits until another member leads.
@@ -78,16 +78,16 @@ pub fn maintenance(args: Args<'_>, _: &mut ConnState) -> Handled {
     if !is_on && !args.at(3).eq_ignore_ascii_case(b"off") {
         return Err(syntax_error());
     }
-    ask(Question::ChangeMembers(MemberChange::Maintenance { id, is_on }))
+    ask(NodeRequest::ChangeMembers(MemberChange::Maintenance { id, is_on }))
 }
 
 /// `MEMBER REMOVE id`
 pub fn remove(args: Args<'_>, _: &mut ConnState) -> Handled {
-    ask(Question::ChangeMembers(MemberChange::Remove(parse_id(args.at(2))?)))
+    ask(NodeRequest::ChangeMembers(MemberChange::Remove(parse_id(args.at(2))?)))
 }
 
 /// `MEMBER MOVE id address`
 pub fn relocate(args: Args<'_>, _: &mut ConnState) -> Handled {
     let (id, address) = (parse_id(args.at(2))?, parse_address(args.at(3))?);
-    ask(Question::ChangeMembers(MemberChange::Move { id, address }))
+    ask(NodeRequest::ChangeMembers(MemberChange::Move { id, address }))
 }

@@ -10,7 +10,7 @@ use nodesync_commands::table::{
 };
 
 use crate::command::connection::ask;
-use crate::command::question::{Migration, Question};
+use crate::command::node_request::{Migration, NodeRequest};
 use crate::command::spec::Handled;
 use crate::connection::state::ConnState;
 use crate::server::renames::original_name;
@@ -77,7 +77,7 @@ pub fn migrate(args: Args<'_>, conn: &mut ConnState) -> Handled {
     keys.retain(|key| !Database::is_reserved(key) && seen.insert(*key));
     let keys = keys.into_iter().map(|key| conn.profile.database.qualify(key)).collect();
     let migration = Migration { host, port, database, timeout, copies, replaces, login, keys };
-    ask(Question::Migrate(Arc::new(migration)))
+    ask(NodeRequest::Migrate(Arc::new(migration)))
 }
 
 /// The position of the first word that may be a password, if the request is MIGRATE with one.

@@ -6,7 +6,7 @@
 //! and operators, `catalog` if it describes the table, and `acl` for users. `rights` decides which
 //! user may call what; `reach` tells a tool which keys a request concerns.
 //!
-//! A handler returns a reply, a [`Question`] for the node, or a [`Step`] for the interpreter of
+//! A handler returns a reply, a [`NodeRequest`] for the node, or a [`Step`] for the interpreter of
 //! scripts. `spec` knows no command, the handlers use it, and `table` names the handlers. Only
 //! `catalog` and `acl` need the finished table; they get it as an argument.
 
@@ -28,9 +28,9 @@ mod migrate;
 mod missing;
 mod modules;
 mod monitor;
+mod node_request;
 mod position;
 mod pubsub;
-mod question;
 mod reach;
 mod renames;
 mod replicaof;
@@ -51,33 +51,33 @@ mod tips;
 mod tracking;
 
 pub use acl_file::{ACL_FILE_BYTES_MAX, check_acl_line, parse_acl_file};
-pub(super) use audit::{audit_denial, call_event};
+pub use audit::{audit_denial, call_event};
 pub use blocking_pop::BlockingPop;
 pub use client_filter::{ClientFilter, ClientKind, ClientTest};
 pub(super) use connection::{authenticate, parse_consistency};
-pub(super) use databases::{destination, existing, named as database_named};
-pub(super) use lines::{help, tail_of};
-pub(super) use migrate::secrets_from;
+pub use databases::{destination, existing, named as database_named};
+pub use lines::{help, tail_of};
+pub use migrate::secrets_from;
 pub use modules::MODULES;
-pub(super) use monitor::shown;
+pub use monitor::shown;
+pub use node_request::Migration;
+pub use node_request::{HotKeysOptions, HotKeysRequest, NodeRequest, RdbContent, Unblocked};
 pub use position::{ClusterPosition, Position};
 pub(super) use pubsub::check_listener;
-pub use question::Migration;
-pub use question::{HotKeysOptions, HotKeysQuestion, Question, RdbContent, Unblocked};
 pub use reach::Reach;
 pub use renames::parse_renames;
-pub(super) use restore::{PAYLOAD_AT, calls_restore, is_restore, precedes_payload};
-pub(super) use rights::{
+pub use restore::{PAYLOAD_AT, calls_restore, is_restore, precedes_payload};
+pub use rights::{
     Denied, allows_command, changeable_prefixes, check, check_indexes, check_patterns,
 };
-pub(super) use search::variant;
+pub use search::variant;
 pub use search_call::{SearchCall, SearchQuery};
 pub(super) use sentinel::{check_port, is_open_for_discovery};
-pub(super) use spec::{
+pub use spec::{
     CommandSpec, CommandSpecExt, Handler, Response, TransactionStep, WITH_WORDS, without_mode,
 };
 pub use step::{Guard, LibraryStep, Queued, ScriptCall, Step, Suspicion};
-pub(super) use table::{TABLE, calls, find};
+pub use table::{TABLE, calls, find};
 
 #[cfg(test)]
 mod tests;

@@ -7,8 +7,8 @@ use nodesync_base::types::{Publication, TopicKind, Value};
 use nodesync_commands::table::{Args, Reply, check_len, misused, parse_u64, syntax_error};
 
 use crate::command::connection::{ask, parse_timeout};
+use crate::command::node_request::NodeRequest;
 use crate::command::position::{ClusterPosition, Position};
-use crate::command::question::Question;
 use crate::command::sentinel::check_open_topics;
 use crate::command::spec::{CommandSpec, Handled};
 use crate::connection::state::ConnState;
@@ -122,7 +122,7 @@ fn confirm(word: &'static str, name: Reply, count: i64) -> Reply {
 
 /// The replies are sent once the node knows of the change.
 fn answer(listening: Listening, replies: Vec<Reply>) -> Handled {
-    ask(Question::Listen(listening, Reply::Several(replies)))
+    ask(NodeRequest::Listen(listening, Reply::Several(replies)))
 }
 
 /// `CHANGES SINCE index|$ [MATCH pattern] [COUNT count] [BLOCK milliseconds] [COMMANDS] [CLUSTER]`
@@ -177,7 +177,7 @@ pub fn changes(args: Args<'_>, conn: &mut ConnState) -> Handled {
         }
     };
     let database = conn.profile.database;
-    ask(Question::Changes { database, since, cluster, pattern, in_commands, count, block_ms })
+    ask(NodeRequest::Changes { database, since, cluster, pattern, in_commands, count, block_ms })
 }
 
 /// `PUBLISH channel message`
@@ -199,7 +199,7 @@ fn say(args: Args<'_>, conn: &mut ConnState, is_sharded: bool) -> Handled {
     if publication.sentinel_channel().is_some() {
         return Err(Reply::error("ERR this channel belongs to Sentinel: only nodes publish on it"));
     }
-    ask(Question::Publish(publication))
+    ask(NodeRequest::Publish(publication))
 }
 
 /// `PUBSUB CHANNELS [pattern]`
@@ -218,24 +218,24 @@ fn active(args: Args<'_>, conn: &ConnState, kind: TopicKind) -> Handled {
     }
     let pattern = args.rest(2).next();
     check_len("pattern", pattern.unwrap_or_default(), conn.server_info.limits.pattern_bytes_max)?;
-    ask(Question::ActiveChannels { kind, pattern: pattern.map(Value::from) })
+    ask(NodeRequest::ActiveChannels { kind, pattern: pattern.map(Value::from) })
 }
 
 /// `PUBSUB NUMSUB [channel …]`
 pub fn numsub(args: Args<'_>, _: &mut ConnState) -> Handled {
     let names = args.rest(2).map(Value::from).collect();
-    ask(Question::Listeners { kind: TopicKind::Channel, names })
+    ask(NodeRequest::Listeners { kind: TopicKind::Channel, names })
 }
 
 /// `PUBSUB SHARDNUMSUB [shardchannel …]`
 pub fn shard_numsub(args: Args<'_>, _: &mut ConnState) -> Handled {
     let names = args.rest(2).map(Value::from).collect();
-    ask(Question::Listeners { kind: TopicKind::Shard, names })
+    ask(NodeRequest::Listeners { kind: TopicKind::Shard, names })
 }
 
 /// `PUBSUB NUMPAT`
 pub fn numpat(_: Args<'_>, _: &mut ConnState) -> Handled {
-    ask(Question::Patterns)
+    ask(NodeRequest::Patterns)
 }
 
 /// `PUBSUB HELP`

@@ -6,7 +6,7 @@ use nodesync_commands::SourceChange;
 use nodesync_commands::table::{Args, Reply, not_allowed_yet, parse_u64, syntax_error};
 
 use crate::command::connection::ask;
-use crate::command::question::Question;
+use crate::command::node_request::NodeRequest;
 use crate::command::spec::Handled;
 use crate::connection::state::ConnState;
 
@@ -47,7 +47,7 @@ pub fn replicaof(args: Args<'_>, conn: &mut ConnState) -> Handled {
     if !conn.may_log(&command) {
         return Err(not_allowed_yet());
     }
-    ask(Question::Follow(command.to_vec().into()))
+    ask(NodeRequest::Follow(command.to_vec().into()))
 }
 
 fn host(word: &[u8]) -> Result<String, Reply> {

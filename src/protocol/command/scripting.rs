@@ -3,7 +3,7 @@
 use nodesync_commands::table::{Args, Reply, integer, misused};
 
 use crate::command::connection::ask;
-use crate::command::question::Question;
+use crate::command::node_request::NodeRequest;
 use crate::command::spec::Handled;
 use crate::command::step::{ScriptCall, Step};
 use crate::connection::state::ConnState;
@@ -68,5 +68,5 @@ pub(super) fn check_flush(args: Args<'_>, complaint: &'static str) -> Result<(),
 
 /// `SCRIPT KILL`
 pub fn kill(_: Args<'_>, _: &mut ConnState) -> Handled {
-    ask(Question::KillScript { is_function: false })
+    ask(NodeRequest::KillScript { is_function: false })
 }

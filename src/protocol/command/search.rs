@@ -11,7 +11,7 @@ use nodesync_commands::{
 };
 
 use crate::command::connection::ask;
-use crate::command::question::Question;
+use crate::command::node_request::NodeRequest;
 use crate::command::rights::{changeable_prefixes, readable_patterns};
 use crate::command::search_call::{SearchCall, SearchQuery};
 use crate::command::search_config::add_defaults;
@@ -89,5 +89,5 @@ fn call(args: Args<'_>, conn: &mut ConnState, table: &'static [CommandSpec]) -> 
         is_resp3,
         announces_redis_8,
     };
-    ask(Question::Search(Arc::new(call)))
+    ask(NodeRequest::Search(Arc::new(call)))
 }

@@ -5,7 +5,7 @@ use nodesync_commands::table::{Args, Reply, syntax_error};
 use nodesync_search::words::DEFAULT_OPTIONS;
 
 use crate::command::connection::{ask, now};
-use crate::command::question::Question;
+use crate::command::node_request::NodeRequest;
 use crate::command::spec::Handled;
 use crate::connection::state::ConnState;
 use crate::framing::Protocol;
@@ -75,7 +75,7 @@ fn set(args: Args<'_>, config: &Parameters) -> Handled {
         _ => return Err(syntax_error()),
     };
     let change = config.parse(name.as_bytes(), value);
-    ask(Question::Configure(vec![change.map_err(|text| Reply::error(format!("ERR {text}")))?]))
+    ask(NodeRequest::Configure(vec![change.map_err(|text| Reply::error(format!("ERR {text}")))?]))
 }
 
 /// Adds the settings of the asked node to the words of the query `name`, because other groups parse

@@ -5,10 +5,10 @@ use nodesync_base::types::TopicKind;
 use nodesync_commands::table::{Args, Reply, unknown_command};
 
 use crate::command::connection::{ask, now};
-use crate::command::question::Question;
+use crate::command::node_request::NodeRequest;
 use crate::command::spec::{CommandSpec, Handled};
 use crate::connection::state::ConnState;
-use crate::server::sentinel::SentinelQuestion;
+use crate::server::sentinel::SentinelQuery;
 
 /// The most subscriptions of an unauthenticated client. node-redis makes six.
 const OPEN_TOPICS_MAX: usize = 16;
@@ -55,7 +55,7 @@ fn check_enabled(args: Args<'_>, conn: &ConnState) -> Result<(), Reply> {
 /// `SENTINEL MYID`
 pub fn my_id(args: Args<'_>, conn: &mut ConnState) -> Handled {
     check_enabled(args, conn)?;
-    ask(Question::Sentinel(SentinelQuestion::MyId))
+    ask(NodeRequest::Sentinel(SentinelQuery::MyId))
 }
 
 /// `SENTINEL MASTERS`
@@ -66,13 +66,13 @@ pub fn masters(args: Args<'_>, conn: &mut ConnState) -> Handled {
     if conn.profile.is_stack_exchange() {
         return Err(Reply::error("ERR StackExchange.Redis needs --sentinel-port for Sentinel"));
     }
-    ask(Question::Sentinel(SentinelQuestion::Masters))
+    ask(NodeRequest::Sentinel(SentinelQuery::Masters))
 }
 
 /// Asks the node, if the request names this group's master.
-pub fn ask_by_name(args: Args<'_>, conn: &ConnState, question: SentinelQuestion) -> Handled {
+pub fn ask_by_name(args: Args<'_>, conn: &ConnState, question: SentinelQuery) -> Handled {
     check_name(args, conn)?;
-    ask(Question::Sentinel(question))
+    ask(NodeRequest::Sentinel(question))
 }
 
 fn check_name(args: Args<'_>, conn: &ConnState) -> Result<(), Reply> {
@@ -90,7 +90,7 @@ pub fn master_address(args: Args<'_>, conn: &mut ConnState) -> Handled {
     // Without a master, no single reply sends all clients to the next sentinel: Predis gives up
     // after null, and redis-rb 4 after an error. Only the latter writes the command in lower case.
     let prefers_null = args.at(0) == b"sentinel";
-    ask(Question::Sentinel(SentinelQuestion::MasterAddress { prefers_null }))
+    ask(NodeRequest::Sentinel(SentinelQuery::MasterAddress { prefers_null }))
 }
 
 /// `SENTINEL FAILOVER name`: a refusal, because the rank rule would undo a hand-over at once.

@@ -7,17 +7,17 @@ use nodesync_commands::{Command, Group, GroupStepExt};
 
 use super::connection::ask;
 use super::spec::Handled;
-use crate::command::question::Question;
+use crate::command::node_request::NodeRequest;
 use crate::connection::state::ConnState;
 
 /// `SLOTS LIST`
 pub fn list(_: Args<'_>, _: &mut ConnState) -> Handled {
-    ask(Question::Groups)
+    ask(NodeRequest::Groups)
 }
 
 /// `SLOTS MEMORY slots`
 pub fn memory(args: Args<'_>, _: &mut ConnState) -> Handled {
-    ask(Question::SlotMemory(range(args.at(2))?))
+    ask(NodeRequest::SlotMemory(range(args.at(2))?))
 }
 
 fn group(word: &[u8]) -> Result<GroupId, Reply> {
@@ -39,12 +39,12 @@ pub fn order(args: Args<'_>, _: &mut ConnState) -> Handled {
         _ => None,
     };
     let rate = rate.ok_or_else(syntax_error)?;
-    ask(Question::MoveSlots(GroupStep::Order(Order { slots, to, rate }).command()))
+    ask(NodeRequest::MoveSlots(GroupStep::Order(Order { slots, to, rate }).command()))
 }
 
 /// `SLOTS CANCEL`: ends the orders of all groups. Slots that were given stay so.
 pub fn cancel(_: Args<'_>, _: &mut ConnState) -> Handled {
-    ask(Question::MoveSlots(GroupStep::Cancel("cancelled".into()).command()))
+    ask(NodeRequest::MoveSlots(GroupStep::Cancel("cancelled".into()).command()))
 }
 
 /// `SLOTS ACCEPT`: all groups stop reporting the slots that a restore has left empty.
@@ -61,5 +61,5 @@ fn ask_if_allowed(step: GroupStep, conn: &ConnState) -> Handled {
     if !conn.may_log(&Command::Group(Group { step: Box::new(step.clone()) })) {
         return Err(not_allowed_yet());
     }
-    ask(Question::MoveSlots(step.command()))
+    ask(NodeRequest::MoveSlots(step.command()))
 }

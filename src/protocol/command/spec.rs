@@ -2,17 +2,17 @@
 
 use nodesync_commands::table::{Args, Channels, Parsed, Reply, ReplyShape, Spec};
 
-use crate::command::question::Question;
+use crate::command::node_request::NodeRequest;
 use crate::command::step::Step;
 use crate::connection::state::{ConnState, SLOT_AWARE};
 
 /// One row of the table: a command, or a subcommand such as `client|id`.
-pub(crate) type CommandSpec = Spec<Handler>;
+pub type CommandSpec = Spec<Handler>;
 
 /// The reply of a session command, or a question that the node must answer first.
 pub enum Response {
     Now(Reply, ReplyShape),
-    Ask(Question, ReplyShape),
+    Ask(NodeRequest, ReplyShape),
 }
 
 impl Response {
@@ -27,7 +27,7 @@ pub(super) type Handled = Result<Response, Reply>;
 
 /// The function that serves a command.
 #[derive(Clone, Copy)]
-pub(crate) enum Handler {
+pub enum Handler {
     /// Reads the arguments of a command that needs the store. The driver runs it.
     Store(for<'a> fn(Args<'a>) -> Parsed<'a>),
     /// Reads the arguments of a command that needs the interpreter of scripts.
@@ -66,7 +66,7 @@ pub fn without_mode(mut request: Args<'_>) -> Args<'_> {
 }
 
 /// The methods of a row that depend on its [`Handler`], or on the session.
-pub(crate) trait CommandSpecExt {
+pub trait CommandSpecExt {
     /// True if the command runs at once, even between MULTI and EXEC.
     fn runs_at_once(&self) -> bool;
 

@@ -45,7 +45,7 @@ pub enum Step {
 
 impl Step {
     /// The memory of its lists, without the bytes of its request.
-    pub(crate) fn list_bytes(&self) -> usize {
+    pub fn list_bytes(&self) -> usize {
         match self {
             Step::Run(call) => size_of_val(&call.words[..]),
             Step::Exists(digests) => size_of_val(&digests[..]),
@@ -132,13 +132,13 @@ impl PartialEq for Suspicion {
 /// A command on keys in a transaction.
 #[derive(Clone, Debug)]
 pub struct Queued {
-    pub(crate) encoded: Vec<u8>,
-    pub(crate) shape: ReplyShape,
+    pub encoded: Vec<u8>,
+    pub shape: ReplyShape,
 }
 
 impl Step {
     /// True if it cannot write.
-    pub(crate) fn is_read_only(&self) -> bool {
+    pub fn is_read_only(&self) -> bool {
         matches!(
             self,
             Step::Run(ScriptCall { is_read_only: true, .. })
@@ -198,7 +198,7 @@ impl Step {
 
     /// The step of a client in this database. While some member is too old for scripts there are
     /// none, and the error is the reply.
-    pub(crate) fn admitted(mut self, database: Database, conn: &ConnState) -> Result<Step, Reply> {
+    pub fn admitted(mut self, database: Database, conn: &ConnState) -> Result<Step, Reply> {
         if let Step::Run(call) = &mut self {
             call.database = database;
         }

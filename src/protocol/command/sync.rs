@@ -3,7 +3,7 @@
 use nodesync_commands::table::{Args, Reply, syntax_error};
 
 use crate::command::connection::{ask, now};
-use crate::command::question::{Question, RdbContent};
+use crate::command::node_request::{NodeRequest, RdbContent};
 use crate::command::spec::Handled;
 use crate::connection::state::ConnState;
 
@@ -22,10 +22,10 @@ pub fn sync(_: Args<'_>, conn: &mut ConnState) -> Handled {
         // A server falls back to SYNC after a refused PSYNC. The file of a tool may have data that
         // it cannot load, and then it would have emptied itself for nothing.
         let refusal = || Reply::error("ERR SYNC serves only tools: a replica uses PSYNC");
-        return ask(Question::Psync(Box::new(conn.replication.sync().ok_or_else(refusal)?)));
+        return ask(NodeRequest::Psync(Box::new(conn.replication.sync().ok_or_else(refusal)?)));
     }
     let only_functions = conn.replication.wants_functions_only;
-    ask(Question::Rdb(if only_functions { RdbContent::Functions } else { RdbContent::All }))
+    ask(NodeRequest::Rdb(if only_functions { RdbContent::Functions } else { RdbContent::All }))
 }
 
 /// `PSYNC replicationid offset`
@@ -37,5 +37,5 @@ pub fn psync(args: Args<'_>, conn: &mut ConnState) -> Handled {
     if conn.replication.is_rdb_only || conn.replication.wants_functions_only {
         return Err(Reply::error("ERR PSYNC sends all data and all writes: use SYNC for a file"));
     }
-    ask(Question::Psync(Box::new(conn.replication.psync(args))))
+    ask(NodeRequest::Psync(Box::new(conn.replication.psync(args))))
 }

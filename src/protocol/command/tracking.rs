@@ -7,7 +7,7 @@ use nodesync_base::types::Value;
 use nodesync_commands::table::{Args, Reply, check_len, excerpt, integer, syntax_error};
 
 use crate::command::connection::{ask, now};
-use crate::command::question::Question;
+use crate::command::node_request::NodeRequest;
 use crate::command::spec::Handled;
 use crate::connection::state::ConnState;
 use crate::connection::tracking::{Choice, Tracking};
@@ -26,7 +26,7 @@ pub fn tracking(args: Args<'_>, conn: &mut ConnState) -> Handled {
     if conn.profile.is_at_sentinel_port {
         return now(Reply::OK);
     }
-    ask(Question::Track(wanted))
+    ask(NodeRequest::Track(wanted))
 }
 
 /// The options of CLIENT TRACKING as they stand in the request.
@@ -190,5 +190,5 @@ pub fn getredir(_: Args<'_>, conn: &mut ConnState) -> Handled {
 
 /// `CLIENT TRACKINGINFO`
 pub fn trackinginfo(_: Args<'_>, conn: &mut ConnState) -> Handled {
-    ask(Question::TrackingInfo { is_called: conn.caching.is_called })
+    ask(NodeRequest::TrackingInfo { is_called: conn.caching.is_called })
 }

@@ -45,7 +45,7 @@ struct RareState {
 impl ConnState {
     /// True if all fields that a [`ParkedConn`] lacks have their first values, or are set anew
     /// before each command.
-    pub(crate) fn may_park(&self) -> bool {
+    pub fn may_park(&self) -> bool {
         // The pattern names all fields, so that a new one cannot be forgotten here.
         let ConnState {
             ending_tracking: None,
@@ -88,7 +88,7 @@ impl ConnState {
     }
 
     /// Moves the state out of a connection that [may park](ConnState::may_park).
-    pub(crate) fn park(&mut self) -> ParkedConn {
+    pub fn park(&mut self) -> ParkedConn {
         let is_rare = self.certified_names.is_some()
             || self.topics.own_bytes() > 0
             || self.caching.tracking.is_some();

@@ -172,11 +172,11 @@ pub enum Replies {
 pub struct ConnState {
     /// The state of the node, which the driver keeps up to date.
     pub node: NodeState,
-    pub(crate) id: u64,
-    pub(crate) server_info: Arc<ServerInfo>,
-    pub(crate) profile: Profile,
+    pub id: u64,
+    pub server_info: Arc<ServerInfo>,
+    pub profile: Profile,
     /// False if the user may call every command. Then no command needs a check of the rights.
-    pub(crate) is_limited: bool,
+    pub is_limited: bool,
     /// False while the node may not have the latest users.
     pub(crate) knows_users: bool,
     /// The number of changes of users that the connection has seen.
@@ -184,60 +184,60 @@ pub struct ConnState {
     /// The names in the client's certificate, if that can log it in.
     pub(crate) certified_names: Option<Vec<String>>,
     /// Set if the node has an audit log.
-    pub(crate) audited: Option<Arc<AuditedClient>>,
+    pub audited: Option<Arc<AuditedClient>>,
     /// The event of a script's current call, if that was denied. Admission only borrows the
     /// connection, hence the lock.
     pub(crate) script_denial: Mutex<Option<Box<AuditEvent>>>,
     /// The number of wrong passwords since the last right one.
-    pub(crate) wrong_passwords: u32,
+    pub wrong_passwords: u32,
     /// True if the latest command was a wrong password and the client must still wait for it.
-    pub(crate) owes_delay: bool,
+    pub owes_delay: bool,
     /// True if the connection closes as soon as its output is written.
-    pub(crate) closing: bool,
+    pub closing: bool,
     /// True between a RESET and the moment at which the session drops its transaction.
-    pub(crate) is_reset: bool,
+    pub is_reset: bool,
     /// True if the client has selected a database that does not exist, and no other one since.
-    pub(crate) has_lost_database: bool,
+    pub has_lost_database: bool,
     /// The database of the latest SELECT in the open transaction.
-    pub(crate) queued_database: Option<Database>,
+    pub queued_database: Option<Database>,
     /// The epochs of the transactions in flight whose outcomes decide the selected database.
-    pub(crate) selecting: Range<u64>,
+    pub selecting: Range<u64>,
     /// True once the message of a PUBLISH has travelled with a run.
-    pub(crate) has_carried_message: bool,
+    pub has_carried_message: bool,
     /// True once its node may have sent a message for it beside the log.
-    pub(crate) has_direct_message: bool,
+    pub has_direct_message: bool,
     /// The options that the node keeps until CLIENT TRACKING OFF has its turn, with the number of
     /// commands before that one.
-    pub(crate) ending_tracking: Option<Box<(Tracking, u64)>>,
+    pub ending_tracking: Option<Box<(Tracking, u64)>>,
     /// The number of replaced tracking options that the node keeps for the requests in flight.
-    pub(crate) former_trackings: usize,
+    pub former_trackings: usize,
     /// Whether the next replies are written.
     pub(crate) replies: Replies,
     /// The counts of the commands.
-    pub(crate) calls: Calls,
+    pub calls: Calls,
     /// The time for which the client must wait: see DEBUG SLEEP.
-    pub(crate) pause: Option<Duration>,
+    pub pause: Option<Duration>,
     /// The options of REPLCONF.
     pub(crate) replication: ReplicationOptions,
     /// The channels and patterns that the client listens to.
-    pub(crate) topics: Topics,
+    pub topics: Topics,
     /// The keys that the client caches.
-    pub(crate) caching: Caching,
+    pub caching: Caching,
     /// The number of commands refused for want of memory.
-    pub(crate) refused_for_memory: u64,
+    pub refused_for_memory: u64,
     /// True if the commands come from a script of the client.
     pub(crate) is_script: bool,
 }
 
 impl ConnState {
-    pub(crate) fn new(id: u64, server_info: Arc<ServerInfo>) -> ConnState {
+    pub fn new(id: u64, server_info: Arc<ServerInfo>) -> ConnState {
         let mut conn = ConnState::without_user(id, server_info);
         conn.log_out();
         conn
     }
 
     /// A connection that has no rights until [`ConnState::act_as`].
-    pub(crate) fn without_user(id: u64, server_info: Arc<ServerInfo>) -> ConnState {
+    pub fn without_user(id: u64, server_info: Arc<ServerInfo>) -> ConnState {
         // The revision first: if the users become known after it, that counts as a change.
         let users_revision = server_info.access.users.revision();
         let knows_users = server_info.access.users.are_known();
@@ -280,24 +280,24 @@ impl ConnState {
     }
 
     /// True if the log may hold this command at the cluster's feature level.
-    pub(crate) fn may_log(&self, command: &Command<'_>) -> bool {
+    pub fn may_log(&self, command: &Command<'_>) -> bool {
         // Nearly always the cluster knows all commands of this program, and none is looked at.
         self.node.level >= Level::NEWEST || command.level() <= self.node.level
     }
 
     /// True if the connection may have several runs in flight.
-    pub(crate) fn overlaps_runs(&self) -> bool {
+    pub fn overlaps_runs(&self) -> bool {
         self.node.level.rules().has_pipelines
     }
 
     /// True if scripts may share a run with store commands.
-    pub(crate) fn mixes_scripts(&self) -> bool {
+    pub fn mixes_scripts(&self) -> bool {
         // Only the driver's own forwarding tells a client not to cache the keys of other groups.
         self.overlaps_runs() && !(self.node.has_groups && self.caching.tracking.is_some())
     }
 
     /// True if even a WATCH without a name may share a run with logged commands.
-    pub(crate) fn logs_any_watch(&self) -> bool {
+    pub fn logs_any_watch(&self) -> bool {
         self.overlaps_runs() && !self.node.has_groups
     }
 
@@ -347,7 +347,7 @@ impl ConnState {
     }
 
     /// The consistency of `command`, if it comes without WITH.
-    pub(crate) fn consistency_of(&self, command: &Command<'_>) -> Consistency {
+    pub fn consistency_of(&self, command: &Command<'_>) -> Consistency {
         // READONLY (Redis Cluster) allows stale reads, and does not change writes. WATCH is never
         // stale, because a stale state would only make the transaction fail.
         let may_be_stale = !command.is_write() && !matches!(command, Command::Watch(_));
@@ -366,7 +366,7 @@ impl ConnState {
     }
 
     /// True if the next reply is to be written.
-    pub(crate) fn wants_reply(&mut self) -> bool {
+    pub fn wants_reply(&mut self) -> bool {
         match self.replies {
             Replies::On => true,
             Replies::Off => false,
@@ -379,24 +379,24 @@ impl ConnState {
 
     /// The database of the next command. A queued SELECT changes it for the rest of the queue, and
     /// for the connection only if the transaction is executed.
-    pub(crate) fn next_database(&self) -> Database {
+    pub fn next_database(&self) -> Database {
         self.queued_database.unwrap_or(self.profile.database)
     }
 
     /// Selects a database.
-    pub(crate) fn select(&mut self, database: Database) {
+    pub fn select(&mut self, database: Database) {
         self.profile.revision += u64::from(self.profile.database != database);
         self.profile.database = database;
     }
 
     /// Sets the session's consistency.
-    pub(crate) fn set_consistency(&mut self, consistency: Consistency) {
+    pub fn set_consistency(&mut self, consistency: Consistency) {
         self.profile.revision += u64::from(self.profile.consistency != consistency);
         self.profile.consistency = consistency;
     }
 
     /// Sets the protocol.
-    pub(crate) fn set_protocol(&mut self, protocol: Protocol) {
+    pub fn set_protocol(&mut self, protocol: Protocol) {
         self.profile.protocol = protocol;
         self.profile.revision += 1;
     }
@@ -452,13 +452,13 @@ impl ConnState {
 
     /// True if the client can get messages about changed keys. In RESP2 and on a line it would take
     /// them for replies, unless it listens to their channel.
-    pub(crate) fn hears_of_changes(&self) -> bool {
+    pub fn hears_of_changes(&self) -> bool {
         self.profile.protocol == Protocol::Resp3
             || self.topics.of(TopicKind::Channel).contains(CHANNEL.as_bytes())
     }
 
     /// Records a call of the command `name`.
-    pub(crate) fn note_call(&mut self, name: &'static str) {
+    pub fn note_call(&mut self, name: &'static str) {
         self.profile.last_command = name;
         self.profile.commands += 1;
         self.calls.begin(name);
@@ -512,12 +512,12 @@ impl ConnState {
 
     /// Counts memory that a command needs while it runs on this thread, so that other work waits
     /// for it. The command cannot wait itself, and is not refused.
-    pub(crate) fn count_scratch(&self, bytes: usize) -> Reserved {
+    pub fn count_scratch(&self, bytes: usize) -> Reserved {
         self.server_info.limits.working_memory.force(Consumer::Request, bytes)
     }
 
     /// The limits on a RESP request. Only the table of commands knows what `precedes_payload`.
-    pub(crate) fn bounds(&self, precedes_payload: fn(Args<'_>) -> bool) -> Bounds {
+    pub fn bounds(&self, precedes_payload: fn(Args<'_>) -> bool) -> Bounds {
         let limits = &self.server_info.limits;
         let bounds = Bounds {
             arguments_max: limits.arguments_max,

@@ -78,12 +78,12 @@ impl Output {
     }
 
     /// The memory of the output, without shared values.
-    pub(crate) fn own_bytes(&self) -> usize {
+    pub fn own_bytes(&self) -> usize {
         self.own.capacity() + self.shares.capacity() * size_of::<(usize, Value)>()
     }
 
     /// Frees memory that the next replies will hardly need.
-    pub(crate) fn shrink_to(&mut self, bytes: usize) {
+    pub fn shrink_to(&mut self, bytes: usize) {
         if self.is_empty() {
             self.own.shrink_to(bytes);
             self.shares.shrink_to(bytes / size_of::<(usize, Value)>());
@@ -91,12 +91,12 @@ impl Output {
     }
 
     /// The shared values that are not written.
-    pub(crate) fn shares(&self) -> impl Iterator<Item = &Value> {
+    pub fn shares(&self) -> impl Iterator<Item = &Value> {
         self.shares.iter().map(|(_, value)| value)
     }
 
     /// The number of shared values that were ever added.
-    pub(crate) fn shares_added(&self) -> u64 {
+    pub fn shares_added(&self) -> u64 {
         self.shares_added
     }
 
@@ -107,7 +107,7 @@ impl Output {
 
     /// Appends a copy of `bytes`.
     #[inline]
-    pub(crate) fn extend_from_slice(&mut self, bytes: &[u8]) {
+    pub fn extend_from_slice(&mut self, bytes: &[u8]) {
         self.own.extend_from_slice(bytes);
     }
 
@@ -117,7 +117,7 @@ impl Output {
     }
 
     /// Appends a value. A long one is shared, any other is copied.
-    pub(crate) fn put_value(&mut self, value: &Value) {
+    pub fn put_value(&mut self, value: &Value) {
         // Sharing keeps the whole record in memory, so do it only for the value: the short name of
         // a key must not keep a long value.
         if let Content::Whole(bytes) = value.content()
@@ -140,7 +140,7 @@ impl Output {
     }
 
     /// The buffer of the copied bytes, to append to it.
-    pub(crate) fn own(&mut self) -> &mut Vec<u8> {
+    pub fn own(&mut self) -> &mut Vec<u8> {
         &mut self.own
     }
 

@@ -195,7 +195,7 @@ impl ColdReply {
     }
 
     /// Takes the code of each error in its window, for the statistics.
-    pub(crate) fn take_errors(&mut self) -> Vec<Cow<'static, str>> {
+    pub fn take_errors(&mut self) -> Vec<Cow<'static, str>> {
         std::mem::take(&mut self.parts.late_errors)
     }
 

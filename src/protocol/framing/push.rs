@@ -20,7 +20,7 @@ pub struct Push {
     /// The message in RESP2, if that differs: there it comes on a channel.
     in_resp2: Option<Reply>,
     /// For an invalidation: the log entry of its change, or 0 for a change beside the log.
-    pub(crate) entry: Option<Index>,
+    pub entry: Option<Index>,
     len: usize,
     /// The memory that the replies point to.
     reply_bytes: usize,
@@ -57,7 +57,7 @@ impl Push {
     }
 
     /// The keys of an invalidation. `None` if it concerns all keys.
-    pub(crate) fn invalidated_keys(&self) -> Option<impl Iterator<Item = &Key>> {
+    pub fn invalidated_keys(&self) -> Option<impl Iterator<Item = &Key>> {
         let Reply::Push(words) = &self.reply else { return None };
         let [_, Reply::Array(keys)] = &words[..] else { return None };
         Some(keys.iter().filter_map(|it| if let Reply::Bulk(key) = it { Some(key) } else { None }))
@@ -94,7 +94,7 @@ impl Push {
 
     /// True for messages about changed keys. Only clients with RESP3, or on the channel for them,
     /// get these.
-    pub(crate) fn is_invalidation(&self) -> bool {
+    pub fn is_invalidation(&self) -> bool {
         self.in_resp2.is_some()
     }
 
@@ -111,7 +111,7 @@ impl Push {
     }
 
     /// The bytes for a client that speaks `protocol`.
-    pub(crate) fn encoded(&self, protocol: Protocol) -> &Value {
+    pub fn encoded(&self, protocol: Protocol) -> &Value {
         let place = match protocol {
             Protocol::Undecided | Protocol::Resp2 => 0,
             Protocol::Resp3 => 1,

@@ -42,7 +42,7 @@ mod stream;
 
 pub use link::{FullCopy, Link, Login, Position, Resync, SILENCE_MAX, without_arguments};
 pub use requests::{Psync, SyncFile};
-pub(crate) use requests::{ReplicationOptions, acknowledged_offset};
+pub use requests::{ReplicationOptions, acknowledged_offset};
 pub use stream::{Command, CommandStream, Malformed, Unit};
 
 /// Why a link has ended.

@@ -1,7 +1,7 @@
 //! The answers and events of SENTINEL: each node as a Redis Sentinel that watches its own group.
 //!
 //! The leader is the master, the other members are its replicas, and all members are the
-//! sentinels. `service/sentinel.rs` decides when a node names a master.
+//! sentinels. `service/discovery/sentinel.rs` decides when a node names a master.
 
 use std::time::Duration;
 
@@ -33,7 +33,7 @@ impl Default for SentinelSettings {
 
 /// A subcommand of SENTINEL. The session has checked the master's name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum SentinelQuestion {
+pub enum SentinelQuery {
     /// GET-MASTER-ADDR-BY-NAME.
     MasterAddress {
         /// True to answer null instead of an error while there is no master.
@@ -53,7 +53,7 @@ pub enum SentinelQuestion {
     MyId,
 }
 
-impl SentinelQuestion {
+impl SentinelQuery {
     /// True if a client asks this to choose the node for its commands.
     pub fn chooses_node(self) -> bool {
         matches!(self, Self::MasterAddress { .. } | Self::Master | Self::Masters | Self::Replicas)
@@ -98,25 +98,25 @@ type Fields = Vec<(&'static str, String)>;
 
 impl SentinelView<'_> {
     /// The answer to a question.
-    pub fn answer(&self, question: SentinelQuestion) -> Reply {
+    pub fn answer(&self, question: SentinelQuery) -> Reply {
         match (question, self.master_node()) {
-            (SentinelQuestion::MyId, _) => Reply::text(self.run_id(self.own)),
-            (SentinelQuestion::CheckQuorum, _) => self.check_quorum(),
-            (SentinelQuestion::Sentinels, _) => {
+            (SentinelQuery::MyId, _) => Reply::text(self.run_id(self.own)),
+            (SentinelQuery::CheckQuorum, _) => self.check_quorum(),
+            (SentinelQuery::Sentinels, _) => {
                 Reply::Array(self.sentinels.iter().map(|it| self.describe_sentinel(it)).collect())
             }
-            (SentinelQuestion::MasterAddress { prefers_null: true }, None) => Reply::NullArray,
+            (SentinelQuery::MasterAddress { prefers_null: true }, None) => Reply::NullArray,
             // Not a master with the flag `s_down`: node-redis would ask this node again for ever.
             (_, None) => Reply::error(NO_MASTER),
-            (SentinelQuestion::MasterAddress { .. }, Some(master)) => {
+            (SentinelQuery::MasterAddress { .. }, Some(master)) => {
                 let address = [master.host.clone(), master.port.to_string()];
                 Reply::Array(address.map(Reply::text).into())
             }
-            (SentinelQuestion::Master, Some(master)) => self.describe_master(master),
-            (SentinelQuestion::Masters, Some(master)) => {
+            (SentinelQuery::Master, Some(master)) => self.describe_master(master),
+            (SentinelQuery::Masters, Some(master)) => {
                 Reply::Array(vec![self.describe_master(master)])
             }
-            (SentinelQuestion::Replicas, Some(master)) => {
+            (SentinelQuery::Replicas, Some(master)) => {
                 let replicas = self.replicas().map(|node| self.describe_replica(node, master));
                 Reply::Array(replicas.collect())
             }

@@ -13,7 +13,7 @@ use sha2::{Digest, Sha256};
 
 /// A question about the shards.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ShardQuestion {
+pub enum ShardQuery {
     /// CLUSTER INFO.
     Info,
     /// CLUSTER NODES.
@@ -104,19 +104,19 @@ pub struct Topology {
 
 impl Topology {
     /// The answer to a question.
-    pub fn answer(&self, question: ShardQuestion) -> Reply {
+    pub fn answer(&self, question: ShardQuery) -> Reply {
         let shards = self.shards.iter();
         match question {
-            ShardQuestion::Info => Reply::Verbatim(self.info()),
-            ShardQuestion::Nodes => {
+            ShardQuery::Info => Reply::Verbatim(self.info()),
+            ShardQuery::Nodes => {
                 let nodes = shards.flat_map(|it| it.nodes.iter().map(move |node| (it, node)));
                 Reply::Verbatim(nodes.map(|(shard, node)| self.line(shard, node)).collect())
             }
-            ShardQuestion::Slots => self.slots(),
-            ShardQuestion::Moved(slot) => self.moved(slot),
-            ShardQuestion::Shards => Reply::Array(shards.map(|it| self.describe(it)).collect()),
-            ShardQuestion::OwnName => Reply::text(self.name(self.own_group, Some(self.own))),
-            ShardQuestion::ShardName => Reply::text(self.name(self.own_group, None)),
+            ShardQuery::Slots => self.slots(),
+            ShardQuery::Moved(slot) => self.moved(slot),
+            ShardQuery::Shards => Reply::Array(shards.map(|it| self.describe(it)).collect()),
+            ShardQuery::OwnName => Reply::text(self.name(self.own_group, Some(self.own))),
+            ShardQuery::ShardName => Reply::text(self.name(self.own_group, None)),
         }
     }
 
@@ -300,8 +300,8 @@ mod tests {
              {master} h:7001@7001 master - 0 1234 4 connected 0-16383\n\
              {dead} h:7002@7002 slave,fail {master} 1234 1234 4 disconnected\n"
         );
-        assert_eq!(shard.answer(ShardQuestion::Nodes), Reply::Verbatim(expected));
-        assert_eq!(shard.answer(ShardQuestion::OwnName), Reply::text(own));
+        assert_eq!(shard.answer(ShardQuery::Nodes), Reply::Verbatim(expected));
+        assert_eq!(shard.answer(ShardQuery::OwnName), Reply::text(own));
     }
 
     #[test]
@@ -311,15 +311,15 @@ mod tests {
         let slots = SlotSet::of(SlotRange { first: 7, last: 7 });
         two.shards[0].slots = two.shards[0].slots.without(&slots);
         two.shards.push(Shard { group: GroupId(2), slots, is_ok: false, ..one.shards[0].clone() });
-        assert_eq!(two.answer(ShardQuestion::OwnName), one.answer(ShardQuestion::OwnName));
+        assert_eq!(two.answer(ShardQuery::OwnName), one.answer(ShardQuery::OwnName));
 
-        let Reply::Verbatim(text) = two.answer(ShardQuestion::Nodes) else { panic!("a text") };
+        let Reply::Verbatim(text) = two.answer(ShardQuery::Nodes) else { panic!("a text") };
         let lines: Vec<&str> = text.lines().collect();
         let names: std::collections::BTreeSet<_> = lines.iter().map(|line| &line[..40]).collect();
         assert_eq!((names.len(), text.matches("myself").count()), (6, 1), "{text}");
         assert!(lines[1].ends_with(" 0-6 8-16383") && lines[4].ends_with(" 7"), "{text}");
 
-        let Reply::Array(ranges) = two.answer(ShardQuestion::Slots) else { panic!("a list") };
+        let Reply::Array(ranges) = two.answer(ShardQuery::Slots) else { panic!("a list") };
         let first = |range: &Reply| match range {
             Reply::Array(fields) => fields[0].clone(),
             _ => panic!("a range is a list"),
@@ -333,7 +333,7 @@ mod tests {
     #[test]
     fn slots_begin_with_the_master_and_leave_out_who_does_not_serve() {
         let ports = |conditions| {
-            let Reply::Array(ranges) = shard(conditions).answer(ShardQuestion::Slots) else {
+            let Reply::Array(ranges) = shard(conditions).answer(ShardQuery::Slots) else {
                 panic!("a list");
             };
             let [Reply::Array(range)] = &ranges[..] else { panic!("one range") };

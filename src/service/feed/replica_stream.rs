@@ -13,8 +13,8 @@ use nodesync_base::types::{Database, Index};
 use nodesync_base::values::{DEADLINE_MAX, Kind};
 use nodesync_commands::rdb::{Format, LeftOut, Reason, replica_loss};
 use nodesync_commands::{Delta, Event};
+use nodesync_lua::{first_luau_line, first_server_line};
 use nodesync_protocol::{Renames, Reply};
-use nodesync_script::{first_luau_line, first_server_line};
 use nodesync_store::Change;
 
 use super::Page;

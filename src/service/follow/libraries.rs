@@ -6,8 +6,8 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use nodesync_base::types::libraries::{Function, Library, LibraryChange};
+use nodesync_lua::{Call, CallReply, CallWords, Declared, Engine, Host, Stopped};
 use nodesync_protocol::LibraryStep;
-use nodesync_script::{Call, CallReply, CallWords, Declared, Engine, Host, Stopped};
 
 /// The most memory of a library's top level.
 const MEMORY_BYTES_MAX: usize = 128 << 20;
@@ -39,9 +39,9 @@ pub fn changes_of(step: &LibraryStep) -> Result<Vec<LibraryChange>, String> {
 
 fn declare(code: &Bytes) -> Result<Library, String> {
     let text = |error: Vec<u8>| String::from_utf8_lossy(&error).into_owned();
-    let (name, _) = nodesync_script::split_library(code).map_err(text)?;
+    let (name, _) = nodesync_lua::split_library(code).map_err(text)?;
     let failed = |reason: String| format!("cannot load the library '{name}': {reason}");
-    let sha = nodesync_script::sha(code);
+    let sha = nodesync_lua::sha(code);
     let call = Call { sha: &sha, text: code, keys: &[], args: &[], seed: 0 };
     let host: Rc<RefCell<dyn Host>> = Rc::new(RefCell::new(TopLevel { turns: 0 }));
     let declared = Engine::new(MEMORY_BYTES_MAX).declare(&call, &host);

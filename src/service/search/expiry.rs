@@ -21,7 +21,7 @@ use nodesync_store::Store;
 
 use super::job::{SearchContext, SearchEnd, SearchJob, SearchProgress, renewal_interval};
 use crate::completion::Answer;
-use crate::forwarded::{ForwardedRequest, RoutedCommand};
+use crate::forwarding::forwarded::{ForwardedRequest, RoutedCommand};
 use crate::shell::Request;
 
 /// The most documents that one proposal deletes.

@@ -156,7 +156,7 @@ impl SearchJob {
     }
 
     /// Adds the check of a share.
-    pub(crate) fn with_check(self, check: Option<CutCheck>) -> SearchJob {
+    pub fn with_check(self, check: Option<CutCheck>) -> SearchJob {
         SearchJob { check, ..self }
     }
 

@@ -25,8 +25,8 @@ mod readiness;
 mod results;
 mod upkeep;
 
-pub(super) use job::query_time;
+pub use job::query_time;
 pub use job::{SearchContext, SearchEnd, SearchJob, SearchProgress, cursor_time};
 pub use readiness::{CutCheck, Share};
-pub(super) use results::admit_partial;
+pub use results::admit_partial;
 pub use upkeep::IndexUpkeep;

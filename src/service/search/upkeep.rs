@@ -11,7 +11,7 @@ use nodesync_store::{FitReport, Store};
 use super::expiry::IndexExpiry;
 use super::job::SearchContext;
 use crate::completion::Answer;
-use crate::forwarded::{ForwardedRequest, RoutedCommand};
+use crate::forwarding::forwarded::{ForwardedRequest, RoutedCommand};
 use crate::shell::Request;
 
 /// The pause before a report is repeated. It may have been refused, or the copy of the catalog may

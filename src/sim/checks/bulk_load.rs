@@ -4,8 +4,8 @@
 use std::sync::atomic::Ordering::Relaxed;
 
 use nodesync_base::types::TieringMode;
+use nodesync_persistence::testing::cold::noise;
 use nodesync_raft::wal::{Disk, VALUE_FILE};
-use nodesync_storage::testing::cold::noise;
 
 use crate::linearizability::Seen;
 use crate::oracle::cold_values::{BULK_PIPELINE_LEN, BULK_VALUE_LEN};

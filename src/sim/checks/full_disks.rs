@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
+use nodesync_persistence::testing::cold::noise;
 use nodesync_raft::wal::Disk;
-use nodesync_storage::testing::cold::noise;
 
 use crate::features::Feature;
 use crate::node::memory::logical_memory;

@@ -5,10 +5,10 @@ use std::error::Error;
 use std::io::Cursor;
 use std::time::Duration;
 
+use nodesync_persistence::archive::flushed::FlushFile;
+use nodesync_persistence::archive::history::EntryFile;
 use nodesync_raft::replica::Input;
 use nodesync_raft::wal::Disk;
-use nodesync_storage::archive::flushed::FlushFile;
-use nodesync_storage::archive::history::EntryFile;
 use nodesync_store::Writer;
 
 use crate::features::Feature;
@@ -99,7 +99,7 @@ fn replay_flush(stage: &impl Stage, node: usize) -> Result<(), Box<dyn Error>> {
     let files = &stage.nodes()[node].disk.files;
     let mut writer = Writer::new();
     let file = flush_file(stage, node).ok_or("no file has its entries")?;
-    drop(writer.restore(nodesync_storage::load(files.clone(), file.base)?));
+    drop(writer.restore(nodesync_persistence::load(files.clone(), file.base)?));
     let mut entries = EntryFile::new(Cursor::new(files.read(&file.to_string())?));
     while writer.applied().index < file.last {
         for entry in entries.read(writer.applied().index + 1)? {

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use nodesync_storage::testing::cold::noise;
+use nodesync_persistence::testing::cold::noise;
 
 use super::bulk_load::bound_all;
 use crate::features::Feature;

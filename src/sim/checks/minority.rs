@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use nodesync_storage::testing::cold::noise;
+use nodesync_persistence::testing::cold::noise;
 
 use crate::features::Feature;
 use crate::node::memory::logical_memory;

@@ -6,8 +6,8 @@
 use std::time::Duration;
 
 use nodesync_base::types::{Publication, Relayed};
-use nodesync_protocol::{Push, Session};
-use nodesync_service::{Listeners, SessionDriver};
+use nodesync_protocol::Push;
+use nodesync_service::{Listeners, Session, SessionDriver};
 
 use crate::journal::Journal;
 use crate::mutant::Mutant;

@@ -5,7 +5,7 @@ use std::mem;
 use std::sync::Arc;
 
 use nodesync_base::types::{GroupId, Index, Record};
-use nodesync_service::groups::{Delivery, GroupInput};
+use nodesync_groups::{Delivery, GroupInput};
 use nodesync_store::slot::slot_number;
 use nodesync_store::{BackupFile, Manifest, SnapshotError};
 

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use nodesync_base::types::Publication;
-use nodesync_service::groups::GroupInput;
+use nodesync_groups::GroupInput;
 
 use super::federation::Federation;
 use super::state::inspectors::Expected::{self, AllConstants, Any, Exactly};

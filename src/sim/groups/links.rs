@@ -6,7 +6,7 @@ use std::time::Duration;
 use nodesync_base::clock::Now;
 use nodesync_base::codec::ByteForm;
 use nodesync_base::types::Outcome;
-use nodesync_service::groups::{Addressed, Body, Call, GroupInput, Response};
+use nodesync_groups::{Addressed, Body, Call, GroupInput, Response};
 
 use super::federation::Federation;
 use super::state::links::{Cut, End, Link, Message};

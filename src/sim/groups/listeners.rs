@@ -8,8 +8,8 @@ use std::time::Duration;
 use nodesync_base::clock::Now;
 use nodesync_base::types::groups::Ownership;
 use nodesync_base::types::{Database, GroupId, Publication};
+use nodesync_groups::GroupInput;
 use nodesync_protocol::{ClusterPosition, EventClasses, Reply};
-use nodesync_service::groups::GroupInput;
 use nodesync_service::{Answer, ChangesQuery, ForwardedRequest, ListenRequest, ReplyTo, notify};
 use nodesync_store::Change;
 

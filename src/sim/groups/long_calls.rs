@@ -1,7 +1,7 @@
 //! Back pressure on the links between groups ([`Feature::LongCalls`]).
 
 use nodesync_base::codec::ByteForm;
-use nodesync_service::groups::{Addressed, Call, GroupInput, LongCall};
+use nodesync_groups::{Addressed, Call, GroupInput, LongCall};
 
 use super::federation::Federation;
 use crate::features::Feature;

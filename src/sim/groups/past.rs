@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 
 use nodesync_base::types::groups::GroupStep;
 use nodesync_base::types::{Entry, Founding, Index, UnixTime};
-use nodesync_storage::archive::history::{Cut, History, RestorePoint};
-use nodesync_storage::archive::{LogIdentity, entry_time};
+use nodesync_persistence::archive::history::{Cut, History, RestorePoint};
+use nodesync_persistence::archive::{LogIdentity, entry_time};
 
 use super::federation::Federation;
 use super::state::past::{Commit, Past};

@@ -2,7 +2,7 @@
 
 use nodesync_base::rng::Rng;
 use nodesync_base::types::{NodeId, Outcome};
-use nodesync_service::groups::{GroupSettings, Streaming};
+use nodesync_groups::{GroupSettings, Streaming};
 
 use crate::faults::Fault;
 use crate::features::Feature;

@@ -6,13 +6,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use nodesync_base::types::{Entry, Index, UnixTime};
-use nodesync_raft::replica::{Input, LogRead, Replica};
-use nodesync_service::{Answer, ReplyTo, Request};
-use nodesync_storage::Pinned;
-use nodesync_storage::archive::upload::{
+use nodesync_persistence::Pinned;
+use nodesync_persistence::archive::upload::{
     EntryUploader, LocalData, Location, MemberView, Next, SnapshotUploader,
 };
-use nodesync_storage::archive::{LogFolder, Recipients};
+use nodesync_persistence::archive::{LogFolder, Recipients};
+use nodesync_raft::replica::{Input, LogRead, Replica};
+use nodesync_service::{Answer, ReplyTo, Request};
 use nodesync_store::Store;
 
 use super::handle::Node;

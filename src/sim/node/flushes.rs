@@ -3,9 +3,9 @@
 use std::io;
 
 use nodesync_base::types::{Index, UnixTime};
+use nodesync_persistence::archive::flushed::{KeptFlushes, NodeState};
 use nodesync_raft::replica::LogRead;
 use nodesync_raft::testing::MemoryDisk;
-use nodesync_storage::archive::flushed::{KeptFlushes, NodeState};
 
 use super::threads::Threads;
 use crate::state::node::SimNode;

@@ -1,5 +1,5 @@
 //! Deliberate bugs of a cluster with several groups. They change the calls that reach a node, and
-//! the entries that its [`Groups`](nodesync_service::groups::Groups) propose.
+//! the entries that its [`Groups`](nodesync_groups::Groups) propose.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,9 +14,7 @@ use nodesync_base::types::{
     ExpireWhen, Expiry, GroupId, Index, KeyState, Level, Outcome, UnixTime,
 };
 use nodesync_commands::{Command, Expire, Foreign, GroupStepExt};
-use nodesync_service::groups::{
-    Addressed, Body, Call, GroupInput, GroupNode, ListenReply, Response,
-};
+use nodesync_groups::{Addressed, Body, Call, GroupInput, GroupNode, ListenReply, Response};
 use nodesync_service::{Answer, Request, Ticket};
 use nodesync_store::Store;
 use nodesync_store::slot::slot_number;

@@ -1,5 +1,5 @@
 //! The thread of a node that works for its groups, with the real
-//! [`Groups`](nodesync_service::groups::Groups). Its calls go into the world's outbox, and
+//! [`Groups`](nodesync_groups::Groups). Its calls go into the world's outbox, and
 //! `groups/links.rs` carries them.
 
 use std::sync::Arc;
@@ -14,13 +14,13 @@ use nodesync_base::types::{
     Index, Key, NodeId, Publication, Rejected, Term, UnixTime, Value, Version,
 };
 use nodesync_base::values::cold;
+use nodesync_groups::{BackupId, Facts, GroupInput, GroupNode, GroupSettings, SnapshotBytes, Way};
 use nodesync_protocol::{EventClasses, Job, ServerInfo};
-use nodesync_service::groups::{
-    BackupId, Facts, GroupInput, GroupNode, GroupSettings, SnapshotBytes, Way,
-};
+use nodesync_script_runs::Scripts;
+use nodesync_script_runs::speculation::Speculation;
 use nodesync_service::{
-    Answer, Counts, Feed, ReplyTo, Request, RequestHandle, Scripts, SearchJob, Shell, Speculation,
-    SubscribersQuery, Ticket, WaitingPops,
+    Answer, Counts, Feed, ReplyTo, Request, RequestHandle, SearchJob, Shell, SubscribersQuery,
+    Ticket, WaitingPops,
 };
 use nodesync_store::{Change, ReaderJob, Resolution, Snapshot, Store, Writer};
 

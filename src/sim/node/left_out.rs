@@ -10,10 +10,10 @@ use std::task::Waker;
 
 use nodesync_base::clock::Now;
 use nodesync_base::types::{Key, MemberChange, Rejected};
-use nodesync_protocol::{Answered, Migration, Profile, Reply, RunKeys, Unblocked, Work};
+use nodesync_protocol::{Answered, Migration, Profile, Reply, RunKeys, Unblocked};
 use nodesync_service::{
     Administration, AwaitedEntry, ChangeSource, KeyTracking, Kind, Monitoring, Prefetching, Signal,
-    Throttling, WakeUps, WorkPermit,
+    Throttling, WakeUps, Work, WorkPermit,
 };
 
 use super::sessions::RecordingView;

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use nodesync_base::types::{Index, Members};
+use nodesync_persistence::read_promises;
 use nodesync_raft::replica::{Input, Recovered, Settings};
 use nodesync_raft::wal::{WalError, WalOptions};
-use nodesync_storage::read_promises;
 use nodesync_store::{Snapshot, Writer};
 
 use super::handle::Node;

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use nodesync_base::clock::Now;
 use nodesync_base::types::{Index, Write};
-use nodesync_service::groups::GroupInput;
+use nodesync_groups::GroupInput;
 use nodesync_service::{Answer, ClientAnswer, ReplyTo, Request, SharedAnswer, Ticket};
 
 use super::handle::Node;

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use nodesync_base::clock::Now;
 use nodesync_base::types::{Entry, UnixTime};
-use nodesync_service::groups::GroupInput;
+use nodesync_groups::GroupInput;
 use nodesync_service::{PopWork, ReplyTo, Served, SharedInbox, other_proposer, own_request};
 
 use super::handle::Node;

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use nodesync_service::groups::GroupInput;
+use nodesync_groups::GroupInput;
 use nodesync_store::ReaderJob;
 
 use super::threads::Threads;

@@ -6,11 +6,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use nodesync_base::clock::Now;
 use nodesync_base::types::NodeId;
+use nodesync_persistence::repair::{FetchedState, Host, Repair, RepairEvent};
+use nodesync_persistence::{Scrubber, Snapshots};
 use nodesync_raft::replica::{Input, RepairInput, RepairStatus};
 use nodesync_raft::testing::MemoryDisk;
 use nodesync_raft::wal::{LogScrubber, is_full};
-use nodesync_storage::repair::{FetchedState, Host, Repair, RepairEvent};
-use nodesync_storage::{Scrubber, Snapshots};
 use nodesync_store::{GoodCopy, Snapshot, SnapshotError};
 
 use super::handle::Node;

@@ -8,9 +8,9 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use nodesync_base::types::{Entry, TieringMode, UnixTime};
+use nodesync_persistence::testing::cold::spill_changed;
 use nodesync_raft::replica::{Input, WalRecord};
 use nodesync_raft::wal::Disk;
-use nodesync_storage::testing::cold::spill_changed;
 use nodesync_store::{Advice, PolicyInput, ResidencyPolicy, Writer};
 
 use super::handle::Node;

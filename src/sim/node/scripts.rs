@@ -17,13 +17,14 @@ use std::time::Duration;
 use bytes::Bytes;
 use nodesync_base::clock::Now;
 use nodesync_base::types::{Rejected, RequestId, UnixTime, Version};
-use nodesync_protocol::{Question, Reply};
+use nodesync_groups::GroupInput;
+use nodesync_lua::{Aborted, Engine, Host, Invocation, Isolated, Resp};
+use nodesync_protocol::{NodeRequest, Reply};
 use nodesync_raft::replica::ReadId;
-use nodesync_script::{Aborted, Engine, Host, Invocation, Isolated, Resp};
-use nodesync_service::groups::GroupInput;
+use nodesync_script_runs::speculation::RUNS_BEFORE_SUSPENSION;
+use nodesync_script_runs::{ScriptNode, ScriptShell, Task};
 use nodesync_service::{
-    Answer, Inbox, RUNS_BEFORE_SUSPENSION, ReplyTo, Request, RequestHandle, ScriptNode,
-    ScriptShell, SharedInbox, Shell, Task, Ticket,
+    Answer, Inbox, ReplyTo, Request, RequestHandle, SharedInbox, Shell, Ticket,
 };
 use nodesync_store::Store;
 
@@ -123,12 +124,12 @@ impl ScriptNode for Moment {
         if self.suspends_early { 0 } else { RUNS_BEFORE_SUSPENSION }
     }
 
-    fn answer(&self, question: &Question) -> Option<Reply> {
-        if matches!(question, Question::Time) {
+    fn answer(&self, question: &NodeRequest) -> Option<Reply> {
+        if matches!(question, NodeRequest::Time) {
             self.interpreter.has_crashed.set(true);
         }
         // Only the number of subscribers: the message itself travels in the log.
-        matches!(question, Question::Publish(_)).then_some(Reply::Integer(0))
+        matches!(question, NodeRequest::Publish(_)).then_some(Reply::Integer(0))
     }
 }
 

@@ -5,11 +5,11 @@ use std::cell::RefCell;
 use std::sync::Arc;
 use std::time::Duration;
 
+use nodesync_groups::GroupInput;
+use nodesync_persistence::IndexFiles;
 use nodesync_raft::wal::{Crashes, Disk};
 use nodesync_search::{Cursors, IndexFailure};
-use nodesync_service::groups::GroupInput;
 use nodesync_service::{SearchProgress, Ticket};
-use nodesync_storage::IndexFiles;
 use nodesync_store::{SaveContext, Store};
 
 use super::threads::Threads;

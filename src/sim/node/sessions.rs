@@ -11,13 +11,13 @@ use nodesync_base::types::{
 use nodesync_base::values::cold;
 use nodesync_commands::{Command, Get, IncrBy};
 use nodesync_protocol::{
-    Access, BlockingPop, Job, JobEnd, Limits, Listening, Profile, Push, Question, Reply,
-    ServerInfo, Session,
+    Access, BlockingPop, Job, JobEnd, Limits, Listening, NodeRequest, Profile, Push, Reply,
+    ServerInfo,
 };
 use nodesync_raft::replica::Status;
 use nodesync_service::{
     BlockedId, BlockingPops, ClientAnswer, Compacted, InFlight, LoopClient, Next, NodeCommands,
-    NodeState, Page, PopState, RedisReplicas, Request, Requester, SearchEnd, SearchJob,
+    NodeState, Page, PopState, RedisReplicas, Request, Requester, SearchEnd, SearchJob, Session,
     SessionDriver, StoreReads,
 };
 use nodesync_store::{ReaderJob, Store};
@@ -188,17 +188,17 @@ impl StoreReads for RecordingView<'_> {
 
 impl NodeCommands for RecordingView<'_> {
     /// No client asks another question: an error would show up as an unexpected reply.
-    fn answer(&self, _: &Profile, question: &Question) -> Reply {
+    fn answer(&self, _: &Profile, question: &NodeRequest) -> Reply {
         let publication = match question {
-            Question::Publish(publication) => publication,
+            NodeRequest::Publish(publication) => publication,
             // The session itself writes a change of the eviction policies to the log.
-            Question::Configure(_) => return Reply::OK,
+            NodeRequest::Configure(_) => return Reply::OK,
             // Tracking changes the way of writes to the log. No client listens for invalidations.
-            Question::Track(_) | Question::TrackAhead(_) | Question::EndFormerTracking => {
+            NodeRequest::Track(_) | NodeRequest::TrackAhead(_) | NodeRequest::EndFormerTracking => {
                 return Reply::OK;
             }
             // `rdb` has tests of its own for the bytes of a copy.
-            Question::Rdb(_) => {
+            NodeRequest::Rdb(_) => {
                 let index = self.process.writer.applied().index.cast_signed();
                 return Reply::Array(vec![Reply::Integer(index), Reply::Integer(0)]);
             }

@@ -8,9 +8,9 @@ use std::time::Duration;
 use nodesync_base::clock::Now;
 use nodesync_base::rng::Rng;
 use nodesync_base::types::Index;
-use nodesync_storage::archive::{Catalog, Span};
-use nodesync_storage::testing::SimObjects;
-use nodesync_storage::testing::restore::restored_digest;
+use nodesync_persistence::archive::{Catalog, Span};
+use nodesync_persistence::testing::SimObjects;
+use nodesync_persistence::testing::restore::restored_digest;
 use nodesync_store::Writer;
 
 use super::log::{LogHistory, hash};

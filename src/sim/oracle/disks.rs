@@ -92,7 +92,7 @@ pub fn check_key_files(
     let id = node.id;
     let disk = &node.disk;
     let _observer = disk.files.observe();
-    let verify = |meta| nodesync_storage::visit(disk.files.clone(), meta, &mut |_| true).err();
+    let verify = |meta| nodesync_persistence::visit(disk.files.clone(), meta, &mut |_| true).err();
     let relied_on = Some(disk.synced.snapshot).filter(|it| it.index > 0);
     if let Some(error) = verify(meta) {
         return Err(("the files of a snapshot hold its state", format!("{id}: {error}")));

@@ -1,7 +1,7 @@
 //! The scenarios in which one member has trouble, and the others have little memory or disk space.
 
+use nodesync_persistence::testing::cold::noise;
 use nodesync_raft::replica::Input;
-use nodesync_storage::testing::cold::noise;
 
 use super::means::{
     ELECTIONS, FOLLOWER, LEADER, MOMENT, SUCCESSOR, demand_case, expect, expect_of, run_to,

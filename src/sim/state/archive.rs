@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use nodesync_base::clock::Now;
 use nodesync_base::rng::Rng;
+use nodesync_persistence::archive::upload::{EntryUploader, Schedule, SnapshotUploader};
+use nodesync_persistence::archive::{Catalog, LogFolder};
+use nodesync_persistence::testing::SimObjects;
 use nodesync_service::RequestHandle;
-use nodesync_storage::archive::upload::{EntryUploader, Schedule, SnapshotUploader};
-use nodesync_storage::archive::{Catalog, LogFolder};
-use nodesync_storage::testing::SimObjects;
 
 use super::client_loop::LoopInbox;
 

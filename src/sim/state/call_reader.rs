@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::task::Waker;
 
 use nodesync_base::types::{REQUEST_COPIES, WorkingMemory};
-use nodesync_service::groups::{GroupInput, LongCall, LongCalls, Way};
+use nodesync_groups::{GroupInput, LongCall, LongCalls, Way};
 
 /// The budget of a node for long calls.
 const BUDGET_BYTES: usize = 8 << 20;

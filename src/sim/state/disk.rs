@@ -14,10 +14,12 @@ use std::{fmt, io};
 
 use nodesync_base::rng::Rng;
 use nodesync_base::types::{Entry, Members, NodeId, SnapshotMeta};
+use nodesync_persistence::{
+    Limits, LoadError, OutgoingSnapshot, Salvaged, SnapshotWriter, Snapshots,
+};
 use nodesync_raft::replica::{DiskSpace, Greeting, HardState, Recovered, StoredEntries, WalRecord};
 use nodesync_raft::testing::MemoryDisk;
 use nodesync_raft::wal::{Disk as _, LogScrubber, SpareJob, VALUE_FILE, Wal, WalError, WalOptions};
-use nodesync_storage::{Limits, LoadError, OutgoingSnapshot, Salvaged, SnapshotWriter, Snapshots};
 use nodesync_store::{Snapshot, SnapshotError};
 
 use super::log_model::LogModel;
@@ -439,4 +441,4 @@ pub struct Unfinished {
 }
 
 /// A snapshot on its way to a node.
-pub type IncomingSnapshot = nodesync_storage::IncomingSnapshot<MemoryDisk>;
+pub type IncomingSnapshot = nodesync_persistence::IncomingSnapshot<MemoryDisk>;

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use nodesync_base::clock::Now;
 use nodesync_base::types::{Index, Level, Members, NodeId, RequestId};
+use nodesync_groups::GroupInput;
 use nodesync_raft::testing::MemoryDisk;
-use nodesync_service::groups::GroupInput;
 use nodesync_service::{ReplyTo, RequestHandle, Taken};
 
 use super::client_loop::{ClientLoop, ClientLoops};

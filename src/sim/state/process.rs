@@ -11,9 +11,10 @@ use nodesync_base::types::{Index, Level, NodeId, Proposal, Publication};
 use nodesync_protocol::JobEnd;
 use nodesync_raft::replica::detector::FailureDetector;
 use nodesync_raft::replica::{Input, Recovered, Replica, Settings};
+use nodesync_script_runs::Scripts;
 use nodesync_service::{
     ApplyWork, CommandClassifier, Delegate, ErrorCounts, Evictor, Feed, Heard, ParkedReads,
-    RedisReplicas, ReplyTo, Request, RequestHandle, Scripts, Shell, Subscriptions, Sweeper, Ticket,
+    RedisReplicas, ReplyTo, Request, RequestHandle, Shell, Subscriptions, Sweeper, Ticket,
     WaitingPops,
 };
 use nodesync_store::{DefragCursor, DefragSchedule, StoreMemory, Writer};

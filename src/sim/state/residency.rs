@@ -6,9 +6,9 @@ use std::fmt;
 use nodesync_base::clock::Now;
 use nodesync_base::rng::Rng;
 use nodesync_base::types::{Index, Record, TierMemory, TieringMode};
+use nodesync_persistence::Tiering;
+use nodesync_persistence::testing::cold::ALL_VALUES;
 use nodesync_service::HeldWork;
-use nodesync_storage::Tiering;
-use nodesync_storage::testing::cold::ALL_VALUES;
 use nodesync_store::{LookAhead, ResidencyPolicy};
 
 /// A `maxdisk` that no run reaches.

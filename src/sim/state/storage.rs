@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use nodesync_base::clock::Now;
 use nodesync_base::types::SnapshotMeta;
+use nodesync_persistence::archive::flushed::KeptFlushes;
+use nodesync_persistence::repair::Repair;
+use nodesync_persistence::{OutgoingSnapshot, SnapshotWriter};
 use nodesync_raft::testing::MemoryDisk;
 use nodesync_raft::wal::SpareJob;
-use nodesync_storage::archive::flushed::KeptFlushes;
-use nodesync_storage::repair::Repair;
-use nodesync_storage::{OutgoingSnapshot, SnapshotWriter};
 use nodesync_store::Snapshot;
 
 use super::disk::{IncomingSnapshot, Unfinished};

@@ -5,8 +5,7 @@ use std::time::Duration;
 use nodesync_base::clock::Now;
 use nodesync_base::rng::Rng;
 use nodesync_base::types::UnixTime;
-use nodesync_protocol::Session;
-use nodesync_service::{SWEEP_TIMEOUT, SessionDriver};
+use nodesync_service::{SWEEP_TIMEOUT, Session, SessionDriver};
 
 use super::World;
 use crate::clients::Talkers;

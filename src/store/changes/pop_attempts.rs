@@ -1,5 +1,5 @@
 //! The pops of an entry, also those that have found nothing. From them each node learns which other
-//! nodes have waiting clients: see `service/turns.rs`.
+//! nodes have waiting clients: see `service/blocking/turns.rs`.
 
 use nodesync_base::types::{Awaited, NodeId, Outcome};
 

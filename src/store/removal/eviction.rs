@@ -1,5 +1,5 @@
-//! Eviction in the store: the records from which the leader chooses (`service/evictor.rs`), and the
-//! removal of its victims on every replica.
+//! Eviction in the store: the records from which the leader chooses
+//! (`service/background/evictor.rs`), and the removal of its victims on every replica.
 //!
 //! An evicted key leaves a tombstone with its version, as an expired key does, so that no older
 //! eventual write brings it back. Each eviction also raises the floor of the databases that evict,

@@ -1,6 +1,6 @@
 //! Scripts among several groups: their caches look like one, and pipelines travel as bundles.
 
-use nodesync::script::sha;
+use nodesync::lua::sha;
 use rustix::process::Signal;
 
 use super::{Side, ask, assert_error, expect};

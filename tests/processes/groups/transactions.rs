@@ -1,6 +1,6 @@
 //! Commands that must be atomic: they work alike within one group and across two.
 
-use nodesync::script::sha;
+use nodesync::lua::sha;
 
 use super::{Side, ask, assert_error, expect, slot_of, transaction};
 use crate::common::client::{Reply, Resp};

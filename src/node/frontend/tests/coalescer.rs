@@ -11,9 +11,10 @@ use nodesync_base::clock::Now;
 use nodesync_base::rng::Rng;
 use nodesync_base::types::Outcome;
 use nodesync_commands::{Command, Get};
-use nodesync_protocol::{LONG_BATCH_BYTES, Limits};
+use nodesync_protocol::Limits;
 use nodesync_service::{
-    ClientAnswer, Coalescer, Inbox, LoopClient, Request, RequestHandle, Requester, SharedAnswer,
+    ClientAnswer, Coalescer, Inbox, LONG_BATCH_BYTES, LoopClient, Request, RequestHandle,
+    Requester, SharedAnswer,
 };
 use parking_lot::Mutex;
 

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use nodesync_base::types::groups::{Group, Layout, Ownership, SlotRange, SlotSet};
 use nodesync_base::types::{GroupId, Index, NodeId, UnixTime};
+use nodesync_groups::{MoveProgress, Roster};
 use nodesync_protocol::Reply;
 use nodesync_raft::replica::Status;
-use nodesync_service::groups::{MoveProgress, Roster};
 
 use super::{line, yes_or_no};
 use crate::groups::facts;

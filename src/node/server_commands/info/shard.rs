@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use nodesync_base::clock::wall_micros;
 use nodesync_base::types::{Consistency, NodeId};
-use nodesync_protocol::{Condition, Reply, Shard, ShardNode, ShardQuestion, Topology};
+use nodesync_protocol::{Condition, Reply, Shard, ShardNode, ShardQuery, Topology};
 use nodesync_raft::replica::{PeerStatus, RoleName, Status};
 
 use super::groups::{GroupView, groups};
@@ -12,7 +12,7 @@ use super::{address, leader};
 use crate::state::shared::Shared;
 
 /// CLUSTER (Redis).
-pub fn answer(shared: &Shared, question: ShardQuestion) -> Reply {
+pub fn answer(shared: &Shared, question: ShardQuery) -> Reply {
     if !shared.config.cluster_enabled {
         return Reply::error("ERR This instance has cluster support disabled");
     }

@@ -3,16 +3,16 @@
 use nodesync_commands::table::{ShownKeys, spec};
 
 use super::{ABOUT, ADMIN, LOCAL, NO_KEY};
-use crate::command::question::Question;
+use crate::command::node_request::NodeRequest;
 use crate::command::spec::{CommandSpec, Handler};
 use crate::command::{catalog as cat, connection as con, member, slots};
-use crate::server::shard::ShardQuestion;
+use crate::server::shard::ShardQuery;
 use Handler::{Catalog, Session};
 
 /// The handler of a question about the shard.
 macro_rules! shard {
     ($question:ident) => {
-        Session(|_, _| con::ask(Question::Shard(ShardQuestion::$question)))
+        Session(|_, _| con::ask(NodeRequest::Shard(ShardQuery::$question)))
     };
 }
 

@@ -8,13 +8,13 @@ use nodesync_commands::table::spec;
 use super::{ABOUT, ADMIN, NO_KEY, OWN};
 use crate::command::spec::{CommandSpec, Handler};
 use crate::command::{catalog as cat, sentinel};
-use crate::server::sentinel::SentinelQuestion;
+use crate::server::sentinel::SentinelQuery;
 use Handler::{Catalog, Session};
 
 /// The handler of a question that names the master.
 macro_rules! by_name {
     ($question:ident) => {
-        Session(|args, conn| sentinel::ask_by_name(args, conn, SentinelQuestion::$question))
+        Session(|args, conn| sentinel::ask_by_name(args, conn, SentinelQuery::$question))
     };
 }
 

@@ -1,9 +1,9 @@
 //! Writes wait for eviction instead of being refused.
 //!
 //! Redis evicts before it executes a command. Here an eviction is an entry of the log, which takes
-//! a round trip (`service/evictor.rs`). It begins below the limit, so as a rule no write waits. But
-//! writers may be faster, a value may be larger than the free memory, or a new leader may find
-//! memory full. As long as eviction can help, no node refuses a write then:
+//! a round trip (`service/background/evictor.rs`). It begins below the limit, so as a rule no write
+//! waits. But writers may be faster, a value may be larger than the free memory, or a new leader
+//! may find memory full. As long as eviction can help, no node refuses a write then:
 //!
 //! - The leader holds back the proposals that add data, in their order, until they fit.
 //! - The stamper lets eventual writes wait, as it does for a full backlog.

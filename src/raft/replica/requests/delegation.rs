@@ -1,7 +1,7 @@
 //! Delegation: a follower's proposal that holds calls of scripts, for the leader to run.
 //!
 //! The leader does not append such a proposal. Its scripts run the calls
-//! (`service/scripts/delegation.rs`), and their effects and replies enter the log under the
+//! (`script_runs/delegation.rs`), and their effects and replies enter the log under the
 //! proposal's id. So the follower learns the result from the log, as for any other proposal.
 //!
 //! If anything prevents that, [`control::RETURNED`] enters the log under that id, and the follower

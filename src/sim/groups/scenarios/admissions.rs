@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use nodesync_base::codec::ByteForm;
-use nodesync_service::groups::{Addressed, Body, Call, GroupInput, Response};
+use nodesync_groups::{Addressed, Body, Call, GroupInput, Response};
 
 use super::stage::{A, B, HOLDS};
 use crate::groups::federation::Federation;

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use nodesync_base::clock::Now;
 use nodesync_base::types::{Encryption, MemberChange, Users};
+use nodesync_groups::Facts;
 use nodesync_protocol::Password;
-use nodesync_service::groups::Facts;
 use nodesync_service::{ClusterView, Declarer, ReplyTo, Request};
 
 use super::stage::{A, B, C, follower};

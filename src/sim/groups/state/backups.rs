@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use nodesync_base::types::Index;
-use nodesync_service::groups::{BackupReader, Delivery};
+use nodesync_groups::{BackupReader, Delivery};
 use parking_lot::Mutex;
 
 /// The backups of a run.

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use nodesync_base::clock::Now;
-use nodesync_service::groups::GroupInput;
+use nodesync_groups::GroupInput;
 
 use crate::state::Address;
 

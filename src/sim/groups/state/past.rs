@@ -5,8 +5,8 @@ use std::io;
 use bytes::Bytes;
 use nodesync_base::rng::Rng;
 use nodesync_base::types::{Entry, Index, Payload, UnixTime};
-use nodesync_storage::archive::history::{EntryBatch, History, Limit, Origin, Outline, Replay};
-use nodesync_storage::archive::{LogIdentity, entry_time};
+use nodesync_persistence::archive::history::{EntryBatch, History, Limit, Origin, Outline, Replay};
+use nodesync_persistence::archive::{LogIdentity, entry_time};
 use nodesync_store::Snapshot;
 
 /// The past of a run, up to the first restore of a group.

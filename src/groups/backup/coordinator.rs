@@ -1,0 +1,504 @@
+//! The node that was asked for a backup. It works in rounds: the next one begins when all calls of
+//! the latest one have ended.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use nodesync_base::clock::Now;
+use nodesync_base::rng::Rng;
+use nodesync_base::types::groups::Ownership;
+use nodesync_base::types::{GroupId, Level, NodeId, RequestId, Rules};
+use nodesync_store::Manifest;
+
+use super::cut::Cut;
+use super::member::hold_timeout;
+use crate::calls::{Context, Ended, OWN, Purpose};
+use crate::message::{Addressed, BackupId, BackupReply, BackupStep, Body, Call, Held};
+use crate::node::Origin;
+
+/// A backup fails after this many attempts.
+const ATTEMPTS_MAX: u32 = 20;
+
+/// The pause between two questions to members that write their snapshots.
+const WRITING_PAUSE: Duration = Duration::from_millis(20);
+
+/// The number of no backup, for calls whose ends mean nothing.
+const NO_BACKUP: u64 = 0;
+
+/// Takes the file of a backup. No method waits.
+pub trait BackupReader: fmt::Debug + Send + Sync {
+    /// Takes the next delivery.
+    fn put(&self, delivery: Delivery);
+
+    /// True if it takes another piece now. When that changes, it lets
+    /// [`Groups`](crate::Groups) work.
+    fn has_capacity(&self) -> bool;
+
+    /// True if it wants nothing any more.
+    fn has_left(&self) -> bool;
+}
+
+/// What a [`BackupReader`] gets.
+#[derive(Debug)]
+pub enum Delivery {
+    /// The file has this many bytes. Its pieces follow.
+    Ready(u64),
+    /// The next bytes of the file.
+    Piece(Bytes),
+    /// The file is complete.
+    End,
+    /// The node's own snapshot must do: there is no other group, or one is below feature level 8
+    /// and cannot be held. Nothing follows.
+    OwnGroupOnly,
+    /// The backup has failed for this reason. Nothing follows.
+    Failed(String),
+}
+
+/// The backups that this node coordinates.
+#[derive(Debug, Default)]
+pub(crate) struct BackupCoordinator {
+    backups: BTreeMap<u64, (Backup, Arc<dyn BackupReader>)>,
+    /// The attempts that this node makes for standbys, up to their release.
+    cuts: BTreeMap<u64, (Backup, Origin)>,
+    /// Backups and attempts take their numbers from here.
+    last_number: u64,
+}
+
+#[derive(Debug)]
+struct Backup {
+    number: u64,
+    /// Names the current attempt.
+    id: BackupId,
+    attempts: u32,
+    /// The round that is under way, or has just ended.
+    round: Round,
+    /// The number of its calls that have not ended.
+    calls: usize,
+    /// The first thing that has gone wrong in it.
+    trouble: Option<Trouble>,
+    /// The next round is due then.
+    resume_at: Now,
+    /// True once it has asked for a piece in this turn of the thread.
+    has_read: bool,
+    /// The members that have held their groups, until their snapshots are read.
+    members: BTreeMap<GroupId, HoldingMember>,
+}
+
+#[derive(Debug)]
+enum Round {
+    Pause,
+    /// A ReadIndex in each group, so that no client waits while a group is down.
+    Probe,
+    Hold,
+    Release,
+    Write(Manifest),
+    Read {
+        /// The snapshots that are left, the next one last.
+        rest: Vec<GroupId>,
+        offset: u64,
+        /// The members that wait for their turn then hear that the coordinator is alive.
+        renew_at: Now,
+    },
+}
+
+#[derive(Debug)]
+struct HoldingMember {
+    address: String,
+    held: Held,
+    /// The length of its snapshot, once that is written.
+    len: Option<u64>,
+}
+
+#[derive(Debug)]
+enum Trouble {
+    /// Another attempt may succeed.
+    Passing(String),
+    Final(Delivery),
+}
+
+impl BackupCoordinator {
+    /// Begins a backup.
+    pub fn begin(&mut self, cx: &Context<'_>, reader: Arc<dyn BackupReader>) {
+        let backup = self.next_backup(cx, Round::Pause);
+        self.backups.insert(backup.number, (backup, reader));
+    }
+
+    /// Begins one attempt for a standby, which has probed the groups.
+    pub fn begin_cut(&mut self, cx: &Context<'_>, standby: Origin) {
+        let backup = self.next_backup(cx, Round::Probe);
+        self.cuts.insert(backup.number, (backup, standby));
+    }
+
+    fn next_backup(&mut self, cx: &Context<'_>, round: Round) -> Backup {
+        self.last_number += 1;
+        let number = self.last_number;
+        let id = attempt_id(cx, number);
+        Backup {
+            number,
+            id,
+            attempts: 0,
+            round,
+            calls: 0,
+            trouble: None,
+            resume_at: Now(0),
+            has_read: false,
+            members: Default::default(),
+        }
+    }
+
+    /// Allows each backup one more piece. This node's own member answers at once, and all of its
+    /// snapshot in one turn would hold up the forwarded commands.
+    pub fn begin_turn(&mut self) {
+        self.backups.values_mut().for_each(|(backup, _)| backup.has_read = false);
+    }
+
+    /// Begins the rounds that are due. Returns the responses for standbys.
+    pub fn tick(&mut self, cx: &mut Context<'_>) -> Vec<(Origin, Body)> {
+        let last_number = &mut self.last_number;
+        let mut responses = Vec::new();
+        self.backups.retain(|_, (backup, reader)| {
+            backup.calls > 0 || backup.tick(cx, &**reader, last_number)
+        });
+        self.cuts.retain(|_, (backup, standby)| {
+            let Some(reply) = backup.tick_for_standby(cx) else { return true };
+            responses.push((*standby, Body::Backup(reply)));
+            false
+        });
+        responses
+    }
+
+    /// Takes the end of a call to a group.
+    pub fn ended(&mut self, cx: &Context<'_>, number: u64, group: GroupId, ended: Ended) {
+        let own = self.backups.get_mut(&number).map(|(backup, reader)| (backup, Some(&**reader)));
+        let cut = self.cuts.get_mut(&number).map(|(backup, _)| (backup, None));
+        let Some((backup, reader)) = own.or(cut) else { return };
+        backup.calls -= 1;
+        if let Err(trouble) = backup.take(cx, reader, group, ended) {
+            backup.trouble.get_or_insert(trouble);
+        }
+    }
+
+    /// The time at which [`BackupCoordinator::tick`] has work.
+    pub fn next_at(&self) -> Option<Now> {
+        let idle = self.backups.values().filter(|(backup, _)| backup.calls == 0);
+        idle.map(|(backup, _)| if backup.has_read { Now(0) } else { backup.resume_at }).min()
+    }
+}
+
+impl Backup {
+    /// Begins the next round, if it is due. False once the backup is over.
+    fn tick(
+        &mut self,
+        cx: &mut Context<'_>,
+        reader: &dyn BackupReader,
+        last_number: &mut u64,
+    ) -> bool {
+        if reader.has_left() {
+            self.end_attempt(cx);
+            return false;
+        }
+        let trouble = match self.trouble.take().map_or_else(|| self.next_round(cx, reader), Err) {
+            Ok(()) => return true,
+            Err(trouble) => trouble,
+        };
+        let has_sent = matches!(self.round, Round::Read { .. });
+        self.end_attempt(cx);
+        self.attempts += 1;
+        let last = match trouble {
+            Trouble::Final(delivery) => delivery,
+            Trouble::Passing(reason) if has_sent => Delivery::Failed(reason),
+            Trouble::Passing(reason) if self.attempts >= ATTEMPTS_MAX => {
+                Delivery::Failed(format!("{reason}, in the last of {ATTEMPTS_MAX} attempts"))
+            }
+            Trouble::Passing(_) => {
+                *last_number += 1;
+                self.id = attempt_id(cx, *last_number);
+                // Clients get most of the time, and two coordinators do not meet again and again.
+                let now = cx.node.now();
+                let lease = cx.timeout(cx.settings.hold_lease);
+                let mut rng = Rng::new(now.0 ^ self.id.log ^ u64::from(cx.settings.id.0));
+                let jitter = Duration::from_micros(rng.below(4 * lease.as_micros() as u64));
+                self.resume_at = now + lease + jitter;
+                return true;
+            }
+        };
+        reader.put(last);
+        false
+    }
+
+    /// Begins the next round of an attempt for a standby. Returns the reply once it is over.
+    fn tick_for_standby(&mut self, cx: &mut Context<'_>) -> Option<BackupReply> {
+        if self.calls > 0 {
+            return None;
+        }
+        let trouble = match (self.trouble.take(), &self.round) {
+            (Some(trouble), _) => trouble,
+            (None, Round::Probe) => self.hold(cx).err()?,
+            (None, Round::Hold) => {
+                self.release(cx);
+                return None;
+            }
+            (None, _) => {
+                let held = self.members.values().map(|member| member.held.clone()).collect();
+                return Some(BackupReply::Cut(self.id, held));
+            }
+        };
+        self.end_attempt(cx);
+        Some(BackupReply::NoCut(match trouble {
+            Trouble::Passing(reason) | Trouble::Final(Delivery::Failed(reason)) => reason,
+            Trouble::Final(_) => "the leader cannot hold all groups".into(),
+        }))
+    }
+
+    fn hold(&mut self, cx: &mut Context<'_>) -> Result<(), Trouble> {
+        check_levels(cx)?;
+        let until = cx.node.now() + hold_timeout(cx);
+        self.call_groups(cx, Round::Hold, &Call::Backup(self.id, BackupStep::Hold), until);
+        Ok(())
+    }
+
+    fn release(&mut self, cx: &mut Context<'_>) {
+        self.round = Round::Release;
+        self.call_members(cx, |_| BackupStep::Release);
+    }
+
+    /// Lets this standby's leader do the hold and the release.
+    fn ask_leader(&mut self, cx: &mut Context<'_>) -> Result<(), Trouble> {
+        check_levels(cx)?;
+        let own = cx.hints.own();
+        let leader = cx.node.facts().leader.and_then(|leader| address(cx, own, leader));
+        let leader =
+            leader.ok_or_else(|| Trouble::Passing(format!("group {own} has no leader")))?;
+        self.round = Round::Release;
+        self.calls = 1;
+        let call = Addressed { to: cx.own_log(), call: Call::Backup(self.id, BackupStep::Cut) };
+        cx.call_at(vec![leader], call, Purpose::Backup(self.number, own), cx.deadline());
+        Ok(())
+    }
+
+    fn next_round(
+        &mut self,
+        cx: &mut Context<'_>,
+        reader: &dyn BackupReader,
+    ) -> Result<(), Trouble> {
+        let now = cx.node.now();
+        match &self.round {
+            Round::Read { .. } => return self.read(cx, reader),
+            _ if now < self.resume_at => {}
+            Round::Pause => {
+                // No client should wait for a group that has left, or was replaced.
+                if cx.hints.layout().is_some_and(|layout| layout.ownership != Ownership::Valid) {
+                    let reason = "this node's group serves no slots: see `nodesync status`";
+                    return Err(Trouble::Final(Delivery::Failed(reason.into())));
+                }
+                // The probe finds out why a group has not told its level.
+                if let Err(trouble @ Trouble::Final(_)) = check_levels(cx) {
+                    return Err(trouble);
+                }
+                let call = Call::Read { commands: Bytes::new(), is_eventual: false };
+                self.call_groups(cx, Round::Probe, &call, cx.deadline());
+            }
+            Round::Probe if cx.hints.is_standby && !cx.node.is_leader() => self.ask_leader(cx)?,
+            Round::Probe => self.hold(cx)?,
+            Round::Hold => self.release(cx),
+            Round::Release => {
+                let all = self.members.iter().map(|(group, it)| (*group, &it.held)).collect();
+                let Cut { manifest, resolutions } = Cut::of(&all).map_err(Trouble::Passing)?;
+                self.round = Round::Write(manifest);
+                let write = |group| BackupStep::Write(Box::new(resolutions[&group].clone()));
+                self.call_members(cx, write);
+            }
+            Round::Write(_) if self.members.values().any(|it| it.len.is_none()) => {
+                self.resume_at = now + WRITING_PAUSE;
+                self.call_members(cx, |_| BackupStep::Renew);
+            }
+            Round::Write(manifest) => {
+                let mut manifest = manifest.clone();
+                for entry in &mut manifest.0 {
+                    entry.len = self.members[&entry.group].len.unwrap_or_default();
+                }
+                let head = manifest.head(origin(cx));
+                let snapshots: u64 = manifest.0.iter().map(|entry| entry.len).sum();
+                reader.put(Delivery::Ready(head.len() as u64 + snapshots));
+                reader.put(Delivery::Piece(head.into()));
+                let rest = manifest.0.iter().rev().map(|entry| entry.group).collect();
+                self.round = Round::Read { rest, offset: 0, renew_at: now };
+                return self.read(cx, reader);
+            }
+        }
+        Ok(())
+    }
+
+    /// Asks for the next piece, if the reader can take it.
+    fn read(&mut self, cx: &mut Context<'_>, reader: &dyn BackupReader) -> Result<(), Trouble> {
+        let Round::Read { rest, offset, renew_at } = &mut self.round else { return Ok(()) };
+        if rest.last().is_some_and(|group| self.members[group].len <= Some(*offset))
+            && let Some(member) = rest.pop().and_then(|group| self.members.remove(&group))
+        {
+            member.call(cx, self.id, BackupStep::End, NO_BACKUP);
+            *offset = 0;
+        }
+        let Some(group) = rest.last() else { return Err(Trouble::Final(Delivery::End)) };
+        let now = cx.node.now();
+        if *renew_at <= now {
+            *renew_at = now + cx.settings.request_timeout / 2;
+            self.resume_at = *renew_at;
+            self.call_members(cx, |_| BackupStep::Renew);
+        } else if reader.has_capacity() && !self.has_read {
+            self.calls = 1;
+            self.has_read = true;
+            self.members[group].call(cx, self.id, BackupStep::Read(*offset), self.number);
+        }
+        Ok(())
+    }
+
+    /// Calls any member of each group.
+    fn call_groups(&mut self, cx: &mut Context<'_>, round: Round, call: &Call, until: Now) {
+        let groups = groups(cx);
+        self.round = round;
+        self.calls = groups.len();
+        for group in groups {
+            cx.call(group, call.clone(), Purpose::Backup(self.number, group), until);
+        }
+    }
+
+    fn call_members(&mut self, cx: &mut Context<'_>, step: impl Fn(GroupId) -> BackupStep) {
+        self.calls = self.members.len();
+        for (group, member) in &self.members {
+            member.call(cx, self.id, step(*group), self.number);
+        }
+    }
+
+    /// Lets the members release their groups, and drop their snapshots.
+    fn end_attempt(&mut self, cx: &mut Context<'_>) {
+        self.round = Round::Pause;
+        for member in std::mem::take(&mut self.members).into_values() {
+            member.call(cx, self.id, BackupStep::End, NO_BACKUP);
+        }
+    }
+
+    fn add_member(&mut self, cx: &Context<'_>, group: GroupId, held: Held) -> Result<(), Trouble> {
+        let changed = || Trouble::Passing(format!("group {group} has changed"));
+        let address = address(cx, group, held.node).ok_or_else(changed)?;
+        self.members.insert(group, HoldingMember { address, held, len: None });
+        Ok(())
+    }
+
+    /// Takes the end of a call of this round.
+    fn take(
+        &mut self,
+        cx: &Context<'_>,
+        reader: Option<&dyn BackupReader>,
+        group: GroupId,
+        ended: Ended,
+    ) -> Result<(), Trouble> {
+        let passing = |what: &str| Trouble::Passing(format!("group {group} {what}"));
+        let failed = |what: String| Trouble::Final(Delivery::Failed(what));
+        let reply = match (ended, &self.round) {
+            (Ok(Body::Backup(reply)), _) => reply,
+            (Ok(Body::Refused(reason)), _) => {
+                return Err(failed(format!("group {group} refuses: {reason}")));
+            }
+            (Ok(_), _) => return Ok(()),
+            // The call has waited out an election already.
+            (Err(_), Round::Probe) => {
+                let owners = cx.hints.layout().map(|it| it.owners.map(|it| it.group == group));
+                let slots = owners.unwrap_or_default();
+                return Err(failed(format!("group {group} (slots: {slots}) does not answer")));
+            }
+            (Err(_), _) => return Err(passing("has ceased to answer")),
+        };
+        match (reply, &mut self.round) {
+            (BackupReply::Held(held), _) => self.add_member(cx, group, *held)?,
+            (BackupReply::Cut(id, all), _) => {
+                self.id = id;
+                all.into_iter().try_for_each(|held| self.add_member(cx, held.layout.own, held))?;
+            }
+            (BackupReply::NoCut(reason), _) => return Err(Trouble::Passing(reason)),
+            (BackupReply::Written(len), _) => {
+                self.members.entry(group).and_modify(|member| member.len = Some(len));
+            }
+            (BackupReply::Piece(piece), Round::Read { offset, .. }) if !piece.is_empty() => {
+                *offset += piece.len() as u64;
+                reader.expect("an attempt for a standby reads nothing").put(Delivery::Piece(piece));
+            }
+            (BackupReply::Released | BackupReply::Writing, _) => {}
+            (BackupReply::Lapsed, _) => {
+                let millis = cx.timeout(cx.settings.hold_lease).as_millis();
+                return Err(passing(&format!(
+                    "has not held its writes, under a lease of {millis} ms"
+                )));
+            }
+            (BackupReply::Busy, _) => return Err(passing("is busy with other backups")),
+            (BackupReply::Unknown | BackupReply::Piece(_), _) => {
+                return Err(passing("has lost its snapshot"));
+            }
+        }
+        Ok(())
+    }
+}
+
+impl HoldingMember {
+    fn call(&self, cx: &mut Context<'_>, id: BackupId, step: BackupStep, number: u64) {
+        let layout = &self.held.layout;
+        let call =
+            Addressed { to: layout.id_of(layout.own).unwrap_or(0), call: Call::Backup(id, step) };
+        let purpose = Purpose::Backup(number, layout.own);
+        cx.call_at(vec![self.address.clone()], call, purpose, cx.deadline());
+    }
+}
+
+fn attempt_id(cx: &Context<'_>, seq: u64) -> BackupId {
+    let request = RequestId { node: cx.settings.id, boot: cx.settings.boot, seq };
+    BackupId { log: cx.own_log(), request }
+}
+
+fn groups(cx: &Context<'_>) -> Vec<GroupId> {
+    cx.hints.layout().iter().flat_map(|layout| layout.groups.keys().copied()).collect()
+}
+
+/// The feature level that a group is known to have.
+fn level(cx: &Context<'_>, group: GroupId) -> Option<Level> {
+    if group != cx.hints.own() {
+        return cx.hints.level(group);
+    }
+    // A restored group is at the first level until its leader has raised it.
+    Some(cx.node.facts().level).filter(|level| level.rules().has_groups)
+}
+
+/// This node's group, if the file may name it: each group's program must be able to restore it.
+fn origin(cx: &Context<'_>) -> Option<GroupId> {
+    let knows_origins = |group| Rules::if_known(level(cx, group)).has_backup_origin;
+    groups(cx).into_iter().all(knows_origins).then(|| cx.hints.own())
+}
+
+/// Fails unless each group is known to have the feature level of long claims.
+fn check_levels(cx: &Context<'_>) -> Result<(), Trouble> {
+    let level = |group| level(cx, group);
+    let groups = groups(cx);
+    if groups.len() < 2
+        || groups.iter().filter_map(|it| level(*it)).any(|it| !it.rules().has_cluster_backups)
+    {
+        return Err(Trouble::Final(Delivery::OwnGroupOnly));
+    }
+    match groups.into_iter().find(|group| level(*group).is_none()) {
+        Some(group) => Err(Trouble::Passing(format!("group {group} has no feature level yet"))),
+        None => Ok(()),
+    }
+}
+
+/// The address of a member of a group.
+fn address(cx: &Context<'_>, group: GroupId, node: NodeId) -> Option<String> {
+    let members = if group != cx.hints.own() {
+        cx.hints.heard(group)?.1.report.group.members.clone()
+    } else if node == cx.settings.id {
+        return Some(OWN.to_owned());
+    } else {
+        cx.node.facts().group?.members
+    };
+    let (_, address) = members.into_iter().find(|(id, address)| *id == node && address != OWN)?;
+    Some(address)
+}

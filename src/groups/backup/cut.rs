@@ -1,0 +1,67 @@
+//! The states of all groups at one instant: whether they fit together, and how each is resolved.
+
+use std::collections::BTreeMap;
+
+use nodesync_base::types::GroupId;
+use nodesync_base::types::groups::{GossipReport, Layout, Ownership};
+use nodesync_store::{Manifest, ManifestEntry, Resolution};
+
+use crate::message::Held;
+
+/// What a backup consists of.
+#[derive(Debug)]
+pub(super) struct Cut {
+    /// Without the lengths of the snapshots.
+    pub manifest: Manifest,
+    pub resolutions: BTreeMap<GroupId, Resolution>,
+}
+
+impl Cut {
+    /// Resolves the held states. An error says why they are no whole cluster.
+    pub fn of(all: &BTreeMap<GroupId, &Held>) -> Result<Cut, String> {
+        all.values().try_for_each(|held| check(&held.layout, all))?;
+        // A decision is kept until each participant has finished, so some group still has it.
+        let mut committed: Vec<_> = all.values().flat_map(|it| it.committed.clone()).collect();
+        committed.sort_unstable();
+        committed.dedup();
+        let (mut entries, mut resolutions) = (Vec::new(), BTreeMap::new());
+        for (&group, Held { layout, index, .. }) in all {
+            let source = layout.arriving.and_then(|arriving| all.get(&arriving.from));
+            let giver = source.and_then(|source| gossip_report(source));
+            let giver = giver.filter(|report| layout.after(report).held() != layout.held());
+            let slots = giver.as_ref().map_or(layout.held(), |report| layout.after(report).held());
+            entries.push(ManifestEntry { group, index: *index, slots, len: 0 });
+            resolutions.insert(group, Resolution { giver, committed: committed.clone() });
+        }
+        // While the role moves, no group has it. The latest copy is as good then.
+        entries.sort_by_key(|entry| {
+            let layout = &all[&entry.group].layout;
+            std::cmp::Reverse((layout.keeps_metadata(), layout.metadata_version()))
+        });
+        let manifest = Manifest(entries);
+        if !manifest.is_whole() {
+            return Err("the groups do not agree on the owners of the slots".into());
+        }
+        Ok(Cut { manifest, resolutions })
+    }
+}
+
+/// Fails unless a group serves, and all logs that it knows of are held.
+fn check(layout: &Layout, all: &BTreeMap<GroupId, &Held>) -> Result<(), String> {
+    let own = layout.own;
+    if layout.ownership != Ownership::Valid {
+        return Err(format!("group {own} serves no slots: see `nodesync status`"));
+    }
+    let is_held = |group: GroupId| {
+        all.get(&group).is_some_and(|held| held.layout.id_of(group) == layout.id_of(group))
+    };
+    match layout.groups.keys().find(|group| !is_held(**group)) {
+        Some(group) => Err(format!("group {own} and this node do not agree on group {group}")),
+        None => Ok(()),
+    }
+}
+
+fn gossip_report(held: &Held) -> Option<GossipReport> {
+    let group = held.layout.groups.get(&held.layout.own)?.clone();
+    Some(GossipReport { layout: held.layout.clone(), applied: held.index, group, metadata: None })
+}

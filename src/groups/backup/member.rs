@@ -1,0 +1,267 @@
+//! The member that holds its group for a backup, and keeps the snapshot until the coordinator has
+//! read it. Nothing of this is replicated: if the member dies, the attempt fails.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+use std::{fmt, io};
+
+use nodesync_base::clock::Now;
+use nodesync_base::types::{Index, Rejected};
+use nodesync_commands::{Command, Scripted};
+use nodesync_service::{Answer, Request, RequestHandle, Ticket};
+use nodesync_store::Snapshot;
+
+use crate::calls::Context;
+use crate::message::{BackupId, BackupReply, BackupStep, Body, Held};
+use crate::node::Origin;
+
+/// A coordinator waits for the holds for this many leases. A hold that comes late still counts if
+/// no other group has written meanwhile.
+const HOLD_TIMEOUT_LEASES: u32 = 25;
+
+/// The most backups at one member. Each has a snapshot in memory or on the disk.
+const BACKUPS_MAX: usize = 4;
+
+/// The least length of a piece, whatever the length of the chunks of a move.
+const PIECE_BYTES_MIN: usize = 1 << 10;
+
+/// The bytes of a node's snapshot for a backup. Dropping them frees the snapshot.
+pub trait SnapshotBytes: fmt::Debug + Send {
+    /// Its length in bytes.
+    fn total(&self) -> u64;
+
+    /// Fills `piece` with the bytes from `offset` on. Reads come in order, but the latest one may
+    /// be repeated.
+    ///
+    /// # Errors
+    /// `WouldBlock` if the bytes are not encoded yet. Any other error ends the backup.
+    fn read_at(&mut self, offset: u64, piece: &mut [u8]) -> io::Result<()>;
+}
+
+/// This node's parts in backups.
+#[derive(Debug, Default)]
+pub(crate) struct Member {
+    parts: BTreeMap<BackupId, Part>,
+}
+
+#[derive(Debug)]
+struct Part {
+    stage: Stage,
+    /// The state of the hold, until it is written.
+    snapshot: Option<Box<Snapshot>>,
+    /// The hold or the release on its way through the log, and the call that waits for it.
+    proposal: Option<(Ticket, RequestHandle, Origin)>,
+    /// The lease is over by then, or has hardly begun.
+    lease_ends: Now,
+    /// The coordinator counts as dead then.
+    expires: Now,
+}
+
+#[derive(Debug)]
+enum Stage {
+    Claiming,
+    /// With the index of the hold.
+    Held(Index),
+    Releasing(Index),
+    Released,
+    Writing,
+    Written(Result<Box<dyn SnapshotBytes>, String>),
+}
+
+impl Member {
+    /// Takes a step, for which it may use `ticket`. Returns the response if there is one already.
+    pub fn serve(
+        &mut self,
+        cx: &mut Context<'_>,
+        origin: Origin,
+        ticket: Ticket,
+        id: BackupId,
+        step: BackupStep,
+    ) -> Option<Body> {
+        let Some(part) = self.parts.get_mut(&id) else {
+            return match step {
+                BackupStep::Hold => self.hold(cx, origin, ticket, id),
+                _ => Some(Body::Backup(BackupReply::Unknown)),
+            };
+        };
+        part.expires = part.expires.max(expiry(cx, &part.stage));
+        let reply = match (step, &mut part.stage) {
+            (BackupStep::End, stage) => {
+                if matches!(stage, Stage::Held(_)) {
+                    cx.node.ask(claim(0), ticket, cx.deadline());
+                }
+                self.drop_part(cx, id);
+                BackupReply::Released
+            }
+            // A second copy of the call: the link of the first one may be lost.
+            (BackupStep::Hold, Stage::Claiming) | (BackupStep::Release, Stage::Releasing(_)) => {
+                part.proposal.iter_mut().for_each(|(.., waiting)| *waiting = origin);
+                return None;
+            }
+            (BackupStep::Release, &mut Stage::Held(index)) => {
+                part.proposal =
+                    Some((ticket, cx.node.ask(claim(0), ticket, cx.deadline()), origin));
+                part.stage = Stage::Releasing(index);
+                return None;
+            }
+            (BackupStep::Release, Stage::Released) => BackupReply::Released,
+            (BackupStep::Write(resolution), Stage::Released) => {
+                let Some(snapshot) = part.snapshot.take() else {
+                    return Some(Body::Backup(BackupReply::Unknown));
+                };
+                cx.node.write_snapshot(id, snapshot, *resolution);
+                part.stage = Stage::Writing;
+                part.expires = expiry(cx, &part.stage);
+                BackupReply::Writing
+            }
+            (_, Stage::Written(Err(reason))) => return Some(Body::Refused(reason.clone())),
+            (BackupStep::Read(offset), Stage::Written(Ok(bytes))) => {
+                return Some(read(cx, bytes.as_mut(), offset));
+            }
+            (BackupStep::Write(_) | BackupStep::Renew, Stage::Writing) => BackupReply::Writing,
+            (BackupStep::Write(_) | BackupStep::Renew, Stage::Written(Ok(bytes))) => {
+                BackupReply::Written(bytes.total())
+            }
+            _ => BackupReply::Unknown,
+        };
+        Some(Body::Backup(reply))
+    }
+
+    fn hold(
+        &mut self,
+        cx: &mut Context<'_>,
+        origin: Origin,
+        ticket: Ticket,
+        id: BackupId,
+    ) -> Option<Body> {
+        if !cx.node.facts().level.rules().has_cluster_backups {
+            return Some(Body::Unserved(Rejected::Loading.into()));
+        }
+        if cx.node.store().following.is_copying() {
+            return Some(Body::Unserved(Rejected::Copying.into()));
+        }
+        let now = cx.node.now();
+        let lease = cx.timeout(cx.settings.hold_lease);
+        // A node's next claim ends its earlier one.
+        let is_holding = |part: &Part| {
+            matches!(part.stage, Stage::Claiming | Stage::Held(_)) && now < part.lease_ends
+        };
+        if self.parts.len() >= BACKUPS_MAX || self.parts.values().any(is_holding) {
+            return Some(Body::Backup(BackupReply::Busy));
+        }
+        let millis = u32::try_from(lease.as_millis()).unwrap_or(u32::MAX).max(1);
+        let proposal = Some((ticket, cx.node.ask(claim(millis), ticket, cx.deadline()), origin));
+        let stage = Stage::Claiming;
+        let lease_ends = now + lease;
+        let expires = expiry(cx, &stage);
+        self.parts.insert(id, Part { stage, snapshot: None, proposal, lease_ends, expires });
+        None
+    }
+
+    /// Takes the shell's answer, if it is for a backup. Returns the response that it brings.
+    pub fn answered(
+        &mut self,
+        cx: &mut Context<'_>,
+        ticket: Ticket,
+        answer: &Answer,
+    ) -> Option<(Origin, Body)> {
+        let (&id, part) =
+            self.parts.iter_mut().find(|(_, it)| it.proposal.is_some_and(|it| it.0 == ticket))?;
+        let (.., origin) = part.proposal.take()?;
+        let store = cx.node.store();
+        let reply = match (answer, &part.stage, store.layout()) {
+            // A source's full copy may have begun just before the hold.
+            (&Answer::Outcomes(_, index), Stage::Claiming, Some(layout))
+                if !store.following.is_copying() =>
+            {
+                // The store may be past the hold by now. Then the release is not its next entry.
+                let committed =
+                    store.groups.locks.decisions().into_iter().map(|(id, _)| id).collect();
+                let node = cx.settings.id;
+                let layout = (*layout).clone();
+                cx.node.take_snapshot(id);
+                part.stage = Stage::Held(index);
+                BackupReply::Held(Box::new(Held { node, index, layout, committed }))
+            }
+            (&Answer::Outcomes(_, index), &Stage::Releasing(held), _) => {
+                // Any entry in between means that the claim has ended early, or was never granted.
+                let is_next = index == held + 1;
+                if is_next && part.snapshot.as_ref().is_some_and(|it| it.meta().index == held) {
+                    part.stage = Stage::Released;
+                    BackupReply::Released
+                } else {
+                    self.parts.remove(&id);
+                    BackupReply::Lapsed
+                }
+            }
+            (&Answer::Unserved(unserved), Stage::Claiming, _) => {
+                self.parts.remove(&id);
+                return Some((origin, Body::Unserved(unserved)));
+            }
+            _ => BackupReply::Unknown,
+        };
+        Some((origin, Body::Backup(reply)))
+    }
+
+    /// Takes the snapshot of a hold.
+    pub fn snapshot_taken(&mut self, id: BackupId, snapshot: Box<Snapshot>) {
+        self.parts.entry(id).and_modify(|part| part.snapshot = Some(snapshot));
+    }
+
+    /// Takes the written snapshot, or the reason why there is none.
+    pub fn written(&mut self, id: BackupId, bytes: Result<Box<dyn SnapshotBytes>, String>) {
+        self.parts.entry(id).and_modify(|part| part.stage = Stage::Written(bytes));
+    }
+
+    /// Drops the parts whose coordinators have fallen silent.
+    pub fn tick(&mut self, cx: &mut Context<'_>) {
+        let now = cx.node.now();
+        while let Some((&id, _)) = self.parts.iter().find(|(_, part)| part.expires <= now) {
+            self.drop_part(cx, id);
+        }
+    }
+
+    fn drop_part(&mut self, cx: &mut Context<'_>, id: BackupId) {
+        if let Some((_, handle, _)) = self.parts.remove(&id).and_then(|part| part.proposal) {
+            cx.node.cancel(handle);
+        }
+    }
+
+    /// The time at which [`Member::tick`] has work.
+    pub fn next_at(&self) -> Option<Now> {
+        self.parts.values().map(|part| part.expires).min()
+    }
+}
+
+/// The request for a long claim of everything, or with 0 for its end.
+fn claim(millis: u32) -> Request {
+    let claim = Command::Scripted(Scripted::LongClaim { keys: Vec::new(), millis });
+    Request::Write(claim.to_vec().into())
+}
+
+/// The time for which a coordinator waits for the holds.
+pub(super) fn hold_timeout(cx: &Context<'_>) -> Duration {
+    cx.timeout(cx.settings.hold_lease * HOLD_TIMEOUT_LEASES)
+}
+
+/// The time until which a part is kept after a call. A snapshot keeps each replaced value alive,
+/// and nothing bounds that memory before it is written, so until then it goes sooner.
+fn expiry(cx: &Context<'_>, stage: &Stage) -> Now {
+    match stage {
+        Stage::Writing | Stage::Written(_) => cx.node.now() + cx.settings.request_timeout * 3,
+        _ => cx.node.now() + 2 * hold_timeout(cx),
+    }
+}
+
+fn read(cx: &Context<'_>, bytes: &mut dyn SnapshotBytes, offset: u64) -> Body {
+    let len_max = cx.settings.chunk_bytes.max(PIECE_BYTES_MIN) as u64;
+    let mut piece = vec![0; bytes.total().saturating_sub(offset).min(len_max) as usize];
+    match bytes.read_at(offset, &mut piece) {
+        Ok(()) => Body::Backup(BackupReply::Piece(piece.into())),
+        // The coordinator asks for the same offset again.
+        Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
+            Body::Backup(BackupReply::Writing)
+        }
+        Err(error) => Body::Refused(format!("cannot read its snapshot: {error}")),
+    }
+}

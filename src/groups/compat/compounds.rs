@@ -1,0 +1,15 @@
+//! Version 0.3 sends several transactions of a pipeline as one job, a *compound*. The called group
+//! may decline it. The caller then sends the same commands in the ordinary way.
+
+use nodesync_protocol::{Job, Reply, Step};
+
+/// Returns the job itself, or for a compound a job that declines it.
+pub(crate) fn decline(mut job: Job) -> Job {
+    if job.steps.iter().any(|step| matches!(step, Step::Guard(_))) {
+        // The caller takes a null as its first reply for "not done". That reply must pass through
+        // the log under the call's id: a member of version 0.3 may execute another copy.
+        job.steps = vec![Step::Failed(Reply::Null)];
+        job.watched.clear();
+    }
+    job
+}

@@ -1,0 +1,85 @@
+//! Responses in the forms that older callers can read. A call does not name the level of its
+//! caller, so the oldest group decides.
+
+use nodesync_base::codec::ByteForm;
+use nodesync_base::types::{Failure, Outcome, Rejected, Rules, StopReason, Unserved};
+use nodesync_protocol::{ForwardedEnd, Reply};
+
+use crate::hints::Hints;
+use crate::message::Body;
+
+/// The rules that every group is known to have.
+fn common_rules(hints: &Hints) -> Rules {
+    let groups = hints.layout().into_iter().flat_map(|layout| layout.groups.keys());
+    Rules::if_known(groups.map(|it| hints.reached_level(*it)).min().flatten())
+}
+
+/// True if every group is known to join the packed names of KEYS. An old one would drop some.
+pub fn may_pack(hints: &Hints) -> bool {
+    common_rules(hints).has_long_responses
+}
+
+/// True unless the caller may be too old to fetch a long response. A group that this node has not
+/// heard does not count: it may be down for days, and an old caller only asks again.
+pub fn may_offer(hints: &Hints) -> bool {
+    let groups = hints.layout().into_iter().flat_map(|layout| layout.groups.keys());
+    Rules::if_known(groups.filter_map(|it| hints.reached_level(*it)).min()).has_long_responses
+}
+
+/// Replaces the failures and the stop reasons that an older caller cannot read.
+pub fn downgrade(hints: &Hints, body: &mut Body) {
+    match body {
+        Body::Unserved(why) => downgrade_reason(hints, why),
+        Body::Job(end) if !may_offer(hints) => {
+            let Ok(ForwardedEnd::Done(mut replies)) = ForwardedEnd::from_bytes(end) else { return };
+            for reply in &mut replies {
+                if let Reply::Unserved(why) = reply {
+                    downgrade_reason(hints, why);
+                }
+            }
+            *end = ForwardedEnd::Done(replies).to_bytes();
+        }
+        Body::Stopped(StopReason::Failed(failure)) => downgrade_failure(hints, failure),
+        Body::Outcomes(outcomes) => downgrade_outcomes(hints, outcomes),
+        Body::Surveyed { outcome, .. } => downgrade_outcomes(hints, std::slice::from_mut(outcome)),
+        _ => {}
+    }
+}
+
+fn downgrade_outcomes(hints: &Hints, outcomes: &mut [Outcome]) {
+    for outcome in outcomes {
+        match outcome {
+            Outcome::Failed(failure) => downgrade_failure(hints, failure),
+            Outcome::Elsewhere(sent_back) if !common_rules(hints).has_stop_reasons => {
+                sent_back.reason = StopReason::Unstated;
+            }
+            Outcome::All(inner) => downgrade_outcomes(hints, inner),
+            _ => {}
+        }
+    }
+}
+
+fn downgrade_failure(hints: &Hints, failure: &mut Failure) {
+    let older = match failure {
+        Failure::Unserved(why) => return downgrade_reason(hints, why),
+        Failure::TooMuchToRead => Rejected::OutOfMemory,
+        Failure::Unreadable => Rejected::DiskStalled,
+        _ => return,
+    };
+    if !may_offer(hints) {
+        *failure = Failure::Unserved(older.into());
+    }
+}
+
+fn downgrade_reason(hints: &Hints, why: &mut Unserved) {
+    if (why.is_oom() || *why == Rejected::Unreadable.into()) && !may_offer(hints) {
+        *why = if why.is_oom() { Rejected::OutOfMemory } else { Rejected::DiskStalled }.into();
+    }
+}
+
+/// The caller may be in a group below the level of transactions, and cannot read `Locked` then.
+pub fn refusal_for_lock(hints: &Hints) -> Rejected {
+    let mut groups = hints.layout().into_iter().flat_map(|layout| layout.groups.keys());
+    let is_known_to_all = groups.all(|group| hints.has_transactions(*group) == Some(true));
+    if is_known_to_all { Rejected::Locked } else { Rejected::Busy }
+}

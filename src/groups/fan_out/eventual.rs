@@ -1,0 +1,31 @@
+//! The eventual commands that a forwarded run has piggybacked on its writes. They need neither a
+//! majority nor an unlocked key. So the fan-out ends early where one of them would begin a round or
+//! has failed, and the session serves that command by its own route.
+
+use nodesync_base::types::{Failure, Outcome};
+
+use super::FanOut;
+use crate::calls::Context;
+
+impl FanOut {
+    /// Notes the positions of the piggybacked commands, in ascending order.
+    pub fn set_piggybacked(&mut self, cx: &Context<'_>, positions: Vec<usize>) {
+        let (now, layout) = (cx.node.now(), cx.hints.layout());
+        let has_outage = layout
+            .is_some_and(|layout| layout.remaining().any(|group| cx.hints.seems_down(now, group)));
+        // A transaction would let them wait for that group, or for the locks that it has left.
+        self.is_cautious |= has_outage || !cx.has_leader();
+        self.piggybacked = positions;
+    }
+
+    /// The position from which the session takes over, if it must. The commands from there on have
+    /// failed or are pending, so none has overtaken a piggybacked one.
+    pub(super) fn handover(&self) -> Option<usize> {
+        let first = self.first_pending();
+        let latest = self.piggybacked.iter().rfind(|at| **at <= first)?;
+        let is_served =
+            |it: &Option<Outcome>| !matches!(it, Some(Outcome::Failed(Failure::Unserved(_))));
+        let served_end = self.outcomes[..first].iter().rposition(is_served).map_or(0, |at| at + 1);
+        (*latest >= served_end && self.is_rest_untouched()).then_some(served_end)
+    }
+}

@@ -1,0 +1,405 @@
+//! A node among several groups: it takes its clients' commands to the groups that own their keys,
+//! serves such commands of other nodes, and moves slots while it leads. `docs/internals/groups.md`
+//! has the protocol.
+//!
+//! Everything between groups is a *call*: a request that any member of a group can answer, and that
+//! is repeated at the next member until one does. No call decides anything. Logs do.
+//!
+//! ```text
+//!  Shell ─forwards─▶ router ─┐                 ┌─▶ gateway ──▶ Shell, store, scripts
+//!                    mover ──┼─▶ calls ─ ─ ─ ─ ┤   of the called node,
+//!                    gossip ─┘                 └─▶ gossip     which may be this one
+//! ```
+//!
+//! | file | idea |
+//! |---|---|
+//! | `node` | the node as this module uses it |
+//! | `message` | calls and responses |
+//! | `calls` | repeats a call at one member after the other; not done, or unknown |
+//! | `progress` | tells a slow call from a silent member |
+//! | `streams` | long data that another node pulls in windows |
+//! | `kept_replies`, `remote_replies` | a long reply, streamed from its owner to a client |
+//! | `offers`, `fetches` | any other long response, at the called node and at its caller |
+//! | `long_calls` | a long call holds up its link until it has working memory |
+//! | `hints` | what this node has heard of owners and members |
+//! | `router` | the forwarded requests of this node's clients, joined into calls |
+//! | `fan_out` | the commands of one request, until each has its outcome |
+//! | `job_forwarding` | a script on its way to the owner of its keys |
+//! | `script_cache` | the texts of scripts on their way between groups |
+//! | `transactions` | commands and scripts whose keys are in several groups, or locked |
+//! | `compat` | serves and calls released versions |
+//! | `gateway` | serves calls |
+//! | `reads` | the reads of one call |
+//! | `chunk_loader` | the cold values of a move or a transfer |
+//! | `scatter_read` | a group's share of KEYS, SCAN, DBSIZE and RANDOMKEY |
+//! | `scatter_search` | a query of search in all groups |
+//! | `query_cut`, `pauses` | such a query sees whole transactions, and pauses them if it must |
+//! | `parked_calls` | calls that wait for the end of transactions |
+//! | `remote_waits` | the keys of other groups that this node's clients wait for |
+//! | `watchers` | the keys of this group that other groups' clients wait for |
+//! | `gossip` | groups describe themselves to each other; a new group enters |
+//! | `details` | the optional fields of a description: latency, roster, progress of a move |
+//! | `mover` | a leader works on its group's order |
+//! | `move_meter` | rate and time left of a move |
+//! | `backup` | a backup of all groups at one instant |
+//! | `discovery` | finds groups at new addresses |
+//! | `listening` | this node's listeners hear the other groups |
+//! | `listen_calls`, `listen_source` | their calls, and the member that serves them |
+//! | `library_repeats` | a change of libraries that a cluster client sends to every group |
+//! | `relay` | publications on their way to other groups |
+
+#![warn(clippy::unwrap_used)]
+
+mod backup;
+mod calls;
+mod chunk_loader;
+mod compat;
+mod details;
+mod discovery;
+mod fan_out;
+mod fetches;
+mod gateway;
+mod gossip;
+mod hints;
+mod job_forwarding;
+mod kept_replies;
+mod library_repeats;
+mod listen_calls;
+mod listen_source;
+mod listening;
+mod long_calls;
+mod message;
+mod move_meter;
+mod mover;
+mod node;
+mod offers;
+mod parked_calls;
+mod pauses;
+mod progress;
+mod query_cut;
+mod reads;
+mod relay;
+mod remote_replies;
+mod remote_waits;
+mod router;
+mod scatter_read;
+mod scatter_search;
+mod script_cache;
+mod streams;
+mod transactions;
+mod watchers;
+
+use std::mem;
+use std::sync::Arc;
+
+use nodesync_base::clock::Now;
+use nodesync_base::codec::ByteForm;
+use nodesync_base::types::{Index, Key, Level, Publication};
+use nodesync_base::values::cold;
+use nodesync_protocol::JobEnd;
+use nodesync_store::{Change, Snapshot, Store};
+
+use self::backup::BackupCoordinator;
+pub use self::backup::{BackupReader, Delivery, SnapshotBytes};
+use self::calls::{Calls, Context, OWN, Purpose};
+use self::compat::polls::{self, Polls};
+use self::discovery::Discovery;
+use self::fetches::Fetches;
+use self::gateway::{Gateway, respond};
+use self::gossip::Gossip;
+use self::hints::Hints;
+pub use self::hints::Picture;
+pub use self::listen_calls::{GroupPage, ListenCall, ListenReply};
+use self::listening::ClusterListeners;
+pub use self::long_calls::{LongCall, LongCalls};
+pub use self::message::{
+    Addressed, BackupId, Body, Call, Description, Execute, MoveProgress, Response, Roster,
+};
+use self::mover::Mover;
+use self::node::Origin;
+pub use self::node::{
+    Facts, GroupNode, GroupSettings, Streaming, TransactionEnd, TransactionReport, Way,
+};
+use self::offers::Offers;
+use self::relay::Relay;
+use self::remote_replies::RemoteReplies;
+use self::remote_waits::RemoteWaits;
+use self::router::Router;
+use self::scatter_search::ScatterSearches;
+use self::transactions::Coordinator;
+use nodesync_script_runs::speculation::Speculation;
+use nodesync_service::ForwardedRequest;
+use nodesync_service::SearchEnd;
+use nodesync_service::Wants;
+use nodesync_service::{Answer, Answers, ReplyTo, Ticket};
+
+/// An event for [`Groups`].
+#[derive(Debug)]
+pub enum GroupInput {
+    /// From the shell: a request of this node's clients.
+    Forwarded(ForwardedRequest, ReplyTo),
+    /// An encoded [`Addressed`] has come under the caller's number.
+    #[expect(missing_docs, reason = "the fields are what their names say")]
+    Call { way: Way, number: u64, bytes: bytes::Bytes },
+    /// An encoded [`Response`] has come to the call with this number.
+    Response(u64, bytes::Bytes),
+    /// The call with this number has certainly not left this node.
+    Unsent(u64),
+    /// The link to this address has ended. Calls on it may have arrived, and get no response.
+    LinkLost(String),
+    /// The answer to [`GroupNode::ask`].
+    Answer(Ticket, Answer),
+    /// The end of a job of [`GroupNode::submit`].
+    JobEnded(Ticket, JobEnd),
+    /// The end of a job of [`GroupNode::search`].
+    Searched(Ticket, SearchEnd),
+    /// A job of [`GroupNode::load`] has ended.
+    Loaded,
+    /// A transaction of [`GroupNode::speculate`] has had its run.
+    Speculated(Ticket, Box<Speculation>),
+    /// See [`GroupNode::watch_filled`].
+    Filled(Vec<Key>),
+    /// The same after a flush, which names no keys.
+    Cleared,
+    /// See [`PopWork::wants`](nodesync_service::PopWork::wants).
+    Wants(Vec<(Key, Wants)>),
+    /// The changes of this entry without their values: see [`GroupNode::watch_changes`].
+    Changed(Index, Vec<Change>),
+    /// A client of this node has published this.
+    Published(Publication),
+    /// This reader wants a backup of all groups.
+    BackUp(Arc<dyn BackupReader>),
+    /// The result of [`GroupNode::take_snapshot`].
+    SnapshotTaken(BackupId, Box<Snapshot>),
+    /// The result of [`GroupNode::write_snapshot`], or the reason why there is none.
+    SnapshotWritten(BackupId, Result<Box<dyn SnapshotBytes>, String>),
+}
+
+/// One node's part among the groups of its cluster.
+#[derive(Debug)]
+pub struct Groups {
+    settings: GroupSettings,
+    calls: Calls,
+    offers: Offers,
+    fetches: Fetches,
+    replies: RemoteReplies,
+    hints: Hints,
+    router: Router,
+    waits: RemoteWaits,
+    coordinator: Coordinator,
+    gateway: Gateway,
+    gossip: Gossip,
+    mover: Mover,
+    polls: Polls,
+    relay: Relay,
+    listeners: ClusterListeners,
+    searches: ScatterSearches,
+    backups: BackupCoordinator,
+    discovery: Discovery,
+}
+
+impl Groups {
+    /// Nothing is under way, and nothing is known beside the node's log.
+    pub fn new(settings: GroupSettings) -> Groups {
+        Groups {
+            coordinator: Coordinator::new(&settings),
+            settings,
+            calls: Calls::default(),
+            offers: Offers::default(),
+            fetches: Fetches::default(),
+            replies: RemoteReplies::default(),
+            hints: Hints::default(),
+            router: Router::default(),
+            waits: RemoteWaits::default(),
+            gateway: Gateway::default(),
+            gossip: Gossip::default(),
+            mover: Mover::default(),
+            polls: Polls::default(),
+            relay: Relay::default(),
+            listeners: ClusterListeners::default(),
+            searches: ScatterSearches::default(),
+            backups: BackupCoordinator::default(),
+            discovery: Discovery::default(),
+        }
+    }
+
+    /// Takes these inputs, and does all that is due. Call it again when there is an input, when the
+    /// store's layout has changed, when it [lags](Groups::lags), and at the time that it returns.
+    #[expect(clippy::too_many_lines, reason = "two flat matches")]
+    pub fn work(
+        &mut self,
+        node: &mut dyn GroupNode,
+        inputs: impl IntoIterator<Item = GroupInput>,
+    ) -> Option<Now> {
+        let Groups { settings, calls, hints, router, waits, coordinator, gateway, .. } = self;
+        let Groups { gossip, mover, relay, backups, discovery, .. } = self;
+        let Groups { listeners, searches, offers, fetches, replies, .. } = self;
+        // All forwarded requests of the node wait for this thread.
+        let _rule = cold::forbid_reads();
+        let mut answers = Answers::default();
+        let cx = &mut Context { node, settings, calls, offers, hints, answers: &mut answers };
+        cx.hints.follow(cx.node.store());
+        cx.hints.is_standby = cx.node.is_standby();
+        if cx.hints.layout().is_some() && cx.hints.own_level < Level::NEWEST {
+            cx.hints.own_level = cx.node.facts().level;
+        }
+        for input in inputs {
+            let now = cx.node.now();
+            match input {
+                GroupInput::Forwarded(ForwardedRequest::Listen(request), reply_to) => {
+                    listeners.take(cx, *request, reply_to);
+                }
+                GroupInput::Forwarded(ForwardedRequest::Search(call), reply_to) => {
+                    searches.take(cx, call, reply_to);
+                }
+                GroupInput::Forwarded(ForwardedRequest::Window(id, protocol), reply_to) => {
+                    replies.take(cx, id, protocol, reply_to);
+                }
+                GroupInput::Forwarded(request, reply_to) => router.take(cx, request, reply_to),
+                GroupInput::Call { way, number, bytes } => {
+                    gateway.take(cx, gossip, Origin::Link(way, number), &bytes);
+                }
+                GroupInput::Response(number, bytes) => {
+                    cx.calls.responded(now, cx.hints, number, Response::from_bytes(&bytes).ok());
+                }
+                GroupInput::Unsent(number) => cx.calls.unsent(now, cx.hints, number),
+                GroupInput::LinkLost(address) => cx.calls.link_lost(now, cx.hints, &address),
+                GroupInput::Answer(ticket, answer) => gateway.answered(cx, ticket, answer),
+                GroupInput::JobEnded(ticket, end) => gateway.job_ended(cx, ticket, end),
+                GroupInput::Searched(ticket, end) => gateway.searched(cx, ticket, end),
+                // The tick of its owner finds the result.
+                GroupInput::Loaded => {}
+                GroupInput::Speculated(ticket, it) => coordinator.speculated(ticket, it),
+                GroupInput::Filled(keys) => gateway.watchers.look_at_filled(cx.node, &keys),
+                GroupInput::Cleared => gateway.watchers.look_at_all(cx.node),
+                GroupInput::Wants(changes) => waits.change(cx, changes),
+                GroupInput::Changed(index, it) => gateway.listeners.changed(index, &it),
+                GroupInput::Published(publication) => relay.add(publication),
+                GroupInput::BackUp(reader) => backups.begin(cx, reader),
+                GroupInput::SnapshotTaken(id, it) => gateway.backups.snapshot_taken(id, it),
+                GroupInput::SnapshotWritten(id, it) => gateway.backups.written(id, it),
+            }
+        }
+        gateway.tick(cx);
+        gateway.wanted_cuts.drain(..).for_each(|origin| backups.begin_cut(cx, origin));
+        backups.begin_turn();
+        // A call to this node itself may end at once, and its end may begin the next one.
+        loop {
+            cx.calls.tick(cx.node.now(), cx.hints);
+            for (purpose, result) in mem::take(&mut cx.calls.ended) {
+                match purpose {
+                    Purpose::Route(number) => router.ended(cx, number, result),
+                    Purpose::Fetch(number) => fetches.ended(cx, number, result),
+                    Purpose::Window(id) => replies.ended(cx, id, result),
+                    Purpose::Renewal | Purpose::Probe => {}
+                    Purpose::Wait(group, number) => waits.ended(cx, group, number, result),
+                    Purpose::Scripts(number) => router.scripts.ended(cx, number, result),
+                    Purpose::ScriptHandover(number) => gateway.handed_over(cx, number, result),
+                    Purpose::Search(number) => searches.ended(cx, number, result),
+                    Purpose::Move(round) => mover.ended(cx, round, result),
+                    Purpose::Poll(group) => polls::take_answer(cx.hints, group, result.ok()),
+                    Purpose::Gossip(talk) => gossip.ended(cx, talk, result),
+                    Purpose::Transaction(call) => coordinator.ended(cx, call, result),
+                    Purpose::Listen(purpose) => listeners.ended(cx, purpose, result),
+                    Purpose::Relay(number) => relay.ended(number, &result),
+                    Purpose::Backup(number, group) => backups.ended(cx, number, group, result),
+                    Purpose::Discovery => discovery::ended(cx, result),
+                }
+            }
+            fetches.tick(cx, router);
+            replies.tick(cx);
+            router.tick(cx, coordinator);
+            waits.tick(cx);
+            coordinator.tick(cx, &|request| router.is_cancelled(request));
+            mover.tick(cx);
+            for (group, call) in self.polls.take_due(cx.node.now(), cx.hints) {
+                cx.call(group, call, Purpose::Poll(group), cx.node.now() + polls::POLL_TIMEOUT);
+            }
+            gossip.tick(cx);
+            relay.tick(cx);
+            listeners.tick(cx);
+            searches.tick(cx);
+            for (standby, body) in backups.tick(cx) {
+                respond(cx, standby, body);
+            }
+            discovery.tick(cx);
+            for (address, number, bytes) in mem::take(&mut cx.calls.outbox) {
+                match address.as_str() {
+                    OWN => gateway.take(cx, gossip, Origin::Own(number), &bytes),
+                    _ => cx.node.call(&address, number, bytes),
+                }
+            }
+            if cx.calls.ended.is_empty() && !coordinator.has_work() {
+                break;
+            }
+        }
+        answers.deliver();
+        self.next_at()
+    }
+
+    fn next_at(&self) -> Option<Now> {
+        let times = [
+            self.calls.next_at(),
+            self.offers.next_at(),
+            self.fetches.next_at(),
+            self.replies.next_at(),
+            self.router.next_at(),
+            self.waits.next_at(),
+            self.coordinator.next_at(),
+            self.gateway.next_at(),
+            self.gossip.next_at(),
+            self.mover.next_at(),
+            self.listeners.next_at(),
+            self.searches.next_at(),
+            self.backups.next_at(),
+            self.discovery.next_at(),
+        ];
+        times.into_iter().flatten().min()
+    }
+
+    /// The cluster as this node knows it, if that has changed since the last call.
+    pub fn take_picture(&mut self) -> Option<Picture> {
+        self.hints.take_picture()
+    }
+
+    /// True while a change of the store's locks is work: a call waits for a lock, or no look at the
+    /// locks is planned.
+    pub fn watches_locks(&self) -> bool {
+        self.gateway.has_parked_calls() || !self.coordinator.will_look_at_locks()
+    }
+
+    /// True if there has been such a change since the latest [`Groups::work`].
+    pub fn lags(&self, store: &Store) -> bool {
+        self.watches_locks() && self.coordinator.lags(store.groups.locks.revision())
+    }
+
+    /// True while a call waits for an element: see [`GroupNode::watch_filled`].
+    pub fn has_watchers(&self) -> bool {
+        !self.gateway.watchers.is_empty()
+    }
+
+    /// True while a listener needs this node's changes: see [`GroupNode::watch_changes`].
+    pub fn wants_changes(&self) -> bool {
+        self.gateway.listeners.wants_changes()
+    }
+
+    /// True while this node keeps a reply for another one, or the reverse.
+    pub fn has_streamed_replies(&self) -> bool {
+        self.replies.next_at().or(self.gateway.replies.next_at()).is_some()
+    }
+
+    /// True if no forwarded request of this node's clients is under way.
+    pub fn is_idle(&self) -> bool {
+        self.router.is_idle() && self.searches.is_idle()
+    }
+
+    /// Answers all forwarded requests, because the node ends.
+    pub fn refuse_all(&mut self) {
+        let mut answers = Answers::default();
+        self.router.refuse_all(&mut answers);
+        self.replies.refuse_all(&mut answers);
+        self.searches.refuse_all(&mut answers);
+        self.listeners.refuse_all(&mut answers);
+        answers.deliver();
+    }
+}

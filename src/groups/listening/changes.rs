@@ -1,0 +1,296 @@
+//! `CHANGES … CLUSTER`: the feeds of all groups as one. A position has an index for each group, so
+//! any node can continue from it.
+//!
+//! A reader asks all groups for a page, in *rounds*. Each page keeps the order of its log. **The
+//! changes of a key also keep their order across a move:** a page that begins with the arrival of
+//! slots is held back until the reader has passed their departure from the former owner. If
+//! that group has been removed, nobody can tell what the reader has missed: it gets `COMPACTED`.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::mem;
+
+use nodesync_base::clock::Now;
+use nodesync_base::types::{Failure, GroupId, Index, Rejected, Unserved};
+use nodesync_protocol::{ClusterPosition, Position, Reply};
+use nodesync_service::{Answer, ChangesQuery, NO_FEED, ReplyTo};
+use nodesync_store::Handover;
+
+use crate::calls::{Context, Ended, ListenPurpose, Purpose};
+use crate::listen_calls::{GroupPage, ListenCall, ListenReply};
+use crate::message::{Body, Call};
+
+/// The longest time for which a group holds a call that waits for a change, in milliseconds.
+const AWAIT_MS: u64 = 2_000;
+
+/// The calls of `CHANGES … CLUSTER` under way.
+#[derive(Debug, Default)]
+pub(super) struct ChangeReaders {
+    readers: BTreeMap<u64, Reader>,
+    /// The readers that wait for a change, by the end of their BLOCK.
+    blocked: BTreeSet<(Now, u64)>,
+    /// The calls that wait for a change after an index. All blocked readers share them.
+    awaited: BTreeSet<(GroupId, Index)>,
+    last_number: u64,
+}
+
+#[derive(Debug)]
+struct Reader {
+    reply_to: ReplyTo,
+    query: ChangesQuery,
+    /// The client's position; empty for `$`.
+    since: ClusterPosition,
+    /// The position after `changes`.
+    position: ClusterPosition,
+    changes: Vec<Reply>,
+    /// The end of its BLOCK.
+    until: Now,
+    /// `$` begins no round after this time.
+    deadline: Now,
+    /// The groups of this round, and their responses so far.
+    asked: usize,
+    pages: BTreeMap<GroupId, Ended>,
+    /// The arrivals of the previous round.
+    arrivals: Vec<Handover>,
+    /// True once it has had a further round for an arrival.
+    has_rechecked: bool,
+}
+
+/// What follows a round.
+enum Next {
+    Reply(Reply),
+    Round,
+    Block,
+}
+
+impl ChangeReaders {
+    /// Begins a client's call.
+    pub fn begin(
+        &mut self,
+        cx: &mut Context<'_>,
+        since: ClusterPosition,
+        query: ChangesQuery,
+        until: Now,
+        reply_to: ReplyTo,
+    ) {
+        let (position, deadline) = (since.clone(), cx.deadline());
+        let (changes, asked, pages, arrivals, has_rechecked) = Default::default();
+        let reader = Reader {
+            reply_to,
+            query,
+            since,
+            position,
+            changes,
+            until,
+            deadline,
+            asked,
+            pages,
+            arrivals,
+            has_rechecked,
+        };
+        self.last_number += 1;
+        self.readers.insert(self.last_number, reader);
+        self.begin_round(cx, self.last_number);
+    }
+
+    fn begin_round(&mut self, cx: &mut Context<'_>, number: u64) {
+        let Some(reader) = self.readers.get_mut(&number) else { return };
+        let groups = groups(cx);
+        let is_old =
+            |group: &GroupId| cx.hints.level(*group).is_some_and(|it| !it.rules().serves_listeners);
+        if groups.iter().any(is_old) {
+            return self.answer(cx, number, Reply::of_failure(Failure::OwnerNotUpgraded));
+        }
+        reader.asked = groups.len();
+        for group in groups {
+            // A group that the position does not name is newer: all of its log is news.
+            let known = reader.position.0.get(&group).copied().unwrap_or_default();
+            let since = (!reader.position.0.is_empty()).then_some(known);
+            let call = Call::Listen(ListenCall::Changes { since, query: reader.query.clone() });
+            let purpose = Purpose::Listen(ListenPurpose::Page(number, group));
+            cx.call(group, call, purpose, cx.deadline());
+        }
+    }
+
+    /// Takes a group's response to a reader.
+    pub fn take_page(&mut self, cx: &mut Context<'_>, number: u64, group: GroupId, ended: Ended) {
+        let Some(reader) = self.readers.get_mut(&number) else { return };
+        reader.pages.insert(group, ended);
+        if reader.pages.len() < reader.asked {
+            return;
+        }
+        // A node that lagged has asked too few groups, or has taken its own for the first one.
+        if !reader.pages.keys().copied().eq(groups(cx)) {
+            reader.pages.clear();
+            if reader.since.0.is_empty() {
+                reader.position.0.clear();
+            }
+            return self.begin_round(cx, number);
+        }
+        match reader.end_round(cx) {
+            Next::Reply(reply) => self.answer(cx, number, reply),
+            Next::Round => self.begin_round(cx, number),
+            Next::Block => {
+                self.blocked.insert((reader.until, number));
+                for group in groups(cx) {
+                    let since = reader.position.0.get(&group).map_or(0, |known| known.index);
+                    // A call from an earlier index ends at this reader's next change, too.
+                    if self.awaited.range((group, 0)..=(group, since)).next().is_none() {
+                        self.awaited.insert((group, since));
+                        let call = ListenCall::AwaitChange { since, millis: AWAIT_MS };
+                        cx.listen(group, call, ListenPurpose::Change(group, since));
+                    }
+                }
+            }
+        }
+    }
+
+    /// A call that waits for a change has ended. The next round of each reader finds out why.
+    pub fn wake(&mut self, cx: &mut Context<'_>, group: GroupId, since: Index) {
+        self.awaited.remove(&(group, since));
+        for (_, number) in mem::take(&mut self.blocked) {
+            self.begin_round(cx, number);
+        }
+    }
+
+    /// Answers the readers whose BLOCK is over.
+    pub fn tick(&mut self, cx: &mut Context<'_>) {
+        while let Some(&(until, number)) = self.blocked.first()
+            && until <= cx.node.now()
+        {
+            self.blocked.pop_first();
+            if let Some(reply) = self.readers.get_mut(&number).map(Reader::reply) {
+                self.answer(cx, number, reply);
+            }
+        }
+    }
+
+    fn answer(&mut self, cx: &mut Context<'_>, number: u64, reply: Reply) {
+        if let Some(reader) = self.readers.remove(&number) {
+            cx.answers.push(reader.reply_to, Answer::Reply(Box::new(reply)));
+        }
+    }
+
+    /// The time at which [`ChangeReaders::tick`] has work.
+    pub fn next_at(&self) -> Option<Now> {
+        self.blocked.first().map(|(until, _)| *until)
+    }
+
+    /// The clients that wait.
+    pub fn into_clients(self) -> impl Iterator<Item = ReplyTo> {
+        self.readers.into_values().map(|reader| reader.reply_to)
+    }
+}
+
+/// The groups of the cluster, also if it has only one.
+fn groups(cx: &Context<'_>) -> Vec<GroupId> {
+    cx.hints.layout().map_or(vec![GroupId::FIRST], |layout| layout.remaining().collect())
+}
+
+impl Reader {
+    fn end_round(&mut self, cx: &Context<'_>) -> Next {
+        let (mut pages, mut unserved) = (BTreeMap::new(), None);
+        for (group, ended) in mem::take(&mut self.pages) {
+            match ended {
+                Ok(Body::Listened(ListenReply::Page(page))) => _ = pages.insert(group, page),
+                // An error comes before any change. Otherwise a busy group would hide it for ever.
+                Ok(Body::Listened(ListenReply::Compacted(oldest))) if !self.since.0.is_empty() => {
+                    return Next::Reply(self.compacted(group, oldest));
+                }
+                // `$` has found a position that is gone already.
+                Ok(Body::Listened(ListenReply::Compacted(_))) => return self.look_again(cx),
+                Ok(Body::Listened(ListenReply::NoFeed)) => {
+                    return Next::Reply(Reply::error(NO_FEED));
+                }
+                Ok(Body::Refused(reason)) => {
+                    return Next::Reply(Reply::error(format!("ERR group {group}: {reason}")));
+                }
+                Err(Unserved::Rejected(reason)) => unserved = Some(reason),
+                // A read changes nothing, so its result is never unknown.
+                Ok(_) | Err(Unserved::Unknown(_)) => unserved = Some(Rejected::NoOwner),
+            }
+        }
+        match unserved {
+            Some(reason) if self.since.0.is_empty() => Next::Reply(Reply::Unserved(reason.into())),
+            None if self.since.0.is_empty() => self.find_present(cx, &pages),
+            _ => self.merge(cx, pages, unserved),
+        }
+    }
+
+    /// `$` takes two rounds. The groups answer the first one at different moments, so one may be
+    /// before a departure and another after the arrival. Then the second round finds the departure.
+    fn find_present(&mut self, cx: &Context<'_>, pages: &BTreeMap<GroupId, GroupPage>) -> Next {
+        if self.position.0.is_empty() {
+            self.position.0.extend(pages.iter().map(|(group, page)| (*group, page.next)));
+            return Next::Round;
+        }
+        if pages.values().any(|page| !page.departures.is_empty()) {
+            return self.look_again(cx);
+        }
+        self.since = self.position.clone();
+        if cx.node.now() < self.until { Next::Round } else { Next::Reply(self.reply()) }
+    }
+
+    fn look_again(&mut self, cx: &Context<'_>) -> Next {
+        self.position.0.clear();
+        let is_overdue = cx.node.now() >= self.deadline;
+        if is_overdue { Next::Reply(Reply::Unserved(Rejected::Busy.into())) } else { Next::Round }
+    }
+
+    /// Takes the pages that need not wait for another group.
+    fn merge(
+        &mut self,
+        cx: &Context<'_>,
+        pages: BTreeMap<GroupId, GroupPage>,
+        unserved: Option<Rejected>,
+    ) -> Next {
+        let is_removed = |group| cx.hints.layout().is_some_and(|layout| layout.is_removed(group));
+        for (group, page) in &pages {
+            if let Some(first) = page.first
+                && page.arrivals.iter().filter_map(|arrival| arrival.from).any(is_removed)
+            {
+                return Next::Reply(self.compacted(*group, first));
+            }
+        }
+        let arrivals = pages.values().flat_map(|page| &page.arrivals).copied().collect();
+        let seen = mem::replace(&mut self.arrivals, arrivals);
+        let must_recheck = self.arrivals.iter().any(|arrival| !seen.contains(arrival));
+        let may_pass = |arrival: &Handover| {
+            // A restored group gains slots from nobody.
+            let Some(from) = arrival.from else { return true };
+            // Only a page that was asked for after the arrival was seen must know the departure.
+            let source = pages.get(&from).filter(|_| seen.contains(arrival));
+            source.is_some_and(|source| !source.departures.iter().any(|it| it.precedes(arrival)))
+        };
+        let is_held = |page: &GroupPage| !page.arrivals.iter().all(may_pass);
+        let held: Vec<GroupId> = pages.iter().filter(|it| is_held(it.1)).map(|it| *it.0).collect();
+        let mut has_progress = false;
+        for (group, page) in pages.into_iter().filter(|(group, _)| !held.contains(group)) {
+            has_progress |= page.first.is_some();
+            self.position.0.insert(group, page.next);
+            self.changes.extend(page.changes);
+        }
+        // Also with changes in hand: otherwise a busy group would hold an arrival back for ever.
+        if must_recheck && !mem::replace(&mut self.has_rechecked, true) {
+            return Next::Round;
+        }
+        match unserved {
+            _ if !self.changes.is_empty() => Next::Reply(self.reply()),
+            // An empty reply would say that the client knows all.
+            Some(reason) => Next::Reply(Reply::Unserved(reason.into())),
+            None if cx.node.now() >= self.until => Next::Reply(self.reply()),
+            None if has_progress || must_recheck => Next::Round,
+            None => Next::Block,
+        }
+    }
+
+    fn reply(&mut self) -> Reply {
+        let changes = Reply::Array(mem::take(&mut self.changes));
+        Reply::Array(vec![Reply::text(self.position.to_string()), changes])
+    }
+
+    /// The error for a group whose changes up to an index are gone. It names the position after it.
+    fn compacted(&mut self, group: GroupId, oldest: Index) -> Reply {
+        self.since.0.insert(group, Position::behind(oldest));
+        Reply::error(format!("COMPACTED {}", self.since))
+    }
+}

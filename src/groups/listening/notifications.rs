@@ -1,0 +1,147 @@
+//! Keyspace notifications of the other groups, for the clients of this node.
+//!
+//! While a client listens, the node has one call at a time with each group, from the index that the
+//! previous one has reached. It names its own `notify-keyspace-events`, so the other groups need no
+//! setting.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+use nodesync_base::clock::Now;
+use nodesync_base::types::{GroupId, Index};
+use nodesync_protocol::{EventClasses, Reply};
+use nodesync_service::{Answer, Answers, ReplyTo};
+
+use crate::calls::{Context, Ended, ListenPurpose, Purpose};
+use crate::listen_calls::{ListenCall, ListenReply};
+use crate::message::{Addressed, Body, Call};
+
+/// The longest time for which a group holds a call without events, in milliseconds.
+const WAIT_MS: u64 = 1_000;
+
+/// The time between two renewals of the lease under which all members keep their events.
+const RENEWAL: Duration = Duration::from_secs(3);
+
+/// A reply waits this long for a silent group, and a renewal for a silent member.
+const WAIT_MAX: Duration = Duration::from_secs(1);
+
+/// The pause after a call has failed.
+const PAUSE: Duration = Duration::from_millis(100);
+
+/// This node's subscriptions to the events of the other groups.
+#[derive(Debug, Default)]
+pub(super) struct Notifications {
+    streams: BTreeMap<GroupId, Stream>,
+    /// Replies to SUBSCRIBE and CONFIG SET, each with the end of its timeout. They wait until all
+    /// groups keep their events: the client's next command may cause one.
+    held: VecDeque<(Now, Reply, ReplyTo)>,
+    last_call: u64,
+}
+
+/// The events of one group.
+#[derive(Debug, Default)]
+struct Stream {
+    /// The id of the log whose indexes it counts.
+    log: u64,
+    since: Option<Index>,
+    /// The classes that are wanted from `since` on; none at first.
+    classes: u32,
+    /// The number of the call under way, and the classes that are wanted after it.
+    call: Option<(u64, u32)>,
+    call_at: Now,
+    renew_at: Now,
+}
+
+impl Notifications {
+    /// Holds a reply back until this node hears all groups.
+    pub fn hold(&mut self, cx: &Context<'_>, reply: Reply, reply_to: ReplyTo) {
+        self.held.push_back((cx.after(WAIT_MAX), reply, reply_to));
+    }
+
+    /// Asks the groups whose turn it is, and releases replies.
+    pub fn tick(&mut self, cx: &mut Context<'_>) {
+        let wanted = cx.node.wanted_events().bits();
+        let Some(layout) = cx.hints.layout().filter(|_| wanted != 0).cloned() else {
+            self.streams.clear();
+            return self.release(Now(u64::MAX), cx.answers);
+        };
+        self.streams.retain(|group, stream| {
+            // A restored group counts its indexes anew.
+            layout.groups.contains_key(group) && cx.hints.log_of(*group) == Some(stream.log)
+        });
+        let mut hears_all = true;
+        for group in layout.groups.keys().copied().filter(|group| *group != layout.own) {
+            match cx.hints.level(group) {
+                Some(level) if level.rules().serves_listeners => {
+                    hears_all &= self.ask(cx, group, wanted)
+                }
+                Some(_) => {}
+                None => hears_all = false,
+            }
+        }
+        self.release(if hears_all { Now(u64::MAX) } else { cx.node.now() }, cx.answers);
+    }
+
+    /// Makes the calls to a group that are due. True if its stream has the wanted classes.
+    fn ask(&mut self, cx: &mut Context<'_>, group: GroupId, wanted: u32) -> bool {
+        let now = cx.node.now();
+        let log = cx.hints.log_of(group).unwrap_or_default();
+        let stream = self.streams.entry(group).or_insert(Stream { log, ..Stream::default() });
+        if stream.renew_at <= now {
+            stream.renew_at = now + RENEWAL;
+            let (to, addresses) = cx.hints.members(now, group).unwrap_or_default();
+            for address in addresses {
+                let call = Addressed { to, call: Call::Listen(ListenCall::KeepEvents) };
+                let purpose = Purpose::Listen(ListenPurpose::Lease);
+                cx.call_at(vec![address], call, purpose, now + WAIT_MAX);
+            }
+        }
+        if stream.call.map_or(stream.call_at <= now, |(_, then)| then != wanted) {
+            // New classes count from now on, so the stream first catches up with its former ones.
+            let millis = if stream.classes == wanted { WAIT_MS } else { 0 };
+            self.last_call += 1;
+            stream.call = Some((self.last_call, wanted));
+            let Stream { since, classes, .. } = *stream;
+            let is_older = !cx.hints.rules(group).serves_field_notifications;
+            if is_older && millis == 0 && EventClasses::from_bits(wanted).needs_newer_level() {
+                cx.node.log(format!("Group {group} needs an upgrade for the event classes ocSTIV"));
+            }
+            let call = if EventClasses::from_bits(classes).has_subkeys() {
+                ListenCall::SubkeyEvents { since, classes, millis }
+            } else {
+                ListenCall::Events { since, classes: classes as u16, millis }
+            };
+            cx.listen(group, call, ListenPurpose::Events(group, self.last_call));
+        }
+        stream.classes == wanted
+    }
+
+    /// Takes the end of a call.
+    pub fn ended(&mut self, cx: &mut Context<'_>, group: GroupId, number: u64, ended: Ended) {
+        let Some(stream) = self.streams.get_mut(&group) else { return };
+        // A later call has taken its place, and brings the same events.
+        let Some((_, classes)) = stream.call.take_if(|(call, _)| *call == number) else { return };
+        let Ok(Body::Listened(ListenReply::Events { next, publications, has_gap })) = ended else {
+            return stream.call_at = cx.node.now() + PAUSE;
+        };
+        stream.since = Some(next);
+        stream.classes = classes;
+        if has_gap {
+            cx.node.log(format!("Keyspace notifications of group {group} may have been lost"));
+        }
+        publications.iter().for_each(|publication| cx.node.notify(publication));
+    }
+
+    /// Gives the clients the replies whose timeout ends by this time.
+    pub fn release(&mut self, by: Now, answers: &mut Answers) {
+        let due = self.held.partition_point(|(until, ..)| *until <= by);
+        for (_, reply, reply_to) in self.held.drain(..due) {
+            answers.push(reply_to, Answer::Reply(Box::new(reply)));
+        }
+    }
+
+    /// The time at which [`Notifications::tick`] has work. Gossip's timer is enough for the rest.
+    pub fn next_at(&self) -> Option<Now> {
+        self.held.front().map(|(until, ..)| *until)
+    }
+}

@@ -1,0 +1,672 @@
+//! One attempt of a transaction at its coordinator.
+//!
+//! ```text
+//!                 ┌─ guess or wait ─┐
+//!                 ▼                 │           ┌─▶ validate, if it has only read
+//!  (lock) ─────▶ run ─▶ (merge) ─▶ execute      │
+//!                 └──── no guess ───────────────┴─▶ prepare ─▶ commit ─▶ finish ─▶ forget
+//! ```
+//!
+//! A run that writes a long value is followed by a transfer, and by another run.
+//!
+//! Until it sends `commit` the coordinator may abort by itself: no other node sends one. From then
+//! on only the decider's log knows the result.
+
+mod transfer;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::mem;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use nodesync_base::clock::Now;
+use nodesync_base::types::groups::{Action, Branch, Participant, TransactionId};
+use nodesync_base::types::{
+    Failure, GroupId, Key, NoMemory, Outcome, Rejected, StopReason, Unknown, Unserved,
+};
+use nodesync_commands::{Command, Exists};
+use nodesync_protocol::JobEnd;
+use nodesync_script_runs::speculation::{Branches, RUNS_BEFORE_COPIES, Speculation, Work, WorkEnd};
+use nodesync_service::plan;
+use nodesync_store::OptimisticTransaction;
+
+use self::transfer::{Transfer, staging_groups};
+use super::batch::Batch;
+use super::steps::{Asker, Steps};
+use crate::calls::{Context, Ended, Purpose, TransactionCall};
+use crate::message::{Body, Call, Execute};
+use crate::node::TransactionEnd;
+
+/// The time between two signs of life to the groups that hold locks.
+pub(super) const RENEWAL: Duration = Duration::from_millis(120);
+/// The longest wait for a group while other requests share the attempt, and for the outcome of
+/// `commit`. It is enough to ask a second member.
+const CALL_TIMEOUT: Duration = Duration::from_millis(750);
+/// `finish` waits this long for the entry of this node's next transaction, which an entry of its
+/// own would hold up for a sync.
+const FINISH_WAIT: Duration = Duration::from_millis(2);
+/// The same for `forget`, which nobody waits for.
+const FORGET_WAIT: Duration = Duration::from_millis(50);
+const COMMITTED: Action = Action::Finish { is_committed: true };
+/// A read of nothing, which only a group with a leader and a quorum answers.
+const READ_INDEX: Call = Call::Read { commands: Bytes::new(), is_eventual: false };
+/// The copies of a run may take this many bytes for each run so far, which have cost as much.
+const COPY_BYTES_PER_RUN: u64 = 64 << 10;
+/// In the first runs of several scripts, a key with this many guesses is copied, …
+const EARLY_COPY_GUESSES_MIN: usize = 3;
+/// … and the copies may take this many bytes for each run so far.
+const EARLY_COPY_BYTES_PER_RUN: u64 = 8 << 10;
+
+/// The result of an attempt for its requests.
+pub(super) enum Conclusion {
+    /// The ends of the latest run count.
+    Done(TransactionEnd),
+    Aborted(StopReason),
+    Unknown(Unknown),
+}
+
+impl Conclusion {
+    /// True if the attempt may have waited for a group that is down.
+    pub fn suggests_outage(&self) -> bool {
+        match self {
+            Conclusion::Done(_) => false,
+            Conclusion::Aborted(StopReason::Failed(failure)) => {
+                !matches!(failure, Failure::Unserved(why) if why.is_oom())
+            }
+            Conclusion::Aborted(reason) => {
+                matches!(reason, StopReason::Stuck | StopReason::Elsewhere)
+            }
+            Conclusion::Unknown(_) => true,
+        }
+    }
+}
+
+/// What an attempt waits for.
+enum Phase {
+    Begin,
+    /// Eventual writes of this node enter its group's log, before the locks or the calls.
+    Merge {
+        is_before_run: bool,
+    },
+    /// The groups that seem to be down confirm a ReadIndex, before `lock` or `prepare`.
+    Probe {
+        is_before_run: bool,
+    },
+    /// A group logs `lock`. It names its keys if they wait in a queue.
+    Lock(GroupId, Vec<Key>),
+    /// A transaction that is earlier in a queue ends.
+    AwaitLock,
+    Run,
+    Transfer(Box<Transfer>),
+    /// Each group executes these calls.
+    Execute(BTreeMap<GroupId, Vec<usize>>),
+    Validate,
+    /// All groups but the decider prepare. This is the decider's branch.
+    Prepare(Branch),
+    Commit,
+    /// The outcome of `commit` is lost for this reason.
+    Resolve(Unknown),
+    Finish {
+        is_answered: bool,
+    },
+    Over,
+}
+
+/// An attempt under way.
+pub(super) struct Attempt {
+    id: TransactionId,
+    pub batch: Batch,
+    /// `None` while the thread for scripts has it.
+    speculation: Option<Box<Speculation>>,
+    phase: Phase,
+    /// The calls and steps of its phase that have not ended.
+    calls: usize,
+    /// The worst news of its phase.
+    stop_reason: Option<StopReason>,
+    /// The latest outcome of a step.
+    outcome: Option<Outcome>,
+    /// The keys that it has yet to lock.
+    unlocked: BTreeMap<GroupId, Vec<Key>>,
+    /// The groups that it has probed.
+    probed: BTreeSet<GroupId>,
+    decider: Option<Participant>,
+    /// The groups that may hold locks for it.
+    holders: BTreeSet<GroupId>,
+    prepared: Vec<Participant>,
+    renewed_at: Now,
+    /// True once a group has taken a part of a long value.
+    has_staged: bool,
+}
+
+/// Tells by the router's number of a request whether its client has cancelled it.
+pub(super) type IsCancelled<'a> = &'a dyn Fn(u64) -> bool;
+
+/// `Ok(None)`: the attempt has begun its next phase.
+type Progress = Result<Option<Conclusion>, StopReason>;
+
+impl Attempt {
+    pub fn new(cx: &Context<'_>, id: TransactionId, mut batch: Batch) -> Attempt {
+        let store = Arc::clone(cx.node.store());
+        let mut branches = Branches::new(store, cx.hints.owners(), cx.node.clock());
+        branches.allow_staging(id, cx.settings.short_value_bytes, staging_groups(cx));
+        branches.older_groups = cx.hints.older_groups();
+        branches.listener_count = cx.node.listener_count();
+        branches.memory.set_request_bytes(batch.bytes);
+        let mut unlocked = BTreeMap::<_, Vec<_>>::new();
+        for key in batch.keys.iter().filter(|_| batch.must_lock()) {
+            unlocked.entry(branches.owner(key)).or_default().push(key.clone());
+        }
+        let scripts_max = if batch.is_alone { 1 } else { plan::SCRIPTS_MAX };
+        let speculation = Speculation::new(mem::take(&mut batch.works), branches, scripts_max);
+        Attempt {
+            id,
+            batch,
+            speculation: Some(Box::new(speculation)),
+            phase: Phase::Begin,
+            calls: 0,
+            stop_reason: None,
+            outcome: None,
+            unlocked,
+            probed: BTreeSet::new(),
+            decider: None,
+            holders: BTreeSet::new(),
+            prepared: Vec::new(),
+            renewed_at: cx.node.now(),
+            has_staged: false,
+        }
+    }
+
+    /// Goes on until it has to wait. Call it when no call or step of it is under way.
+    pub fn advance(
+        &mut self,
+        cx: &mut Context<'_>,
+        steps: &mut Steps,
+        is_cancelled: IsCancelled<'_>,
+    ) -> Option<Conclusion> {
+        while self.calls == 0 && !self.is_over() {
+            match self.next_phase(cx, steps, is_cancelled) {
+                Ok(None) => {}
+                Ok(Some(conclusion)) => return Some(conclusion),
+                Err(reason) => {
+                    if self.speculation().branches.is_waiting() {
+                        cx.node.abandon_speculation(self.id.request.seq);
+                    }
+                    self.unlock(cx, steps);
+                    return Some(Conclusion::Aborted(reason));
+                }
+            }
+        }
+        None
+    }
+
+    fn next_phase(
+        &mut self,
+        cx: &mut Context<'_>,
+        steps: &mut Steps,
+        is_cancelled: IsCancelled<'_>,
+    ) -> Progress {
+        let reason = self.stop_reason.take();
+        let outcome = self.outcome.take();
+        let unknown = match reason {
+            Some(StopReason::Failed(Failure::Unserved(Unserved::Unknown(unknown)))) => {
+                Some(unknown)
+            }
+            _ => None,
+        };
+        match (mem::replace(&mut self.phase, Phase::Over), reason) {
+            (Phase::Finish { is_answered }, _) => {
+                // Otherwise the leaders that keep the decision finish the transaction.
+                if reason.is_none() {
+                    self.forget(cx, steps);
+                }
+                Ok((!is_answered).then_some(Conclusion::Done(TransactionEnd::Committed)))
+            }
+            (Phase::Commit, _) if let Some(unknown) = unknown => {
+                let Participant { group, log } = self.decider.expect("it has got `commit`");
+                self.step(steps, group, Action::Resolve { log }, cx.deadline());
+                self.enter(Phase::Resolve(unknown))
+            }
+            (Phase::Resolve(unknown), _) => match outcome {
+                Some(Outcome::Integer(1)) => Ok(self.finish(cx, steps)),
+                Some(Outcome::Integer(_)) => Err(StopReason::Changed),
+                _ => Ok(Some(Conclusion::Unknown(unknown))),
+            },
+            (Phase::Lock(..), Some(StopReason::Changed)) => Err(StopReason::Elsewhere),
+            (Phase::Transfer(transfer), _) => {
+                self.continue_transfer(cx, steps, transfer, reason.map_or(Ok(outcome), Err))
+            }
+            (_, Some(reason)) => Err(reason),
+            (Phase::Begin, None) => {
+                let keys = self.unlocked.get(&cx.hints.own()).cloned().unwrap_or_default();
+                self.merge(cx, &keys, true)
+            }
+            (Phase::Lock(group, keys), None) if outcome != Some(Outcome::Integer(0)) => {
+                let holder = self.id;
+                let commands = exists(&keys);
+                let execute = Execute { holder, commands, time: None, copies: Default::default() };
+                self.call(cx, group, Call::Execute { execute, is_fresh: true })?;
+                self.enter(Phase::AwaitLock)
+            }
+            (Phase::Merge { is_before_run: true } | Phase::Lock(..) | Phase::AwaitLock, None) => {
+                self.lock(cx, steps)
+            }
+            (Phase::Probe { is_before_run: true }, None) => self.lock(cx, steps),
+            (Phase::Run | Phase::Probe { is_before_run: false }, None) => self.after_run(cx, steps),
+            (Phase::Merge { is_before_run: false }, None) => self.execute(cx),
+            (Phase::Execute(_), None) if self.speculation().is_complete() => {
+                self.after_run(cx, steps)
+            }
+            (Phase::Execute(_), None) => self.run(cx),
+            (Phase::Validate, None) => {
+                self.unlock(cx, steps);
+                Ok(Some(Conclusion::Done(TransactionEnd::Validated)))
+            }
+            // This is the last chance to abort. The other requests of the batch then try alone.
+            (Phase::Prepare(_), None)
+                if self.batch.requests.iter().any(|(request, _)| is_cancelled(*request)) =>
+            {
+                Err(StopReason::Failed(Failure::Unserved(Rejected::Busy.into())))
+            }
+            (Phase::Prepare(branch), None) => {
+                let Participant { group, log } =
+                    self.decider.expect("it is chosen before `prepare`");
+                let commit = Action::Commit { log, prepared: self.prepared.clone(), branch };
+                self.step(steps, group, commit, cx.after(CALL_TIMEOUT));
+                self.enter(Phase::Commit)
+            }
+            (Phase::Commit, None) => Ok(self.finish(cx, steps)),
+            (Phase::Over, None) => Ok(None),
+        }
+    }
+
+    fn enter(&mut self, phase: Phase) -> Progress {
+        self.phase = phase;
+        Ok(None)
+    }
+
+    /// Brings this node's eventual writes to these keys into the log. A session may have seen them.
+    fn merge(&mut self, cx: &mut Context<'_>, keys: &[Key], is_before_run: bool) -> Progress {
+        let (merges, newest) = cx.node.store().overlays().undrained(&exists(keys));
+        if !merges.is_empty() {
+            let admitted = cx.node.admit_merges(newest, merges.len());
+            admitted.map_err(|rejected| StopReason::of(rejected.into()))?;
+            let write = Call::Write { id: cx.next_id(), commands: merges.into() };
+            self.call_any(cx, cx.hints.own(), write);
+        }
+        self.enter(Phase::Merge { is_before_run })
+    }
+
+    /// Asks those of these groups that seem to be down for a ReadIndex. True if it has asked any.
+    ///
+    /// A `commit` without an answer leaves the keys of all other groups locked until the decider
+    /// returns. So no group locks a key before the doubtful ones have answered.
+    fn probe(&mut self, cx: &mut Context<'_>, groups: impl IntoIterator<Item = GroupId>) -> bool {
+        for group in groups {
+            if cx.hints.seems_down(cx.node.now(), group) && self.probed.insert(group) {
+                self.call_any(cx, group, READ_INDEX);
+            }
+        }
+        self.calls > 0
+    }
+
+    /// Locks the keys of the next group. All coordinators go by the same order, so none deadlocks.
+    fn lock(&mut self, cx: &mut Context<'_>, steps: &mut Steps) -> Progress {
+        let groups: Vec<GroupId> = self.unlocked.keys().copied().collect();
+        if self.probe(cx, groups.iter().copied()) {
+            return self.enter(Phase::Probe { is_before_run: true });
+        }
+        let Some((group, keys)) = self.unlocked.pop_first() else { return self.run(cx) };
+        let decider = self.decider(cx, groups)?;
+        participant(cx, group)?;
+        self.hold(cx, group);
+        self.step(
+            steps,
+            group,
+            Action::Lock { decider, keys: keys.clone() },
+            self.call_deadline(cx),
+        );
+        self.enter(Phase::Lock(group, keys))
+    }
+
+    fn run(&mut self, cx: &mut Context<'_>) -> Progress {
+        let now = cx.node.now();
+        let has_run = self.speculation().branches.runs() > 0;
+        if has_run && self.batch.requests.iter().any(|(_, deadline)| *deadline <= now) {
+            return Err(StopReason::Changed);
+        }
+        let own = cx.hints.own();
+        let id = self.id;
+        let has_failed = self.batch.conflicts > 0;
+        let branches = &mut self.speculation().branches;
+        // After a conflict this node may lag, or a key may be locked. Only asking waits for that.
+        if participant(cx, own).is_ok() && (!has_failed || branches.time_of(own).is_some()) {
+            branches.execute_locally(own, id);
+        }
+        if let Some(speculation) = self.speculation.take_if(|it| !it.run_without_scripts()) {
+            self.calls += 1;
+            cx.node.speculate(self.id.request.seq, speculation);
+        }
+        self.enter(Phase::Run)
+    }
+
+    /// Takes the transaction back after a run of its scripts.
+    pub fn speculated(&mut self, speculation: Box<Speculation>) {
+        // The time of the first runs does not count against the deadline.
+        if speculation.branches.runs() < RUNS_BEFORE_COPIES && self.batch.conflicts < 4 {
+            self.batch.requests.iter_mut().for_each(|(_, deadline)| *deadline += speculation.took);
+        }
+        self.speculation = Some(speculation);
+        self.calls = 0;
+    }
+
+    fn after_run(&mut self, cx: &mut Context<'_>, steps: &mut Steps) -> Progress {
+        let is_complete = self.speculation().is_complete();
+        // The group would let all requests wait for the lock on the key of one.
+        if !is_complete && self.batch.is_disjoint() {
+            return Err(StopReason::Changed);
+        }
+        let Speculation { branches, works, .. } = self.speculation();
+        if let Some(group) = branches.too_old {
+            return Err(match branches.older_groups[&group] {
+                Some(_) => StopReason::Failed(Failure::OwnerNotUpgraded),
+                // The next attempt may know the group's level.
+                None => StopReason::Elsewhere,
+            });
+        }
+        match branches.memory.refusal() {
+            _ if branches.is_too_large() => {
+                return Err(StopReason::Failed(Failure::TransactionTooLarge));
+            }
+            Some(NoMemory::TooLarge) => return Err(StopReason::Failed(Failure::OUT_OF_MEMORY)),
+            Some(NoMemory::Busy(_)) => return Err(StopReason::NoMemory),
+            None => {}
+        }
+        if let Some(value) = branches.take_long_value() {
+            return self.begin_transfer(cx, value);
+        }
+        // The other requests of a batch get guesses, so with such a script no run would count.
+        if branches.is_nondeterministic() && branches.has_guessed() && works.len() > 1 {
+            return Err(StopReason::Stuck);
+        }
+        let own = cx.hints.own();
+        if !is_complete || branches.needs_work_check() {
+            let has_overlay = cx.node.store().slots.overlaid() > 0;
+            let keys = if has_overlay { branches.unread_keys(own) } else { Vec::new() };
+            return self.merge(cx, &keys, false);
+        }
+        let owners: BTreeSet<GroupId> = branches.keys().map(|key| branches.owner(key)).collect();
+        if self.probe(cx, owners) {
+            return self.enter(Phase::Probe { is_before_run: false });
+        }
+        let branches = &mut self.speculation().branches;
+        let any_owner = branches.keys().next().map(|key| branches.owner(key));
+        let mut all = branches.finish(cx.hints.home(any_owner));
+        self.note_keys();
+        if all.values().any(|branch| branch.effects.len() > OptimisticTransaction::BYTES_MAX) {
+            return Err(StopReason::Failed(Failure::TransactionTooLarge));
+        }
+        // All reads have ended. If each key is unchanged and unlocked at some later moment, then
+        // all keys have had their states now.
+        if all.values().all(|branch| branch.effects.is_empty()) {
+            for (group, Branch { read_set, .. }) in all {
+                self.call(cx, group, Call::Validate { holder: self.id, read_set })?;
+            }
+            return self.enter(Phase::Validate);
+        }
+        let decider = self.decider(cx, all.keys().copied().collect())?;
+        let deciding = all.remove(&decider.group).unwrap_or_default();
+        self.prepared =
+            all.keys().map(|group| participant(cx, *group)).collect::<Result<_, _>>()?;
+        for (group, branch) in all {
+            let peers = self.prepared.iter().copied().filter(|peer| peer.group != group).collect();
+            self.hold(cx, group);
+            self.step(
+                steps,
+                group,
+                Action::Prepare { decider, peers, branch },
+                self.call_deadline(cx),
+            );
+        }
+        self.enter(Phase::Prepare(deciding))
+    }
+
+    /// Asks the groups for the outcomes that the latest run has guessed, or waits for.
+    fn execute(&mut self, cx: &mut Context<'_>) -> Progress {
+        let holder = self.id;
+        let has_failed = self.batch.conflicts > 0;
+        let has_staged = self.has_staged;
+        let speculation = self.speculation();
+        let branches = &speculation.branches;
+        let wanted = speculation.branches.wanted();
+        let runs = branches.runs();
+        // One wrongly guessed write voids the outcomes of all later calls on its key. Without a
+        // copy, scripts that share a key would need a round trip each.
+        let is_early = runs < RUNS_BEFORE_COPIES;
+        let wants_copies =
+            !branches.is_waiting() && (!is_early || speculation.has_several_scripts());
+        let (guesses_min, bytes_per_run) = if is_early {
+            (EARLY_COPY_GUESSES_MIN, EARLY_COPY_BYTES_PER_RUN)
+        } else {
+            (1, COPY_BYTES_PER_RUN)
+        };
+        let call = |(group, calls): (&GroupId, &Vec<usize>)| {
+            let keys =
+                if wants_copies { branches.guessed_keys(calls, guesses_min) } else { Vec::new() };
+            let commands = branches.commands(calls);
+            let time = branches.time_of(*group);
+            let execute = Execute { holder, commands, time, copies: (keys, runs * bytes_per_run) };
+            // The commit checks the states, so a member that lags only costs an attempt. After a
+            // transfer that is too dear.
+            let is_fresh = has_staged || has_failed && time.is_none();
+            (*group, Call::Execute { execute, is_fresh })
+        };
+        let calls: Vec<_> = wanted.iter().map(call).collect();
+        if mem::take(&mut speculation.is_stale) {
+            speculation.is_fresh = true;
+            self.call_any(cx, cx.hints.own(), READ_INDEX);
+        }
+        calls.into_iter().try_for_each(|(group, call)| self.call(cx, group, call))?;
+        self.enter(Phase::Execute(wanted))
+    }
+
+    /// The decider. If there is none yet, one of these groups becomes it.
+    fn decider(
+        &mut self,
+        cx: &Context<'_>,
+        groups: Vec<GroupId>,
+    ) -> Result<Participant, StopReason> {
+        // Its own group saves a hop, and has applied the writes when the client reads them here.
+        // Messages leave with the writes of that group, which no other group's may precede.
+        let has_messages = || self.speculation.as_ref().is_some_and(|it| it.has_messages());
+        let own = Some(cx.hints.own())
+            .filter(|own| groups.contains(own) || cx.hints.home(None) == *own && has_messages());
+        match self.decider {
+            Some(decider) => Ok(decider),
+            None => Ok(*self.decider.insert(participant(cx, own.unwrap_or(groups[0]))?)),
+        }
+    }
+
+    /// Tells the other groups of the commit. The client need not wait for them: until they have
+    /// finished, their keys are locked.
+    fn finish(&mut self, cx: &mut Context<'_>, steps: &mut Steps) -> Option<Conclusion> {
+        // An eventual read at this node would pass the lock, and miss its session's write.
+        let is_answered = self.prepared.iter().all(|it| it.group != cx.hints.own());
+        self.decider.iter().for_each(|decider| _ = self.holders.remove(&decider.group));
+        for group in mem::take(&mut self.holders) {
+            if is_answered && self.batch.conflicts == 0 {
+                self.calls += 1;
+                let asker = Asker::Attempt(self.id.request.seq);
+                let at = cx.node.now() + FINISH_WAIT;
+                steps.add_later(group, (self.id, COMMITTED), asker, (at, cx.deadline()));
+            } else {
+                self.step(steps, group, COMMITTED, cx.deadline());
+            }
+        }
+        self.phase = if self.calls == 0 { Phase::Over } else { Phase::Finish { is_answered } };
+        is_answered.then_some(Conclusion::Done(TransactionEnd::Committed))
+    }
+
+    fn forget(&self, cx: &Context<'_>, steps: &mut Steps) {
+        // A group keeps the decision for its peers, and the decider for all.
+        let peers = self.prepared.iter().filter(|_| self.prepared.len() > 1);
+        for Participant { group, .. } in peers.chain(&self.decider) {
+            let times = (cx.node.now() + FORGET_WAIT, cx.deadline());
+            steps.add_later(*group, (self.id, Action::Forget), Asker::Nobody, times);
+        }
+    }
+
+    /// Ends the attempt without a commit.
+    fn unlock(&mut self, cx: &Context<'_>, steps: &mut Steps) {
+        for group in mem::take(&mut self.holders) {
+            let finish = Action::Finish { is_committed: false };
+            steps.add(group, (self.id, finish), Asker::Nobody, cx.deadline());
+        }
+        self.phase = Phase::Over;
+    }
+
+    fn hold(&mut self, cx: &Context<'_>, group: GroupId) {
+        if self.holders.is_empty() {
+            self.renewed_at = cx.node.now();
+        }
+        self.holders.insert(group);
+    }
+
+    /// Keeps the leaders that hold its locks from aborting it.
+    pub fn renew(&mut self, cx: &Context<'_>, steps: &mut Steps) {
+        let now = cx.node.now();
+        if now.since(self.renewed_at) >= RENEWAL && !matches!(self.phase, Phase::Resolve(_)) {
+            self.renewed_at = now;
+            for group in &self.holders {
+                steps.add(*group, (self.id, Action::Renew), Asker::Nobody, cx.after(RENEWAL));
+            }
+        }
+    }
+
+    fn call_deadline(&self, cx: &Context<'_>) -> Now {
+        let deadline = self.batch.requests.first().map(|(_, deadline)| *deadline);
+        let may_wait = self.batch.is_alone || self.has_staged;
+        cx.after(CALL_TIMEOUT).max(deadline.filter(|_| may_wait).unwrap_or_default())
+    }
+
+    fn step(&mut self, steps: &mut Steps, group: GroupId, action: Action, deadline: Now) {
+        self.calls += 1;
+        steps.add(group, (self.id, action), Asker::Attempt(self.id.request.seq), deadline);
+    }
+
+    /// Makes a call that only a group with transactions can read.
+    fn call(&mut self, cx: &mut Context<'_>, group: GroupId, call: Call) -> Result<(), StopReason> {
+        participant(cx, group).map(|_| self.call_any(cx, group, call))
+    }
+
+    fn call_any(&mut self, cx: &mut Context<'_>, group: GroupId, call: Call) {
+        self.calls += 1;
+        cx.call(group, call, self.purpose(group), self.call_deadline(cx));
+    }
+
+    fn purpose(&self, group: GroupId) -> Purpose {
+        Purpose::Transaction(TransactionCall::Branch(self.id.request.seq, group))
+    }
+
+    /// Takes the end of a call. True if the attempt can go on.
+    pub fn call_ended(&mut self, group: GroupId, ended: Ended) -> bool {
+        let reason = match (ended, &mut self.phase, &mut self.speculation) {
+            (Ok(body @ (Body::Exporter(_) | Body::Part(_))), Phase::Transfer(transfer), _) => {
+                transfer.response = Some(body);
+                None
+            }
+            (Ok(Body::Executed(report)), Phase::Execute(wanted), Some(speculation)) => {
+                let taken = speculation.branches.take(group, &wanted[&group], *report);
+                taken.err().map(|_| StopReason::Changed)
+            }
+            (Ok(Body::Executed(_) | Body::Outcomes(_) | Body::Done(_)), ..) => None,
+            (Ok(Body::Stopped(reason)), ..) => Some(reason),
+            (Ok(_), ..) => Some(StopReason::of(Unknown::Forgotten.into())),
+            (Err(unserved), ..) => Some(StopReason::of(unserved)),
+        };
+        self.one_ended(reason)
+    }
+
+    /// Takes the outcome of a step. True if the attempt can go on.
+    pub fn step_ended(&mut self, result: Result<Outcome, Unserved>) -> bool {
+        let reason = match &result {
+            Ok(Outcome::Done | Outcome::Integer(_)) => None,
+            Ok(Outcome::Failed(failure)) => Some(StopReason::Failed(*failure)),
+            Ok(_) => Some(StopReason::Changed),
+            Err(unserved) => Some(StopReason::of(*unserved)),
+        };
+        self.outcome = result.ok();
+        self.one_ended(reason)
+    }
+
+    fn one_ended(&mut self, reason: Option<StopReason>) -> bool {
+        let is_worse = self.stop_reason.is_none()
+            || matches!(reason, Some(StopReason::Failed(_) | StopReason::Stuck));
+        if is_worse {
+            self.stop_reason = reason;
+        }
+        self.calls -= 1;
+        self.calls == 0
+    }
+
+    fn speculation(&mut self) -> &mut Speculation {
+        self.speculation.as_mut().expect("the attempt waits while its scripts run")
+    }
+
+    /// Adds the keys of the latest run to those of the batch.
+    fn note_keys(&mut self) {
+        let found = self.speculation.iter().flat_map(|it| it.branches.keys());
+        self.batch.keys.extend(found.cloned());
+    }
+
+    /// Takes the ends of its requests, after [`Conclusion::Done`].
+    pub fn take_ends(&mut self) -> Vec<(u64, WorkEnd)> {
+        let Speculation { works, mut ends, .. } = *self.speculation.take().expect("it has run");
+        for (work, end) in works.into_iter().zip(&mut ends) {
+            if let (Work::Job(mut job), WorkEnd::Job(end)) = (work, end) {
+                job.unbundle(end);
+            }
+        }
+        self.batch.requests.iter().map(|(request, _)| *request).zip(ends).collect()
+    }
+
+    /// Takes its requests back, after [`Conclusion::Unknown`]. The bundle of each job becomes the
+    /// steps that the latest run has taken, because exactly those may be done.
+    pub fn take_doubtful_batch(&mut self) -> Batch {
+        let Speculation { works, ends, .. } = self.speculation();
+        for pair in works.iter_mut().zip(ends.iter()) {
+            if let (Work::Job(job), WorkEnd::Job(JobEnd::Done { replies, .. })) = pair {
+                job.bundle_len = replies.len();
+            }
+        }
+        self.take_batch()
+    }
+
+    /// Takes its requests back, after any other conclusion.
+    pub fn take_batch(&mut self) -> Batch {
+        self.note_keys();
+        self.batch.works = mem::take(&mut self.speculation().works);
+        self.batch.shortage = self.speculation().branches.memory.shortage();
+        mem::take(&mut self.batch)
+    }
+
+    /// True if it has nothing more to do.
+    pub fn is_over(&self) -> bool {
+        matches!(self.phase, Phase::Over)
+    }
+}
+
+/// A group with its present log, if it can take part in a transaction.
+fn participant(cx: &Context<'_>, group: GroupId) -> Result<Participant, StopReason> {
+    match (cx.hints.has_transactions(group), cx.hints.log_of(group)) {
+        (Some(true), Some(log)) => Ok(Participant { group, log }),
+        (Some(false), _) => Err(StopReason::Failed(Failure::SeveralGroups)),
+        // This node has not heard of the group yet.
+        _ => Err(StopReason::Elsewhere),
+    }
+}
+
+/// An encoded command that names these keys, and costs little.
+fn exists(keys: &[Key]) -> Bytes {
+    Command::from(Exists { keys: keys.iter().map(|key| &key[..]).collect() }).to_vec().into()
+}

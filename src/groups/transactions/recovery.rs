@@ -1,0 +1,208 @@
+//! A leader ends the transactions whose coordinators are silent. Its time-outs only say when to
+//! ask: the decider's log answers, and a coordinator that is alive after all gets the same answer.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use nodesync_base::clock::Now;
+use nodesync_base::types::groups::{Action, Layout, Participant, TransactionId};
+use nodesync_base::types::{Database, Index, Key, Outcome, Unserved};
+use nodesync_store::OpenTransaction;
+
+use super::steps::Steps;
+use crate::calls::Context;
+use crate::node::GroupNode;
+
+/// The silence after which a leader acts. A coordinator gives three signs of life in this time.
+const SILENCE: Duration = Duration::from_millis(400);
+/// The time between two looks at the store, while it has locks or decisions.
+const INTERVAL: Duration = Duration::from_millis(100);
+/// The longest wait for a group. Then the leader asks again, perhaps of a restored one.
+const CALL_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The transactions that this node has seen in its store.
+#[derive(Default)]
+pub(super) struct Recovery {
+    /// The store's revision of its locks at the latest turn.
+    pub revision: u64,
+    /// For each transaction its renewals, `None` for a decision, and the time since they are so.
+    /// Every member keeps it, so that a new leader need not wait anew.
+    seen: BTreeMap<TransactionId, (Option<u64>, Now)>,
+    inquiries: BTreeMap<TransactionId, Inquiry>,
+    /// The lost keys of stalled transactions, as this node has logged them.
+    reported: BTreeMap<TransactionId, Vec<Key>>,
+    look_at: Option<Now>,
+    /// The last index that the store had applied at the latest look.
+    applied: Index,
+}
+
+/// The steps under way for one transaction.
+struct Inquiry {
+    question: Question,
+    /// The number of steps without a result.
+    open: usize,
+    have_all_answered: bool,
+    /// The latest decision that a group has reported. A commit stays.
+    is_committed: Option<bool>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Question {
+    /// `resolve`, of the decider.
+    Decider,
+    /// `resolve`, of all groups, because the decider's log is lost.
+    Survivors,
+    /// `finish`, of the groups that may lack this group's decision.
+    Unfinished,
+    /// The last step, of this group.
+    Own,
+}
+
+impl Recovery {
+    /// Looks at the store if that is due, and asks for what a silent coordinator has left.
+    pub fn tick(&mut self, cx: &mut Context<'_>, steps: &mut Steps) {
+        let (now, store) = (cx.node.now(), cx.node.store());
+        let has_news =
+            std::mem::replace(&mut self.revision, store.groups.locks.revision()) != self.revision;
+        let is_due = self.look_at.map_or(has_news, |at| at <= now);
+        let Some(layout) = cx.hints.layout().filter(|_| is_due) else { return };
+        let (open, decisions) =
+            (store.groups.locks.open_transactions(), store.groups.locks.decisions());
+        let current = open.iter().map(|it| (it.id, Some(it.renewals)));
+        let current = current.chain(decisions.iter().map(|(id, _)| (*id, None)));
+        let since =
+            |id, state| self.seen.get(&id).filter(|it| it.0 == state).map_or(now, |it| it.1);
+        self.seen = current.map(|(id, state)| (id, (state, since(id, state)))).collect();
+        self.look_at = (!self.seen.is_empty()).then_some(now + INTERVAL);
+        let applied = store.applied();
+        let has_paused = std::mem::replace(&mut self.applied, applied) == applied;
+        self.report_stalled(cx.node, &open);
+        if !cx.node.is_leader() {
+            return;
+        }
+        for OpenTransaction { id, decider, peers, is_prepared, has_staged, .. } in open {
+            // A transfer is dear to repeat, and should outlast an election or a slow snapshot.
+            let is_in_transfer = has_staged && !is_prepared;
+            // While apply waits for a snapshot, the coordinator's renewals wait in the log.
+            if is_in_transfer && has_paused && cx.node.facts().commit > applied {
+                self.seen.entry(id).and_modify(|(_, since)| *since = now);
+            }
+            if is_in_transfer && now.since(self.seen[&id].1) < cx.settings.request_timeout {
+                continue;
+            }
+            let (question, asked) = if layout.has_log(decider) {
+                (Question::Decider, vec![decider])
+            } else {
+                (Question::Survivors, remaining(layout, peers.iter().chain([&decider])))
+            };
+            self.ask(cx, steps, (id, question), &asked, Action::Resolve { log: decider.log });
+        }
+        for (id, unfinished) in decisions {
+            let (asked, finish) =
+                (remaining(layout, &unfinished), Action::Finish { is_committed: true });
+            self.ask(cx, steps, (id, Question::Unfinished), &asked, finish);
+        }
+        let unasked = self.inquiries.iter().filter(|(_, it)| it.open == 0).map(|(id, _)| *id);
+        unasked.collect::<Vec<_>>().into_iter().for_each(|id| self.conclude(cx, steps, id));
+    }
+
+    /// Tells the operator once which keys hold up a committed transaction.
+    fn report_stalled(&mut self, node: &mut dyn GroupNode, open: &[OpenTransaction]) {
+        let lost = open.iter().map(|it| (it.id, node.store().groups.locks.lost_keys(it.id)));
+        let stalled: BTreeMap<_, _> = lost.filter(|(_, keys)| !keys.is_empty()).collect();
+        for (id, keys) in stalled.iter().filter(|(id, keys)| self.reported.get(id) != Some(keys)) {
+            let (origin, seq) = (id.request.node, id.request.seq);
+            let keys = Vec::from_iter(keys.iter().map(|key| Database::shown_key(key))).join(", ");
+            node.log(format!(
+                "Transaction {seq} of node {origin} needs a damaged value, and keeps its locks. \
+                 If no member has a good copy, delete these keys with DEL: {keys}"
+            ));
+        }
+        self.reported = stalled;
+    }
+
+    fn ask(
+        &mut self,
+        cx: &Context<'_>,
+        steps: &mut Steps,
+        (id, question): (TransactionId, Question),
+        asked: &[Participant],
+        action: Action,
+    ) {
+        // The signs of life come through the log, so they are as far apart as its commits.
+        let is_silent = cx.node.now().since(self.seen[&id].1) >= cx.timeout(SILENCE);
+        if is_silent && !self.inquiries.contains_key(&id) {
+            let deadline = cx.after(CALL_TIMEOUT);
+            asked
+                .iter()
+                .for_each(|it| steps.add_for_recovery(it.group, id, action.clone(), deadline));
+            self.inquiries.insert(id, Inquiry::new(question, asked.len()));
+        }
+    }
+
+    /// Takes the result of a step.
+    pub fn ended(
+        &mut self,
+        cx: &mut Context<'_>,
+        steps: &mut Steps,
+        id: TransactionId,
+        result: Result<Outcome, Unserved>,
+    ) {
+        let Some(inquiry) = self.inquiries.get_mut(&id) else { return };
+        match result {
+            Ok(Outcome::Integer(decision)) => {
+                inquiry.is_committed = inquiry.is_committed.max(Some(decision == 1));
+            }
+            Ok(Outcome::Done) => {}
+            // A group that has refused `finish` will ask for the decision itself.
+            Ok(Outcome::Nil) if inquiry.question != Question::Unfinished => {}
+            _ => inquiry.have_all_answered = false,
+        }
+        inquiry.open -= 1;
+        if inquiry.open == 0 {
+            self.conclude(cx, steps, id);
+        }
+    }
+
+    /// Logs what the answers have shown. If they show nothing, the next look asks again.
+    fn conclude(&mut self, cx: &mut Context<'_>, steps: &mut Steps, id: TransactionId) {
+        let Some(inquiry) = self.inquiries.remove(&id) else { return };
+        let action = match (inquiry.question, inquiry.is_committed) {
+            (Question::Survivors, Some(true)) => Action::Salvage,
+            (Question::Decider | Question::Survivors, Some(is_committed)) => {
+                Action::Finish { is_committed }
+            }
+            (Question::Survivors, None) if inquiry.have_all_answered => {
+                let (node, seq) = (id.request.node, id.request.seq);
+                cx.node.log(format!(
+                    "Transaction {seq} of node {node} is aborted: the group that was to decide it \
+                     is restored or removed, and no other one has committed it"
+                ));
+                Action::Finish { is_committed: false }
+            }
+            (Question::Unfinished, _) if inquiry.have_all_answered => Action::Forget,
+            _ => return,
+        };
+        steps.add_for_recovery(cx.hints.own(), id, action, cx.after(CALL_TIMEOUT));
+        self.inquiries.insert(id, Inquiry::new(Question::Own, 1));
+    }
+
+    /// The time at which [`Recovery::tick`] has work.
+    pub fn next_at(&self) -> Option<Now> {
+        self.look_at
+    }
+}
+
+impl Inquiry {
+    fn new(question: Question, open: usize) -> Inquiry {
+        Inquiry { question, open, have_all_answered: true, is_committed: None }
+    }
+}
+
+/// Those of these groups that have not left the cluster.
+fn remaining<'p>(
+    layout: &Layout,
+    groups: impl IntoIterator<Item = &'p Participant>,
+) -> Vec<Participant> {
+    groups.into_iter().copied().filter(|it| !layout.is_removed(it.group)).collect()
+}

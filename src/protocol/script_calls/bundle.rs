@@ -1,0 +1,120 @@
+//! A bundle: the first steps of a job, which leave their group together.
+//! `service/forwarding/plan.rs` chooses them. This file turns their results into the end of the
+//! job.
+//!
+//! A bundle has at least one script, and may end after any step. Its plain commands run on the
+//! stage like those of a MULTI, and their outcomes travel as encoded replies.
+
+use nodesync_base::codec::ByteForm;
+use nodesync_base::types::{Failure, Outcome, Rejected, Unknown, Unserved};
+use nodesync_commands::Command;
+use nodesync_commands::table::Reply;
+
+use crate::command::Step;
+use crate::script_calls::job::{Job, JobEnd};
+
+impl Job {
+    /// The first step of its bundle that must not publish. A bundle leaves only after the messages
+    /// before its first step.
+    pub fn barrier_in_bundle(&self) -> Option<usize> {
+        self.publish_barrier.filter(|_| !self.is_transaction).map(|at| at.max(1))
+    }
+
+    /// The first travelling step that carries a message.
+    pub fn first_message(&self) -> Option<usize> {
+        self.forwarded_steps().iter().position(Step::has_messages)
+    }
+
+    /// Lets no carried message travel with a script.
+    pub fn end_before_messages(&mut self) {
+        match self.first_message() {
+            // The session sends those whose reply is null.
+            Some(_) if self.is_transaction => {
+                for step in self.steps.iter_mut().filter(|step| step.has_messages()) {
+                    *step = Step::Failed(Reply::Null);
+                }
+            }
+            Some(first) => self.bundle_len = first.max(1),
+            None => {}
+        }
+    }
+
+    /// Completes the replies to PUBLISH in a transaction that has returned its messages. Each is
+    /// the position of its message so far, and `counts` has the subscribers of each message.
+    pub fn insert_subscriber_counts(&self, replies: &mut [Reply], counts: &[usize]) {
+        for (step, reply) in self.steps.iter().zip(replies) {
+            if let Reply::Integer(position) = *reply
+                && step.has_messages()
+            {
+                let count = usize::try_from(position).ok().and_then(|at| counts.get(at));
+                *reply = Reply::of(Outcome::count(count.copied().unwrap_or(0)));
+            }
+        }
+    }
+
+    /// True if its first step is a plain command in no bundle. That goes as an ordinary request,
+    /// which cannot conflict, and whose reply may have any length.
+    pub fn begins_with_lone_command(&self) -> bool {
+        matches!(self.forwarded_steps(), [Step::Logged(_)])
+    }
+
+    /// Completes the end of its first steps, which has a reply for each: the plain commands get
+    /// their outcomes, and the other steps become the rest.
+    pub fn unbundle(&mut self, end: &mut JobEnd) {
+        let JobEnd::Done { replies, outcomes, rest, .. } = end else { return };
+        *rest = self.steps.split_off(replies.len().min(self.steps.len()));
+        let failed = |why| Outcome::Failed(Failure::Unserved(why));
+        for (step, reply) in self.steps.iter().zip(std::mem::take(replies)) {
+            match (step, reply) {
+                (Step::Logged(_), Reply::Unserved(why)) => outcomes.push(failed(why)),
+                (Step::Logged(_), Reply::Bulk(it))
+                    if let Ok(outcome) = Outcome::from_bytes(&it) =>
+                {
+                    outcomes.push(outcome);
+                }
+                (Step::Logged(_), _) => outcomes.push(failed(Unknown::ResultLost.into())),
+                (_, reply) => replies.push(reply),
+            }
+        }
+    }
+
+    /// The end of a job whose bundle was not served. The next plain command that is certainly not
+    /// done gets its own try: it may be for another group.
+    pub fn unserved_elsewhere(&mut self, why: Unserved) -> JobEnd {
+        if self.is_transaction || self.steps.len() == 1 {
+            return JobEnd::Unserved(why);
+        }
+        let (failed, not_done) = match why {
+            Unserved::Unknown(_) => (self.forwarded_steps().len(), Rejected::NoOwner.into()),
+            Unserved::Rejected(_) => (1, why),
+        };
+        let mut replies = vec![Reply::Unserved(why); failed];
+        // The time-outs of scripts in a row must not add up. But a full group refuses at once, and
+        // the next script may need no space.
+        if !why.is_lack_of_space() {
+            let scripts =
+                self.steps[failed..].iter().take_while(|it| !matches!(it, Step::Logged(_)));
+            replies.resize(failed + scripts.count(), Reply::Unserved(not_done));
+        }
+        self.done_elsewhere(replies)
+    }
+}
+
+impl Step {
+    /// Visits the stored names of the keys that it names. `name` is a buffer.
+    pub fn for_each_named_key(&self, name: &mut Vec<u8>, visit: &mut dyn FnMut(&[u8])) {
+        let Step::Logged(encoded) = self else { return self.for_each_declared_key(name, visit) };
+        for command in Command::decode_all(encoded).flatten() {
+            command.for_each_key(&mut |key| visit(key));
+        }
+    }
+
+    /// True if it carries the message of a PUBLISH.
+    pub fn has_messages(&self) -> bool {
+        match self {
+            Step::Logged(encoded) => Command::any_has_messages(encoded),
+            Step::Store(queued) => Command::any_has_messages(&queued.encoded),
+            _ => false,
+        }
+    }
+}

@@ -1,0 +1,398 @@
+//! A client as its scripts call commands (`redis.call`). The calls pass the same admission and the
+//! same table as those of a connection, with the rights of the client's user.
+
+use std::sync::Arc;
+
+use nodesync_base::types::{Database, Level, Outcome, Rejected, UnixTime};
+use nodesync_commands::Command;
+use nodesync_commands::table::{Args, Reply, Span};
+use nodesync_lua::{CallWords, Stopped};
+
+use crate::admission::{Call, Refused, admit, admit_as, check_level, find_enabled, read};
+use crate::command::{
+    self, CommandSpec, CommandSpecExt, Handler, NodeRequest, Response, TABLE, shown,
+};
+use crate::connection::calls::MonitorLine;
+use crate::connection::node_state::NodeState;
+use crate::connection::state::{Account, ConnState};
+use crate::framing::Protocol;
+use crate::server::audit::{AuditEvent, AuditLog, AuditedClient};
+use crate::server::info::{Limits, ServerInfo};
+
+const NOT_ALLOWED: &str = "ERR This Redis command is not allowed from script";
+
+/// Capacity for a usual call, so that the spans of a script need not grow in steps.
+const REQUEST_WORDS: usize = 16;
+
+/// The distances between the random numbers of a connection's jobs, and of a job's copies. Their
+/// multiples lie far apart: they are the fractions of the golden ratio and of the root of two.
+const JOB_STRIDE: u64 = 0x9e37_79b9_7f4a_7c15;
+const COPY_STRIDE: u64 = 0x6a09_e667_f3bc_c909;
+
+/// The store and the node, as a script's commands reach them.
+pub trait Target {
+    /// Performs a command on keys.
+    fn execute(&mut self, command: Command<'_>) -> Result<Outcome, Stopped>;
+
+    /// Notes that the script is about to see the expiries in this outcome as points in time.
+    fn show_expiries(&mut self, outcome: &Outcome) -> Result<(), Stopped>;
+
+    /// Answers a question. `None` if a script may not ask it.
+    fn answer(&mut self, question: &NodeRequest) -> Result<Option<Reply>, Stopped>;
+}
+
+/// What the running script may do.
+#[derive(Clone, Copy, Debug)]
+pub struct Permits {
+    /// It may call commands that write.
+    pub may_write: bool,
+    /// It may call commands that add data.
+    pub may_grow: bool,
+}
+
+/// The client of a job, as it was when it made the job.
+#[derive(Clone, Debug)]
+pub struct Caller {
+    id: u64,
+    server_info: Arc<ServerInfo>,
+    user: Account,
+    knows_users: bool,
+    /// The feature level of the cluster.
+    pub level: Level,
+    clock: UnixTime,
+    /// Makes the numbers of [`ConnState::lot`] differ from script to script.
+    draws: u64,
+    /// The refusal of new data, if the job has met one: memory or disk space is missing.
+    pub growth_refusal: Option<Rejected>,
+    /// True if the messages of its scripts must follow those that its node has sent beside the log.
+    pub relays_messages: bool,
+    audited: Option<Arc<AuditedClient>>,
+    /// True if the job goes to a group that could not read its address.
+    pub(crate) omits_address: bool,
+}
+
+/// The connection by which one script calls commands.
+pub struct ScriptConn {
+    conn: ConnState,
+    /// The words of the current call.
+    spans: Vec<Span>,
+    /// True unless the current call was refused before it ran.
+    is_admitted: bool,
+    /// True once a command may have changed the state of the connection.
+    has_run_session_command: bool,
+    /// The refusal of a command that adds data, if the script may not.
+    oom_reason: Rejected,
+}
+
+impl Caller {
+    /// The client of this connection, as it is now, for its job with this number.
+    pub fn new(conn: &ConnState, job: u64) -> Caller {
+        let ConnState { id, knows_users, .. } = *conn;
+        let NodeState { level, clock, growth_refusal, .. } = conn.node;
+        let (server_info, user) = (Arc::clone(&conn.server_info), conn.profile.user.clone());
+        // The count of commands would not do: jobs that are sent again share it, and the clock.
+        let draws = job.wrapping_mul(JOB_STRIDE);
+        Caller {
+            id,
+            server_info,
+            user,
+            knows_users,
+            level,
+            clock,
+            draws,
+            growth_refusal,
+            relays_messages: conn.has_carried_message
+                || conn.has_direct_message && level.rules().orders_messages,
+            audited: conn.audited.clone(),
+            omits_address: false,
+        }
+    }
+
+    /// What another node needs to act for the client: its user, its id and its draws.
+    pub(crate) fn identity(&self) -> (String, (u64, u64)) {
+        (self.user.name().to_owned(), (self.id, self.draws))
+    }
+
+    /// The address that another node needs for the audit log.
+    pub fn audited_address(&self) -> Option<&str> {
+        self.audited.as_ref().filter(|_| !self.omits_address).map(|client| &*client.address)
+    }
+
+    /// Gathers the events of another node's client, which has this address.
+    pub(crate) fn audit_as(&mut self, address: String) {
+        // Even a leader without an audit log must notice an event, to return the job to its node.
+        let unread = || Arc::new(AuditLog::new(self.server_info.node));
+        let log = self.server_info.access.audit.clone().unwrap_or_else(unread);
+        self.audited = Some(Arc::new(AuditedClient { log, address }));
+    }
+
+    /// The rules of its user; none if the user may do everything.
+    pub(crate) fn rights(&self) -> Vec<u8> {
+        let user = self.user.rights();
+        if user.is_unlimited() { Vec::new() } else { user.rules() }
+    }
+
+    /// Moves its random numbers far from those of a copy, however often that runs its scripts.
+    pub(crate) fn skip_copy(&mut self) {
+        self.draws = self.draws.wrapping_add(COPY_STRIDE);
+    }
+
+    /// The client of another node, with the rights that this node knows for its user. `None` while
+    /// this node may lack the latest users: it would refuse each call, and another member need not.
+    pub(crate) fn of_identity(
+        (name, (id, draws)): (String, (u64, u64)),
+        server_info: Arc<ServerInfo>,
+        (level, clock, growth_refusal): (Level, UnixTime, Option<Rejected>),
+    ) -> Option<Caller> {
+        let users = Some(&server_info.access.users).filter(|users| users.are_known())?;
+        let (user, knows_users) = (Account::new(&name, users.get().get(&name)?), true);
+        // No address comes from a node without an audit log, nor below level 9.
+        let audited = server_info.access.audited(String::new);
+        Some(Caller {
+            id,
+            server_info,
+            user,
+            knows_users,
+            level,
+            clock,
+            draws,
+            growth_refusal,
+            relays_messages: false,
+            audited,
+            omits_address: false,
+        })
+    }
+
+    /// True if Redis's rules for scripts at `maxmemory` apply.
+    #[inline]
+    pub fn memory_is_full(&self) -> bool {
+        self.growth_refusal.is_some_and(Rejected::is_oom)
+    }
+
+    /// The refusal by those rules, which names `maxmemory` or `maxdisk`.
+    pub fn oom_reason(&self) -> Rejected {
+        self.growth_refusal.filter(|it| it.is_oom()).unwrap_or(Rejected::OutOfMemory)
+    }
+
+    /// The bounds of the client.
+    pub fn limits(&self) -> &Limits {
+        &self.server_info.limits
+    }
+
+    /// The connection for its next script. A SELECT of the script changes this one alone. `spare`
+    /// is that of an earlier script, which it reuses if a new one would be the same.
+    pub fn connect(
+        &mut self,
+        database: Database,
+        spare: Option<Box<ScriptConn>>,
+    ) -> Box<ScriptConn> {
+        let spare = spare.filter(|spare| {
+            !spare.has_run_session_command
+                && spare.conn.profile.user == self.user
+                && spare.conn.knows_users == self.knows_users
+                && Arc::ptr_eq(&spare.conn.server_info, &self.server_info)
+        });
+        let mut script_conn = spare.unwrap_or_else(|| {
+            let mut conn = ConnState::without_user(self.id, Arc::clone(&self.server_info));
+            (conn.knows_users, conn.is_script) = (self.knows_users, true);
+            conn.act_as(self.user.clone(), true);
+            let spans = Vec::with_capacity(REQUEST_WORDS);
+            Box::new(ScriptConn {
+                conn,
+                spans,
+                is_admitted: false,
+                has_run_session_command: false,
+                oom_reason: Rejected::OutOfMemory,
+            })
+        });
+        script_conn.oom_reason = self.oom_reason();
+        let conn = &mut script_conn.conn;
+        self.draws = self.draws.wrapping_add(1 << 20);
+        (conn.profile.protocol, conn.profile.commands) = (Protocol::Resp2, self.draws);
+        conn.select(database);
+        conn.audited.clone_from(&self.audited);
+        (conn.id, conn.node.level, conn.node.clock) = (self.id, self.level, self.clock);
+        script_conn
+    }
+}
+
+impl ScriptConn {
+    /// A number for what the script leaves to chance.
+    pub fn lot(&self) -> u64 {
+        self.conn.lot()
+    }
+
+    /// Performs the command in `words`, and returns its reply.
+    ///
+    /// # Errors
+    /// The target has stopped the script.
+    pub fn call(
+        &mut self,
+        words: &CallWords,
+        permits: Permits,
+        target: &mut dyn Target,
+    ) -> Result<Reply, Stopped> {
+        self.take(words);
+        let (args, conn) = (Args::new(&words.bytes, &self.spans), &mut self.conn);
+        // A script that goes on after a failed SELECT has caught its error.
+        conn.has_lost_database = false;
+        conn.node.growth_refusal = (!permits.may_grow).then_some(self.oom_reason);
+        conn.profile.commands = conn.profile.commands.wrapping_add(1);
+        let admitted = admit_to_script(conn, args, permits);
+        self.is_admitted = admitted.is_ok();
+        let spec = match admitted {
+            Ok(spec) => spec,
+            Err(reply) => return Ok(reply),
+        };
+        let mut names = Vec::new();
+        let response = match spec.handler {
+            // As in a transaction, a pop does not wait.
+            Handler::Store(_) => {
+                match read(spec, args, conn.profile.database, &mut names, false, conn) {
+                    Ok(parsed) if let Err(reply) = check_level(&parsed.command, conn) => Err(reply),
+                    Ok(parsed) => {
+                        let outcome = target.execute(parsed.command)?;
+                        // TTL and EXPIRETIME are one command to the store: only the name differs.
+                        if matches!(outcome, Outcome::Lifetime(_) | Outcome::All(_))
+                            && spec.name.ends_with("expiretime")
+                        {
+                            target.show_expiries(&outcome)?;
+                        }
+                        return Ok(conn.server_info.limits.reply(parsed.shape, outcome));
+                    }
+                    Err(reply) => Err(reply),
+                }
+            }
+            Handler::Session(run) => {
+                self.has_run_session_command = true;
+                run(args, conn)
+            }
+            Handler::Catalog(describe) => describe(args, TABLE).map(Response::plain),
+            _ => Err(Reply::error(NOT_ALLOWED)),
+        };
+        Ok(match response {
+            Ok(Response::Now(reply, _)) | Err(reply) => reply,
+            Ok(Response::Ask(question, _)) => {
+                target.answer(&question)?.unwrap_or(Reply::error(NOT_ALLOWED))
+            }
+        })
+    }
+
+    /// Lets the next call, which repeats the latest one, draw the same random numbers.
+    pub fn take_back_call(&mut self) {
+        self.conn.profile.commands = self.conn.profile.commands.wrapping_sub(1);
+    }
+
+    /// The latest call, which had these words, as MONITOR shows it, if it does.
+    pub fn monitor_line(&self, words: &CallWords) -> Option<MonitorLine> {
+        let words = self.is_admitted.then(|| shown(Args::new(&words.bytes, &self.spans)))??;
+        Some(MonitorLine { database: self.conn.profile.database, is_of_script: true, words })
+    }
+
+    /// Adds the event of the latest call, if it has one. A script may run several times, so only
+    /// the events of the run that counts are recorded.
+    #[inline]
+    pub fn audit(&mut self, words: &CallWords, reply: &Reply, events: &mut Vec<AuditEvent>) {
+        if self.conn.audited.is_some()
+            && let Some(event) = self.audit_event(words, reply)
+        {
+            event.gather(events);
+        }
+    }
+
+    #[cold]
+    fn audit_event(&mut self, words: &CallWords, reply: &Reply) -> Option<AuditEvent> {
+        let denial = self.conn.script_denial.get_mut().take();
+        if denial.is_some() || !self.is_admitted {
+            return denial.map(|event| *event);
+        }
+        let args = Args::new(&words.bytes, &self.spans);
+        let spec = command::find(args.at(0))?.named(args);
+        Some(command::call_event(&self.conn, spec, args)?.answered(reply))
+    }
+
+    /// True if the client's user may call the command in `words`.
+    ///
+    /// # Errors
+    /// There is no such command.
+    pub fn may_call(&mut self, words: &CallWords) -> Result<bool, String> {
+        self.take(words);
+        let args = Args::new(&words.bytes, &self.spans);
+        let spec = find_enabled(&self.conn, args.at(0)).map(|spec| spec.named(args));
+        match spec.ok_or("Invalid command passed to redis.acl_check_cmd()")? {
+            spec if spec.takes(args.count()) => {
+                let profile = &self.conn.profile;
+                Ok(command::check(profile.user.rights(), spec, args, profile.database).is_ok())
+            }
+            _ => Err("Wrong number of args for redis.acl_check_cmd()".into()),
+        }
+    }
+
+    fn take(&mut self, words: &CallWords) {
+        self.spans.clear();
+        self.spans.extend(words.bounds().map(|(start, end)| Span::new(start, end)));
+    }
+}
+
+/// The command that a script calls. The errors and their order are Redis's (`scriptCall`).
+fn admit_to_script(
+    conn: &ConnState,
+    args: Args<'_>,
+    permits: Permits,
+) -> Result<&'static CommandSpec, Reply> {
+    let Some(spec) = find_enabled(conn, args.at(0)).map(|spec| spec.named(args)) else {
+        return Err(Reply::error("ERR Unknown Redis command called from script"));
+    };
+    if !spec.takes(args.count()) {
+        return Err(Reply::error("ERR Wrong number of args calling Redis command from script"));
+    }
+    if !spec.is_for_scripts() {
+        return Err(Reply::error(NOT_ALLOWED));
+    }
+    if !permits.may_write && spec.has_effects() {
+        return Err(Reply::error("ERR Write commands are not allowed from read-only scripts."));
+    }
+    // `admit` finds the error for a subcommand that does not exist.
+    match if spec.family.is_empty() { admit_as(conn, spec, args) } else { admit(conn, args) } {
+        Ok(Call { spec, .. }) => Ok(spec),
+        Err(Refused::Denied(spec, denied)) => {
+            command::audit_denial(conn, spec, denied);
+            let user = conn.profile.user.name();
+            conn.note_refusal(denied.reason, denied.object, user.as_bytes());
+            Err(Reply::error(format!("ERR ACL failure in script: {}", denied.text(user, false))))
+        }
+        Err(refused) => Err(refused.reply(conn, false)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use nodesync_base::types::NodeId;
+
+    use super::*;
+
+    #[test]
+    fn a_reused_connection_has_the_rights_and_the_database_of_its_new_client() {
+        let info = Arc::new(ServerInfo::new(NodeId(1), "1"));
+        let state = (Level::NEWEST, UnixTime(1), None);
+        let mut first = Caller::of_identity(("default".into(), (1, 0)), info, state).unwrap();
+        for (user, is_limited) in [(first.user.clone(), false), (Account::default(), true)] {
+            let second = Caller { id: 2, user, ..first.clone() };
+            let spare = first.connect(Database(1), None);
+            let reused = second.clone().connect(Database::ZERO, Some(spare));
+            assert_eq!((reused.conn.is_limited, reused.conn.profile.database.0), (is_limited, 0));
+            assert_eq!(reused.lot(), second.clone().connect(Database::ZERO, None).lot());
+        }
+    }
+
+    #[test]
+    fn a_node_acts_for_the_client_of_another_one_only_once_it_has_the_latest_users() {
+        let info = Arc::new(ServerInfo::new(NodeId(1), "1"));
+        let state = (Level::NEWEST, UnixTime(1), None);
+        let caller = || Caller::of_identity(("default".into(), (1, 0)), Arc::clone(&info), state);
+        info.access.users.wait_for(5);
+        assert!(caller().is_none());
+        info.access.users.applied(5);
+        assert!(caller().is_some());
+    }
+}

@@ -1,0 +1,542 @@
+//! Fills a round with the units of the lanes in the queue, and makes the round's request.
+
+use std::collections::BTreeSet;
+use std::mem;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use nodesync_base::clock::Now;
+use nodesync_base::types::groups::ForeignId;
+use nodesync_base::types::{Database, Key, KeyState, Predecessor, QueuePlace, RequestId};
+use nodesync_protocol::{JobEnd, ReadConsistency, Step};
+use nodesync_service::{RepairWait, Request};
+use nodesync_store::{ReadWriteSet, StagedWrites, Store};
+
+use super::Scripts;
+use super::claim::Claim;
+use super::host::{Blocker, Busy, Interrupted, ScriptNode};
+use super::lane::{LaneId, LaneWait};
+use super::placement::{Occasion, Placement};
+use super::requests::{
+    LaunchedUnit, Purpose, ReadOnlyRound, ScriptShell, Tentative, UnderWay, lanes_of,
+};
+use super::round::{Round, declared_keys};
+
+/// A round prefetches keys if this many lanes wait, …
+const PREFETCHED_LANES_MIN: usize = 8;
+
+/// … and for at most this many.
+const PREFETCHED_LANES_MAX: usize = 128;
+
+/// The units of a round, and the idle lanes that it has turned down.
+#[derive(Default)]
+struct Triage {
+    ran: Vec<LaunchedUnit>,
+    /// The rounds in flight that hold earlier units of its lanes.
+    follows: Vec<RequestId>,
+    /// The requests of other nodes among its jobs.
+    forwarded: Vec<ForeignId>,
+    /// True if one of its clients has seen a level at which later rounds may build on this one.
+    has_pipelines: bool,
+    /// True if the store may be behind for one of its jobs, …
+    lacks_read_index: bool,
+    /// … or the time of the log.
+    lacks_tick: bool,
+    stale: Vec<LaneId>,
+    claiming: Vec<LaneId>,
+    delegating: Vec<LaneId>,
+    unsettled: Vec<LaneId>,
+}
+
+/// The turn of one lane in a round.
+struct Turn {
+    lane: LaneId,
+    /// The time after its latest unit.
+    now: Now,
+    /// True while no other job waits for its reply.
+    is_alone: bool,
+    /// True if its client has writes in flight before this round.
+    is_successor: bool,
+    /// The keys that its nearby scripts declare, once a plain write has needed them.
+    declared: Option<BTreeSet<Key>>,
+}
+
+impl<L> Scripts<L> {
+    /// Runs one round.
+    pub(super) fn launch(
+        &mut self,
+        now: Now,
+        node: &Rc<dyn ScriptNode>,
+        shell: &mut dyn ScriptShell,
+    ) {
+        let contended = self.contention.keys(now);
+        let consistency =
+            self.lanes.front().map_or(ReadConsistency::Strong, |lane| lane.next().0.consistency);
+        let mut round = Round::new(node, consistency, self.busy(consistency, &contended));
+        if consistency != ReadConsistency::Local {
+            round.build_on(self.requests.staged());
+        }
+        round.reserve_like(self.latest_size);
+        round.reuse_conn(self.spare_conn.take());
+        let mut triage = Triage::default();
+        triage.ran.reserve(self.lanes.queued().len().min(PREFETCHED_LANES_MAX));
+        self.prefetch(&**node);
+        self.fill(node, &mut round, &mut triage);
+        self.latest_size = round.size();
+        self.spare_conn = round.take_conn();
+
+        let begun = now;
+        let now = node.now();
+        let first = self.requests.all.len();
+        if self.lanes.front().is_none() {
+            self.requests.begin_delay(now, now.since(begun));
+            // A follower's rounds on contended keys wait for the leader or for a claim already. The
+            // leader gets its claims at once, and a job queue's blocking pops keep a key contended.
+            if contended.is_empty() || node.is_leader() {
+                self.linger.begin(now, now.since(begun), self.lanes.open_jobs);
+            }
+        }
+        let is_large = round.is_large();
+        let is_full = round.is_out_of_time(now);
+        let reserved = round.take_reserved();
+        if !triage.ran.is_empty() {
+            self.conclude(node, shell, round, &mut triage);
+        }
+        if let Some(request) = self.requests.all.get_mut(first) {
+            request.is_exclusive |= is_large;
+            request.is_full = is_full;
+            request._reserved = reserved;
+        }
+        match self.requests.all.last_mut() {
+            Some(latest) => latest.behind.append(&mut triage.unsettled),
+            None => self.lanes.resume(&triage.unsettled),
+        }
+        self.end_claim(now, shell);
+        if !triage.delegating.is_empty() {
+            self.delegate(now, &**node, shell, &triage.delegating);
+        }
+        if !triage.stale.is_empty() {
+            self.requests.ask(now, shell, Request::Read, Purpose::Wait).waiting = triage.stale;
+        }
+        if !triage.claiming.is_empty() {
+            self.requests.claim(now, shell, Claim::shared(contended), triage.claiming);
+        }
+    }
+
+    /// The keys that jobs with this read consistency have to wait for.
+    pub(super) fn busy(&self, consistency: ReadConsistency, contended: &Rc<[Key]>) -> Vec<Busy> {
+        if consistency == ReadConsistency::Local {
+            return Vec::new();
+        }
+        let requests = &self.requests.all;
+        let keys_of = |it: &UnderWay| (Blocker::Request(it.ticket), Rc::clone(&it.keys));
+        let mut busy: Vec<Busy> =
+            requests.iter().filter(|it| !it.keys.is_empty()).map(keys_of).collect();
+        if self.claim.is_none() && !contended.is_empty() {
+            // A node has one claim at a time.
+            let claim = requests.iter().find(|it| matches!(it.purpose, Purpose::Claim));
+            let blocker = claim.map_or(Blocker::Claim, |claim| Blocker::Request(claim.ticket));
+            busy.push((blocker, Rc::clone(contended)));
+        }
+        busy
+    }
+
+    /// Looks up the first key of each waiting script, so that their cache misses overlap.
+    fn prefetch(&self, node: &dyn ScriptNode) {
+        let lanes = self.lanes.queued().take(PREFETCHED_LANES_MAX);
+        if lanes.len() < PREFETCHED_LANES_MIN {
+            return;
+        }
+        let mut keys = Vec::with_capacity(lanes.len());
+        for (job, at) in lanes.map(|lane| lane.next()) {
+            // The stored name of a key in another database would need a copy.
+            if let Some(Step::Run(call)) = job.steps.get(at)
+                && call.database == Database::ZERO
+            {
+                keys.extend(call.keys().next());
+            }
+        }
+        node.store().prefetcher().prefetch_keys(&keys);
+    }
+
+    /// Gives the lanes at the front of the queue their turns, for as long as the round takes them.
+    fn fill(&mut self, node: &Rc<dyn ScriptNode>, round: &mut Round, triage: &mut Triage) {
+        let mut is_first = true;
+        let is_drained = self.requests.all.is_empty();
+        // The entry may get the time of the claim, which is too early for a later job.
+        let has_long_claim = self.claim.as_ref().is_some_and(Claim::is_long);
+        let mut now = node.now();
+        let has_cold = node.store().has_cold();
+        while let Some(lane) = self.lanes.front() {
+            let job = lane.next().0;
+            let is_single = lane.is_single() || has_long_claim;
+            // The log drops a later copy of a forwarded job only if another entry has done it.
+            let is_copy = job.forwarded.flatten().is_some_and(|id| triage.forwarded.contains(&id));
+            let has_had_turn = lane.in_flight() == Some(self.requests.next_ticket);
+            let must_wait = is_single
+                || is_copy
+                || has_had_turn
+                || lane.needs_drain() && !is_drained
+                || !round.takes(job, now);
+            if !mem::take(&mut is_first) && must_wait {
+                break;
+            }
+            let id = self.lanes.take_front();
+            if has_long_claim {
+                // Others have waited for this run, however late its claim was granted.
+                let deadline = &mut self.lanes[id].attempts.deadline;
+                *deadline = now.max(*deadline);
+            }
+            if self.ends_without_run(node, id, now)
+                || self.contention.is_on(now) && self.awaits_report(id)
+            {
+                continue;
+            }
+            if self.contention.is_on(now)
+                && self.placement(now, &**node, id, self.turn_of(id)) == Placement::Leader
+            {
+                self.await_delegation(id, triage);
+                continue;
+            }
+            if has_cold {
+                if self.awaits_values(&**node, id) {
+                    continue;
+                }
+                round.await_disk(self.may_await_disk(now, id));
+                round.await_repair(!self.lanes[id].attempts.is_repair_overdue);
+            }
+            let is_alone = is_drained && triage.ran.is_empty();
+            let Some(is_successor) = self.order(id, round, triage) else { continue };
+            self.predict(id, &**node, round);
+            let mut turn = Turn { lane: id, now, is_alone, is_successor, declared: None };
+            let result = self.take_turn(node, round, triage, &mut turn);
+            self.lanes[id].took = turn.now.since(now);
+            now = turn.now;
+            match result {
+                Ok(awaits) => self.lanes.set(id, awaits),
+                Err(Interrupted::Conflict) => {
+                    self.lose_round(now, &node.store(), id, round, triage)
+                }
+                Err(Interrupted::Busy(Blocker::Claim))
+                    if self.placement(now, &**node, id, Occasion::ContendedKey)
+                        == Placement::Leader =>
+                {
+                    self.await_delegation(id, triage);
+                }
+                Err(Interrupted::Cold(at, miss)) => self.take_miss(&**node, id, at, *miss),
+                Err(interrupted) => self.interrupt(&**node, now, id, interrupted, triage),
+            }
+            if is_single {
+                break;
+            }
+        }
+    }
+
+    fn await_delegation(&mut self, id: LaneId, triage: &mut Triage) {
+        self.lanes.set(id, LaneWait::Delegation);
+        triage.delegating.push(id);
+    }
+
+    /// Lets the round follow the requests that a lane's client has in flight. Returns whether there
+    /// are any, or `None` if the lane has to wait for them.
+    fn order(&mut self, id: LaneId, round: &mut Round, triage: &mut Triage) -> Option<bool> {
+        let lane = &mut self.lanes[id];
+        // A local round has no entry that could keep the order.
+        if round.is_local() && (lane.in_flight().is_some() || lane.predecessor().is_some()) {
+            self.lanes.stop(id);
+            return None;
+        }
+        if let Some(ticket) = lane.in_flight() {
+            let Some(staged) = self.requests.find(ticket).and_then(|it| it.staged.as_ref()) else {
+                self.lanes.set(id, LaneWait::Answers);
+                return None;
+            };
+            if !triage.follows.contains(&staged.id) {
+                triage.follows.push(staged.id);
+                round.follow(Predecessor { seq: staged.id.seq, part: 0 });
+            }
+            return Some(true);
+        }
+        let Some(predecessor) = lane.predecessor() else { return Some(false) };
+        let outcome = round.check(predecessor);
+        // Only such a level gives a lane a predecessor.
+        triage.has_pipelines = true;
+        triage.ran.push(round.launched(id, outcome, Tentative::Check));
+        lane.launch_check(self.requests.next_ticket);
+        Some(true)
+    }
+
+    /// Lets the scripts of a lane see the plain writes that its client has in flight.
+    fn predict(&mut self, id: LaneId, node: &dyn ScriptNode, round: &mut Round) {
+        let lane = &mut self.lanes[id];
+        let Some(Predecessor { seq, .. }) = lane.predecessor() else { return };
+        let is_applied = |own: RequestId| {
+            node.store().completions.version_of(RequestId { seq, ..own }).is_some()
+        };
+        if !self.requests.latest_own.is_some_and(is_applied) {
+            let declared = declared_keys(&mut lane.nearby_steps());
+            round.predict(&lane.first().earlier_commands, &declared);
+        }
+    }
+
+    /// Launches units of a lane. Returns the event that its next unit waits for.
+    fn take_turn(
+        &mut self,
+        node: &Rc<dyn ScriptNode>,
+        round: &mut Round,
+        triage: &mut Triage,
+        turn: &mut Turn,
+    ) -> Result<LaneWait, Interrupted> {
+        let is_single = self.lanes[turn.lane].is_single();
+        loop {
+            let result = self.run_unit(round, triage, turn);
+            let begun = mem::replace(&mut turn.now, node.now());
+            result?;
+            let lane = &mut self.lanes[turn.lane];
+            lane.attempts.losses.was_declined = false;
+            lane.attempts.misses = 0;
+            lane.attempts.missed_at = 0;
+            if self.contention.is_near(begun) && lane.attempts.elsewhere.is_none() {
+                self.delegator.note_run(&node.store(), lane.latest(), turn.now.since(begun));
+            }
+            if !lane.has_next() {
+                return Ok(LaneWait::Job);
+            }
+            if lane.is_amid_commands() {
+                continue;
+            }
+            if lane.owes_replies(turn.now) {
+                return Ok(LaneWait::Stop);
+            }
+            let (job, at) = lane.next();
+            if !round.takes(job, turn.now) || at == 0 && (is_single || lane.is_single()) {
+                let can_follow = job.caller.level.rules().has_pipelines;
+                return Ok(if can_follow { LaneWait::Turn } else { LaneWait::Stop });
+            }
+            turn.is_alone &= at > 0;
+        }
+    }
+
+    /// Launches the next unit of a lane.
+    fn run_unit(
+        &mut self,
+        round: &mut Round,
+        triage: &mut Triage,
+        turn: &mut Turn,
+    ) -> Result<(), Interrupted> {
+        let lane = &mut self.lanes[turn.lane];
+        let is_fresh = lane.is_fresh() && !turn.is_successor;
+        let elsewhere = lane.attempts.elsewhere;
+        let (job, at) = lane.begin_next(turn.now);
+        let level = job.caller.level;
+        let forwarded = job.forwarded.flatten();
+        let (outcome, result) = if matches!(job.steps.get(at), Some(Step::Logged(_))) {
+            let mut is_declared = |key: &[u8]| {
+                lane.stages_writes
+                    || turn
+                        .declared
+                        .get_or_insert_with(|| declared_keys(&mut lane.nearby_steps()))
+                        .contains(key)
+            };
+            round.log(lane.next().0, at, &mut is_declared)?
+        } else {
+            let end = match elsewhere {
+                Some(slot) => round.turn_away(job, slot),
+                None => {
+                    round.run(&mut self.engine, job, at, (is_fresh, turn.is_alone), turn.now)?
+                }
+            };
+            (round.await_segment(), Tentative::Staged(end))
+        };
+        triage.has_pipelines |= level.rules().has_pipelines;
+        triage.forwarded.extend(forwarded);
+        triage.lacks_read_index |= !is_fresh;
+        triage.lacks_tick |= !lane.has_ticked();
+        let unit = round.launched(turn.lane, outcome, result);
+        lane.launch(self.requests.next_ticket, unit.bytes);
+        triage.ran.push(unit);
+        Ok(())
+    }
+
+    /// Lets a lane wait for whatever has interrupted its next unit.
+    fn interrupt(
+        &mut self,
+        node: &dyn ScriptNode,
+        now: Now,
+        id: LaneId,
+        why: Interrupted,
+        triage: &mut Triage,
+    ) {
+        let lane = &mut self.lanes[id];
+        let is_idle = lane.in_flight().is_none();
+        lane.attempts.is_slow |= matches!(why, Interrupted::Slow);
+        match why {
+            Interrupted::Conflict | Interrupted::Cold(..) | Interrupted::Suspended(_) => {
+                unreachable!("the caller takes those, and this engine suspends no script")
+            }
+            Interrupted::Failed(_) => {
+                // Its other steps have not had their time.
+                lane.attempts.deadline += lane.took;
+                self.lanes.resume(&[id]);
+            }
+            Interrupted::Elsewhere(slot) if lane.next().0.forwarded.is_some() => {
+                lane.attempts.elsewhere = Some(slot);
+                self.lanes.resume(&[id]);
+            }
+            // Its own node takes it to the other group.
+            Interrupted::Elsewhere(_) if is_idle => {
+                self.lanes.stop_with(id, |job| JobEnd::Elsewhere(Box::new(job)));
+            }
+            Interrupted::Elsewhere(_) | Interrupted::Returned => self.lanes.stop(id),
+            // Its own rounds may be the cause, and may take it back.
+            _ if !is_idle => {
+                lane.stages_writes |=
+                    matches!(why, Interrupted::Unsettled | Interrupted::Busy(Blocker::Request(_)));
+                self.lanes.set(id, LaneWait::Answers);
+            }
+            Interrupted::Busy(Blocker::Claim) => triage.claiming.push(id),
+            Interrupted::Busy(Blocker::Request(ticket)) => {
+                let request = self.requests.find(ticket).expect("no answer comes during a round");
+                // Later rounds may write the key again before this one is answered.
+                lane.attempts.delays += u32::from(request.staged.is_some());
+                request.behind.push(id);
+            }
+            Interrupted::Unsettled => {
+                lane.attempts.delays += 1;
+                triage.unsettled.push(id);
+            }
+            Interrupted::Stale => triage.stale.push(id),
+            Interrupted::Shortage(shortage) => {
+                let mut place = QueuePlace::default();
+                node.store().working_memory().wait(shortage, &mut place, &node.waker());
+                self.short_of_memory.push((id, place));
+            }
+            Interrupted::Damaged => {
+                lane.attempts.is_repair_overdue = !lane.attempts.repair.goes_on(now);
+                self.awaiting_repair.push((id, now + RepairWait::PAUSE));
+            }
+            Interrupted::Slow => self.lanes.resume(&[id]),
+        }
+    }
+
+    /// Lets the units of a round run again, because the lane `last` has found a key changed.
+    fn lose_round(
+        &mut self,
+        now: Now,
+        store: &Store,
+        last: LaneId,
+        round: &Round,
+        triage: &mut Triage,
+    ) {
+        let mut lanes = lanes_of(&mem::take(&mut triage.ran));
+        if lanes.last() != Some(&last) {
+            lanes.push(last);
+        }
+        self.note_conflict(now, store, &round.touched(), &lanes);
+        lanes.retain(|id| self.lanes.leave_round(*id));
+        if round.is_local() {
+            self.lanes.resume(&lanes);
+        } else {
+            // The store is within an entry. A ReadIndex ends after that.
+            triage.stale.append(&mut lanes);
+        }
+    }
+
+    /// Takes back the units of a round that gets no request. Returns the lanes that are idle now.
+    fn abandon_round(&mut self, triage: &Triage) -> Vec<LaneId> {
+        let mut lanes = lanes_of(&triage.ran);
+        lanes.retain(|id| self.lanes.leave_round(*id));
+        lanes
+    }
+
+    /// Makes the request that the units of a round need before they count, if they need one.
+    fn conclude(
+        &mut self,
+        node: &Rc<dyn ScriptNode>,
+        shell: &mut dyn ScriptShell,
+        round: Round,
+        triage: &mut Triage,
+    ) {
+        let now = node.now();
+        let store = node.store();
+        let is_local = round.is_local();
+        if is_local && round.is_current() {
+            return self.settle_all(now, mem::take(&mut triage.ran));
+        }
+        let set = round.end();
+        let admit = |it| shell.admit_merges(it, set.effects.len());
+        if is_local {
+            let lanes = self.abandon_round(triage);
+            self.note_loss(&store, &set.read_set, &lanes);
+            self.lanes.resume(&lanes);
+        } else if let Some(Err(rejected)) = set.newest.map(admit) {
+            for id in self.abandon_round(triage) {
+                self.lanes.refuse(id, rejected.into());
+            }
+        } else if triage.lacks_tick && set.has_listed_overdue {
+            let lanes = self.abandon_round(triage);
+            self.note_tick(&lanes);
+            self.requests.ask(now, shell, Request::ReadAfterTick, Purpose::Wait).waiting = lanes;
+        } else if !set.effects.is_empty() {
+            // The entry brings the time, and checks the states by it.
+            self.propose(now, shell, set, triage);
+        } else {
+            let ReadWriteSet { read_set, libraries, reads: commands, .. } = set;
+            let ran = mem::take(&mut triage.ran);
+            let clock = node.clock();
+            let is_overdue = |(key, _): &(Key, KeyState)| store.overdue().contains(key, clock);
+            let needs_tick = triage.lacks_tick && read_set.iter().any(is_overdue);
+            let has_read = !read_set.is_empty() || libraries.is_some() || !commands.is_empty();
+            let reads = ReadOnlyRound { read_set, libraries, commands, clock };
+            let request = if needs_tick {
+                self.note_tick(&lanes_of(&ran));
+                Request::ReadAfterTick
+            } else if triage.lacks_read_index && has_read {
+                Request::Read
+            } else {
+                return self.confirm(now, &store, &reads, ran);
+            };
+            self.requests.ask(now, shell, request, Purpose::Confirm(reads)).ran = ran;
+        }
+    }
+
+    /// Records that the next request waits for an entry with the present time.
+    fn note_tick(&mut self, lanes: &[LaneId]) {
+        for &id in lanes {
+            self.lanes[id].ticked_at = Some(self.requests.next_ticket);
+        }
+    }
+
+    /// Proposes the entry of a round.
+    fn propose(
+        &mut self,
+        now: Now,
+        shell: &mut dyn ScriptShell,
+        set: ReadWriteSet,
+        triage: &mut Triage,
+    ) {
+        let ReadWriteSet { read_set, staged, mut write_set, mut effects, .. } = set;
+        let claim = self.claim.take();
+        if let Some(claim) = &claim {
+            effects = [claim.end().encoded(), effects].concat();
+            triage.ran.iter_mut().for_each(|unit| unit.outcome += 1);
+        }
+        let request = Request::Write(effects.into());
+        let request = self.requests.ask(now, shell, request, Purpose::Commit(read_set));
+        if let Some(id) = request.id().filter(|_| triage.has_pipelines) {
+            request.staged = Some(Arc::new(StagedWrites { id, records: staged }));
+            request._results = set.results;
+            request.is_exclusive = set.is_barrier;
+        } else {
+            write_set.extend(staged.iter().map(|it| Key::from(it.record.key())));
+            write_set.sort_unstable();
+        }
+        if !write_set.is_empty() {
+            request.keys = write_set.into();
+        }
+        request.ran = mem::take(&mut triage.ran);
+        request.follows = mem::take(&mut triage.follows);
+        request.sources = set.sources;
+        request.claim = claim;
+    }
+}

@@ -1,0 +1,443 @@
+//! The scripts of a node's clients: which job runs when, and what becomes of its run.
+//!
+//! **A script runs at the node of its client, and the log holds only its effects.** A logged script
+//! that crashes its interpreter would stop every node, and again at each restart; another version
+//! of the interpreter would let replicas differ. Here such a script can harm one node, once. Its
+//! entry is a proposal like any other: it survives a leader, and the log applies it once. The reply
+//! needs no place in the log, because the node that has made it is the one that sends it.
+//!
+//! **A run counts if its states hold.** A job runs in an
+//! [`OptimisticTransaction`](nodesync_store::OptimisticTransaction), which notes the state of each
+//! key that it touches. The entry does nothing if one of them has changed by the time it is
+//! applied; then the job runs again. So a run may use a store that is behind. A run without writes
+//! needs no entry: the node compares the states after a ReadIndex.
+//!
+//! **Functions** run as scripts do. Their libraries count like one more key, and FUNCTION LOAD
+//! leaves a library with the names of its functions in the log.
+//!
+//! **Other groups.** A job that needs a key of another group, or a locked one, goes to
+//! [`Groups`]. If that makes a transaction of it, it comes back for each
+//! run, and after each wait for another group (`speculator.rs`).
+//!
+//! **Rounds.** Jobs that wait together run in one round, and share an entry. A round does not wait
+//! for the commit of the one before it: it runs on that round's staged records, and counts only if
+//! that round does. Below feature level 9, a job that needs a key of an entry in flight waits.
+//!
+//! **Order.** The jobs of one client form a lane. An entry names the proposals that hold earlier
+//! steps of its lanes, and a prefix of it takes effect. So the steps that count are always a prefix
+//! of the client's pipeline, and all others run again or go back to the client's session.
+//!
+//! **Busy keys.** If other nodes or plain writes keep changing a key, a follower lets the leader
+//! run the scripts on it (`delegation.rs`). The leader [claims](nodesync_raft::replica::claims) the
+//! key against plain writes, and so does a follower for a script that has to stay. A job that keeps
+//! losing gets a long claim and a round of its own: first of its keys, and then of everything. At a
+//! standby it gets none, and keeps trying until its deadline.
+//!
+//! ```text
+//!             ┌───────── conflict, or the awaited answer ─────────┐
+//!             ▼                                                   │
+//!  submit ─▶ queue ─▶ round ─▶ request: effects, ReadIndex or claim ─▶ ended
+//! ```
+//!
+//! | file | idea |
+//! |---|---|
+//! | `lane` | the jobs of one client, and the queue of clients |
+//! | `launch` | fills a round, and makes its request |
+//! | `linger` | lets rounds grow while the clients are slower than the node |
+//! | `loading` | lets a job wait for its cold values, while others run |
+//! | `round` | runs steps in one optimistic transaction |
+//! | `host`, `memory` | the calls and the bounds of a running script |
+//! | `requests` | the rounds in flight, and their dependencies |
+//! | `settle` | turns answers into replies, or into further runs |
+//! | `contention` | the keys that others keep changing |
+//! | `placement` | the table that decides where a script runs next |
+//! | `claim` | the keys that the leader keeps free for this node |
+//! | `delegation` | the rounds that the leader runs for followers |
+//! | `speculator` | the runs of transactions across groups |
+//!
+//! # The path of a script
+//!
+//! 1. `src/service/connection/session/scripts.rs:take_job` makes one job of a pipeline's scripts.
+//!    The node's thread `script` (`src/node/workers/script.rs:run`) gives it to `work`.
+//! 2. In a round (`src/script_runs/round.rs:run`), each `redis.call` passes
+//!    `src/protocol/script_calls/caller.rs:call`, and `src/store/optimistic/mod.rs:run` executes it
+//!    on a stage.
+//! 3. States and writes travel like a strong SET, and `src/store/apply/effects.rs:scripted` repeats
+//!    the writes if the states still hold. A round that only reads the store goes to
+//!    `src/script_runs/settle.rs:confirm` instead.
+//! 4. `src/script_runs/settle.rs:answered` releases the replies, or lets the jobs run again.
+//!    After two conflicts the node delegates them, or claims their keys first
+//!    (`src/raft/replica/requests/claims.rs:offer`).
+
+#![warn(clippy::unwrap_used)]
+
+mod claim;
+mod contention;
+mod delegation;
+mod host;
+mod lane;
+mod launch;
+mod linger;
+mod loading;
+mod memory;
+mod placement;
+mod requests;
+mod round;
+mod settle;
+pub mod speculation;
+mod speculator;
+#[cfg(test)]
+mod tests;
+
+pub use delegation::{DelegatedCalls, LeaderReport};
+pub use host::{ScriptNode, Task};
+pub use requests::ScriptShell;
+
+use std::collections::VecDeque;
+use std::mem;
+use std::rc::Rc;
+use std::time::Duration;
+
+use nodesync_base::clock::Now;
+use nodesync_base::types::{Outcome, QueuePlace, Rejected, Unknown, WorkingMemory};
+use nodesync_lua::Engine;
+use nodesync_protocol::{Job, JobEnd, MonitorLine, ReadConsistency, Reply, ScriptConn, Step};
+use nodesync_store::Savepoint;
+
+use self::claim::Claim;
+use self::contention::Contention;
+use self::delegation::{DelegatedRound, Delegator};
+use self::host::{MEMORY_IS_HELD, MEMORY_LIMIT_MIN};
+use self::lane::{Lane, LaneId, LaneWait, Lanes};
+use self::linger::Linger;
+use self::requests::{Purpose, Requests, UnderWay};
+use self::speculator::Speculator;
+use crate::speculation::Speculation;
+use nodesync_service::Request;
+use nodesync_service::Ticket;
+
+/// A turn begins no further run of a transaction across groups after this time.
+const SPECULATING_MAX: Duration = Duration::from_millis(2);
+/// A long claim lasts this much longer than a script may run: for the claim's way through the log,
+/// and the way of the script's entry to the leader.
+const CLAIM_MARGIN: Duration = Duration::from_secs(1);
+
+/// The jobs of a node's clients. `L` is the way to a client.
+pub struct Scripts<L> {
+    engine: Engine,
+    timeout: Duration,
+    lanes: Lanes<L>,
+    /// The lanes that wait in the queue of the working memory.
+    short_of_memory: Vec<(LaneId, QueuePlace)>,
+    /// The lanes that have met a damaged value, and the times of their next runs.
+    awaiting_repair: Vec<(LaneId, Now)>,
+    /// The lanes that wait for their cold values.
+    loading: Vec<LaneId>,
+    /// Before this time no run ends at a cold value.
+    awaits_disk_from: Now,
+    requests: Requests,
+    linger: Linger,
+    /// The size of the latest round.
+    latest_size: Savepoint,
+    /// The connection of the latest script, which saves the next round from building one.
+    spare_conn: Option<Box<ScriptConn>>,
+    contention: Contention,
+    delegator: Delegator,
+    /// The rounds that followers have delegated to this node.
+    delegated_rounds: VecDeque<DelegatedRound>,
+    /// The number of runs that have not counted because a key had changed.
+    conflicts: u64,
+    /// The claim that the node has, from its answer to the request that ends it.
+    claim: Option<Claim>,
+    /// The commands of other nodes' jobs that have ended, for this node's MONITOR.
+    shown: Vec<MonitorLine>,
+    /// The transactions across groups that wait for a run, …
+    speculations: VecDeque<(Ticket, Box<Speculation>)>,
+    /// … and those that have had it.
+    speculated: Vec<(Ticket, Box<Speculation>)>,
+    speculator: Speculator,
+}
+
+impl<L> Scripts<L> {
+    /// No jobs. Each job and each request has `timeout`.
+    pub fn new(timeout: Duration) -> Scripts<L> {
+        Scripts {
+            engine: Engine::new(MEMORY_LIMIT_MIN),
+            timeout,
+            lanes: Lanes::new(),
+            short_of_memory: Vec::new(),
+            awaiting_repair: Vec::new(),
+            loading: Vec::new(),
+            awaits_disk_from: Now(0),
+            requests: Requests::new(timeout),
+            linger: Linger::default(),
+            latest_size: Savepoint::default(),
+            spare_conn: None,
+            contention: Contention::default(),
+            delegator: Delegator::default(),
+            delegated_rounds: VecDeque::new(),
+            conflicts: 0,
+            claim: None,
+            shown: Vec::new(),
+            speculations: VecDeque::new(),
+            speculated: Vec::new(),
+            speculator: Speculator::default(),
+        }
+    }
+
+    /// Takes the job that a client has made at `now`.
+    pub fn submit(&mut self, now: Now, way: L, job: Job) {
+        self.lanes.submit(way, job, self.requests.next_ticket, now + self.timeout);
+    }
+
+    /// Takes a transaction across groups for one run.
+    pub fn speculate(&mut self, ticket: Ticket, speculation: Box<Speculation>) {
+        self.speculations.push_back((ticket, speculation));
+    }
+
+    /// Drops the suspended script of a transaction across groups that will not come back.
+    pub fn abandon(&mut self, ticket: Ticket) {
+        self.speculator.abandon(ticket);
+    }
+
+    /// The number of suspended functions, or of suspended scripts of EVAL.
+    pub fn suspended(&self, is_function: bool) -> usize {
+        self.speculator.suspended().filter(|it| *it == is_function).count()
+    }
+
+    /// Takes the transactions across groups that have run.
+    pub fn take_speculated(&mut self) -> Vec<(Ticket, Box<Speculation>)> {
+        mem::take(&mut self.speculated)
+    }
+
+    /// Takes the jobs that have ended, each as the way to its client.
+    pub fn take_ended(&mut self) -> impl Iterator<Item = (L, JobEnd)> {
+        self.lanes.ended.drain(..)
+    }
+
+    /// Takes the commands that scripts of other nodes' clients have called, for MONITOR.
+    pub fn take_shown(&mut self) -> Vec<MonitorLine> {
+        mem::take(&mut self.shown)
+    }
+
+    /// The number of runs so far that have not counted because a key had changed.
+    pub fn conflicts(&self) -> u64 {
+        self.conflicts
+    }
+
+    /// The number of script calls so far that a leader has run for this node.
+    pub fn delegated(&self) -> u64 {
+        self.delegator.delegated
+    }
+
+    /// The memory of the interpreters between two scripts, in bytes.
+    pub fn lua_bytes(&self) -> usize {
+        self.engine.used_bytes() + self.speculator.lua_bytes()
+    }
+
+    /// The number of further steps with which a round could begin. `None` if no number would do.
+    pub fn missing_steps(&self) -> Option<usize> {
+        if self.lanes.front().is_some_and(Lane::needs_drain)
+            || self.delegated_rounds.front().is_some_and(DelegatedRound::needs_drain)
+        {
+            return self.requests.all.is_empty().then_some(0);
+        }
+        if !self.requests.admits_round() || self.waits_for_leader() {
+            return None;
+        }
+        // Other writers wait for the end of a claim.
+        if self.claim.is_some() {
+            return Some(0);
+        }
+        let is_delayed = self.requests.delayed_until().is_some();
+        (!is_delayed).then(|| self.linger.missing_steps(self.lanes.open_jobs))
+    }
+
+    /// True if a waiting job could run at once.
+    fn admits_round(&self) -> bool {
+        self.missing_steps() == Some(0)
+    }
+
+    /// True if [`Scripts::work`] has a round to run.
+    pub fn has_round(&self) -> bool {
+        !self.speculations.is_empty()
+            || self.has_own_round()
+            || self.has_delegated_round()
+            || self.loading.iter().any(|id| !self.lanes[*id].is_loading())
+    }
+
+    fn has_own_round(&self) -> bool {
+        if self.lanes.front().is_none() { self.claim.is_some() } else { self.admits_round() }
+    }
+
+    /// The time at which a request or a wait for memory is overdue, a pause ends, or the next round
+    /// stops waiting for more jobs.
+    pub fn deadline(&self) -> Option<Now> {
+        let unanswered = self.requests.all.iter().filter(|request| request.answer.is_none());
+        let deadlines = unanswered.map(|request| request.deadline);
+        let delay_end = self.requests.delayed_until().or(self.linger.until(self.lanes.open_jobs));
+        let of_memory =
+            self.short_of_memory.iter().map(|(id, _)| self.lanes[*id].attempts.deadline);
+        let of_repairs = self.awaiting_repair.iter().map(|(_, at)| *at);
+        deadlines.chain(of_memory).chain(of_repairs).chain(delay_end).min()
+    }
+
+    /// Cancels overdue requests, and runs one round if there is one.
+    pub fn work(&mut self, node: &Rc<dyn ScriptNode>, shell: &mut dyn ScriptShell) {
+        let now = node.now();
+        self.requests.advance(now);
+        self.linger.advance(now);
+        let is_overdue = |it: &&mut UnderWay| it.answer.is_none() && it.deadline <= now;
+        while let Some(request) = self.requests.all.iter_mut().find(is_overdue) {
+            // Without an answer from `cancel`, another one is on its way.
+            request.deadline = now + self.timeout;
+            let ticket = request.ticket;
+            let answer = shell.cancel(request.handle);
+            answer.into_iter().for_each(|it| self.answered(now, &node.store(), ticket, it));
+        }
+        self.end_memory_waits(now, node.store().working_memory());
+        for (id, _) in self.awaiting_repair.extract_if(.., |(_, at)| *at <= now) {
+            self.lanes.resume(&[id]);
+        }
+        self.resume_loaded();
+        // They may hold locks, so they come first. All that one turn takes return together.
+        while let Some((ticket, speculation)) =
+            self.speculations.pop_front_if(|_| node.now().since(now) < SPECULATING_MAX)
+        {
+            let speculation = self.speculator.run(node, &mut self.engine, ticket, *speculation);
+            self.speculated.push((ticket, Box::new(speculation)));
+        }
+        if self.contention.is_on(now) && node.is_leader() && self.claims_ahead(now, shell) {
+            return;
+        }
+        self.run_delegated_rounds(node, shell);
+        if !self.has_own_round() {
+            // The leader gets another claim cheaply, and its own rounds may wait for this one.
+            if self.claim.as_ref().is_some_and(|claim| !claim.is_long()) && node.is_leader() {
+                self.end_claim(now, shell);
+            }
+            return;
+        }
+        if self.claim.as_ref().is_some_and(Claim::is_abandoned) {
+            return self.end_claim(now, shell);
+        }
+        if self.lanes.front().is_some_and(|lane| lane.attempts.long_claim.is_some()) {
+            return self.claim_for_front(node, shell);
+        }
+        self.launch(now, node, shell);
+    }
+
+    /// Claims the contended keys before the leader's next rounds. Returns whether it has: as a rule
+    /// the answer is there at the next turn.
+    fn claims_ahead(&mut self, now: Now, shell: &mut dyn ScriptShell) -> bool {
+        if self.requests.all.iter().any(|request| matches!(request.purpose, Purpose::Claim)) {
+            // The claim waits for a write to its keys.
+            self.contention.prolong(now);
+            return false;
+        }
+        let may_need_it = |lane: &Lane<L>| {
+            !lane.attempts.is_slow && lane.next().0.consistency != ReadConsistency::Local
+        };
+        let has_own_round = self.lanes.front().is_some_and(may_need_it) && self.admits_round();
+        if self.claim.is_some() || !has_own_round && !self.has_delegated_round() {
+            return false;
+        }
+        let keys = self.contention.keys(now);
+        self.requests.claim(now, shell, Claim::shared(keys), Vec::new());
+        true
+    }
+
+    /// Fails the overdue jobs that wait for memory, and lets one run again if its turn has come.
+    fn end_memory_waits(&mut self, now: Now, pool: &WorkingMemory) {
+        self.short_of_memory.retain(|&(id, _)| {
+            let lane = &mut self.lanes[id];
+            if now < lane.attempts.deadline {
+                return true;
+            }
+            // The errors pass a round, because the end of a forwarded job needs an entry.
+            let (job, at) = lane.begin_next(now);
+            for step in job.steps[at..].iter_mut().filter(|it| !matches!(it, Step::Logged(_))) {
+                *step = Step::Failed(Reply::error(pool.name_holder(MEMORY_IS_HELD)));
+            }
+            lane.attempts.deadline = now + self.timeout;
+            self.lanes.resume(&[id]);
+            false
+        });
+        // One at a time: its result may take the memory that the next one waits for.
+        if let Some(at) = self.short_of_memory.iter().position(|(_, place)| place.has_turn()) {
+            self.lanes.resume(&[self.short_of_memory.remove(at).0]);
+        }
+    }
+
+    /// Asks for the long claim that the next lane needs. No other request is under way.
+    fn claim_for_front(&mut self, node: &Rc<dyn ScriptNode>, shell: &mut dyn ScriptShell) {
+        let now = node.now();
+        let id = self.lanes.take_front();
+        if self.ends_without_run(node, id, now) {
+            return;
+        }
+        self.end_claim(now, shell);
+        let keys = self.lanes[id].attempts.long_claim.take().unwrap_or_default();
+        // The leader would ignore the claim. The job tries again after the others, and may still
+        // be delegated.
+        if node.is_standby() {
+            self.lanes[id].attempts.is_slow = false;
+            return self.lanes.set(id, LaneWait::Turn);
+        }
+        let claim = Claim::long(keys, node.time_limit().saturating_add(CLAIM_MARGIN));
+        self.requests.claim(now, shell, claim, vec![id]);
+    }
+
+    /// Ends the node's claim, if it has one, by a request of its own.
+    fn end_claim(&mut self, now: Now, shell: &mut dyn ScriptShell) {
+        if let Some(claim) = self.claim.take() {
+            self.requests.ask(
+                now,
+                shell,
+                Request::Write(claim.end().encoded().into()),
+                Purpose::Wait,
+            );
+        }
+    }
+
+    /// Stops a lane at the start of its turn if its next unit must not run. Returns whether it has.
+    fn ends_without_run(&mut self, node: &Rc<dyn ScriptNode>, id: LaneId, now: Now) -> bool {
+        let lane = &self.lanes[id];
+        if lane.is_amid_commands() || lane.owes_replies(now) {
+            self.lanes.stop(id);
+            return true;
+        }
+        // A copy of another node's job may be done.
+        let forwarded = lane.next().0.forwarded.flatten();
+        let end = match forwarded.and_then(|request| node.store().groups.foreign_outcome(request)) {
+            Some(Outcome::Value(end)) => JobEnd::Forwarded(end.to_vec().into()),
+            Some(_) => JobEnd::Unserved(Unknown::Forgotten.into()),
+            None if lane.in_flight().is_none() && now > lane.attempts.deadline => JobEnd::Overdue,
+            None => return false,
+        };
+        self.lanes.stop_with(id, |_| end);
+        true
+    }
+
+    /// Ends all jobs, because the node ends.
+    pub fn refuse_all(&mut self) {
+        for id in self.lanes.open() {
+            let request = self.lanes[id].in_flight().and_then(|it| self.requests.find(it));
+            let unserved = match request.map(|request| &request.purpose) {
+                Some(Purpose::Commit(_)) => Unknown::Stopped.into(),
+                _ => Rejected::Stopping.into(),
+            };
+            self.lanes.refuse(id, unserved);
+        }
+        self.requests.all.clear();
+        self.short_of_memory.clear();
+        self.awaiting_repair.clear();
+        self.loading.clear();
+    }
+}
+
+impl<L> std::fmt::Debug for Scripts<L> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{} lanes, {} requests", self.lanes.open().len(), self.requests.all.len())
+    }
+}

@@ -1,0 +1,261 @@
+//! The steps of a round that concern functions: FCALL, and the commands on libraries.
+//!
+//! They use the libraries of the transaction, so a run counts only if the libraries are still the
+//! same where it takes effect. Names and limits that hold here therefore hold in the log.
+
+use bytes::Bytes;
+use nodesync_base::types::glob::Glob;
+use nodesync_base::types::libraries::{
+    BYTES_MAX, FUNCTIONS_MAX, Function, LIBRARIES_MAX, Libraries, Library, LibraryChange,
+};
+use nodesync_base::types::{Database, Metadata, Rejected};
+use nodesync_commands::rdb::payload;
+use nodesync_lua::{Call, Declared, Engine, Resp};
+use nodesync_protocol::{Caller, LibraryStep, Permits, Reply, ScriptCall, script_reply};
+
+use super::invocation::Callee;
+use super::{Round, WRITE_FLAG};
+use crate::host::{Interrupted, Task};
+
+/// The longest name of a library or a function.
+const NAME_BYTES_MAX: usize = 256;
+
+/// Why a step changes no library.
+enum Unchanged {
+    /// It has this error.
+    Refused(Reply),
+    Interrupted(Interrupted),
+}
+
+/// Changes of the libraries that are not in the transaction yet, and their result.
+struct Draft {
+    changes: Vec<LibraryChange>,
+    result: Libraries,
+}
+
+impl Round {
+    /// Finds a function, and runs it if its flags allow that.
+    pub(super) fn call_function(
+        &self,
+        engine: &mut Engine,
+        call: &ScriptCall,
+        caller: &mut Caller,
+    ) -> Result<Reply, Interrupted> {
+        // No log checks the libraries of a transaction across groups, so they must be recent.
+        self.with(|it| if it.speculating.is_some() { it.check_fresh() } else { Ok(()) })?;
+        let libraries = self.with(|it| it.transaction.libraries());
+        let Some((library, function)) = libraries.function(call.script()) else {
+            return Ok(Reply::error("ERR Function not found"));
+        };
+        let may_write = !function.has_flag("no-writes");
+        if may_write && call.is_read_only {
+            return Ok(Reply::error(WRITE_FLAG));
+        }
+        if may_write && caller.memory_is_full() {
+            if !function.has_flag("allow-oom") {
+                return Ok(Reply::Unserved(caller.oom_reason().into()));
+            }
+            // Without memory a job has its round to itself, so no other client profits.
+            self.with(|it| it.transaction.allow_oom());
+        }
+        let sha = library.sha[..].try_into().unwrap_or_else(|_| nodesync_lua::sha(&library.code));
+        let permits = Permits { may_write, may_grow: true };
+        let callee = Callee { sha: &sha, text: &library.code, function: Some(&function.name[..]) };
+        let result = self.invoke(engine, callee, call, caller, permits)?;
+        self.with(|it| it.keep_result(result))
+    }
+
+    /// Does a subcommand of FUNCTION.
+    pub(super) fn library_step(
+        &self,
+        engine: &mut Engine,
+        step: &LibraryStep,
+        caller: &mut Caller,
+    ) -> Result<Reply, Interrupted> {
+        let libraries = self.with(|it| it.transaction.libraries());
+        let (reply, bytes) = match step {
+            LibraryStep::List { pattern, with_code } => {
+                (list(&libraries, pattern.as_deref(), *with_code), libraries.memory())
+            }
+            // An older node could not restore the payload of Redis.
+            LibraryStep::Dump if !caller.level.rules().has_rdb_payloads => {
+                (Reply::Bulk(libraries.dump()), libraries.memory())
+            }
+            LibraryStep::Dump => {
+                let codes = libraries.iter().map(|library| &library.code[..]);
+                (Reply::Bulk(payload::dump_libraries(codes)), libraries.memory())
+            }
+            _ if self.with(|it| it.transaction.refuses_writes()) => {
+                self.with(|it| it.check_fresh())?;
+                (Reply::Unserved(Rejected::ReadOnly.into()), 0)
+            }
+            step => {
+                let mut draft = Draft { changes: Vec::new(), result: Libraries::clone(&libraries) };
+                match self.draft(engine, step, caller, &mut draft) {
+                    Ok(reply) => {
+                        self.with(|it| {
+                            it.transaction.change_libraries(draft.changes, draft.result)
+                        });
+                        (reply, 0)
+                    }
+                    Err(Unchanged::Refused(reply)) => (reply, 0),
+                    Err(Unchanged::Interrupted(interrupted)) => return Err(interrupted),
+                }
+            }
+        };
+        self.with(|it| it.count_result(bytes)).map(|()| reply)
+    }
+
+    /// Drafts the changes of a step, and returns its reply.
+    fn draft(
+        &self,
+        engine: &mut Engine,
+        step: &LibraryStep,
+        caller: &mut Caller,
+        draft: &mut Draft,
+    ) -> Result<Reply, Unchanged> {
+        match step {
+            LibraryStep::Load { code, replaces } => {
+                let name = name_of(code)?;
+                if !replaces && draft.result.get(name).is_some() {
+                    return Err(refused(format!("Library '{name}' already exists")));
+                }
+                draft.put(self.declare(engine, code, caller)?)?;
+                return Ok(Reply::bulk(name.as_bytes()));
+            }
+            LibraryStep::Restore { codes, replaces, flushes } => {
+                if *flushes {
+                    draft.add(LibraryChange::Flush);
+                }
+                // First all that go: a function may have moved from one library to another.
+                for code in codes.iter().filter(|_| *replaces) {
+                    draft.add(LibraryChange::Delete(name_of(code)?.into()));
+                }
+                self.restore(engine, codes, caller, draft)?;
+            }
+            LibraryStep::Delete(name) => {
+                let library = str::from_utf8(name).ok().and_then(|name| draft.result.get(name));
+                let name = library.ok_or_else(|| refused("Library not found".into()))?.name.clone();
+                draft.add(LibraryChange::Delete(name));
+            }
+            LibraryStep::Flush => draft.add(LibraryChange::Flush),
+            LibraryStep::List { .. } | LibraryStep::Dump => unreachable!("they change nothing"),
+        }
+        Ok(Reply::OK)
+    }
+
+    /// Drafts new libraries. All of them together have the time of one script.
+    fn restore(
+        &self,
+        engine: &mut Engine,
+        codes: &[Bytes],
+        caller: &mut Caller,
+        draft: &mut Draft,
+    ) -> Result<(), Unchanged> {
+        let begun = self.node.now();
+        for code in codes {
+            let name = name_of(code)?;
+            if draft.result.get(name).is_some() {
+                return Err(refused(format!("Library {name} already exists")));
+            }
+            if self.node.now().since(begun) > self.node.time_limit() {
+                return Err(refused("FUNCTION RESTORE timeout: see script-time-limit".into()));
+            }
+            draft.put(self.declare(engine, code, caller)?)?;
+        }
+        Ok(())
+    }
+
+    /// Runs the top level of a library.
+    fn declare(
+        &self,
+        engine: &mut Engine,
+        code: &Bytes,
+        caller: &mut Caller,
+    ) -> Result<Library, Unchanged> {
+        // A transaction may have queued the step while there was memory.
+        if caller.memory_is_full() {
+            return Err(Unchanged::Refused(Reply::Unserved(caller.oom_reason().into())));
+        }
+        let sha = nodesync_lua::sha(code);
+        let permits = Permits { may_write: false, may_grow: false };
+        let declared = self.hosted(Task::Load, caller, Database::ZERO, permits, |seed, host| {
+            engine.declare(&Call { sha: &sha, text: code, keys: &[], args: &[], seed }, host)
+        });
+        let function = |Declared { name, description, flags }| Function {
+            name,
+            description: description.map(Bytes::from),
+            flags,
+        };
+        let declared = declared.map_err(Unchanged::Interrupted)?.map_err(of_script)?;
+        let functions = declared.into_iter().map(function).collect();
+        let (name, sha) = (name_of(code)?.into(), Bytes::copy_from_slice(&sha));
+        Ok(Library { name, code: code.clone(), sha, functions })
+    }
+}
+
+impl Draft {
+    fn add(&mut self, change: LibraryChange) {
+        self.result.change(&change);
+        self.changes.push(change);
+    }
+
+    /// Adds a library, unless its names are taken or it does not fit.
+    fn put(&mut self, library: Library) -> Result<(), Unchanged> {
+        let names = library.functions.iter().map(|function| &function.name);
+        if names.chain([&library.name]).any(|name| name.len() > NAME_BYTES_MAX) {
+            return Err(refused(format!("a name is longer than {NAME_BYTES_MAX} bytes")));
+        }
+        if let Some(function) = self.result.rival(&library) {
+            return Err(refused(format!("Function {} already exists", function.name)));
+        }
+        self.add(LibraryChange::Put(library));
+        self.result.fit().then_some(()).ok_or_else(|| {
+            refused(format!(
+                "limit reached: there may be {LIBRARIES_MAX} libraries with {FUNCTIONS_MAX} \
+                 functions and {} MB in all",
+                BYTES_MAX >> 20
+            ))
+        })
+    }
+}
+
+fn refused(text: String) -> Unchanged {
+    Unchanged::Refused(Reply::error(format!("ERR {text}")))
+}
+
+fn of_script(error: Vec<u8>) -> Unchanged {
+    Unchanged::Refused(script_reply(Resp::Error(error)))
+}
+
+fn name_of(code: &[u8]) -> Result<&str, Unchanged> {
+    nodesync_lua::split_library(code).map(|(name, _)| name).map_err(of_script)
+}
+
+/// The reply to FUNCTION LIST. As in Redis, the pattern matches in upper and lower case.
+fn list(libraries: &Libraries, pattern: Option<&[u8]>, with_code: bool) -> Reply {
+    let glob = pattern.map(|pattern| Glob::new(&pattern.to_ascii_lowercase()));
+    let is_wanted = |library: &&Library| {
+        glob.as_ref().is_none_or(|glob| glob.matches(library.name.to_ascii_lowercase().as_bytes()))
+    };
+    let map = |fields: Vec<(&'static str, Reply)>| {
+        Reply::Map(fields.into_iter().map(|(name, value)| (Reply::text(name), value)).collect())
+    };
+    let function = |Function { name, description, flags }: &Function| {
+        map(vec![
+            ("name", Reply::text(name.clone())),
+            ("description", description.as_deref().map_or(Reply::Null, Reply::bulk)),
+            ("flags", Reply::Set(flags.iter().cloned().map(Reply::Status).collect())),
+        ])
+    };
+    let library = |library: &Library| {
+        let mut fields = vec![
+            ("library_name", Reply::text(library.name.clone())),
+            ("engine", Reply::text("LUA")),
+            ("functions", Reply::Array(library.functions.iter().map(function).collect())),
+        ];
+        fields.extend(with_code.then(|| ("library_code", Reply::bulk(&library.code))));
+        map(fields)
+    };
+    Reply::Array(libraries.iter().filter(is_wanted).map(library).collect())
+}

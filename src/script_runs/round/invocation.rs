@@ -1,0 +1,51 @@
+//! Gives a client's call to an interpreter. A call that may have ended a leader gets an isolated
+//! one, so that it cannot end this node too.
+
+use nodesync_lua::{Call, Engine, Invocation, Resp};
+use nodesync_protocol::{Caller, Permits, Reply, ScriptCall};
+
+use super::Round;
+use crate::host::{Interrupted, Task};
+
+const CRASHED: &str = "ERR the script has crashed its interpreter: nothing of it was done";
+const NO_INTERPRETER: &str =
+    "TRYAGAIN the leader has not run the script, and no process could be started for it";
+
+/// A script, or a library with the name of one of its functions.
+pub(super) struct Callee<'a> {
+    pub sha: &'a [u8; 40],
+    pub text: &'a [u8],
+    pub function: Option<&'a str>,
+}
+
+impl Round {
+    /// Runs a script or a function with the keys and the arguments of `call`.
+    pub(super) fn invoke(
+        &self,
+        engine: &mut Engine,
+        callee: Callee<'_>,
+        call: &ScriptCall,
+        caller: &mut Caller,
+        permits: Permits,
+    ) -> Result<Resp, Interrupted> {
+        let failed = |text: &'static str| Interrupted::Failed(Reply::error(text));
+        let isolated = if call.is_suspect() {
+            Some(self.node.isolated_interpreter().ok_or_else(|| failed(NO_INTERPRETER))?)
+        } else {
+            None
+        };
+        let Callee { sha, text, function } = callee;
+        let task = if function.is_some() { Task::Function(call) } else { Task::Script };
+        let (keys, args): (Vec<_>, Vec<_>) = (call.keys().collect(), call.args().collect());
+        let memory_bytes_max = self.with(|it| it.memory_limit);
+        let result = self.hosted(task, caller, call.database, permits, |seed, host| {
+            let call = &Call { sha, text, keys: &keys, args: &args, seed };
+            let invocation = Invocation { call, function, memory_bytes_max };
+            match &isolated {
+                Some(interpreter) => interpreter.run(&invocation, host).transpose(),
+                None => invocation.run(engine, host).map(Some),
+            }
+        })?;
+        result.ok_or_else(|| failed(CRASHED))
+    }
+}

@@ -1,0 +1,162 @@
+//! A run of a transaction across groups that has scripts. Their commands on keys go to its
+//! [`Branches`], and all else to the round's own transaction.
+
+use std::mem;
+use std::rc::Rc;
+
+use nodesync_base::clock::Now;
+use nodesync_lua::Engine;
+use nodesync_protocol::{Caller, Job, JobEnd, ReadConsistency, Reply, ScriptCall, Step};
+
+use super::Round;
+use crate::host::{Interrupted, ScriptNode, Speculating, Task};
+use crate::speculation::{Branches, Speculation, Work, WorkEnd, run_commands};
+
+/// The part of a run that stays at the interpreter while one of its scripts is suspended.
+pub(crate) struct SpeculativeRun {
+    round: Round,
+    /// The position of the current work.
+    work: usize,
+    ends: Vec<WorkEnd>,
+    is_stale: bool,
+    messages: Vec<(u8, Vec<u8>)>,
+    suspended: Option<SuspendedJob>,
+}
+
+/// A job with a suspended script.
+struct SuspendedJob {
+    since: Now,
+    is_function: bool,
+    /// The client after the random draws of the steps so far, …
+    caller: Caller,
+    /// … and the replies of the steps before the script.
+    replies: Vec<Reply>,
+}
+
+impl SpeculativeRun {
+    /// A run before its first work.
+    pub fn new(node: &Rc<dyn ScriptNode>) -> SpeculativeRun {
+        let round = Round::new(node, ReadConsistency::Strong, Vec::new());
+        let (work, ends, is_stale, messages, suspended) = Default::default();
+        SpeculativeRun { round, work, ends, is_stale, messages, suspended }
+    }
+
+    /// True if the suspended script is a function.
+    pub fn is_in_function(&self) -> bool {
+        self.suspended.as_ref().is_some_and(|job| job.is_function)
+    }
+
+    /// About the memory of its results so far.
+    pub fn bytes(&self) -> usize {
+        self.round.with(|it| it.bytes())
+    }
+
+    /// Goes on until the run ends, or until a script is suspended in `engine`.
+    pub fn advance(&mut self, engine: &mut Engine, speculation: Speculation) -> Speculation {
+        let Speculation { mut works, mut branches, scripts_max, is_fresh, .. } = speculation;
+        let begun = self.round.node.now();
+        branches.resume();
+        let messages = mem::take(&mut self.messages);
+        let speculating = Speculating { branches, scripts_max, messages, is_suspendable: false };
+        self.round.with(|it| it.speculating = Some(Box::new(speculating)));
+        while let Some(work) = works.get_mut(self.work) {
+            let end = match work {
+                Work::Job(job) => self.advance_job(engine, job, is_fresh).map(WorkEnd::Job),
+                Work::Commands(commands) => {
+                    self.round.with(|it| Some(run_commands(it.branches()?, commands)))
+                }
+            };
+            if self.suspended.is_some() {
+                break;
+            }
+            self.ends.extend(end);
+            self.work += 1;
+        }
+
+        let Speculating { mut branches, messages, .. } =
+            *self.round.with(|it| it.speculating.take()).expect("it was put in above");
+        let took = self.round.node.now().since(begun);
+        if self.suspended.is_some() {
+            self.messages = messages;
+            return Speculation {
+                is_fresh,
+                took,
+                ..Speculation::new(works, branches, scripts_max)
+            };
+        }
+        self.round
+            .with(|it| branches.add_keyless(it.transaction.written(), it.transaction.allows_oom()));
+        let (ends, is_stale) = (mem::take(&mut self.ends), self.is_stale);
+        if ends.len() == works.len() && !branches.has_guessed() {
+            messages.iter().for_each(|(level, message)| self.round.node.log(*level, message));
+        }
+        Speculation { works, branches, scripts_max, is_fresh, is_stale, ends, took }
+    }
+
+    /// Begins or resumes a job. Returns its end, unless it is suspended or interrupted.
+    fn advance_job(
+        &mut self,
+        engine: &mut Engine,
+        job: &mut Job,
+        is_fresh: bool,
+    ) -> Option<JobEnd> {
+        let (initial, now) = (job.caller.clone(), self.round.node.now());
+        let end = match self.suspended.take() {
+            Some(SuspendedJob { since, caller, replies, .. }) => {
+                job.caller = caller;
+                self.round.host.borrow_mut().skip_time(now.since(since));
+                let steps = replies.len()..job.steps.len();
+                self.round.run_remaining_steps(engine, job, steps, replies, true)
+            }
+            None => self.round.run(engine, job, 0, (is_fresh, true), now),
+        };
+        // Each run must draw the same random numbers, or it would make other calls.
+        let caller = mem::replace(&mut job.caller, initial);
+        match end {
+            Ok(mut end) => {
+                if let JobEnd::Done { shown, audited, .. } = &mut end {
+                    *shown = self.round.take_shown();
+                    *audited = self.round.take_audited();
+                }
+                return Some(end);
+            }
+            Err(Interrupted::Suspended(replies)) => {
+                let (step, since) = (replies.len(), self.round.node.now());
+                // The first time stays, so that no SCRIPT KILL since then is lost.
+                job.suspended = Some((step, job.suspended.map_or(now.0, |(_, first)| first)));
+                let is_function = matches!(&job.steps[step], Step::Run(call) if call.is_function);
+                self.suspended = Some(SuspendedJob { since, is_function, caller, replies });
+            }
+            Err(interrupted) => {
+                // A script may pass a bound between the decision to wait and its suspension.
+                self.round.with(|it| it.branches().map(Branches::resume));
+                self.is_stale |= matches!(interrupted, Interrupted::Stale);
+                // The attempt may hold locks, so it ends, and its coordinator waits. After a guess
+                // the next run shows whether the script needs that memory at all.
+                if let Interrupted::Shortage(shortage) = interrupted {
+                    self.round.with(|it| {
+                        if let Some(branches) = it.branches().filter(|it| !it.has_guessed()) {
+                            branches.memory.wait_for(shortage);
+                        }
+                    });
+                }
+            }
+        }
+        None
+    }
+}
+
+impl Round {
+    /// Resumes the script of this call, which is suspended in `engine`.
+    pub(super) fn resume(
+        &self,
+        engine: &mut Engine,
+        call: &ScriptCall,
+        caller: &Caller,
+    ) -> Result<Reply, Interrupted> {
+        let task = if call.is_function { Task::Function(call) } else { Task::Script };
+        self.node.set_task(Some(task));
+        let result = self.end_task(engine.resume())?;
+        self.finish_script(result, caller)
+    }
+}

@@ -1,0 +1,138 @@
+//! The runs of a transaction across groups at its coordinator.
+//!
+//! No thread waits for another group. A command whose outcome is not known yet gets a guess, and
+//! the run goes on. Then the groups execute all commands that it has called, and it begins again.
+//! So a MULTI needs one round trip, and a script one for each outcome on which its further calls
+//! depend. Only a run without a guess counts. Commands on keys of the coordinator's own group need
+//! no guess as a rule: they run on its store at once. Neither does a plain SET or MSET.
+//!
+//! A script that still needs guesses after several runs is suspended at its calls instead.
+//!
+//! | file | idea |
+//! |---|---|
+//! | `branches` | the commands for each group, and the outcomes that are known |
+//! | `branches/long_values` | the values that travel in parts |
+//! | `branches/waiting` | whether a script waits for an outcome, or gets a guess |
+//! | `clock_readings` | `os.clock` gives each run the same times |
+//! | `crossing` | a command or a MULTI whose keys are in several groups |
+//! | `memory` | the working memory of an attempt |
+//! | `stage` | a member executes the commands for its group |
+
+mod branches;
+mod clock_readings;
+mod crossing;
+mod memory;
+mod stage;
+
+use std::fmt;
+use std::time::Duration;
+
+use bytes::Bytes;
+use nodesync_base::types::Outcome;
+use nodesync_commands::Command;
+use nodesync_protocol::{Job, JobEnd, Step};
+
+pub use self::branches::is_blind_write;
+pub use self::branches::{Branches, Executed, LongValue, ValueSource};
+pub use self::stage::{BranchStage, StageError};
+
+/// From this run on the guesses are made with copies of the keys, as for a loop that pops until its
+/// list is empty.
+pub const RUNS_BEFORE_COPIES: u64 = 8;
+/// Scripts may be suspended after this many runs. If copies suffice, one run guesses with them, and
+/// the next one is the last.
+pub const RUNS_BEFORE_SUSPENSION: u64 = RUNS_BEFORE_COPIES + 2;
+
+/// One client's part of a transaction.
+#[derive(Debug)]
+pub enum Work {
+    /// Encoded commands.
+    Commands(Vec<Bytes>),
+    /// Scripts.
+    Job(Box<Job>),
+}
+
+/// The end of a [`Work`].
+#[derive(Debug)]
+pub enum WorkEnd {
+    /// The outcomes of the first commands, at least of one.
+    Outcomes(Vec<Outcome>),
+    /// The end of the job.
+    Job(JobEnd),
+}
+
+/// A transaction between two runs. It travels to the thread that runs scripts if it has a job.
+pub struct Speculation {
+    /// They take effect in this order.
+    pub works: Vec<Work>,
+    /// What the runs so far have called and learned.
+    pub branches: Branches,
+    /// The most scripts of one pipeline that take part.
+    pub scripts_max: usize,
+    /// True once this node has all that its group had committed when the transaction began.
+    pub is_fresh: bool,
+    /// True if the latest run has needed that, as for the text of a script.
+    pub is_stale: bool,
+    /// One for each work that has ended in the latest run.
+    pub ends: Vec<WorkEnd>,
+    /// The time of the latest run in the interpreter.
+    pub took: Duration,
+}
+
+impl Speculation {
+    /// A transaction before its first run.
+    pub fn new(works: Vec<Work>, branches: Branches, scripts_max: usize) -> Speculation {
+        let (is_fresh, is_stale, ends, took) = Default::default();
+        Speculation { works, branches, scripts_max, is_fresh, is_stale, ends, took }
+    }
+
+    /// True if the latest run counts. A script that has passed a bound has no end: it has left its
+    /// calls, and gets its error in the next run.
+    pub fn is_complete(&self) -> bool {
+        !self.branches.has_guessed() && self.ends.len() == self.works.len()
+    }
+
+    /// True if more than one script may take part.
+    pub fn has_several_scripts(&self) -> bool {
+        let scripts = |work: &Work| match work {
+            Work::Job(job) => job.steps.iter().filter(|it| matches!(it, Step::Run(_))).count(),
+            Work::Commands(_) => 0,
+        };
+        self.works.iter().map(scripts).sum::<usize>() > 1
+    }
+
+    /// True if one of its works carries the message of a PUBLISH.
+    pub fn has_messages(&self) -> bool {
+        self.works.iter().any(|work| match work {
+            Work::Job(job) => job.first_message().is_some(),
+            Work::Commands(commands) => commands.iter().any(|it| Command::any_has_messages(it)),
+        })
+    }
+
+    /// Runs it, unless it needs the interpreter. True if it has run.
+    pub fn run_without_scripts(&mut self) -> bool {
+        if self.works.iter().any(|work| matches!(work, Work::Job(_))) {
+            return false;
+        }
+        self.branches.begin_run();
+        self.ends.clear();
+        for work in &self.works {
+            if let Work::Commands(commands) = work {
+                self.ends.push(run_commands(&mut self.branches, commands));
+            }
+        }
+        true
+    }
+}
+
+/// Runs the commands of a work.
+pub(super) fn run_commands(branches: &mut Branches, commands: &[Bytes]) -> WorkEnd {
+    let commands = commands.iter().flat_map(|encoded| Command::decode_all(encoded).flatten());
+    WorkEnd::Outcomes(commands.map(|command| branches.run(command)).collect())
+}
+
+impl fmt::Debug for Speculation {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "a transaction of {} clients", self.works.len())
+    }
+}

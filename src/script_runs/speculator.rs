@@ -1,0 +1,121 @@
+//! Runs the scripts of transactions across groups, and keeps those that wait for another group.
+//!
+//! A run that may wait has an interpreter of its own, so other scripts go on meanwhile and share
+//! neither globals nor memory with it. Dropping a suspended run is always safe: its transaction
+//! keeps the outcomes, and runs again from the start.
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use nodesync_base::types::{Consumer, Metadata, Reserved};
+use nodesync_lua::Engine;
+use nodesync_protocol::{Reply, Step};
+use nodesync_service::Ticket;
+
+use super::host::{KILLED, MEMORY_LIMIT_MIN, ScriptNode};
+use super::round::SpeculativeRun;
+use crate::speculation::{Speculation, Work};
+
+/// While this many runs are suspended, further ones only guess.
+const SUSPENDED_MAX: usize = 64;
+
+/// The suspended runs of a node.
+#[derive(Default)]
+pub(super) struct Speculator {
+    suspended: BTreeMap<Ticket, (SuspendableRun, Reserved)>,
+    /// The interpreter of the latest run that has ended, for the next one.
+    spare: Option<Engine>,
+}
+
+struct SuspendableRun {
+    run: SpeculativeRun,
+    engine: Engine,
+    /// The digest of the libraries when the run began.
+    libraries: u64,
+}
+
+impl Speculator {
+    /// Begins or resumes a run. One that may not wait uses the `shared` interpreter.
+    pub fn run(
+        &mut self,
+        node: &Rc<dyn ScriptNode>,
+        shared: &mut Engine,
+        ticket: Ticket,
+        mut speculation: Speculation,
+    ) -> Speculation {
+        let is_killed = fail_killed_scripts(&**node, &mut speculation.works);
+        let libraries = node.store().libraries().digest();
+        let suspended = self.suspended.remove(&ticket).map(|(run, _)| run);
+        // A function must not read data that was written after its library was replaced.
+        if let Some(run) = suspended.filter(|run| !is_killed && run.libraries == libraries) {
+            return self.advance(&**node, ticket, run, speculation);
+        }
+        speculation.branches.begin_run();
+        let mut run = SpeculativeRun::new(node);
+        if speculation.branches.runs() <= node.runs_before_suspension()
+            || self.suspended.len() >= SUSPENDED_MAX
+        {
+            return run.advance(shared, speculation);
+        }
+        speculation.branches.allow_waiting();
+        let engine = self.spare.take().unwrap_or_else(|| Engine::suspendable(MEMORY_LIMIT_MIN));
+        self.advance(&**node, ticket, SuspendableRun { run, engine, libraries }, speculation)
+    }
+
+    fn advance(
+        &mut self,
+        node: &dyn ScriptNode,
+        ticket: Ticket,
+        mut suspendable: SuspendableRun,
+        speculation: Speculation,
+    ) -> Speculation {
+        let SuspendableRun { run, engine, .. } = &mut suspendable;
+        let mut speculation = run.advance(engine, speculation);
+        if engine.is_suspended() {
+            let bytes = engine.used_bytes() + run.bytes();
+            if let Ok(mut reserved) =
+                node.store().working_memory().try_reserve(Consumer::Script, bytes)
+            {
+                reserved.set_unallocated(0);
+                self.suspended.insert(ticket, (suspendable, reserved));
+                return speculation;
+            }
+            speculation.branches.forbid_waiting();
+            speculation = run.advance(engine, speculation);
+        }
+        self.spare = Some(suspendable.engine);
+        speculation
+    }
+
+    /// Drops the suspended run of a transaction.
+    pub fn abandon(&mut self, ticket: Ticket) {
+        self.suspended.remove(&ticket);
+    }
+
+    /// For each suspended script, whether it is a function.
+    pub fn suspended(&self) -> impl Iterator<Item = bool> {
+        self.suspended.values().map(|(it, _)| it.run.is_in_function())
+    }
+
+    /// The memory of its interpreters, in bytes.
+    pub fn lua_bytes(&self) -> usize {
+        let engines = self.suspended.values().map(|(it, _)| &it.engine);
+        engines.chain(&self.spare).map(Engine::used_bytes).sum()
+    }
+}
+
+/// Replaces the scripts that were killed since their suspension by their error. True if any was.
+fn fail_killed_scripts(node: &dyn ScriptNode, works: &mut [Work]) -> bool {
+    let mut is_any_killed = false;
+    for work in works {
+        if let Work::Job(job) = work
+            && let Some((step, since_micros)) = job.suspended
+            && let Some(Step::Run(call)) = job.steps.get(step)
+            && node.suspended_killed_at(call.is_function).is_some_and(|at| at.0 >= since_micros)
+        {
+            (job.steps[step], job.suspended) = (Step::Failed(Reply::error(KILLED)), None);
+            is_any_killed = true;
+        }
+    }
+    is_any_killed
+}

@@ -1,0 +1,233 @@
+//! Eviction on the leader: the evictor chooses victims, and proposes "delete, if still this
+//! version". Applying it checks each key and its policy again (`store/removal/eviction.rs`), so a
+//! late, lost or repeated proposal does no harm. Like the sweeper it makes one proposal at a time.
+//!
+//! It keeps the data some way below the limit of the fullest live member, so that writers need not
+//! wait (`replica/admission/eviction.rs`).
+//!
+//! **Victims.** Like Redis it takes the worst keys of a sample. The sample is the next slots in
+//! turn, of all databases that evict. Databases with the same order are ranked together, and each
+//! order gives up the same share of its keys.
+
+use std::collections::BTreeMap;
+use std::mem;
+use std::time::Duration;
+
+use nodesync_base::rng::Rng;
+use nodesync_base::types::groups::SLOTS;
+use nodesync_base::types::{
+    Evictable, EvictionOrder, Index, Key, Level, Metadata, PolicyChange, Record, UnixTime, Version,
+};
+use nodesync_commands::{Command, Evict, SetEvictionPolicy};
+use nodesync_raft::replica::MemoryPressure;
+use nodesync_store::{EvictingDatabase, Store};
+
+use crate::background::sweeper::Sweep;
+
+/// The pause while writes come and memory is nearly full.
+const INTERVAL: Duration = Duration::from_millis(5);
+
+/// The pause otherwise.
+const IDLE: Duration = Duration::from_millis(50);
+
+/// Eviction begins below the limit by the limit divided by this, …
+const HEADROOM_PART: u64 = 16;
+
+/// … but by no more than this.
+const HEADROOM_MAX: u64 = 64 << 20;
+
+/// A proposal frees this much more than it must, at most, so that the next one can wait.
+const SURPLUS_MAX: u64 = 1 << 20;
+
+/// One of this many sampled keys is evicted, at most.
+const SAMPLES_PER_VICTIM: usize = 8;
+
+/// The least number of keys in a sample, if there are as many.
+const SAMPLES_MIN: usize = 256;
+
+/// The most victims of a proposal, …
+const VICTIMS_MAX: usize = 4 << 10;
+
+/// … and the most bytes of their names.
+const NAME_BYTES_MAX: usize = 256 << 10;
+
+/// The most records that a sample visits. Most keys may lack the expiry that the policy asks for.
+const VISITED_MAX: usize = 128 << 10;
+
+/// The state of a node's evictor.
+#[derive(Debug)]
+pub struct Evictor {
+    /// The node's `--maxmemory-policy`.
+    configured: Option<PolicyChange>,
+    rng: Rng,
+    /// The slot at which the next sample begins.
+    cursor: u16,
+    /// The applied index at the latest step.
+    applied: Index,
+    /// True if the latest step was a proposal.
+    has_proposed: bool,
+}
+
+/// A key that may be evicted.
+struct Candidate {
+    /// The lower, the sooner it goes.
+    score: (u64, u64),
+    key: Key,
+    version: Version,
+    bytes: u64,
+}
+
+/// The candidates of some slots, by the order of their policies.
+#[derive(Default)]
+struct Sample {
+    by_order: BTreeMap<EvictionOrder, Vec<Candidate>>,
+    keys: usize,
+    bytes: u64,
+    /// True if it has all slots.
+    is_complete: bool,
+}
+
+impl Evictor {
+    /// The evictor of a node. It proposes the `configured` policies if the cluster has none.
+    pub fn new(configured: Option<PolicyChange>, rng: Rng) -> Evictor {
+        Evictor { configured, rng, cursor: 0, applied: 0, has_proposed: false }
+    }
+
+    /// The next step. `pressure` is `None` if this node does not lead.
+    pub fn next(&mut self, level: Level, pressure: Option<MemoryPressure>, store: &Store) -> Sweep {
+        let is_idle = mem::replace(&mut self.applied, store.applied()) == self.applied;
+        // The proposal was refused, and the next one would be, too.
+        if mem::take(&mut self.has_proposed) && is_idle {
+            return Sweep::Sleep(IDLE);
+        }
+        let step = match pressure {
+            _ if let Some(initial) = self.initial_policy(level, store) => initial,
+            Some(pressure) if store.eviction().evictable() != Evictable::Off => {
+                self.evict(pressure, store, is_idle)
+            }
+            _ => Sweep::Sleep(Duration::MAX),
+        };
+        self.has_proposed = matches!(step, Sweep::Ask(_));
+        step
+    }
+
+    /// The proposal of the node's flag, if the cluster has no policies yet.
+    fn initial_policy(&mut self, level: Level, store: &Store) -> Option<Sweep> {
+        // The other groups copy the policies of the metadata group.
+        let is_too_late = |_: &mut PolicyChange| {
+            !store.policies().get().is_default()
+                || store.layout().is_some_and(|layout| !layout.keeps_metadata())
+        };
+        self.configured.take_if(is_too_late);
+        let change = self.configured.clone().filter(|_| level.rules().has_eviction)?;
+        let command = Command::from(SetEvictionPolicy { change, is_initial: true });
+        Some(Sweep::Ask(command.to_vec().into()))
+    }
+
+    fn evict(&mut self, pressure: MemoryPressure, store: &Store, is_idle: bool) -> Sweep {
+        // A restored store begins at the first level, which grants no discount. Its data may seem
+        // twice as large until it has applied the entry that raises the level.
+        if !store.published.rules().has_eviction {
+            return Sweep::Sleep(INTERVAL);
+        }
+        let headroom = (pressure.limit / HEADROOM_PART).min(HEADROOM_MAX);
+        let mark = (pressure.limit - headroom).saturating_sub(store.groups.locks.reserved_bytes());
+        let data = store.data_bytes();
+        let databases: Vec<EvictingDatabase> = store.eviction().databases().collect();
+        if data <= mark || databases.is_empty() {
+            return Sweep::Sleep(if is_idle || data < mark / 2 { IDLE } else { INTERVAL });
+        }
+        let wanted = data - mark + (headroom / 4).min(SURPLUS_MAX);
+        let victims = self.sample(store, &databases, wanted).victims(wanted);
+        if victims.is_empty() {
+            return Sweep::Sleep(INTERVAL);
+        }
+        let victims = victims.iter().map(|victim| (&victim.key[..], victim.version)).collect();
+        Sweep::Ask(Command::from(Evict { victims, floor: pressure.drained }).to_vec().into())
+    }
+
+    /// Samples enough keys to choose victims of `wanted` bytes among them.
+    fn sample(&mut self, store: &Store, databases: &[EvictingDatabase], wanted: u64) -> Sample {
+        let (mut sample, mut visited) = (Sample::default(), 0);
+        let (now, layout, seed) = (store.time(), store.layout(), self.rng.bits());
+        for _ in 0..SLOTS {
+            let has_bytes = sample.bytes / SAMPLES_PER_VICTIM as u64 >= wanted;
+            if has_bytes && sample.keys >= SAMPLES_MIN
+                || sample.keys >= VICTIMS_MAX * SAMPLES_PER_VICTIM
+                || visited >= VISITED_MAX
+            {
+                return sample;
+            }
+            let slot = self.cursor;
+            self.cursor = (slot + 1) % SLOTS;
+            if layout.as_ref().is_some_and(|layout| !layout.serves(slot)) {
+                continue;
+            }
+            for &EvictingDatabase { database, policy, .. } in databases {
+                let Some(order) = policy.order() else { continue };
+                store.slots.sample(database, slot, seed, |record| {
+                    visited += 1;
+                    // The sweeper removes the keys that have expired.
+                    if record.is_live(now) && policy.allows(record.deadline().is_some()) {
+                        sample.add(order, record, score(order, record, now, seed));
+                    }
+                });
+            }
+        }
+        Sample { is_complete: true, ..sample }
+    }
+}
+
+/// The place of a record in an order.
+fn score(order: EvictionOrder, record: &Record, now: UnixTime, seed: u64) -> (u64, u64) {
+    match order {
+        EvictionOrder::Lru => (record.last_access().0, record.version().0),
+        EvictionOrder::Lfu => (record.frequency(now).into(), record.last_access().0),
+        EvictionOrder::Lrm => (record.version().0, 0),
+        EvictionOrder::Ttl => (record.deadline().map_or(u64::MAX, |expiry| expiry.0), 0),
+        // From the key, because a slot yields its records in an order that no seed decides.
+        EvictionOrder::Random => {
+            let mix = |hash: u64, byte: &u8| Rng::new(hash ^ u64::from(*byte)).bits();
+            (record.key().iter().fold(seed, mix), 0)
+        }
+    }
+}
+
+impl Sample {
+    fn add(&mut self, order: EvictionOrder, record: &Record, score: (u64, u64)) {
+        let bytes = (record.key().len() + record.value_weight()) as u64 + Record::OVERHEAD_BYTES;
+        let (key, version) = (record.share_key(), record.version());
+        self.by_order.entry(order).or_default().push(Candidate { score, key, version, bytes });
+        self.keys += 1;
+        self.bytes += bytes;
+    }
+
+    /// The worst candidates, until they take `wanted` bytes or a proposal is full.
+    fn victims(self, wanted: u64) -> Vec<Candidate> {
+        // Beyond the worst share of a partial sample, other slots have better victims.
+        let share = if self.is_complete { 1 } else { SAMPLES_PER_VICTIM };
+        let mut ranked = Vec::new();
+        for mut candidates in self.by_order.into_values() {
+            candidates.sort_unstable_by(|a, b| {
+                a.score.cmp(&b.score).then_with(|| a.key[..].cmp(&b.key[..]))
+            });
+            // Scores of different orders cannot be compared, but percentiles can.
+            let count = candidates.len() as u64;
+            let percentile = |rank: u64| ((2 * rank + 1) << 32) / count;
+            ranked.extend((0..).map(percentile).zip(candidates));
+        }
+        ranked.sort_by_key(|(percentile, _)| *percentile);
+        let (mut freed, mut name_bytes) = (0, 0);
+        let is_needed = |victim: &Candidate| {
+            let is_needed = freed < wanted && name_bytes < NAME_BYTES_MAX;
+            freed += victim.bytes;
+            name_bytes += victim.key.len();
+            is_needed
+        };
+        let worst = ranked.into_iter().take(self.keys.div_ceil(share).min(VICTIMS_MAX));
+        worst.map(|(_, victim)| victim).take_while(is_needed).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,189 @@
+//! Queues of blocked clients by key, as Redis has them for BLPOP. The node's own clients
+//! ([`pops`](crate::blocking::pops)) and the calls of other groups each have such queues.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use nodesync_base::clock::Now;
+use nodesync_base::types::{Awaited, CompactMap, Key, Outcome};
+use nodesync_commands::Command;
+
+use crate::blocking::turns::YIELD_MAX;
+
+/// The blocked clients of each key. `P` is a client's position: the lowest is served first.
+#[derive(Debug, Default)]
+pub struct WaitQueues<P> {
+    /// No queue is empty.
+    by_key: BTreeMap<Key, CompactMap<P, Awaited>>,
+    /// The keys whose elements are left to the clients of other nodes, and until when.
+    yields: BTreeMap<Key, Now>,
+    /// The streams in which a pending entry becomes idle enough for a consumer, and when.
+    idle_at: BTreeMap<Key, Now>,
+    /// None of those times is earlier than this.
+    first_idle_at: Option<Now>,
+}
+
+/// The response of a client for which a key has an element.
+pub enum Demand {
+    /// It takes up to this many elements.
+    Take(u64),
+    /// It loses its turn, and the element stays for the next client.
+    Skip,
+    /// Neither it nor any later client is served now.
+    Stop,
+}
+
+impl<P: Copy + Ord> WaitQueues<P> {
+    /// Adds a client to the queue of a key.
+    pub fn add(&mut self, key: &Key, position: P, awaited: &Awaited) {
+        let queue = self.by_key.entry(key.clone()).or_default();
+        // XREAD may name a key twice: the lower id counts.
+        if queue.get(&position).is_none_or(|own| awaited < own) {
+            queue.insert(position, awaited.clone());
+        }
+    }
+
+    /// Removes a client from the queue of a key. True if it was the last one there.
+    pub fn remove(&mut self, key: &Key, position: P) -> bool {
+        let Some(queue) = self.by_key.get_mut(key) else { return false };
+        queue.remove(&position);
+        let was_last = queue.is_empty();
+        if was_last {
+            self.by_key.remove(key);
+            self.idle_at.remove(key);
+            self.yields.remove(key);
+        }
+        was_last
+    }
+
+    /// The queue of each key that has blocked clients.
+    pub fn by_key(&self) -> &BTreeMap<Key, CompactMap<P, Awaited>> {
+        &self.by_key
+    }
+
+    /// The blocked clients of a key, in their order.
+    pub fn clients_of(&self, key: &Key) -> impl Iterator<Item = (&P, &Awaited)> + use<'_, P> {
+        self.by_key.get(key).into_iter().flat_map(CompactMap::iter)
+    }
+
+    /// Offers the elements of a key to its clients, in their order. `count` is as [`available`].
+    /// The clients of other nodes get their [turns](crate::blocking::turns) in between, by
+    /// `rivals_ahead`. True if a client has got nothing because it was the turn of such a rival.
+    pub fn hand_out(
+        &mut self,
+        key: &Key,
+        now: Now,
+        count: impl Fn(&Awaited) -> Option<u64>,
+        rivals_ahead: impl Fn(u32) -> Vec<u64>,
+        mut offer: impl FnMut(P, &Awaited) -> Demand,
+    ) -> bool {
+        // A rival that has not popped in its time may have left.
+        let rivals_are_late = self.yields.get(key).is_some_and(|until| *until <= now);
+        let mut idle_at = None;
+        let mut supply_of = |awaited: &Awaited| {
+            let count = count(awaited)?;
+            if let left_ms @ ..0 = count.cast_signed() {
+                let at = now + Duration::from_millis(left_ms.unsigned_abs());
+                idle_at = Some(at.min(idle_at.unwrap_or(at)));
+                return None;
+            }
+            // XREAD takes nothing away, so it has no rivals.
+            let is_contested =
+                count > 0 && !rivals_are_late && !matches!(awaited, Awaited::Behind(_));
+            let rivals = if is_contested { rivals_ahead(awaited.queue(key)) } else { Vec::new() };
+            Some(Supply::new(count, rivals))
+        };
+        let (mut supplies, mut has_yielded) = (BTreeMap::new(), false);
+        for (position, awaited) in self.clients_of(key) {
+            let supply = supplies.entry(awaited).or_insert_with(|| supply_of(awaited));
+            let Some(supply) = supply else { continue };
+            if supply.count == 0 {
+                has_yielded |= supply.has_rivals;
+                match awaited {
+                    Awaited::Elements(_) => break,
+                    // The readers of a stream do not compete: each has its own id or group.
+                    _ => continue,
+                }
+            }
+            match offer(*position, awaited) {
+                Demand::Take(count) => supply.take(count),
+                Demand::Skip => {}
+                Demand::Stop => break,
+            }
+        }
+        if has_yielded {
+            self.yields.entry(key.clone()).or_insert(now + YIELD_MAX);
+        } else {
+            self.yields.remove(key);
+        }
+        if let Some(at) = idle_at {
+            self.idle_at.insert(key.clone(), at);
+            self.first_idle_at = Some(at.min(self.first_idle_at.unwrap_or(at)));
+        }
+        has_yielded
+    }
+
+    /// The time from which on [`WaitQueues::take_idle`] may return a key.
+    pub fn first_idle_at(&self) -> Option<Now> {
+        self.first_idle_at
+    }
+
+    /// The streams that may have got an idle entry by now. No change of the key reports that.
+    pub fn take_idle(&mut self, now: Now) -> Vec<Key> {
+        if self.first_idle_at.is_none_or(|at| now < at) {
+            return Vec::new();
+        }
+        let keys = self.idle_at.extract_if(.., |_, at| *at <= now).map(|(key, _)| key).collect();
+        self.first_idle_at = self.idle_at.values().min().copied();
+        keys
+    }
+
+    /// The keys whose elements are left to other nodes until `now` at the latest.
+    pub fn yielded_until(&self, now: Now) -> impl Iterator<Item = &Key> {
+        self.yields.iter().filter(move |(_, until)| **until <= now).map(|(key, _)| key)
+    }
+
+    /// The keys whose elements are left to other nodes, and until when.
+    pub fn yields(&self) -> impl Iterator<Item = (&Key, Now)> {
+        self.yields.iter().map(|(key, until)| (key, *until))
+    }
+}
+
+/// The number of awaited elements at a key. `None` if the key has another type. The bits of a
+/// negative number stand for a time: see [`CountClaimable`](nodesync_commands::CountClaimable).
+pub fn available(
+    key: &[u8],
+    awaited: &Awaited,
+    read: &dyn Fn(&Command<'_>) -> Outcome,
+) -> Option<u64> {
+    let Outcome::Integer(count) = read(&Command::count_awaited(awaited, key)) else { return None };
+    Some(count.cast_unsigned())
+}
+
+/// The elements of a key that are not handed out yet.
+struct Supply {
+    count: u64,
+    /// For each further client: the number of clients of other nodes that come before it.
+    rivals_ahead: std::vec::IntoIter<u64>,
+    /// True once an element is set aside for such a rival.
+    has_rivals: bool,
+}
+
+impl Supply {
+    fn new(count: u64, rivals_ahead: Vec<u64>) -> Supply {
+        let mut supply =
+            Supply { count, rivals_ahead: rivals_ahead.into_iter(), has_rivals: false };
+        // Rivals may come before the first client, too.
+        supply.take(0);
+        supply
+    }
+
+    /// Gives up to `count` elements to a client, then sets one aside for each rival that comes
+    /// before the next client.
+    fn take(&mut self, count: u64) {
+        let left = self.count.saturating_sub(count);
+        let set_aside = self.rivals_ahead.next().unwrap_or(0).min(left);
+        self.count = left - set_aside;
+        self.has_rivals |= set_aside > 0;
+    }
+}

@@ -1,0 +1,135 @@
+//! A run as the steps of a job. The run keeps its store commands, and lends its scripts to the job.
+
+use nodesync_base::codec::Reader;
+use nodesync_base::types::{Key, KeyState};
+use nodesync_commands::Command;
+use nodesync_commands::table::ReplyShape;
+use nodesync_protocol::command::{ScriptCall, Step};
+use nodesync_protocol::connection::state::ConnState;
+use nodesync_protocol::script_calls::job::ReadConsistency;
+
+use super::{Route, Run};
+
+/// The most scripts of one run. They wait for each other, and after a conflict all run again.
+const SCRIPTS_MAX: usize = 256;
+
+/// The most commands of a run with scripts. More store commands are cheaper as a write batch.
+const STEPS_MAX: usize = 4 * SCRIPTS_MAX;
+
+impl Run {
+    /// True if one of the commands needs the interpreter of scripts.
+    pub fn has_scripts(&self) -> bool {
+        self.step_bytes > 0
+    }
+
+    /// True if the next command without a reply needs the interpreter.
+    pub(super) fn is_step_next(&self) -> bool {
+        self.job_watches.is_some() || self.shapes.get(self.answered) == Some(&ReplyShape::Script)
+    }
+
+    /// True if a store command may join the scripts.
+    pub(super) fn takes_as_step(&self, command: &Command<'_>, conn: &ConnState) -> bool {
+        // Only the driver cuts long work into chunks.
+        self.may_mix(conn) && !command.may_take_long()
+    }
+
+    fn may_mix(&self, conn: &ConnState) -> bool {
+        let is_alone = self.job_watches.is_some() || self.is_unlogged() || self.may_take_long;
+        conn.mixes_scripts()
+            && self.route != Route::ReadLocal
+            && !is_alone
+            && self.len() < STEPS_MAX
+    }
+
+    /// Adds a script, whose request has `len` bytes. False if it cannot join.
+    pub fn push_step(&mut self, step: Step, route: Route, len: usize, conn: &ConnState) -> bool {
+        // MONITOR shows the commands of each script right after its call.
+        let is_full = self.steps.len() >= if conn.node.is_monitored { 1 } else { SCRIPTS_MAX }
+            || self.encoded.len() + self.step_bytes + len > conn.server_info.limits.batch_bytes_max;
+        // A changed key of WATCH must not discard other scripts with its transaction.
+        let has_only_scripts = self.job_watches.is_none() && self.steps.len() == self.len();
+        let joins = self.route == route && (has_only_scripts || self.may_mix(conn));
+        if !self.shapes.is_empty() && (is_full || !joins) {
+            return false;
+        }
+        self.shapes.push(ReplyShape::Script);
+        if !step.is_read_only() {
+            self.writes_end = self.len();
+        }
+        self.steps.push(step);
+        self.note_steps(route, len, conn);
+        true
+    }
+
+    /// Notes that the latest script, which is this call of `len` bytes, needs no majority.
+    pub fn note_piggybacked_call(&mut self, call: ScriptCall, len: usize, conn: &ConnState) {
+        self.note_piggybacked(Route::ReadLocal, conn);
+        self.piggybacked_calls.push((self.len() - 1, call));
+        self.add_bytes(size_of::<ScriptCall>() + len);
+    }
+
+    /// Adds a transaction of `len` bytes with a script, as the only command.
+    pub fn push_transaction(
+        &mut self,
+        steps: Vec<Step>,
+        watched: Vec<(Key, KeyState)>,
+        route: Route,
+        len: usize,
+        conn: &ConnState,
+    ) {
+        self.shapes.push(ReplyShape::Exec);
+        self.writes_end = usize::from(!steps.iter().all(Step::is_read_only));
+        self.steps = steps;
+        self.job_watches = Some(watched);
+        self.note_steps(route, len, conn);
+    }
+
+    fn note_steps(&mut self, route: Route, len: usize, conn: &ConnState) {
+        self.tracks_keys |= conn.caching.tracks_reads();
+        self.route = route;
+        self.step_bytes += len;
+    }
+
+    /// The state that its job must see.
+    pub fn consistency(&self) -> ReadConsistency {
+        match self.route {
+            Route::ReadLocal => ReadConsistency::Local,
+            // Only a piggybacked script on its own route is a section.
+            _ if self.section.is_some() && self.is_step_next() => ReadConsistency::Local,
+            _ if self.is_eventual() => ReadConsistency::Update,
+            _ => ReadConsistency::Strong,
+        }
+    }
+
+    /// The scripts that no job has.
+    pub fn steps(&self) -> &[Step] {
+        &self.steps
+    }
+
+    /// The steps for all unanswered commands.
+    pub fn take_steps(&mut self) -> Vec<Step> {
+        let scripts = std::mem::take(&mut self.steps);
+        if self.encoded.is_empty() {
+            return scripts;
+        }
+        let mut scripts = scripts.into_iter();
+        let mut reader = Reader::new(self.unanswered());
+        let mut steps = Vec::with_capacity(self.len() - self.answered);
+        for shape in self.unanswered_shapes() {
+            steps.push(if *shape == ReplyShape::Script {
+                scripts.next().expect("no other job has the scripts")
+            } else {
+                let rest = reader.rest();
+                Command::decode(&mut reader).expect("the run holds what was encoded");
+                Step::Logged(rest[..rest.len() - reader.rest().len()].to_vec())
+            });
+        }
+        steps
+    }
+
+    /// Takes back the steps that a job has not come to.
+    pub fn put_steps_back(&mut self, mut steps: Vec<Step>) {
+        steps.retain(|step| !matches!(step, Step::Logged(_)));
+        self.steps = steps;
+    }
+}

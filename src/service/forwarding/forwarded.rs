@@ -1,0 +1,293 @@
+//! Requests that a node forwards to the groups that own their keys. The driver and the shell make
+//! them, and [`Groups`](crate::groups::Groups) carries them out.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use nodesync_base::clock::Now;
+use nodesync_base::codec::{Reader, byte_form};
+use nodesync_base::types::groups::{GroupStep, Layout, SlotRange, SlotSet};
+use nodesync_base::types::{Database, GroupId, Index, Outcome, ReplyId, TopicKind, Value, Write};
+use nodesync_commands::{AllKeysKind, Command, Scan, Scope};
+use nodesync_protocol::{ClusterPosition, Job, NodeRequest, Protocol, Reply, SearchCall};
+use nodesync_store::slot::slot_number;
+use nodesync_store::{Verdict, slots_of_range, verdict};
+
+use crate::completion::ReplyTo;
+use crate::forwarding::rendering::Rendering;
+
+/// A client's request that its own group may not serve. It always gets an
+/// [`Answer`](super::Answer), so it cannot be cancelled.
+#[derive(Debug)]
+pub enum ForwardedRequest {
+    /// A run with a write → `Outcomes`.
+    Write(Vec<RoutedCommand>),
+    /// Reads → `Outcomes` of the first ones, at least of one.
+    Read {
+        /// The reads.
+        commands: Vec<RoutedCommand>,
+        /// True if the reads of this node's group are eventual. All others are strong.
+        is_eventual: bool,
+    },
+    /// Eventual writes, which become strong ones → `Stamped`.
+    Stamp(Vec<Write>),
+    /// The outcomes of this entry, of which some are `Elsewhere` → `Outcomes`.
+    Rest(Vec<Outcome>, Index),
+    /// A `Write` or a `Rest` with eventual commands at these positions → `Outcomes` of its first
+    /// commands. The others are not done.
+    Piggybacked(Box<ForwardedRequest>, Vec<usize>),
+    /// Scripts → `Job`.
+    Job(Box<Job>),
+    /// A listener's request → `Reply`.
+    Listen(Box<ListenRequest>),
+    /// A command of search → `Shares`, or `Reply`.
+    Search(Arc<SearchCall>),
+    /// The next window of a remote reply → `Reply`: a bulk string, or `OK` after the last one.
+    Window(ReplyId, Protocol),
+}
+
+/// A request of a client that listens to the whole cluster.
+#[derive(Debug)]
+pub enum ListenRequest {
+    /// `CHANGES … CLUSTER`.
+    Changes {
+        /// The position to continue from; empty for the present one.
+        since: ClusterPosition,
+        /// The wanted changes.
+        query: ChangesQuery,
+        /// The time of the reply if there is no change until then.
+        until: Now,
+    },
+    /// This reply follows once the node gets the keyspace notifications of all groups.
+    Notifications(Reply),
+    /// PUBSUB.
+    Subscribers(SubscribersQuery),
+}
+
+/// The options of CHANGES that select changes.
+#[derive(Clone, Debug)]
+pub struct ChangesQuery {
+    /// The database whose changes the client sees.
+    pub database: Database,
+    /// The glob that keys must match.
+    pub pattern: Option<Value>,
+    /// True for commands that repeat the changes, instead of values.
+    pub in_commands: bool,
+    /// The number of changes to look through in each group.
+    pub count: u32,
+}
+
+/// The topics that a subcommand of PUBSUB asks about.
+#[expect(missing_docs, reason = "the fields are what their names say")]
+#[derive(Clone, Debug)]
+pub enum SubscribersQuery {
+    /// CHANNELS and SHARDCHANNELS.
+    Matching { is_sharded: bool, pattern: Option<Value> },
+    /// NUMSUB and SHARDNUMSUB.
+    Named { is_sharded: bool, names: Vec<Value> },
+    /// NUMPAT.
+    Patterns,
+}
+
+byte_form!(struct ChangesQuery { database, pattern, in_commands, count });
+byte_form!(enum SubscribersQuery {
+    0 Matching { is_sharded, pattern }, 1 Named { is_sharded, names }, 2 Patterns,
+});
+
+impl SubscribersQuery {
+    /// The query of a question, if that is one of PUBSUB.
+    pub fn of(question: &NodeRequest) -> Option<SubscribersQuery> {
+        Some(match question {
+            NodeRequest::ActiveChannels { kind, pattern } => SubscribersQuery::Matching {
+                is_sharded: *kind == TopicKind::Shard,
+                pattern: pattern.clone(),
+            },
+            NodeRequest::Listeners { kind, names } => SubscribersQuery::Named {
+                is_sharded: *kind == TopicKind::Shard,
+                names: names.clone(),
+            },
+            NodeRequest::Patterns => SubscribersQuery::Patterns,
+            _ => return None,
+        })
+    }
+
+    /// The reply for these numbers of subscribers.
+    pub fn reply(&self, counts: &BTreeMap<Value, u64>) -> Reply {
+        match self {
+            SubscribersQuery::Matching { .. } => {
+                Reply::Array(counts.keys().cloned().map(Reply::Bulk).collect())
+            }
+            SubscribersQuery::Named { names, .. } => {
+                let count =
+                    |name| Reply::Integer(counts.get(name).map_or(0, |it| it.cast_signed()));
+                let pairs = names.iter().flat_map(|name| [Reply::Bulk(name.clone()), count(name)]);
+                Reply::Array(pairs.collect())
+            }
+            SubscribersQuery::Patterns => Reply::Integer(counts.len() as i64),
+        }
+    }
+}
+
+/// Takes requests to [`Groups`](crate::groups::Groups), from any thread.
+pub trait Forwarder: fmt::Debug + Send + Sync {
+    /// Takes a request. It must not block: the caller holds the core's lock.
+    fn forward(&self, request: ForwardedRequest, reply_to: ReplyTo);
+}
+
+/// An encoded command with the facts that route it, so that no round of a fan-out decodes it again.
+#[derive(Debug)]
+pub struct RoutedCommand {
+    pub bytes: Bytes,
+    pub is_write: bool,
+    pub is_long_read: bool,
+    pub has_messages: bool,
+    pub target: Target,
+    pub rendering: Rendering,
+}
+
+/// The groups that a command must reach.
+#[derive(Debug)]
+pub enum Target {
+    /// The owners of its keys. A command without keys stays in this group.
+    Keys {
+        first_slot: Option<u16>,
+        /// Mostly empty, which saves an allocation.
+        other_slots: Vec<u16>,
+        /// True if it also uses keys that it does not name, as SORT BY does.
+        concerns_all_keys: bool,
+    },
+    /// The owners of these slots, one after the other. The outcome is that of no slots.
+    Slots(SlotSet, Outcome),
+    /// The group that keeps the users, the eviction policies and the catalog.
+    MetadataGroup,
+    /// The group that is to leave the cluster.
+    Leaver(GroupId),
+    /// This group: an undrained eventual write, which later commands must see. It has no outcome.
+    Merge,
+}
+
+impl RoutedCommand {
+    pub fn new(command: &Command<'_>, bytes: Bytes) -> RoutedCommand {
+        let is_write = command.is_write();
+        RoutedCommand {
+            bytes,
+            is_write,
+            is_long_read: !is_write && command.may_take_long(),
+            has_messages: command.has_messages(),
+            target: Target::of(command),
+            rendering: Rendering::AtCaller,
+        }
+    }
+
+    /// Gives each command that has an outcome its rendering. Its outcome may then be `Remote`.
+    pub fn set_renderings(commands: &mut [RoutedCommand], all: impl Iterator<Item = Rendering>) {
+        let answered = commands.iter_mut().filter(|it| !matches!(it.target, Target::Merge));
+        for (command, rendering) in answered.zip(all) {
+            // This node joins the outcomes of the other commands from several groups.
+            if matches!(command.target, Target::Keys { .. }) {
+                command.rendering = rendering;
+            }
+        }
+    }
+
+    /// Decodes a batch of commands.
+    pub fn decode_all(batch: &Bytes) -> Vec<RoutedCommand> {
+        with_bytes(batch).map(|(it, bytes)| Self::new(&it, batch.slice_ref(bytes))).collect()
+    }
+
+    /// Lets DBSIZE, KEYS and SCAN cover only these slots.
+    pub fn limit_to(&mut self, own: &SlotSet) {
+        let is_listing = |(command, _): (Command<'_>, _)| {
+            let (_, command) = command.without_database();
+            matches!(command, Command::DbSize(_) | Command::Keys(_) | Command::Scan(_))
+        };
+        if let Target::Slots(slots, _) = &mut self.target
+            && with_bytes(&self.bytes).all(is_listing)
+        {
+            *slots = slots.and(own);
+        }
+    }
+
+    /// Decodes a batch that must be forwarded. `None` if the group with this layout serves all of
+    /// its commands: then nothing is allocated.
+    pub fn unless_served(layout: &Layout, batch: &Bytes) -> Option<Vec<RoutedCommand>> {
+        let mut rest = with_bytes(batch).enumerate();
+        // The owner of all slots may have only a copy of the catalog.
+        let (served, first) = rest.find(|(_, (it, _))| {
+            verdict(layout, it) != Verdict::Here || it.drops_indexes() && !layout.keeps_metadata()
+        })?;
+        let all = with_bytes(batch).take(served).chain([first]).chain(rest.map(|(_, it)| it));
+        Some(all.map(|(it, bytes)| Self::new(&it, batch.slice_ref(bytes))).collect())
+    }
+}
+
+/// The commands of a batch, each with its own bytes.
+pub fn with_bytes(batch: &[u8]) -> impl Iterator<Item = (Command<'_>, &[u8])> {
+    let mut reader = Reader::new(batch);
+    std::iter::from_fn(move || {
+        let rest = Some(reader.rest()).filter(|rest| !rest.is_empty())?;
+        let command = Command::decode(&mut reader).ok()?;
+        Some((command, &rest[..rest.len() - reader.rest().len()]))
+    })
+}
+
+impl Target {
+    fn of(command: &Command<'_>) -> Target {
+        match command.scope() {
+            Scope::NamedKeys | Scope::AllKeys(AllKeysKind::Indivisible) => Target::of_keys(command),
+            Scope::AllKeys(AllKeysKind::Listing) => Target::of_listing(command),
+            Scope::AllKeys(AllKeysKind::Flush) => Target::all_slots(Outcome::Done),
+            Scope::Metadata => Target::MetadataGroup,
+            Scope::Envelope(_) if let Command::Group(group) = command => {
+                Target::of_step(&group.step)
+            }
+            Scope::Envelope(_) | Scope::Cleanup | Scope::Control => Target::of_keys(command),
+            Scope::Preamble => Target::Merge,
+        }
+    }
+
+    fn of_listing(command: &Command<'_>) -> Target {
+        match command.without_database().1 {
+            Command::DbSize(_) => Target::all_slots(Outcome::Integer(0)),
+            Command::Keys(_) => Target::all_slots(Outcome::Names(Vec::new())),
+            Command::RandomKey(_) => Target::all_slots(Outcome::Nil),
+            Command::KeyRange(range) => {
+                Target::Slots(slots_of_range(range), Outcome::All(Vec::new()))
+            }
+            Command::Scan(Scan { cursor, .. }) => {
+                let first = u16::try_from(*cursor).ok();
+                let rest = first.and_then(|first| SlotRange::new(first, SlotRange::ALL.last));
+                let slots = rest.map(SlotSet::of).unwrap_or_default();
+                Target::Slots(slots, Outcome::Page(0, Vec::new()))
+            }
+            other => unreachable!("{other:?} is no listing"),
+        }
+    }
+
+    fn of_step(step: &GroupStep) -> Target {
+        match *step {
+            GroupStep::Order(order) => Target::Slots(SlotSet::of(order.slots), Outcome::Done),
+            GroupStep::Leave(group) => Target::Leaver(group),
+            _ => Target::all_slots(Outcome::Done),
+        }
+    }
+
+    fn of_keys(command: &Command<'_>) -> Target {
+        let mut first_slot = None;
+        let mut other_slots = Vec::new();
+        command.for_each_key(&mut |key| {
+            let slot = slot_number(key);
+            if *first_slot.get_or_insert(slot) != slot {
+                other_slots.push(slot);
+            }
+        });
+        let concerns_all_keys = command.concerns_all_keys();
+        Target::Keys { first_slot, other_slots, concerns_all_keys }
+    }
+
+    fn all_slots(outcome: Outcome) -> Target {
+        Target::Slots(SlotSet::of(SlotRange::ALL), outcome)
+    }
+}

@@ -1,0 +1,19 @@
+//! A long reply from another group must not be held whole at the client's node. So the caller tells
+//! the key's owner the shape of the reply, and the owner encodes and streams it.
+
+use nodesync_base::codec::byte_form;
+use nodesync_commands::table::PortableShape;
+
+/// How the owner may turn the long outcome of a forwarded command into its reply.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub enum Rendering {
+    /// It may not: the caller needs the outcome itself.
+    #[default]
+    AtCaller,
+    /// As one reply of this shape.
+    Whole(PortableShape),
+    /// EXEC: each queued command that has a shape here, as a reply of its own.
+    Queued(Vec<Option<PortableShape>>),
+}
+
+byte_form!(enum Rendering { 0 AtCaller, 1 Whole(shape), 2 Queued(shapes) });

@@ -1,0 +1,143 @@
+//! When work that has stopped is tried again, and the error that ends it at its deadline. The
+//! driver, the router and the coordinator of transactions all go by [`policy`].
+//!
+//! Only work that is certainly not done comes here. A write whose result is unknown goes again only
+//! to the same group and under the same id, which is the job of `groups/calls.rs`.
+
+use std::time::Duration;
+
+use nodesync_base::clock::Now;
+use nodesync_base::types::{Rejected, StopReason};
+
+/// The longest [`backoff`].
+const BACKOFF_MAX: Duration = Duration::from_millis(16);
+
+/// The time in which the leader measures its store, and begins to evict.
+const EVICTION_PAUSE: Duration = Duration::from_millis(5);
+
+/// The further pause for each attempt that lacks memory whose release wakes no request of this
+/// node: that of another node, or of the process beside the pool.
+const MEMORY_PAUSE: Duration = Duration::from_millis(100);
+
+/// One row of the table.
+pub struct Policy {
+    wait: Wait,
+    /// The reply if the deadline passes.
+    pub final_error: Rejected,
+}
+
+/// What the next attempt waits for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Wait {
+    /// No event tells of the end of the cause.
+    Backoff,
+    /// The attempt should be a transaction, which can queue for locks and reach several groups.
+    Transaction,
+    /// Another transaction has won. The first attempts follow at once, up to the one that locks.
+    Rival,
+    Eviction,
+    Memory,
+}
+
+/// The table of retries.
+pub fn policy(reason: StopReason) -> Policy {
+    let row = |wait, final_error| Policy { wait, final_error };
+    match reason {
+        StopReason::Elsewhere | StopReason::Failed(_) => row(Wait::Backoff, Rejected::NoOwner),
+        StopReason::CrossesGroups => row(Wait::Transaction, Rejected::NoOwner),
+        StopReason::KeyLocked => row(Wait::Transaction, Rejected::Locked),
+        StopReason::Changed | StopReason::Overtaken => row(Wait::Rival, Rejected::Locked),
+        StopReason::Stuck => row(Wait::Backoff, Rejected::Locked),
+        StopReason::AwaitsEviction => row(Wait::Eviction, Rejected::OutOfMemory),
+        StopReason::NoMemory => row(Wait::Memory, Rejected::Busy),
+        StopReason::BudgetSpent => row(Wait::Backoff, Rejected::Busy),
+        StopReason::PredecessorIncomplete => row(Wait::Backoff, Rejected::Busy),
+        // It may be a lock.
+        StopReason::Unstated => row(Wait::Transaction, Rejected::NoOwner),
+    }
+}
+
+impl Policy {
+    /// True if a transaction would get the command done sooner than another call.
+    pub fn wants_transaction(&self) -> bool {
+        self.wait == Wait::Transaction
+    }
+
+    /// The pause after this many attempts in a row without progress.
+    pub fn pause(&self, attempts: u32) -> Duration {
+        match self.wait {
+            Wait::Backoff | Wait::Transaction => backoff(attempts),
+            Wait::Rival => backoff(attempts.saturating_sub(1)),
+            Wait::Eviction => EVICTION_PAUSE * attempts.min(1),
+            // Each such attempt may have fetched and computed much in vain.
+            Wait::Memory => MEMORY_PAUSE * attempts,
+        }
+    }
+}
+
+/// A pause that doubles with each attempt. The first refusal needs none: it has brought new hints.
+pub fn backoff(attempts: u32) -> Duration {
+    match attempts {
+        0 | 1 => Duration::ZERO,
+        _ => Duration::from_millis(1 << (attempts - 2).min(8)).min(BACKOFF_MAX),
+    }
+}
+
+/// The attempts of a request since its latest progress. None begins at or after the deadline.
+#[derive(Clone, Copy, Debug)]
+pub struct RetrySchedule {
+    deadline: Now,
+    attempts: u32,
+}
+
+impl RetrySchedule {
+    /// The schedule of a request that is new, or has just made progress.
+    pub fn until(deadline: Now) -> RetrySchedule {
+        RetrySchedule { deadline, attempts: 0 }
+    }
+
+    pub fn deadline(&self) -> Now {
+        self.deadline
+    }
+
+    /// Moves the deadline, because the request has waited while others have made progress.
+    pub fn extend_to(&mut self, deadline: Now) {
+        self.deadline = deadline;
+    }
+
+    /// The time of the attempt after one that has stopped, or the final error.
+    pub fn next_attempt(&mut self, now: Now, reason: StopReason) -> Result<Now, Rejected> {
+        let policy = policy(reason);
+        let at = now + policy.pause(self.attempts);
+        self.attempts += 1;
+        if at < self.deadline { Ok(at) } else { Err(policy.final_error) }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The milliseconds at which a request is tried until its deadline, and its error.
+    fn attempts(reason: StopReason) -> (Vec<u128>, Rejected) {
+        let mut now = Now(0);
+        let mut schedule = RetrySchedule::until(now + Duration::from_millis(20));
+        let mut times = Vec::new();
+        loop {
+            match schedule.next_attempt(now, reason) {
+                Ok(at) => now = at,
+                Err(error) => return (times, error),
+            }
+            times.push(now.since(Now(0)).as_millis());
+        }
+    }
+
+    #[test]
+    fn the_reason_chooses_the_pauses_and_the_final_error() {
+        let doubling = vec![0, 0, 1, 3, 7, 15];
+        assert_eq!(attempts(StopReason::Elsewhere), (doubling.clone(), Rejected::NoOwner));
+        assert_eq!(attempts(StopReason::KeyLocked), (doubling, Rejected::Locked));
+        let even = vec![0, 5, 10, 15];
+        assert_eq!(attempts(StopReason::AwaitsEviction), (even, Rejected::OutOfMemory));
+    }
+}

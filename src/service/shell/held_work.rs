@@ -1,0 +1,47 @@
+//! The work that the apply thread holds back while its writer is
+//! [blocked](nodesync_store::Blocked).
+
+use std::collections::VecDeque;
+
+use nodesync_base::types::{Entry, SnapshotMeta};
+use nodesync_store::Writer;
+
+use crate::shell::outside::ApplyWork;
+
+/// Entries, and requests for snapshots, in the order of the log.
+#[derive(Default)]
+pub struct HeldWork(VecDeque<ApplyWork>);
+
+impl HeldWork {
+    /// Returns new work, unless it has to wait behind an entry that cannot be applied.
+    #[inline]
+    pub fn admit(&mut self, work: ApplyWork, writer: &Writer) -> Option<ApplyWork> {
+        let follows_the_log = match work {
+            ApplyWork::Entries(_) | ApplyWork::Stored(_) | ApplyWork::Snapshot(_) => true,
+            ApplyWork::Restore(_) | ApplyWork::Read(..) | ApplyWork::RefuseReads(_) => false,
+        };
+        if writer.blocked().is_none() || !follows_the_log {
+            return Some(work);
+        }
+        self.0.push_back(work);
+        None
+    }
+
+    /// Keeps those of `entries` that the writer has not applied. They come first at a retry.
+    pub fn put_back(&mut self, entries: &[Entry], writer: &Writer) {
+        let applied = entries.partition_point(|entry| entry.index <= writer.applied().index);
+        self.0.push_front(ApplyWork::Entries(entries[applied..].to_vec()));
+    }
+
+    /// The next work of a retry, which ends as soon as the writer is blocked again.
+    pub fn retry(&mut self, writer: &Writer) -> Option<ApplyWork> {
+        if writer.is_torn() { None } else { self.0.pop_front() }
+    }
+
+    /// Drops all work, because a peer's state replaces it. Returns the snapshots that will never be
+    /// taken.
+    pub fn clear(&mut self) -> Vec<SnapshotMeta> {
+        let snapshot = |work| if let ApplyWork::Snapshot(meta) = work { Some(meta) } else { None };
+        self.0.drain(..).filter_map(snapshot).collect()
+    }
+}

@@ -1,0 +1,792 @@
+//! The shell: everything between a front end's request and the replica that needs no thread. It
+//! steps the [`Replica`], keeps the client of each waiting request, and passes the [`Effects`] of a
+//! step to the [`Outside`] in the order that they need.
+//!
+//! A node keeps its shell behind one lock (`node/state/core.rs`); the simulator keeps one for each
+//! of its nodes. A caller's turn has three parts:
+//!
+//! 1. under the lock: [`Shell::begin_turn`], then [`Shell::step`], [`Shell::ask`] and the like;
+//! 2. still under the lock: [`Shell::route`]. So two turns can never reorder work for the log, for
+//!    a peer or for the store;
+//! 3. after the lock: [`AfterStep::complete`], for work that may be reordered or may take long.
+//!
+//! **Stamped writes.** A stamped eventual write must be in the store's overlay before its client
+//! gets the answer; otherwise the session would not read its own write. Part 3 ensures that: only
+//! [`AfterStep::complete`] hands out an [`Answer::Stamped`], after it has written the overlay.
+
+pub mod cancellation;
+pub mod classifier;
+pub mod held_work;
+pub mod outside;
+pub mod parked_reads;
+pub mod request_tickets;
+pub mod snapshot_target;
+
+use std::collections::BTreeMap;
+use std::mem;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use nodesync_base::clock::Now;
+use nodesync_base::types::groups::SlotRange;
+use nodesync_base::types::{
+    Index, NodeId, Outcome, Rejected, RequestId, SnapshotMeta, Stamp, Unknown, Version, Write,
+    Writes,
+};
+use nodesync_raft::replica::{
+    Alarm, Apply, DelegatedResult, Effects, Event, Input, MemoryPressure, Pull, ReadId, Replica,
+    Unusable,
+};
+use nodesync_store::slot::slot_number;
+use nodesync_store::{Snapshot, Store};
+
+use crate::completion::{Answer, Answers, ReplyTo};
+use crate::forwarding::forwarded::{ForwardedRequest, Forwarder};
+use crate::shell::outside::{ApplyWork, Delegate, Outside};
+
+/// The time between two checks for cancelled writes. Each check costs system calls, and only a much
+/// longer pause of the node lets an operator go on elsewhere.
+const CANCEL_CHECK_INTERVAL: Duration = Duration::from_millis(10);
+
+/// A client's request to the replicated state.
+#[derive(Debug)]
+pub enum Request {
+    /// Execute these encoded commands in order: [`Answer::Outcomes`]. A leader's own
+    /// [claim](nodesync_raft::replica::claims) gets [`Answer::MayRead`], for its keys only.
+    Write(Bytes),
+    /// Stamp eventual writes, here or on another node: [`Answer::Stamped`].
+    Stamp(Vec<Write>),
+    /// Grant a linearizable read of this node's store: [`Answer::MayRead`].
+    Read,
+    /// Grant such a read after an entry with the present time, unless the log cannot advance. It is
+    /// for a read that has met an overdue key.
+    ReadAfterTick,
+    /// Forward this to the groups that serve it.
+    Forwarded(ForwardedRequest),
+}
+
+/// The handle of a request, to cancel it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum RequestHandle {
+    /// A [`Request::Write`].
+    Write(RequestId),
+    /// A [`Request::Stamp`].
+    Stamp(RequestId),
+    /// A [`Request::Read`], a [`Request::ReadAfterTick`], or the wait for a delegated round.
+    Read(ReadId),
+    /// A [`Request::Forwarded`], which has a time-out of its own.
+    Forwarded,
+}
+
+/// The replica with the requests that wait for it.
+#[derive(Debug)]
+pub struct Shell {
+    replica: Replica,
+    effects: Effects,
+    store: Arc<Store>,
+    /// The clients whose requests wait. Ordered, so that a simulated run can be repeated.
+    waiting: BTreeMap<RequestHandle, ReplyTo>,
+    /// The waiting writes that their clients can cancel, and the time of the next check for that.
+    cancellable: Vec<RequestHandle>,
+    cancel_check_at: Now,
+    /// The answers to cancelled writes, until the end of the next turn.
+    cancelled: Vec<(ReplyTo, Answer)>,
+    /// The way to the node's [`Groups`](crate::groups::Groups), if it has any.
+    forwarder: Option<Arc<dyn Forwarder>>,
+    /// The way to the node's scripts. Without one, delegated calls return after their time-out.
+    delegate: Option<Arc<dyn Delegate>>,
+    /// A snapshot that has just arrived, for the `Apply::Restore` that the same step may decide.
+    arrived: Option<Box<Snapshot>>,
+    /// The deadlines as the watchers of these alarms know them.
+    election_at: Now,
+    drain_at: Now,
+    /// True during a turn. If it is still true when a turn begins, the last turn has panicked.
+    in_turn: bool,
+    /// True once an invariant is broken: no more effects of the replica leave it.
+    has_failed: bool,
+    /// The number of refusals for requests without a client. The replica forgets a cancelled
+    /// request, so this stays zero until the node ends.
+    unclaimed_refusals: u64,
+}
+
+/// Eventual writes on their way into the overlay.
+#[derive(Debug)]
+pub struct Taken {
+    /// The writes, stamped.
+    pub writes: Writes,
+    /// The node that stamped them.
+    pub by: Option<NodeId>,
+    /// The client that waits for them. `None` if a peer has sent them, or if the client has left.
+    pub reply_to: Option<ReplyTo>,
+}
+
+/// The part of a turn that needs no lock: overlay writes, wake-ups, log lines.
+#[derive(Debug, Default)]
+#[must_use = "it holds clients' answers"]
+pub struct AfterStep {
+    /// Writes for the overlay.
+    pub taken: Vec<Taken>,
+    /// Answers that are ready.
+    pub answers: Answers,
+    /// Events for the node's log.
+    pub events: Vec<Event>,
+    /// The node must stop.
+    pub failure: Option<Failure>,
+}
+
+/// The reason why a node must stop.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Failure {
+    /// An invariant of the replica is broken.
+    Broken(String),
+    /// The data directory must not be used as it is.
+    Unusable(Unusable),
+}
+
+impl AfterStep {
+    /// True if nothing is left to do.
+    pub fn is_empty(&self) -> bool {
+        self.taken.is_empty()
+            && self.answers.is_empty()
+            && self.events.is_empty()
+            && self.failure.is_none()
+    }
+
+    /// Writes stamped writes into the overlay, calls `written` with them, then delivers all
+    /// answers.
+    pub fn complete(mut self, store: &Store, written: impl Fn(&[Write])) {
+        for Taken { writes, by, reply_to } in self.taken {
+            let existed = store.overlays().put(&writes);
+            written(&writes);
+            if let Some(reply_to) = reply_to {
+                self.answers.push(reply_to, Answer::Stamped { existed, by });
+            }
+        }
+        self.answers.deliver();
+    }
+}
+
+impl Shell {
+    /// Wraps a replica that has not been stepped yet.
+    pub fn new(mut replica: Replica, store: Arc<Store>) -> Shell {
+        replica.withhold_entries(store.damage.promises().last_index());
+        Shell {
+            replica,
+            effects: Effects::default(),
+            store,
+            waiting: BTreeMap::new(),
+            cancellable: Vec::new(),
+            cancel_check_at: Now(0),
+            cancelled: Vec::new(),
+            forwarder: None,
+            delegate: None,
+            arrived: None,
+            election_at: Now(u64::MAX),
+            drain_at: Now(u64::MAX),
+            in_turn: false,
+            has_failed: false,
+            unclaimed_refusals: 0,
+        }
+    }
+
+    /// Gives the requests that this group does not serve to `forwarder`.
+    pub fn set_forwarder(&mut self, forwarder: Arc<dyn Forwarder>) {
+        self.forwarder = Some(forwarder);
+    }
+
+    /// Gives the calls that followers delegate to `delegate`.
+    pub fn set_delegate(&mut self, delegate: Arc<dyn Delegate>) {
+        self.delegate = Some(delegate);
+    }
+
+    fn forward(&self, request: ForwardedRequest, reply_to: ReplyTo) {
+        self.forwarder.as_ref().expect("a node among groups has one").forward(request, reply_to);
+    }
+
+    /// True once this node holds no eventual write and no lock for frozen slots, and will take
+    /// none, even after a restart. Until then, ask again.
+    pub fn drain(&mut self, now: Now, freeze: Index, slots: SlotRange) -> bool {
+        // Under the lock of `ask`: from this index on it stamps nothing for these slots.
+        if self.store.applied() < freeze {
+            return false;
+        }
+        self.step(now, Input::PersistCommit(freeze));
+        // The end of a transaction writes to its keys.
+        !self.store.groups.locks.read().any_in(slots)
+            && self.replica.has_drained(freeze, |key| slots.contains(slot_number(key)))
+    }
+
+    /// Begins a turn, which [`Shell::route`] ends. If another turn has begun and not ended, a step
+    /// has panicked: the state of the replica and its effects may be incomplete.
+    pub fn begin_turn(&mut self) {
+        if mem::replace(&mut self.in_turn, true) && !self.has_failed {
+            self.effects = Effects::default();
+            self.effects.fatal = Some("a turn has not ended".into());
+        }
+    }
+
+    /// The replica, for reading.
+    pub fn replica(&self) -> &Replica {
+        &self.replica
+    }
+
+    /// True from this node's demotion until its store has applied a promotion. Meanwhile it takes
+    /// no eventual writes.
+    #[inline]
+    pub fn is_standby(&self) -> bool {
+        let from = self.replica.stamps_from();
+        from > 0 && self.store.applied() < from
+    }
+
+    /// See [`Replica::memory_pressure`].
+    pub fn memory_pressure(&mut self) -> Option<MemoryPressure> {
+        self.replica.memory_pressure()
+    }
+
+    /// Steps the replica.
+    pub fn step(&mut self, now: Now, input: Input) {
+        self.drop_cancelled(now);
+        self.replica.step(now, input, &mut self.effects);
+    }
+
+    /// Takes the writes that their clients have cancelled from the replica. It would send them to
+    /// each new leader, so call this before anything that may send.
+    #[inline]
+    fn drop_cancelled(&mut self, now: Now) {
+        if self.cancellable.is_empty() || now < self.cancel_check_at {
+            return;
+        }
+        self.cancel_check_at = now + CANCEL_CHECK_INTERVAL;
+        for handle in mem::take(&mut self.cancellable) {
+            let Some(reply_to) = self.waiting.get(&handle).cloned() else { continue };
+            if reply_to.is_cancelled() {
+                let answer = self.cancel(now, handle);
+                self.cancelled.extend(answer.map(|answer| (reply_to, answer)));
+            } else {
+                self.cancellable.push(handle);
+            }
+        }
+    }
+
+    /// Passes a client's request to the replica. The answer comes by an [`AfterStep`] of this turn
+    /// or of a later one.
+    pub fn ask(&mut self, now: Now, request: Request, reply_to: ReplyTo) -> RequestHandle {
+        let (handle, input) = match request {
+            Request::Write(_) if reply_to.is_cancelled() => {
+                self.cancelled.push((reply_to, Answer::Unserved(Rejected::Busy.into())));
+                return RequestHandle::Write(self.replica.next_request());
+            }
+            Request::Write(commands) => {
+                let id = self.replica.next_request();
+                (RequestHandle::Write(id), Input::Propose { id, commands })
+            }
+            Request::Forwarded(request) => {
+                self.forward(request, reply_to);
+                return RequestHandle::Forwarded;
+            }
+            Request::Stamp(writes) if !self.store.groups.serves_writes(&writes) => {
+                return self.ask(
+                    now,
+                    Request::Forwarded(ForwardedRequest::Stamp(writes)),
+                    reply_to,
+                );
+            }
+            // The session has chosen its route just before the demotion.
+            Request::Stamp(_) if self.is_standby() => {
+                let id = self.replica.next_stamp(self.store.latest());
+                self.waiting.insert(RequestHandle::Stamp(id), reply_to);
+                self.effects.refuse_stamps.push((id, Rejected::Busy.into()));
+                return RequestHandle::Stamp(id);
+            }
+            Request::Stamp(writes) => {
+                let id = self.replica.next_stamp(self.store.latest());
+                (RequestHandle::Stamp(id), Input::Stamp { id, writes })
+            }
+            Request::ReadAfterTick => {
+                let id = self.replica.next_read();
+                (RequestHandle::Read(id), Input::ReadAfterTick(id))
+            }
+            Request::Read => {
+                let id = self.replica.next_read();
+                (RequestHandle::Read(id), Input::Read(id))
+            }
+        };
+        let is_cancellable =
+            matches!(handle, RequestHandle::Write(_)) && reply_to.inbox.cancel_token().is_some();
+        self.waiting.insert(handle, reply_to);
+        self.step(now, input);
+        // Only after the step can the replica forget the write.
+        self.cancellable.extend(is_cancellable.then_some(handle));
+        handle
+    }
+
+    /// Appends `commands` in place of the delegated proposal `id`. After [`Answer::MayRead`], the
+    /// store shows whether they are done.
+    pub fn finish_delegated(
+        &mut self,
+        now: Now,
+        id: RequestId,
+        commands: Bytes,
+        reply_to: ReplyTo,
+    ) -> RequestHandle {
+        let read = self.replica.next_read();
+        self.waiting.insert(RequestHandle::Read(read), reply_to);
+        self.step(now, Input::FinishDelegated(Box::new(DelegatedResult { id, commands, read })));
+        RequestHandle::Read(read)
+    }
+
+    /// Cancels a request. Returns its answer, which says whether the request may still be done.
+    /// `None` if another answer is already on its way.
+    pub fn cancel(&mut self, now: Now, handle: RequestHandle) -> Option<Answer> {
+        let waited = self.waiting.remove(&handle).is_some();
+        let unserved = match handle {
+            RequestHandle::Write(_) | RequestHandle::Stamp(_) if !waited => return None,
+            RequestHandle::Forwarded => return None,
+            RequestHandle::Write(id) => self.replica.cancel(id).outcome(self.replica.leader()),
+            RequestHandle::Stamp(id) => {
+                self.replica.cancel_stamp(id).outcome(self.replica.stamper())
+            }
+            RequestHandle::Read(id) => {
+                if waited {
+                    self.step(now, Input::CancelRead(id));
+                }
+                // Also if the read was already granted or waits for its index. A read that is not
+                // executed has done nothing, and its inbox drops a late answer by the ticket.
+                Rejected::NoLeader.into()
+            }
+        };
+        Some(Answer::Unserved(unserved))
+    }
+
+    /// Reports that the store has applied requests of this node's clients.
+    pub fn applied(
+        &mut self,
+        requests: impl IntoIterator<Item = (RequestId, Answer)>,
+        answers: &mut Answers,
+    ) {
+        // A replica that has failed cancels all requests, so the table is empty then.
+        let has_groups = self.store.layout_revision() > 0;
+        let is_elsewhere = |outcome: &Outcome| matches!(outcome, Outcome::Elsewhere(_));
+        for (id, answer) in requests {
+            let Some(reply_to) = self.waiting.remove(&RequestHandle::Write(id)) else { continue };
+            match answer {
+                Answer::Outcomes(all, entry)
+                    if has_groups
+                        && !reply_to.inbox.is_shared()
+                        && all.iter().any(is_elsewhere) =>
+                {
+                    self.forward(ForwardedRequest::Rest(all, entry), reply_to);
+                }
+                answer => answers.push(reply_to, answer),
+            }
+        }
+    }
+
+    /// Reports that a leader's snapshot has replaced the store. `latest` has its highest version
+    /// and time. A snapshot holds no outcomes, so the requests that it has covered get their
+    /// `lost_result`.
+    pub fn restored(
+        &mut self,
+        latest: Stamp,
+        lost_result: impl Fn(RequestId) -> Option<Unknown>,
+        answers: &mut Answers,
+    ) {
+        self.replica.restored(latest);
+        self.waiting.retain(|handle, reply_to| {
+            let RequestHandle::Write(id) = *handle else { return true };
+            let Some(unknown) = lost_result(id) else { return true };
+            self.replica.cancel(id);
+            answers.push(reply_to.clone(), Answer::Unserved(unknown.into()));
+            false
+        });
+    }
+
+    /// A peer's snapshot is verified and durable on this node.
+    pub fn snapshot_arrived(&mut self, now: Now, from: NodeId, snapshot: Box<Snapshot>) {
+        let (meta, founding, members) =
+            (snapshot.meta(), snapshot.founding(), snapshot.members().cloned());
+        self.arrived = Some(snapshot);
+        self.step(now, Input::SnapshotArrived { from, meta, founding, members });
+    }
+
+    /// Answers every waiting request, because the node ends. Other nodes may still do a write, so
+    /// its result is unknown. A read is certainly not done.
+    pub fn cancel_all(&mut self, answers: &mut Answers) {
+        for (handle, reply_to) in mem::take(&mut self.waiting) {
+            let unserved = match handle {
+                RequestHandle::Read(_) => Rejected::Stopping.into(),
+                _ => Unknown::Stopped.into(),
+            };
+            answers.push(reply_to, Answer::Unserved(unserved));
+        }
+    }
+
+    /// See [`Replica::pull`].
+    pub fn pull(&mut self, now: Now, peer: NodeId, bytes_max: usize) -> Option<Pull> {
+        // After a failure, no message may leave the node this way either.
+        if self.has_failed || self.in_turn {
+            return None;
+        }
+        self.in_turn = true;
+        self.drop_cancelled(now);
+        let pulled = self.replica.pull(now, peer, bytes_max);
+        self.in_turn = false;
+        pulled
+    }
+
+    /// Checks whether `len` bytes of undrained writes, up to the version `newest`, may enter the
+    /// log together with a command that depends on them.
+    ///
+    /// # Errors
+    /// The reason why not.
+    pub fn admit_merges(&self, now: Now, newest: Version, len: usize) -> Result<(), Rejected> {
+        // A version from a wrong clock would win for ever.
+        self.replica.trust(now, newest)?;
+        self.store.memory.admit_merges(len)
+    }
+
+    /// Returns the deadline of the alarm. The caller becomes its watcher, and [`Outside::poke`]
+    /// wakes it if the deadline becomes earlier.
+    pub fn watch(&mut self, alarm: Alarm) -> Now {
+        let at = self.replica.deadline(alarm);
+        match alarm {
+            Alarm::Heartbeat => {}
+            Alarm::Election => self.election_at = at,
+            Alarm::Drain => self.drain_at = at,
+        }
+        at
+    }
+
+    /// The requests that wait for an answer.
+    pub fn waiting(&self) -> impl ExactSizeIterator<Item = &RequestHandle> {
+        self.waiting.keys()
+    }
+
+    /// The number of refusals for requests without a client. The simulator checks that it is zero.
+    pub fn unclaimed_refusals(&self) -> u64 {
+        self.unclaimed_refusals
+    }
+
+    /// True if a client waits for this request.
+    pub fn waits_for(&self, handle: RequestHandle) -> bool {
+        self.waiting.contains_key(&handle)
+    }
+
+    /// True if this node has no unfinished work.
+    pub fn is_idle(&self) -> bool {
+        self.waiting.is_empty() && self.replica.is_idle()
+    }
+
+    /// The snapshot that the log relies on, if all decisions so far are durable. `None` otherwise:
+    /// then the log on disk may still rely on an older one.
+    pub fn snapshot(&self) -> Option<SnapshotMeta> {
+        let reaches_log = !self.has_failed && !self.in_turn;
+        reaches_log.then(|| self.replica.snapshot())
+    }
+
+    /// Ends a turn: carries out its effects in the order that [`Effects`] needs.
+    pub fn route(&mut self, outside: &mut impl Outside, after: &mut AfterStep) {
+        while let Some((reply_to, answer)) = self.cancelled.pop() {
+            after.answers.push(reply_to, answer);
+        }
+        if let Some(failure) = self.failure() {
+            self.has_failed = true;
+            after.failure.get_or_insert(failure);
+        }
+        if self.has_failed {
+            // Decisions of a broken replica must reach neither the disk nor a peer. The node stops
+            // at once and answers no client.
+            after.events.append(&mut self.effects.events);
+            self.effects = Effects::default();
+            self.cancel_all(&mut after.answers);
+            self.in_turn = false;
+            return;
+        }
+        let effects = &mut self.effects;
+        // The log comes first: a message in `send` may depend on a record. A leader's own append
+        // counts only once the disk has reported this job.
+        if effects.job != 0 {
+            let records = mem::take(&mut effects.persist);
+            let messages = mem::take(&mut effects.after_persist);
+            outside.persist(records, messages, mem::take(&mut effects.job));
+        }
+        for envelope in effects.send.drain(..) {
+            outside.post(envelope);
+        }
+        while let Some(peer) = effects.pull.pop_first() {
+            outside.pull(peer);
+        }
+        for work in effects.apply.drain(..) {
+            let work = match work {
+                Apply::Entries(entries) => ApplyWork::Entries(entries),
+                Apply::Stored(entries) => ApplyWork::Stored(entries),
+                Apply::Snapshot(meta) => ApplyWork::Snapshot(meta),
+                Apply::RefuseReads(reason) => ApplyWork::RefuseReads(reason),
+                Apply::Restore(_) => match self.arrived.take() {
+                    Some(snapshot) => ApplyWork::Restore(snapshot),
+                    None => continue, // `failure` has checked that there is one.
+                },
+            };
+            outside.apply(work);
+        }
+        // Without a Restore the replica had no use for the snapshot: its log is already beyond it.
+        self.arrived = None;
+        self.route_answers(outside, after);
+        if !self.effects.claimed.is_empty() || !self.effects.delegated.is_empty() {
+            self.route_to_scripts(outside, after);
+        }
+        self.route_alarms(outside);
+        after.events.append(&mut self.effects.events);
+        self.in_turn = false;
+    }
+
+    /// The reason why the effects of this turn must not leave the shell, if there is one.
+    fn failure(&mut self) -> Option<Failure> {
+        if let Some(broken) = self.effects.fatal.take() {
+            return Some(Failure::Broken(broken));
+        }
+        if let Some(unusable) = self.effects.unusable.take() {
+            return Some(Failure::Unusable(unusable));
+        }
+        // Going on without the snapshot would apply later entries to a state that lacks earlier
+        // ones.
+        let arrived = self.arrived.as_ref().map(|snapshot| snapshot.meta());
+        self.effects.apply.iter().find_map(|work| match work {
+            Apply::Restore(meta) if arrived != Some(*meta) => {
+                Some(Failure::Broken(format!("{meta:?} is to be restored from {arrived:?}")))
+            }
+            _ => None,
+        })
+    }
+
+    /// Matches the answers in the effects with the clients that wait.
+    fn route_answers(&mut self, outside: &mut impl Outside, after: &mut AfterStep) {
+        let Shell { replica, effects, store, waiting, unclaimed_refusals, .. } = self;
+        for (id, index) in effects.reads.drain(..) {
+            let Some(reply_to) = waiting.remove(&RequestHandle::Read(id)) else { continue };
+            // ReadIndex (thesis §6.4): the read may go ahead once the store has reached the index.
+            if store.applied() >= index {
+                after.answers.push(reply_to, Answer::MayRead);
+            } else {
+                outside.apply(ApplyWork::Read(index, reply_to));
+            }
+        }
+        for (id, writes) in effects.stamped.drain(..) {
+            let by = writes.first().and_then(|write| replica.origin(write.version()));
+            // Also without a waiting client: the writes are stamped, so the overlay must have them.
+            let reply_to = waiting.remove(&RequestHandle::Stamp(id));
+            after.taken.push(Taken { writes, by, reply_to });
+        }
+        for writes in effects.spread.drain(..) {
+            after.taken.push(Taken { writes, by: None, reply_to: None });
+        }
+        let writes = effects.refuse.drain(..).map(|(id, why)| (RequestHandle::Write(id), why));
+        let stamps =
+            effects.refuse_stamps.drain(..).map(|(id, why)| (RequestHandle::Stamp(id), why));
+        let reads =
+            effects.refuse_reads.drain(..).map(|(id, why)| (RequestHandle::Read(id), why.into()));
+        for (handle, unserved) in writes.chain(stamps).chain(reads) {
+            match waiting.remove(&handle) {
+                Some(reply_to) => after.answers.push(reply_to, Answer::Unserved(unserved)),
+                None => *unclaimed_refusals += 1,
+            }
+        }
+    }
+
+    #[cold]
+    fn route_to_scripts(&mut self, outside: &mut dyn Outside, after: &mut AfterStep) {
+        for claim in self.effects.claimed.drain(..) {
+            let Some(reply_to) = self.waiting.remove(&RequestHandle::Write(claim.id)) else {
+                continue;
+            };
+            let applied = self.store.applied();
+            let index = self.replica.index_for_claim(&claim, applied);
+            if index <= applied {
+                after.answers.push(reply_to, Answer::MayRead);
+            } else {
+                // A write that has left the table cannot be cancelled, so its answer must come.
+                let reply_to = ReplyTo { deadline: Now(u64::MAX), ..reply_to };
+                outside.apply(ApplyWork::Read(index, reply_to));
+            }
+        }
+        for (arrived, proposal) in self.effects.delegated.drain(..) {
+            if let Some(delegate) = &self.delegate {
+                delegate.accept(arrived, proposal);
+            }
+        }
+    }
+
+    /// Wakes the watchers whose deadlines have become earlier. Not for heartbeats: their watcher
+    /// reads the deadline each time.
+    fn route_alarms(&mut self, outside: &mut impl Outside) {
+        if self.replica.deadline(Alarm::Election) < self.election_at {
+            outside.poke(Alarm::Election);
+        }
+        let drain_at = self.replica.deadline(Alarm::Drain);
+        if drain_at < self.drain_at {
+            // Remember it now: every eventual write of a burst brings the same deadline.
+            self.drain_at = drain_at;
+            outside.poke(Alarm::Drain);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+
+    use nodesync_base::rng::Rng;
+    use nodesync_base::types::{Entry, Payload, Proposal};
+    use nodesync_commands::{Command, FlushAll, Merge};
+    use nodesync_raft::replica::{Envelope, JobNo, Recovered, Settings, WalRecord};
+    use nodesync_store::Writer;
+
+    use super::*;
+    use crate::{CancelToken, CancellableInbox, CommandClassifier};
+
+    /// Counts the effects that leave the shell.
+    #[derive(Default)]
+    struct Left(usize);
+
+    impl Outside for Left {
+        fn persist(&mut self, _: Vec<WalRecord>, _: Vec<Envelope>, _: JobNo) {
+            self.0 += 1;
+        }
+
+        fn post(&mut self, _: Envelope) {
+            self.0 += 1;
+        }
+
+        fn pull(&mut self, _: NodeId) {
+            self.0 += 1;
+        }
+
+        fn apply(&mut self, _: ApplyWork) {
+            self.0 += 1;
+        }
+
+        fn poke(&mut self, _: Alarm) {}
+    }
+
+    const LONG: Now = Now(60_000_000);
+
+    /// The shell of a cluster's only member, which founds the cluster and leads at its first alarm.
+    fn shell() -> Shell {
+        let settings = Settings::new(NodeId(1), vec![NodeId(1)]);
+        let replica =
+            Replica::new(Now(0), settings, Recovered::default(), Rng::new(1), &CommandClassifier);
+        Shell::new(replica, Writer::new().store())
+    }
+
+    /// One turn in which the election alarm rings: the number of effects, and the failure.
+    fn ring(shell: &mut Shell) -> (usize, Option<Failure>) {
+        let (mut left, mut after) = (Left::default(), AfterStep::default());
+        shell.begin_turn();
+        shell.step(LONG, Input::Alarm(Alarm::Heartbeat));
+        shell.step(LONG, Input::Alarm(Alarm::Election));
+        shell.route(&mut left, &mut after);
+        (left.0, after.failure)
+    }
+
+    #[test]
+    fn nothing_leaves_a_replica_whose_invariant_is_broken() {
+        assert!(ring(&mut shell()).0 > 0, "a sound one campaigns");
+        let mut shell = shell();
+        shell.effects.fatal = Some("two and two are five".into());
+        let (left, failure) = ring(&mut shell);
+        assert_eq!((left, failure), (0, Some(Failure::Broken("two and two are five".into()))));
+        assert_eq!(ring(&mut shell).0, 0, "nor in any later turn");
+    }
+
+    #[test]
+    fn nothing_leaves_after_a_turn_that_did_not_end() {
+        let mut shell = shell();
+        shell.begin_turn();
+        shell.step(LONG, Input::Alarm(Alarm::Election));
+        // The panic ends the thread, but its lock is free again.
+        assert!(shell.pull(LONG, NodeId(1), 1).is_none());
+        let (left, failure) = ring(&mut shell);
+        assert!(left == 0 && matches!(failure, Some(Failure::Broken(_))), "{left}, {failure:?}");
+        assert_eq!(ring(&mut shell), (0, None), "nor in any later turn; it is reported once");
+    }
+
+    #[test]
+    fn an_eventual_write_is_newer_than_a_batch_that_has_risen_above_its_stamp() {
+        // The leader's clock lags behind that of the node which has stamped the merged write.
+        let merged = Write::new(Version::new(1 << 40, 1), b"k", Some(b"1"));
+        let commands = Command::Merge(Merge { write: merged }).to_vec().into();
+        let id = RequestId { node: NodeId(2), boot: 1, seq: 1 };
+        let proposal = Proposal { id, floor: 1, commands };
+        let payload = Payload::Batch { stamp: Stamp::default(), proposal };
+        let (mut writer, mut shell) = (Writer::new(), shell());
+        writer.apply(&Entry { index: 1, term: 1, payload }, false).unwrap();
+        shell.store = writer.store();
+        ring(&mut shell);
+        shell.step(LONG, Input::Clock(LONG.0));
+
+        let reply_to = ReplyTo { inbox: Arc::<Told>::default(), ticket: 0, deadline: LONG };
+        let deletion = Write::new(Version::default(), b"k", None);
+        shell.ask(LONG, Request::Stamp(vec![deletion]), reply_to);
+        let [(_, stamped)] = &shell.effects.stamped[..] else { panic!("{:?}", shell.effects) };
+        assert!(stamped[0].version() > writer.latest().version, "{stamped:?}");
+    }
+
+    /// An inbox that keeps the answers.
+    #[derive(Default)]
+    struct Told(AtomicU64);
+
+    impl crate::Inbox for Told {
+        fn put(&self, _: crate::Ticket, answer: Answer) -> bool {
+            assert!(matches!(answer, Answer::Unserved(_)), "{answer:?}");
+            self.0.fetch_add(1, Ordering::Relaxed);
+            false
+        }
+
+        fn wake(&self) {}
+    }
+
+    /// A client that has closed its connection once the flag is set.
+    impl CancelToken for AtomicBool {
+        fn is_cancelled(&self) -> bool {
+            self.load(Ordering::Relaxed)
+        }
+    }
+
+    #[test]
+    fn a_write_that_is_cancelled_on_its_way_to_the_shell_is_answered_and_not_proposed() {
+        for is_cancelled in [false, true] {
+            let (mut shell, told) = (shell(), Arc::<Told>::default());
+            ring(&mut shell);
+            let token = Arc::new(AtomicBool::new(is_cancelled));
+            let inbox = Arc::new(CancellableInbox { inbox: Arc::clone(&told) as _, token });
+            let write = Request::Write(Command::FlushAll(FlushAll::default()).to_vec().into());
+            let mut after = AfterStep::default();
+            shell.begin_turn();
+            let handle = shell.ask(LONG, write, ReplyTo { inbox, ticket: 0, deadline: LONG });
+            shell.route(&mut Left::default(), &mut after);
+            after.complete(&Writer::new().store(), |_| {});
+            assert_eq!(shell.waits_for(handle), !is_cancelled);
+            assert_eq!(told.0.load(Ordering::Relaxed), u64::from(is_cancelled));
+        }
+    }
+
+    #[test]
+    fn a_failed_shell_answers_every_request_and_names_no_snapshot_to_rely_on() {
+        let (mut shell, told) = (shell(), Arc::<Told>::default());
+        assert!(shell.snapshot().is_some());
+        shell.effects.unusable = Some(Unusable::Diverged(7));
+        for (ticket, request) in
+            [Request::Read, Request::Write(Bytes::new())].into_iter().enumerate()
+        {
+            let (mut left, mut after) = (Left::default(), AfterStep::default());
+            shell.begin_turn();
+            let inbox = Arc::clone(&told) as Arc<dyn crate::Inbox>;
+            shell.ask(LONG, request, ReplyTo { inbox, ticket: ticket as u64, deadline: LONG });
+            shell.route(&mut left, &mut after);
+            after.complete(&Writer::new().store(), |_| {});
+            assert_eq!(told.0.load(Ordering::Relaxed), ticket as u64 + 1);
+        }
+        assert!(shell.snapshot().is_none() && shell.waiting().len() == 0);
+    }
+}

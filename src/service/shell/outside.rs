@@ -1,0 +1,63 @@
+//! The world outside of the [`Shell`](super::Shell), as a trait. A node implements it with queues
+//! to its threads, the simulator with events of virtual time.
+
+use nodesync_base::clock::Now;
+use nodesync_base::types::{Entry, Index, NodeId, Proposal, Rejected, SnapshotMeta};
+use nodesync_raft::replica::{Alarm, Envelope, JobNo, StoredEntries, WalRecord};
+use nodesync_store::Snapshot;
+
+use crate::completion::ReplyTo;
+
+/// Work for the owner of the store, to be done in order.
+#[derive(Debug)]
+pub enum ApplyWork {
+    /// Apply these committed entries. The first one follows the last entry of the previous work.
+    Entries(Vec<Entry>),
+    /// Read these committed entries from the disk, and apply them.
+    Stored(StoredEntries),
+    /// Grant a read once this index is applied.
+    Read(Index, ReplyTo),
+    /// Replace the whole state by this snapshot.
+    Restore(Box<Snapshot>),
+    /// Take a snapshot of the state as of the last entry.
+    Snapshot(SnapshotMeta),
+    /// Refuse all reads that wait for an index.
+    RefuseReads(Rejected),
+}
+
+/// The way to the scripts of a node, which run the calls that followers delegate.
+pub trait Delegate: Send + Sync {
+    /// Takes a proposal that has arrived at this time. Called under the core's lock.
+    fn accept(&self, arrived: Now, proposal: Proposal);
+}
+
+impl std::fmt::Debug for dyn Delegate {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("the node's scripts")
+    }
+}
+
+/// Carries out the decisions of a step. [`Shell::route`](super::Shell::route) calls its methods
+/// under the core's lock, in the order that the effects need. So no method may block.
+///
+/// There is one call without the lock: after a sync, `Core::release` (node/state/core.rs) posts the
+/// messages that waited for the disk. That is sound because a replica accepts messages in any
+/// order.
+pub trait Outside {
+    /// Appends `records` to the log and syncs it. Then sends `after`, and reports
+    /// [`Input::Persisted`](nodesync_raft::replica::Input::Persisted) with `job`.
+    fn persist(&mut self, records: Vec<WalRecord>, after: Vec<Envelope>, job: JobNo);
+
+    /// Sends a message. The network may lose it.
+    fn post(&mut self, envelope: Envelope);
+
+    /// Calls [`Replica::pull`](nodesync_raft::replica::Replica::pull) for the link to `peer` until
+    /// there is no message left, whenever the link has capacity.
+    fn pull(&mut self, peer: NodeId);
+
+    /// Queues work for the owner of the store.
+    fn apply(&mut self, work: ApplyWork);
+
+    /// The deadline of `alarm` is now earlier than its watcher knows: wake the watcher.
+    fn poke(&mut self, alarm: Alarm);
+}
