@@ -1,4 +1,8 @@
-//! The way of a backup's bytes from the thread that encodes them to the thread that sends them.
+//! Passes a backup from the thread that encodes it to the thread that sends it to the client.
+//!
+//! A backup may be too large for memory, and the sending thread must not wait long for the encoder.
+//! So the bytes travel in pieces through a bounded channel, and a read that comes too early fails
+//! with `WouldBlock`. The encoder may also spill the rest to a temporary file.
 
 use std::io::{self, ErrorKind, Read};
 use std::time::Duration;
@@ -8,36 +12,37 @@ use nodesync_base::types::SnapshotMeta;
 use nodesync_groups::SnapshotBytes;
 use nodesync_raft::wal::{FileDisk, FileReader};
 
-/// The bytes of one piece. The thread that sends it serves other clients too.
+/// The size of one piece of a backup. It is small because the sending thread serves other clients
+/// too.
 pub const PIECE_BYTES: usize = 64 << 10;
 
 /// The most pieces that wait for the reader.
 const PIECES_AHEAD: usize = 32;
 
-/// The longest wait for a piece: about the time of a read from a disk.
+/// The longest wait for a piece: about the time of one disk read.
 const WAIT_MAX: Duration = Duration::from_millis(1);
 
-/// What the encoding thread passes on.
+/// A message from the encoding thread to the reader.
 #[derive(Debug)]
 pub enum BackupPart {
     /// The next bytes.
     Piece(Vec<u8>),
     /// All remaining bytes, in a file without a name.
     Spilled(FileReader<FileDisk>),
-    /// The reason why no more bytes come.
+    /// Encoding has failed, and no more bytes come.
     Failed(io::Error),
 }
 
-/// The reading end. The encoding thread ends when it is dropped.
+/// The reading end of a backup. Dropping it ends the encoding thread.
 #[derive(Debug)]
 pub struct BackupStream {
-    /// The last applied entry of the state.
+    /// The index and term of the last entry that the backup contains.
     pub meta: SnapshotMeta,
     total: u64,
     parts: Receiver<BackupPart>,
     spilled: Option<FileReader<FileDisk>>,
-    /// The bytes from `buffer_offset` on. Those of the latest read stay, because another group
-    /// repeats a call whose response was lost.
+    /// The bytes from `buffer_offset` on. The bytes of the latest read stay, because another Raft
+    /// group repeats its call if the response was lost.
     buffer: Vec<u8>,
     buffer_offset: u64,
     /// The end of the latest read.
@@ -45,7 +50,7 @@ pub struct BackupStream {
 }
 
 impl BackupStream {
-    /// Both ends, for a file of `total` bytes.
+    /// Creates the sending and the reading end for a backup of `total` bytes.
     pub fn channel(meta: SnapshotMeta, total: u64) -> (Sender<BackupPart>, BackupStream) {
         let (sender, parts) = bounded(PIECES_AHEAD);
         let (spilled, buffer, buffer_offset, next_offset) = Default::default();
@@ -70,8 +75,8 @@ impl BackupStream {
     /// The next piece, or a single byte while the encoding thread lags; `None` after the last.
     ///
     /// Older tools take an empty piece for the end of the file, and the caller must not wait long.
-    /// So one piece stays in reserve. Only a pause of over a minute uses it up, and then pieces are
-    /// empty.
+    /// So one piece stays in reserve, to be sent byte by byte. Only a pause of over a minute uses
+    /// up the reserve, and then pieces are empty.
     pub fn next_piece_or_byte(&mut self) -> io::Result<Option<Vec<u8>>> {
         let reserve_end = self.total.min(self.next_offset + 2 * PIECE_BYTES as u64);
         loop {

@@ -1,16 +1,16 @@
-//! Client-side caching: when a key changes on this node, tells the clients of this node that cache
-//! it. The write may have come through any node.
+//! Client-side caching (CLIENT TRACKING): a client that caches a key must learn when the key
+//! changes. This node sends the invalidations to its own clients, whichever node took the write.
 //!
 //! The table registers a client for a key before the client reads the key ([`Caches::note`]).
-//! Messages about a change are sent after the store has the new value ([`Caches::changed`]). So a
-//! client that has read the old value gets the message, and gets it after the reply: one thread or
-//! loop writes both.
+//! Invalidations are sent after the store has the new value ([`Caches::changed`]). So a client that
+//! has read the old value gets the invalidation. It arrives after the reply, because one thread or
+//! event loop writes both.
 //!
 //! # The path of an invalidation
 //!
 //! 1. `CLIENT TRACKING ON`: `src/protocol/command/tracking.rs:tracking` reads the options, and
 //!    `track` notes the client.
-//! 2. GET: `src/protocol/connection/tracking.rs:note` keeps the key in the session. Right before
+//! 2. GET: `src/protocol/connection/tracking.rs:note` keeps the key in the connection. Right before
 //!    the store is read, `src/service/connection/context.rs:track` names it to the node's table
 //!    (`src/service/tracking.rs:note`).
 //! 3. A write: `src/store/changes/hook.rs:notify` lists the changed keys, and
@@ -35,21 +35,22 @@ use super::registry::ConnectedClient;
 /// The most memory of the table of tracked keys. A million short keys need half of it.
 const BYTES_MAX: usize = 256 << 20;
 
-/// The table may also take at most `--max-client-memory` divided by this. It does not count for
-/// `--maxmemory`: otherwise clients that only read could cause the writes of others to be refused.
+/// The table may also take at most `--max-client-memory` divided by this. The table does not count
+/// for `--maxmemory`: otherwise clients that only read could cause the writes of others to be
+/// refused.
 const CLIENTS_PART: usize = 2;
 
-/// The entry of an invalidation that the log has not caused.
+/// The log index of an invalidation that no log entry has caused.
 const NO_ENTRY: Index = 0;
 
-/// The caches of a node's clients.
+/// The keys that this node's clients cache, and the sender of their invalidations.
 pub struct Caches {
-    /// Lock order: this one, then that of a client's messages, then that of a loop's mailbox.
-    /// Nothing else is waited for while it is held.
+    /// Lock order: this table, then a client's push queue, then an event loop's mailbox. The holder
+    /// of this lock waits for nothing else.
     table: Mutex<TrackedKeys<Way>>,
-    /// True if any client tracks keys. Relaxed is enough: a client sets it before it reads, and a
-    /// writer checks it after its write. If the client has read the old value, it held the lock of
-    /// the key's slot before the writer did, so the writer sees the flag.
+    /// True if any client tracks keys. Relaxed is enough: a client sets the flag before it reads,
+    /// and a writer checks the flag after its write. If the client has read the old value, it held
+    /// the lock of the key's slot before the writer did, so the writer sees the flag.
     are_used: AtomicBool,
     /// `tracking-table-max-keys`. 0 means no limit.
     keys_max: AtomicUsize,
@@ -59,16 +60,16 @@ pub struct Caches {
     pub closed: AtomicU64,
 }
 
-/// The way to a client that tracks keys.
+/// The recipient of a tracking client's invalidations.
 #[derive(Clone)]
 struct Way {
     client: Arc<ConnectedClient>,
-    /// The client that gets the messages instead.
+    /// With REDIRECT, the client that gets the invalidations instead.
     redirect: Option<Arc<ConnectedClient>>,
 }
 
 impl Caches {
-    /// No client tracks keys yet.
+    /// Creates an empty table. At most `push_bytes_max` bytes of messages may wait for one client.
     pub fn new(memory: Arc<ClientMemory>, push_bytes_max: usize) -> Caches {
         Caches {
             table: Mutex::default(),
@@ -85,7 +86,7 @@ impl Caches {
         self.are_used.load(Ordering::Relaxed)
     }
 
-    /// Replaces the tracking options of a client. `redirect` is the client that they name.
+    /// Replaces the tracking options of a client. `redirect` is the client that REDIRECT names.
     pub fn track(
         &self,
         client: &Arc<ConnectedClient>,
@@ -97,7 +98,7 @@ impl Caches {
         self.change_options(client, |table| table.change(client.id, way, tracking));
     }
 
-    /// Changes the options of a client. Their prefixes count as memory of clients.
+    /// Changes the options of a client, and counts their BCAST prefixes as client memory.
     fn change_options(&self, client: &ConnectedClient, change: impl FnOnce(&mut TrackedKeys<Way>)) {
         let mut table = self.table.lock();
         let (of_all, of_client) = (table.prefix_bytes(), table.prefix_bytes_of(client.id));
@@ -107,7 +108,8 @@ impl Caches {
         self.are_used.store(!table.is_unused(), Ordering::Relaxed);
     }
 
-    /// Like [`Caches::track`] for a client that has options. These hold too, for now.
+    /// Gives a tracking client new options, while its old options hold until
+    /// [`Caches::end_former`].
     pub fn overlap(
         &self,
         client: &Arc<ConnectedClient>,
@@ -118,7 +120,7 @@ impl Caches {
         self.change_options(client, |table| table.overlap(client.id, way, tracking));
     }
 
-    /// Ends the oldest of the options that a client has replaced in that way.
+    /// Ends the oldest options that [`Caches::overlap`] has kept in force for this client.
     pub fn end_former(&self, client: &ConnectedClient) {
         self.change_options(client, |table| table.end_former(client.id));
         client.has_lost_redirect.store(false, Ordering::Relaxed);
@@ -141,7 +143,7 @@ impl Caches {
         self.evict_excess(&mut self.table.lock());
     }
 
-    /// Registers a client for the keys of a run that it is about to execute.
+    /// Registers a client for the keys that its next batch of commands is about to read.
     pub fn note(&self, client: &ConnectedClient, run: &RunKeys) {
         let mut table = self.table.lock();
         table.note(client.id, run);
@@ -158,7 +160,7 @@ impl Caches {
         table.evict_excess(limits, |stale, ways| self.tell(stale, NO_ENTRY, ways));
     }
 
-    /// Ends the writes of a client, which has their outcomes: see [`TrackedKeys::end_writes`].
+    /// Reports that a client has the outcomes of its writes ([`TrackedKeys::end_writes`]).
     pub fn end_writes(&self, client: &ConnectedClient, run: u64, own: &[ChangeSource]) {
         let tell = |stale, ways| self.tell(stale, NO_ENTRY, ways);
         self.table.lock().end_writes(client.id, run, own, tell);

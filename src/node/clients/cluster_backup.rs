@@ -1,4 +1,8 @@
-//! The way of a backup of all groups from the thread `groups` to the thread that reads it.
+//! Passes a backup of all Raft groups from the thread `groups`, which collects it, to the thread
+//! that sends it to the client.
+//!
+//! The collector must not block. So the channel is unbounded, and the collector asks whether the
+//! reader has capacity, and whether it has left.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -9,7 +13,7 @@ use nodesync_groups::{BackupReader, Delivery};
 /// The most pieces that wait for the reader.
 const PIECES_AHEAD: usize = 16;
 
-/// The reading end. The backup ends when it is dropped.
+/// The reading end of the backup. Dropping it ends the backup.
 pub struct ClusterBackup {
     deliveries: Receiver<Delivery>,
     _alive: Arc<()>,
@@ -22,14 +26,15 @@ struct SendingEnd {
 }
 
 impl ClusterBackup {
-    /// Both ends. The second one is for the thread `groups`.
+    /// Creates the reading end, and the sending end for the thread `groups`.
     pub fn channel() -> (ClusterBackup, Arc<dyn BackupReader>) {
         let ((sender, deliveries), alive) = (unbounded(), Arc::new(()));
         let sending = SendingEnd { deliveries: sender, alive: Arc::downgrade(&alive) };
         (ClusterBackup { deliveries, _alive: alive }, Arc::new(sending))
     }
 
-    /// The next delivery, if it comes within this time. Poke the thread `groups` after a piece.
+    /// The next delivery, if it comes within `wait_max`. After a piece, the caller must wake the
+    /// thread `groups`, which may be waiting for capacity.
     pub fn next(&self, wait_max: Duration) -> Option<Delivery> {
         match self.deliveries.recv_timeout(wait_max) {
             Ok(delivery) => Some(delivery),

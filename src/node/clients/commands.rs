@@ -1,4 +1,8 @@
-//! CLIENT KILL, CLIENT UNPAUSE, CLIENT UNBLOCK, and the end of idle clients.
+//! The commands by which one client acts on others: CLIENT KILL, CLIENT UNPAUSE and CLIENT UNBLOCK,
+//! with the filters and flags of CLIENT LIST. Also the `timeout` that closes idle clients.
+//!
+//! Another thread serves the target client, so these functions only set a flag and wake that
+//! thread.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -16,7 +20,7 @@ impl ConnectedClient {
         }
     }
 
-    /// Ends the client's wait. False if it does not wait.
+    /// CLIENT UNBLOCK: ends the client's wait. Returns false if the client is not blocked.
     pub fn unblock(&self, how: Unblocked) -> bool {
         let mut blocked = self.blocked.lock();
         let waits = *blocked == Blocked::Yes;
@@ -33,7 +37,7 @@ impl ConnectedClient {
         self.is_paused.load(Ordering::Relaxed) || *self.blocked.lock() != Blocked::No
     }
 
-    /// Whether the client sends commands, listens to channels or is a replica.
+    /// The client's type, as in `CLIENT LIST TYPE`: normal, pub/sub or replica.
     pub fn kind(&self) -> ClientKind {
         let (_, profile) = self.latest();
         match profile.topics {
@@ -43,7 +47,7 @@ impl ConnectedClient {
         }
     }
 
-    /// Its flags in CLIENT LIST.
+    /// The client's flags in CLIENT LIST.
     pub fn flags(&self, profile: &Profile) -> String {
         let flags = [
             (profile.topics[3] > 0, 'O'),
@@ -64,7 +68,7 @@ impl ConnectedClient {
         if flags.is_empty() { "N".into() } else { flags }
     }
 
-    /// True if the filter of the `asking` client chooses this one.
+    /// True if this client matches `filter`, which the client `asking` has sent.
     pub fn matches(&self, filter: &ClientFilter, asking: &ConnectedClient) -> bool {
         let (active, profile) = self.latest();
         let passes = |test: &ClientTest| match test {
@@ -119,8 +123,8 @@ impl Clients {
         }
     }
 
-    /// Closes the clients that match, and returns their number. `own` is the client that asks: it
-    /// gets its reply before it is closed.
+    /// CLIENT KILL: closes the clients that match, and returns their number. `own` is the caller.
+    /// If it matches, it gets its reply before it is closed.
     pub fn kill(&self, own: &ConnectedClient, victims: &ClientFilter) -> i64 {
         let mut killed = 0;
         for client in self.list() {

@@ -1,9 +1,10 @@
-//! A guard that counts connections, or clients in some state.
+//! A guard that counts connections, or clients in some state. Dropping the guard lowers the count,
+//! so no error path can forget to.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// Counts one, for as long as this value lives.
+/// Adds one to a counter for as long as this value lives.
 pub struct Counted(Arc<AtomicUsize>);
 
 impl Counted {
@@ -13,7 +14,7 @@ impl Counted {
         Counted(Arc::clone(counter))
     }
 
-    /// Adds one to `counter`. `None` if it would exceed `max`.
+    /// Adds one to `counter`. Returns `None` if the count would exceed `max`.
     pub(super) fn up_to(max: usize, counter: &Arc<AtomicUsize>) -> Option<Counted> {
         let counted = Counted::new(counter);
         (counter.load(Ordering::Relaxed) <= max).then_some(counted)

@@ -1,12 +1,12 @@
 //! The number of connections that a node admits, as far as the system's limit on open files
 //! (`ulimit -n`) allows.
 //!
-//! A node that has run out of descriptors could not begin the next segment of its log, and would
-//! have to stop. So clients never get the last ones: what the log, the snapshots and the links to
-//! the peers may need at a time is set aside, and `--maxclients` is lowered to the rest.
+//! A node without a free file descriptor could not begin the next segment of its log, and would
+//! have to stop. So the descriptors that the log, the snapshots and the peer links may need at a
+//! time are set aside, and `--maxclients` is lowered to the rest.
 //!
-//! A limit on addresses (`process/address_space.rs`) lowers the number of connections that need a
-//! thread.
+//! A limit on the address space (`ulimit -v`, `process/address_space.rs`) also lowers the number of
+//! connections that may have a thread.
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
@@ -22,32 +22,34 @@ pub const RESERVED: usize = 64;
 /// the system's statistics, a refused connection. About twenty at a time; twice that is set aside.
 const FILES: usize = 40;
 
-/// Descriptors for each peer: the two links, an old one of each that is not closed yet, a probe,
-/// and a snapshot in each direction, one of which is verified.
+/// Descriptors for each peer: the two links, a predecessor of each that is not closed yet, a probe,
+/// and a snapshot in each direction, one of which is being verified.
 const PER_PEER: usize = 8;
 
-/// Descriptors for each loop: one for epoll, one for its waker.
+/// Descriptors for each event loop: one for epoll, one for its waker.
 const PER_LOOP: usize = 2;
 
-/// The connections that a node admits.
+/// The numbers of connections and threads that a node admits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ConnectionLimits {
-    /// Most clients at a time: `--maxclients`, or what the system allows.
+    /// The most clients at a time: `--maxclients`, or fewer if the system allows no more.
     pub clients: usize,
-    /// The most strangers at a time, see `strangers.rs`. They count as clients.
+    /// The most unauthenticated connections at a time. They count as clients.
     pub strangers: usize,
-    /// The most threads of the pool.
+    /// The most threads of the connection thread pool.
     pub threads: usize,
-    /// With `--io threads`, the most connections that get a thread. A loop serves further ones.
+    /// With `--io threads`, the most connections that get a thread. An event loop serves the rest.
     pub client_threads: usize,
     /// The limit on open files, if it is the reason for fewer clients than `--maxclients`.
     pub limit: Option<u64>,
 }
 
 impl ConnectionLimits {
-    /// Raises the process's limit as far as the configuration needs and the system allows, and
-    /// computes what remains for clients. `taken` descriptors are already in use. New ones get
-    /// higher numbers, and the limit applies to the number.
+    /// Raises the limit on open files as far as needed and allowed, and computes the clients'
+    /// share.
+    ///
+    /// `taken` descriptors are already in use. They count because new descriptors get higher
+    /// numbers, and the system's limit applies to the number.
     ///
     /// # Errors
     /// A sentence for the operator, if no descriptor is left for even one client.
@@ -66,10 +68,11 @@ impl ConnectionLimits {
         Ok(address_space::limit().map_or(limits, |bytes| limits.with_addresses(bytes)))
     }
 
-    /// These limits under a bound of `bytes` on the addresses of the process.
+    /// Lowers these limits to fit an address space of `bytes`.
     fn with_addresses(mut self, bytes: u64) -> ConnectionLimits {
         self.threads = address_space::threads_max(bytes);
-        // With either front end, a stranger that claims to be a peer gets a thread.
+        // With either front end, an unauthenticated connection that claims to be a peer gets a
+        // thread.
         self.strangers = self.strangers.min(self.threads / 4);
         self.client_threads = address_space::client_threads_max(bytes);
         self
@@ -93,8 +96,8 @@ impl ConnectionLimits {
                  one client: raise it (ulimit -n)"
             ));
         }
-        // A quarter is more than the clients that are about to authenticate need at a time. On a
-        // small node, 16 also suffice for the handshakes of its peers.
+        // A quarter of the slots is more than the clients that are about to authenticate need at a
+        // time. On a small node, 16 slots also suffice for the handshakes of its peers.
         let strangers = (clients / 4).max(16);
         let limit = limit.filter(|_| clients < maxclients);
         Ok(ConnectionLimits {

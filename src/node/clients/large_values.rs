@@ -1,8 +1,8 @@
-//! The large stored values that unread replies share.
+//! Accounts for the large stored values that unsent replies share with the store.
 //!
-//! Such a value costs nothing while the store holds it too, so any number of clients may read one
-//! that fills the memory. Once the store has replaced it, only the replies keep it. Then it counts
-//! in full, as working memory and against `--max-client-memory`.
+//! A shared value costs nothing while the store holds it too, so any number of clients may read a
+//! value that fills the memory. Once the store has replaced the value, only the replies retain it.
+//! Then it counts in full, as working memory and against `--max-client-memory`.
 //!
 //! Writes do not look for readers, which would cost each of them time. The node looks for replaced
 //! values at each heartbeat instead.
@@ -13,10 +13,10 @@ use std::sync::Arc;
 use nodesync_base::types::{Consumer, Reserved, Value};
 use nodesync_store::Store;
 
-/// A smaller value counts as if it were replaced. This bounds the number of values to look at.
+/// A smaller value always counts as if it were replaced. This bounds the number of values to check.
 const LARGE_BYTES: usize = 1 << 20;
 
-/// The record of a large value. It does not keep the record in memory.
+/// Identifies the record of a large value, without keeping the record in memory.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) struct LargeValue {
     address: usize,
@@ -25,7 +25,7 @@ pub(super) struct LargeValue {
 }
 
 impl LargeValue {
-    /// `None` for a small value, and for a copy.
+    /// Identifies `value`. Returns `None` for a small value, and for a copy of a stored value.
     pub fn of(value: &Value) -> Option<LargeValue> {
         let (address, bytes) = (value.record_address(), value.record_bytes());
         (bytes >= LARGE_BYTES && value.has_key()).then(|| LargeValue {
@@ -44,7 +44,7 @@ struct Readers {
 }
 
 impl Readers {
-    /// Returns the bytes that begin to count.
+    /// Reserves the value's memory if the store has replaced it. Returns the newly counted bytes.
     fn count_if_retained(&mut self, value: &LargeValue, store: &Store) -> usize {
         if self.retained.is_some() || store.has_record_at(&value.key, value.address) {
             return 0;
@@ -54,7 +54,7 @@ impl Readers {
     }
 }
 
-/// The large values of all clients.
+/// The large values in the unsent replies of all clients.
 pub(super) struct LargeValues {
     store: Arc<Store>,
     values: HashMap<LargeValue, Readers>,
@@ -65,7 +65,7 @@ impl LargeValues {
         LargeValues { store, values: HashMap::new() }
     }
 
-    /// Adds values of a client. Returns the bytes that begin to count.
+    /// Records that a client's replies hold `values`. Returns the newly counted bytes.
     pub fn add(&mut self, client: u64, values: &BTreeSet<LargeValue>) -> usize {
         let mut bytes = 0;
         for value in values {
@@ -76,7 +76,7 @@ impl LargeValues {
         bytes
     }
 
-    /// Removes values of a client. Returns the bytes that no longer count.
+    /// Records that a client has released `values`. Returns the bytes that no longer count.
     pub fn remove(&mut self, client: u64, values: &BTreeSet<LargeValue>) -> usize {
         let mut bytes = 0;
         for value in values {
@@ -92,12 +92,12 @@ impl LargeValues {
         bytes
     }
 
-    /// Looks for values that the store has replaced. Returns the bytes that begin to count.
+    /// Looks for values that the store has replaced. Returns the newly counted bytes.
     pub fn count_retained(&mut self) -> usize {
         self.values.iter_mut().map(|(value, it)| it.count_if_retained(value, &self.store)).sum()
     }
 
-    /// The clients that keep a replaced value of at least this size.
+    /// The clients that retain a replaced value of at least `bytes_min` bytes.
     pub fn retainers(&self, bytes_min: usize) -> Vec<u64> {
         let mut clients = Vec::new();
         for (value, readers) in &self.values {

@@ -1,4 +1,4 @@
-//! The gentle end of a connection: its last reply must arrive.
+//! Lingering close: ends a connection so that its last reply still arrives.
 //!
 //! If the node closed a socket with unread input, the system would reset the connection, and the
 //! client would lose its last replies (RFC 9293, §3.6.1; RFC 2525, §2.17). Most clients do not even
@@ -16,13 +16,13 @@ const SILENCE_MAX: Duration = Duration::from_secs(1);
 /// The longest time for which a client may send more.
 const TIME_MAX: Duration = Duration::from_secs(10);
 
-/// The most bytes that are dropped.
+/// The most input bytes that are discarded before the connection is closed anyway.
 const BYTES_MAX: usize = 1 << 30;
 
-/// Bytes of one read.
+/// The size of one read.
 const READ_BYTES: usize = 32 << 10;
 
-/// A connection whose last reply has been sent.
+/// The time and byte limits of a closing connection whose last reply has been sent.
 pub struct Lingering {
     until: Instant,
     silent_until: Instant,
@@ -53,7 +53,7 @@ impl Lingering {
         Lingering { until, silent_until, silence_max, bytes_left: BYTES_MAX }
     }
 
-    /// The time at which the connection is closed in any case.
+    /// The time at which the connection is closed unless more bytes arrive.
     pub fn close_at(&self) -> Instant {
         self.until.min(self.silent_until)
     }

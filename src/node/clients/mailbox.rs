@@ -1,5 +1,8 @@
-//! The mailbox of a loop: other threads put connections, answers, messages to clients and requests
-//! to close a stranger into it.
+//! The mailbox of an event loop.
+//!
+//! An event loop serves many connections, and only its own thread may touch them. So other threads
+//! post mail and wake the loop: new connections, answers to requests, notices of push messages, and
+//! requests to close a connection.
 
 use std::io;
 use std::net::{SocketAddr, TcpStream};
@@ -14,21 +17,22 @@ use super::counted::Counted;
 use super::memory::Held;
 use crate::threading::mailbox::{Mail, Mailbox};
 
-/// The loops of a node, for the listener.
+/// The mailboxes of a node's event loops. New connections go to the loops round-robin.
 pub struct Loops {
     mailboxes: Vec<Arc<LoopMailbox>>,
     next: AtomicUsize,
 }
 
-/// The mailbox of a loop.
+/// The mailbox of one event loop.
 pub type LoopMailbox = Mailbox<LoopMail, Waker>;
 
-/// A request to a loop to close a stranger, see `strangers.rs`.
+/// Asks an event loop to close an unauthenticated connection.
 pub struct Eviction {
     pub key: usize,
-    /// The number of the stranger. The loop may have given its key to another connection meanwhile.
+    /// The connection's number among the unauthenticated connections. The loop may have given `key`
+    /// to another connection meanwhile.
     pub number: u64,
-    /// The line that tells the reason.
+    /// The error line that the client gets first.
     pub reason: &'static [u8],
 }
 
@@ -36,7 +40,7 @@ pub struct Eviction {
 pub struct NewConnection {
     /// The socket.
     pub stream: TcpStream,
-    /// Its TLS, if it uses any.
+    /// The TLS state, if the connection uses TLS.
     pub tls: Option<Tls>,
     /// The other end's address.
     pub address: SocketAddr,
@@ -44,17 +48,18 @@ pub struct NewConnection {
     pub counted: Counted,
 }
 
-/// A client on its way from its thread to a loop, which can send it messages at any time.
+/// A client that moves from its own thread to an event loop, which can push messages at any time.
 pub struct MovedClient {
     pub connection: NewConnection,
     /// The id of the client, which stays in the registry meanwhile.
     pub id: u64,
     pub driver: SessionDriver,
-    /// The memory of the driver, until the loop has charged the client for it.
+    /// The connection's memory, counted here until the loop has accounted for it.
     pub held: Held,
     /// True if the limits on unauthenticated connections still apply to it.
     pub is_stranger: bool,
-    /// The request that its thread still waits for. The answer follows in [`LoopMail::relayed`].
+    /// The request that the client's old thread still waits for. The answer follows in
+    /// [`LoopMail::relayed`].
     pub request: Option<RequestHandle>,
 }
 
@@ -65,20 +70,20 @@ pub struct LoopMail {
     pub answers: Vec<(Ticket, Answer)>,
     /// Clients to close because of their memory: the key in the loop, and the client's id.
     pub evicted: Vec<(usize, u64)>,
-    /// Strangers to close.
+    /// Unauthenticated connections to close.
     pub evictions: Vec<Eviction>,
-    /// Clients with waiting messages: the key in the loop, and the client's id.
+    /// Clients to wake, for a push message or an event: the key in the loop, and the client's id.
     pub told: Vec<(usize, u64)>,
-    /// Clients that a thread has served until now.
+    /// Clients that move here from their own threads.
     pub moved: Vec<MovedClient>,
-    /// The answers that their threads have got since, each with the client's id.
+    /// The answers that the old threads of moved clients have received, each with the client's id.
     pub relayed: Vec<(u64, RequestTag, Answer)>,
     /// True if idle clients must free their buffers.
     pub must_trim: bool,
 }
 
 impl LoopMail {
-    /// True if it holds more than the coalescer's answers.
+    /// True if there is any mail besides `answers`.
     pub fn has_news_of_clients(&self) -> bool {
         let LoopMail {
             connections,
@@ -134,7 +139,7 @@ impl Loops {
         Ok(())
     }
 
-    /// Gives a client that had a thread to the next loop in turn, and returns its mailbox.
+    /// Gives a client that had a thread to the next loop in turn, and returns that loop's mailbox.
     pub fn adopt(&self, moved: MovedClient) -> &LoopMailbox {
         let mailbox = self.next();
         // If the loop has ended, dropping the client closes its connection.

@@ -1,17 +1,17 @@
-//! The connected clients, as far as any thread may use them: to count, wake, notify or close them.
-//! The threads that serve them are in `frontend`.
+//! The state of the connected clients that all threads share. Any thread may need to count, wake,
+//! notify or close a client that another thread serves. The serving threads are in `frontend`.
 //!
 //! | file | idea |
 //! |---|---|
 //! | `registry` | the table of clients, and the state of each |
 //! | `commands` | CLIENT KILL, CLIENT UNPAUSE and CLIENT UNBLOCK |
-//! | `backup_stream` | the way of this node's backup to its reader |
-//! | `cluster_backup` | the way of a backup of all groups to its reader |
+//! | `backup_stream` | the channel from a backup's encoder to its reader |
+//! | `cluster_backup` | the channel for a backup of all Raft groups |
 //! | `pause` | CLIENT PAUSE |
-//! | `mailbox` | the way into a loop for other threads |
-//! | `pushes` | the messages that wait for one client |
+//! | `mailbox` | mail from other threads to an event loop |
+//! | `pushes` | the queue of a client's push messages |
 //! | `waits` | the clients that wait for an event |
-//! | `pops` | the clients that wait for elements of keys |
+//! | `pops` | the clients blocked in BLPOP and similar commands |
 //! | `caches` | the keys that clients cache, and their invalidation |
 //! | `memory` | the memory of all clients, and its limit |
 //! | `large_values` | the large stored values that unread replies share |
@@ -20,7 +20,7 @@
 //! | `descriptors` | how many connections the system allows |
 //! | `counted` | a guard that counts connections |
 //! | `strangers` | connections that have not authenticated yet |
-//! | `lingering` | the gentle end of a connection, so that its last reply arrives |
+//! | `lingering` | closing a connection so that its last reply arrives |
 //! | `traffic` | the bytes from and to clients |
 
 pub mod backup_stream;

@@ -1,4 +1,6 @@
-//! CLIENT PAUSE: its end, and the commands that it holds back.
+//! CLIENT PAUSE: holds back all commands, or only writes, until a given time.
+//!
+//! Every command must check for a pause, so the check is one atomic load while there is none.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -8,17 +10,17 @@ use nodesync_protocol::NodeRequest;
 use nodesync_service::Work;
 use parking_lot::Mutex;
 
-/// The end of the current CLIENT PAUSE, and what it holds back.
+/// The end time and the mode of the current CLIENT PAUSE.
 #[derive(Default)]
 pub struct Pause {
-    /// False without a pause. Every command reads it.
+    /// False without a pause. Every command reads this flag, and needs the lock only if it is set.
     is_on: AtomicBool,
     until: Mutex<Option<(Now, bool)>>,
 }
 
 impl Pause {
-    /// Begins a pause, of writes alone if the flag is set. As in Redis, it neither shortens nor
-    /// loosens a pause that is on.
+    /// Begins a pause that ends at `until`. As in Redis, a new pause neither shortens nor loosens
+    /// the current one.
     pub fn begin(&self, now: Now, (until, only_writes): (Now, bool)) {
         let mut pause = self.until.lock();
         let former = pause.filter(|(end, _)| *end > now).unwrap_or((until, only_writes));
@@ -49,7 +51,7 @@ impl Pause {
         let (is_write, is_command) = match work {
             Work::Write { commands, .. } => (Command::any_changes_data(commands), true),
             Work::Script { may_write } => (*may_write, true),
-            // As in Redis, a message counts as a write.
+            // As in Redis, PUBLISH counts as a write.
             Work::Stamp { .. } | Work::Ask(NodeRequest::Publish(_) | NodeRequest::Pop { .. }) => {
                 (true, true)
             }
@@ -108,7 +110,7 @@ mod tests {
         assert_eq!([&reads, &Work::Read].map(|work| holds(&pause, work)), [None; 2]);
         assert_eq!([&writes, &publish].map(|work| holds(&pause, work)), [Some(until); 2]);
         assert_eq!(pause.holds(|| until, &writes), None, "its time is over");
-        // Neither a shorter pause nor a looser one takes anything away.
+        // Neither a shorter pause nor a looser one weakens the current pause.
         pause.begin(Now(5), (Now(6), false));
         pause.begin(Now(5), (Now(6), true));
         assert_eq!([&reads, &Work::Read].map(|work| holds(&pause, work)), [Some(until); 2]);

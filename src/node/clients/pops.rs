@@ -1,8 +1,12 @@
-//! The clients of this node that wait for elements of keys. The thread `pop` pops for them
-//! (`workers/pop.rs`).
+//! The clients of this node that are blocked in BLPOP and similar commands.
 //!
-//! A client that finds no element registers, then the thread looks at its keys, and after that the
-//! apply thread reports their changes. So no element is missed: see [`waits`](super::waits).
+//! A pop is a write, so it must go through the log. The thread `pop` (`workers/pop.rs`) proposes
+//! pops for the blocked clients once their keys have elements. This file wraps the table of blocked
+//! clients, [`WaitingPops`], in a lock, and wakes that thread and the clients.
+//!
+//! A client that finds no element registers first. Then the pop thread checks the client's keys,
+//! and from then on the apply thread reports their changes. So no element is missed, by the same
+//! argument as in [`waits`](super::waits).
 //!
 //! # The path of a blocking pop
 //!
@@ -32,16 +36,17 @@ use parking_lot::Mutex;
 use super::registry::ConnectedClient;
 use crate::threading::waker::waker;
 
-/// The waiting clients of a node.
+/// The clients of a node that are blocked on keys.
 pub struct Pops {
     table: Mutex<WaitingPops<Arc<ConnectedClient>>>,
     /// False if the table is unused. Then the apply thread need not report changes.
     are_there: AtomicBool,
-    /// True if the store had a source or a fence after the latest entry.
+    /// True if the store refused writes after the latest entry: it followed a source, or was
+    /// fenced.
     is_replica: AtomicBool,
-    /// Wakes the thread. It holds one note.
+    /// The pop thread sleeps on this channel, which holds at most one wake-up.
     news: Receiver<()>,
-    /// Sends such a note.
+    /// Sends a wake-up to `news`.
     waker: Waker,
     clock: Clock,
 }
@@ -69,16 +74,16 @@ impl Inbox for Pops {
 }
 
 impl Pops {
-    /// Nobody waits yet.
+    /// Creates an empty table.
     pub fn new(clock: Clock) -> Pops {
         let (table, are_there) = (Mutex::default(), AtomicBool::new(false));
         let (sender, news) = bounded(1);
-        // If the queue is full, there is a note already.
+        // If the channel is full, a wake-up is pending already.
         let waker = waker(move || _ = sender.try_send(()));
         Pops { table, are_there, is_replica: AtomicBool::new(false), news, waker, clock }
     }
 
-    /// Uses the table, and wakes the thread if there is work for it afterwards.
+    /// Runs `act` on the locked table, and wakes the pop thread if the table has work afterwards.
     fn with<T>(&self, act: impl FnOnce(&mut WaitingPops<Arc<ConnectedClient>>) -> T) -> T {
         let mut table = self.table.lock();
         let result = act(&mut table);
@@ -91,12 +96,12 @@ impl Pops {
         result
     }
 
-    /// Lets the thread look for work.
+    /// Wakes the pop thread to look for work.
     pub fn wake_thread(&self) {
         self.waker.wake_by_ref();
     }
 
-    /// Sleeps until there may be work, at most until `deadline`. Only the thread calls it.
+    /// Sleeps until there may be work, at most until `deadline`. Only the pop thread calls this.
     pub fn sleep(&self, deadline: Option<Now>) {
         match deadline {
             Some(at) => _ = self.news.recv_deadline(self.clock.instant(at)),
@@ -104,8 +109,8 @@ impl Pops {
         }
     }
 
-    /// The work that is due, and the time of the thread's next one. Wakes the clients whose waits
-    /// are settled. See [`WaitingPops::next_work`].
+    /// Returns the pops that are due, and the time of the next work ([`WaitingPops::next_work`]).
+    /// Wakes the clients whose waits have ended.
     pub fn next_work(&self, now: Now, store: &Store, clock: UnixTime) -> (PopWork, Option<Now>) {
         let mut table = self.table.lock();
         let work = table.next_work(now, store, clock, &self.waker);
@@ -120,13 +125,13 @@ impl Pops {
         self.are_there.load(Ordering::Relaxed)
     }
 
-    /// True unless elements must still be put back.
+    /// True unless popped elements of clients that have left must still be put back.
     pub fn is_idle(&self) -> bool {
         !self.are_there() || self.table.lock().is_idle()
     }
 
-    /// Reports the keys that the latest entry has changed, and its pops. `proposer` is `None` for
-    /// an entry of this process.
+    /// Reports the keys that the latest entry has filled, and the pops that it attempted.
+    /// `proposer` is `None` for an entry that this process proposed.
     pub fn changed(&self, writer: &Writer, proposer: Option<NodeId>) {
         let (keys, attempts) = (writer.filled(), writer.pop_attempts());
         if !keys.is_empty() || !attempts.is_empty() {
@@ -137,8 +142,8 @@ impl Pops {
         }
     }
 
-    /// Wakes all clients if the store has begun or ceased to refuse writes. Their drivers decide
-    /// whether that ends the wait. Only the apply thread calls it.
+    /// Wakes all blocked clients if the store has begun or ceased to refuse writes. Each connection
+    /// decides whether the change ends its wait. Only the apply thread calls this.
     pub fn note_role(&self, store: &Store) {
         let is_replica = store.following.refuses_writes();
         if self.is_replica.load(Ordering::Relaxed) != is_replica {
@@ -149,22 +154,23 @@ impl Pops {
         }
     }
 
-    /// See [`WaitingPops::follow_turns`].
+    /// Begins or continues to track in which order the nodes pop, because a client waits.
     pub fn follow_turns(&self) {
         self.with(WaitingPops::follow_turns);
     }
 
-    /// See [`WaitingPops::rivals_of_callers`].
+    /// For each node of another group that waits for this key, the number of this group's clients
+    /// ahead of it ([`WaitingPops::rivals_of_callers`]).
     pub fn rivals_of_callers(&self, key: &Key, queue: u32) -> Vec<u64> {
         self.table.lock().rivals_of_callers(key, queue)
     }
 
-    /// See [`WaitingPops::overlooks_callers`].
+    /// True if this group's own nodes pop from a queue, and leave no turn to another group.
     pub fn overlooks_callers(&self, queue: u32) -> bool {
         self.table.lock().overlooks_callers(queue)
     }
 
-    /// Reports that a reader thread has done its job for a key.
+    /// Reports that a reader thread has finished loading a key from disk.
     pub fn loaded(&self, key: Option<&Key>) {
         self.with(|table| table.changed(key));
     }
@@ -174,7 +180,7 @@ impl Pops {
         self.with(WaitingPops::all_changed);
     }
 
-    /// See [`WaitingPops::report_elements`].
+    /// Takes the reports of other groups on the elements of their keys.
     pub fn report_elements(&self, reports: Vec<(Key, Counts)>) {
         self.with(|table| table.report_elements(reports));
     }
@@ -184,7 +190,7 @@ impl Pops {
         self.are_there() && self.table.lock().has_blocked_clients(keys)
     }
 
-    /// See [`WaitingPops::count_keys`].
+    /// The number of keys that clients wait for, and of those among them with waiting consumers.
     pub fn count_keys(&self) -> (usize, usize) {
         self.table.lock().count_keys()
     }
@@ -201,12 +207,12 @@ impl Pops {
         })
     }
 
-    /// See [`WaitingPops::state`].
+    /// The state of a client's pop. If `is_over`, the client wants to wait no longer.
     pub fn state(&self, id: BlockedId, is_over: bool) -> PopState {
         self.with(|table| table.state(id, is_over))
     }
 
-    /// See [`WaitingPops::leave`].
+    /// Removes a client that has left. Elements that were or will be popped for it are put back.
     pub fn leave(&self, id: BlockedId) {
         self.with(|table| table.leave(id));
     }

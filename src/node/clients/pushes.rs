@@ -1,12 +1,13 @@
-//! The messages that wait for one client, which no request has asked for.
+//! The queue of a client's push messages: pub/sub messages and others that answer no request.
 //!
-//! The sender makes one [`Said`] for all receivers and puts it into the queue of each
-//! ([`ConnectedClient::tell`](super::registry::ConnectedClient::tell)). That never waits. The
-//! client's loop writes the messages between two replies (`frontend/conn.rs`).
+//! A slow receiver must not hold up the sender. So the sender makes one [`Said`] for all receivers,
+//! and adds it to the queue of each without waiting
+//! ([`ConnectedClient::tell`](super::registry::ConnectedClient::tell)). The client's event loop
+//! writes the messages between two replies (`frontend/conn.rs`).
 //!
 //! A thread of `--io threads` sleeps in `read` and cannot write messages meanwhile. So a client
-//! moves from its thread to a loop when it begins to listen. Then there is only one way of
-//! delivery, and ten thousand listeners do not need ten thousand threads.
+//! moves from its thread to an event loop when it subscribes. Then there is only one path of
+//! delivery, and ten thousand subscribers do not need ten thousand threads.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -17,41 +18,41 @@ use parking_lot::Mutex;
 
 use super::memory::{ClientMemory, Held};
 
-/// An empty queue keeps this many places, which do not count.
+/// An empty queue keeps capacity for this many messages. That capacity is not counted as memory.
 const KEPT_PLACES: usize = 64;
 
-/// A message for any number of clients. Its memory counts once for the node.
+/// A push message that any number of clients share. Its memory counts once for the node.
 pub struct Said {
     push: Push,
-    /// Its memory before it is encoded.
+    /// The message's memory before it is encoded.
     first_bytes: usize,
     held: Held,
 }
 
 impl Said {
-    /// A message that is not in any queue yet.
+    /// Creates a message that is not in any queue yet.
     pub fn new(push: Push, memory: &Arc<ClientMemory>) -> Arc<Said> {
         let first_bytes = size_of::<Said>() + push.own_bytes();
         Arc::new(Said { push, first_bytes, held: memory.hold(first_bytes) })
     }
 }
 
-/// The waiting messages of a client, in order.
+/// The push messages that wait for one client, in order.
 #[derive(Default)]
 pub struct Pushes {
     waiting: Mutex<Queue>,
     /// The length of all waiting messages.
     bytes: AtomicUsize,
-    /// True if any message waits. It is read without the lock, because most clients never get one.
+    /// True if any message waits. Readers skip the lock, because most clients never get a message.
     are_waiting: AtomicBool,
 }
 
 #[derive(Default)]
 struct Queue {
     messages: VecDeque<Arc<Said>>,
-    /// The sum of their `first_bytes`.
+    /// The sum of the messages' `first_bytes`.
     message_bytes: usize,
-    /// The places in `messages`. Each listener has its own, also for shared messages.
+    /// The memory of the slots of `messages`. Each receiver has its own, also for shared messages.
     places: Option<Box<Held>>,
 }
 
@@ -79,9 +80,9 @@ impl Queue {
 /// The result of adding a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Added {
-    /// The loop must be told.
+    /// The queue was empty, so the caller must wake the client's event loop.
     First,
-    /// The loop knows already, and has not taken all messages yet.
+    /// The event loop is awake already, and has not taken all earlier messages yet.
     BehindOthers,
     /// The message is dropped, because too many bytes wait: the client does not read.
     TooMuch,
@@ -116,8 +117,8 @@ impl Pushes {
             let mut waiting = self.waiting.lock();
             waiting.pop();
             self.bytes.fetch_sub(said.push.len(), Ordering::Relaxed);
-            // Update it under the lock. So the next message is either seen here, or its sender
-            // tells the loop.
+            // Update the flag under the lock. So either this call sees the next message, or the
+            // sender of that message wakes the event loop.
             self.are_waiting.store(!waiting.messages.is_empty(), Ordering::Relaxed);
         }
     }

@@ -1,19 +1,21 @@
 //! The order in which clients may send the rest of their requests while client memory is tight.
 //!
 //! A node that read from all writers at once would hold a part of each request, and would have to
-//! close clients before any request is complete. So it reads a few requests to their ends, and TCP
-//! holds the other clients back. A turn lasts until its request is answered.
+//! close clients before any request is complete. So the node reads a few requests to their ends,
+//! and TCP holds the other clients back. The right to be read is called a turn. A turn lasts until
+//! its request is answered.
 //!
 //! A request needs its turn only to double its received part, as its buffer does. A slow client
-//! loses the turn, and asks again when that part has arrived. So it holds up the others once for
-//! each doubling, however long it takes.
+//! loses the turn, and asks again when the doubled part has arrived. So a slow client holds up the
+//! others only once for each doubling, however long it takes.
 //!
-//! Short and long requests have separate lanes, because a long one may wait for working memory
-//! during its turn. In each lane the oldest request goes first.
+//! Short and long requests have separate queues, called lanes, because a long request may wait for
+//! working memory during its turn. In each lane the oldest request goes first.
 //!
-//! MULTI and MSET do not announce their length, so a request may outgrow its turn. It then keeps
-//! that turn, and waits for one in a third lane, where each request counts as the longest short one
-//! at least. No request in that lane waits for another turn, so half-read requests cannot deadlock.
+//! MULTI and MSET do not announce their length, so a request may outgrow its turn. The request then
+//! keeps that turn, and waits for a larger turn in a third lane. There each request counts at least
+//! as much as the longest short request. No request with a turn in the third lane waits for another
+//! turn, so half-read requests cannot deadlock.
 
 use std::collections::BTreeMap;
 use std::mem;
@@ -22,25 +24,28 @@ use std::time::{Duration, Instant};
 use nodesync_protocol::READ_BYTES;
 use nodesync_service::Upload;
 
-/// The turns of one lane may take the memory of all clients divided by this.
+/// The turns of one lane may take the client memory limit divided by this.
 const LANE_PARTS: usize = 8;
 
-/// A request is short up to that memory divided by this. By default it then needs no reservation.
+/// A request is short up to the client memory limit divided by this. By default a short request
+/// needs no reservation of working memory.
 const SHORT_PARTS: usize = 256;
 
 /// A lane has at least this many turns, so one slow upload holds up no other.
 const TURNS_MIN: usize = 8;
 
-/// While the first reads of the waiting requests take more than that memory divided by this, …
+/// The lanes are crowded while the first reads of the waiting requests take more than the client
+/// memory limit divided by this.
 const FIRST_READS_PARTS: usize = 16;
 
-/// … further requests get only this many bytes without a turn.
+/// While the lanes are crowded, a further request gets only this many bytes without a turn.
 const SHORT_READ_BYTES: usize = 256;
 
-/// A turn ends if the node has waited this long for a doubling, …
+/// A turn ends if the node has waited this long for the request to double.
 const PATIENCE_MIN: Duration = Duration::from_millis(10);
 
-/// … or this long for [`READ_BYTES`], if further requests could cause evictions.
+/// Near eviction, a turn ends only if the node has waited this long for [`READ_BYTES`] more bytes:
+/// admitting further requests could cause evictions.
 const PATIENCE_MAX: Duration = Duration::from_secs(1);
 
 /// A turn ends after this time in any case: its client may be blocked in a later command.
@@ -48,7 +53,7 @@ const TURN_MAX: Duration = Duration::from_secs(10);
 
 /// The clients that have a turn or wait for one.
 pub(super) struct ReadTurns<C> {
-    /// For short requests, for long ones, and for those that have outgrown a turn.
+    /// The lanes of short requests, of long requests, and of requests that have outgrown a turn.
     lanes: [Lane<C>; 3],
     latest: u64,
 }
@@ -65,23 +70,23 @@ pub(super) struct TurnTicket {
 struct Lane<C> {
     waiting: BTreeMap<u64, Request<C>>,
     running: BTreeMap<u64, Turn<C>>,
-    /// The sum over `running`.
+    /// The sum of the bytes of the requests in `running`.
     running_bytes: usize,
 }
 
 struct Request<C> {
     client: C,
-    /// Its share of the lane.
+    /// The request's share of the lane.
     bytes: usize,
-    /// The part of that share that had arrived when it joined.
+    /// The part of `bytes` that had arrived when the request joined the lane.
     arrived_bytes: usize,
 }
 
 struct Turn<C> {
     request: Request<C>,
-    /// The time of its beginning, or of its latest doubling.
+    /// The time at which the turn began, or at which its request last doubled.
     since: Instant,
-    /// False until the front end has seen it. That delay is not the client's fault.
+    /// False until the front end has noticed the turn. That delay is not the client's fault.
     is_used: bool,
     /// All bytes that the client had sent when it last made progress.
     received: u64,
@@ -96,7 +101,7 @@ impl TurnTicket {
         granted.min(upload.len - upload.arrived_len + free_len)
     }
 
-    /// Notes the progress of the request. False if this upload is a later request.
+    /// Notes the progress of the request. Returns false if `upload` is already a later request.
     pub fn follow(&mut self, upload: Upload) -> bool {
         mem::replace(&mut self.arrived_len, upload.arrived_len) <= upload.arrived_len
     }
@@ -140,15 +145,18 @@ impl<C: Clone> ReadTurns<C> {
         if is_crowded || bytes > memory_max / 4 * 3 { SHORT_READ_BYTES } else { READ_BYTES }
     }
 
-    /// Ranks a new request. It may fill the buffer that it has.
+    /// Ranks a new request behind all others. The request may fill its current buffer without a
+    /// turn.
     pub fn ticket(&mut self, upload: Upload, free_len: usize) -> TurnTicket {
         self.latest += 1;
         let granted_len = upload.arrived_len.next_power_of_two().max(free_len);
         TurnTicket { number: self.latest, granted_len, arrived_len: upload.arrived_len }
     }
 
-    /// Lets a request read on, or queues it. Returns the clients whose turns have begun. This is
-    /// one step: if its turn ended in between, a request would wait without being in a queue.
+    /// Lets a request read on, or queues it. Returns the clients whose turns have begun.
+    ///
+    /// This must be one step under the lock: if the turn ended in between, the request would wait
+    /// without being in a queue.
     pub fn ask(
         &mut self,
         ticket: &mut TurnTicket,
@@ -206,8 +214,11 @@ impl<C: Clone> ReadTurns<C> {
         self.lanes.iter_mut().for_each(|lane| lane.remove(ticket.number));
     }
 
-    /// Ends the turns that take too long. If the node waits for a client's bytes, `received` gives
-    /// all that it has sent so far. These bytes still count, so eviction bounds them.
+    /// Ends the turns that take too long. The bytes of those requests still count as client memory,
+    /// so eviction bounds them.
+    ///
+    /// `received` returns the total bytes that a client has sent, or `None` if the node is not
+    /// waiting for that client's bytes.
     pub fn end_overdue(
         &mut self,
         now: Instant,
@@ -226,7 +237,8 @@ impl<C: Clone> ReadTurns<C> {
         };
         let [short, long, outgrown] = &mut self.lanes;
         for lane in [short, long] {
-            // The node holds up such a request, and its turn covers the bytes that have arrived.
+            // A request that waits in the third lane keeps its turn: the node holds it up, not the
+            // client, and the turn covers the bytes that have arrived.
             lane.running.retain(|number, it| outgrown.waiting.contains_key(number) || goes_on(it));
         }
         outgrown.running.retain(|_, turn| goes_on(turn));
@@ -278,7 +290,7 @@ mod tests {
     struct Writer {
         len: usize,
         begins_ms: usize,
-        /// After this many bytes it sends only one in ten milliseconds.
+        /// After this many bytes the client sends only one byte in ten milliseconds.
         stalls_at: usize,
     }
 

@@ -1,4 +1,9 @@
-//! The connected clients, for CLIENT LIST and INFO, and the number of connections.
+//! The table of connected clients, and the node's connection counters.
+//!
+//! One thread serves each client, but other threads must list it (CLIENT LIST, INFO), wake it, push
+//! messages to it or close it. So each client has a shared [`ConnectedClient`], with the state that
+//! it publishes and a handle to whatever serves it: a thread of its own, an event loop, or a task
+//! of an external front end.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
@@ -88,9 +93,9 @@ impl Table {
     }
 }
 
-/// What a client has published for other threads.
+/// The state that a client has last published for other threads.
 struct Latest {
-    /// The time of its latest command.
+    /// The time of the client's latest command.
     at: Instant,
     profile: Profile,
 }
@@ -110,7 +115,8 @@ impl Latest {
     }
 }
 
-/// A backup whose length a thread measures. It is counted meanwhile, even if its client leaves.
+/// A backup whose length a thread is still measuring. It counts as a running backup meanwhile, even
+/// if its client leaves.
 pub type PendingBackup = Receiver<io::Result<(BackupStream, Counted)>>;
 
 /// The state of a client's backup.
@@ -119,31 +125,31 @@ pub enum BackupState {
     /// The client takes no backup.
     #[default]
     None,
-    /// It waits for a snapshot.
+    /// The client waits for a snapshot.
     Wanted(PendingBackup),
-    /// It waits for the snapshots of all groups.
+    /// The client waits for the snapshots of all Raft groups.
     AwaitingCluster(Box<ClusterBackup>, Counted),
-    /// It reads them.
+    /// The client reads the snapshots of all Raft groups.
     ReadingCluster(Box<ClusterBackup>, Counted),
-    /// It reads this snapshot.
+    /// The client reads this snapshot.
     Open(Box<BackupStream>, Counted),
-    /// It waits for an RDB file.
+    /// The client waits for an RDB file.
     AwaitingRdb(PendingBackup),
-    /// It reads that file.
+    /// The client reads an RDB file.
     ReadingRdb(Box<BackupStream>, Counted),
-    /// It has got the last piece of an RDB file.
+    /// The client has received the last piece of an RDB file.
     RdbSent,
 }
 
 /// The state of a client's MIGRATE.
 #[derive(Default)]
 pub enum MigrationState {
-    /// The client runs none.
+    /// The client runs no MIGRATE.
     #[default]
     None,
-    /// Its thread works.
+    /// A thread is migrating the keys.
     Running,
-    /// Its driver has yet to take this reply.
+    /// The migration has ended, and the connection has yet to take this reply.
     Ended(Box<Reply>),
 }
 
@@ -159,54 +165,57 @@ pub enum Blocked {
     Ended(Unblocked),
 }
 
-/// One client.
+/// The part of a client's state that all threads share.
 pub struct ConnectedClient {
-    /// Its number.
+    /// The id that CLIENT ID returns.
     pub id: u64,
-    /// Its address.
+    /// The client's remote address.
     pub address: SocketAddr,
-    /// The time at which it connected.
+    /// The time at which the client connected.
     pub since: Instant,
     latest: Mutex<Latest>,
-    /// The bytes that it has sent and got.
+    /// The bytes that the client has sent and received.
     pub traffic: Traffic,
-    /// The memory of its requests and replies, shared values included, in bytes.
+    /// The memory of the client's requests and replies, shared values included, in bytes.
     memory: AtomicUsize,
-    /// The memory of its topics and prefixes in the node's tables, as if it shared none of them.
+    /// The memory of the client's subscriptions and tracking prefixes in the node's tables, as if
+    /// it shared none of them with other clients.
     table_bytes: AtomicUsize,
-    /// True if it must be closed, because of its memory or by CLIENT KILL.
+    /// True if the client must be closed, for example because of its memory or by CLIENT KILL.
     is_evicted: AtomicBool,
-    /// Its thread with its socket, if a thread serves it.
+    /// The client's own thread and its socket, if a thread serves the client.
     thread: OnceLock<(Thread, Weak<TcpStream>)>,
-    /// The loop that serves it, and its key there. A client may move from a thread to a loop.
+    /// The event loop that serves the client, and its key there. A client may move from a thread to
+    /// a loop.
     place: OnceLock<(Arc<LoopMailbox>, usize)>,
-    /// Its task, if a front end outside of this crate serves it.
+    /// The waker of the client's task, if a front end outside of this crate serves the client.
     task: OnceLock<Waker>,
     /// Messages that wait for the client.
     pub pushes: Pushes,
-    /// True if it has closed itself with CLIENT KILL. It gets its reply first.
+    /// True if the client has closed itself with CLIENT KILL. It gets its reply first.
     pub closes_itself: AtomicBool,
-    /// True while CLIENT PAUSE holds it back.
+    /// True while CLIENT PAUSE holds the client back.
     pub is_paused: AtomicBool,
-    /// The ends of its jobs, in order, until its driver takes them.
+    /// The results of the client's script jobs, in order, until the connection takes them.
     pub job_ends: Mutex<VecDeque<JobEnd>>,
-    /// The same for a job of search.
+    /// The result of the client's search job, until the connection takes it.
     pub search_end: Mutex<Option<Box<SearchEnd>>>,
-    /// Whether it waits for an event.
+    /// Whether the client is blocked.
     pub blocked: Mutex<Blocked>,
-    /// True while it has no request, and the node waits for its next one.
+    /// True while the client is idle: the node waits for its next request.
     pub rests: AtomicBool,
-    /// Its backup, if it takes one.
+    /// The state of the client's backup.
     pub backup: Mutex<BackupState>,
-    /// Its MIGRATE, if it runs one.
+    /// The state of the client's MIGRATE.
     pub migration: Mutex<MigrationState>,
-    /// True once its connection has ended.
+    /// True once the connection has ended.
     pub has_left: AtomicBool,
-    /// True if the client that should get its messages about changed keys has left.
+    /// True if the REDIRECT target of this client's invalidations has left.
     pub has_lost_redirect: AtomicBool,
-    /// The local address and the number of its socket.
+    /// The local address and the file descriptor of the socket.
     local: OnceLock<(Box<str>, i32)>,
-    /// With `cancel-on-close`: a duplicate of its socket, which any thread can ask for its end.
+    /// With `cancel-on-close`: a duplicate of the socket, on which any thread can check for a
+    /// hang-up.
     watched_socket: Mutex<Option<mio::net::TcpStream>>,
 }
 
@@ -219,37 +228,37 @@ impl CancelToken for ConnectedClient {
 }
 
 impl ConnectedClient {
-    /// The time of its latest command, and its profile then.
+    /// The time of the client's latest command, and its profile at that time.
     pub fn latest(&self) -> (Instant, Profile) {
         let latest = self.latest.lock();
         (latest.at, latest.profile.clone())
     }
 
-    /// The memory of its requests and replies as of its latest wait, and that of its waiting
-    /// messages and of its entries in the node's tables, in bytes.
+    /// The client's memory in bytes: its requests and replies as of its latest wait, its queued
+    /// push messages, and its entries in the node's tables.
     pub fn memory(&self) -> usize {
         let table_bytes = self.table_bytes.load(Ordering::Relaxed);
         self.memory.load(Ordering::Relaxed) + self.pushes.own_bytes() + table_bytes
     }
 
-    /// Replaces the memory of some of those entries.
+    /// Records that some of the client's table entries take `new` bytes instead of `old`.
     pub fn exchange_table_bytes(&self, old: usize, new: usize) {
         // The sum wraps around, so this subtracts too.
         self.table_bytes.fetch_add(new.wrapping_sub(old), Ordering::Relaxed);
     }
 
-    /// Sets its memory.
+    /// Sets the memory of the client's requests and replies.
     pub fn set_memory(&self, bytes: usize) {
         self.memory.store(bytes, Ordering::Relaxed);
     }
 
-    /// Records that the current thread serves it, by this socket.
+    /// Records that the current thread serves the client on this socket.
     pub fn set_thread(&self, socket: Weak<TcpStream>) {
         // A client has at most one thread, so this is called once.
         let _ = self.thread.set((thread::current(), socket));
     }
 
-    /// Lets the end of this socket cancel the client's commands. Further calls do nothing.
+    /// Lets a hang-up of this socket cancel the client's commands. Further calls do nothing.
     ///
     /// # Errors
     /// The process has no free descriptor.
@@ -261,13 +270,13 @@ impl ConnectedClient {
         Ok(())
     }
 
-    /// Records that the task of this waker serves it.
+    /// Records that the task of this waker serves the client.
     pub fn set_task(&self, waker: Waker) {
         // A client has at most one task, so this is called once.
         let _ = self.task.set(waker);
     }
 
-    /// Lets its driver look whether the event that it waits for has come. Never waits.
+    /// Wakes the connection to check whether the event that it waits for has come. Never blocks.
     pub fn wake(&self) {
         match (self.place.get(), self.thread.get()) {
             (Some((mailbox, key)), _) => mailbox.post(|mail| mail.told.push((*key, self.id))),
@@ -280,8 +289,8 @@ impl ConnectedClient {
         }
     }
 
-    /// Wakes several clients, and each of their loops once. A loop that is woken for the first
-    /// client would serve that one and fall asleep again.
+    /// Wakes several clients, but each of their event loops only once, at the end. A loop that was
+    /// woken for the first client would serve that client and fall asleep again.
     pub fn wake_all(clients: impl Iterator<Item = Arc<ConnectedClient>>) {
         let mut asleep = Vec::new();
         for client in clients {
@@ -296,12 +305,12 @@ impl ConnectedClient {
         asleep.iter().for_each(|mailbox| mailbox.wake());
     }
 
-    /// True if a loop serves it.
+    /// True if an event loop serves the client.
     pub fn is_on_loop(&self) -> bool {
         self.place.get().is_some()
     }
 
-    /// Sets the loop that serves it from now on, and its key there.
+    /// Sets the event loop that serves the client from here on, and the client's key in that loop.
     pub fn set_place(&self, mailbox: &Arc<LoopMailbox>, key: usize) {
         // A client never leaves its loop, so this is called once.
         let _ = self.place.set((Arc::clone(mailbox), key));
@@ -309,8 +318,8 @@ impl ConnectedClient {
         self.pushes.synchronize();
     }
 
-    /// Sends a message to the client. Never waits. If more than `bytes_max` already wait, the
-    /// client is closed instead, and this returns false.
+    /// Queues a push message for the client. Never blocks. If more than `bytes_max` would wait,
+    /// closes the client instead and returns false.
     pub fn tell(&self, said: &Arc<Said>, bytes_max: usize) -> bool {
         match self.pushes.add(said, bytes_max) {
             Added::First => {
@@ -328,7 +337,7 @@ impl ConnectedClient {
         true
     }
 
-    /// Records the local address and the number of its socket.
+    /// Records the local address and the file descriptor of the client's socket.
     pub fn note_socket(&self, socket: &(impl AsFd + AsRawFd), unix_socket: Option<&Path>) {
         let local = match unix_socket.filter(|_| self.address == UNIX_PEER) {
             Some(path) => Some(format!("{}:0", path.display())),
@@ -343,38 +352,38 @@ impl ConnectedClient {
         }
     }
 
-    /// The local address of its connection as text. Empty if unknown.
+    /// The local address of the connection as text. Empty if unknown.
     pub fn local_address(&self) -> String {
         self.local.get().map(|(address, _)| address.to_string()).unwrap_or_default()
     }
 
-    /// The path of the Unix socket, if the client has connected to that.
+    /// The path of the Unix socket, if the client has connected to one.
     pub fn unix_path(&self) -> Option<&str> {
         self.local.get().filter(|_| self.address == UNIX_PEER)?.0.strip_suffix(":0")
     }
 
-    /// Its address as text: `IP:PORT`, or as in Redis `PATH:0`.
+    /// The client's address as text: `IP:PORT`, or as in Redis `PATH:0`.
     pub fn peer_address(&self) -> String {
         if self.unix_path().is_some() { self.local_address() } else { self.address.to_string() }
     }
 
-    /// The number of its socket. -1 if unknown.
+    /// The file descriptor of the socket, or -1 if unknown.
     pub fn descriptor(&self) -> i32 {
         self.local.get().map_or(-1, |(_, descriptor)| *descriptor)
     }
 
-    /// True if it must be closed.
+    /// True if the client must be closed.
     pub fn is_evicted(&self) -> bool {
         self.is_evicted.load(Ordering::Relaxed)
     }
 
-    /// Lets its front end close it, without further replies.
+    /// Makes the front end close the client, without further replies.
     pub fn evict(&self) {
         self.is_evicted.store(true, Ordering::Relaxed);
         match (self.place.get(), self.thread.get()) {
             (Some((mailbox, key)), _) => mailbox.post(|mail| mail.evicted.push((*key, self.id))),
             (None, Some((thread, socket))) => {
-                // This ends a read, a write or a wait of its thread.
+                // This interrupts a read, a write or a wait of the client's thread.
                 let _ = socket.upgrade().map(|socket| socket.shutdown(Shutdown::Both));
                 thread.unpark();
             }
@@ -382,14 +391,14 @@ impl ConnectedClient {
         }
     }
 
-    /// Records its profile as of this time.
+    /// Publishes the client's profile, and the time of its latest command.
     pub fn publish(&self, at: Instant, profile: &Profile) {
         self.latest.lock().set(at, profile);
     }
 }
 
 impl Clients {
-    /// Without clients. All clients together may take `memory_max` bytes.
+    /// Creates an empty table. All clients together may take `memory_max` bytes.
     pub fn new(memory_max: usize, store: Arc<Store>) -> Clients {
         Clients {
             memory: Arc::new(ClientMemory::new(memory_max, store)),
@@ -458,7 +467,7 @@ impl Clients {
         self.table.lock().clients.values().cloned().collect()
     }
 
-    /// The client with this number, if it is connected.
+    /// The client with this id, if it is connected.
     pub fn get(&self, id: u64) -> Option<Arc<ConnectedClient>> {
         self.table.lock().clients.get(&id).cloned()
     }

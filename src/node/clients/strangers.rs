@@ -1,11 +1,12 @@
-//! Strangers: connections that have not shown any right yet. On a node with a password these are
-//! the clients before AUTH. On every node they are the peers before the end of their handshake, and
-//! connections beyond `--maxclients` before their first byte.
+//! Limits unauthenticated connections, so that silent ones cannot use up the connection slots.
 //!
-//! Each stranger takes a descriptor. So strangers have a limited share of the connections
-//! (`ConnectionLimits::strangers`) and a time limit ([`LOGIN_TIMEOUT`]). When the share
-//! is used up, the oldest stranger is closed for the next one. So a client that authenticates at
-//! once always finds a place, however many others connect and stay silent.
+//! On a node with a password, clients are unauthenticated before AUTH. On every node, the term also
+//! covers peers before the end of their handshake, and connections beyond `--maxclients` before
+//! their first byte.
+//!
+//! These connections get a limited share of the slots (`ConnectionLimits::strangers`) and a time
+//! limit ([`LOGIN_TIMEOUT`]). When the share is used up, the oldest is closed for the newest. So a
+//! client that authenticates at once always finds a slot, however many others stay silent.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Shutdown, TcpStream};
@@ -18,7 +19,7 @@ use parking_lot::Mutex;
 
 use super::mailbox::{Eviction, LoopMailbox};
 
-/// The longest time that a connection may stay a stranger.
+/// The longest time that a connection may stay unauthenticated.
 pub const LOGIN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The line for a client that has not authenticated in time. The first word is Redis's.
@@ -27,57 +28,58 @@ const TOO_LATE: &[u8] = b"-NOAUTH no AUTH within 10 seconds\r\n";
 /// The line for a client that is refused or closed because there are too many (Redis's text).
 pub const TOO_MANY_CLIENTS: &[u8] = b"-ERR max number of clients reached\r\n";
 
-/// The strangers of a node.
+/// The unauthenticated connections of a node.
 pub struct Strangers {
     table: Arc<Mutex<Table>>,
     max: usize,
     /// True if clients may use the node as a sentinel without AUTH.
     has_open_discovery: bool,
-    /// The number of strangers closed since the start, because of their number or their time.
+    /// The number of connections closed since the start, for being too many or too slow.
     pub closed: AtomicU64,
 }
 
 #[derive(Default)]
 struct Table {
     next: u64,
-    /// The strangers by number, which is the order of their registration.
+    /// The connections by number, which is the order of their registration.
     present: BTreeMap<u64, Present>,
 }
 
-/// A stranger in the table.
+/// An unauthenticated connection in the table.
 struct Present {
     address: IpAddr,
     until: Instant,
     place: Place,
-    /// True if it is registered as a client and takes a client's place.
+    /// True if the connection is registered as a client, and so takes one of the `--maxclients`
+    /// slots.
     is_client: bool,
 }
 
-/// Where a stranger's connection is served, to close it there.
+/// A handle by which any thread can close a connection, wherever it is served.
 pub enum Place {
-    /// A thread of the pool waits for this socket. With `tell`, the stranger can be told the reason
-    /// in clear text. That does not work for a peer in its handshake, nor with TLS, whose keys only
-    /// the thread has.
+    /// A thread of the pool waits on this socket. If `tell` is set, the reason can be written to
+    /// the socket in clear text. That does not work for a peer in its handshake, nor with TLS,
+    /// whose keys only the serving thread has.
     Socket { stream: Weak<TcpStream>, tell: bool },
-    /// This loop serves it, under this key.
+    /// This event loop serves the connection, under this key.
     Loop { mailbox: Arc<LoopMailbox>, key: usize },
 }
 
-/// Registers a connection as a stranger as long as this value lives.
+/// Keeps a connection registered as unauthenticated for as long as this value lives.
 pub struct Stranger {
     table: Arc<Mutex<Table>>,
     pub number: u64,
 }
 
 impl Stranger {
-    /// Sets whether it takes a client's place.
+    /// Sets whether the connection takes one of the `--maxclients` slots.
     pub fn set_is_client(&self, is_client: bool) {
         if let Some(present) = self.table.lock().present.get_mut(&self.number) {
             present.is_client = is_client;
         }
     }
 
-    /// Sets whether it can be told the reason in clear text.
+    /// Sets whether the reason for closing can be written to the socket in clear text.
     pub fn set_tell(&self, is_clear: bool) {
         if let Some(present) = self.table.lock().present.get_mut(&self.number)
             && let Place::Socket { tell, .. } = &mut present.place
@@ -94,25 +96,25 @@ impl Drop for Stranger {
 }
 
 impl Strangers {
-    /// Allows at most `max` strangers at a time.
+    /// Allows at most `max` unauthenticated connections at a time.
     pub fn new(max: usize) -> Strangers {
         let closed = AtomicU64::new(0);
         Strangers { table: Arc::default(), max, has_open_discovery: false, closed }
     }
 
-    /// Sets whether clients may use the node as a sentinel without AUTH. Such clients are closed
-    /// without an error line: they reconnect after a closed connection, but would take the line
-    /// for the reply to their next question.
+    /// Sets whether clients may use the node as a sentinel without AUTH. Those clients are closed
+    /// without an error line: they reconnect after a closed connection, but would take the line for
+    /// the reply to their next command.
     pub fn with_open_discovery(self, has_open_discovery: bool) -> Strangers {
         Strangers { has_open_discovery, ..self }
     }
 
-    /// The number of strangers.
+    /// The number of unauthenticated connections.
     pub fn count(&self) -> usize {
         self.table.lock().present.len()
     }
 
-    /// Registers a stranger. If there are too many, closes the oldest ones.
+    /// Registers a connection. If there are too many, closes the oldest ones.
     pub fn take_in(&self, now: Instant, address: IpAddr, place: Place) -> Stranger {
         let mut table = self.table.lock();
         let mut too_many = Vec::new();
@@ -130,13 +132,14 @@ impl Strangers {
         Stranger { table: Arc::clone(&self.table), number }
     }
 
-    /// Closes the oldest stranger to free its place. False if there is none.
+    /// Closes the oldest connection to free its slot. Returns false if there is none.
     pub fn evict_one(&self) -> bool {
         let oldest = self.table.lock().present.pop_first();
         oldest.map(|(number, present)| self.close(number, present, TOO_MANY_CLIENTS)).is_some()
     }
 
-    /// Closes the oldest stranger that takes a client's place. False if there is none.
+    /// Closes the oldest connection that takes a `--maxclients` slot. Returns false if there is
+    /// none.
     pub fn evict_for_a_client(&self) -> bool {
         let mut table = self.table.lock();
         let client = table.present.iter().find(|(_, present)| present.is_client);
@@ -146,7 +149,8 @@ impl Strangers {
         found.map(|(number, present)| self.close(number, present, TOO_MANY_CLIENTS)).is_some()
     }
 
-    /// Closes the strangers whose time is over. Returns the addresses of those at fault.
+    /// Closes the connections whose time is over. Returns their addresses, except those of sentinel
+    /// clients, which need no AUTH.
     pub fn close_overdue(&self, now: Instant) -> Vec<IpAddr> {
         let mut table = self.table.lock();
         // A client that has moved to a loop has a new number, but its old time limit.
@@ -172,7 +176,7 @@ impl Strangers {
                 mailbox.post(|mail| mail.evictions.push(Eviction { key, number, reason }))
             }
             Place::Socket { stream, tell } => {
-                // Without a strong reference, its thread is already closing it.
+                // If the socket is gone, the serving thread is already closing the connection.
                 let Some(stream) = stream.upgrade() else { return };
                 if tell {
                     let _ = send_without_waiting(&stream, reason);
@@ -225,7 +229,7 @@ mod tests {
         assert!(last_words(&mut pairs[1].0).contains("max number of clients"));
         assert!(strangers.evict_one() && strangers.evict_one() && !strangers.evict_one());
         assert!(last_words(&mut pairs[2].0).contains("max number of clients"));
-        // The first one has authenticated, so nothing has closed it.
+        // The first connection has authenticated, so nothing has closed it.
         pairs[0].1.shutdown(Shutdown::Both).unwrap();
         assert_eq!(last_words(&mut pairs[0].0), "");
     }

@@ -1,9 +1,9 @@
-//! The bytes from and to clients. Each client counts its own, so that a request touches no shared
-//! cache line, and INFO adds them up.
+//! Counts the bytes from and to clients, for INFO. A shared counter would make every request touch
+//! a contended cache line. So each client counts its own bytes, and INFO adds them up.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// The bytes that a client has sent and got. Only its front end adds to them, one thread at a time.
+/// The bytes that a client has sent and received. Only one thread at a time may add to them.
 #[derive(Default)]
 pub struct Traffic {
     input: AtomicU64,
@@ -33,7 +33,7 @@ impl Traffic {
         self.input.load(Ordering::Relaxed)
     }
 
-    /// Adds its bytes so far to `sum`.
+    /// Adds this client's bytes to `sum`.
     pub fn add_to(&self, sum: &mut NetBytes) {
         sum.input += self.input.load(Ordering::Relaxed);
         sum.output += self.output.load(Ordering::Relaxed);

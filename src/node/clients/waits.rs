@@ -1,19 +1,23 @@
-//! The clients that wait for an event of this node. The thread that brings the event wakes them.
+//! Wakes the clients that wait for an event of this node, without polling and without lost
+//! wake-ups. The thread that causes the event wakes them. A "turn" below is one step of the Raft
+//! core, by whichever thread holds its lock.
 //!
 //! | event | who waits | who wakes |
 //! |---|---|---|
 //! | entries are applied | CHANGES, MEMBER, clients of a loading node | the apply thread |
-//! | a new leader, level or index to load | the same | the turn that learns of it |
+//! | a new leader, level or index to load | the same clients | the turn that learns of it |
 //! | other nodes hold a write | WAIT | the turn in which the leader learns of it |
 //! | a permit for long work is free | BITOP and others | the client that gives it back |
 //!
-//! **No event is missed.** A client registers first, then it looks. The thread that brings an event
-//! makes it visible under a lock, then it reads a flag here. The client looks under the same lock.
-//! So if it has not seen the event, it had the lock earlier, and the thread sees its flag. That
-//! holds for relaxed flags too, and while nobody waits an event costs one load.
+//! **No event is missed.** A client registers first, then it checks its condition. The thread that
+//! causes an event makes the event visible under a lock, then it reads a flag here. The client
+//! checks under the same lock. So a client that has not seen the event had the lock earlier, and
+//! the thread sees its flag. Relaxed flags suffice, and without waiting clients an event costs one
+//! load.
 //!
-//! The clients of a loading node look without a lock, so the apply thread may just miss one. But
-//! the next turn publishes the end of the loading, and [`Waits::progressed`] trusts no flag.
+//! The clients of a loading node check without a lock, so the apply thread may just miss one of
+//! them. But the next turn publishes the end of the loading, and [`Waits::progressed`] ignores the
+//! flag.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -25,16 +29,17 @@ use parking_lot::Mutex;
 
 use super::registry::ConnectedClient;
 
-/// The clients of a node that wait.
+/// The clients of a node that wait for an event, by event.
 #[derive(Default)]
 pub struct Waits {
-    /// They wait for applied entries or other progress. One bell for both costs an entry one load.
+    /// Clients that wait for applied entries or other progress. With one list for both events, an
+    /// applied entry costs only one load.
     changes: Bell,
-    /// They wait for a permit.
+    /// Clients that wait for a permit.
     permits: Bell,
     /// The number of permits that are in use.
     in_use: Mutex<usize>,
-    /// They wait for other nodes.
+    /// Clients that wait in WAIT for other nodes to hold their writes.
     replicas: Mutex<WaitingForReplicas<Arc<ConnectedClient>>>,
     /// True if any client waits for other nodes.
     want_replicas: AtomicBool,
@@ -44,7 +49,7 @@ pub struct Waits {
 #[derive(Default)]
 struct Bell {
     clients: Mutex<BTreeMap<u64, Arc<ConnectedClient>>>,
-    /// True if there are any.
+    /// True if `clients` is not empty.
     is_awaited: AtomicBool,
 }
 
@@ -77,7 +82,7 @@ impl Bell {
     }
 }
 
-/// A permit to propose long work.
+/// A permit to propose a long-running command. Dropping the permit returns it.
 pub struct Permit(Arc<Waits>);
 
 impl std::fmt::Debug for Permit {
@@ -94,7 +99,8 @@ impl Drop for Permit {
 }
 
 impl Waits {
-    /// Lets the next such event wake the client. Call it before the client looks.
+    /// Registers the client for the next `signal`. Call this before the client checks its
+    /// condition.
     pub fn add(&self, client: &Arc<ConnectedClient>, signal: &Signal) {
         match signal {
             Signal::Change | Signal::Progress => self.changes.add(client),
@@ -116,12 +122,12 @@ impl Waits {
         self.want_replicas.store(!replicas.is_empty(), Ordering::Relaxed);
     }
 
-    /// The store has applied entries, and the feed has their changes.
+    /// Reports that the store has applied entries, and that the change feed has their changes.
     pub fn changed(&self) {
         self.changes.ring();
     }
 
-    /// A turn has published a new leader, feature level or index to load.
+    /// Reports that the Raft core has published a new leader, feature level or index to load.
     pub fn progressed(&self) {
         self.changes.wake_all();
     }
@@ -140,7 +146,7 @@ impl Waits {
         woken.iter().for_each(|client| client.wake());
     }
 
-    /// A permit to propose long work, unless all are in use.
+    /// Takes a permit to propose a long-running command, unless all permits are in use.
     pub fn permit(self: &Arc<Waits>) -> Option<Permit> {
         let mut in_use = self.in_use.lock();
         let is_free = *in_use < WORK_PERMITS_MAX;

@@ -1,5 +1,8 @@
-//! Decides what a node's directory and its surroundings hold, so that no node serves empty beside
-//! data without saying so.
+//! Keeps a new node from silently serving an empty database beside existing data.
+//!
+//! That data may be an RDB or AOF file of Redis, or a node's directory under another path. Before a
+//! start, [`survey`] looks in and around the data directory. It decides whether the node loads the
+//! data, refuses to start, or starts empty with a warning.
 
 use std::ffi::OsString;
 use std::fs;
@@ -13,15 +16,15 @@ use nodesync_raft::wal::{DataDir, PreloadMark};
 use crate::config::{Config, DATA_DIRS, PreloadPhase};
 use crate::process::dump_file::{is_own_dump, keep_as};
 
-/// The file in the data directory that names the data beside which the node began.
+/// The file in the data directory that holds the path of the data which the node did not load.
 const UNLOADED: &str = "unloaded";
 
 /// What a start does about data that is not the node's own yet.
 #[derive(Default)]
 pub struct Survey<'a> {
-    /// It first loads this file of Redis.
+    /// The RDB or AOF file to load first.
     pub load: Option<&'a Path>,
-    /// It starts without this data, and raises a health condition.
+    /// Data that the node starts without. It raises a health condition.
     pub unloaded: Option<PathBuf>,
 }
 
@@ -106,7 +109,7 @@ fn check_source(config: &Config, source: &Path) -> Result<(), String> {
 
 /// False for an empty file, and for the RDB file of an empty server.
 fn has_data(path: &Path) -> bool {
-    /// Such a file has only a few auxiliary fields.
+    /// The RDB file of an empty server has only a few auxiliary fields.
     const EMPTY_LEN_MAX: u64 = 4096;
     let is_keyless = || {
         let mut items = Decoder::new(fs::File::open(path).ok()?.take(EMPTY_LEN_MAX)).ok()?;
@@ -115,8 +118,10 @@ fn has_data(path: &Path) -> bool {
     path.metadata().is_ok_and(|it| it.is_dir() || it.len() > 0 && is_keyless() != Some(true))
 }
 
-/// The node's data, if it is new only because `dir` has changed its meaning. That is the data
-/// directory among the node's own flags, and holds `nodesync-data/PORT` in Redis's place.
+/// Finds a node's data that is missed only because `dir` has two meanings.
+///
+/// Among the node's own flags, `dir` is the data directory. When the node runs as a replacement of
+/// `redis-server`, the data directory is `nodesync-data/PORT` inside `dir`.
 fn other_layout(config: &Config) -> Option<PathBuf> {
     let (dir, inner) = (&config.dir, Path::new(DATA_DIRS).join(config.port.to_string()));
     let other =
@@ -124,8 +129,10 @@ fn other_layout(config: &Config) -> Option<PathBuf> {
     (!DataDir::exists(dir) && DataDir::exists(&other)).then_some(other)
 }
 
-/// The data of a node with another port, in Redis's place. Redis keeps its data when its port
-/// changes. But several servers may also share a directory, so this is no reason to refuse.
+/// Finds the data of a node with another port, under `nodesync-data`.
+///
+/// Redis keeps its data when its port changes, so an operator may expect this data. But several
+/// servers may also share a directory, so this is no reason to refuse.
 fn other_port(config: &Config) -> Option<PathBuf> {
     let parent =
         config.dir.parent().filter(|it| it.ends_with(DATA_DIRS) && config.dump_file().is_some());
@@ -133,8 +140,10 @@ fn other_port(config: &Config) -> Option<PathBuf> {
     all.flatten().map(|it| it.path()).find(|it| *it != config.dir && DataDir::exists(it))
 }
 
-/// A file with one of Redis's default names. A volume that Redis has used often becomes the node's
-/// directory, or gets it inside. An AOF comes first, because Redis prefers it too.
+/// Finds a file with one of Redis's default names, in the data directory or above it.
+///
+/// A volume that Redis has used often becomes the node's directory, or contains it. An AOF comes
+/// first, because Redis prefers it too.
 fn redis_data(config: &Config) -> Option<PathBuf> {
     let is_default = config.dir.parent().is_some_and(|it| it.ends_with(DATA_DIRS));
     let dirs = config.dir.ancestors().take(2 + usize::from(is_default));
@@ -163,7 +172,7 @@ pub fn note_unloaded(config: &Config, path: &Path) {
     }
     let write =
         |path: PathBuf| fs::write(config.dir.join(UNLOADED), path.into_os_string().into_vec());
-    // The next SAVE would replace the only copy.
+    // Keep a node's own dump under a second name: the next SAVE would replace the only copy.
     let lasting_name =
         || if is_own_dump(path) { keep_as(path, UNLOADED) } else { std::path::absolute(path) };
     // A node that joins gets the data of its cluster.
@@ -174,13 +183,14 @@ pub fn note_unloaded(config: &Config, path: &Path) {
     }
 }
 
-/// The data that [`note_unloaded`] has named, while it is there.
+/// The path that [`note_unloaded`] has recorded, as long as it exists.
 pub fn unloaded(config: &Config) -> Option<PathBuf> {
     let path = PathBuf::from(OsString::from_vec(fs::read(config.dir.join(UNLOADED)).ok()?));
     path.exists().then_some(path)
 }
 
-/// The AOF that Redis has left, while it is there: its directory, or before Redis 7 its one file.
+/// The AOF that Redis has left, as long as it exists: its directory, or before Redis 7 its one
+/// file.
 pub fn stale_aof(config: &Config) -> Option<PathBuf> {
     // The directory may be a volume, which can only be emptied.
     let file = config.further.given.files.aof.as_ref().filter(|file| file.exists())?;

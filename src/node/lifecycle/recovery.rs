@@ -1,5 +1,9 @@
-//! Recovery: opens the data directory, the log and the snapshot, and decides the incarnation in
-//! which the node takes part. No write lasts unless everything has been found sound.
+//! Recovery at the start of a node: opens the data directory, the log and the snapshot, and
+//! rebuilds the store. Nothing is written for good before all three have been verified.
+//!
+//! Recovery also decides the node's *incarnation*, a number that identifies this copy of its
+//! durable state. A node that has lost its log gets a new one, so that its peers do not trust it to
+//! remember its votes.
 
 use std::sync::Arc;
 use std::thread;
@@ -25,7 +29,7 @@ use crate::process::files::{FileSnapshots, FileWal};
 use crate::process::tiering::set_limits;
 use crate::threading::stop::Fatal;
 
-/// The pieces of key files that wait between the two threads of a start.
+/// The most pieces of key files that the thread `load` may read ahead.
 const PIECES_AHEAD: usize = 16;
 
 /// A node's durable state, opened.
@@ -38,7 +42,7 @@ pub struct Recovery {
     pub log: FileWal,
     /// The snapshots' files.
     pub snapshots: FileSnapshots,
-    /// The states before flushes.
+    /// The states that are kept from before a FLUSHALL or FLUSHDB.
     pub kept_flushes: KeptFlushes<FileDisk>,
     /// The store as of the snapshot, with the undrained eventual writes in its overlay.
     pub writer: Writer,
@@ -54,7 +58,7 @@ pub struct Recovery {
     pub last: Index,
     /// The time that recovery took.
     pub took: Duration,
-    /// The trace of the rest of this start.
+    /// The record by which a later start notices a crash during the rest of this one.
     pub trace: StartTrace,
 }
 
@@ -105,7 +109,7 @@ impl Recovery {
             data_dir.note_peers(config.peers.iter().map(PeerAddress::to_string).collect());
         }
         let crashes = Crashes::take_from(&config.dir);
-        // Before the claim: on a full disk, the new identity file needs their space.
+        // Free this space before the claim: on a full disk, the new identity file needs it.
         snapshots.remove_unfinished().map_err(|e| Fatal::Io(e.to_string()))?;
         data_dir.claim().map_err(|e| data_dir_error(&e))?;
         log_upgrade(config, &data_dir);
@@ -116,7 +120,7 @@ impl Recovery {
         }
         let last = recovered.last_index();
         let kept_flushes = tidy_snapshots(config, &snapshots, &recovered)?;
-        // An empty log has nothing to crash at.
+        // An empty log has no entry that could crash the start.
         let trace =
             if last > 0 { StartTrace::begin(&config.dir, crashes) } else { StartTrace::default() };
         let (founders, took) = (data_dir.founders(), started.elapsed());
@@ -167,8 +171,8 @@ impl Recovery {
     }
 }
 
-/// Refuses a log and a state that do not fit together. Otherwise gives the replica and the store
-/// their facts about each other, and returns the snapshot's members.
+/// Checks that the log and the snapshot fit together, and returns the snapshot's members. Also
+/// gives the replica and the store what each must know of the other's recovered state.
 fn judge_and_join(
     config: &Config,
     data_dir: &DataDir,
@@ -190,7 +194,7 @@ fn judge_and_join(
     };
     let promises = findings.judge(&config.dir)?;
     writer.store().damage.resume(promises, recovered.last_index(), &writer.store().published);
-    // It has lost its votes too, so it must catch up with a leader first.
+    // A node that has lost its log has lost its votes too, so it must catch up with a leader first.
     if findings.has_lost_log && data_dir.founding().is_some() {
         recovered.hard.standing = Standing::RolledBack;
     }
@@ -261,7 +265,8 @@ pub fn choose_id(config: &Config, port: u16) -> NodeId {
     (port.max(1).into()..).map(NodeId).find(is_free).expect("a cluster has fewer members than ids")
 }
 
-/// The founders according to the command line. An existing directory knows them better.
+/// The founding members according to the command line. An existing directory's record overrides
+/// them.
 fn founders_of(config: &Config, certificates: &Certificates) -> Result<Vec<NodeId>, Fatal> {
     match &config.join {
         Some(at) if !DataDir::exists(&config.dir) => join::founders(config, certificates, at),
@@ -279,16 +284,16 @@ fn warn_of_id_zero(config: &Config) {
     }
 }
 
-/// The directory's incarnation. If the directory is old but its log is gone, a new one: the node
-/// has lost its votes with its log, so the others must not treat it as the member that they knew
-/// ([`nodesync_raft::replica::joining`]). The log of a new directory gets its first record here,
-/// before any other node sees the incarnation. So an empty log later means a lost log.
+/// The node's incarnation: that of its directory, or a new one if the directory has lost its log.
+///
+/// The node has lost its votes with its log, so the others must not treat it as the member that
+/// they knew ([`nodesync_raft::replica::joining`]). The log of a new directory gets its first
+/// record here, before any other node sees the incarnation. So an empty log later means a lost log.
 fn incarnation(data_dir: &DataDir, log: &mut FileWal) -> Result<u64, WalError> {
     if !log.is_new() {
         return Ok(data_dir.incarnation());
     }
-    // The first start. If an earlier one failed before `DataDir::begin`, this still counts as the
-    // first.
+    // This is the first start, or all earlier starts have failed before `DataDir::begin`.
     if !data_dir.has_begun() {
         log.append(&[WalRecord::Hard(HardState::default())]);
         log.commit()?;
@@ -298,8 +303,8 @@ fn incarnation(data_dir: &DataDir, log: &mut FileWal) -> Result<u64, WalError> {
     Ok(getrandom::u64().map_err(std::io::Error::other)?)
 }
 
-/// Loads the snapshot that the log relies on. If it is damaged and peers can mend it, the store
-/// stays empty and applies nothing until they have.
+/// Loads the snapshot that the log relies on. If the snapshot is damaged and peers can repair it,
+/// the store stays empty and applies nothing until the repair is done.
 fn restore(
     writer: &mut Writer,
     snapshots: &FileSnapshots,
@@ -309,7 +314,8 @@ fn restore(
     if meta.index == 0 {
         return Ok(None);
     }
-    // The node would run out of memory, or its low limit would make the leader evict most keys.
+    // Refuse data that needs `--maxdisk`: the node would run out of memory, or its low limit would
+    // make the leader evict most keys.
     let max = writer.store().memory.max();
     let hard_limit = max.saturating_add(MemoryLimit::reserve(max, MemoryLimit::RESERVE_MIN));
     if max > 0
@@ -340,8 +346,8 @@ fn restore(
     }
 }
 
-/// Merges the key files on a thread of its own, because they take more work than an image. The
-/// thread ends after the last piece, or when the result is dropped.
+/// Merges the snapshot's key files on a separate thread, because they take more work than a single
+/// image. The thread ends after the last piece, or when the result is dropped.
 fn read_ahead(mut pieces: Pieces) -> std::io::Result<Pieces> {
     let (sender, receiver) = crossbeam_channel::bounded(PIECES_AHEAD);
     thread::Builder::new().name("load".into()).spawn(move || {

@@ -1,4 +1,5 @@
-//! Decides whether a node may start from the content of its directory, and words the refusals.
+//! Decides whether a node may start from the content of its directory, and phrases the refusals. A
+//! log or snapshot of another cluster, or the lost log of a lone node, must not be served.
 //!
 //! A start and `nodesync check` read a directory in different ways, because the tool changes
 //! nothing and keeps no data in memory. Both leave the verdict to this file, so they agree.
@@ -17,7 +18,7 @@ const DAMAGE_REMEDY: &str = "Move this node's data directory away and start it w
                              so that it learns from its peers. Only if no member is sound, \
                              `nodesync recover --drop-damaged` saves the rest";
 
-/// The facts from the identity, the log and the snapshot of a directory, each of which is readable.
+/// What the identity file, the log and the snapshot of a directory say, once each has been read.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Findings {
     /// The cluster that the identity names.
@@ -26,7 +27,7 @@ pub struct Findings {
     pub log: Option<Founding>,
     /// The cluster that the snapshot names.
     pub snapshot: Option<Founding>,
-    /// True if the log has had a record, and has no segment now.
+    /// True if the log once had a record, but has no segment any more.
     pub has_lost_log: bool,
     /// True if the node has founded its cluster alone, and its settings name no other node.
     pub is_alone: bool,

@@ -1,7 +1,9 @@
-//! Signs of life on their way to the detector.
+//! Records when each peer was last heard, for the failure detector, and what each peer has
+//! announced about itself.
 //!
-//! Every read from a peer's stream is a sign of life. The reader writes its time into a table, and
-//! wakes the detector only if the peer is suspected. So the detector has no work for a busy link.
+//! Every read from a peer's stream is a sign of life. The reading thread writes the time into a
+//! table, and wakes the detector only if the peer is suspected. So the detector has no work for a
+//! busy link.
 
 use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
@@ -14,7 +16,7 @@ use parking_lot::Mutex;
 
 use crate::config::PeerAddress;
 
-/// News for the detector.
+/// A message to the failure detector's thread.
 pub enum Sign {
     /// A suspected peer has sent something again.
     Heard(NodeId),
@@ -22,7 +24,7 @@ pub enum Sign {
     Refused(NodeId),
     /// The new list of peers.
     Peers(Vec<NodeId>),
-    /// End.
+    /// End the thread.
     Stop,
 }
 
@@ -34,7 +36,8 @@ struct Contact {
     suspected: bool,
 }
 
-/// Where clients reach a peer, by its latest stream.
+/// What a peer has announced on its latest stream: its addresses for clients, its zone and its
+/// settings.
 struct Advertised {
     address: Option<PeerAddress>,
     sentinel_ports: SentinelPorts,
@@ -45,17 +48,18 @@ struct Advertised {
 /// The addresses at both ends of the links that this process has had, also to former members.
 #[derive(Clone, Default)]
 pub struct LinkAddresses {
-    /// The address at which it has last reached each peer.
+    /// The address at which this node has last reached each peer.
     pub peers: BTreeMap<NodeId, String>,
-    /// The address at which each peer has last reached it.
+    /// The address at which each peer has last reached this node.
     pub own: BTreeMap<NodeId, String>,
 }
 
 /// The time at which each peer was last heard, written by readers and read by the detector.
 pub struct Contacts {
-    /// Each read from a peer looks here, and a search of a few ids is cheaper than a hash.
+    /// Each read from a peer looks here. Searching a few ids in a tree is cheaper than hashing.
     table: Mutex<BTreeMap<NodeId, Contact>>,
-    /// Apart from the table: a peer's handshake may come before the roster has entered it there.
+    /// Separate from `table`: a peer's handshake may come before the roster has added the peer
+    /// there.
     advertised: Mutex<HashMap<NodeId, Advertised>>,
     /// No other lock is taken under this one.
     pub addresses: Mutex<LinkAddresses>,
@@ -63,7 +67,7 @@ pub struct Contacts {
 }
 
 impl Contacts {
-    /// A table without peers.
+    /// Creates a table without peers. The detector reads the other end of `signs`.
     pub fn new(signs: Sender<Sign>) -> Contacts {
         Contacts {
             table: Mutex::default(),
@@ -73,7 +77,7 @@ impl Contacts {
         }
     }
 
-    /// Replaces the peers in the table. A new one counts as heard now.
+    /// Replaces the peers in the table. A new peer counts as heard at `now`.
     pub fn follow(&self, now: Now, peers: &[NodeId]) {
         let mut table = self.table.lock();
         let gone: HashMap<_, _> = table.extract_if(.., |peer, _| !peers.contains(peer)).collect();
@@ -112,23 +116,26 @@ impl Contacts {
         }
     }
 
-    /// True if this node's stream to the peer, connected at `since`, should be replaced. After lost
-    /// packets, TCP waits longer and longer before it sends again (RFC 6298 §5.5).
+    /// True if this node's stream to the peer, connected at `since`, should be replaced.
+    ///
+    /// A new stream recovers sooner: after lost packets, TCP waits longer and longer before it
+    /// sends again (RFC 6298 §5.5).
     pub fn is_stale(&self, now: Now, peer: NodeId, since: Now, timeout: Duration) -> bool {
         let table = self.table.lock();
         let Some(contact) = table.get(&peer) else { return false };
         // If only one of the two streams is stuck, only its receiver notices, and dials again. That
-        // tells this node to replace its own. A young stream stays, because otherwise two nodes
-        // would make each other dial for ever.
+        // dial tells this node to replace its own stream. A young stream stays, because otherwise
+        // two nodes would make each other dial for ever.
         let is_redialled = contact.dialled >= since + timeout;
-        // The timeout may have shrunk since a dial, which must not condemn the stream long after.
+        // The timeout may have shrunk since the peer's dial, so only a recent dial counts.
         now.since(contact.heard.max(since)) >= timeout
             || is_redialled && now.since(contact.dialled) < timeout
     }
 
     /// Records the address that the peer advertises, if any.
     pub fn advertises(&self, peer: NodeId, address: Option<PeerAddress>) {
-        // The peer may have restarted without its flags, and then sends no note.
+        // Reset the rest: the peer may have restarted without those flags, and then announces
+        // nothing.
         let sentinel_ports = SentinelPorts::default();
         let (zone, settings) = Default::default();
         self.advertised.lock().insert(peer, Advertised { address, sentinel_ports, zone, settings });
@@ -170,12 +177,12 @@ impl Contacts {
         }
     }
 
-    /// Those values. A peer of an older release announces none.
+    /// The settings that the peer has announced. A peer of an older release announces none.
     pub fn settings(&self, peer: NodeId) -> HashMap<String, String> {
         self.advertised.lock().get(&peer).map(|it| it.settings.clone()).unwrap_or_default()
     }
 
-    /// Sends a sign to the detector.
+    /// Sends a message to the detector.
     pub fn tell(&self, sign: Sign) {
         // This fails only if the detector's thread has ended, and then the node stops.
         let _ = self.signs.send(sign);

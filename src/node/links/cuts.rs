@@ -1,5 +1,5 @@
-//! Links that an operator has cut on purpose, to watch the cluster (`DEBUG LINK`). Only a node with
-//! `--lab yes` allows that.
+//! The peer links that an operator has cut with `DEBUG LINK`, to watch how the cluster handles a
+//! network partition. Only a node with `--lab yes` allows the command.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 #[derive(Default)]
 pub struct Cuts {
     peers: Mutex<BTreeSet<NodeId>>,
-    /// True if any link is cut. It is read without the lock for every read from a peer.
+    /// True if any link is cut. Every read from a peer checks this flag, without the lock.
     are_there: AtomicBool,
 }
 

@@ -1,23 +1,27 @@
-//! The outbound link to one peer.
+//! The outbound link to one peer: lets any thread send Raft messages without blocking, and usually
+//! without waking another thread.
 //!
-//! A message is *posted* under the core's lock. After the unlock, the thread that has posted it
-//! *flushes* the link: it writes the message straight to the socket. That spares every write the
-//! wake-up of another thread. No thread waits while it flushes. If another thread is flushing the
-//! link, that thread takes the new messages along. If the socket is full, or a snapshot is to be
-//! sent, the thread that owns the link (`peers/sender.rs`) takes over.
+//! Messages come in two ways. Some are *posted* to the link. Those that carry entries or proposals
+//! stay in the Raft core until the link *pulls* them.
 //!
-//! **Order.** Posted messages leave in the order of their posting, pulled messages in the order of
-//! their pulling, and no message that is posted after a pull overtakes the messages of that pull,
-//! except one in pieces or from the disk. The reverse is not promised. A flush takes the
-//! posted messages first and then pulls. A message that is posted between these two leaves behind
-//! the pulled ones, though they may have been decided later. Raft needs no more: the replica takes
-//! messages in any order (§5.3 compares the logs again; the simulator shuffles them), so order only
-//! spares repetitions.
+//! A thread posts under the core's lock. After the unlock, the same thread *flushes* the link: it
+//! writes the message straight to the socket. That spares every write the wake-up of another
+//! thread. No thread waits while it flushes. If another thread is flushing the link, that thread
+//! takes the new messages along. If the socket is full, or a snapshot is to be sent, the link's own
+//! thread (`peers/sender.rs`) takes over.
+//!
+//! **Order.** Posted messages leave in the order of their posting, and pulled messages in the order
+//! of their pulling. A message that is posted after a pull does not overtake the messages of that
+//! pull, unless they are sent in pieces or read from the disk. The reverse is not promised: a flush
+//! takes the posted messages first and then pulls. A message that is posted between these two steps
+//! leaves after the pulled ones, though they may have been decided later. Raft needs no more: the
+//! replica takes messages in any order (§5.3 compares the logs again; the simulator shuffles them),
+//! so order only spares retransmissions.
 //!
 //! **Locks.** The lock of `output` is the right to write to the socket. Its holder takes the core's
 //! lock, to pull, and the lock of the posted messages. A message is posted under the core's lock.
 //! So the order is output, core, posted. A thread that holds the core's lock never takes the
-//! output, and only the link's own thread waits for it; all others try it.
+//! output. Only the link's own thread waits for the output; all others use `try_lock`.
 //!
 //! **No message is left behind.** `wanted` says that something was posted, or is to be pulled,
 //! since messages were last gathered. Two races could lose a wake-up:
@@ -48,7 +52,7 @@ use parking_lot::Mutex;
 use super::output::LinkOutput;
 use super::relay::RelayQueue;
 
-/// The most bytes that any other thread than the link's own writes at once. That thread sends more.
+/// The most bytes that a flushing thread writes at once. Only the link's own thread sends more.
 const DIRECT_BYTES: usize = 256 << 10;
 
 /// The number of rounds in which a flush takes along messages that others have posted meanwhile.
@@ -56,7 +60,7 @@ const DIRECT_BYTES: usize = 256 << 10;
 /// own client waits. After that many rounds the link's thread takes over.
 const TURNS_MAX: usize = 8;
 
-/// Bytes of entries or proposals in one message.
+/// The target size of the entries or proposals in one message.
 pub const MESSAGE_BYTES: usize = 1 << 20;
 
 /// A message to the thread that owns the link.
@@ -64,16 +68,16 @@ pub const MESSAGE_BYTES: usize = 1 << 20;
 pub enum LinkNote {
     /// There is work for this thread.
     Work,
-    /// The peer has connected to this node. If there is no stream, try to connect now.
+    /// The peer has connected to this node. If there is no stream, try to connect at once.
     Reconnect,
-    /// End.
+    /// End the thread.
     Stop,
 }
 
 /// The outbound link to one peer, shared by all threads that send to it.
 pub struct PeerLink {
     posted: Mutex<Posted>,
-    /// Publications of clients.
+    /// Pub/sub messages, access hints and repair messages, which leave after Raft's.
     relays: RelayQueue,
     /// True if the core may have messages to pull.
     pull: AtomicBool,
@@ -85,11 +89,11 @@ pub struct PeerLink {
     noted: AtomicBool,
 }
 
-/// Messages that are not gathered yet.
+/// Posted messages that have not been moved to the output yet.
 #[derive(Default)]
 struct Posted {
-    /// True if there is a stream. Without one no message is kept, because it would be outdated once
-    /// there is one.
+    /// True if there is a stream. Without a stream no message is kept, because it would be outdated
+    /// by the time of the next connection.
     is_up: bool,
     envelopes: Vec<Envelope>,
 }
@@ -125,8 +129,8 @@ impl PeerLink {
         }
     }
 
-    /// Leaves a publication to the link's thread, which sends those of many clients together. So no
-    /// publisher waits for a peer. False if the publication is dropped.
+    /// Queues a pub/sub message for the link's thread, which sends those of many clients together.
+    /// So no publisher waits for a peer. Returns false if the message is dropped.
     pub fn relay(&self, relayed: &Arc<Relayed>) -> bool {
         let is_taken = self.relays.add(relayed);
         if is_taken {
@@ -137,7 +141,7 @@ impl PeerLink {
         is_taken
     }
 
-    /// Leaves a batch of access hints to the link's thread. It may be dropped.
+    /// Queues a batch of access hints for the link's thread. The batch may be dropped.
     pub fn hint(&self, batch: &bytes::Bytes) {
         if self.relays.add_hints(batch) {
             // As in `post`.
@@ -146,7 +150,7 @@ impl PeerLink {
         }
     }
 
-    /// Leaves a message of repair to the link's thread. It may be dropped.
+    /// Queues a repair message for the link's thread. The message may be dropped.
     pub fn send_repair(&self, message: bytes::Bytes) {
         if self.relays.add_repair(message) {
             // As in `post`.
@@ -163,8 +167,8 @@ impl PeerLink {
         self.wanted.store(true, Ordering::Release);
     }
 
-    /// Writes all messages. If another thread is flushing, that thread writes them. `pull` asks the
-    /// core for a message of about this many bytes at most.
+    /// Writes all messages, unless another thread is flushing and will write them. `pull` asks the
+    /// core for one message of at most about the given size.
     pub fn flush(&self, mut pull: impl FnMut(usize) -> Option<Pull>) {
         for _ in 0..TURNS_MAX {
             // The first race above. In the first round this is the poster's fence, between `wanted
@@ -195,10 +199,11 @@ impl PeerLink {
         self.wake_thread();
     }
 
-    /// Leaves all messages to the link's thread.
+    /// Wakes the link's own thread to send all messages.
     pub fn wake_thread(&self) {
-        // If a note is in the queue, its receiver clears `noted` before it gathers, in `work`. So
-        // it will gather every message that was posted before this swap.
+        // If a note is in the queue, the link's thread has yet to clear `noted`, which `work` does
+        // before it gathers. So that thread will gather every message that was posted before this
+        // swap.
         if !self.noted.swap(true, Ordering::AcqRel) {
             self.note(LinkNote::Work);
         }
@@ -212,18 +217,18 @@ impl PeerLink {
         bytes_max: usize,
         pull: &mut impl FnMut(usize) -> Option<Pull>,
     ) -> bool {
-        // The second race above. `wanted` is cleared before the messages are taken: a message that
-        // comes later sets it again. It is a swap, because that acquires the `true` that it
-        // replaces: with it come the message and the `pull` that `post` and `want_pull` released
-        // before. The fence keeps the two loads below behind it.
+        // The second race above. Clear `wanted` before taking the messages: a later message sets it
+        // again. A swap acquires the `true` that it replaces, and with it the message and the
+        // `pull` that `post` and `want_pull` released. The fence keeps the two loads below after
+        // the swap.
         self.wanted.swap(false, Ordering::AcqRel);
         fence(Ordering::SeqCst);
         for envelope in self.posted.lock().envelopes.drain(..) {
             encode(&envelope, &mut output.out);
         }
         let has_more = self.gather_pulled(output, bytes_max, pull);
-        // Publications come last and in small parts: the replica's next messages go before the next
-        // part.
+        // Pub/sub messages come last and in small parts, so that Raft's next messages go before the
+        // next part.
         if self.relays.put_part(&mut output.out) {
             self.wanted.store(true, Ordering::Release);
             return true;
@@ -238,7 +243,8 @@ impl PeerLink {
         bytes_max: usize,
         pull: &mut impl FnMut(usize) -> Option<Pull>,
     ) -> bool {
-        // Pulled messages keep their order: the next one waits for a long or a stored one.
+        // Pulled messages keep their order: the next must wait until a message in pieces or from
+        // the disk is complete.
         if output.has_unfinished_message() {
             self.wanted.store(true, Ordering::Release);
             return true;
@@ -260,7 +266,7 @@ impl PeerLink {
     /// Begins to use a connected stream. Only for the link's thread.
     pub fn connected(&self, stream: &Arc<TcpStream>, tls: Option<Tls>) {
         *self.output.lock() = LinkOutput::new(stream, tls);
-        // Only now: a kept message must find a stream.
+        // Accept messages only after the output has its stream: a kept message must find one.
         *self.posted.lock() = Posted { is_up: true, envelopes: Vec::new() };
         self.relays.reset(true);
         // Without a stream, requests to pull were ignored.
@@ -286,7 +292,8 @@ impl PeerLink {
         mut pull: impl FnMut(usize) -> Option<Pull>,
         mut work: impl FnMut(&mut LinkOutput) -> io::Result<()>,
     ) -> io::Result<()> {
-        // Before messages are gathered, see `wake_thread`. The fence in `gather` keeps that order.
+        // Clear `noted` before gathering, as `wake_thread` requires. The fence in `gather` keeps
+        // that order.
         self.noted.swap(false, Ordering::AcqRel);
         loop {
             let mut output = self.output.lock();

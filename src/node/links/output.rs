@@ -1,4 +1,8 @@
-//! The stream of a link, and the bytes and the snapshot on their way into it.
+//! The output buffer of a peer link: the socket, and the bytes and the snapshot that wait for it.
+//!
+//! Two kinds of threads write here. Any thread may write as much as the socket takes without
+//! blocking. The link's own thread writes the rest, and may wait for the peer. Large fields of
+//! entries are shared with the log instead of copied, and leave by vectored writes.
 
 use std::collections::VecDeque;
 use std::io::{self, ErrorKind, IoSlice, Write};
@@ -18,23 +22,23 @@ use crate::process::files::OutgoingSnapshot;
 /// After a write, a larger buffer is freed.
 const KEEP_BYTES: usize = 2 << 20;
 
-/// The bytes of a long message that are written together. Other messages may come between two such
-/// parts.
+/// A long message is sent in portions of this many bytes. Other messages may come between two
+/// portions.
 const PIECES_BYTES: usize = 240 << 10;
 
 /// The most parts of one vectored write.
 const PARTS_MAX: usize = 128;
 
-/// The stream, and the bytes on their way into it. The holder of its lock has the right to write.
+/// The socket of a link, and its unsent bytes. The holder of its lock has the right to write.
 #[derive(Default)]
 pub struct LinkOutput {
     stream: Option<Arc<TcpStream>>,
     tls: Option<Tls>,
     /// The bytes to be written.
     pub out: Vec<u8>,
-    /// The bytes before `out`. The long parts are shared with the log.
+    /// The bytes to be written before `out`. The long parts are shared with the log.
     parts: VecDeque<Bytes>,
-    /// Records of TLS that are not written yet. They come before the other bytes.
+    /// Encrypted TLS records that are not written yet. They come before the other bytes.
     sealed: Vec<u8>,
     /// The rest of a long message, whose next pieces are already in `out`.
     pub long: Option<LongMessage>,
@@ -76,7 +80,7 @@ impl LinkOutput {
             || self.has_snapshot()
     }
 
-    /// The length of the frames that are neither written nor sealed.
+    /// The length of the frames that are neither written nor encrypted yet.
     pub fn waiting_bytes(&self) -> usize {
         self.out.len() + self.parts.iter().map(Bytes::len).sum::<usize>()
     }
@@ -138,7 +142,7 @@ impl LinkOutput {
 
     /// Writes as many bytes as the socket takes at once.
     pub fn write_at_once(&mut self) {
-        // A link whose TLS has ended is broken: see below.
+        // If TLS has failed, the link is broken. The link's thread will find that out, and end it.
         if self.seal().is_err() {
             return;
         }
@@ -165,7 +169,7 @@ impl LinkOutput {
         self.written();
     }
 
-    /// Makes records of the bytes to be written, if the stream has TLS.
+    /// Encrypts the waiting bytes into TLS records, if the stream has TLS.
     fn seal(&mut self) -> io::Result<()> {
         let Some(tls) = &mut self.tls else { return Ok(()) };
         for part in &self.parts {

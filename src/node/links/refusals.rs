@@ -1,5 +1,5 @@
-//! The nodes with which a handshake has just failed for a secret or a certificate. Without this
-//! record, `nodesync status` could not tell them from nodes that are down.
+//! Remembers the peers whose handshake has just failed because of a wrong secret or certificate.
+//! INFO reports them. Otherwise `nodesync status` could not tell them from nodes that are down.
 
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
@@ -21,7 +21,8 @@ impl Refusals {
         let mut all = self.0.lock();
         all.retain(|_, (_, at)| at.elapsed() < LIFETIME);
         match result {
-            // A refusal of TLS may arrive as a mere reset, so other errors change nothing.
+            // A TLS refusal may arrive as a mere connection reset, so errors without a known cause
+            // keep the earlier record.
             Err(error) if error.kind() != ErrorKind::ConnectionRefused => {
                 all.extend(cause(error).map(|cause| (address.into(), (cause, Instant::now()))));
             }

@@ -1,6 +1,7 @@
-//! The publications, access hints and messages of repair that wait for one peer. They have bounded
-//! queues of their own, and are sent after all messages of the replica. They may get lost; a late
-//! heartbeat costs an election.
+//! The low-priority queues of a peer link: pub/sub messages, access hints and repair messages.
+//!
+//! A flood of these must not delay Raft, because a late heartbeat costs an election. So they wait
+//! in bounded queues of their own, leave in small parts after Raft's messages, and may be dropped.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -10,16 +11,16 @@ use nodesync_base::types::Relayed;
 use nodesync_raft::wire::{encode_hints, encode_relayed, encode_repair};
 use parking_lot::Mutex;
 
-/// The most bytes that may wait. A single longer publication may wait alone.
+/// The most bytes of pub/sub messages that may wait. A single longer message may wait alone.
 const WAITING_BYTES_MAX: usize = 16 << 20;
 
 /// The most batches of hints that may wait.
 const HINTS_MAX: usize = 64;
 
-/// The most messages of repair that may wait. Each node has one call at a time.
+/// The most repair messages that may wait. Each node has one repair call open at a time.
 const REPAIRS_MAX: usize = 4;
 
-/// The bytes that are added to the output together. The next heartbeat waits for no more than
+/// The bytes that are moved to the output together. The next heartbeat waits behind no more than
 /// these.
 const PART_BYTES: usize = 64 << 10;
 
@@ -29,8 +30,8 @@ pub struct RelayQueue(Mutex<Waiting>);
 
 #[derive(Default)]
 struct Waiting {
-    /// True if there is a stream. Without one nothing is queued, because listeners expect only new
-    /// messages.
+    /// True if there is a stream. Without a stream nothing is queued, because subscribers expect
+    /// only new messages.
     is_up: bool,
     queue: VecDeque<Arc<Relayed>>,
     bytes: usize,
@@ -57,7 +58,7 @@ impl RelayQueue {
         is_taken
     }
 
-    /// Adds a batch of access hints. False if it is dropped, for the same reasons.
+    /// Adds a batch of access hints. False if there is no stream or their queue is full.
     pub fn add_hints(&self, batch: &Bytes) -> bool {
         let mut waiting = self.0.lock();
         let is_taken = waiting.is_up && waiting.hints.len() < HINTS_MAX;
@@ -65,7 +66,7 @@ impl RelayQueue {
         is_taken
     }
 
-    /// Adds a message of repair. False if it is dropped, for the same reasons.
+    /// Adds a repair message. False if there is no stream or their queue is full.
     pub fn add_repair(&self, message: Bytes) -> bool {
         let mut waiting = self.0.lock();
         let is_taken = waiting.is_up && waiting.repairs.len() < REPAIRS_MAX;

@@ -1,4 +1,4 @@
-//! A copy of a histogram of times, for the charts of the live page.
+//! A copy of a latency histogram, for the charts of the live status page.
 //!
 //! Percentiles cannot be added or subtracted, but the counts of buckets can. So a node reports its
 //! buckets, and the page finds the percentile of any interval and of all nodes together.
@@ -6,12 +6,12 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// The times of one kind of work since the start of the process.
+/// The durations of one kind of work since the start of the process.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Distribution {
-    /// The number of times. With `latency-tracking no`, the buckets of commands have fewer.
+    /// The number of durations. With `latency-tracking no`, the buckets of commands hold fewer.
     pub count: u64,
-    /// Their sum in microseconds.
+    /// The sum of the durations in microseconds.
     pub micros: u64,
     /// The upper end in microseconds and the count of each bucket that is not empty, ascending.
     pub buckets: Arc<[(u64, u64)]>,

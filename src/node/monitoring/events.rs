@@ -1,5 +1,7 @@
-//! Events as text: each [`Event`] of the replica becomes a line of the log and a message for
-//! watchers. Each [`Failure`] becomes the [`Fatal`] that ends the process.
+//! Tells operators what the Raft replica does. The replica has no I/O and only returns values.
+//!
+//! Here each [`Event`] becomes a log line, and a JSON message for the watchers: the HTTP clients of
+//! `/events`. Each [`Failure`] becomes the [`Fatal`] that ends the process.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -16,7 +18,7 @@ use super::watchers::Watchers;
 use crate::process::logging::ROUTINE_KEY;
 use crate::threading::stop::Fatal;
 
-/// The number of events that a node keeps for a page that opens later.
+/// The number of events that a node keeps for a live page that opens later.
 const RECENT_EVENTS_MAX: usize = 200;
 
 /// The error that ends the node after this failure of its replica.
@@ -95,7 +97,7 @@ fn recovered(text: impl Into<String>) -> Line {
 /// Reports the events of a node to its log and to its watchers.
 #[derive(Default)]
 pub struct Journal {
-    /// The watchers of this node.
+    /// The HTTP clients of `/events`.
     pub watchers: Watchers,
     /// The number of elections that this node has begun, by cause.
     campaigns: Mutex<BTreeMap<&'static str, u64>>,
@@ -105,13 +107,13 @@ pub struct Journal {
 }
 
 impl Journal {
-    /// Notes that the node stops. From now on a lost majority is no failure in the log: it is what
-    /// the last node sees when a whole cluster is stopped.
+    /// Notes that the node is stopping. A lost majority is then not logged as a failure: the last
+    /// node sees one whenever a whole cluster is stopped.
     pub fn note_stop(&self) {
         self.is_stopping.store(true, Ordering::Relaxed);
     }
 
-    /// Reports events of the replica, which is in this term.
+    /// Reports events of the replica, whose current term is `term`.
     pub fn take(&self, events: &[Event], term: Term) {
         for event in events {
             if let Event::Campaign { cause, .. } = event {
@@ -131,12 +133,13 @@ impl Journal {
     /// Reports votes to the watchers when their messages leave this node.
     pub fn post(&self, envelope: &Envelope) {
         if let Message::Vote(_) | Message::VoteReply(_) = &envelope.message {
-            // Votes are not kept: those of a node that is cut off would displace all other events.
+            // Votes are not kept in `recent`: the votes of a partitioned node would displace all
+            // other events.
             self.tell(|| vote(envelope).to_string());
         }
     }
 
-    /// Reports that the failure detector now sees a peer differently.
+    /// Reports that the failure detector has changed its opinion of a peer.
     pub fn peer(&self, level: Level, name: &str, peer: NodeId, text: &str) {
         let facts = [("peer", Value::from(peer.0))];
         self.record(json(name, &facts));
@@ -171,7 +174,7 @@ impl Journal {
     }
 }
 
-/// Writes a line of the log, with its name and its numbers for `--log-format json`.
+/// Writes a log line, with the event's name and fields for `--log-format json`.
 fn log(line: &Line, name: &str, facts: &[(&str, Value)]) {
     let Line { level, tag, text, is_routine } = line;
     if *level > log::max_level() {
@@ -209,7 +212,7 @@ fn json(name: &str, facts: &[(&str, Value)]) -> Value {
     Value::Object(object)
 }
 
-/// The name of an event, and its numbers. docs/reference/metrics.md lists them.
+/// The name and the fields of an event. docs/reference/metrics.md lists them.
 fn facts(event: &Event) -> (&'static str, Vec<(&'static str, Value)>) {
     let id = |node: &NodeId| Value::from(node.0);
     let ids = |nodes: &[NodeId]| vec![("members", nodes.iter().map(id).collect::<Value>())];

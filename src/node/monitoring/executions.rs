@@ -1,9 +1,13 @@
-//! The long executions on this node (`store/timer.rs`): their sums for INFO, and their way into
-//! SLOWLOG.
+//! Joins the time that a command has *executed* with the time that its client has *waited*, for
+//! SLOWLOG. Also keeps COMMANDLOG and the sums of INFO EXECUTIONSTATS.
+//!
+//! A write executes on the apply thread, which does not know the client. The store only times long
+//! executions (`store/timer.rs`) and reports each with a fingerprint of its command.
 //!
 //! A slow execution enters SLOWLOG at once, because its client may be at another node, or gone. If
-//! a client of this node then reports a slow request with the same fingerprint, that request takes
-//! over the time and replaces the entry.
+//! a client of this node then reports a slow request with the same fingerprint, that request
+//! *claims* the execution and replaces the entry. An execution that is long enough to have delayed
+//! other clients is a *cause* (`slow_log.rs`).
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Weak};
@@ -20,13 +24,14 @@ use super::slow_log::{LogLimits, SlowEntry, SlowLog};
 use super::timeline::Stops;
 use crate::clients::memory::ClientMemory;
 
-/// A cause has executed for this fraction of the threshold. That is Redis's default of 10 ms, …
+/// A cause has executed for at least the SLOWLOG threshold divided by this. With our default
+/// threshold, that is Redis's default of 10 ms.
 const CAUSE_DIVISOR: u32 = 10;
 
-/// … and it is never less than this.
+/// A cause has executed for at least this long, whatever the threshold.
 const CAUSE_MIN: Duration = Duration::from_millis(1);
 
-/// The most executions that wait for their requests.
+/// The most executions that wait to be claimed by their requests.
 const UNCLAIMED_MAX: usize = 4096;
 
 /// A client reports its request after the first write of its reply, about this late at most.
@@ -35,10 +40,11 @@ const REPORT_DELAY_MAX: Duration = Duration::from_millis(100);
 /// INFO keeps the longest execution of a command for this long, unless a longer one follows.
 const LONGEST_AGE_MAX: Duration = Duration::from_secs(60);
 
-/// The logs take this much without being counted. It is enough for one of the default length.
+/// The logs take this much without counting as client memory. It is enough for one log of the
+/// default length.
 const FREE_LOG_BYTES: usize = 1 << 20;
 
-/// Each log may also take the memory of all clients divided by this, whatever its length may be.
+/// Each log may grow to the client memory limit divided by this, whatever its configured length.
 const LOG_PARTS: usize = 32;
 
 /// Redis's address for a command without a connection. Some libraries fail on an empty one.
@@ -50,7 +56,8 @@ pub struct Executions {
     clock: Clock,
     parameters: Parameters,
     state: Mutex<State>,
-    /// Weak, because that memory refers to the store, whose timer refers to this.
+    /// Weak to avoid a cycle: the client memory refers to the store, whose timer refers to this
+    /// value.
     memory: Weak<ClientMemory>,
 }
 
@@ -72,7 +79,7 @@ struct Unclaimed {
     fingerprint: Fingerprint,
     ended: Now,
     took: Duration,
-    /// Its entry in SLOWLOG.
+    /// The id of the execution's entry in SLOWLOG.
     entry_id: Option<i64>,
 }
 
@@ -117,7 +124,7 @@ impl ExecutionObserver for Executions {
 }
 
 impl Executions {
-    /// No executions yet.
+    /// Creates empty logs.
     pub fn new(
         node: NodeId,
         clock: Clock,
@@ -133,7 +140,7 @@ impl Executions {
         LogLimits { len_max, bytes_max: FREE_LOG_BYTES.max(share) }
     }
 
-    /// Counts the logs as memory of clients, after a change.
+    /// Counts the logs as client memory. Call this after each change of a log.
     fn count_logs(&self, state: &mut State) {
         let bytes: usize = state.large.iter().chain([&state.log]).map(SlowLog::own_bytes).sum();
         let counted = bytes.saturating_sub(FREE_LOG_BYTES);
@@ -147,7 +154,7 @@ impl Executions {
         execution >= CAUSE_MIN && self.parameters.keeps_slow(execution * CAUSE_DIVISOR).is_some()
     }
 
-    /// An entry without a client.
+    /// Makes a log entry that names no client.
     fn entry(&self, call: SlowCall, execution: Duration, now: Now) -> SlowEntry {
         SlowEntry {
             id: 0,
@@ -169,7 +176,7 @@ impl Executions {
         let Some(len_max) = self.parameters.keeps_slow(Duration::MAX) else { return };
         let (now, mut queued) = (self.clock.now(), Duration::ZERO);
         for call in calls.iter().filter(|call| call.large.is_none()) {
-            // For each call anew: the apply thread must not wait for a whole pipeline.
+            // Lock for each call anew: the apply thread must not wait for a whole pipeline.
             let mut state = self.state.lock();
             let claimed = state.claim(call, now);
             let mut execution = claimed.map_or(Duration::ZERO, |it| it.took);
@@ -178,7 +185,7 @@ impl Executions {
                 InMulti::Queued | InMulti::QueuedEarlier => queued += execution,
                 InMulti::End => execution += std::mem::take(&mut queued),
             }
-            // Its own reply, QUEUED, was not slow.
+            // This command's own reply, QUEUED, was not slow. Log it only if it executed for long.
             if call.in_multi == InMulti::QueuedEarlier && !self.is_cause(execution) {
                 continue;
             }
@@ -273,7 +280,8 @@ impl Executions {
 }
 
 impl State {
-    /// Takes the execution of a call. Of several attempts, such as a script's, the longest counts.
+    /// Removes and returns the execution of a call. Of several attempts, such as a script's, the
+    /// longest counts.
     fn claim(&mut self, call: &SlowCall, now: Now) -> Option<Unclaimed> {
         let (fingerprint, began) = (call.fingerprint?, now - call.took - REPORT_DELAY_MAX);
         let recent = self.unclaimed.iter().take_while(|it| it.ended >= began).enumerate();

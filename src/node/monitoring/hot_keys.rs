@@ -1,8 +1,9 @@
 //! HOTKEYS: the keys on which this node's clients spend the most time and bytes.
 //!
-//! A ranking keeps a bounded number of keys, by the algorithm of Misra and Gries with weights: when
-//! it is full, every key loses the median weight, and those without a rest go. So it keeps each key
-//! that has more than 1/512 of the whole, and reports no more than a key has had.
+//! Counting every key would take unbounded memory. So a ranking keeps a bounded number of keys, by
+//! the weighted algorithm of Misra and Gries: when the ranking is full, every key loses the median
+//! weight, and keys with nothing left are dropped. The ranking keeps each key that has more than
+//! 1/512 of the total, and never reports more than a key's true weight.
 
 use std::cmp::Reverse;
 use std::collections::HashMap;
@@ -20,10 +21,11 @@ const KEYS_MAX: usize = 1024;
 /// Reads the processor time of the process in user and in system mode, in seconds.
 type ProcessorClock = fn() -> (f64, f64);
 
-/// The latest count of a node.
+/// The current or latest tracking session of HOTKEYS on a node.
 #[derive(Default)]
 pub struct HotKeys {
-    /// The reasons for sessions to measure their commands. It is all that they read otherwise.
+    /// A bit for each feature that needs connections to measure their commands. While no bit is
+    /// set, connections read nothing else here.
     reasons: AtomicU8,
     count: Mutex<Option<Count>>,
 }
@@ -58,7 +60,7 @@ struct Ranking {
 struct Weights {
     /// The weight since the key has entered the ranking.
     counted: u64,
-    /// The same, less its losses.
+    /// `counted`, less the medians that were subtracted when the ranking was full.
     left: u64,
 }
 
@@ -66,12 +68,12 @@ impl HotKeys {
     const COUNT: u8 = 1;
     const COMMANDLOG: u8 = 2;
 
-    /// True while sessions must report the keys and the lengths of their commands.
+    /// True while connections must report the keys and the lengths of their commands.
     pub fn is_on(&self) -> bool {
         self.reasons.load(Ordering::Relaxed) != 0
     }
 
-    /// Sets whether COMMANDLOG needs those lengths.
+    /// Sets whether COMMANDLOG needs the lengths of commands.
     pub fn set_logs_large(&self, is_on: bool) {
         self.set_reason(Self::COMMANDLOG, is_on);
     }
@@ -91,7 +93,7 @@ impl HotKeys {
         }
     }
 
-    /// Ends the count if its DURATION is over.
+    /// Ends the tracking session if its DURATION is over.
     pub fn end_if_due(&self) {
         let is_due = |count: &&mut Count| {
             count.options.duration.is_some_and(|duration| count.begun.at.elapsed() >= duration)
@@ -106,7 +108,7 @@ impl HotKeys {
         self.set_reason(Self::COUNT, false);
     }
 
-    /// Answers a subcommand.
+    /// Answers a subcommand of HOTKEYS.
     pub fn answer(&self, question: HotKeysRequest, processor: ProcessorClock) -> Reply {
         self.end_if_due();
         let mut count = self.count.lock();
@@ -209,7 +211,7 @@ impl Ranking {
         self.keys.insert(key.into(), Weights { counted: weight, left: weight });
     }
 
-    /// The heaviest keys, each with its weight behind it.
+    /// The `count` heaviest keys, each followed by its weight.
     fn top(&self, count: usize) -> Reply {
         let mut keys: Vec<_> =
             self.keys.iter().map(|(key, it)| (Reverse(it.counted), key)).collect();

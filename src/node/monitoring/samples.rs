@@ -1,4 +1,6 @@
-//! Figures of INFO that need regular samples.
+//! The figures of INFO and of the live page that cannot be computed on demand, because they need
+//! regular samples: the memory peak, the replication lag, the size of the data directory, and an
+//! hour of history for charts.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -10,13 +12,13 @@ use parking_lot::Mutex;
 
 use super::distribution::Distribution;
 
-/// The number of recent moments that a node keeps, one a second: five minutes.
+/// The number of recent samples that a node keeps, one a second: five minutes.
 const RECENT_MAX: usize = 300;
 
-/// The time between two older moments. A chart of an hour cannot show more.
+/// The time between two older samples. A chart of an hour cannot show more.
 const OLDER_STEP: Duration = Duration::from_secs(10);
 
-/// The number of older moments: with the recent ones, an hour.
+/// The number of older samples. With the recent samples they cover an hour.
 const OLDER_MAX: usize = 330;
 
 /// The sampled figures.
@@ -28,12 +30,12 @@ pub struct Samples {
     pub lag: LagWatch,
     /// The size of the data directory, measured every second.
     pub dir_bytes: AtomicU64,
-    /// The size of its volume; 0 if the system does not tell.
+    /// The size of the data directory's volume; 0 if the system does not report it.
     pub volume_bytes: AtomicU64,
-    /// The time of the latest snapshot in seconds since 1970. As in Redis, that of the start until
-    /// there is one.
+    /// The time of the latest snapshot in seconds since 1970. As in Redis, it begins as the start
+    /// time.
     pub saved_at: AtomicU64,
-    /// The last hour, for a live page that is opened now.
+    /// The samples of the last hour, for a newly opened live page.
     pub history: History,
 }
 
@@ -56,7 +58,7 @@ impl Samples {
     }
 }
 
-/// The last hour of a node.
+/// The samples of a node's last hour.
 #[derive(Debug, Default)]
 pub struct History(Mutex<Moments>);
 
@@ -66,7 +68,7 @@ struct Moments {
     recent: VecDeque<Moment>,
 }
 
-/// The figures of one moment for the charts.
+/// One sample of the figures for the charts.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Moment {
     pub at: Instant,
@@ -84,14 +86,14 @@ pub struct Moment {
 }
 
 impl History {
-    /// Adds a moment, if the last one is at least a second old.
+    /// Adds a sample, if the last sample is at least a second old.
     pub fn note(&self, now: Instant, moment: impl FnOnce() -> Moment) {
         let Moments { older, recent } = &mut *self.0.lock();
         let second = Duration::from_secs(1);
         if recent.back().is_some_and(|last| now.saturating_duration_since(last.at) < second) {
             return;
         }
-        // Moments hold sums since the start, so no work is lost with a moment that is left out.
+        // Samples hold totals since the start, so thinning them out loses no counted work.
         if recent.len() == RECENT_MAX
             && let Some(aged) = recent.pop_front()
             && older.back().is_none_or(|last| last.at + OLDER_STEP <= aged.at)
@@ -104,7 +106,7 @@ impl History {
         recent.push_back(moment());
     }
 
-    /// The moments of this age or younger, the oldest first.
+    /// The samples of this age or younger, the oldest first.
     pub fn latest(&self, now: Instant, age: Duration) -> Vec<Moment> {
         let is_wanted = |moment: &&Moment| now.saturating_duration_since(moment.at) <= age;
         let Moments { older, recent } = &*self.0.lock();
@@ -112,19 +114,19 @@ impl History {
     }
 }
 
-/// The highest sum so far.
+/// The highest memory use so far.
 #[derive(Debug, Default)]
 pub struct MemoryPeak(AtomicU64);
 
 impl MemoryPeak {
-    /// Records a sum. Returns the highest.
+    /// Records the current memory use. Returns the peak.
     pub fn note(&self, bytes: u64) -> u64 {
         self.0.fetch_max(bytes, Ordering::Relaxed).max(bytes)
     }
 }
 
-/// Measures the lag with two marks. A mark is the end of the leader's log at one moment; the time
-/// until this node has applied it is the lag.
+/// Measures the replication lag as a time. A mark is the end of the leader's log at one moment. The
+/// lag is the time until this node has applied the mark; then the next mark is set.
 #[derive(Debug)]
 pub struct LagWatch(Mutex<Mark>);
 

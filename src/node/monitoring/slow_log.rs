@@ -1,8 +1,9 @@
 //! SLOWLOG: the latest commands for which a client has waited long.
 //!
-//! One long execution makes hundreds of clients wait. So the log keeps *causes*, which have
-//! executed for long themselves, apart from all other entries. An entry that began before a cause
-//! ended may be its victim, and is dropped first.
+//! One long execution makes hundreds of clients wait, and their entries would push the culprit out
+//! of the log. So the log keeps *causes*, which have executed for long themselves, apart from all
+//! other entries. An entry that began before a cause ended may be its *victim*, and is dropped
+//! first. A *timed* command has a fingerprint, by which its execution time can be found.
 
 use std::collections::VecDeque;
 use std::mem;
@@ -14,10 +15,10 @@ use nodesync_protocol::{Reply, SlowCall};
 
 use super::timeline::Stops;
 
-/// The most timed commands that stay while a later untimed one is dropped.
+/// The most old timed commands that are skipped to drop a later untimed command instead.
 const SUSPECTS_MAX: usize = 16;
 
-/// A log may exceed its count by this much: each list has some spare places.
+/// A log's real memory may exceed its counted memory by this much: each list has spare capacity.
 const UNCOUNTED_BYTES_MAX: usize = 4 << 10;
 
 /// The bounds on a log.
@@ -41,12 +42,12 @@ pub(super) struct SlowLog {
 pub(super) struct SlowEntry {
     pub id: i64,
     pub unix_seconds: u64,
-    /// When its client began to wait.
+    /// The time at which the client began to wait.
     pub began: Now,
-    /// The end of its execution if that is known, and else of the wait.
+    /// The end of the execution if that is known, and otherwise the end of the wait.
     pub ended: Now,
     pub call: SlowCall,
-    /// Zero unless this node has timed it.
+    /// The execution time. Zero unless this node has measured it.
     pub execution: Duration,
     pub is_cause: bool,
     pub address: String,
@@ -86,11 +87,11 @@ impl SlowLog {
         self.others.remove(self.others.len() - 1 - suspects.unwrap_or(0))
     }
 
-    /// Removes the entry of an execution, because that of its client's request comes next.
+    /// Removes the entry of an execution, because the entry of its client's request replaces it.
     pub fn withdraw(&mut self, id: i64) {
         if let Ok(at) = self.causes.binary_search_by(|cause| id.cmp(&cause.id)) {
             self.entry_bytes -= self.causes.remove(at).map_or(0, |entry| entry.own_bytes());
-            // Exporters count slow commands by the latest id.
+            // Reuse the id: exporters count slow commands by the latest id.
             self.next_id -= i64::from(self.next_id == id + 1);
         }
     }
@@ -107,7 +108,7 @@ impl SlowLog {
         drop_and_check(entries, bytes, UNCOUNTED_BYTES_MAX, "a log of commands");
     }
 
-    /// Its memory.
+    /// The memory of the log in bytes.
     pub fn own_bytes(&self) -> usize {
         let places = self.causes.capacity() + self.others.capacity();
         self.entry_bytes + places * size_of::<SlowEntry>()

@@ -1,4 +1,5 @@
-//! The time that strong writes take, stage by stage, for `/metrics` and the live page.
+//! Latency histograms for the stages of a strong write, so that `/metrics` and the live page can
+//! show where writes spend their time.
 //!
 //! | stage | from | to |
 //! |---|---|---|
@@ -7,8 +8,8 @@
 //! | quorum | the leader appends an entry | it is committed |
 //! | apply | the apply thread takes committed entries | the store has them |
 //!
-//! A stage is measured for each piece of work, not for each write in it. If several entries are
-//! committed together, the last one is measured.
+//! A stage is measured once for each batch, not for each write in it. If several entries are
+//! committed together, the last entry is measured.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -22,7 +23,7 @@ const BUCKETS: usize = 33;
 /// The buckets that Prometheus gets: up to 16 s.
 const CUMULATED_BUCKETS: usize = 25;
 
-/// The stages of a node.
+/// One histogram for each stage.
 #[derive(Default)]
 pub struct Stages {
     pub queue: Times,
@@ -31,7 +32,7 @@ pub struct Stages {
     pub apply: Times,
 }
 
-/// The distribution of a stage's time.
+/// A lock-free histogram of a stage's durations, with buckets at powers of two.
 pub struct Times {
     buckets: [AtomicU64; BUCKETS],
     sum_micros: AtomicU64,
@@ -52,7 +53,7 @@ impl Stages {
 }
 
 impl Times {
-    /// Adds a time.
+    /// Records one duration.
     pub fn note(&self, time: Duration) {
         let micros = u64::try_from(time.as_micros()).unwrap_or(u64::MAX);
         let bucket = micros.max(1).next_power_of_two().trailing_zeros() as usize;
@@ -60,13 +61,13 @@ impl Times {
         self.sum_micros.fetch_add(micros, Ordering::Relaxed);
     }
 
-    /// The number of measured times, and their sum in microseconds.
+    /// The number of durations, and their sum in microseconds.
     pub fn totals(&self) -> (u64, u64) {
         let count = self.buckets.iter().map(|bucket| bucket.load(Ordering::Relaxed)).sum();
         (count, self.sum_micros.load(Ordering::Relaxed))
     }
 
-    /// A copy of the times.
+    /// A copy of the histogram.
     pub fn distribution(&self) -> Distribution {
         let counts = self.buckets.iter().map(|bucket| bucket.load(Ordering::Relaxed));
         let used = counts.enumerate().filter(|(_, count)| *count > 0);
@@ -76,7 +77,7 @@ impl Times {
         Distribution { count, micros: self.sum_micros.load(Ordering::Relaxed), buckets }
     }
 
-    /// For each bucket, its upper end in microseconds and the number of times up to there.
+    /// For each bucket, its upper end in microseconds and the number of durations up to that end.
     pub fn cumulated(&self) -> impl Iterator<Item = (u64, u64)> + '_ {
         let mut below = 0;
         self.buckets[..CUMULATED_BUCKETS].iter().enumerate().map(move |(power, bucket)| {

@@ -1,8 +1,9 @@
 //! The statistics of commands since the start or the latest CONFIG RESETSTAT: COMMANDSTATS,
 //! ERRORSTATS and LATENCYSTATS of INFO, and LATENCY.
 //!
-//! Sessions count their own commands, and report them before they write the replies. The table has
-//! shards, so that the threads of the front end seldom share a lock or a cache line.
+//! Counting must not slow commands down. So each connection counts its own commands, and reports
+//! them in one batch before it writes the replies. The table has shards, so that the threads of the
+//! front end seldom share a lock or a cache line.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
@@ -54,11 +55,12 @@ pub struct Statistics {
     pub transactions: Transactions,
 }
 
-/// The commands that some threads have reported.
+/// One shard of the table: the commands that its threads have reported.
 #[derive(Default)]
 #[repr(align(64))] // a cache line
 struct Shard {
-    /// By address and length of the name, which are quicker to hash and compare than its letters.
+    /// Keyed by the address and length of the name, which are quicker to hash and compare than its
+    /// letters.
     commands: HashMap<(usize, usize), (&'static str, Usage), RandomState>,
     /// The number of read keys that existed, and of those that did not.
     hits: u64,
@@ -88,7 +90,7 @@ struct Rate {
 #[derive(Clone, Debug, Default)]
 struct Histogram(Vec<u64>);
 
-/// The samples of an event as seconds since 1970 and milliseconds, the latest last. Also the
+/// The samples of a LATENCY event, as (Unix seconds, milliseconds) with the latest last, and the
 /// longest latency ever.
 #[derive(Default)]
 struct Samples {
@@ -142,7 +144,7 @@ impl Statistics {
         self.transactions.reset_sums();
     }
 
-    /// Measures the commands per second, if at least a second has passed. Called at each heartbeat.
+    /// Measures the commands per second, if at least a second has passed. Called periodically.
     pub fn sample(&self) {
         self.hot_keys.end_if_due();
         let mut rate = self.rate.lock();
@@ -208,7 +210,7 @@ impl Statistics {
     /// LATENCY HISTOGRAM: for each command its calls, and how many took up to 1, 2, 4 … µs.
     pub fn histograms(&self, names: &[String]) -> Reply {
         let is_wanted = |name: &str| {
-            // The name of a family also means its subcommands.
+            // A command's name also selects its subcommands.
             let family = name.split('|').next();
             names.is_empty() || names.iter().any(|own| own == name || Some(&**own) == family)
         };
@@ -351,7 +353,7 @@ impl Histogram {
         ((top + 1) << shift) - 1
     }
 
-    /// For each power of two, the number of calls up to it. Only where that number rises.
+    /// For each power of two, the number of calls up to it. Leaves out powers that add no call.
     fn by_powers_of_two(&self) -> Vec<(i64, i64)> {
         let mut counts: Vec<(i64, i64)> = Vec::new();
         let mut sum = 0;
@@ -368,7 +370,7 @@ impl Histogram {
 }
 
 impl Samples {
-    /// As in Redis, only the longest latency of each second is kept.
+    /// Adds a sample. As in Redis, only the longest latency of each second is kept.
     fn add(&mut self, took: Duration) {
         let at = (wall_micros() / 1_000_000) as i64;
         let ms = took.as_millis() as i64;

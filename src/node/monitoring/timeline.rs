@@ -1,8 +1,9 @@
-//! The times at which the latest log entries have passed each stage on this node. SLOWLOG shows
-//! with them where a slow write has waited.
+//! Records when the latest log entries were appended, became durable and were committed on this
+//! node. From these times SLOWLOG shows where a slow write has waited.
 //!
-//! An entry costs three stores. The core's lock guards two of them, and only the wal thread does
-//! the third. A reader may find that a later entry has taken the slot; then it returns nothing.
+//! The table is a lock-free ring, indexed by log index. Each entry costs three stores of a time.
+//! The core's lock guards two of them, and only the wal thread does the third. A reader may find
+//! that a later entry has taken the slot; then it returns nothing.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -11,14 +12,14 @@ use nodesync_base::clock::Now;
 use nodesync_base::types::Index;
 use nodesync_service::AwaitedEntry;
 
-/// The number of entries in the table. Far fewer are in progress at a time, because a client waits
-/// for one.
+/// The number of slots in the ring. Far fewer entries are in progress at a time, because each has a
+/// client waiting for it.
 const PLACES: u64 = 1024;
 
 /// The times of the latest entries.
 pub struct Timeline {
     places: Box<[Place]>,
-    /// The last entry and the last committed one, as of the latest turn of the core.
+    /// The last log index and the commit index, as of the latest step of the Raft core.
     last: AtomicU64,
     commit: AtomicU64,
 }
@@ -36,12 +37,12 @@ struct Place {
 /// The time that a client's write has spent in each stage. The rest of its time is `apply`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Stops {
-    /// Until the entry was in this node's log. On a follower, that includes the way to the leader
-    /// and back.
+    /// Until the entry was in this node's log. On a follower, that includes the round trip to the
+    /// leader.
     pub queue: Duration,
     /// Until the entry was on this node's disk, or until it was committed, if that was earlier.
     pub log: Duration,
-    /// From then on until the entry was committed.
+    /// From the end of `log` until the entry was committed.
     pub quorum: Duration,
 }
 
@@ -54,7 +55,7 @@ impl Default for Timeline {
 
 impl Timeline {
     /// Records that the log ends at `last` and is committed up to `commit`. Called under the core's
-    /// lock. If an entry has just been committed, returns the time that the last one has needed.
+    /// lock. If `commit` has advanced, returns the time from that entry's append to its commit.
     pub fn note_log(&self, now: Now, last: Index, commit: Index) -> Option<Duration> {
         let before = self.last.load(Ordering::Relaxed);
         if last != before {
@@ -110,7 +111,7 @@ impl Timeline {
     }
 }
 
-/// The latest of these entries, as many as the table has slots.
+/// The latest entries of `first..=last`, at most as many as the ring has slots.
 fn newest(first: Index, last: Index) -> std::ops::RangeInclusive<Index> {
     first.max((last + 1).saturating_sub(PLACES))..=last
 }
@@ -119,7 +120,7 @@ fn newest(first: Index, last: Index) -> std::ops::RangeInclusive<Index> {
 mod tests {
     use super::*;
 
-    /// The microseconds of the three stops of the write behind `entry` that began at 100.
+    /// The microseconds in each of the three stages, for a write in `entry` that began at 100.
     fn stops(timeline: &Timeline, entry: Index) -> Option<[u128; 3]> {
         let stops = timeline.stops(AwaitedEntry { entry, since: Now(100) })?;
         Some([stops.queue, stops.log, stops.quorum].map(|time| time.as_micros()))

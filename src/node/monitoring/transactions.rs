@@ -1,5 +1,7 @@
-//! The transactions across groups that this node has coordinated: their sums for INFO, and their
-//! keys for SLOWLOG TRANSACTIONS.
+//! Statistics of the transactions across Raft groups that this node has coordinated.
+//!
+//! They cost more than transactions within one group, so an operator needs to find them. INFO shows
+//! their sums, and SLOWLOG TRANSACTIONS shows the keys of the latest ones.
 
 use std::collections::VecDeque;
 
@@ -12,7 +14,8 @@ use parking_lot::Mutex;
 /// The number of fast transactions that are kept. They show which keys lack a common hash tag.
 const FAST_MAX: usize = 16;
 
-/// The most slow ones, whatever `slowlog-max-len` is. No limit counts their memory.
+/// The most slow transactions that are kept, whatever `slowlog-max-len` is: no limit counts their
+/// memory.
 const SLOW_MAX: usize = 1_024;
 
 /// The statistics of a node's transactions.
@@ -23,7 +26,7 @@ pub struct Transactions(Mutex<State>);
 struct State {
     sums: TransactionSums,
     next_id: i64,
-    /// The newest first. Fast ones have their own list, so that they displace no slow one.
+    /// The newest first. Fast transactions have their own list, so that they displace no slow one.
     slow: VecDeque<LoggedTransaction>,
     fast: VecDeque<LoggedTransaction>,
 }
@@ -34,11 +37,11 @@ struct State {
 pub struct TransactionSums {
     /// Transactions with keys in several groups.
     pub across_groups: u64,
-    /// Those that were aborted for good, or whose result is unknown.
+    /// Transactions that were aborted for good, or whose result is unknown.
     pub failed: u64,
-    /// Their attempts after the first.
+    /// Attempts after each transaction's first.
     pub conflicts: u64,
-    /// Their time, in microseconds.
+    /// The total time of the transactions, in microseconds.
     pub micros: u64,
     /// Requests for one group that have met a locked key or a frozen slot.
     pub lock_waits: u64,
@@ -47,9 +50,9 @@ pub struct TransactionSums {
 struct LoggedTransaction {
     id: i64,
     at_seconds: u64,
-    /// Its keys in place of a command's words.
+    /// The transaction's keys, in place of a command's words.
     call: SlowCall,
-    /// The database of its first key.
+    /// The database of the first key.
     database: Database,
     groups: usize,
     requests: usize,

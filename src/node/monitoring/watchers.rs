@@ -1,4 +1,8 @@
-//! The watchers of this node over `/events`, and the number of HTTP connections.
+//! Broadcasts this node's events to its watchers, the HTTP clients of `/events`. Also counts HTTP
+//! connections.
+//!
+//! A slow watcher must not block the thread that reports an event. So each watcher has a bounded
+//! queue, and misses events while its queue is full.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -6,21 +10,21 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use crossbeam_channel::{Receiver, Sender, bounded};
 use parking_lot::Mutex;
 
-/// The most events that wait for a watcher. It misses further ones.
+/// The most events that wait for one watcher.
 const EVENTS_MAX: usize = 1024;
 
 /// The watchers of a node.
 #[derive(Default)]
 pub struct Watchers {
     list: Mutex<Vec<Sender<Arc<str>>>>,
-    /// True if there is any watcher. It is read without the lock, for each vote and each event.
+    /// True if there is any watcher. Each vote and each event reads this flag, without the lock.
     are_there: AtomicBool,
     connections: Arc<AtomicUsize>,
 }
 
 /// Counts an HTTP connection as long as this value lives.
 pub struct Connection {
-    /// The number of connections at its beginning, including this one.
+    /// The number of HTTP connections when this one opened, including this one.
     pub number: usize,
     all: Arc<AtomicUsize>,
 }

@@ -1,4 +1,4 @@
-//! What fits under `ulimit -v` and `ulimit -d`.
+//! Computes how much heap and how many threads fit under `ulimit -v` and `ulimit -d`.
 //!
 //! These limits count addresses that are reserved, not memory that is used. A thread reserves its
 //! whole stack, and the allocator reserves pages for each thread and each size of block. When no
@@ -21,13 +21,13 @@ const THREAD_SHARE: u64 = 4;
 /// The addresses of a thread that has served long replies. It has a page for each size of buffer.
 const CLIENT_THREAD_BYTES: u64 = 5 << 20;
 
-/// Such threads may take the limit divided by this.
+/// Threads that serve clients may take the limit divided by this.
 const CLIENT_THREAD_SHARE: u64 = 12;
 
-/// So many threads are allowed under any limit: those for peers, and some for clients.
+/// The number of threads that any limit allows: those for peers, and some for clients.
 const THREADS_MIN: usize = 96;
 
-/// The lower one of both limits, in bytes.
+/// The lower of `ulimit -v` and `ulimit -d`, in bytes.
 pub fn limit() -> Option<u64> {
     [Resource::As, Resource::Data].into_iter().filter_map(|it| getrlimit(it).current).min()
 }

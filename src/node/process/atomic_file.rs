@@ -1,15 +1,17 @@
-//! Replaces a file so that a reader, or a power loss, finds either all of the old or of the new.
+//! Replaces a file atomically: a reader, also after a power loss, finds either all of the old
+//! content or all of the new. Writes a temporary file, syncs it, renames it, and syncs the
+//! directory.
 
 use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
-/// Replaces a file. It keeps its permissions, and a symbolic link keeps its target. A new file gets
-/// `mode`, less the umask.
+/// Replaces a file with the content that `fill` writes. The file keeps its permissions, and a
+/// symbolic link keeps its target. A new file gets `mode`, less the umask.
 ///
-/// The nodes of one machine may share the file, so `node` names the temporary one. The node's next
-/// attempt removes what a crash has left.
+/// The nodes of one machine may share the file, so the temporary file's name includes `node`. The
+/// node's next attempt removes a temporary file that a crash has left.
 pub fn replace(
     path: &Path,
     node: u64,

@@ -1,4 +1,4 @@
-//! A node in the background, without a service manager: `--daemonize` and `--pidfile`.
+//! Runs a node in the background without a service manager: `--daemonize` and `--pidfile`.
 //!
 //! Rust has no safe `fork`, so the program starts itself again. The parent shows the child's
 //! standard error until the node serves. Unlike with Redis, a failed start has an exit code.
@@ -37,7 +37,8 @@ pub fn spawn(mut program: Command) -> io::Result<u8> {
     Ok(child.wait()?.code().and_then(|code| u8::try_from(code).ok()).unwrap_or(1))
 }
 
-/// Leaves the terminal's session and releases the parent. Until now, Ctrl-C has ended both.
+/// Leaves the terminal's session and releases the parent. Before this call, Ctrl-C ends both
+/// processes.
 pub fn detach() {
     logging::flush();
     logging::discard_unless_in_file();
@@ -51,8 +52,8 @@ pub fn detach() {
 pub struct PidFile(PathBuf);
 
 impl PidFile {
-    /// Writes the file. A failure is only logged, as by Redis, whose stock configuration names a
-    /// directory of root.
+    /// Writes the file. As in Redis, a failure is only logged: Redis's stock configuration names a
+    /// directory that only root may write.
     pub fn write(path: &Path) -> Option<PidFile> {
         if let Err(error) = fs::write(path, format!("{}\n", std::process::id())) {
             log::warn!(target: "NodeSync", "Cannot write the pidfile {}: {error}", path.display());

@@ -1,14 +1,17 @@
-//! The RDB file of SAVE. It has the name of Redis's file, whose content a node must not destroy.
+//! Keeps SAVE from destroying an RDB file that Redis has written.
+//!
+//! Both programs use the same file name. So a node marks its own files, and gives an unmarked file
+//! a second name before replacing it.
 
 use std::fs::{self, File};
 use std::io::{self, Read};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-/// The auxiliary field with which a node begins its file.
+/// The name of the auxiliary field with which a node begins its RDB file.
 pub const MARK: &[u8] = b"nodesync-ver";
 
-/// The bytes before that name: the header, an opcode and a length.
+/// The number of bytes before [`MARK`]: the header, an opcode and a length.
 const MARK_OFFSET: usize = 11;
 
 /// True if a node has written this file by SAVE.
@@ -18,7 +21,7 @@ pub fn is_own_dump(path: &Path) -> bool {
     path.is_file() && read().is_ok() && head.ends_with(MARK)
 }
 
-/// Saves a file of Redis from being replaced.
+/// Keeps the file under a second name, if Redis has written it.
 pub fn keep_original(path: &Path) -> io::Result<()> {
     if path.is_file() && !is_own_dump(path) {
         keep_as(path, "redis")?;
@@ -26,7 +29,8 @@ pub fn keep_original(path: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Gives a file the second name `NAME.EXTENSION`, with a number if that is taken. Returns it.
+/// Gives a file the second name `NAME.EXTENSION`, with a number if that is taken. Returns the new
+/// path.
 pub fn keep_as(path: &Path, extension: &str) -> io::Result<PathBuf> {
     let path = fs::canonicalize(path)?;
     let inode = path.metadata()?.ino();

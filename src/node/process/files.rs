@@ -1,4 +1,5 @@
-//! The log and the snapshots of a node, on the file system.
+//! Type aliases for the log and the snapshots on the real file system. Those types are generic over
+//! the disk, so that the simulator can replace it.
 
 use nodesync_persistence::{SnapshotWriter, Snapshots};
 use nodesync_raft::wal::{self, FileDisk, Wal};

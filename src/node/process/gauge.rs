@@ -1,8 +1,10 @@
-//! Measures the process against its limit. No other code of a node does.
+//! Measures the process's memory against its limit, so that the node refuses work before the kernel
+//! kills it. No other code of a node measures the process.
 //!
-//! The budgets count bytes as they are asked for. The kernel counts pages, which include the
-//! allocator's rounding and its gaps. So the pool of working memory and the replica's admission of
-//! writes also take this measurement as an input.
+//! The node's budgets count bytes as they are asked for. The kernel counts pages, which include the
+//! allocator's rounding and its gaps. So the pool of working memory (the temporary memory of
+//! commands) and the replica's admission of writes also take this measurement as an input. Both
+//! keep a *margin* below the limit.
 
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
@@ -17,13 +19,13 @@ use parking_lot::Mutex;
 use super::memory::process_bytes;
 use super::{address_space, heap};
 
-/// Work leaves the limit divided by this to the threads that allocate without asking, …
+/// The margin is the limit divided by this. It is left for allocations that no budget counts.
 const MARGIN_PARTS: u64 = 16;
 
-/// … but at least this much, …
+/// The smallest margin.
 const MARGIN_BYTES_MIN: u64 = 8 << 20;
 
-/// … and at most this much.
+/// The largest margin.
 const MARGIN_BYTES_MAX: u64 = 256 << 20;
 
 /// The program and its threads may take this much beside the data, without any freed page.
@@ -32,11 +34,11 @@ const OVERHEAD_BYTES: u64 = 64 << 20;
 /// A measurement is reused for this long, because a full node asks for many short reads.
 const MEASURE_INTERVAL: Duration = Duration::from_millis(1);
 
-/// Counts the work that holds values beside those of the store: snapshots, garbage, a peer's state.
+/// Counts the holders of values besides the store's own: snapshots, garbage, a peer's state.
 #[derive(Clone, Debug, Default)]
 pub struct OldValues(Arc<()>);
 
-/// One such work. It ends when this is dropped.
+/// Counts one holder of old values until it is dropped.
 pub struct OldValuesGuard {
     _counted: Weak<()>,
 }
@@ -51,7 +53,7 @@ impl OldValues {
     }
 }
 
-/// The limit of this process, and its size.
+/// The memory limit of this process, and its latest measurement.
 #[derive(Debug)]
 pub struct Gauge {
     pub old_values: OldValues,
@@ -72,13 +74,13 @@ impl Gauge {
         })
     }
 
-    /// Makes this gauge the measurement of a pool.
+    /// Installs this gauge in a pool of working memory.
     pub fn supply(self: &Arc<Self>, memory: &WorkingMemory) {
         memory.set_gauge(Box::new(PoolGauge(Arc::clone(self))));
     }
 
-    /// The bytes that the process may use now: the lowest of `--process-memory`, its control
-    /// groups, `ulimit` and the machine.
+    /// The bytes that the process may use: the lowest of `--process-memory`, its control groups,
+    /// `ulimit` and the machine's memory.
     pub fn limit(&self) -> u64 {
         self.limit.load(Relaxed)
     }
@@ -88,7 +90,7 @@ impl Gauge {
         *self.latest.lock() = None;
     }
 
-    /// That limit without `--process-memory`.
+    /// Like [`Gauge::limit`], but without `--process-memory`.
     pub fn system_limit(&self) -> u64 {
         self.system_limit.load(Relaxed)
     }
@@ -103,11 +105,11 @@ impl Gauge {
         *self.latest.lock() = None;
     }
 
-    /// The memory that is left for a store that takes `stored` bytes, and has `data` as the log
-    /// counts them. Measure the store first, so that a write in between counts twice.
+    /// The memory that is left for writes. The store takes `stored` bytes of memory, and `data`
+    /// bytes by the log's count. Measure the store first, so that a write in between counts twice.
     ///
-    /// Data may take half of the margin. So work that takes all its memory refuses no write. A
-    /// write that begins below that mark may end in the next quarter of the margin.
+    /// Data may take half of the margin. So commands that use all working memory cause no write to
+    /// be refused. A write that begins below that mark may end in the next quarter of the margin.
     pub fn headroom(&self, stored: u64, data: u64, pool: &WorkingMemory) -> ProcessHeadroom {
         let limit = self.limit();
         let last_quarter = limit / 4 * 3;
@@ -139,7 +141,7 @@ impl Gauge {
             free: (size > last_quarter).then(|| left_before(self.margin() / 2)),
             data_max: (size > 0).then(|| data.saturating_add(growth_max)),
             counts_addresses: address_space::is_limited(),
-            // Such work may have begun or ended during the measurement.
+            // A holder of old values may have begun or ended during the measurement.
             holds_old_values: held_old_values || self.old_values.are_held(),
         }
     }
@@ -152,7 +154,7 @@ impl Gauge {
         (self.limit() / 4 * 3).saturating_sub(held).min(measured)
     }
 
-    /// The memory that work can still get.
+    /// The working memory that commands can still get.
     fn free(&self) -> FreeMemory {
         // Under `ulimit` an old figure could admit an allocation that fails.
         if address_space::is_limited() {
@@ -193,7 +195,8 @@ impl Gauge {
     }
 }
 
-/// The gauge as the pool sees it. Other code gets these figures only from the pool.
+/// The gauge as the pool of working memory sees it. Other code gets these figures only from the
+/// pool.
 struct PoolGauge(Arc<Gauge>);
 
 impl types::Gauge for PoolGauge {
@@ -226,7 +229,7 @@ fn process_size() -> ProcessSize {
 /// The bytes of this process that count against its limit: addresses under `ulimit -v` and `-d`,
 /// else resident memory. 0 if the system does not report them.
 ///
-/// It is for tools that run without a node, and so without a pool.
+/// This is for tools that run without a node, and so without a pool of working memory.
 pub fn process_used_bytes() -> u64 {
     process_size().used
 }

@@ -1,9 +1,9 @@
 //! A heap whose freed pages stop counting against `ulimit -d`.
 //!
 //! That limit counts writable addresses (getrlimit(2)). mimalloc leaves freed pages writable, and
-//! keeps them in chunks of 32 MB for each class of sizes. So after a peak it can fail to allocate a
-//! few bytes while a third of the limit is free. Here it gets an arena that is writable only where
-//! it is in use. The size of the process then also tells how much more will fit.
+//! keeps them in chunks of 32 MB for each size class. So after a peak mimalloc can fail to allocate
+//! a few bytes while a third of the limit is free. This file gives it an arena that is writable
+//! only where it is in use. The size of the process then also tells how much more will fit.
 //!
 //! This file needs `unsafe`: mimalloc has no safe interface to such an arena.
 
@@ -18,13 +18,13 @@ use rustix::mm::{MapFlags, MprotectFlags, ProtFlags, mmap_anonymous, mprotect};
 use rustix::process::{Resource, getrlimit};
 
 /// The highest limit that gets the arena. Each page of 64 KB may split a mapping into three, and
-/// Linux allows 65,530 of them (`vm.max_map_count`). Above it a few chunks matter little.
+/// Linux allows 65,530 mappings (`vm.max_map_count`). Above this limit a few chunks matter little.
 const LIMIT_MAX: u64 = 3 << 29;
 
-/// The arena is this many times the limit, so that the longest block finds a gap, …
+/// The arena is this many times the limit, so that the longest block finds a gap.
 const ARENA_LIMITS: u64 = 8;
 
-/// … and mimalloc skips up to this much to align it.
+/// The arena is larger by this much, which mimalloc may skip to align it.
 const ALIGNMENT_BYTES: u64 = 256 << 20;
 
 /// The size of mimalloc's own arenas under other limits, in KB. Its default is 1 GB.
@@ -67,7 +67,7 @@ pub fn is_exact() -> bool {
     IS_EXACT.load(Ordering::Relaxed)
 }
 
-/// Returns the freed pages to the kernel now, where mimalloc would wait some seconds.
+/// Returns the freed pages to the kernel at once. mimalloc would wait some seconds.
 pub fn purge() {
     // SAFETY: it touches only free pages, and any thread may call it at any time.
     unsafe { sys::mi_arenas_purge() }

@@ -1,7 +1,8 @@
-//! The child process that runs the scripts which may have ended a leader.
+//! Runs suspect Lua scripts in a child process. A script that may have crashed a leader must not
+//! crash the next leader too.
 //!
-//! It is this program again, with a socket as its standard input. A node starts it for the first
-//! such script, and ends it soon after the last one.
+//! The child is this program again, with a socket as its standard input. A node starts the child
+//! for the first suspect script, and ends it soon after the last.
 
 use std::cell::RefCell;
 use std::io;
@@ -28,8 +29,8 @@ const SILENCE_MAX: Duration = Duration::from_secs(30);
 
 static IS_AVAILABLE: AtomicBool = AtomicBool::new(false);
 
-/// Serves the parent and returns true, if this process is such a child. Otherwise lets the nodes of
-/// this process start one.
+/// If this process is an interpreter child, serves its parent and returns true. Otherwise allows
+/// the nodes of this process to start such children.
 pub fn serve_if_interpreter() -> bool {
     if std::env::args_os().nth(1).is_none_or(|word| word != ARGUMENT) {
         IS_AVAILABLE.store(true, Ordering::Relaxed);
@@ -46,7 +47,8 @@ pub fn serve_if_interpreter() -> bool {
     true
 }
 
-/// False in another program that embeds a node: it would not know the child's argument.
+/// True if this process can start a child. False in another program that embeds a node, which would
+/// not know the child's argument.
 pub fn is_available() -> bool {
     IS_AVAILABLE.load(Ordering::Relaxed)
 }
@@ -55,7 +57,7 @@ fn channel(socket: UnixStream) -> io::Result<Channel> {
     Ok(Channel::new(Box::new(socket.try_clone()?), Box::new(socket)))
 }
 
-/// A child, which ends with this value.
+/// An interpreter in a child process. Dropping this value kills the child.
 pub struct ChildInterpreter {
     child: RefCell<Child>,
     channel: RefCell<Channel>,
@@ -88,7 +90,7 @@ impl ChildInterpreter {
     /// Ends the process, and describes its exit status.
     fn end(&self) -> String {
         let mut child = self.child.borrow_mut();
-        // It may have ended already.
+        // The child may have ended already.
         let _ = child.kill();
         child.wait().map_or_else(|error| error.to_string(), |status| status.to_string())
     }

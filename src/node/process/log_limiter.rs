@@ -1,6 +1,6 @@
-//! Repeated warnings, folded: the log gets the first one, and later only the number of repetitions.
-//! A stranger, or a member with a wrong setting, can cause the same line thousands of times a
-//! second, or five times a second for ever.
+//! Rate-limits repeated warnings: the log gets the first, and later only the number of repetitions.
+//! An unauthenticated client, or a member with a wrong setting, can cause the same line thousands
+//! of times a second, or five times a second for ever.
 //!
 //! Two warnings are the same if their text is. So a text names the address of the other end, but
 //! not what differs each time, such as its port.
@@ -18,7 +18,7 @@ const INTERVAL_MIN: Duration = Duration::from_secs(10);
 const INTERVAL_MAX: Duration = Duration::from_secs(640);
 
 /// The number of different lines that are counted one by one. All further lines are counted
-/// together, so that a stranger who causes a new text each time fills neither the log nor the
+/// together, so that a client that causes a new text each time fills neither the log nor the
 /// memory.
 const LINES_MAX: usize = 64;
 
@@ -31,7 +31,7 @@ pub struct LogLimiter {
 }
 
 impl LogLimiter {
-    /// No line has been written.
+    /// Creates a limiter that has seen no warning.
     pub fn new() -> LogLimiter {
         LogLimiter { folder: Mutex::new(Folder::default()) }
     }
@@ -53,12 +53,12 @@ impl LogLimiter {
         }
     }
 
-    /// Logs the number of repetitions that are due. The heartbeat thread calls it.
+    /// Logs the counts of repetitions that are due. Call this periodically.
     pub fn report(&self) {
         self.log(|folder| folder.take_due(Instant::now()));
     }
 
-    /// Logs all remaining numbers, because the node ends.
+    /// Logs all remaining counts, because the node ends.
     pub fn finish(&self) {
         self.log(|folder| folder.take_all(Instant::now()));
     }

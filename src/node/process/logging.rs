@@ -80,7 +80,7 @@ impl Log {
     /// Starts the log. From here on, panics are logged too. Call it once in a process.
     ///
     /// # Errors
-    /// The system has no thread for it.
+    /// The system cannot start the log thread.
     pub fn start(level: log::LevelFilter, style: LogStyle) -> io::Result<Log> {
         let queue = Arc::new(LineQueue { style, ..LineQueue::default() });
         let written = Arc::clone(&queue);
@@ -122,7 +122,8 @@ impl Log {
         // `last` is the cause of the end. It is never dropped, even if the queue is full.
         last.into_iter().for_each(|text| self.queue.put(self.queue.style.last_line(text)));
         self.queue.wait_until_written(FLUSH_MAX);
-        // Whoever has started the node sees the cause without a look into the file.
+        // Also write to standard error, so that the operator sees the cause without opening the
+        // file.
         if let Some(text) = last.filter(|_| FILE.get().is_some()) {
             let _ = to_stderr(&self.queue.style.last_line(text));
         }
@@ -148,7 +149,7 @@ pub struct LogStyle {
 }
 
 impl LogStyle {
-    /// A record as a line with the present time.
+    /// Formats a record as a line with the current time.
     fn line(&self, record: &Record<'_>) -> Vec<u8> {
         let tag = match record.target() {
             tag @ ("ELECTION" | "FAILURE" | "RECOVERED") => tag,
@@ -202,7 +203,7 @@ impl LogStyle {
     }
 }
 
-/// A record with `routine = true` is one that every start or stop of a whole cluster may cause.
+/// The key that marks a routine record: one that every start or stop of a whole cluster may cause.
 pub(crate) const ROUTINE_KEY: &str = "routine";
 
 fn is_routine(record: &Record<'_>) -> bool {
@@ -370,7 +371,7 @@ impl LineQueue {
         let mut state = self.state.lock();
         state.is_writing = false;
         loop {
-            // All earlier lines are written, so the dropped ones are missing here.
+            // All earlier lines are written, so this is the place of the dropped lines.
             if state.lines.is_empty() {
                 state.tell_dropped(&self.style);
             }

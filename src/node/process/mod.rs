@@ -1,4 +1,5 @@
-//! What the operating system gives the process: memory, files, standard error, a service manager.
+//! The node's dealings with the operating system: memory limits, files, standard error, child
+//! processes and the service manager.
 //!
 //! | file | idea |
 //! |---|---|
@@ -11,7 +12,7 @@
 //! | `files` | the types of the log and the snapshots on the file system |
 //! | `logging` | the lines of the log, and the thread that writes them to standard error |
 //! | `log_limiter` | logs a repeated warning once, and later the number of repetitions |
-//! | `interpreter` | the child process for scripts that may have ended a leader |
+//! | `interpreter` | the child process for scripts that may have crashed a leader |
 //! | `tiering` | passes `maxmemory` and `maxdisk` on to the store and its files |
 //! | `daemon` | runs in the background, and writes the pidfile |
 //! | `supervisor` | reports to systemd |

@@ -1,6 +1,5 @@
-//! Reports to the service manager that has started this process, by the protocol of systemd's
-//! `sd_notify`: each message is a datagram to the socket that `NOTIFY_SOCKET` names. Without that
-//! variable nothing is sent.
+//! Tells systemd that the node is ready and alive, by the protocol of `sd_notify`. Each message is
+//! a datagram to the socket that `NOTIFY_SOCKET` names. Without that variable nothing is sent.
 //!
 //! Not supported: sockets of virtual machines (`vsock:`). The crate sd-notify would save half of
 //! this file, but it does not support abstract sockets, and it waits for a manager that does not
@@ -36,7 +35,7 @@ pub struct Supervisor {
 }
 
 impl Supervisor {
-    /// The manager in the environment variables.
+    /// The service manager that the environment variables name.
     pub fn of_environment() -> Supervisor {
         let Some(name) = env::var_os("NOTIFY_SOCKET") else { return Supervisor::default() };
         let number = |name| env::var(name).ok().and_then(|text| text.parse::<u64>().ok());
@@ -74,7 +73,7 @@ impl Supervisor {
         }
     }
 
-    /// Gives a sign of life, if the manager expects such signs.
+    /// Sends a sign of life (`WATCHDOG=1`), if the manager expects them.
     pub fn feed(&self) {
         if self.watchdog.is_some() {
             self.tell("WATCHDOG=1");
@@ -130,9 +129,10 @@ pub struct Watchdog<'a> {
 }
 
 impl Watchdog<'_> {
-    /// Waits for the next piece of work. `None` if there will be no more. It calls `check` before
-    /// each sign of life. `check` blocks if another part of the node hangs for which this thread
-    /// never waits.
+    /// Waits for the next piece of work. Returns `None` if there will be no more.
+    ///
+    /// Calls `check` before each sign of life. `check` should block if another part of the node
+    /// hangs, so that the signs stop then too.
     pub fn next<T>(&mut self, work: &Receiver<T>, check: impl Fn()) -> Option<T> {
         // `recv` spins and yields before it sleeps, but the next entry comes only after a sync:
         // that took a fifth of the apply thread's time. A `Select` sleeps at once.

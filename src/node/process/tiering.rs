@@ -1,4 +1,7 @@
 //! Passes `maxmemory` and `maxdisk` on to the store and its files, at a start and by CONFIG SET.
+//!
+//! With `maxdisk`, cold values live in value files on the disk (*tiering*), and memory holds only
+//! stubs for them. The files need descriptors, so this file also decides how many stay open.
 
 use nodesync_base::types::{COLD_LEN_MIN, TierMemory, TieringMode};
 use nodesync_persistence::Tiering;
@@ -8,10 +11,10 @@ use rustix::process::{Resource, getrlimit};
 use super::files::FileSnapshots;
 use crate::config::Config;
 
-/// The value files that a node keeps open. A read of another one opens it first, …
+/// The least number of value files that may stay open. A read of any other file opens it first.
 const OPEN_FILES_MIN: u64 = 128;
 
-/// … and each snapshot adds a file, so there are hundreds for a few GB.
+/// The most value files that stay open. Each snapshot adds a file, so a few GB have hundreds.
 const OPEN_FILES_MAX: u64 = 4 << 10;
 
 /// The descriptors that a start sets aside for value files. `None` without `--maxdisk`: clients may
@@ -39,7 +42,8 @@ pub fn set_limits(
     let mode = config.tiering(disk_max);
     let resident_bytes =
         if memory_max == 0 { u64::MAX } else { TierMemory::write_buffer(memory_max) };
-    // The files first: the store counts on stubs from each snapshot that begins in its new mode.
+    // Configure the files first: the store expects stubs from each snapshot that begins in its new
+    // mode.
     snapshots.set_tiering(match mode {
         TieringMode::Off => None,
         TieringMode::On => Some(Tiering { value_len_min: COLD_LEN_MIN, resident_bytes }),

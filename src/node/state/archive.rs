@@ -1,4 +1,9 @@
-//! The archive as this node knows it. Its two threads write that knowledge, and INFO reads it.
+//! The status of the archive (`--archive`), an object store with snapshots and log entries for a
+//! point-in-time restore.
+//!
+//! One thread uploads entries and another snapshots. Both record their progress here, so that INFO
+//! can report it without contacting the object store. The archive's *head* is the object that says
+//! which entries it has.
 
 use std::sync::Arc;
 
@@ -18,22 +23,22 @@ pub struct Archive {
     pub progress: Mutex<ArchiveProgress>,
 }
 
-/// The latest news of both threads.
+/// The progress that the two upload threads have last reported.
 #[derive(Clone, Default)]
 pub struct ArchiveProgress {
     pub head: Option<Head>,
     /// The latest time at which the archive had all committed entries.
     pub current_until: UnixTime,
-    /// True if the head does not say so yet.
+    /// True if the stored head does not record `current_until` yet.
     pub has_unsaved_mark: bool,
-    /// The failure of the latest round of entries.
+    /// The error of the latest upload of entries, if it failed.
     pub error: Option<String>,
     pub move_status: MoveStatus,
     pub snapshots: SnapshotProgress,
 }
 
 impl Archive {
-    /// The archive of these settings. It is not contacted: an outage must not prevent a start.
+    /// Opens the configured archive without contacting it: an outage must not prevent a start.
     pub fn open(config: &Config, stop: &Arc<Stop>) -> Result<Option<Arc<Archive>>, Fatal> {
         let Some(plan) = config.archive.clone() else { return Ok(None) };
         let stop = Arc::clone(stop);
@@ -42,7 +47,7 @@ impl Archive {
         Ok(Some(Arc::new(Archive { plan, store, progress: Mutex::default() })))
     }
 
-    /// True if the archive lacks this entry or its last head, and may get it soon.
+    /// True if the archive still lacks the entry at `index` or the latest head, and uploads work.
     pub fn awaits(&self, index: Index) -> bool {
         let progress = self.progress.lock();
         progress.error.is_none() && (progress.lacks(index) || progress.has_unsaved_mark)
@@ -55,18 +60,18 @@ impl ArchiveProgress {
         self.head.map_or(0, |head| head.last) < index
     }
 
-    /// The failure of either thread.
+    /// The latest error of either upload thread.
     pub fn any_error(&self) -> Option<&str> {
         self.error.as_deref().or(self.snapshots.error.as_deref())
     }
 
-    /// When the latest gap or lost object was noticed.
+    /// The time at which the latest gap or lost object was noticed.
     pub fn gap_time(&self) -> Option<UnixTime> {
         let audited = self.snapshots.loss.as_ref().map(|(time, _)| *time);
         self.head.and_then(|head| head.gap_time).max(audited)
     }
 
-    /// True if the archive has all that a restore of its latest state needs.
+    /// True if the archive has everything needed to restore its latest state.
     pub fn is_restorable(&self) -> bool {
         // The head shows a gap before the next audit does.
         let base = self.snapshots.newest.map_or(0, |name| name.index);

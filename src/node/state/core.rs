@@ -1,10 +1,12 @@
-//! The core: one lock around the [`Shell`].
+//! The Raft core of a running node: one lock around the [`Shell`], which holds the Raft replica and
+//! the requests that wait for it. The replica does no I/O itself. This file lets any thread step
+//! it, and hands its decisions to the threads that carry them out.
 //!
-//! A thread with news for the replica takes a *turn*: lock, step, route, unlock. It routes the
-//! effects before it releases the lock, and only by sends that cannot block. So no two threads can
-//! reorder work for the log, for a peer or for the store. The lock is held for about a microsecond
-//! and never across I/O. After the unlock, the same thread writes to the peers as much as their
-//! sockets take at once (`links/link.rs`), completes stamped writes and wakes clients.
+//! A thread with an input for the replica takes a *turn*: lock, step, route the effects, unlock. It
+//! routes the effects before it releases the lock, and only by sends that cannot block. So no two
+//! threads can reorder work for the log, for a peer or for the store. The lock is held for about a
+//! microsecond and never across I/O. After the unlock, the same thread writes to the peers as much
+//! as their sockets take at once (`links/link.rs`), completes eventual writes and wakes clients.
 //!
 //! **A panic under the lock.** The lock does not poison: while the panicking thread unwinds, other
 //! threads may find a half-finished step. `Shell::begin_turn` detects that. The panic stops the
@@ -69,7 +71,7 @@ pub struct Core {
     pub caches: Caches,
     /// The clients that wait for an event.
     pub waits: Arc<Waits>,
-    /// The clients that wait for elements.
+    /// The clients that are blocked in BLPOP and similar commands.
     pub pops: Arc<Pops>,
     /// The events of the replica, for the log and for watchers.
     pub journal: Journal,
@@ -94,23 +96,24 @@ pub struct Core {
     is_standby: AtomicBool,
     /// True while a new cluster waits for its first feature level.
     awaits_level: AtomicBool,
-    /// The index that the store must reach before this node serves; 0 once it has.
+    /// The index that the store must reach before this node serves; 0 once the store has reached
+    /// it.
     awaited: AtomicU64,
-    /// See [`Core::time`].
+    /// The microseconds that [`Core::time`] adds to the wall clock.
     clock_correction: AtomicI64,
 }
 
-/// Some peers, each once. Those of a usual group need no allocation.
+/// Distinct peer ids. Those of a group of usual size need no allocation.
 type PeerIds = SmallVec<[NodeId; 8]>;
 
-/// The queues during one turn, and the links that have got work in it.
+/// Routes the effects of one turn into the queues, and notes the links that got messages.
 struct Turn<'a> {
     queues: &'a Queues,
     journal: &'a Journal,
     now: Now,
     /// The links that this thread flushes after the turn.
     links: PeerIds,
-    /// True to leave pulling to the links' threads, see [`CROWD`].
+    /// True to leave pulling to the links' own threads, because [`CROWD`] requests wait.
     links_gather: bool,
 }
 
@@ -134,7 +137,8 @@ struct RestOfTurn {
     has_progress: bool,
 }
 
-// Sends to a thread that has ended are dropped, see `queues.rs`.
+// A send to a thread that has ended is dropped. That is safe, because the node is stopping
+// (`queues.rs`).
 impl Outside for Turn<'_> {
     fn persist(&mut self, records: Vec<WalRecord>, after: Vec<Envelope>, job: JobNo) {
         let _ = self.queues.wal.send(WalWork::Job { records, after, job, at: self.now });
@@ -168,7 +172,7 @@ impl Outside for Turn<'_> {
 }
 
 impl Core {
-    /// A core without a turn yet.
+    /// Creates the core. The published values are placeholders until the first turn.
     pub fn new(
         shell: Shell,
         queues: Queues,
@@ -278,7 +282,7 @@ impl Core {
         }
     }
 
-    /// Publishes the values that sessions read without the lock. Returns the term, and true if a
+    /// Publishes the values that connections read without the lock. Returns the term, and true if a
     /// value has changed that clients may wait for.
     fn publish(&self, shell: &Shell, now: Now) -> (Term, bool) {
         let mut has_progress = false;
@@ -355,8 +359,10 @@ impl Core {
         self.turn(|shell, now| inputs.into_iter().for_each(|input| shell.step(now, input)));
     }
 
-    /// The same after a reading of the wall clock. The reading is taken under the lock: the replica
-    /// takes it for the time of this turn, however long this thread has waited for it.
+    /// Steps the replica with a reading of the wall clock and then with `inputs`, in one turn.
+    ///
+    /// The clock is read under the lock: the replica takes the reading for the time of this turn,
+    /// however long this thread has waited for the lock.
     pub fn step_with_clock(&self, inputs: impl IntoIterator<Item = Input>) {
         self.turn(|shell, now| {
             shell.step(now, Input::Clock(self.clock.wall_at(now)));
@@ -375,7 +381,8 @@ impl Core {
         let mut rest = None;
         let mut coalescer = coalescer.lock();
         coalescer.set_cluster(&self.store, self.level());
-        // Not the time of the loop's turn: a long one would shorten the time-outs of other loops.
+        // Read the clock again: the start of a long iteration of this event loop would shorten the
+        // time-outs of other loops' requests.
         coalescer.ask(self.clock.now(), |requests| {
             let (handles, rest_of_turn) =
                 self.under_lock(usize::MAX, |shell, now| ask_all(shell, now, requests));
@@ -405,12 +412,12 @@ impl Core {
         self.await_answer(handle, waiter, deadline)
     }
 
-    /// Passes the request of a thread that will wait for it to the shell.
+    /// Passes one request to the shell, for a thread that will then block on the answer.
     pub fn ask_one(&self, request: Request, reply_to: ReplyTo) -> RequestHandle {
         self.turn_in_crowd(CROWD, |shell, now| shell.ask(now, request, reply_to))
     }
 
-    /// Waits for the answer to such a request, and cancels it at `deadline`.
+    /// Waits for the answer to a request of [`Core::ask_one`], and cancels it at `deadline`.
     pub fn await_answer(&self, handle: RequestHandle, waiter: &Waiter, deadline: Now) -> Answer {
         let answer = waiter.wait_until(self.clock.instant(deadline));
         // A time-out alone says nothing about the request. The shell knows whether it has left this
@@ -437,7 +444,8 @@ impl Core {
         self.turn(|shell, now| shell.cancel(now, handle))
     }
 
-    /// See [`Shell::admit_merges`].
+    /// Checks whether `len` bytes of eventual writes, up to the version `newest`, may enter the log
+    /// together with a command that depends on them.
     ///
     /// # Errors
     /// The reason why the writes must not enter the log now.
@@ -445,12 +453,13 @@ impl Core {
         self.shell.lock().admit_merges(self.clock.now(), newest, len)
     }
 
-    /// See [`Shell::drain`].
+    /// True once this node holds no eventual write and no lock for the frozen `slots`, and will
+    /// take none. Until then, ask again.
     pub fn drain(&self, freeze: Index, slots: SlotRange) -> bool {
         self.turn(|shell, now| shell.drain(now, freeze, slots))
     }
 
-    /// This node's group. The addresses of founders may be missing.
+    /// What this node knows of its Raft group. The addresses of founding members may be missing.
     pub fn facts(&self) -> Facts {
         Facts::of(self.shell.lock().replica())
     }
@@ -466,7 +475,8 @@ impl Core {
         answers.deliver();
     }
 
-    /// See [`Shell::restored`].
+    /// Reports that a leader's snapshot has replaced the store. The requests that the snapshot
+    /// covers get their `lost_result`, because it holds no outcomes.
     pub fn restored(&self, latest: Stamp, lost_result: impl Fn(RequestId) -> Option<Unknown>) {
         let mut answers = Answers::default();
         self.shell.lock().restored(latest, lost_result, &mut answers);
@@ -478,7 +488,7 @@ impl Core {
         self.turn(|shell, now| shell.snapshot_arrived(now, from, snapshot));
     }
 
-    /// See [`Shell::pull`].
+    /// The next message or snapshot for `peer`, with about `bytes_max` of entries at most.
     pub fn pull(&self, peer: NodeId, bytes_max: usize) -> Option<Pull> {
         self.shell.lock().pull(self.clock.now(), peer, bytes_max)
     }
@@ -508,7 +518,7 @@ impl Core {
         self.shell.lock().replica().retained_bytes()
     }
 
-    /// The disk space that pinned files of older snapshots may take.
+    /// The disk space that pinned files of older snapshots may take, in bytes.
     pub fn retention_space(&self) -> u64 {
         self.shell.lock().replica().retention_space()
     }
@@ -524,7 +534,7 @@ impl Core {
         self.shell.lock().replica().status()
     }
 
-    /// The replica's present timeouts.
+    /// The replica's current timeouts.
     pub fn timeouts(&self) -> Timeouts {
         self.shell.lock().replica().timeouts()
     }
@@ -578,7 +588,7 @@ impl Core {
         self.shell.lock().replica().entry_time(self.clock.now())
     }
 
-    /// Steps the replica with a measurement of the store, and returns the input of the evictor.
+    /// Gives the replica a measurement of the store. Returns the memory pressure for the evictor.
     pub fn memory_pressure(&self, measured: Input) -> Option<MemoryPressure> {
         self.turn(|shell, now| {
             shell.step(now, measured);
@@ -596,7 +606,7 @@ impl Core {
         self.clock.now().since(Now(self.leader_since.load(Ordering::Relaxed)))
     }
 
-    /// The refusal of commands that add data, while memory or disk space is missing.
+    /// The error for commands that add data, while memory or disk space is exhausted.
     pub fn growth_refusal(&self) -> Option<Rejected> {
         // The disks come first: at full memory a script may still add data.
         if self.disks_refuse_data.load(Ordering::Relaxed) {
@@ -623,8 +633,8 @@ impl Core {
         self.awaits_level.load(Ordering::Relaxed)
     }
 
-    /// The time for the expiry of keys. It is the wall clock, unless that has jumped and the
-    /// replica does not trust it. Then the log does not use it either.
+    /// The time for the expiry of keys. It is the wall clock, unless that clock has jumped and the
+    /// replica does not trust it. Then the log does not use the wall clock either.
     pub fn time(&self) -> UnixTime {
         let correction = self.clock_correction.load(Ordering::Relaxed);
         UnixTime(wall_micros().saturating_add_signed(correction) / 1000)
@@ -645,7 +655,8 @@ impl Core {
         self.shell.lock().replica().is_blank()
     }
 
-    /// The next step of this node, if it is empty and the cluster of its peers does not list it.
+    /// The next step towards joining, if this node is empty and its peers' cluster does not list
+    /// it.
     pub fn newcomer(&self) -> Option<Newcomer> {
         self.shell.lock().replica().newcomer()
     }
@@ -660,8 +671,8 @@ impl Core {
         let mut answers = Answers::default();
         let mut shell = self.shell.lock();
         shell.cancel_all(&mut answers);
-        // Reads are parked by sends under this lock. A read before this job in the queue is refused
-        // by it. A read after it is refused by the apply thread at once.
+        // Reads are parked by sends under this lock. So this job refuses every read before it in
+        // the queue, and the apply thread refuses every later read at once.
         let _ = self.queues.apply.send(ApplyJob::RefuseReads);
         drop(shell);
         answers.deliver();
@@ -678,7 +689,7 @@ impl Core {
     /// wal thread ends first, or if the replica has failed: then an older snapshot may still be
     /// needed.
     ///
-    /// It calls `meanwhile` now and then, because the log may wait for space that the caller frees.
+    /// Calls `meanwhile` every 100 ms, because the log may wait for space that the caller frees.
     pub fn durable_snapshot(&self, meanwhile: &dyn Fn()) -> Option<SnapshotMeta> {
         // The snapshot's record was queued under the lock, so it comes before the barrier.
         let snapshot = self.shell.lock().snapshot()?;
@@ -739,7 +750,7 @@ impl Core {
         (shell.replica().peers_revision(), shell.replica().peers().collect())
     }
 
-    /// See [`Replica::address_of`](nodesync_raft::replica::Replica::address_of).
+    /// The address of a member, if a list of members has it.
     pub fn address_of(&self, id: NodeId) -> Option<String> {
         self.shell.lock().replica().address_of(id).map(str::to_owned)
     }
@@ -754,7 +765,7 @@ impl Core {
         self.shell.lock().replica().members().clone()
     }
 
-    /// See [`Replica::plan_change`](nodesync_raft::replica::Replica::plan_change).
+    /// The proposal that makes this membership change; `None` if it is made already.
     ///
     /// # Errors
     /// The change is impossible, or would do harm.
@@ -766,7 +777,8 @@ impl Core {
         self.shell.lock().replica().plan_change(change, address_of)
     }
 
-    /// See [`Replica::propose_own_change`](nodesync_raft::replica::Replica::propose_own_change).
+    /// The membership change that this node makes by itself, such as promoting a learner, if one is
+    /// due.
     pub fn own_change(&self) -> Option<Bytes> {
         self.shell.lock().replica().propose_own_change(self.clock.now())
     }

@@ -1,22 +1,26 @@
-//! The state of active defragmentation that the heartbeat thread, the apply thread and INFO share.
+//! The state of active defragmentation.
+//!
+//! A periodic check decides when a cycle begins, the apply thread moves allocations in short steps,
+//! and INFO reports the work. They share this state, and the apply thread derives from it how much
+//! of its time a cycle may take.
 
 use std::time::{Duration, Instant};
 
 use nodesync_store::{DefragCounts, DefragSchedule};
 
-/// The share of the apply thread's time that a cycle takes, in percent: as a rule, …
+/// The usual share of the apply thread's time that a cycle takes, in percent.
 const SHARE_PERCENT: u32 = 25;
 
-/// … and near the process's limit.
+/// The share of the apply thread's time while the process is near its memory limit, in percent.
 const URGENT_SHARE_PERCENT: u32 = 75;
 
-/// Its lock is never held during a step.
+/// The schedule and the counters of defragmentation. Its lock is never held during a step.
 #[derive(Debug, Default)]
 pub struct DefragState {
     pub schedule: DefragSchedule,
-    /// The beginning of the cycle that runs.
+    /// The start of the running cycle.
     pub running_since: Option<Instant>,
-    /// True if the process was near its limit at the latest heartbeat.
+    /// True if the process was near its memory limit at the latest check.
     pub is_urgent: bool,
     /// The work of all walks that have moved allocations.
     pub counts: DefragCounts,
@@ -39,7 +43,7 @@ impl DefragState {
         self.running_since.map_or(Duration::ZERO, |since| since.elapsed())
     }
 
-    /// CONFIG RESETSTAT
+    /// Resets the counters, for CONFIG RESETSTAT.
     pub fn reset_counters(&mut self) {
         (self.counts, self.ended_time) = Default::default();
     }

@@ -1,5 +1,8 @@
-//! The thread `groups` (`groups/mod.rs`) as other threads see it: its mailbox, and the figures
-//! that it publishes.
+//! The handle of the thread `groups` (`groups/mod.rs`), which talks to the other Raft groups of a
+//! sharded cluster.
+//!
+//! That thread owns its state alone. Other threads send it requests and new links through a
+//! mailbox, and read the flags and figures that it publishes here.
 
 use std::net::TcpStream;
 use std::sync::Arc;
@@ -17,7 +20,7 @@ use parking_lot::Mutex;
 use crate::threading::mailbox::{Mail, Mailbox};
 use crate::threading::waker::waker;
 
-/// A stream whose handshake is over.
+/// A connection to a node of another group, after its handshake.
 pub struct Linked {
     pub stream: TcpStream,
     pub tls: Option<Tls>,
@@ -25,7 +28,7 @@ pub struct Linked {
     pub secret: Secret,
 }
 
-/// News of the threads that shake hands.
+/// The result of a handshake, from the thread that performed it.
 pub enum LinkNews {
     /// A node has connected, and will make calls.
     Accepted(Linked),
@@ -33,7 +36,7 @@ pub enum LinkNews {
     Dialled(String, io::Result<Linked>),
 }
 
-/// Mail that the thread has not taken yet.
+/// Mail that the thread `groups` has not taken yet.
 #[derive(Default)]
 pub struct GroupsMail {
     pub inputs: Vec<GroupInput>,
@@ -55,10 +58,10 @@ impl Mail for GroupsMail {
     }
 }
 
-/// What other threads tell the thread `groups`, and what it tells them.
+/// The mailbox of the thread `groups`, and the state that it publishes.
 pub struct GroupsThread {
     pub mailbox: Arc<Mailbox<GroupsMail, Waker>>,
-    /// True while a call waits for an element: then the apply thread reports filled keys.
+    /// True while a blocking call waits for an element: then the apply thread reports filled keys.
     pub wants_filled: AtomicBool,
     /// True while a listener needs this node's changes: then the apply thread reports them.
     pub wants_changes: AtomicBool,
@@ -68,12 +71,12 @@ pub struct GroupsThread {
     pub is_idle: AtomicBool,
     /// The number of open links.
     pub links: AtomicUsize,
-    /// `None` in a cluster of one group.
+    /// This node's view of the groups. `None` in a cluster of one group.
     pub picture: Mutex<Option<Picture>>,
 }
 
 impl GroupsThread {
-    /// For the thread that `waker` wakes.
+    /// Creates the handle of the thread that `waker` wakes.
     pub fn new(waker: Waker) -> GroupsThread {
         let mailbox = Arc::new(Mailbox::new(waker));
         let (wants_filled, links, picture) = Default::default();
@@ -88,14 +91,14 @@ impl GroupsThread {
         }
     }
 
-    /// The feature level of another group. `None` before this node has heard of one.
+    /// The feature level of another group. `None` until that group has reported it.
     pub fn level_of(&self, group: GroupId) -> Option<Level> {
         let level = self.picture.lock().as_ref()?.others.get(&group)?.1.level;
         // A restored group is at the first level until its leader has raised it.
         level.rules().has_groups.then_some(level)
     }
 
-    /// The digest of another group's metadata. `None` before this node has heard of one.
+    /// The digest of another group's metadata. `None` until that group has reported it.
     pub fn metadata_digest_of(&self, group: GroupId) -> Option<u64> {
         Some(self.picture.lock().as_ref()?.others.get(&group)?.1.metadata_digest)
     }
@@ -105,12 +108,12 @@ impl GroupsThread {
         self.mailbox.post(|mail| mail.inputs.push(input));
     }
 
-    /// Gives the thread a stream, or the reason why there is none.
+    /// Gives the thread a new link, or the reason why dialling failed.
     pub fn link(&self, news: LinkNews) {
         self.mailbox.post(|mail| mail.links.push(news));
     }
 
-    /// Lets the thread look at the node's state.
+    /// Wakes the thread to look at the node's state.
     pub fn poke(&self) {
         self.mailbox.post(|mail| mail.is_poked = true);
     }
@@ -121,7 +124,7 @@ impl GroupsThread {
         waker(move || mailbox.post(|mail| mail.is_poked = true))
     }
 
-    /// Answers the requests that are left, and later ones, because the thread has ended.
+    /// Fails the queued forwarded requests, and all later ones, because the thread has ended.
     pub fn close(&self) {
         let mut mail = GroupsMail::default();
         self.mailbox.close();
@@ -134,7 +137,8 @@ impl GroupsThread {
     }
 }
 
-/// A forwarded request may be the rest of a run that is partly done, so its result is unknown.
+/// Fails a forwarded request as "outcome unknown": it may be the rest of a batch that is partly
+/// done.
 fn refuse(reply_to: ReplyTo) {
     let mut answers = Answers::default();
     answers.push(reply_to, Answer::Unserved(Unknown::Stopped.into()));

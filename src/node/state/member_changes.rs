@@ -1,9 +1,10 @@
-//! Changes of the members that clients have requested with MEMBER. A client's loop must not wait
-//! for the log. So it leaves the change here, and the node wakes the client when it has made
-//! progress. The sweep thread proposes one change after the other.
+//! The queue of membership changes that clients have requested with MEMBER.
 //!
-//! A request holds only for the epoch of the members at which it was made. A client that still
-//! waits repeats it. Otherwise a node that was frozen could remove a member that has joined anew.
+//! An event loop must not wait for the log. So it leaves the change here, and the node wakes the
+//! client when the change has made progress. The sweep thread proposes one change at a time.
+//!
+//! A request holds only for the membership epoch at which it was made, and a client that still
+//! waits repeats it. Otherwise a node that was frozen could remove a member that has rejoined.
 
 use std::collections::VecDeque;
 
@@ -20,7 +21,7 @@ impl PendingMemberChanges {
         self.0.lock().pop_front()
     }
 
-    /// Adds a change, or renews it if it is already here.
+    /// Adds a change. If the change is queued already, only updates its epoch.
     pub fn add(&self, change: &MemberChange, epoch: u64) {
         let mut changes = self.0.lock();
         match changes.iter_mut().find(|(pending, _)| pending == change) {

@@ -1,8 +1,8 @@
-//! The secrets by which this node and its peers know each other.
+//! The secrets by which this node and its peers authenticate each other, and their rotation.
 //!
-//! With `--peer-secret-file` they are the lines of that file. Without it the secret is the node's
-//! password, and a rolling restart with a new password would split the cluster. So the data
-//! directory remembers the former secret, which stays valid until all nodes have the new one.
+//! With `--peer-secret-file` the secrets are the lines of that file. Without the file the secret is
+//! the node's password, and a rolling restart with a new password would split the cluster. So the
+//! data directory remembers the former secret, which stays valid until all nodes have the new one.
 
 use std::io::{self, ErrorKind, Write};
 use std::path::PathBuf;
@@ -20,8 +20,8 @@ const RECORD: &str = "peer-secrets";
 
 /// The valid secrets of a node.
 pub struct PeerSecrets {
-    /// The lines of the file; or the former passwords, and then the present one. A peer of an older
-    /// release must know the first.
+    /// The lines of the file; or the former passwords, followed by the current one. A peer of an
+    /// older release must know the first secret.
     valid: RwLock<Vec<Secret>>,
     revision: AtomicU64,
     /// `--peer-secret-file`, locked while it is read: an older content must not replace a newer.
@@ -30,12 +30,12 @@ pub struct PeerSecrets {
 }
 
 impl PeerSecrets {
-    /// The secrets of the settings alone.
+    /// The secrets in the settings, without the remembered former ones.
     pub fn given(config: &Config) -> Vec<Secret> {
         config.peer_secrets.iter().map(Secret::from).collect()
     }
 
-    /// The secrets of a node that starts. Call it under the lock of the data directory.
+    /// Loads the secrets at the start of a node. The caller must hold the data directory's lock.
     pub fn open(config: &Config) -> PeerSecrets {
         let (mut valid, record) = (PeerSecrets::given(config), config.dir.join(RECORD));
         let recorded = std::fs::read(&record).ok().and_then(|it| Vec::from_bytes(&it).ok());
@@ -80,7 +80,7 @@ impl PeerSecrets {
     /// Reads `--peer-secret-file` again.
     ///
     /// # Errors
-    /// A sentence for the operator, if the former secrets stay in use.
+    /// A sentence for the operator, if the file cannot be used. The former secrets then stay valid.
     pub fn reread(&self) -> Result<(), String> {
         let Some(path) = self.file.as_ref().map(Mutex::lock) else { return Ok(()) };
         let lines: Vec<Secret> = read_peer_secrets(&path)?.iter().map(Secret::from).collect();
@@ -107,7 +107,7 @@ impl PeerSecrets {
         self.revision.fetch_add(1, Ordering::Release);
     }
 
-    /// The secrets that the next start must know. The empty one is not among them: a node that gets
+    /// The secrets that the next start must know. The empty secret is left out: a node that gets
     /// its first password must not go on accepting everybody as a peer.
     fn to_record(&self) -> Vec<Secret> {
         let is_password = |it: &Secret| self.file.is_none() && *it != Secret::from("");

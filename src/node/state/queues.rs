@@ -1,9 +1,10 @@
-//! The queues between the core and the threads that carry out the replica's decisions.
+//! The queues from the Raft core to the threads that carry out its decisions: writing the log,
+//! applying entries, handling snapshots and sending to peers.
 //!
-//! Every queue is unbounded, so that a send never blocks: sends happen under the core's lock. The
+//! Sends happen under the core's lock and must never block, so the work queues are unbounded. The
 //! replica limits the work instead, by refusing requests beyond `pending_bytes_max` and
 //! `backlog_bytes_max` of its [`Settings`](nodesync_raft::replica::Settings). The queues of the two
-//! alarms hold only one note, because a second one would add nothing.
+//! timers hold only one wake-up, because a second would add nothing.
 //!
 //! A send fails only if the receiving thread has ended, and then the node stops. The work is
 //! dropped, which is safe: a job of the log that is never reported never counts as durable, and a
@@ -32,11 +33,11 @@ use crate::process::gauge::OldValuesGuard;
 pub enum WalWork {
     /// Write the records, sync, release the messages, report the job.
     Job {
-        /// See [`Effects::persist`](nodesync_raft::replica::Effects::persist).
+        /// The records to write ([`Effects::persist`](nodesync_raft::replica::Effects::persist)).
         records: Vec<WalRecord>,
-        /// See [`Effects::after_persist`](nodesync_raft::replica::Effects::after_persist).
+        /// The messages to send once the records are durable.
         after: Vec<Envelope>,
-        /// See [`Effects::job`](nodesync_raft::replica::Effects::job).
+        /// The number by which the replica learns that this job is durable.
         job: JobNo,
         /// The time at which the replica has decided to write.
         at: Now,
@@ -55,7 +56,7 @@ pub enum ApplyJob {
     Work(ApplyWork),
     /// Start loading the cold values of these entries, which the log has just appended.
     Appended(Vec<Entry>),
-    /// Put these copies in the place of damaged values. Then try a blocked entry again.
+    /// Replace damaged values with these good copies. Then retry a blocked entry.
     Heal(Vec<GoodCopy>),
     /// Take a snapshot for a backup of this group, and watch the memory while it is held.
     BackUp(Sender<Result<(Snapshot, SnapshotHold), Rejected>>),
@@ -63,37 +64,40 @@ pub enum ApplyJob {
     Barrier(Sender<()>),
     /// Take a snapshot for a backup of all groups.
     TakeSnapshot(BackupId),
-    /// Have that snapshot written, and watch the memory meanwhile.
+    /// Have this group's snapshot for that backup written, and watch the memory meanwhile.
     WriteSnapshot(Box<BackupSnapshot>),
     /// Take a step of tiering, as after any other job.
     Tend,
-    /// Take up the cycle of defragmentation that has begun.
+    /// Continue the cycle of defragmentation that has begun.
     Defragment,
     /// Take a snapshot, because it would free or replace value files.
     CollectGarbage,
     /// The node is about to stop: refuse all parked reads, and every read from now on.
     RefuseReads,
-    /// End.
+    /// End the thread.
     Stop,
 }
 
 /// This group's part of a backup of all groups.
 pub struct BackupSnapshot {
-    /// The backup.
+    /// The id of the backup.
     pub id: BackupId,
-    /// The state in which the group was held.
+    /// The state of this group at the backup's cut.
     pub snapshot: Snapshot,
-    /// What the other groups had decided by then.
+    /// The decisions that the other groups had made by the cut.
     pub resolution: Resolution,
 }
 
-/// Goes with a snapshot to its thread, which drops it after the values that only the snapshot held.
+/// Tells the apply thread that a snapshot still holds old values in memory.
+///
+/// The hold travels with the snapshot. Its thread drops the hold after the values that only the
+/// snapshot kept alive.
 pub struct SnapshotHold {
-    /// Its end wakes the apply thread.
+    /// Dropping this sender wakes the apply thread.
     pub _under_way: Sender<()>,
-    /// The apply thread sets it.
+    /// Set by the apply thread when writes wait for the snapshot's memory.
     pub awaited: Arc<AtomicBool>,
-    /// Tells the gauge that the size of the process is transient.
+    /// Tells the memory gauge that the size of the process is transient.
     pub _old_values: OldValuesGuard,
 }
 
@@ -108,7 +112,7 @@ impl SnapshotHold {
 pub enum SnapshotWork {
     /// Return the free pages of the heap to the kernel.
     Purge,
-    /// Write this snapshot, and send the stubs of the values that it has written.
+    /// Write this snapshot, and send back the stubs that can replace the written values in memory.
     Write(Box<Snapshot>, SnapshotHold, Sender<Vec<Record>>),
     /// Verify a snapshot of which all chunks have arrived.
     Arrived {
@@ -125,21 +129,21 @@ pub enum SnapshotWork {
     Digest(Index, Arc<StateDigest>),
     /// Free the memory of a state that has been replaced.
     Discard(Box<dyn Send>),
-    /// Free what the writer has replaced.
+    /// Free the values that the store's writer has replaced.
     Free(Garbage),
-    /// Free the garbage that a backup or a client has shared until now, and then end this hold.
+    /// Free the replaced values that a backup or a client has kept alive, and then drop this hold.
     Release(SnapshotHold),
     /// Make a spare log segment.
     Spare(SpareJob<FileDisk>),
-    /// The log has a spare segment, made here or by the log itself.
+    /// The log has a spare segment, made by this thread or by the wal thread.
     SpareReady,
-    /// Drop the states before flushes that must go.
+    /// Drop the states that were kept from before a flush and can be kept no longer.
     TrimFlushes,
-    /// End.
+    /// End the thread.
     Stop,
 }
 
-/// The queues into which effects are routed.
+/// The queues into which a turn of the core routes the replica's effects.
 pub struct Queues {
     /// To the thread that owns the log.
     pub wal: Sender<WalWork>,
@@ -154,8 +158,8 @@ pub struct Queues {
 }
 
 impl Queues {
-    /// The link to `peer`. `None` if there is none. The lock is released at once: a thread must not
-    /// wait for the core's lock while it holds the links.
+    /// The link to `peer`, if there is one. The lock on the links is released at once: a thread
+    /// must not wait for the core's lock while it holds that lock.
     pub fn link(&self, peer: NodeId) -> Option<Arc<PeerLink>> {
         self.links.read().get(&peer).map(Arc::clone)
     }
@@ -167,8 +171,8 @@ impl Queues {
 
     /// Makes the watcher of `alarm` read its deadline again.
     pub fn poke(&self, alarm: Alarm) {
-        // If the queue is full, the watcher will read the deadline after it takes the present note.
-        // So a second note would add nothing.
+        // If the queue is full, the watcher will read the deadline after it takes the pending
+        // wake-up.
         let _ = match alarm {
             // The watcher of the heartbeat reads its deadline each time.
             Alarm::Heartbeat => return,

@@ -1,9 +1,10 @@
-//! The threads `disk-i`, which read cold values and run slow reads. They start with their first
-//! work. Each has one read in flight, so their number is the depth of the disk's queue.
+//! The reader threads `disk-i`. An event loop must not block on the disk, so these threads load
+//! cold values and run slow reads for it. They start on demand. Each has one read in flight, so
+//! their number is the depth of the disk's queue.
 //!
-//! A reader that wakes often takes the core of its waker. So a loop only *stages* the jobs of its
-//! clients, and calls one reader for all of them. That reader wakes further ones. Reads that begin
-//! together also share the disk's interrupts.
+//! A reader that wakes often takes the processor core of its waker. So an event loop only *stages*
+//! the jobs of its clients, and then wakes one reader for all of them. That reader wakes further
+//! readers. Reads that begin together also share the disk's interrupts.
 
 use std::collections::VecDeque;
 use std::mem;
@@ -21,7 +22,7 @@ const THREADS_MAX: usize = 16;
 /// The most threads that run long jobs, so that scans hold up no short read.
 const LONG_THREADS_MAX: usize = THREADS_MAX / 2;
 
-/// Tells the owner of a job that its result is there.
+/// Tells the owner of a job that the result is ready.
 pub type Wake = Box<dyn FnOnce() + Send>;
 
 /// Starts the thread with this number, which calls [`Readers::run`].
@@ -30,7 +31,7 @@ pub type Spawn = Box<dyn Fn(usize) -> Option<JoinHandle<()>> + Send + Sync>;
 /// The reader threads of a node.
 pub struct Readers {
     queue: Mutex<ReaderQueue>,
-    /// True if jobs were staged since the latest call. It changes only under the lock.
+    /// True if jobs were staged since the latest [`Readers::call`]. It changes only under the lock.
     has_staged: AtomicBool,
     store: Arc<Store>,
     spawn: Spawn,
@@ -40,9 +41,9 @@ pub struct Readers {
 struct ReaderQueue {
     short: VecDeque<(ReaderJob, Wake)>,
     long: VecDeque<(ReaderJob, Wake)>,
-    /// The number of jobs that run, …
+    /// The number of running jobs.
     running: usize,
-    /// … and of the long ones among them.
+    /// The number of long jobs among `running`.
     running_long: usize,
     /// The threads that sleep. The last one has the warmest caches, and gets the next job.
     idle: Vec<Thread>,
@@ -51,24 +52,24 @@ struct ReaderQueue {
 }
 
 impl Readers {
-    /// Readers of this store, without a thread so far.
+    /// Creates the pool for this store, without any thread yet.
     pub fn new(store: Arc<Store>, spawn: Spawn) -> Readers {
         Readers { queue: Mutex::default(), has_staged: AtomicBool::new(false), store, spawn }
     }
 
-    /// Takes a job, which runs in any case.
+    /// Queues a job and wakes a thread for it. Without any thread, the caller runs the job.
     pub fn submit(&self, job: ReaderJob, wake: Wake) {
         self.stage(job, wake);
         self.call();
     }
 
-    /// Takes a job, and wakes no thread. The caller must [call](Readers::call) before it sleeps.
+    /// Queues a job, and wakes no thread. The caller must use [`Readers::call`] before it sleeps.
     pub fn stage(&self, job: ReaderJob, wake: Wake) {
         let mut queue = self.queue.lock();
         if queue.handles.is_empty() {
             self.start_thread(&mut queue);
         }
-        // The node ends, or the system has no thread for it.
+        // The node is stopping, or the system cannot start a thread: run the job here.
         if queue.handles.is_empty() {
             drop(queue);
             return self.finish(job, wake);
@@ -78,7 +79,7 @@ impl Readers {
         self.has_staged.store(true, Relaxed);
     }
 
-    /// Lets the staged jobs begin.
+    /// Wakes a reader for the staged jobs, if there are any.
     #[inline]
     pub fn call(&self) {
         if self.has_staged.load(Relaxed) {
@@ -97,7 +98,8 @@ impl Readers {
         }
     }
 
-    /// Finds one more thread if a job lacks one. Returns it if the caller must unpark it.
+    /// Finds or starts one more thread if a job lacks one. Returns a thread that the caller must
+    /// unpark.
     fn recruit(&self, queue: &mut ReaderQueue) -> Option<Thread> {
         let jobs = queue.short.len() + queue.long.len().min(LONG_THREADS_MAX - queue.running_long);
         // A thread that neither sleeps nor runs a job is on its way to the queue.
@@ -128,7 +130,8 @@ impl Readers {
                 let long = usize::from(job.is_long);
                 queue.running += 1;
                 queue.running_long += long;
-                // With two, the last thread starts after four wake-ups in a row, not fifteen.
+                // Wake two readers: then the last thread starts after four wake-ups in a row, not
+                // fifteen.
                 let sleepers = [self.recruit(&mut queue), self.recruit(&mut queue)];
                 MutexGuard::unlocked(&mut queue, || {
                     sleepers.iter().flatten().for_each(Thread::unpark);
@@ -141,7 +144,7 @@ impl Readers {
             } else {
                 queue.idle.push(own.clone());
                 MutexGuard::unlocked(&mut queue, thread::park);
-                // After a spurious wake-up it is still listed.
+                // After a spurious wake-up this thread is still listed as idle.
                 queue.idle.retain(|idle| idle.id() != own.id());
             }
         }
@@ -153,7 +156,7 @@ impl Readers {
         }
     }
 
-    /// Lets the threads end, after they have run all jobs. Returns them.
+    /// Lets the threads end after they have run all jobs. Returns their handles, to be joined.
     pub fn close(&self) -> Vec<JoinHandle<()>> {
         let mut queue = self.queue.lock();
         queue.is_closed = true;

@@ -1,4 +1,7 @@
-//! The way to the thread `repair`, and its counters.
+//! The handle of the thread `repair`, which repairs this node's data with the help of its peers.
+//!
+//! The threads that read from peers must not block on it. So its inbox is bounded and drops
+//! messages when full; peers repeat their calls.
 
 use std::sync::Arc;
 
@@ -11,9 +14,9 @@ use parking_lot::Mutex;
 /// The most messages that wait. While the thread is busy, peers repeat their calls.
 const MESSAGES_MAX: usize = 32;
 
-/// The state that the thread `repair` shares.
+/// The inbox and the counters of the thread `repair`.
 pub struct RepairThread {
-    /// The figures of INFO.
+    /// The counters that INFO reports.
     pub counters: Arc<RepairCounters>,
     /// The readable records of a damaged snapshot, until the thread takes them.
     pub salvaged: Mutex<Vec<Record>>,
@@ -23,13 +26,13 @@ pub struct RepairThread {
 }
 
 impl RepairThread {
-    /// The state of a node that starts.
+    /// Creates the handle, with the records that the start has salvaged from a damaged snapshot.
     pub fn new(salvaged: Vec<Record>) -> RepairThread {
         let (sender, inbox) = bounded(MESSAGES_MAX);
         RepairThread { counters: Arc::default(), salvaged: Mutex::new(salvaged), inbox, sender }
     }
 
-    /// Passes a peer's message on, or drops it.
+    /// Passes a peer's message to the thread, or drops it if the inbox is full.
     pub fn receive(&self, from: NodeId, message: Bytes) {
         let _ = self.sender.try_send(Some((from, message)));
     }

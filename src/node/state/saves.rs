@@ -1,4 +1,5 @@
-//! The progress of SAVE and BGSAVE.
+//! The progress of SAVE and BGSAVE. A background thread writes the dump file, so the attempts are
+//! numbered: a waiting client, LASTSAVE and INFO tell from the numbers which attempts have ended.
 
 use nodesync_base::clock::wall_micros;
 
@@ -9,13 +10,14 @@ pub struct Saves {
     /// The latest attempt that has got its snapshot.
     pub latest_snapshot: i64,
     pub latest_success: i64,
-    /// The time of that success in seconds since 1970. As in Redis, it is at first the start.
+    /// The time of `latest_success` in seconds since 1970. As in Redis, it begins as the start
+    /// time.
     pub saved_at: u64,
-    /// The store's count of changes when that attempt began.
+    /// The store's count of changes when the latest successful attempt began.
     pub changes: u64,
     /// The reason why the latest finished attempt has failed.
     pub error: Option<String>,
-    /// The attempt of SHUTDOWN SAVE.
+    /// The attempt after which the node stops, for SHUTDOWN SAVE.
     pub stops_after: Option<i64>,
 }
 

@@ -1,5 +1,9 @@
-//! The thread `script` (`workers/script.rs`) as other threads see it: its mailbox, and what its
-//! interpreter runs.
+//! The handle of the thread `script` (`workers/script.rs`), which runs all Lua scripts and
+//! functions.
+//!
+//! A script may run for long, so connections submit it as a *job* through a mailbox, and are woken
+//! with the result. The thread also publishes what it is running, because SCRIPT KILL and FUNCTION
+//! STATS must work while it is busy.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
@@ -27,16 +31,16 @@ const KILLED: u8 = 3;
 /// FUNCTION STATS shows this many words of a call, and this many bytes of each.
 const SHOWN_MAX: (usize, usize) = (16, 256);
 
-/// Who waits for the end of a job.
+/// The recipient of a job's result.
 pub enum JobOwner {
     /// A client of this node.
     Client(Arc<ConnectedClient>),
-    /// A call of another node.
+    /// A call from a node of another group, which the thread `groups` answers.
     Call(Arc<GroupsThread>, Ticket),
 }
 
 impl JobOwner {
-    /// Hands the end over. Returns the client that has to be woken for it.
+    /// Delivers the job's result. Returns the client that the caller must wake for it.
     pub fn tell(self, end: JobEnd) -> Option<Arc<ConnectedClient>> {
         match self {
             JobOwner::Client(client) => {
@@ -51,24 +55,24 @@ impl JobOwner {
     }
 }
 
-/// What other threads tell the thread `script`, and what it tells them.
+/// The mailbox of the thread `script`, and the state that it publishes.
 #[derive(Default)]
 pub struct ScriptThread {
     pub mailbox: Arc<Mailbox<ScriptMail, Condvar>>,
     state: AtomicU8,
-    /// The function that runs: when it has begun, and the first words of its call.
+    /// The running function: its start time, and the first words of its call.
     function: Mutex<Option<(Now, Vec<Vec<u8>>)>>,
     /// The suspended scripts of EVAL, and the suspended functions.
     suspended: [SuspendedScripts; 2],
-    /// See [`Scripts::conflicts`](nodesync_service::Scripts::conflicts).
+    /// The number of script runs that were repeated because of a conflict.
     pub conflicts: AtomicU64,
     /// The number of script calls that a leader has run for this node.
     pub delegated: AtomicU64,
-    /// See [`Scripts::lua_bytes`](nodesync_service::Scripts::lua_bytes).
+    /// The memory of the Lua interpreter, in bytes.
     pub lua_bytes: AtomicU64,
 }
 
-/// The scripts of one kind that wait for other groups.
+/// The scripts, or the functions, that are suspended until other groups answer.
 #[derive(Default)]
 pub struct SuspendedScripts {
     pub count: AtomicU64,
@@ -80,7 +84,7 @@ pub struct SuspendedScripts {
 #[derive(Default)]
 pub struct ScriptMail {
     pub jobs: Vec<(Now, JobOwner, Job)>,
-    /// The number of steps in those jobs.
+    /// The number of steps in `jobs`.
     pub steps: usize,
     pub answers: Vec<(Ticket, Answer)>,
     pub speculations: Vec<(Ticket, Box<Speculation>)>,
@@ -90,7 +94,8 @@ pub struct ScriptMail {
     pub abandoned: Vec<Ticket>,
     /// True if a reader has loaded the cold values of a job, or a job may get working memory.
     pub is_poked: bool,
-    /// Jobs wake the thread once they have this many steps. `None` while it could run no job.
+    /// Jobs wake the thread once they have this many steps. `None` while the thread could run no
+    /// job.
     pub wake_at_steps: Option<usize>,
 }
 
@@ -120,9 +125,10 @@ impl Delegate for Mailbox<ScriptMail, Condvar> {
 }
 
 impl ScriptThread {
-    /// Takes a job. The thread does not see it before [`ScriptThread::call`].
+    /// Queues a job. The thread may not see it before [`ScriptThread::call`].
     pub fn submit(&self, now: Now, owner: JobOwner, job: Job) {
-        // The client would take an end that overtakes another for that of the earlier job.
+        // Results must stay in order: the client would mistake an early refusal for the result of
+        // its earlier job.
         let may_end_now = !matches!(job.after, Some(JobAfter::Job(_)));
         let staged = self.mailbox.try_stage(owner, |mail, owner| {
             mail.steps += job.steps.len();
@@ -131,13 +137,13 @@ impl ScriptThread {
         if let Err(owner) = staged
             && may_end_now
         {
-            // A client needs no wake-up: it submits in its own turn, and looks for the end in it.
+            // The client needs no wake-up: this is its own thread, which looks for the result next.
             owner.tell(JobEnd::Unserved(Rejected::Stopping.into()));
         }
     }
 
-    /// Takes a transaction across groups for one run, like a job. If the node ends, the thread
-    /// `groups` answers its clients.
+    /// Queues one speculative run of a transaction across groups. If the node is stopping, the
+    /// thread `groups` answers the transaction's clients.
     pub fn speculate(&self, ticket: Ticket, speculation: Box<Speculation>) {
         let add = |mail: &mut ScriptMail, it| mail.speculations.push((ticket, it));
         let _ = self.mailbox.try_stage(speculation, add);
@@ -160,13 +166,13 @@ impl ScriptThread {
         self.suspended.iter().map(|kind| kind.count.load(Ordering::Relaxed)).sum()
     }
 
-    /// Wakes the thread if it can run submitted jobs. A loop calls it once for all its clients, so
-    /// that they share a round.
+    /// Wakes the thread if it can run submitted jobs. An event loop calls this once for all its
+    /// clients, so that their jobs run as one batch.
     pub fn call(&self) {
         self.mailbox.wake_for_work();
     }
 
-    /// Records what the interpreter runs from now on.
+    /// Records the task that the interpreter begins, or `None` when it becomes idle.
     pub fn set_task(&self, clock: &Clock, task: Option<Task<'_>>) {
         let (state, function) = match task {
             None => (IDLE, None),
@@ -182,7 +188,8 @@ impl ScriptThread {
         *self.function.lock() = function;
     }
 
-    /// Records that the running task is suspended, and keeps a kill that it has not seen.
+    /// Records that the running task is suspended. A kill that the task has not noticed stays in
+    /// force.
     pub fn suspend_task(&self, clock: &Clock) {
         let is_function = self.function.lock().take().is_some();
         if self.state.swap(IDLE, Ordering::Relaxed) == KILLED {
@@ -195,7 +202,8 @@ impl ScriptThread {
         self.state.load(Ordering::Relaxed) == KILLED
     }
 
-    /// Answers SCRIPT KILL, or FUNCTION KILL. If no such script runs, it kills the suspended ones.
+    /// Answers SCRIPT KILL or FUNCTION KILL. If none of that kind is running, kills the suspended
+    /// ones.
     pub fn kill(&self, now: Now, is_function: bool) -> Reply {
         let running = if is_function { RUNNING_FUNCTION } else { RUNNING };
         match self.state.compare_exchange(running, KILLED, Ordering::Relaxed, Ordering::Relaxed) {
@@ -224,7 +232,7 @@ impl ScriptThread {
         Reply::fields([("running_script", running), ("engines", Reply::fields([("LUA", counts)]))])
     }
 
-    /// Ends the thread. It answers all jobs that it has.
+    /// Tells the thread to end. It first answers all jobs that it has.
     pub fn close(&self) {
         self.mailbox.close();
     }

@@ -1,4 +1,7 @@
-//! The threads `search-i` and `index` (`search/`) as other threads see them. None of them
+//! The state that the search threads (`search/`) share with the rest of the node.
+//!
+//! Queries and indexing are too slow for an event loop. So the threads `search-i` run queries from
+//! a job queue, and the thread `index` works off the backlog of changed keys. None of these threads
 //! exists before the first index or query.
 
 use std::collections::{BTreeMap, VecDeque};
@@ -13,7 +16,7 @@ use parking_lot::{Condvar, Mutex};
 
 use super::script_thread::JobOwner;
 
-/// What the threads of search share.
+/// The job queue, the cursors and the wake-up signals of the search threads.
 pub struct SearchThreads {
     pub queue: Mutex<SearchQueue>,
     /// Wakes a thread `search-i`.
@@ -27,18 +30,18 @@ pub struct SearchThreads {
     pub must_collect: AtomicBool,
 }
 
-/// The jobs that no thread runs, and the threads.
+/// The search jobs that wait, and the bookkeeping of the threads.
 #[derive(Default)]
 pub struct SearchQueue {
     pub ready: VecDeque<(JobOwner, SearchJob)>,
     /// The jobs that wait for an index or for memory, by the time of their next run and a number.
     pub parked: BTreeMap<(Now, u64), (JobOwner, SearchJob)>,
     pub last_number: u64,
-    /// The number of threads `search-i`, …
+    /// The number of threads `search-i`.
     pub searchers: usize,
-    /// … of those that run no job, …
+    /// The number of threads `search-i` that run no job.
     pub idle: usize,
-    /// … and of those whose job has turned out to be slow.
+    /// The number of threads `search-i` whose job has turned out to be slow.
     pub slow: usize,
     pub has_indexer: bool,
     /// True if the writer has added to a backlog since the thread `index` has last looked.
@@ -55,7 +58,7 @@ impl SearchThreads {
         SearchThreads { queue, has_job, has_backlog, cursors, has_loaded, must_collect }
     }
 
-    /// Hands the end of a job to its owner.
+    /// Delivers the result of a job to its owner.
     pub fn tell(&self, owner: JobOwner, end: SearchEnd) {
         match owner {
             JobOwner::Client(client) => {
@@ -72,7 +75,7 @@ impl SearchThreads {
         queue.ready.is_empty() && queue.idle == queue.searchers
     }
 
-    /// Lets the threads end, after they have answered all jobs. Returns them.
+    /// Lets the threads end after they have answered all jobs. Returns their handles, to be joined.
     pub fn close(&self) -> Vec<JoinHandle<()>> {
         let mut queue = self.queue.lock();
         queue.is_closed = true;

@@ -1,4 +1,8 @@
-//! The table of this node's subscribers. `pubsub.rs` sends messages to them.
+//! The pub/sub subscriptions of this node's clients, including MONITOR, keyspace notifications and
+//! Sentinel events. `pubsub.rs` delivers the messages.
+//!
+//! Most nodes have no subscribers. So atomic flags say whether a table is in use, and the request
+//! path takes no lock to find that out.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,28 +26,29 @@ pub(super) type ClientListeners = Listeners<Arc<ConnectedClient>>;
 #[derive(Default)]
 pub struct AnnouncedMaster {
     pub watch: MasterWatch,
-    /// Its address. It may have left the group when the next master is announced.
+    /// The master's address, kept because the node may have left the group when the next master is
+    /// announced.
     pub master: Option<ShardNode>,
 }
 
-/// The end of the direct messages that this node sends to the other members.
+/// The position in the sequence of pub/sub messages that this node sends directly to its peers.
 #[derive(Default)]
 pub(super) struct Sent {
-    /// The number of the latest one.
+    /// The number of the latest message.
     pub number: u64,
-    /// The marker that must precede the next one.
+    /// The marker that must precede the next message.
     pub marker: Option<Marker>,
 }
 
-/// The listeners that a message is for.
+/// The subscribers that a message is for.
 #[derive(Clone, Copy)]
 pub(super) enum Audience {
     All,
-    /// Those that get the keyspace notifications of other groups.
+    /// The subscribers that get the keyspace notifications of other groups.
     OfKeyspace,
 }
 
-/// The listeners of a node, and its publications.
+/// The subscription tables of a node, and the state that keeps its messages in order.
 #[derive(Default)]
 pub struct PubSub {
     pub(super) subscriptions: Arc<RwLock<ClientSubscriptions>>,
@@ -51,19 +56,21 @@ pub struct PubSub {
     pub(super) sentinel_only: RwLock<ClientSubscriptions>,
     /// The subscriptions that also get the keyspace notifications of other groups.
     pub(super) of_keyspace: RwLock<ClientSubscriptions>,
-    /// True while there are any. Each turn of the thread `groups` reads it.
+    /// True while `of_keyspace` is not empty. Each iteration of the thread `groups` reads this
+    /// flag.
     has_keyspace_listeners: AtomicBool,
     /// The master that the listeners of Sentinel's events know.
     pub announced: Mutex<AnnouncedMaster>,
     /// The hosts that use Sentinel.
     pub sentinel_hosts: Mutex<SentinelHosts>,
-    /// True while a client uses MONITOR. Each turn of a client reads it.
+    /// True while a client uses MONITOR. Every batch of commands reads this flag.
     is_monitored: AtomicBool,
-    /// Locked until all links have a publication, which keeps their order.
+    /// Locked until a message is queued on all links, so that all peers get the same order.
     pub(super) sent: Mutex<Sent>,
-    /// The messages that wait for earlier ones. It stays locked until the listeners have them.
+    /// The messages that wait for earlier ones. Locked until the subscribers have the released
+    /// messages.
     pub(super) order: Mutex<MessageOrder<(Audience, Publication)>>,
-    /// True while any wait. Otherwise a message needs no lock.
+    /// True while `order` holds messages back. Otherwise a message needs no lock.
     pub(super) is_holding: AtomicBool,
     /// Locked until the listeners have the message, which keeps the order of messages.
     pub(super) heard: Mutex<Heard>,
@@ -76,7 +83,7 @@ pub struct PubSub {
 }
 
 impl PubSub {
-    /// Changes the subscriptions of a client. The tables count as `memory` of clients.
+    /// Changes the subscriptions of a client, and counts the tables' growth as client memory.
     pub fn listen(
         &self,
         client: &Arc<ConnectedClient>,
@@ -119,7 +126,7 @@ impl PubSub {
         self.subscriptions.read().counts()
     }
 
-    /// See [`Subscriptions::count`].
+    /// The numbers of subscribers by topic, for PUBSUB ([`Subscriptions::count`]).
     pub fn subscribers(&self, query: &SubscribersQuery) -> BTreeMap<Value, u64> {
         self.subscriptions.read().count(query)
     }

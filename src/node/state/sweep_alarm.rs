@@ -1,4 +1,7 @@
-//! The way to wake the sweep thread (`workers/sweep.rs`) before its time.
+//! Wakes the sweep thread (`workers/sweep.rs`), which deletes expired keys, ahead of its schedule.
+//!
+//! That thread sleeps until the earliest expiry that it knows. A write may set an earlier one, so
+//! the apply thread compares the two after it has applied entries.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -8,18 +11,18 @@ use nodesync_store::Store;
 /// Wakes the sweep thread when a key will expire earlier than the thread expects.
 pub struct SweepAlarm {
     sooner: Sender<()>,
-    /// The earliest deadline of a key when the thread went to sleep, in milliseconds since 1970.
+    /// The earliest expiry of a key when the thread went to sleep, in milliseconds since 1970.
     earliest: AtomicU64,
 }
 
 impl SweepAlarm {
-    /// The thread reads the other end of `sooner`, which holds one note.
+    /// Creates the alarm. The thread sleeps on the other end of `sooner`, which holds one wake-up.
     pub fn new(sooner: Sender<()>) -> SweepAlarm {
         SweepAlarm { sooner, earliest: AtomicU64::new(0) }
     }
 
-    /// Call it after entries were applied. Relaxed is enough: a missed wake-up costs a tenth of a
-    /// second.
+    /// Wakes the thread if applied entries have set an earlier expiry. Relaxed is enough: a missed
+    /// wake-up costs a tenth of a second.
     pub fn applied(&self, store: &Store) {
         let earliest = store.due.earliest().map_or(u64::MAX, |deadline| deadline.0);
         if earliest < self.earliest.load(Ordering::Relaxed) {
@@ -30,7 +33,7 @@ impl SweepAlarm {
 
     /// Wakes the thread.
     pub fn wake(&self) {
-        // If the queue is full, there is a note already.
+        // If the queue is full, a wake-up is pending already.
         let _ = self.sooner.try_send(());
     }
 

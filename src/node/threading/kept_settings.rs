@@ -1,5 +1,6 @@
-//! The values of CONFIG SET, on their way through a restart that the node makes by itself. No
-//! operator has asked for that restart, so none would set them again.
+//! Carries the values of CONFIG SET through a restart that the node makes by itself. No operator
+//! has asked for that restart, so no operator would set them again. The values travel to the new
+//! process as JSON in an environment variable.
 
 use parking_lot::Mutex;
 

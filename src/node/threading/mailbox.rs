@@ -26,7 +26,7 @@ pub trait Mail: Default + Send {
     fn add_answer(&mut self, ticket: Ticket, answer: Answer);
 }
 
-/// The means to end the sleep of a mailbox's owner.
+/// A way to wake the owner of a mailbox.
 pub trait Wake: Send + Sync {
     /// Ends the sleep.
     ///
@@ -35,14 +35,14 @@ pub trait Wake: Send + Sync {
     fn wake(&self) -> io::Result<()>;
 }
 
-/// For an owner that also waits for sockets. It asks [`Mailbox::may_sleep`], then polls.
+/// Wakes an owner that also waits for sockets. That owner asks [`Mailbox::may_sleep`], then polls.
 impl Wake for mio::Waker {
     fn wake(&self) -> io::Result<()> {
         mio::Waker::wake(self)
     }
 }
 
-/// For an owner that is a task of an async runtime. It asks [`Mailbox::may_sleep`], then returns.
+/// Wakes an owner that is an async task. That owner asks [`Mailbox::may_sleep`], then yields.
 impl Wake for std::task::Waker {
     fn wake(&self) -> io::Result<()> {
         self.wake_by_ref();
@@ -50,7 +50,7 @@ impl Wake for std::task::Waker {
     }
 }
 
-/// For an owner that waits for mail alone, in [`Mailbox::sleep`].
+/// Wakes an owner that waits only for mail, in [`Mailbox::sleep`].
 impl Wake for Condvar {
     fn wake(&self) -> io::Result<()> {
         self.notify_one();
@@ -107,7 +107,7 @@ impl<M: Mail, W: Wake> Mailbox<M, W> {
         state.claim_wake()
     }
 
-    /// Puts in an item that must not be left unattended, and wakes the owner if it sleeps.
+    /// Puts in an item that the owner is certain to see, and wakes the owner if it sleeps.
     ///
     /// # Errors
     /// The mailbox is closed. The caller gets the item back, to refuse it.
@@ -125,8 +125,8 @@ impl<M: Mail, W: Wake> Mailbox<M, W> {
         Ok(())
     }
 
-    /// Puts in such an item, and lets the owner sleep until [`Mailbox::wake_for_work`] or other
-    /// mail. Then the owner gets many items at once.
+    /// Like [`Mailbox::try_post`], but lets the owner sleep until [`Mailbox::wake_for_work`] or
+    /// other mail. Then the owner gets many items at once.
     ///
     /// # Errors
     /// The mailbox is closed. The caller gets the item back, to refuse it.
@@ -195,7 +195,8 @@ impl<M: Mail, W: Wake> Inbox for Mailbox<M, W> {
     }
 
     fn wake(&self) {
-        // Then the owner sleeps until its next deadline. Clients wait longer, but lose nothing.
+        // After a failure the owner sleeps until its next deadline. Clients wait longer, but lose
+        // nothing.
         if let Err(error) = self.waker.wake() {
             log::error!(target: "FAILURE", "Cannot wake {}: {error}", M::OWNER);
         }

@@ -1,4 +1,5 @@
-//! The means by which threads start, wait and end. They know nothing of the node's state.
+//! General tools by which threads start, sleep, wake each other and end. They know nothing of the
+//! node's state.
 //!
 //! | file | idea |
 //! |---|---|

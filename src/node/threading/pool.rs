@@ -1,8 +1,9 @@
-//! The pool of threads that serve connections: one blocking thread for each open connection. A new
-//! connection gets an idle thread, or a new one if none is idle. The pool has no fixed size,
-//! because idle clients would then occupy all threads. The listener limits the number of
-//! connections instead. Only a limit on addresses (`process/address_space.rs`) bounds the pool
-//! itself.
+//! The thread pool for connections that are served with blocking I/O, one thread each.
+//!
+//! A new connection gets an idle thread, or a new thread if none is idle. The pool has no fixed
+//! size, because idle clients would then occupy all threads. The listener limits the number of
+//! connections instead. Only a limit on the address space (`process/address_space.rs`) bounds the
+//! pool itself.
 //!
 //! Stacks are small, because ten thousand clients need ten thousand stacks.
 

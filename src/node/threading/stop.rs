@@ -1,4 +1,6 @@
-//! The end of a node: a flag that every thread reads, the first cause, and the registered sockets.
+//! Stops all threads of a node, including those that are blocked on a socket.
+//!
+//! [`Stop`] holds a flag that every thread reads, the first failure, and the registered sockets.
 //! Shutting down a socket frees the thread that reads or writes it.
 //!
 //! A stop has two steps. First, a signal or a failure *asks* for it, and current requests may still
@@ -54,12 +56,12 @@ impl Fatal {
     }
 }
 
-/// Ends a node. All its threads share it.
+/// The stop signal of a node, which all its threads share.
 #[derive(Debug, Default)]
 pub struct Stop {
     stopped: AtomicBool,
     wants_restart: AtomicBool,
-    /// True if the owner of the node starts it again whenever it wants that.
+    /// True if the owner of the node starts it again when [`Stop::wants_restart`] is true.
     can_restart: bool,
     /// The values of CONFIG SET, which a restart passes on to the next `Stop`.
     pub settings: KeptSettings,
@@ -84,8 +86,9 @@ impl Drop for Registered<'_> {
 }
 
 impl Stop {
-    /// For an owner that acts on [`Stop::wants_restart`]. Its node also restarts to avoid a second
-    /// copy of much data, and not only if that copy does not fit.
+    /// Creates a `Stop` for an owner that acts on [`Stop::wants_restart`]. Such a node also
+    /// restarts to avoid holding a second copy of much data, and not only if that copy does not
+    /// fit.
     pub fn restartable() -> Stop {
         Stop { can_restart: true, ..Stop::default() }
     }
@@ -155,7 +158,7 @@ impl Stop {
 
     /// Ends every thread: sets the flag and shuts down all registered sockets.
     pub fn set(&self) {
-        // Set the flag before the sockets are shut down, see `register`.
+        // Set the flag before shutting down the sockets: `register` relies on this order.
         self.stopped.store(true, Ordering::Release);
         self.ask();
         for socket in self.sockets.lock().values() {
@@ -276,8 +279,8 @@ mod tests {
                         let near = Arc::new(near.try_clone().unwrap());
                         let (stop, together) = (&stop, &together);
                         scope.spawn(move || {
-                            // Some are registered long before, and some of these are dropped by
-                            // then.
+                            // Some sockets are registered long before the stop, and half of those
+                            // are unregistered again.
                             let early = (number % 4 == 0).then(|| stop.register(&near));
                             let early = early.filter(|_| number % 8 == 0);
                             together.wait();

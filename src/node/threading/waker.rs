@@ -1,4 +1,5 @@
-//! A [`Waker`] made of a function, for the queue of the working memory.
+//! Makes a [`Waker`] from a closure. The queue of requests for working memory wakes its waiters
+//! through that type, also those that are threads and no async tasks.
 
 use std::sync::Arc;
 use std::task::{Wake, Waker};

@@ -1,4 +1,7 @@
-//! `--join`: the requests of an empty node before its start, repeated until they have an answer.
+//! `--join`: an empty node asks a member to add it to the cluster, before the node starts serving.
+//!
+//! The cluster may be electing a leader, or the member may be down. So each request (`request.rs`)
+//! is retried until it succeeds, is refused for good, or times out.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -11,7 +14,7 @@ use super::request::{Obstacle, Requests, is_same_place};
 use crate::config::{Config, PeerAddress};
 use crate::threading::stop::Fatal;
 
-/// Within this time, a connected node learns of a change of the members.
+/// Within this time, a connected node learns of a membership change.
 const NEWS_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The longest time that a cluster needs to add a node.
@@ -19,13 +22,13 @@ const JOIN_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// How an empty node with `--join` starts.
 pub enum Entrance {
-    /// The cluster has added it, and has these members now.
+    /// The cluster has added the node, and these are its members.
     Added(Members),
-    /// The cluster lists it already, beside these peers.
+    /// The cluster lists the node already, beside these peers.
     Listed(Vec<PeerAddress>),
 }
 
-/// The founders of the cluster that `at` is a member of. Every directory records them.
+/// The founding members of the cluster that `at` belongs to. Every data directory records them.
 ///
 /// # Errors
 /// [`Fatal`] if `at` does not answer, or belongs to a cluster with another name.
@@ -50,23 +53,26 @@ pub fn enter(
     log::info!(target: "NodeSync", "Asking {} to let this node in", at.address());
     let requests = Requests { config, certificates };
     retry(|attempt| {
-        // The rights to join need not include the right to this list.
+        // A user who may join need not have the right to list the members.
         let members = requests.members(at).unwrap_or_default();
         let (own, peers): (Vec<_>, Vec<_>) = members.into_iter().partition(|it| it.id == config.id);
-        // With the same id at another address, a live member would lose its place to this node.
+        // The address must match too: otherwise this node would displace a live member with the
+        // same id.
         if let [listed] = &own[..]
             && !peers.is_empty()
             && is_same_place(&listed.address(), &requests.own_address(at)?)
         {
             return Ok(Entrance::Listed(peers));
         }
-        // After a restore, the named node may itself wait to be added, and wait for this one.
+        // Retries go round the members: after a restore, `at` may itself wait to be added, and so
+        // wait for this node.
         let asked = peers.get(attempt % (peers.len() + 1)).filter(|_| attempt > 0).unwrap_or(at);
         requests.request_membership(asked, directory).map(Entrance::Added)
     })
 }
 
-/// Repeats an attempt, which gets its number, while its obstacle may pass. Logs each obstacle once.
+/// Repeats `attempt`, which gets its number, while it fails for a transient reason. Logs each
+/// reason once.
 fn retry<T>(mut attempt: impl FnMut(usize) -> Result<T, Obstacle>) -> Result<T, Fatal> {
     let (begun, mut logged, mut number) = (Instant::now(), BTreeSet::new(), 0);
     loop {

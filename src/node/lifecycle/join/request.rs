@@ -1,4 +1,7 @@
-//! The requests of an empty node to a member, each as a single attempt.
+//! The MEMBER commands by which an empty node joins a cluster.
+//!
+//! The node is no peer yet, so it connects to a member as an ordinary client. Each function makes
+//! one attempt, and classifies a failure so that the caller knows whether to retry.
 
 use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
 
@@ -12,7 +15,7 @@ use crate::peers::group_handshake::connect_as_client;
 
 /// Why a request has failed, as a clause that names the asked node.
 pub enum Obstacle {
-    /// The cause may pass, such as an election or a node that is down.
+    /// The cause is transient, such as an election or a node that is down.
     Passing(String),
     /// This node's id belongs to a member. The asked node may not know of its removal yet.
     IdIsTaken(String),
@@ -69,7 +72,8 @@ impl Requests<'_> {
         rows.iter().map(member).collect::<Option<_>>().ok_or_else(|| unexpected(at, &reply))
     }
 
-    /// Lets the cluster add this node, whose directory has this number. Returns the members then.
+    /// Asks the cluster to add this node, whose data directory has this number. Returns the new
+    /// members.
     pub fn request_membership(
         &self,
         at: &PeerAddress,
@@ -90,7 +94,7 @@ impl Requests<'_> {
         let host = match advertised {
             Some(address) => address.host.clone(),
             None if !config.bind.is_unspecified() => config.bind.to_string(),
-            // The local address of a connection to them.
+            // Use the local address of a connection to the member.
             None => {
                 let timeout = Options::default().connect_timeout;
                 let stream = nodesync_client::dial(&at.address(), timeout);
