@@ -14,6 +14,7 @@ use crate::server::info::Limits;
 pub struct RequestContext<'a> {
     /// The selected database.
     pub database: Database,
+    /// The node's limits on databases and lengths.
     pub limits: &'a Limits,
     /// The feature level of the log.
     pub log: Level,

@@ -29,6 +29,7 @@ use crate::server::parameters::POLICY;
 
 /// A command that the client may call.
 pub struct Call<'a> {
+    /// The command's row in the command table.
     pub spec: &'static CommandSpec,
     /// The words of the command. After WITH, only the words of the inner command.
     pub args: Args<'a>,

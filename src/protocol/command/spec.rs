@@ -11,7 +11,9 @@ pub type CommandSpec = Spec<Handler>;
 
 /// The reply of a session command, or a question that the node must answer first.
 pub enum Response {
+    /// The reply is ready.
     Now(Reply, ReplyShape),
+    /// The reply is the node's answer to this request.
     Ask(NodeRequest, ReplyShape),
 }
 
@@ -47,10 +49,15 @@ pub enum Handler {
 /// The commands around a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TransactionStep {
+    /// MULTI.
     Multi,
+    /// EXEC.
     Exec,
+    /// DISCARD.
     Discard,
+    /// WATCH.
     Watch,
+    /// UNWATCH.
     Unwatch,
 }
 

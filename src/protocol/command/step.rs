@@ -132,7 +132,9 @@ impl PartialEq for Suspicion {
 /// A command on keys in a transaction.
 #[derive(Clone, Debug)]
 pub struct Queued {
+    /// The command, encoded as for the log.
     pub encoded: Vec<u8>,
+    /// How the command's outcome becomes a reply.
     pub shape: ReplyShape,
 }
 

@@ -113,6 +113,7 @@ pub struct RunCalls {
 }
 
 impl RunCalls {
+    /// The heap memory of the counts and of the copied requests.
     pub fn own_bytes(&self) -> usize {
         self.counts.capacity() * size_of::<CallCount>() + self.requests.capacity()
     }
@@ -121,6 +122,7 @@ impl RunCalls {
 /// Counts the commands of one session.
 #[derive(Debug, Default)]
 pub struct Calls {
+    /// The statistics of answered commands, until the node collects them.
     pub answered: Answered,
     /// Set while a transaction stays open after a run.
     pub queued: Option<Box<QueuedRequests>>,
@@ -312,6 +314,7 @@ impl Calls {
         self.reply_lens.shrink_to_fit();
     }
 
+    /// The heap memory of the statistics, which counts as the client's memory.
     pub fn own_bytes(&self) -> usize {
         let counts = self.answered.calls.capacity() * size_of::<CallCount>() + self.run.own_bytes();
         let uses = self.answered.uses.capacity() * size_of::<KeyUse>();

@@ -172,8 +172,11 @@ pub enum Replies {
 pub struct ConnState {
     /// The state of the node, which the driver keeps up to date.
     pub node: NodeState,
+    /// The number of the connection on its node, as CLIENT ID returns it.
     pub id: u64,
+    /// The identity, limits, users and settings that all connections of the node share.
     pub server_info: Arc<ServerInfo>,
+    /// The part of the state that CLIENT LIST shows.
     pub profile: Profile,
     /// False if the user may call every command. Then no command needs a check of the rights.
     pub is_limited: bool,
@@ -230,6 +233,7 @@ pub struct ConnState {
 }
 
 impl ConnState {
+    /// A new connection of the user `default`, who may have to authenticate first.
     pub fn new(id: u64, server_info: Arc<ServerInfo>) -> ConnState {
         let mut conn = ConnState::without_user(id, server_info);
         conn.log_out();

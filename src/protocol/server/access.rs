@@ -67,14 +67,17 @@ pub enum Reason {
 /// One refusal.
 #[derive(Clone, Debug)]
 pub struct Refusal {
+    /// The check that has failed.
     pub reason: Reason,
     /// `toplevel`, `multi` for a command of a transaction, or `lua` for one of a script.
     pub context: &'static str,
     /// The command, key or channel.
     pub object: String,
+    /// The name of the refused user.
     pub user: String,
     /// The client as CLIENT LIST begins to describe it.
     pub client: String,
+    /// The time of the request.
     pub at: UnixTime,
 }
 
