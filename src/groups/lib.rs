@@ -51,43 +51,19 @@
 #![warn(clippy::unwrap_used)]
 
 mod backup;
+mod blocking;
 mod calls;
-mod chunk_loader;
 mod compat;
-mod details;
-mod discovery;
-mod fan_out;
-mod fetches;
 mod gateway;
 mod gossip;
-mod hints;
-mod job_forwarding;
-mod kept_replies;
-mod library_repeats;
-mod listen_calls;
-mod listen_source;
 mod listening;
-mod long_calls;
-mod message;
-mod move_meter;
-mod mover;
+mod moves;
 mod node;
-mod offers;
-mod parked_calls;
-mod pauses;
-mod progress;
-mod query_cut;
-mod reads;
-mod relay;
-mod remote_replies;
-mod remote_waits;
-mod router;
-mod scatter_read;
-mod scatter_search;
-mod script_cache;
-mod streams;
+mod routing;
+mod search;
+mod topology;
 mod transactions;
-mod watchers;
+mod wire;
 
 use std::mem;
 use std::sync::Arc;
@@ -101,32 +77,32 @@ use nodesync_store::{Change, Snapshot, Store};
 
 use self::backup::BackupCoordinator;
 pub use self::backup::{BackupReader, Delivery, SnapshotBytes};
+use self::blocking::remote_waits::RemoteWaits;
+pub use self::calls::long_calls::{LongCall, LongCalls};
+use self::calls::offers::Offers;
 use self::calls::{Calls, Context, OWN, Purpose};
 use self::compat::polls::{self, Polls};
-use self::discovery::Discovery;
-use self::fetches::Fetches;
 use self::gateway::{Gateway, respond};
-use self::gossip::Gossip;
-use self::hints::Hints;
-pub use self::hints::Picture;
-pub use self::listen_calls::{GroupPage, ListenCall, ListenReply};
+use self::gossip::discovery::Discovery;
+use self::gossip::{Gossip, discovery};
 use self::listening::ClusterListeners;
-pub use self::long_calls::{LongCall, LongCalls};
-pub use self::message::{
-    Addressed, BackupId, Body, Call, Description, Execute, MoveProgress, Response, Roster,
-};
-use self::mover::Mover;
+use self::listening::relay::Relay;
+use self::moves::mover::Mover;
 use self::node::Origin;
 pub use self::node::{
     Facts, GroupNode, GroupSettings, Streaming, TransactionEnd, TransactionReport, Way,
 };
-use self::offers::Offers;
-use self::relay::Relay;
-use self::remote_replies::RemoteReplies;
-use self::remote_waits::RemoteWaits;
-use self::router::Router;
-use self::scatter_search::ScatterSearches;
+use self::routing::fetches::Fetches;
+use self::routing::remote_replies::RemoteReplies;
+use self::routing::router::Router;
+use self::search::scatter_search::ScatterSearches;
+use self::topology::hints::Hints;
+pub use self::topology::hints::Picture;
 use self::transactions::Coordinator;
+pub use self::wire::listen_calls::{GroupPage, ListenCall, ListenReply};
+pub use self::wire::message::{
+    Addressed, BackupId, Body, Call, Description, Execute, MoveProgress, Response, Roster,
+};
 use nodesync_script_runs::speculation::Speculation;
 use nodesync_service::ForwardedRequest;
 use nodesync_service::SearchEnd;

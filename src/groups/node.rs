@@ -1,4 +1,4 @@
-//! [`GroupNode`]: the node as [`Groups`](super::Groups) uses it. A server implements it with its
+//! [`GroupNode`]: the node as [`Groups`](crate::Groups) uses it. A server implements it with its
 //! core and with sockets, the simulator with events.
 
 use std::collections::BTreeSet;
@@ -20,7 +20,7 @@ use nodesync_service::{
 };
 use nodesync_store::{ReaderJob, Resolution, Snapshot, Store};
 
-use super::message::{BackupId, Roster};
+use crate::wire::message::{BackupId, Roster};
 
 /// The default of [`GroupSettings::piece_bytes`].
 const PIECE_BYTES: usize = 16 << 20;
@@ -211,7 +211,7 @@ pub trait GroupNode {
     /// The store.
     fn store(&self) -> &Arc<Store>;
 
-    /// Causes a call of [`Groups::work`](super::Groups::work).
+    /// Causes a call of [`Groups::work`](crate::Groups::work).
     fn waker(&self) -> Waker;
 
     /// True if this node leads its group.
@@ -260,7 +260,7 @@ pub trait GroupNode {
     /// Takes the report on a transaction that this node has coordinated.
     fn note_transaction(&mut self, _report: &TransactionReport<'_>) {}
 
-    /// From now on, and while [`Groups::has_watchers`](super::Groups::has_watchers), the keys of
+    /// From now on, and while [`Groups::has_watchers`](crate::Groups::has_watchers), the keys of
     /// [`Writer::filled`](nodesync_store::Writer::filled) come as inputs. The node also follows the
     /// turns of those who pop.
     fn watch_filled(&mut self);
@@ -293,7 +293,7 @@ pub trait GroupNode {
     /// Gives another group's keyspace notification to those clients.
     fn notify(&mut self, publication: &Publication);
 
-    /// From now on, and while [`Groups::wants_changes`](super::Groups::wants_changes), the changes
+    /// From now on, and while [`Groups::wants_changes`](crate::Groups::wants_changes), the changes
     /// of each entry come as an input, after the feed has them.
     fn watch_changes(&mut self);
 

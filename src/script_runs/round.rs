@@ -391,7 +391,7 @@ impl Round {
         events.filter(|it| it.kind == AuditKind::Denied).for_each(|it| self.node.audit(it));
     }
 
-    /// True if a step concerns the scripts of other groups: see `groups/script_cache.rs`.
+    /// True if a step concerns the scripts of other groups: see `groups/routing/script_cache.rs`.
     fn needs_groups(&self, step: &Step, has_searched: bool) -> bool {
         let is_unknown = |sha: Vec<u8>| self.with(|it| it.transaction.script(&sha)).is_none();
         matches!(step, Step::Load(_) | Step::Flush)

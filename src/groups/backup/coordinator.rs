@@ -16,8 +16,8 @@ use nodesync_store::Manifest;
 use super::cut::Cut;
 use super::member::hold_timeout;
 use crate::calls::{Context, Ended, OWN, Purpose};
-use crate::message::{Addressed, BackupId, BackupReply, BackupStep, Body, Call, Held};
 use crate::node::Origin;
+use crate::wire::message::{Addressed, BackupId, BackupReply, BackupStep, Body, Call, Held};
 
 /// A backup fails after this many attempts.
 const ATTEMPTS_MAX: u32 = 20;

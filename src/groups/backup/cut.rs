@@ -6,7 +6,7 @@ use nodesync_base::types::GroupId;
 use nodesync_base::types::groups::{GossipReport, Layout, Ownership};
 use nodesync_store::{Manifest, ManifestEntry, Resolution};
 
-use crate::message::Held;
+use crate::wire::message::Held;
 
 /// What a backup consists of.
 #[derive(Debug)]

@@ -12,8 +12,8 @@ use nodesync_service::{Answer, Request, RequestHandle, Ticket};
 use nodesync_store::Snapshot;
 
 use crate::calls::Context;
-use crate::message::{BackupId, BackupReply, BackupStep, Body, Held};
 use crate::node::Origin;
+use crate::wire::message::{BackupId, BackupReply, BackupStep, Body, Held};
 
 /// A coordinator waits for the holds for this many leases. A hold that comes late still counts if
 /// no other group has written meanwhile.

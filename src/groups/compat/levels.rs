@@ -3,7 +3,7 @@
 use nodesync_base::types::groups::Layout;
 use nodesync_base::types::{GroupId, Level};
 
-use crate::hints::Hints;
+use crate::topology::hints::Hints;
 
 /// Every program in a cluster of several groups knows this level, or it could not read the layout.
 pub const KNOWN_TO_ALL: Level = Level::GROUPS;

@@ -2,8 +2,8 @@
 
 use nodesync_base::types::Rules;
 
-use crate::listen_calls::ListenCall;
-use crate::message::Call;
+use crate::wire::listen_calls::ListenCall;
+use crate::wire::message::Call;
 
 /// The form of a call that a group with these rules can read. Most calls need no `rules`.
 pub fn downgrade(call: Call, rules: impl Fn() -> Rules) -> Call {

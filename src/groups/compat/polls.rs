@@ -5,8 +5,8 @@ use std::time::Duration;
 use nodesync_base::clock::Now;
 use nodesync_base::types::GroupId;
 
-use crate::hints::Hints;
-use crate::message::{Body, Call};
+use crate::topology::hints::Hints;
+use crate::wire::message::{Body, Call};
 
 /// The least time between two questions. Gossip's timer, which is a little slower, brings the node
 /// here.

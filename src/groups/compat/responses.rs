@@ -5,8 +5,8 @@ use nodesync_base::codec::ByteForm;
 use nodesync_base::types::{Failure, Outcome, Rejected, Rules, StopReason, Unserved};
 use nodesync_protocol::{ForwardedEnd, Reply};
 
-use crate::hints::Hints;
-use crate::message::Body;
+use crate::topology::hints::Hints;
+use crate::wire::message::Body;
 
 /// The rules that every group is known to have.
 fn common_rules(hints: &Hints) -> Rules {

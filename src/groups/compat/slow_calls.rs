@@ -1,7 +1,7 @@
 //! Slow calls to a group below feature level 10, which reports no progress. The caller can only
 //! guess from the kind of a call that it is slow.
 
-use crate::message::Call;
+use crate::wire::message::Call;
 
 /// The time that a caller adds to its usual wait before it sends a copy to the next member. Each
 /// copy of a query runs to its end, so a query gets half of its time-out.

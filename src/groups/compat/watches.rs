@@ -7,7 +7,7 @@ use std::time::Duration;
 use nodesync_base::types::{Awaited, Key};
 use nodesync_service::{Counts, Wants};
 
-use crate::message::{Call, WantsChange};
+use crate::wire::message::{Call, WantsChange};
 
 /// This node's calls of [`Call::Watch`], by their numbers.
 #[derive(Debug, Default)]

@@ -16,13 +16,13 @@ use nodesync_commands::{Command, Estimate, Foreign, GroupStepExt};
 use nodesync_service::{RepairWait, Request, with_bytes, with_damage};
 use nodesync_store::{INLINE_WORK_MAX, Pending, ReaderJob, ServedSizes, Store};
 
+use super::reads::{CallReads, Reading};
 use super::{Gateway, Then, respond, send_response};
 use crate::calls::Context;
-use crate::message::{Body, Execute};
+use crate::calls::offers::response_bytes_max;
 use crate::node::Origin;
-use crate::offers::response_bytes_max;
-use crate::reads::{CallReads, Reading};
 use crate::transactions::participant;
+use crate::wire::message::{Body, Execute};
 
 /// The part of a call that may need a reader. It changes nothing, so it can be repeated.
 #[derive(Clone, Debug)]

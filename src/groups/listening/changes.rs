@@ -16,8 +16,8 @@ use nodesync_service::{Answer, ChangesQuery, NO_FEED, ReplyTo};
 use nodesync_store::Handover;
 
 use crate::calls::{Context, Ended, ListenPurpose, Purpose};
-use crate::listen_calls::{GroupPage, ListenCall, ListenReply};
-use crate::message::{Body, Call};
+use crate::wire::listen_calls::{GroupPage, ListenCall, ListenReply};
+use crate::wire::message::{Body, Call};
 
 /// The longest time for which a group holds a call that waits for a change, in milliseconds.
 const AWAIT_MS: u64 = 2_000;

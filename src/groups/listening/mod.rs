@@ -9,6 +9,8 @@
 
 mod changes;
 mod notifications;
+pub(crate) mod relay;
+pub(crate) mod source;
 mod subscribers;
 
 use nodesync_base::clock::Now;
@@ -18,7 +20,7 @@ use nodesync_service::{Answer, Answers, ListenRequest, ReplyTo};
 use self::changes::ChangeReaders;
 use self::notifications::Notifications;
 use self::subscribers::SubscriberCounts;
-use super::calls::{Context, Ended, ListenPurpose};
+use crate::calls::{Context, Ended, ListenPurpose};
 
 /// The work for this node's listeners.
 #[derive(Debug, Default)]

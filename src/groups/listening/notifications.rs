@@ -13,8 +13,8 @@ use nodesync_protocol::{EventClasses, Reply};
 use nodesync_service::{Answer, Answers, ReplyTo};
 
 use crate::calls::{Context, Ended, ListenPurpose, Purpose};
-use crate::listen_calls::{ListenCall, ListenReply};
-use crate::message::{Addressed, Body, Call};
+use crate::wire::listen_calls::{ListenCall, ListenReply};
+use crate::wire::message::{Addressed, Body, Call};
 
 /// The longest time for which a group holds a call without events, in milliseconds.
 const WAIT_MS: u64 = 1_000;

@@ -8,8 +8,8 @@ use nodesync_protocol::Reply;
 use nodesync_service::{Answer, ReplyTo, SubscribersQuery};
 
 use crate::calls::{Context, Ended, ListenPurpose, OWN, Purpose};
-use crate::listen_calls::{ListenCall, ListenReply};
-use crate::message::{Addressed, Body, Call};
+use crate::wire::listen_calls::{ListenCall, ListenReply};
+use crate::wire::message::{Addressed, Body, Call};
 
 /// A node that is silent for this long is left out: a message might not reach it either.
 const WAIT_MAX: Duration = Duration::from_secs(1);

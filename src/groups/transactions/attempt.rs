@@ -35,8 +35,8 @@ use self::transfer::{Transfer, staging_groups};
 use super::batch::Batch;
 use super::steps::{Asker, Steps};
 use crate::calls::{Context, Ended, Purpose, TransactionCall};
-use crate::message::{Body, Call, Execute};
 use crate::node::TransactionEnd;
+use crate::wire::message::{Body, Call, Execute};
 
 /// The time between two signs of life to the groups that hold locks.
 pub(super) const RENEWAL: Duration = Duration::from_millis(120);

@@ -15,8 +15,8 @@ use nodesync_service::retry;
 use nodesync_store::slot::slot_number;
 
 use crate::calls::Context;
-use crate::hints::Hints;
 use crate::node::{TransactionEnd, TransactionReport};
+use crate::topology::hints::Hints;
 
 /// After this many conflicts a batch locks its keys before it runs.
 const CONFLICTS_BEFORE_LOCKS: u32 = 2;

@@ -12,10 +12,10 @@ use nodesync_script_runs::speculation::Executed;
 use nodesync_store::{CopyError, CopyStream, SlotCopy};
 
 use crate::calls::Context;
-use crate::chunk_loader::ChunkLoader;
-use crate::message::Body;
-use crate::mover::SNAPSHOT_BYTES_PER_MICRO;
-use crate::streams::{NoWindow, Streams, Window};
+use crate::calls::streams::{NoWindow, Streams, Window};
+use crate::moves::chunk_loader::ChunkLoader;
+use crate::moves::mover::SNAPSHOT_BYTES_PER_MICRO;
+use crate::wire::message::Body;
 
 /// A node holds a part up to this many times while it passes it on.
 const PART_COPIES: usize = 4;

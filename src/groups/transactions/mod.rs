@@ -36,9 +36,9 @@ use self::key_counts::KeyCounts;
 use self::queue::Queue;
 use self::recovery::Recovery;
 use self::steps::{Asker, Steps};
-use super::calls::{Context, Ended, TransactionCall};
-use super::node::GroupSettings;
-use super::pauses::PauseWait;
+use crate::calls::{Context, Ended, TransactionCall};
+use crate::node::GroupSettings;
+use crate::topology::pauses::PauseWait;
 
 /// The transactions of this node's clients, and the recovery of those that other nodes have left.
 pub(super) struct Coordinator {

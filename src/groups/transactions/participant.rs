@@ -13,7 +13,7 @@ use nodesync_script_runs::speculation::{BranchStage, Executed, StageError};
 use nodesync_service::with_bytes;
 use nodesync_store::{AppliedSizes, Store};
 
-use crate::message::Execute;
+use crate::wire::message::Execute;
 
 /// The transactions that must end before a branch can run.
 ///

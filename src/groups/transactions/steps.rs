@@ -10,7 +10,7 @@ use nodesync_base::types::{GroupId, Outcome, Unknown, Unserved};
 use nodesync_commands::{Group, GroupStepExt};
 
 use crate::calls::{Context, Ended, Purpose, TransactionCall};
-use crate::message::Body;
+use crate::wire::message::Body;
 
 /// From this many bytes on, a call takes no further step. So parts of long values share no entry.
 const CALL_BYTES: usize = 128 << 10;

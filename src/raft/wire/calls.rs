@@ -6,7 +6,7 @@
 //! | 0 | 4 | length of the rest behind the checksum, u32 |
 //! | 4 | 4 | CRC-32 of that rest, u32 |
 //! | 8 | 8 | the caller's number for the call, u64 |
-//! | 16 | … | the call or the response (`groups/message.rs`) |
+//! | 16 | … | the call or the response (`groups/wire/message.rs`) |
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use nodesync_base::codec::Malformed;

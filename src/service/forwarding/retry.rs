@@ -2,7 +2,7 @@
 //! driver, the router and the coordinator of transactions all go by [`policy`].
 //!
 //! Only work that is certainly not done comes here. A write whose result is unknown goes again only
-//! to the same group and under the same id, which is the job of `groups/calls.rs`.
+//! to the same group and under the same id, which is the job of `groups/calls/mod.rs`.
 
 use std::time::Duration;
 

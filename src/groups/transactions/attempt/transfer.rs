@@ -19,9 +19,9 @@ use nodesync_script_runs::speculation::{LongValue, ValueSource, Work};
 
 use super::{Attempt, CALL_TIMEOUT, Phase, Progress, participant};
 use crate::calls::{Context, OWN, Purpose, TransactionCall};
-use crate::message::{Addressed, Body, Call, Execute};
 use crate::transactions::exports::{ValueStream, part_deadline, parts_bytes, reserve_for_parts};
 use crate::transactions::steps::{Asker, Steps};
+use crate::wire::message::{Addressed, Body, Call, Execute};
 
 /// The least pause after the hard limit has refused a part. Each such refusal leaves the part in
 /// the destination's log, and so takes more of its memory.

@@ -1,0 +1,4 @@
+//! Blocking commands on the keys of other groups.
+
+pub(crate) mod remote_waits;
+pub(crate) mod watchers;

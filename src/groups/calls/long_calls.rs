@@ -1,0 +1,98 @@
+//! Back pressure for long calls: a link reads one only once it has working memory. Until then the
+//! bytes wait at the caller, which has reserved memory for its client's request.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use std::task::Waker;
+
+use nodesync_base::types::{Consumer, QueuePlace, REQUEST_COPIES, Reserved, WorkingMemory};
+
+use crate::node::Way;
+
+/// A long call whose first bytes have arrived.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct LongCall {
+    /// The link that carries it.
+    pub way: Way,
+    /// The caller's number for it.
+    pub number: u64,
+    /// The length of its whole frame.
+    pub len: usize,
+}
+
+/// The long calls to this node, from their first bytes to their responses.
+#[derive(Debug, Default)]
+pub struct LongCalls {
+    /// At most one of each link, in the order of their arrival.
+    waiting: VecDeque<LongCall>,
+    /// The place of the first one in the queue of the working memory.
+    place: QueuePlace,
+    admitted: BTreeMap<(Way, u64), Reserved>,
+}
+
+impl LongCalls {
+    /// Notes the long call that a link has begun to read.
+    pub fn announce(&mut self, call: LongCall) {
+        if !self.admitted.contains_key(&(call.way, call.number)) {
+            self.waiting.push_back(call);
+        }
+    }
+
+    /// True while this link must not be read.
+    pub fn holds_up(&self, way: Way) -> bool {
+        self.waiting.iter().any(|call| call.way == way)
+    }
+
+    /// Admits the first waiting call, if it has memory. Call it again after each other method, and
+    /// when `waker` is woken.
+    pub fn admit(&mut self, memory: &Arc<WorkingMemory>, waker: &Waker) -> Option<LongCall> {
+        let &LongCall { way, number, len } = self.waiting.front()?;
+        let bytes = len * REQUEST_COPIES;
+        // One call always passes: those that would free the memory may follow it on its link.
+        let mut reserved = if self.admitted.is_empty() {
+            self.place.leave();
+            memory.force(Consumer::Call, bytes)
+        } else {
+            memory.acquire(Consumer::Call, bytes, &mut self.place, waker).ok()?
+        };
+        // The link allocates the frame at once.
+        reserved.set_unallocated(bytes - len);
+        self.admitted.insert((way, number), reserved);
+        self.waiting.pop_front()
+    }
+
+    /// Frees the memory of a call that has its response.
+    pub fn end(&mut self, way: Way, number: u64) {
+        self.admitted.remove(&(way, number));
+    }
+
+    /// Forgets the calls of a closed link.
+    pub fn close(&mut self, way: Way) {
+        if self.waiting.front().is_some_and(|call| call.way == way) {
+            self.place.leave();
+        }
+        self.waiting.retain(|call| call.way != way);
+        self.admitted.retain(|(other, _), _| *other != way);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn calls_beyond_the_budget_pass_one_after_the_other() {
+        let (mut calls, memory) = (LongCalls::default(), Arc::<WorkingMemory>::default());
+        memory.set_max(8 << 20);
+        let call = |way| LongCall { way, number: 7, len: 4 << 20 };
+        let admit = |calls: &mut LongCalls| calls.admit(&memory, Waker::noop());
+        (1..=3).for_each(|way| calls.announce(call(way)));
+        assert_eq!((admit(&mut calls), admit(&mut calls)), (Some(call(1)), None));
+        calls.announce(call(1));
+        assert!(!calls.holds_up(1) && calls.holds_up(2));
+        calls.end(1, 7);
+        assert_eq!((admit(&mut calls), admit(&mut calls)), (Some(call(2)), None));
+        calls.close(2);
+        assert_eq!((memory.used(), admit(&mut calls)), (0, Some(call(3))));
+    }
+}

@@ -1,0 +1,57 @@
+//! The reports of members on the calls that they still execute.
+//!
+//! Silence does not tell a slow call from a dead member. So before a caller sends a further copy,
+//! it probes the member that has the first one. One probe covers all calls to that member.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use nodesync_base::clock::Now;
+
+/// The least time between two probes of one member.
+const PROBE_INTERVAL: Duration = Duration::from_millis(50);
+
+/// The latest report of each probed member, by its address.
+///
+/// Probes and copies take their numbers from one counter, and share a link. So a report covers
+/// exactly the copies with a lower number than its probe.
+#[derive(Debug, Default)]
+pub(crate) struct ProgressReports(BTreeMap<String, Report>);
+
+#[derive(Debug, Default)]
+struct Report {
+    next_probe_at: Now,
+    /// The number of the latest answered probe.
+    probe: u64,
+    executing: BTreeSet<u64>,
+}
+
+impl ProgressReports {
+    /// True if a probe may go to this member now. The caller must send it then.
+    pub fn begin_probe(&mut self, now: Now, address: &str) -> bool {
+        let report = self.0.entry(address.to_owned()).or_default();
+        let is_due = now >= report.next_probe_at;
+        if is_due {
+            report.next_probe_at = now + PROBE_INTERVAL;
+        }
+        is_due
+    }
+
+    /// Takes the answer to the probe with this number.
+    pub fn take(&mut self, address: &str, probe: u64, executing: &[u64]) {
+        if let Some(report) = self.0.get_mut(address).filter(|report| report.probe < probe) {
+            report.probe = probe;
+            report.executing = executing.iter().copied().collect();
+        }
+    }
+
+    /// True unless the member has reported that it does not execute this copy.
+    pub fn may_execute(&self, address: &str, copy: u64) -> bool {
+        self.0.get(address).is_none_or(|it| it.probe < copy || it.executing.contains(&copy))
+    }
+
+    /// Forgets a member whose link has ended.
+    pub fn forget(&mut self, address: &str) {
+        self.0.remove(address);
+    }
+}

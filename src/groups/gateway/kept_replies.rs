@@ -1,0 +1,374 @@
+//! Long replies that this node keeps for the clients of other groups (`remote_replies.rs`).
+//!
+//! The response to a call has a handle in the place of a long outcome. The outcome stays here, and
+//! mostly shares its value with the store. The caller asks for one window of the reply at a time,
+//! and renews a lease while its client is slow.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::mem;
+use std::time::Duration;
+
+use bytes::Bytes;
+use nodesync_base::clock::Now;
+use nodesync_base::types::{
+    Consumer, Outcome, QueuePlace, RemoteReply, ReplyId, RequestId, Reserved, Unknown, Value,
+};
+use nodesync_base::values::cold;
+use nodesync_protocol::{PortableShape, Protocol, WindowWriter};
+use nodesync_service::{LoadAdmission, LoadWait, Rendering};
+use nodesync_store::{Pending, ReaderJob, Store};
+
+use crate::calls::Context;
+use crate::calls::streams::{NoWindow, Streams, Window};
+use crate::wire::message::Body;
+
+/// The interval between two looks for readers that are gone, and for replaced values.
+const SWEEP_INTERVAL: Duration = Duration::from_millis(100);
+
+/// A reader is stalled after this time without a window. A lease outlasts a request by as much.
+const STALLED_AFTER: Duration = Duration::from_secs(2);
+
+/// The length of a window without working memory. So the replies that hold that memory can end.
+const WINDOW_BYTES_MIN: usize = 32 << 10;
+
+/// Beyond this many bytes of outcomes in one response, also those of one such window stay here.
+const RESPONSE_BYTES: usize = 8 << 20;
+
+/// The replies by their names.
+#[derive(Debug, Default)]
+pub(crate) struct KeptReplies {
+    replies: Streams<ReplyId, KeptReply>,
+    last_seq: u64,
+    /// For the values that the store has replaced, and that only these replies keep.
+    retained: Reserved,
+    sweep_at: Now,
+    /// The replies that wait for the memory of their values, in order of arrival.
+    unadmitted: VecDeque<ReplyId>,
+    /// One for all, or each of a transaction's replies would wait out the same shortage.
+    load_wait: LoadWait,
+    memory_place: QueuePlace,
+}
+
+/// A window, and the writer of the next one. `None` if a page is damaged.
+type LoadedWindow = Option<(Vec<u8>, WindowWriter)>;
+
+#[derive(Debug)]
+struct KeptReply {
+    /// `None` while a reader has it, and after a failed load.
+    writer: Option<WindowWriter>,
+    /// True if the reply needs the disk. Then a reader writes each window.
+    is_cold: bool,
+    /// True if its next window may scan a large value.
+    is_long: bool,
+    /// Until the first window of a deferred read: the memory of its values.
+    unreserved: Option<usize>,
+    /// True once it has begun to wait for that memory.
+    is_queued: bool,
+    /// The window that a reader writes, with its memory.
+    loading: Option<(Pending<LoadedWindow>, Reserved)>,
+    /// For the part of the reply that is a copy.
+    reserved: Reserved,
+    /// The long values that it shares with the store, until the store replaces them.
+    stored: Vec<Value>,
+    /// The time of its latest window, which may be an empty one.
+    read_at: Now,
+}
+
+impl KeptReply {
+    /// Takes the memory for the values of a deferred read.
+    fn admit(&mut self, reserved: Reserved) {
+        self.reserved.merge(reserved);
+        self.unreserved = None;
+    }
+
+    /// Writes the next window, begins a reader's job for it, or takes the result of that job.
+    fn next_window(
+        &mut self,
+        cx: &mut Context<'_>,
+        offset: u64,
+        protocol: Protocol,
+    ) -> Result<Window, NoWindow> {
+        debug_assert!(self.writer.is_none() || self.loading.is_none(), "one window at a time");
+        let loaded = self.loading.take_if(|(it, _)| it.is_ready());
+        // The client waits for a slow read as long as it would at this node. A short one has no
+        // such excuse: its disk may hang.
+        if self.loading.is_some() && self.is_long {
+            return Err(self.keep_alive(cx.node.now()));
+        }
+        self.read_at = cx.node.now();
+        if let Some((pending, reserved)) = loaded {
+            self.is_long = false;
+            return self.take_window(pending.take().flatten(), reserved);
+        }
+        if self.loading.is_some() {
+            return Err(NoWindow::Pending);
+        }
+        let mut writer = self.writer.take().ok_or(NoWindow::Gone)?;
+        let streaming = cx.settings.streaming;
+        // Windows double, so a client that does not read gets only short ones.
+        let len = (offset as usize).max(streaming.bytes_min / 8);
+        let len = len.min(streaming.window_bytes_max);
+        // A window is small, so the pool would refuse none. But a node may have thousands.
+        let memory = cx.node.store().working_memory();
+        let reserved = (len <= memory.free()).then(|| memory.force(Consumer::Call, len));
+        let len = if reserved.is_some() { len } else { len.min(WINDOW_BYTES_MIN) };
+        let write = move |_: &Store| -> LoadedWindow {
+            let window = cold::catch(|| writer.next_window(len, protocol)).ok()?;
+            Some((window, writer))
+        };
+        if !self.is_cold {
+            return self.take_window(write(cx.node.store()), reserved.unwrap_or_default());
+        }
+        let (mut job, pending) = ReaderJob::new(write);
+        job.is_long = self.is_long;
+        self.loading = Some((pending, reserved.unwrap_or_default()));
+        cx.node.load(job);
+        Err(NoWindow::Pending)
+    }
+
+    /// An empty window for a call that waits for memory or for a slow read. Its caller asks again,
+    /// and so outlasts a wait that is longer than its own `--request-timeout`.
+    fn keep_alive(&mut self, now: Now) -> NoWindow {
+        if now.since(self.read_at) < SWEEP_INTERVAL / 2 {
+            return NoWindow::Pending;
+        }
+        self.read_at = now;
+        NoWindow::Answered(Body::Window { bytes: Bytes::new(), is_last: false })
+    }
+
+    fn take_window(
+        &mut self,
+        window: LoadedWindow,
+        reserved: Reserved,
+    ) -> Result<Window, NoWindow> {
+        let (bytes, writer) = window.ok_or(NoWindow::Gone)?;
+        let is_last = writer.is_complete();
+        self.reserved.set_unallocated(0);
+        // The next reply of the same client may wait for this memory.
+        if self.is_cold && is_last {
+            self.reserved = Reserved::default();
+        }
+        self.writer = Some(writer);
+        let len = bytes.len();
+        Ok(Window::new(Body::Window { bytes: bytes.into(), is_last }, len, reserved))
+    }
+}
+
+impl KeptReplies {
+    /// Keeps the long outcomes that have a rendering, and returns the response with their handles.
+    /// If the commands `may_wait` for memory, it ends before the first copy that finds none.
+    pub fn keep_long(
+        &mut self,
+        cx: &Context<'_>,
+        mut outcomes: Vec<Outcome>,
+        renderings: &[Rendering],
+        may_wait: bool,
+    ) -> Body {
+        let streaming = cx.settings.streaming;
+        let mut sent = 0;
+        let mut is_served = |outcome: &mut Outcome, shape: PortableShape| {
+            let weight = outcome.quick_weight();
+            let is_long =
+                weight > streaming.bytes_min || sent > RESPONSE_BYTES && weight > WINDOW_BYTES_MIN;
+            // The caller routes by other outcomes, or counts them as errors.
+            if is_long && !matches!(outcome, Outcome::States(_) | Outcome::Error(_)) {
+                return self.keep(cx, outcome, shape, may_wait);
+            }
+            sent += weight;
+            true
+        };
+        let waiting = outcomes.iter_mut().zip(renderings).position(|pair| match pair {
+            (outcome, Rendering::Whole(shape)) => !is_served(outcome, *shape),
+            (Outcome::All(queued), Rendering::Queued(shapes)) => {
+                let mut queued = queued.iter_mut().zip(shapes);
+                !queued.all(|(outcome, shape)| shape.is_none_or(|it| is_served(outcome, it)))
+            }
+            _ => false,
+        });
+        if waiting == Some(0) {
+            // The caller asks again, after a pause.
+            return Body::Unserved(Unknown::Dropped.into());
+        }
+        outcomes.truncate(waiting.unwrap_or(usize::MAX));
+        Body::Outcomes(outcomes)
+    }
+
+    /// Puts a handle in the place of an outcome. False if it must wait for memory.
+    fn keep(
+        &mut self,
+        cx: &Context<'_>,
+        outcome: &mut Outcome,
+        shape: PortableShape,
+        may_wait: bool,
+    ) -> bool {
+        let store = cx.node.store();
+        // A value that a read has loaded is a copy, which waits for its memory like any other.
+        // Counted as a replaced value, it would end replies that are under way.
+        let is_loaded = |value: &Value| {
+            may_wait
+                && store.has_cold()
+                && value.has_key()
+                && value.record().paged_collection().is_none()
+                && !store.has_record_at(value.record().key(), value.record_address())
+        };
+        let mut loaded = BTreeMap::<usize, usize>::new();
+        outcome.for_each_value(&mut |value| {
+            if is_loaded(value) {
+                loaded.insert(value.record_address(), value.record_bytes());
+            }
+        });
+        let copied = outcome.copied_bytes().max(loaded.values().sum());
+        let memory = store.working_memory();
+        let admitted = memory.admit_or_force(Consumer::Reply, copied, may_wait);
+        let Ok(reserved) = admitted else { return false };
+        self.last_seq += 1;
+        let request =
+            RequestId { node: cx.settings.id, boot: cx.settings.boot, seq: self.last_seq };
+        let id = ReplyId { log: cx.own_log(), request };
+        let now = cx.node.now();
+        let outcome = mem::replace(outcome, Outcome::Remote(RemoteReply::new(id)));
+        let read = if let Outcome::Deferred(read) = &outcome { Some(read) } else { None };
+        let is_long = read.is_some_and(|read| read.is_long());
+        let unreserved = read.map(|read| read.load_bytes());
+        let reply = cx.node.server_info().limits.reply(shape.shape(), outcome);
+        let mut stored = Vec::new();
+        let mut is_cold = unreserved.is_some();
+        reply.for_each_share(&mut |value: &Value| {
+            is_cold |= value.record().is_partly_cold();
+            let is_stored = value.has_key() && !loaded.contains_key(&value.record_address());
+            if is_stored && value.record_bytes() > WINDOW_BYTES_MIN {
+                stored.push(value.clone());
+            }
+        });
+        let kept = KeptReply {
+            writer: Some(WindowWriter::new(shape.shape(), reply)),
+            is_cold,
+            is_long,
+            unreserved,
+            is_queued: false,
+            loading: None,
+            reserved,
+            stored,
+            read_at: now,
+        };
+        debug_assert!(!self.replies.is_open(id), "each reply has its own handle");
+        self.replies.open(id, kept, lease_end(cx));
+        true
+    }
+
+    /// The window of a reply from this offset on. `None` if it is not ready: ask again then.
+    pub fn window(
+        &mut self,
+        cx: &mut Context<'_>,
+        id: ReplyId,
+        offset: u64,
+        protocol: Protocol,
+    ) -> Option<Body> {
+        self.replies.renew(id..=id, lease_end(cx));
+        self.begin_loads(cx, id);
+        let read = self.replies.read(id, offset, |kept| {
+            if kept.unreserved.is_some() {
+                return Err(kept.keep_alive(cx.node.now()));
+            }
+            kept.next_window(cx, offset, protocol)
+        });
+        read.map_or_else(|none| none.response(Body::Refused("the reply is gone".into())), Some)
+    }
+
+    /// Reserves the memory for the values of a deferred read at its first call, or queues it.
+    fn begin_loads(&mut self, cx: &Context<'_>, id: ReplyId) {
+        let Some(kept) = self.replies.source_mut(id).filter(|kept| !kept.is_queued) else { return };
+        let Some(bytes) = kept.unreserved else { return };
+        if let Ok(reserved) = cx.node.store().memory.admit_load(bytes, true) {
+            return kept.admit(reserved);
+        }
+        kept.is_queued = true;
+        self.unadmitted.push_back(id);
+        self.admit_queued(cx);
+    }
+
+    /// Gives the queued replies their memory, and drops those that have waited in vain.
+    pub fn admit_queued(&mut self, cx: &Context<'_>) {
+        while let Some(&id) = self.unadmitted.front() {
+            if let Some(kept) = self.replies.source_mut(id) {
+                let bytes = kept.unreserved.expect("a reply leaves the queue with its admission");
+                let (now, timeout) = (cx.node.now(), cx.settings.request_timeout);
+                let (place, waker) = (&mut self.memory_place, &cx.node.waker());
+                match self.load_wait.poll(cx.node.store(), bytes, now, timeout, place, waker) {
+                    LoadAdmission::Granted(reserved) => kept.admit(reserved),
+                    // The sweeps bring a turn often enough for its deadline.
+                    LoadAdmission::Waiting(_) => return,
+                    LoadAdmission::Overdue => self.replies.close(id),
+                }
+            }
+            self.unadmitted.pop_front();
+        }
+        self.memory_place.leave();
+    }
+
+    /// Renews the lease of each reply that has its number of received bytes, and drops the others.
+    pub fn renew(&mut self, cx: &Context<'_>, received: &[(ReplyId, Option<u64>)]) {
+        for &(id, received) in received {
+            if let Some(received) = received {
+                self.replies.renew(id..=id, lease_end(cx));
+                self.replies.confirm(id, received);
+            } else {
+                self.replies.close(id);
+            }
+        }
+    }
+
+    /// Drops the replies whose callers are gone, and those that keep too much memory.
+    pub fn tick(&mut self, cx: &Context<'_>, now: Now) {
+        if self.next_at().is_none_or(|at| at > now) {
+            return;
+        }
+        self.sweep_at = now + SWEEP_INTERVAL;
+        self.replies.expire(now);
+        self.bound_memory(cx.node.store(), now);
+    }
+
+    /// Counts the replaced values, and drops the latest replies beyond the budget. Stalled readers
+    /// may keep only half of it, as this node's own clients may by default.
+    ///
+    /// A value that those clients keep too counts twice, which errs on the safe side: they are
+    /// closed by another rule, so `--max-client-memory` has its own count.
+    fn bound_memory(&mut self, store: &Store, now: Now) {
+        let memory = store.working_memory();
+        let mut retained = 0;
+        let mut stalled = 0;
+        let mut counted = BTreeSet::<usize>::new();
+        self.replies.retain(|kept| {
+            let replaced: BTreeMap<usize, usize> = (kept.stored.iter())
+                .filter(|value| !counted.contains(&value.record_address()))
+                .filter(|value| !store.has_record_at(value.record().key(), value.record_address()))
+                .map(|value| (value.record_address(), value.record_bytes()))
+                .collect();
+            let bytes: usize = replaced.values().sum();
+            let is_stalled = now.since(kept.read_at) >= STALLED_AFTER;
+            let idle_bytes = if is_stalled { bytes + kept.reserved.bytes() } else { 0 };
+            let fits = retained + bytes <= memory.max_with_spare()
+                && stalled + idle_bytes <= memory.max() / 2;
+            if fits {
+                retained += bytes;
+                stalled += idle_bytes;
+                counted.extend(replaced.into_keys());
+            }
+            fits
+        });
+        if self.retained.bytes() == 0 {
+            self.retained = memory.empty(Consumer::Reply);
+        }
+        self.retained.resize(retained);
+    }
+
+    /// The time at which [`KeptReplies::tick`] has work.
+    pub fn next_at(&self) -> Option<Now> {
+        let holds_memory = self.retained.bytes() > 0 || self.memory_place.is_waiting();
+        (!self.replies.is_empty() || holds_memory).then_some(self.sweep_at)
+    }
+}
+
+fn lease_end(cx: &Context<'_>) -> Now {
+    cx.deadline() + STALLED_AFTER
+}

@@ -1,0 +1,70 @@
+//! Calls that wait until some transactions have ended in this member's store.
+
+use std::time::Duration;
+
+use nodesync_base::clock::Now;
+use nodesync_base::types::groups::TransactionId;
+use nodesync_store::Store;
+
+/// The calls that wait, each as a `T`.
+#[derive(Debug)]
+pub(crate) struct ParkedCalls<T> {
+    calls: Vec<Parked<T>>,
+    /// The store's revision of its locks at the latest look.
+    revision: Option<u64>,
+}
+
+#[derive(Debug)]
+struct Parked<T> {
+    call: T,
+    ahead: Vec<TransactionId>,
+    timeout: Duration,
+    until: Now,
+}
+
+impl<T> Default for ParkedCalls<T> {
+    fn default() -> Self {
+        ParkedCalls { calls: Vec::new(), revision: None }
+    }
+}
+
+impl<T> ParkedCalls<T> {
+    /// Lets a call wait for these transactions, but for none of them longer than `timeout`.
+    pub fn add(&mut self, now: Now, call: T, ahead: Vec<TransactionId>, timeout: Duration) {
+        self.calls.push(Parked { call, ahead, timeout, until: now + timeout });
+        // They may have ended since the caller has looked.
+        self.revision = None;
+    }
+
+    /// The calls that wait.
+    pub fn iter(&self) -> impl Iterator<Item = &T> {
+        self.calls.iter().map(|parked| &parked.call)
+    }
+
+    /// True if no call waits.
+    pub fn is_empty(&self) -> bool {
+        self.calls.is_empty()
+    }
+
+    /// Takes the calls whose wait is over, each with true if its transactions have ended.
+    pub fn take_due(&mut self, now: Now, store: &Store) -> Vec<(T, bool)> {
+        if self.calls.is_empty() {
+            return Vec::new();
+        }
+        if self.revision.replace(store.groups.locks.revision()) != self.revision {
+            let locks = store.groups.locks.read();
+            for Parked { ahead, timeout, until, .. } in &mut self.calls {
+                if ahead.extract_if(.., |id| !locks.is_open(*id)).count() > 0 {
+                    *until = now + *timeout;
+                }
+            }
+        }
+        let due = self.calls.extract_if(.., |it| it.ahead.is_empty() || it.until <= now);
+        due.map(|it| (it.call, it.ahead.is_empty())).collect()
+    }
+
+    /// The time at which [`ParkedCalls::take_due`] has work, unless the locks change before.
+    pub fn next_at(&self) -> Option<Now> {
+        self.calls.iter().map(|it| if self.revision.is_some() { it.until } else { Now(0) }).min()
+    }
+}

@@ -1,0 +1,158 @@
+//! Publications on their way to the other groups. Each member gets them from this node itself, as
+//! the members of this node's group do. So they arrive at most once and in their order, and the
+//! death of a node costs only its own listeners a message.
+
+use std::collections::BTreeMap;
+use std::mem;
+
+use nodesync_base::types::{GroupId, Publication};
+
+use crate::calls::{Context, Ended, Purpose};
+use crate::wire::message::{Addressed, Call};
+
+/// The most bytes that wait for one recipient. A single longer publication may wait alone.
+const WAITING_BYTES_MAX: usize = 16 << 20;
+
+/// The most bytes that still wait after a call has failed. The next call and its link each copy
+/// them, and a frozen group would hold these copies for each of its members.
+const AFTER_FAILURE_BYTES_MAX: usize = 1 << 20;
+
+/// The publications that wait.
+#[derive(Debug, Default)]
+pub(crate) struct Relay {
+    /// Those of this turn.
+    new: Vec<Publication>,
+    /// The recipients that have a call under way. One call at a time keeps the order.
+    queues: BTreeMap<Recipient, Queue>,
+    last_number: u64,
+}
+
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Recipient {
+    /// The id of a group's log, and the address of one of its members.
+    Member(u64, String),
+    /// Any member of a group below level 8. It tells the others as if its own client had published.
+    Group(GroupId),
+}
+
+#[derive(Debug, Default)]
+struct Queue {
+    publications: Vec<Publication>,
+    bytes: usize,
+    /// The number of the call under way.
+    call: Option<u64>,
+}
+
+impl Relay {
+    /// Takes a publication for all other groups.
+    pub fn add(&mut self, publication: Publication) {
+        self.new.push(publication);
+    }
+
+    /// Sends what waits.
+    pub fn tick(&mut self, cx: &mut Context<'_>) {
+        let new = mem::take(&mut self.new);
+        if !new.is_empty() {
+            for recipient in recipients(cx) {
+                let queue = self.queues.entry(recipient).or_default();
+                new.iter().for_each(|publication| queue.push(publication));
+            }
+        }
+        self.queues.retain(|_, queue| queue.call.is_some() || !queue.publications.is_empty());
+        for (recipient, queue) in self.queues.iter_mut().filter(|(_, it)| it.call.is_none()) {
+            self.last_number += 1;
+            (queue.call, queue.bytes) = (Some(self.last_number), 0);
+            let publications = mem::take(&mut queue.publications);
+            let (purpose, deadline) = (Purpose::Relay(self.last_number), cx.deadline());
+            match recipient {
+                Recipient::Member(log, address) => {
+                    let call = Addressed { to: *log, call: Call::Deliver(publications) };
+                    cx.call_at(vec![address.clone()], call, purpose, deadline);
+                }
+                Recipient::Group(group) => {
+                    cx.call(*group, Call::Publish(publications), purpose, deadline);
+                }
+            }
+        }
+    }
+
+    /// Takes the end of the call with this number.
+    pub fn ended(&mut self, number: u64, ended: &Ended) {
+        let Some(queue) = self.queues.values_mut().find(|it| it.call == Some(number)) else {
+            return;
+        };
+        queue.call = None;
+        if ended.is_err() {
+            queue.drop_oldest();
+        }
+    }
+}
+
+impl Queue {
+    /// Adds a publication, unless the queue is full.
+    fn push(&mut self, publication: &Publication) {
+        let len = weight(publication);
+        if self.publications.is_empty() || self.bytes + len <= WAITING_BYTES_MAX {
+            self.bytes += len;
+            self.publications.push(publication.clone());
+        }
+    }
+
+    /// Drops publications until at most [`AFTER_FAILURE_BYTES_MAX`] are left.
+    fn drop_oldest(&mut self) {
+        let mut count = 0;
+        while self.bytes > AFTER_FAILURE_BYTES_MAX {
+            self.bytes -= weight(&self.publications[count]);
+            count += 1;
+        }
+        self.publications.drain(..count);
+    }
+}
+
+/// About the memory of a publication.
+fn weight(publication: &Publication) -> usize {
+    size_of::<Publication>() + publication.channel.len() + publication.message.len()
+}
+
+/// The recipients that make up all other groups.
+fn recipients(cx: &Context<'_>) -> Vec<Recipient> {
+    let groups = cx.hints.layout().into_iter().flat_map(|layout| layout.groups.keys().copied());
+    let mut recipients = Vec::new();
+    for group in groups.filter(|group| *group != cx.hints.own()) {
+        let takes_deliveries = cx.hints.rules(group).serves_listeners;
+        match cx.hints.members(cx.node.now(), group).filter(|_| takes_deliveries) {
+            Some((log, all)) => {
+                recipients.extend(all.into_iter().map(|address| Recipient::Member(log, address)));
+            }
+            None => recipients.push(Recipient::Group(group)),
+        }
+    }
+    recipients
+}
+
+#[cfg(test)]
+mod tests {
+    use nodesync_base::types::{Unknown, Value};
+
+    use super::*;
+    use crate::wire::message::Body;
+
+    /// Of 100 long publications during a call, the numbers of those that the next call takes.
+    fn sent_after(ended: &Ended) -> Vec<u8> {
+        let (mut relay, message) = (Relay::default(), Value::from(vec![0; 400 << 10]));
+        let queue = relay.queues.entry(Recipient::Member(1, "member".into())).or_default();
+        queue.call = Some(7);
+        for number in 0..100 {
+            let (channel, message) = (Value::from(vec![number]), message.clone());
+            queue.push(&Publication { is_sharded: false, channel, message });
+        }
+        relay.ended(7, ended);
+        relay.queues.values().flat_map(|it| &it.publications).map(|it| it.channel[0]).collect()
+    }
+
+    #[test]
+    fn a_slow_member_gets_its_backlog_and_a_silent_one_only_the_end() {
+        assert_eq!(sent_after(&Ok(Body::Outcomes(Vec::new()))), Vec::from_iter(0..40));
+        assert_eq!(sent_after(&Err(Unknown::TimedOut.into())), [38, 39]);
+    }
+}

@@ -1,0 +1,154 @@
+//! Relays the long replies that other nodes keep (`kept_replies.rs`) to this node's clients.
+//!
+//! A session asks for the next window once its client has taken the previous one. The call for a
+//! window may be repeated, also on a new link, but only at the member that has the reply. If that
+//! member is gone, the session closes its connection: RESP cannot end a reply early.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::mem;
+use std::time::Duration;
+
+use nodesync_base::clock::Now;
+use nodesync_base::types::{Rejected, RemoteReply, ReplyId, Unknown};
+use nodesync_protocol::{Protocol, Reply};
+use nodesync_service::{Answer, Answers, ReplyTo};
+
+use crate::calls::{Context, Ended, Purpose};
+use crate::wire::message::{Addressed, Body, Call};
+
+/// The interval between two renewals of the leases.
+const RENEWAL_INTERVAL: Duration = Duration::from_millis(250);
+
+/// The most windows on their way from one node. They hold up the short responses of their link.
+const WINDOWS_MAX: usize = 8;
+
+/// The replies, by the address of the node that keeps them.
+#[derive(Debug, Default)]
+pub(crate) struct RemoteReplies {
+    keepers: BTreeMap<String, Keeper>,
+    renew_at: Now,
+}
+
+/// A node that keeps replies for this one.
+#[derive(Debug, Default)]
+struct Keeper {
+    replies: BTreeMap<ReplyId, Progress>,
+    /// The sessions whose calls for a window wait for their turn, …
+    waiting: VecDeque<(ReplyId, Protocol, ReplyTo)>,
+    /// … and those whose calls are under way.
+    running: BTreeMap<ReplyId, ReplyTo>,
+}
+
+#[derive(Debug)]
+struct Progress {
+    handle: RemoteReply,
+    /// The number of bytes that have come; `None` once all have.
+    received: Option<u64>,
+}
+
+impl RemoteReplies {
+    /// Takes a session's request for the next window.
+    pub fn take(&mut self, cx: &mut Context<'_>, id: ReplyId, protocol: Protocol, to: ReplyTo) {
+        match self.keepers.values_mut().find(|keeper| keeper.replies.contains_key(&id)) {
+            None => cx.answers.push(to, Answer::Unserved(Unknown::Forgotten.into())),
+            Some(keeper) if keeper.replies[&id].received.is_none() => {
+                keeper.replies.remove(&id);
+                cx.answers.push(to, Answer::Reply(Box::new(Reply::OK)));
+            }
+            Some(keeper) => keeper.waiting.push_back((id, protocol, to)),
+        }
+    }
+
+    /// Takes the end of the call for a window.
+    pub fn ended(&mut self, cx: &mut Context<'_>, id: ReplyId, ended: Ended) {
+        let found = self.keepers.iter_mut().find(|(_, keeper)| keeper.running.contains_key(&id));
+        let Some((address, keeper)) = found else { return };
+        let answer = match (ended, keeper.replies.get_mut(&id)) {
+            (Ok(Body::Window { bytes, is_last }), Some(Progress { received, .. })) => {
+                *received = received.filter(|_| !is_last).map(|sum| sum + bytes.len() as u64);
+                if is_last {
+                    // Other reads may wait for the memory of this reply.
+                    let mut ends = keeper.take_abandoned();
+                    ends.push((id, None));
+                    call(cx, address, Call::RenewReplies(ends), Purpose::Renewal);
+                }
+                Answer::Reply(Box::new(Reply::bulk(&bytes)))
+            }
+            (Ok(_), _) => Answer::Unserved(Unknown::Forgotten.into()),
+            (Err(unserved), _) => {
+                // The node is gone. Its other readers must not time out one after the other.
+                for (_, _, reply_to) in keeper.waiting.drain(..) {
+                    cx.answers.push(reply_to, Answer::Unserved(unserved));
+                }
+                Answer::Unserved(unserved)
+            }
+        };
+        if let Some(reply_to) = keeper.running.remove(&id) {
+            cx.answers.push(reply_to, answer);
+        }
+    }
+
+    /// Takes the handles that responses have brought, asks for windows, and renews the leases.
+    pub fn tick(&mut self, cx: &mut Context<'_>) {
+        for (address, handle) in mem::take(&mut cx.calls.remote_replies) {
+            let replies = &mut self.keepers.entry(address).or_default().replies;
+            replies.insert(handle.id(), Progress { handle, received: Some(0) });
+        }
+        let is_due = self.next_at().is_some_and(|at| at <= cx.node.now());
+        if is_due {
+            self.renew_at = cx.node.now() + RENEWAL_INTERVAL;
+        }
+        self.keepers.retain(|address, keeper| {
+            if is_due {
+                let mut all = keeper.take_abandoned();
+                all.extend(keeper.replies.iter().map(|(id, progress)| (*id, progress.received)));
+                call(cx, address, Call::RenewReplies(all), Purpose::Renewal);
+            }
+            keeper.ask_for_windows(cx, address);
+            !keeper.replies.is_empty() || !keeper.running.is_empty()
+        });
+    }
+
+    /// The time at which [`RemoteReplies::tick`] has work.
+    pub fn next_at(&self) -> Option<Now> {
+        (!self.keepers.is_empty()).then_some(self.renew_at)
+    }
+
+    /// Answers all requests, because the node ends.
+    pub fn refuse_all(&mut self, answers: &mut Answers) {
+        for Keeper { waiting, running, .. } in mem::take(&mut self.keepers).into_values() {
+            for reply_to in waiting.into_iter().map(|it| it.2).chain(running.into_values()) {
+                answers.push(reply_to, Answer::Unserved(Rejected::Stopping.into()));
+            }
+        }
+    }
+}
+
+impl Keeper {
+    fn ask_for_windows(&mut self, cx: &mut Context<'_>, address: &str) {
+        while self.running.len() < WINDOWS_MAX
+            && let Some((id, protocol, reply_to)) = self.waiting.pop_front()
+        {
+            if let Some(offset) = self.replies.get(&id).and_then(|progress| progress.received) {
+                self.running.insert(id, reply_to);
+                call(cx, address, Call::Window { id, offset, protocol }, Purpose::Window(id));
+            } else {
+                cx.answers.push(reply_to, Answer::Unserved(Unknown::Forgotten.into()));
+            }
+        }
+    }
+
+    /// Forgets the replies whose handles no session holds. Returns their ends for a renewal.
+    fn take_abandoned(&mut self) -> Vec<(ReplyId, Option<u64>)> {
+        let abandoned = self.replies.iter().filter(|(_, progress)| !progress.handle.is_shared());
+        let ends: Vec<(ReplyId, Option<u64>)> = abandoned.map(|(id, _)| (*id, None)).collect();
+        ends.iter().for_each(|(id, _)| _ = self.replies.remove(id));
+        ends
+    }
+}
+
+/// Calls the node that keeps replies. Their ids name its group, so the call does not.
+fn call(cx: &mut Context<'_>, address: &str, call: Call, purpose: Purpose) {
+    let deadline = cx.deadline();
+    cx.call_at(vec![address.to_owned()], Addressed { to: 0, call }, purpose, deadline);
+}

@@ -1,0 +1,562 @@
+//! The forwarded requests of this node's clients. The commands that several requests have for one
+//! group share a call, and so an entry of that group's log or a ReadIndex.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::mem;
+
+use bytes::Bytes;
+use nodesync_base::clock::Now;
+use nodesync_base::rng::Rng;
+use nodesync_base::types::{
+    Expiry, Failure, GroupId, Index, Outcome, QueuePlace, Rejected, StopReason, Unknown, Unserved,
+    Write,
+};
+use nodesync_commands::{Boundary, Command, Del, Set, When};
+use nodesync_protocol::JobEnd;
+use nodesync_script_runs::speculation::{Work, WorkEnd};
+use nodesync_service::plan::Plan;
+use nodesync_service::retry::RetrySchedule;
+use nodesync_service::{Answer, Answers, ForwardedRequest, Rendering, ReplyTo, RoutedCommand};
+
+use super::fan_out::{FanOut, Order, Round, SubRequest};
+use super::job_forwarding::{JobForwarding, Unsent, choose_bundle};
+use super::script_cache::{CacheChanges, ScriptCache};
+use crate::calls::{Context, Ended, Purpose};
+use crate::transactions::Coordinator;
+use crate::wire::message::{Body, Call};
+
+/// From this many bytes on, a call takes the commands of no further request.
+const CALL_BYTES: usize = 1 << 20;
+
+/// From this many bytes of outcomes on, reads return to their client, which asks for the rest once
+/// it has taken the replies.
+const READ_BYTES: usize = 4 << 20;
+
+/// The requests under way.
+#[derive(Debug, Default)]
+pub(crate) struct Router {
+    requests: BTreeMap<u64, Underway>,
+    /// The requests whose next round is due, and when.
+    agenda: BTreeSet<(Now, u64)>,
+    /// The entries of the agenda that become due earlier when they get working memory.
+    short_of_memory: Vec<((Now, u64), QueuePlace)>,
+    /// The sub-requests of each call, with their requests.
+    calls: BTreeMap<u64, Vec<(u64, Vec<SubRequest>)>>,
+    /// The sub-requests that the coordinator has, by request.
+    transactions: BTreeMap<u64, Vec<SubRequest>>,
+    pub scripts: ScriptCache,
+    last_number: u64,
+}
+
+#[derive(Debug)]
+struct Underway {
+    reply_to: ReplyTo,
+    task: Task,
+    schedule: RetrySchedule,
+    /// The attempts of a listing that has lacked memory. Its shares are no progress for these.
+    listing_schedule: Option<RetrySchedule>,
+    /// The calls of its round that have not ended.
+    calls: usize,
+    /// True once a full group has refused it because of other commands. It shares no further call.
+    is_alone: bool,
+    cache_changes: CacheChanges,
+}
+
+#[derive(Debug)]
+enum Task {
+    Commands(FanOut, Form),
+    Job(JobForwarding),
+    /// The coordinator has the job.
+    Transaction,
+}
+
+/// The kind of request that the commands come from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Form {
+    Write(Index),
+    Read { is_eventual: bool },
+    Stamp,
+}
+
+/// How a group serves a call with commands.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Mode {
+    Write,
+    Read,
+    ReadPastLocks,
+    EventualRead,
+}
+
+/// A call that further requests may join.
+#[derive(Default)]
+struct Gathered {
+    commands: Vec<u8>,
+    parts: Vec<(u64, Vec<SubRequest>)>,
+    deadline: Now,
+}
+
+impl Router {
+    /// Takes a request. The next [`Router::tick`] sends its first round.
+    pub fn take(&mut self, cx: &mut Context<'_>, request: ForwardedRequest, reply_to: ReplyTo) {
+        let mut cache_changes = CacheChanges::default();
+        let (request, piggybacked) = match request {
+            ForwardedRequest::Piggybacked(request, positions) => (*request, Some(positions)),
+            request => (request, None),
+        };
+        let mut task = match request {
+            ForwardedRequest::Piggybacked(..) => unreachable!("the driver wraps a request once"),
+            ForwardedRequest::Write(commands) => {
+                Task::Commands(FanOut::of_commands(commands, Order::Kept), Form::Write(0))
+            }
+            ForwardedRequest::Read { commands, is_eventual } => {
+                let order = if is_eventual { Order::ByKey } else { Order::Kept };
+                Task::Commands(FanOut::of_commands(commands, order), Form::Read { is_eventual })
+            }
+            ForwardedRequest::Rest(outcomes, entry) => {
+                Task::Commands(FanOut::of_outcomes(outcomes, cx.hints.own()), Form::Write(entry))
+            }
+            ForwardedRequest::Stamp(writes) => match as_strong_writes(cx, &writes) {
+                Ok(fan_out) => Task::Commands(fan_out, Form::Stamp),
+                Err(reason) => return cx.answers.push(reply_to, Answer::Unserved(reason.into())),
+            },
+            ForwardedRequest::Listen(_)
+            | ForwardedRequest::Search(_)
+            | ForwardedRequest::Window(..) => {
+                unreachable!("`Groups` gives these to other parts")
+            }
+            ForwardedRequest::Job(job) => {
+                let Some(mut job) = self.scripts.search(cx, job, &reply_to) else { return };
+                choose_bundle(cx, &mut job);
+                cache_changes = CacheChanges::of(cx, &job);
+                let mut job = JobForwarding::new(job);
+                if let Some(end) = job.refusal(cx) {
+                    return cx.answers.push(reply_to, Answer::Job(Box::new(end)));
+                }
+                Task::Job(job)
+            }
+        };
+        if let (Task::Commands(fan_out, _), Some(positions)) = (&mut task, piggybacked) {
+            fan_out.set_piggybacked(cx, positions);
+        }
+        let number = self.next_number();
+        let schedule = RetrySchedule::until(cx.deadline());
+        let request = Underway {
+            reply_to,
+            task,
+            schedule,
+            listing_schedule: None,
+            calls: 0,
+            is_alone: false,
+            cache_changes,
+        };
+        self.requests.insert(number, request);
+        self.agenda.insert((cx.node.now(), number));
+    }
+
+    fn next_number(&mut self) -> u64 {
+        self.last_number += 1;
+        self.last_number
+    }
+
+    /// Begins the rounds that are due.
+    pub fn tick(&mut self, cx: &mut Context<'_>, coordinator: &mut Coordinator) {
+        for (number, end) in coordinator.take_ended() {
+            self.transaction_ended(cx, number, end);
+        }
+        let now = cx.node.now();
+        let is_due =
+            |((at, _), place): &mut ((Now, u64), QueuePlace)| *at <= now || place.has_turn();
+        for ((at, number), _) in self.short_of_memory.extract_if(.., is_due) {
+            self.agenda.remove(&(at, number));
+            self.agenda.insert((now, number));
+        }
+        let mut gathered = BTreeMap::new();
+        while let Some(&(at, number)) = self.agenda.first().filter(|(at, _)| *at <= now) {
+            self.agenda.remove(&(at, number));
+            self.begin_round(cx, coordinator, number, &mut gathered);
+        }
+        gathered.into_iter().for_each(|((group, mode), call)| self.send(cx, group, mode, call));
+    }
+
+    fn begin_round(
+        &mut self,
+        cx: &mut Context<'_>,
+        coordinator: &mut Coordinator,
+        number: u64,
+        gathered: &mut BTreeMap<(GroupId, Mode), Gathered>,
+    ) {
+        let Some(request) = self.requests.get_mut(&number) else { return };
+        debug_assert_eq!(request.calls, 0, "a round must not overtake the one before it");
+        if request.reply_to.is_cancelled() {
+            // Its earlier rounds may be done.
+            cx.answers.push(request.reply_to.clone(), Answer::Unserved(Unknown::TimedOut.into()));
+            self.requests.remove(&number);
+            return;
+        }
+        let deadline = request.schedule.deadline();
+        let fan_out = match &mut request.task {
+            Task::Commands(fan_out, _) => fan_out,
+            Task::Transaction => return,
+            Task::Job(job) => {
+                if job.plan(cx) {
+                    if let Task::Job(job) = mem::replace(&mut request.task, Task::Transaction) {
+                        coordinator.take(cx, number, Work::Job(job.into_job()), deadline);
+                    }
+                    return;
+                }
+                return match job.call(cx, Purpose::Route(number), deadline) {
+                    Ok(()) => {}
+                    Err(Unsent::LevelIsUnknown) => self.round_ended(cx, number),
+                    Err(Unsent::Refused(end)) => self.end_job(cx, number, *end),
+                };
+            }
+        };
+        if fan_out.settle(cx) {
+            return self.finish(cx, number);
+        }
+        let len = match fan_out.plan(cx.hints) {
+            Plan::Call(len) => len,
+            Plan::Transaction(len) => {
+                let parts = fan_out.next_transaction(len);
+                let commands = parts.iter().map(|part| fan_out.for_transaction(part)).collect();
+                let earlier = self.transactions.insert(number, parts);
+                debug_assert!(earlier.is_none(), "a request has one transaction at a time");
+                return coordinator.take(cx, number, Work::Commands(commands), deadline);
+            }
+        };
+        // A drained group may be stopped before it is removed. Without indexes no flush needs it.
+        let keeper = cx.hints.metadata_group();
+        let is_unheard = keeper != cx.hints.own() && cx.hints.heard(keeper).is_none();
+        if (is_unheard || cx.hints.seems_down(cx.node.now(), keeper))
+            && cx.node.store().catalog().is_empty()
+            && cx.node.store().catalog().dictionaries().is_empty()
+        {
+            fan_out.skip_indexes();
+        }
+        let round = fan_out.next_round(cx.hints, len, Rng::new(cx.node.now().0 ^ number).bits());
+        if round.is_empty() {
+            return self.round_ended(cx, number);
+        }
+        request.calls = round.len();
+        self.gather(cx, coordinator, number, round, gathered);
+    }
+
+    /// Adds the sub-requests of a request's round to the calls.
+    fn gather(
+        &mut self,
+        cx: &mut Context<'_>,
+        coordinator: &Coordinator,
+        number: u64,
+        round: Round,
+        gathered: &mut BTreeMap<(GroupId, Mode), Gathered>,
+    ) {
+        let Underway { schedule, is_alone, ref task, .. } = self.requests[&number];
+        let &Task::Commands(ref fan_out, form) = task else { unreachable!("a job has no rounds") };
+        let merges = fan_out.merges.clone();
+        let is_finishing = |part: &SubRequest| match part.slots() {
+            Some(_) => coordinator.is_finishing_any(),
+            None => part.any_key(|key| coordinator.is_finishing(key)),
+        };
+        for (group, parts) in round {
+            let has_transactions = cx.hints.has_transactions(group) == Some(true);
+            let is_own = group == cx.hints.own();
+            let mode = match form {
+                _ if parts.iter().any(|part| part.command.is_write) => Mode::Write,
+                _ if is_own && !merges.is_empty() && parts[0].slots().is_none() => Mode::Write,
+                Form::Read { is_eventual: true } if is_own => Mode::EventualRead,
+                // The session must see its own transaction, so it waits for the end of that one.
+                Form::Read { is_eventual: true }
+                    if has_transactions && !parts.iter().any(is_finishing) =>
+                {
+                    Mode::ReadPastLocks
+                }
+                _ => Mode::Read,
+            };
+            let is_scatter_read = mode != Mode::Write && parts[0].slots().is_some();
+            // A call has one response, so other clients' reads would wait for a slow one.
+            let may_be_slow = mode != Mode::Write && parts.iter().any(|it| it.command.is_long_read);
+            let is_alone = is_alone || is_scatter_read || may_be_slow;
+            let mut alone = Gathered::default();
+            let call =
+                if is_alone { &mut alone } else { gathered.entry((group, mode)).or_default() };
+            if mode == Mode::Write && has_transactions && !call.parts.is_empty() {
+                call.commands.extend_from_slice(Boundary::ENCODED);
+            }
+            if is_own && mode == Mode::Write {
+                call.commands.extend_from_slice(&merges);
+            }
+            parts.iter().for_each(|part| call.commands.extend_from_slice(&part.for_log()));
+            call.parts.push((number, parts));
+            call.deadline = call.deadline.max(schedule.deadline());
+            if is_alone || call.commands.len() >= CALL_BYTES {
+                self.send(cx, group, mode, mem::take(call));
+            }
+        }
+    }
+
+    fn send(&mut self, cx: &mut Context<'_>, group: GroupId, mode: Mode, call: Gathered) {
+        let Gathered { commands, parts, deadline } = call;
+        let Some((_, first)) = parts.first() else { return };
+        let number = self.next_number();
+        let commands = Bytes::from(commands);
+        let may_stream = group != cx.hints.own() && cx.hints.rules(group).has_long_responses;
+        let renderings = || -> Vec<Rendering> {
+            let all = parts.iter().flat_map(|(_, parts)| parts);
+            all.map(|part| part.command.rendering.clone()).collect()
+        };
+        let call = match (mode, first[0].slots()) {
+            (Mode::Write, _) if may_stream => {
+                Call::RenderedWrite { id: cx.next_id(), commands, renderings: renderings() }
+            }
+            (_, None) if may_stream => {
+                let is_past_locks = mode == Mode::ReadPastLocks;
+                Call::RenderedRead { commands, is_past_locks, renderings: renderings() }
+            }
+            (Mode::Write, _) => Call::Write { id: cx.next_id(), commands },
+            (Mode::Read, Some(slots)) => Call::Survey { slots: slots.clone(), command: commands },
+            (_, Some(slots)) => {
+                Call::ScatterReadPastLocks { slots: slots.clone(), command: commands }
+            }
+            (Mode::ReadPastLocks, None) => Call::ReadPastLocks(commands),
+            (_, None) => Call::Read { commands, is_eventual: mode == Mode::EventualRead },
+        };
+        cx.call(group, call, Purpose::Route(number), deadline);
+        self.calls.insert(number, parts);
+    }
+
+    /// The working memory that the earlier shares of a scatter read hold. `None` for other calls.
+    pub fn listed_bytes(&self, purpose: Purpose) -> Option<usize> {
+        let Purpose::Route(number) = purpose else { return None };
+        let (request, parts) = self.calls.get(&number)?.first()?;
+        let Task::Commands(fan_out, _) = &self.requests.get(request)?.task else { return None };
+        let is_scatter_read = parts[0].slots().is_some() && !parts[0].command.is_write;
+        is_scatter_read.then(|| fan_out.listed_bytes())
+    }
+
+    /// Takes the end of a call.
+    pub fn ended(&mut self, cx: &mut Context<'_>, number: u64, ended: Ended) {
+        let Some(requests) = self.calls.remove(&number) else {
+            return self.own_call_ended(cx, number, ended);
+        };
+        let (mut outcomes, covered, unserved) = match ended {
+            Ok(Body::Outcomes(outcomes)) => (outcomes.into_iter(), None, None),
+            Ok(Body::Surveyed { slots, outcome }) => (vec![outcome].into_iter(), Some(slots), None),
+            Ok(_) => (Vec::new().into_iter(), None, Some(Unknown::Forgotten.into())),
+            Err(unserved) => (Vec::new().into_iter(), None, Some(unserved)),
+        };
+        // A full group refuses a whole call, but its reads and deletions must be done.
+        let is_refused_for_growth = unserved.is_some_and(Unserved::is_lack_of_space)
+            && requests.iter().flat_map(|(_, parts)| parts).any(SubRequest::grows);
+        for (number, parts) in requests {
+            let Some(request) = self.requests.get_mut(&number) else { continue };
+            let Task::Commands(fan_out, _) = &mut request.task else { continue };
+            // The response was full with the outcomes of earlier requests, so the line has moved.
+            if unserved.is_none() && outcomes.as_slice().is_empty() {
+                request.schedule.extend_to(cx.deadline());
+            }
+            let mut has_progress = false;
+            let mut has_stopped = false;
+            for part in parts {
+                // A read must not overtake the one that is sent again.
+                let outcome = outcomes.next().filter(|_| !has_stopped || part.command.is_write);
+                match (unserved, &covered, outcome) {
+                    _ if is_refused_for_growth && !part.grows() => {
+                        request.is_alone = true;
+                        fan_out.take(part, None);
+                    }
+                    (Some(unserved), ..) => has_progress |= fan_out.fail(&part, unserved),
+                    (_, Some(slots), Some(outcome)) => {
+                        let memory = cx.node.store().working_memory();
+                        let is_local = part.was_sent_to(cx.hints.own());
+                        has_progress |= fan_out.take_share(part, slots, outcome, is_local, memory);
+                    }
+                    (.., outcome) => {
+                        let is_done = fan_out.take(part, outcome);
+                        has_progress |= is_done;
+                        has_stopped |= !is_done;
+                    }
+                }
+            }
+            if has_progress {
+                request.schedule = RetrySchedule::until(cx.deadline());
+            }
+            request.calls -= 1;
+            if request.calls == 0 {
+                self.round_ended(cx, number);
+            }
+        }
+    }
+
+    /// Takes the end of a request's transaction.
+    fn transaction_ended(&mut self, cx: &mut Context<'_>, number: u64, end: WorkEnd) {
+        let outcomes = match end {
+            WorkEnd::Job(JobEnd::Elsewhere(job)) => {
+                let Some(request) = self.requests.get_mut(&number) else { return };
+                request.task = Task::Job(JobForwarding::new(job));
+                return self.round_ended(cx, number);
+            }
+            WorkEnd::Job(end) => return self.end_job(cx, number, end),
+            WorkEnd::Outcomes(outcomes) => outcomes,
+        };
+        let parts = self.transactions.remove(&number).unwrap_or_default();
+        if let Some(request) = self.requests.get_mut(&number)
+            && let Task::Commands(fan_out, _) = &mut request.task
+        {
+            // After a time-out the later commands of the pipeline must not each have their own.
+            if fan_out.take_transaction(cx.hints, parts, outcomes) {
+                request.schedule = RetrySchedule::until(cx.deadline());
+            }
+            self.round_ended(cx, number);
+        }
+    }
+
+    /// Takes the end of the call of a job, which has the number of its request.
+    fn own_call_ended(&mut self, cx: &mut Context<'_>, number: u64, ended: Ended) {
+        let Some(request) = self.requests.get_mut(&number) else { return };
+        let Task::Job(job) = &mut request.task else { return };
+        match job.ended(cx, ended) {
+            Some(end) => self.end_job(cx, number, end),
+            None => self.round_ended(cx, number),
+        }
+    }
+
+    /// Answers a request whose round has ended, or schedules its next round.
+    fn round_ended(&mut self, cx: &mut Context<'_>, number: u64) {
+        let Some(request) = self.requests.get_mut(&number) else { return };
+        let now = cx.node.now();
+        let next_at = match &mut request.task {
+            Task::Commands(fan_out, form) => {
+                let has_enough = matches!(form, Form::Read { .. })
+                    && (fan_out.weight >= READ_BYTES || fan_out.has_remote_reply);
+                if fan_out.settle(cx) || has_enough && fan_out.has_first() {
+                    return self.finish(cx, number);
+                }
+                let reason = fan_out.note_stop();
+                let mut schedule = &mut request.schedule;
+                if reason == StopReason::NoMemory {
+                    // The calls of the last attempt need their time too.
+                    schedule.extend_to(cx.deadline() + cx.settings.request_timeout);
+                    let first = RetrySchedule::until(cx.deadline());
+                    schedule = request.listing_schedule.get_or_insert(first);
+                }
+                let deadline = schedule.deadline();
+                if let Some(shortage) = fan_out.shortage.take().filter(|_| now < deadline) {
+                    self.short_of_memory.push(((deadline, number), cx.queue_for_memory(shortage)));
+                    self.agenda.insert((deadline, number));
+                    return;
+                }
+                match schedule.next_attempt(now, reason) {
+                    Ok(at) => at,
+                    Err(error) => {
+                        fan_out.fail_pending(error);
+                        // The messages after the failed commands are due now.
+                        fan_out.settle(cx);
+                        return self.finish(cx, number);
+                    }
+                }
+            }
+            // A job goes again only to find its owner. The coordinator waits for its locks.
+            Task::Job(job) => match request.schedule.next_attempt(now, StopReason::Elsewhere) {
+                Ok(at) => at,
+                Err(error) => {
+                    let end = job.overdue(error);
+                    return self.end_job(cx, number, end);
+                }
+            },
+            Task::Transaction => return,
+        };
+        self.agenda.insert((next_at, number));
+    }
+
+    fn end_job(&mut self, cx: &mut Context<'_>, number: u64, end: JobEnd) {
+        if let Some(Underway { reply_to, cache_changes, .. }) = self.requests.remove(&number) {
+            self.scripts.spread(cx, cache_changes, end, reply_to);
+        }
+    }
+
+    fn finish(&mut self, cx: &mut Context<'_>, number: u64) {
+        if let Some(Underway { reply_to, task: Task::Commands(fan_out, form), .. }) =
+            self.requests.remove(&number)
+        {
+            let answer = match form {
+                // A failure of the first commands must not stand for the others.
+                Form::Write(entry) if fan_out.has_pending() => {
+                    Answer::Outcomes(fan_out.into_outcomes(), entry)
+                }
+                _ => answer_of(fan_out.into_outcomes(), form),
+            };
+            cx.answers.push(reply_to, answer);
+        }
+    }
+
+    /// True if the client of this request has cancelled it.
+    pub fn is_cancelled(&self, number: u64) -> bool {
+        self.requests.get(&number).is_some_and(|request| request.reply_to.is_cancelled())
+    }
+
+    /// The time at which [`Router::tick`] has work.
+    pub fn next_at(&self) -> Option<Now> {
+        self.agenda.first().map(|(at, _)| *at)
+    }
+
+    /// True if no request is under way.
+    pub fn is_idle(&self) -> bool {
+        self.requests.is_empty() && self.scripts.is_idle()
+    }
+
+    /// Answers all requests, because the node ends.
+    pub fn refuse_all(&mut self, answers: &mut Answers) {
+        self.scripts.refuse_all(answers);
+        for Underway { reply_to, task, .. } in mem::take(self).requests.into_values() {
+            let unserved = match task {
+                Task::Commands(_, Form::Read { .. }) => Rejected::Stopping.into(),
+                _ => Unknown::Stopped.into(),
+            };
+            answers.push(reply_to, Answer::Unserved(unserved));
+        }
+    }
+}
+
+/// The fan-out that does eventual writes as strong ones, after this node's earlier writes to their
+/// keys.
+fn as_strong_writes(cx: &Context<'_>, writes: &[Write]) -> Result<FanOut, Rejected> {
+    let mut commands = Vec::new();
+    for write in writes {
+        let key = write.key();
+        let expiry = write.deadline().map_or(Expiry::Never, Expiry::At);
+        match write.value() {
+            Some(value) => Command::Set(Set { key, value, when: When::Always, get: false, expiry }),
+            None => Command::Del(Del { keys: vec![key], by: None }),
+        }
+        .encode(&mut commands);
+    }
+    let (merges, newest) = cx.node.store().overlays().undrained(&commands);
+    if !merges.is_empty() {
+        cx.node.admit_merges(newest, merges.len())?;
+    }
+    Ok(FanOut::of_commands(
+        RoutedCommand::decode_all(&[merges, commands].concat().into()),
+        Order::ByKey,
+    ))
+}
+
+/// The answer of a request with these outcomes.
+fn answer_of(outcomes: Vec<Outcome>, form: Form) -> Answer {
+    let unserved = |outcome: &Outcome| match outcome {
+        Outcome::Failed(Failure::Unserved(unserved)) => Some(*unserved),
+        _ => None,
+    };
+    let first: Option<Unserved> = outcomes.iter().find_map(unserved);
+    match (first, form) {
+        (Some(first), _) if outcomes.iter().all(|it| unserved(it) == Some(first)) => {
+            Answer::Unserved(first)
+        }
+        (Some(_), Form::Stamp) => Answer::Unserved(Unknown::Partly.into()),
+        (None, Form::Stamp) => {
+            let existed = outcomes.iter().map(|it| *it == Outcome::Integer(1)).collect();
+            Answer::Stamped { existed, by: None }
+        }
+        (_, Form::Write(entry)) => Answer::Outcomes(outcomes, entry),
+        (_, Form::Read { .. }) => Answer::Outcomes(outcomes, 0),
+    }
+}

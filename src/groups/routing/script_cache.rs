@@ -1,0 +1,262 @@
+//! Makes the groups' caches of scripts look like one.
+//!
+//! - A job that names a SHA-1 which its group lacks first asks the other groups for the text.
+//! - SCRIPT LOAD and SCRIPT FLUSH are repeated in every group before their reply.
+//! - The text of an EVAL that another group has run also goes into this group's log. Clients such
+//!   as ioredis send a text once for each connection, and the other group may be down later.
+//! - A group that leaves the cluster first gives its texts to one that stays.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::mem;
+use std::time::Duration;
+
+use bytes::Bytes;
+use nodesync_base::types::{GroupId, Outcome, Unknown, Value};
+use nodesync_commands::{Command, Scripted};
+use nodesync_protocol::{Job, JobEnd, Reply, Step};
+use nodesync_service::{Answer, Answers, ReplyTo};
+
+use crate::calls::{Context, Ended, Purpose};
+use crate::wire::message::{Body, Call};
+
+/// The longest wait for a text. A client that gets NOSCRIPT sends it again.
+const WAIT_MAX: Duration = Duration::from_millis(500);
+
+/// From this many bytes on, an entry of a handover takes no further text.
+const HANDOVER_BYTES: usize = 1 << 20;
+
+/// The changes of the cache that the steps of a job make, each with the position of its reply.
+#[derive(Debug, Default)]
+pub(crate) struct CacheChanges(Vec<(usize, Change)>);
+
+#[derive(Debug, PartialEq)]
+enum Change {
+    Eval(Bytes),
+    Load(Bytes),
+    Flush,
+}
+
+/// The jobs that wait for texts to travel.
+#[derive(Debug, Default)]
+pub(crate) struct ScriptCache {
+    waiting: BTreeMap<u64, Waiting>,
+    last_number: u64,
+}
+
+#[derive(Debug)]
+struct Waiting {
+    reply_to: ReplyTo,
+    end: JobEnd,
+    calls: usize,
+    /// The texts that other groups have sent.
+    found: BTreeSet<Bytes>,
+    /// The positions of the replies to SCRIPT FLUSH.
+    flushes: Vec<usize>,
+}
+
+impl CacheChanges {
+    /// The changes of a job that is about to be forwarded.
+    pub fn of(cx: &Context<'_>, job: &Job) -> CacheChanges {
+        let mut changes = Vec::new();
+        let mut has_flushed = false;
+        let steps = job.forwarded_steps().iter().filter(|step| !matches!(step, Step::Logged(_)));
+        for (position, step) in steps.enumerate() {
+            let change = match step {
+                Step::Load(text) => Change::Load(Bytes::copy_from_slice(text)),
+                Step::Flush => Change::Flush,
+                Step::Run(call) if call.is_by_sha || call.is_function => continue,
+                Step::Run(call) if has_flushed || !is_cached(cx, call.script()) => {
+                    Change::Eval(Bytes::copy_from_slice(call.script()))
+                }
+                _ => continue,
+            };
+            has_flushed |= matches!(change, Change::Flush);
+            changes.push((position, change));
+        }
+        CacheChanges(changes)
+    }
+}
+
+impl ScriptCache {
+    /// Asks the other groups for the texts that this one lacks. Then the job returns to its client
+    /// as [`JobEnd::Elsewhere`], and begins anew. Returns a job that needs no text.
+    pub fn search(
+        &mut self,
+        cx: &mut Context<'_>,
+        mut job: Box<Job>,
+        reply_to: &ReplyTo,
+    ) -> Option<Box<Job>> {
+        let names = job.forwarded_steps().iter().flat_map(Step::script_names);
+        let names: BTreeSet<_> =
+            names.filter(|it| cx.node.store().scripts.get(it).is_none()).collect();
+        if mem::replace(&mut job.has_searched, true) || names.is_empty() {
+            return Some(job);
+        }
+        let mut groups = all_groups(cx);
+        groups.retain(|it| *it != cx.hints.own() && cx.hints.rules(*it).shares_scripts);
+        let number = self.wait(reply_to.clone(), JobEnd::Elsewhere(job), groups.len(), Vec::new());
+        for group in groups {
+            let call = Call::Scripts(names.iter().cloned().collect());
+            cx.call(group, call, Purpose::Scripts(number), cx.after(WAIT_MAX));
+        }
+        self.advance(cx, number);
+        None
+    }
+
+    /// Answers a job, once its changes have reached the groups that need them.
+    pub fn spread(
+        &mut self,
+        cx: &mut Context<'_>,
+        CacheChanges(mut changes): CacheChanges,
+        end: JobEnd,
+        reply_to: ReplyTo,
+    ) {
+        changes.retain(|(position, change)| {
+            let JobEnd::Done { replies, .. } = &end else { return false };
+            match (change, replies.get(*position)) {
+                (_, None) => false,
+                // Redis keeps a text that compiles, also if the script then fails.
+                (Change::Eval(_), Some(Reply::Error(error))) => {
+                    !nodesync_lua::is_compile_error(error)
+                }
+                (_, Some(reply)) => !matches!(reply, Reply::Error(_) | Reply::Unserved(_)),
+            }
+        });
+        let is_eval = |(_, change): &(usize, Change)| matches!(change, Change::Eval(_));
+        let groups = if changes.iter().all(is_eval) {
+            changes.retain(|(_, it)| matches!(it, Change::Eval(text) if !is_cached(cx, text)));
+            // A pipeline often repeats one text.
+            changes.dedup_by(|one, other| one.1 == other.1);
+            vec![cx.hints.own()]
+        } else {
+            all_groups(cx)
+        };
+        if changes.is_empty() {
+            return cx.answers.push(reply_to, Answer::Job(Box::new(end)));
+        }
+        let mut commands = Vec::new();
+        let mut flushes = Vec::new();
+        for (position, change) in changes {
+            match change {
+                Change::Eval(text) => put_load(&text, false, &mut commands),
+                Change::Load(text) => put_load(&text, true, &mut commands),
+                Change::Flush => {
+                    Command::Scripted(Scripted::Flush).encode(&mut commands);
+                    flushes.push(position);
+                }
+            }
+        }
+        // A group that has missed a text can fetch it. One that has missed a flush would serve it.
+        let deadline = if flushes.is_empty() { cx.after(WAIT_MAX) } else { cx.deadline() };
+        let number = self.wait(reply_to, end, groups.len(), flushes);
+        let commands = commands.into();
+        for group in groups {
+            cx.write(group, Bytes::clone(&commands), Purpose::Scripts(number), deadline);
+        }
+    }
+
+    fn wait(&mut self, reply_to: ReplyTo, end: JobEnd, calls: usize, flushes: Vec<usize>) -> u64 {
+        self.last_number += 1;
+        let waiting = Waiting { reply_to, end, calls, found: BTreeSet::new(), flushes };
+        self.waiting.insert(self.last_number, waiting);
+        self.last_number
+    }
+
+    /// Takes the end of a call.
+    pub fn ended(&mut self, cx: &mut Context<'_>, number: u64, ended: Ended) {
+        let Some(waiting) = self.waiting.get_mut(&number) else { return };
+        waiting.calls -= 1;
+        match (ended, &mut waiting.end) {
+            (Ok(Body::Scripts(texts)), _) => waiting.found.extend(texts),
+            (Ok(Body::Outcomes(outcomes)), _) if outcomes.contains(&Outcome::Done) => {}
+            (_, JobEnd::Done { replies, .. }) => {
+                for position in &waiting.flushes {
+                    replies[*position] = Reply::Unserved(Unknown::Partly.into());
+                }
+            }
+            _ => {}
+        }
+        self.advance(cx, number);
+    }
+
+    /// Once the calls of a job have ended: logs the texts that they have found, or answers.
+    fn advance(&mut self, cx: &mut Context<'_>, number: u64) {
+        let Some(waiting) = self.waiting.get_mut(&number).filter(|it| it.calls == 0) else {
+            return;
+        };
+        let mut loads = Vec::new();
+        mem::take(&mut waiting.found).iter().for_each(|text| put_load(text, false, &mut loads));
+        if !loads.is_empty() {
+            waiting.calls = 1;
+            cx.write(cx.hints.own(), loads.into(), Purpose::Scripts(number), cx.deadline());
+        } else if let Some(Waiting { reply_to, end, .. }) = self.waiting.remove(&number) {
+            cx.answers.push(reply_to, Answer::Job(Box::new(end)));
+        }
+    }
+
+    /// True if no job waits.
+    pub fn is_idle(&self) -> bool {
+        self.waiting.is_empty()
+    }
+
+    /// Answers all jobs, because the node ends.
+    pub fn refuse_all(&mut self, answers: &mut Answers) {
+        for Waiting { reply_to, .. } in mem::take(&mut self.waiting).into_values() {
+            answers.push(reply_to, Answer::Unserved(Unknown::Stopped.into()));
+        }
+    }
+}
+
+/// The texts that a leaving group has yet to hand over.
+#[derive(Debug)]
+pub(crate) struct ScriptHandover(std::vec::IntoIter<(Value, bool)>);
+
+impl ScriptHandover {
+    /// All texts of this group; none if it cannot leave, or has left.
+    pub fn new(cx: &Context<'_>) -> ScriptHandover {
+        let is_drained =
+            cx.hints.layout().is_some_and(|it| it.held().is_empty() && !it.is_removed(it.own));
+        let texts = if is_drained { cx.node.store().scripts.texts() } else { Vec::new() };
+        ScriptHandover(texts.into_iter())
+    }
+
+    /// Sends the next texts. False if none is left.
+    pub fn send(&mut self, cx: &mut Context<'_>, purpose: Purpose) -> bool {
+        let mut loads = Vec::new();
+        while loads.len() < HANDOVER_BYTES
+            && let Some((text, is_kept)) = self.0.next()
+        {
+            put_load(&text, is_kept, &mut loads);
+        }
+        if loads.is_empty() {
+            return false;
+        }
+        // An owner of slots cannot leave at the same time. The other groups fetch from it.
+        cx.write(cx.hints.owner(0), loads.into(), purpose, cx.deadline());
+        true
+    }
+}
+
+/// The response to [`Call::Scripts`]: the texts that this group has, as far as they fit.
+pub(crate) fn texts(cx: &Context<'_>, names: &[Vec<u8>]) -> Body {
+    let mut bytes_left = cx.settings.response_bytes_max;
+    let text = |name: &Vec<u8>| {
+        let text = cx.node.store().scripts.get(name)?;
+        bytes_left = bytes_left.checked_sub(text.len())?;
+        Some(Bytes::copy_from_slice(&text))
+    };
+    Body::Scripts(names.iter().filter_map(text).collect())
+}
+
+fn all_groups(cx: &Context<'_>) -> Vec<GroupId> {
+    let layout = cx.hints.layout();
+    layout.map_or(vec![cx.hints.own()], |layout| layout.groups.keys().copied().collect())
+}
+
+fn is_cached(cx: &Context<'_>, text: &[u8]) -> bool {
+    cx.node.store().scripts.get(&nodesync_lua::sha(text)).is_some()
+}
+
+fn put_load(text: &[u8], is_kept: bool, out: &mut Vec<u8>) {
+    Command::Scripted(Scripted::Load { sha: &nodesync_lua::sha(text), text, is_kept }).encode(out);
+}

@@ -1,0 +1,4 @@
+//! The messages between groups, and their encoding.
+
+pub(crate) mod listen_calls;
+pub(crate) mod message;
