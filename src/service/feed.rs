@@ -1,11 +1,12 @@
-//! CHANGES: the latest changes of the log, kept in memory for clients that follow them.
+//! The change feed: the latest changes of keys, kept in memory for the command CHANGES and for
+//! Redis replicas. The log holds commands and not their effects, so it cannot serve these readers.
 //!
-//! A *position* is an index of the log: a client at a position knows all changes up to there.
-//! Changes are the same on every node, so a client may continue at any node from a position that
-//! another one has given it. No position lies between the changes of one entry, so they always come
+//! A *position* is a log index: a client at a position knows all changes up to that entry. Every
+//! node derives the same changes, so a client may continue at any node from a position that another
+//! node has returned. No position lies between the changes of one entry, so they always come
 //! together. Only a client that asks for [`commands`] gets a long entry in parts.
 //!
-//! Replicas of Redis read the same changes, and before them those of the [`backlog`].
+//! Redis replicas read the same changes. They can also read older ones, from the [`backlog`].
 
 mod backlog;
 mod commands;
@@ -34,7 +35,7 @@ pub use replicas::{RedisReplicas, ReplicaLink, ReplicaNews};
 /// The reply to CHANGES at a node without a feed.
 pub const NO_FEED: &str = "ERR this node keeps no changes: start it with --feed-memory";
 
-/// The latest changes that a node has applied, up to a number of bytes.
+/// The latest changes that a node has applied, within a memory limit.
 #[derive(Debug)]
 pub struct Feed {
     /// The limit of `changes` and `backlog` together.
@@ -45,17 +46,18 @@ pub struct Feed {
     backlog: Backlog,
     /// The latest entry that would take notably less memory in the backlog.
     latest_shrinkable: Index,
-    /// The slots that have left among these changes, each with the index of its entry.
+    /// The slots that have moved to another group during these changes, each with the index of its
+    /// entry.
     departures: VecDeque<(Index, Handover)>,
     /// The earliest position from which no change is missing.
     oldest: Index,
     /// The last applied entry.
     latest: Index,
-    /// The libraries of functions after that entry.
+    /// The function libraries after the last applied entry.
     libraries: Arc<Libraries>,
 }
 
-/// A part of the feed, after a given position.
+/// The changes that follow a given position, up to the end of an entry.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Page {
     /// The position to continue from.
@@ -87,18 +89,18 @@ impl Feed {
         }
     }
 
-    /// The feed of a node with this writer.
+    /// The feed of a node, beginning after the last entry that `writer` has applied.
     pub fn of(bytes_max: usize, writer: &Writer) -> Feed {
         let libraries = writer.store().libraries();
         Feed { libraries, ..Feed::new(bytes_max, writer.applied().index) }
     }
 
-    /// True if it keeps any changes.
+    /// True if the feed keeps any changes.
     pub fn is_on(&self) -> bool {
         self.bytes_max > 0
     }
 
-    /// The memory that its changes keep. They may share some of it with the store.
+    /// The memory of the kept changes. They may share some of it with the store.
     pub fn bytes(&self) -> usize {
         self.bytes + self.backlog.bytes()
     }
@@ -108,7 +110,7 @@ impl Feed {
         self.oldest
     }
 
-    /// The index of the latest entry that it has got.
+    /// The index of the latest entry that the feed has taken.
     pub fn latest(&self) -> Index {
         self.latest
     }
@@ -125,7 +127,8 @@ impl Feed {
     }
 
     /// Takes the entry or snapshot that a writer has just applied. Returns the old changes that no
-    /// longer fit: the caller frees them later, because that may take a while and readers wait.
+    /// longer fit. The caller frees them later, because freeing may be slow while readers wait for
+    /// the feed.
     pub fn take_entry(&mut self, writer: &Writer) -> Vec<Change> {
         let (index, mut old) = (writer.applied().index, Vec::new());
         if writer.changes_are_bare() {
@@ -155,12 +158,13 @@ impl Feed {
         self.trim()
     }
 
-    /// Adds an entry that CHANGES cannot have, and returns the old changes that no longer fit.
+    /// Adds an entry that is too large for CHANGES or lacks its values, so CHANGES starts anew
+    /// after it. Returns the old changes that no longer fit.
     fn add_to_backlog(&mut self, index: Index, changes: &[Change]) -> Vec<Change> {
         let mut old = Vec::from(std::mem::take(&mut self.changes));
         (self.bytes, self.oldest, self.latest) = (0, index, index);
         self.departures.clear();
-        // They would push out all changes, and themselves. So no copy of their list is made.
+        // Even in short form these changes exceed the limit, so do not copy them.
         if short_bytes(changes) > self.bytes_max {
             old.extend(std::mem::replace(&mut self.backlog, Backlog::after(index)).into_changes());
             return old;
@@ -171,8 +175,8 @@ impl Feed {
         old
     }
 
-    /// Forgets all changes, and goes on from the present state of a store. A feed that was off
-    /// lacks the entries of that time.
+    /// Forgets all changes, and continues from the present state of a store. This is needed when
+    /// the feed is turned on, because it has missed entries.
     pub fn begin_at(&mut self, store: &Store) {
         *self = Feed { libraries: store.libraries(), ..Feed::new(self.bytes_max, store.applied()) };
     }
@@ -183,18 +187,17 @@ impl Feed {
         self.trim()
     }
 
-    /// Takes out the oldest changes, until the others fit.
+    /// Removes and returns the oldest changes, until the others fit.
     fn trim(&mut self) -> Vec<Change> {
         let mut old = Vec::new();
         while self.bytes() > self.bytes_max {
-            // A backlog gains nothing for replicas unless an entry shrinks in it. If one does,
-            // CHANGES and the backlog each have a claim to half of the memory.
+            // The backlog helps replicas only if an entry shrinks in it. In that case CHANGES and
+            // the backlog may each use half of the memory.
             let feeds_backlog = self.latest_shrinkable > self.oldest;
             let backlog_bytes_max = if feeds_backlog { self.bytes_max / 2 } else { 0 };
             if self.backlog.bytes() > backlog_bytes_max && self.backlog.drop_entry(&mut old) {
                 continue;
             }
-            // An entry goes as a whole: its changes are only useful together.
             let Some(index) = self.changes.front().map(|change| change.index) else { break };
             let count = self.changes.iter().take_while(|change| change.index == index).count();
             old.extend(self.changes.drain(..count));
@@ -213,7 +216,8 @@ impl Feed {
         old
     }
 
-    /// Takes the libraries of functions after the latest entry, and adds their changes to it.
+    /// Takes the function libraries after the latest entry, and adds their differences to that
+    /// entry's changes.
     fn note_libraries(&mut self, libraries: Arc<Libraries>) {
         let former = std::mem::replace(&mut self.libraries, libraries);
         if self.latest == self.backlog.oldest() || Arc::ptr_eq(&former, &self.libraries) {
@@ -237,17 +241,17 @@ impl Feed {
         }
     }
 
-    /// Begins anew after a snapshot, which has replaced the state up to `applied` without its
+    /// Starts anew after a snapshot, which has replaced the state up to `applied` and brings no
     /// changes.
     fn restart(&mut self, applied: Index) {
         *self = Feed::new(self.bytes_max, applied);
     }
 
-    /// The changes after `since`: about `count` of them, always up to the end of an entry. Without
-    /// `since`, no changes but the present position.
+    /// About `count` changes after `since`, always up to the end of an entry. Without `since`, the
+    /// page is empty and gives the present position.
     ///
     /// # Errors
-    /// [`Compacted`] if some of them are no longer kept.
+    /// [`Compacted`] if some of these changes are no longer kept.
     pub fn page(&self, since: Option<Index>, count: usize) -> Result<Page, Compacted> {
         let since = since.unwrap_or(self.latest);
         if since < self.oldest {
@@ -256,10 +260,11 @@ impl Feed {
         Ok(Page::of(&self.changes, self.latest, since, count))
     }
 
-    /// [`Feed::page`] for a replica of Redis: changes that have a delta may lack their values.
+    /// A [page](Feed::page) for a Redis replica, in which changes with a delta may lack their
+    /// values.
     ///
     /// # Errors
-    /// [`Compacted`] if some of them are no longer kept.
+    /// [`Compacted`] if some of these changes are no longer kept.
     pub fn replica_page(&self, since: Option<Index>, count: usize) -> Result<Page, Compacted> {
         let oldest = self.backlog.oldest();
         match since {
@@ -290,12 +295,12 @@ impl Page {
     }
 }
 
-/// About the memory of these changes in the backlog.
+/// The approximate memory of these changes in the backlog.
 fn short_bytes(changes: &[Change]) -> usize {
     changes.iter().map(Change::short_bytes).sum()
 }
 
-/// A client's CHANGES that is under way.
+/// The arguments and the position of a CHANGES command that has not replied yet.
 #[derive(Debug)]
 pub struct Following {
     /// The database whose changes the client sees.
@@ -306,27 +311,27 @@ pub struct Following {
     pub count: usize,
     /// The glob that keys must match.
     pub pattern: Option<Glob>,
-    /// True for commands that repeat the changes, instead of values.
+    /// True if the client wants commands that replay the changes, instead of values.
     pub in_commands: bool,
-    /// The time of the reply if there is no change until then.
+    /// The time at which the client gets an empty reply if nothing has changed.
     pub deadline: Now,
     /// With `CLUSTER`: the group whose changes these are.
     pub group: Option<GroupId>,
 }
 
-/// The result of one look at the feed.
+/// The result of giving a page to a CHANGES command.
 #[derive(Debug)]
 pub enum Followed {
     /// The client's reply.
     Done(Reply),
-    /// There were changes, but none for this client: look again at once.
+    /// There were changes, but none for this client: read the next page at once.
     More,
     /// There is no new change.
     Nothing,
 }
 
 impl Following {
-    /// Takes in the next changes.
+    /// Advances over the next page, and builds the reply if one is due.
     pub fn take(&mut self, now: Now, page: Result<Page, Compacted>) -> Followed {
         let Page { next, changes } = match page {
             Ok(page) => page,
@@ -346,7 +351,7 @@ impl Following {
         Followed::Done(Reply::Array(vec![position, Reply::Array(told)]))
     }
 
-    /// The wanted ones of the changes up to `next`, as the client gets them, and the position after
+    /// The replies for those changes up to `next` that the client wants, and the position after
     /// them.
     pub fn select(&self, next: Index, changes: &[Change]) -> (Position, Vec<Reply>) {
         if self.in_commands {
@@ -356,8 +361,8 @@ impl Following {
         (Position::behind(next), wanted.map(|change| reply(change, self.group)).collect())
     }
 
-    /// True if the client needs commands for a flush of some slots. Redis has none, and FLUSHDB
-    /// would also remove what the other groups have written since their own flush.
+    /// True if no command can replay this change for the client: it flushes only some slots.
+    /// FLUSHDB would also remove the keys that other groups have written since their own flush.
     pub fn has_no_commands(&self, change: &Change) -> bool {
         self.in_commands && change.flushed_slots().is_some() && self.wants(change)
     }
@@ -379,12 +384,12 @@ impl Following {
         }
     }
 
-    /// The commands of the changes up to `next`, or of the first part: of each change `[index,
-    /// event, key, commands]`. Also the position behind them.
+    /// The changes up to `next` as `[index, event, key, commands]`, and the position after them.
+    /// Stops early, perhaps within an entry, when the reply is full.
     fn commands(&self, next: Index, changes: &[Change]) -> (Position, Vec<Reply>) {
         let (mut commands, mut told) = (Commands::default(), Vec::new());
         let since = self.since.unwrap_or_default();
-        // The last complete entry, and the number of the changes up to there.
+        // The last complete entry, and the number of changes up to its end.
         let (mut index, mut before) = (since.index, 0);
         for (number, change) in changes.iter().enumerate().skip(since.changes) {
             if let Some(last) = number.checked_sub(1).map(|last| &changes[last])
@@ -411,14 +416,16 @@ impl Following {
     }
 }
 
-/// Index, event and key. The feed of a whole cluster also names the `group`.
+/// The index, event and key of a change. In the feed of a whole cluster, the index also names the
+/// `group`.
 fn head(change: &Change, group: Option<GroupId>) -> [Reply; 3] {
     let key = match change.event.clears() {
         true => {
             let slots = group.and_then(|_| change.flushed_slots());
             slots.map_or(Reply::Null, |slots| Reply::text(slots.to_string()))
         }
-        // Both forms of CHANGES have a key, and only one has a value.
+        // The handover goes in place of the key: both forms of CHANGES have a key, but only one has
+        // a value.
         false if change.event.hands_over() => {
             change.text().cloned().map_or(Reply::Null, Reply::Bulk)
         }
@@ -432,7 +439,7 @@ fn head(change: &Change, group: Option<GroupId>) -> [Reply; 3] {
     [index, event, key]
 }
 
-/// `[index, event, key, value, deadline]`
+/// A change as `[index, event, key, value, expiry]`.
 fn reply(change: &Change, group: Option<GroupId>) -> Reply {
     let [index, event, key] = head(change, group);
     let value = change.text().map_or(Reply::Null, |text| Reply::Bulk(text.clone()));
@@ -454,7 +461,7 @@ mod tests {
         Change { value: Some(key.clone()), ..Change::new(index, Event::Set, key) }
     }
 
-    /// The position behind a page, and the indexes of its changes.
+    /// The position after a page, and the indexes of its changes.
     fn page(feed: &Feed, since: Index, count: usize) -> Result<(Index, Vec<Index>), Compacted> {
         let page = feed.page(Some(since), count)?;
         Ok((page.next, page.changes.iter().map(|change| change.index).collect()))

@@ -1,31 +1,35 @@
-//! The order in which `nodesync migrate` changes a cluster and a Redis, so that they never both
-//! take writes. The tool and the simulator run it, each with its own [`Sides`].
+//! `nodesync migrate` moves the writes of an application from a Redis to a cluster, and back. The
+//! two *sides* must never both take writes. So the old master is first *fenced* (it refuses
+//! writes), and its replica is promoted only after it has *drained* the last write. The tool and
+//! the simulator run these steps, each with its own [`Sides`].
 //!
 //! ```text
 //! switch:      fence Redis       ─▶ drain ─▶ REPLICAOF NO ONE at the cluster
 //! switch back: fence the cluster ─▶ drain ─▶ REPLICAOF NO ONE at Redis
 //! ```
 //!
-//! A run that fails before the last step lifts its fence. Once that step may have been sent, the
-//! fence stays. A run may also be killed at any point, and any of its commands may arrive after a
-//! later run has ended. So a run first takes the authority of all earlier ones away:
+//! A *run* is one invocation of the tool. A run that fails before the last step lifts its fence.
+//! Once the last step may have been sent, the fence stays. A run may also be killed at any point,
+//! and any of its commands may arrive after a later run has ended. So each run first revokes the
+//! authority of all earlier runs:
 //!
-//! - **At the cluster** it begins a new revision, which each of its changes names.
-//! - **At Redis**, which has no revisions, it closes the connections of earlier runs. A run that
-//!   has lost its connection checks its revision before it changes anything over a new one. That
-//!   connection then existed before any later run began, so such a run closes it.
+//! - **At the cluster** the run begins a new *revision*. Each change names its revision, and the
+//!   cluster refuses a stale one.
+//! - **At Redis**, which has no revisions, the run closes the connections of earlier runs. A run
+//!   that has reconnected checks its revision before it changes anything. The check proves that the
+//!   new connection existed before any later run began, so a later run will close it.
 
 use nodesync_base::types::Index;
 use nodesync_commands::SourceChange;
 
-/// What a side does with the writes of clients.
+/// How a side treats the writes of clients.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Role {
-    /// It takes them.
+    /// The side takes writes.
     Master,
-    /// It refuses them, and follows another server.
+    /// The side refuses writes, and follows another server.
     Replica,
-    /// It refuses them, and follows nothing.
+    /// The side refuses writes, and follows no server.
     Fenced,
 }
 
@@ -53,15 +57,15 @@ impl ReplicaofReply {
 /// A command for Redis.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RedisChange {
-    /// As a master it refuses writes from now on.
+    /// Make Redis refuse writes while it is a master.
     Fence,
-    /// It loses the fence that this run has set.
+    /// Lift the fence that this run has set.
     UndoFence,
-    /// It loses the fence of any run.
+    /// Lift the fence of any run.
     RemoveFence,
-    /// It becomes a replica of a live node.
+    /// Make Redis a replica of a live node.
     Follow,
-    /// It becomes a master.
+    /// Make Redis a master.
     Promote,
 }
 
@@ -70,7 +74,7 @@ pub enum RedisChange {
 pub enum Conflict {
     /// The cluster has left the run's revision.
     Superseded,
-    /// The step does not begin from the present roles.
+    /// The present roles do not allow this step.
     Roles,
 }
 
@@ -96,13 +100,13 @@ pub trait Sides {
     /// call of [`Sides::close_other_connections`].
     fn reconnect(&mut self) -> Result<bool, Self::Error>;
 
-    /// Closes all connections that runs have to Redis, but the present one.
+    /// Closes the connections of all runs to Redis, except the present connection.
     fn close_other_connections(&mut self) -> Result<(), Self::Error>;
 
     /// Changes Redis over the present connection, and never over a new one.
     fn change_redis(&mut self, change: RedisChange) -> Result<(), Self::Error>;
 
-    /// Does all that can be done while writers go on.
+    /// Does all the work that is possible before the fence, while clients still write.
     fn prepare(&mut self) -> Result<(), Self::Error>;
 
     /// Waits until the replica has the last write of its fenced master.
@@ -123,18 +127,19 @@ pub enum Unfinished<E> {
     Unknown(E),
 }
 
-/// The authority of one run.
+/// One invocation of the tool, with the revision that gives it authority.
 #[derive(Clone, Copy, Debug)]
 pub struct Run {
     /// `None` if the cluster has no revisions.
     revision: Option<Index>,
 }
 
-/// A repeated RENEW may be refused because of its own first copy, or of an earlier run's late one.
+/// A retried RENEW may be refused because its own first copy has arrived, or a late RENEW of an
+/// earlier run.
 const RENEW_ATTEMPTS: usize = 10;
 
 impl Run {
-    /// Takes over from all earlier runs. Nothing that they have sent has an effect from then on.
+    /// Takes over from all earlier runs. Their commands have no effect from then on.
     pub fn begin<S: Sides>(sides: &mut S) -> Result<Run, S::Error> {
         // The connection must be older than the revision.
         sides.reconnect()?;
@@ -175,8 +180,9 @@ impl Run {
         }
     }
 
-    /// Makes Redis refuse writes, and the cluster take them. `keep` records Redis as the kept
-    /// replica before that, so that `status` misses it if this run is killed after the switch.
+    /// Makes Redis refuse writes, and the cluster take them. Before that, `keep` records Redis as
+    /// the kept replica. If this run is killed after the switch, `status` then reports the replica
+    /// as missing.
     pub fn switch<S: Sides>(
         self,
         sides: &mut S,
@@ -200,8 +206,8 @@ impl Run {
         self.end_source(sides).map_err(Unfinished::Unknown)
     }
 
-    /// Makes Redis a replica of the cluster, which `keep` records. With `copies_anew` it gets a
-    /// full copy even if it could continue.
+    /// Makes Redis a replica of the cluster, and records it with `keep`. With `copies_anew`, Redis
+    /// gets a full copy even if it could resume.
     pub fn keep_replica<S: Sides>(
         self,
         sides: &mut S,
@@ -235,11 +241,12 @@ impl Run {
             is_fence_sent = true;
             self.change_cluster(sides, fence)?;
             sides.drain()?;
-            // That fence does not apply to a replica, so it can go before the promotion.
+            // Redis's fence does not apply to a replica, so it can be lifted before the promotion.
             self.change_redis(sides, RedisChange::RemoveFence)
         };
         if let Err(cause) = fence_and_drain() {
-            // Behind an earlier run's fence, Redis may have been a master already.
+            // If an earlier run has fenced the cluster, Redis may be a master already: keep that
+            // fence.
             let is_writable =
                 former == Some(Role::Master) && (!is_fence_sent || self.end_source(sides).is_ok());
             return Err(Unfinished::Abandoned { cause, is_writable });
@@ -247,7 +254,7 @@ impl Run {
         self.change_redis(sides, RedisChange::Promote).map_err(Unfinished::Unknown)
     }
 
-    /// Names the kept replica in the log, unless that has no revisions, and no place for it either.
+    /// Records the kept replica in the log. A cluster without revisions cannot record it.
     fn record<S: Sides>(self, sides: &mut S, keep: &SourceChange) -> Result<(), S::Error> {
         if self.has_revision() { self.change_cluster(sides, keep) } else { Ok(()) }
     }
@@ -255,7 +262,8 @@ impl Run {
     /// Lets the cluster take writes.
     fn end_source<S: Sides>(self, sides: &mut S) -> Result<(), S::Error> {
         match sides.replicaof(&SourceChange::End { is_forced: false }, self.revision)? {
-            // The first copy of a repeated command has ended the revision, unless another has.
+            // A stale revision may only mean that the first copy of this retried command has
+            // arrived. In that case the cluster is a master.
             ReplicaofReply::Stale(present)
                 if sides.cluster_role(Some(present))? != Role::Master =>
             {
@@ -286,7 +294,7 @@ impl Run {
         sides.change_redis(change)
     }
 
-    /// Makes sure that the connection to Redis is one that any later run closes.
+    /// Reconnects if needed, and makes sure that any later run will close the connection to Redis.
     fn renew_connection<S: Sides>(self, sides: &mut S) -> Result<(), S::Error> {
         if sides.reconnect()? {
             if self.has_revision() {

@@ -1,25 +1,29 @@
-//! The clients of a node that wait for elements of keys: BLPOP and its relatives.
+//! Blocking commands (BLPOP and its relatives) on a replicated log, which cannot block.
 //!
-//! The log never holds a blocked client. A client joins the queue of each of its keys. When a key
-//! may have elements, the node proposes ordinary pops for the first clients, all in one request.
-//! They execute in the order in which the clients have come, so first come is first served on each
-//! node. The nodes take [turns](crate::blocking::turns). If another node was faster all the same,
-//! the outcome is nil and the client keeps its position.
+//! The log never holds a blocked client. A client joins this node's queue for each of its keys.
+//! When a key may have elements, the node proposes ordinary pops for the first clients, all in one
+//! request, the *batch*. The pops execute in the order in which the clients have blocked, so each
+//! node serves first come, first served. The nodes take [turns](crate::blocking::turns). If another
+//! node was faster all the same, the outcome is nil and the client keeps its position.
 //!
-//! Only one such batch at a time is under way: with a second one, a later client could get an
-//! element that the first one has missed. The next batch serves the clients that come meanwhile, so
-//! more clients make longer requests and not more of them.
+//! Only one batch is under way at a time: in a second batch, a later client could get an element
+//! that an earlier client has just missed. The next batch serves the clients that come meanwhile,
+//! so more clients make longer requests, not more requests.
 //!
-//! The queues are the same for keys of other groups, whose owners report their elements
-//! (`remote_keys`). A pop that this group's log would refuse is forwarded as a request of its own,
-//! so a lock or a dead group holds up no other pop. It reserves its keys instead (`reservations`).
+//! Keys of other Raft groups have the same queues, and their owners report their elements
+//! (`remote_keys`). A pop that this group's log would refuse is *forwarded* as a request of its
+//! own, so a lock or a dead group holds up no other pop. A forwarded pop reserves its keys against
+//! later clients (`reservations`).
 //!
 //! XREAD takes nothing away, so the node reads for its clients without the log.
 //!
-//! A client may leave while its pop is under way. Then the node puts the elements back where they
-//! came from, by its next request. If the node dies before that, they are lost, as the reply on its
-//! way to a client is. A pop that moves its element to another key loses nothing: the element
-//! stays there. Neither does XREADGROUP: the entries are pending for its consumer.
+//! A client may disconnect while its pop is under way. Then the node's next request puts the
+//! elements back where they came from (`returns`). If the node dies before that, they are lost,
+//! like a reply on its way to a client. BLMOVE loses nothing, because the element stays at its
+//! destination. Neither does XREADGROUP, because the entries are pending for its consumer.
+//!
+//! This file holds the table of clients. `proposing` makes the requests, and `answers` handles
+//! their answers.
 
 pub mod cold_counts;
 mod remote_keys;
@@ -58,54 +62,54 @@ use crate::shell::Request;
 /// The most clients that one request serves.
 const CLIENTS_MAX: usize = 1_000;
 
-/// From this length on, a request gets no further commands.
+/// A request of this length gets no further commands.
 const REQUEST_BYTES: usize = 1 << 20;
 
 /// The pause after a request that was refused, for example because there was no leader.
 const RETRY_AFTER: Duration = Duration::from_millis(50);
 
-/// A client that has joined without a pop of its own gets one after this time. Only that finds a
-/// key of another type, or a group that is down.
+/// A client that has joined without trying its pop gets a first pop after this time. Only a pop
+/// detects a key of another type, or a group that is down.
 const FIRST_POP_AFTER: Duration = Duration::from_millis(50);
 
-/// A consumer rests after this many claims that have found nothing.
+/// A stream consumer pauses after this many claims that have found nothing.
 const MISSED_CLAIMS_MAX: u8 = 4;
 
 /// The ticket of the batch for this group's log. Forwarded requests have higher ones.
 const BATCH: Ticket = 0;
 
-/// A node follows the turns for this long after its last client has ceased to wait. That client may
-/// be working on a job, and must not be first again when it comes back.
+/// A node tracks the turns for this long after its last client was unblocked. That client may be
+/// working on a job, and must not be first again when it comes back.
 const TURNS_KEPT: Duration = Duration::from_secs(600);
 
-/// The number of a blocked client. A client with a lower one has waited longer.
+/// The id of a blocked client. A client with a lower id has waited longer.
 pub type BlockedId = u64;
 
 /// A client's position in a queue: true if it waits for a list or a sorted set, and its number.
 /// The readers of a stream come first, because even a missing key may have an error for them.
 type Position = (bool, BlockedId);
 
-/// The end of a pop: its outcome, or the reason why that is unknown.
+/// The result of a pop: its outcome, or the reason why it has none.
 pub type Popped = Result<Outcome, Unserved>;
 
 /// The state of a client's pop.
 #[derive(Debug, PartialEq, Eq)]
 pub enum PopState {
-    /// There was no element for it. If its time is over, the client has left its queues.
+    /// There was no element for the client. If it has timed out, it has left its queues.
     Nothing,
-    /// A pop for it is under way. It stays in its queues until that has its outcome.
+    /// The client's pop is in the batch. The client stays in its queues until the outcome is known.
     UnderWay,
-    /// The same for a forwarded pop, which has a time-out of its own. Its answer wakes a client
-    /// whose time is over.
+    /// The client's pop is forwarded, or soon will be, and has a time-out of its own. The answer
+    /// wakes a client that has timed out meanwhile.
     Forwarded,
     /// The client is served, and waits no more.
     Popped(Popped),
-    /// There was an element for it, but its user has lost a right, or its XREAD needs the disk. The
-    /// client has left its queues.
+    /// There was an element for the client, but its user has lost a permission, or its XREAD needs
+    /// the disk. The client has left its queues.
     Denied,
 }
 
-/// Clients that wait for elements. `L` is the way to a client.
+/// The blocked clients of a node, and their pops. `L` is a handle that wakes a client.
 #[derive(Debug)]
 pub struct WaitingPops<L> {
     clients: BTreeMap<BlockedId, BlockedClient<L>>,
@@ -116,27 +120,28 @@ pub struct WaitingPops<L> {
     last_ticket: Ticket,
     remote_keys: RemoteKeys,
     cold_counts: Vec<ColdCount>,
-    /// The cold values of the batch until it is proposed, …
+    /// The cold values (values on disk) of the batch, while they are loaded before its proposal.
     loading: Option<Box<WriteLoads>>,
-    /// … and then until its answer.
+    /// The loaded values of the proposed batch, kept until its answer.
     loaded: Option<Box<WriteLoads>>,
-    /// The place of those loads in the queue of the working memory.
+    /// The position of those loads in the queue for working memory.
     memory_place: QueuePlace,
     reservations: Reservations,
-    /// The clients that have joined without a pop, each with the time of its first one.
+    /// The clients that have joined without trying their pop, each with the time at which its first
+    /// pop is due.
     first_pops: VecDeque<(Now, BlockedId)>,
-    /// True if the cluster had several groups at the latest look.
+    /// True if the cluster had several groups when `next_work` last checked.
     has_groups: bool,
     /// The clients that were served by a read or denied, and have not been woken.
     settled: Vec<BlockedId>,
     /// `None` while this node has had no waiting client for a long time.
     turns: Option<Turns>,
-    /// The moment from which on no client has waited, as far as it has been noticed.
+    /// The time at which the node first noticed that no client is blocked.
     idle_since: Option<Now>,
     /// Encoded commands that put elements back.
     returns: VecDeque<Bytes>,
     next_id: BlockedId,
-    /// There is no batch for clients before this time.
+    /// No batch of pops is proposed before this time.
     pop_at: Now,
     /// No elements are put back before this time.
     return_at: Now,
@@ -149,55 +154,59 @@ struct BlockedClient<L> {
     /// Set once the client is served or denied. Then it is in no queue any more.
     end: Option<Box<PopState>>,
     since: Now,
-    /// The request that has its pop.
+    /// The request under way that holds the client's pop.
     request: Option<Ticket>,
-    /// True until a pop has shown that its keys are empty.
+    /// True until a pop has shown that the client's keys are empty.
     must_ask: bool,
-    /// True once this group's log has refused its pop. On a hot key a batch may never pass.
+    /// True once this group's log has refused the client's pop. On a hot key, a batch may never
+    /// pass.
     must_forward: bool,
     is_over: bool,
-    /// It loses its turns until this time, because its pop was refused or has met damage.
+    /// The client loses its turns until this time, because its pop was refused or has met a damaged
+    /// value.
     rests_until: Now,
     repair: RepairWait,
-    /// The number of its claims that have found nothing since its last rest.
+    /// The number of the client's claims that have found nothing since its last rest.
     missed_claims: u8,
 }
 
 impl<L> BlockedClient<L> {
-    /// True if it can take an element now.
+    /// True if the client can take an element now.
     fn is_ready(&self, now: Now) -> bool {
         self.request.is_none() && self.rests_until <= now
     }
 
-    /// Notes a pop that has found nothing. True if the client must rest: a node whose clock is
-    /// ahead of the log's takes an entry for idle too early, and would claim without a pause.
+    /// Notes a pop that has found nothing. True if the client must rest: if the node's clock is
+    /// ahead of the log's, a pending entry seems idle too early, and the node would claim it in a
+    /// busy loop.
     fn rests_after_miss(&mut self) -> bool {
         self.missed_claims = (self.missed_claims + 1) % MISSED_CLAIMS_MAX;
         self.missed_claims == 0 && self.pop.claims()
     }
 }
 
-/// A request without an answer, with its commands in order. Elements are put back apart from pops:
-/// while memory is full, the log takes only pops.
+/// A request that awaits its answer, with its commands in order. Returns and pops never share a
+/// request, because the log takes only pops while memory is full.
 #[derive(Debug)]
 enum UnderWay {
     Returns(Vec<Bytes>),
     Pops(BTreeMap<BlockedId, Arc<BlockingPop>>),
 }
 
-/// What the node must do for its waiting clients.
+/// The work that the node must do for its blocked clients.
 #[derive(Debug, Default)]
 #[must_use = "its clients wait"]
 pub struct PopWork {
-    /// For the shell. Each answer goes to [`WaitingPops::answered`] with its ticket.
+    /// Requests to submit. Each answer goes to [`WaitingPops::answered`] with its ticket.
     pub requests: Vec<(Ticket, Request)>,
-    /// For the groups that own these keys.
+    /// Changes of watches, to send to the groups that own these keys.
     pub wants: Vec<(Key, Wants)>,
-    /// For the readers. After each job, call [`WaitingPops::changed`] with its key or none.
+    /// Jobs for the reader threads. After each job, call [`WaitingPops::changed`] with its key, if
+    /// it has one.
     pub reads: Vec<(Option<Key>, ReaderJob)>,
 }
 
-/// The store and the time of one look at the keys.
+/// The store and the time for one call of [`WaitingPops::next_work`].
 #[derive(Clone, Copy)]
 struct Look<'a> {
     now: Now,
@@ -226,11 +235,11 @@ impl Look<'_> {
     }
 }
 
-/// The clients that a look at the keys has chosen.
+/// The clients that one call of [`WaitingPops::next_work`] has chosen to serve.
 #[derive(Default)]
 struct Chosen {
     pops: BTreeMap<BlockedId, Arc<BlockingPop>>,
-    /// Those of them that the batch cannot take.
+    /// The clients in `pops` whose pop must be forwarded instead of joining the batch.
     forwarded: BTreeSet<BlockedId>,
     /// The length of the commands of `pops`.
     bytes: usize,
@@ -252,13 +261,13 @@ impl Chosen {
     }
 }
 
-/// What to do after an answer.
+/// The effects of an answer that the node must act on.
 #[derive(Debug)]
 #[must_use = "its clients wait"]
 pub struct Served<L> {
-    /// The ways to the clients that have an outcome now.
+    /// The handles of the clients to wake: they have an outcome, or have timed out.
     pub woken: Vec<L>,
-    /// The number of commands whose elements may be lost: nobody knows whether they were done.
+    /// The number of commands with an unknown result, whose elements may be lost.
     pub doubtful: usize,
 }
 
@@ -290,8 +299,9 @@ impl<L> Default for WaitingPops<L> {
 }
 
 impl<L> WaitingPops<L> {
-    /// Puts a client at the end of the queues of all its keys. They may have elements already, so
-    /// the next request looks at them. With `must_ask` the client has not looked at them itself.
+    /// Puts a client at the end of the queues of all its keys. The keys may have elements already,
+    /// so the next request examines them. `needs_first_pop` means that the client has not tried its
+    /// pop yet.
     pub fn join(&mut self, now: Now, way: L, pop: Arc<BlockingPop>, must_ask: bool) -> BlockedId {
         let id = self.next_id;
         self.next_id += 1;
@@ -318,13 +328,14 @@ impl<L> WaitingPops<L> {
         id
     }
 
-    /// Begins to follow the turns of the nodes, or goes on with it, because a client waits.
+    /// Begins or continues to track the turns of the nodes, because a client is blocked.
     pub fn follow_turns(&mut self) {
         self.turns.get_or_insert_default();
         self.idle_since = None;
     }
 
-    /// Takes the pops of an applied entry. `proposer` is `None` for an entry of this process.
+    /// Updates the turns from the pops of an applied entry. `proposer` is `None` for an entry of
+    /// this process.
     pub fn note_pops(&mut self, now: Now, proposer: Option<NodeId>, attempts: &[PopAttempt]) {
         if self.clients.is_empty() && now.since(*self.idle_since.get_or_insert(now)) >= TURNS_KEPT {
             self.turns = None;
@@ -336,8 +347,8 @@ impl<L> WaitingPops<L> {
         }
     }
 
-    /// For each node of another group in a queue of this key, the waiting clients of this group
-    /// that come before it.
+    /// For each node of another group that waits in a queue of this key: the number of this group's
+    /// blocked clients that come before that node.
     pub fn rivals_of_callers(&self, key: &Key, queue: u32) -> Vec<u64> {
         let mut clients = self.queues.clients_of(key);
         let own_waits = clients.any(|((_, id), awaited)| {
@@ -352,12 +363,12 @@ impl<L> WaitingPops<L> {
         self.turns.as_ref().is_some_and(|turns| turns.overlooks_callers(queue))
     }
 
-    /// True if the table needs no report of what the store applies.
+    /// True if the table need not be told about applied entries.
     pub fn is_unused(&self) -> bool {
         self.is_empty() && self.turns.is_none()
     }
 
-    /// True if nobody waits, and nothing is left to be put back.
+    /// True if no client is blocked, and no element is left to be put back.
     pub fn is_empty(&self) -> bool {
         self.clients.is_empty() && self.returns.is_empty() && self.under_way.is_empty()
     }
@@ -376,12 +387,13 @@ impl<L> WaitingPops<L> {
         keys.iter().any(|key| self.queues.by_key().contains_key(key))
     }
 
-    /// The ways to all clients.
+    /// The handles of all blocked clients.
     pub fn ways(&self) -> impl Iterator<Item = &L> {
         self.clients.values().map(|client| &client.way)
     }
 
-    /// The number of keys that clients wait for, and of those among them with waiting consumers.
+    /// The number of keys with blocked clients, and the number of those keys with blocked stream
+    /// consumers.
     pub fn count_keys(&self) -> (usize, usize) {
         let is_consumer = |awaited: &Awaited| awaited.group().is_some();
         let queues = self.queues.by_key().values();
@@ -399,7 +411,7 @@ impl<L> WaitingPops<L> {
         self.ready_keys.extend(self.queues.by_key().keys().cloned());
     }
 
-    /// Takes the reports of other groups on their keys.
+    /// Takes the reports of other groups that watched keys have elements.
     pub fn report_elements(&mut self, reports: Vec<(Key, Counts)>) {
         for (key, counts) in reports {
             if self.remote_keys.add_report(&key, counts) {
@@ -412,11 +424,11 @@ impl<L> WaitingPops<L> {
         self.under_way.contains_key(&BATCH)
     }
 
-    /// The time from which on [`WaitingPops::next_work`] may have any. `None` until something
-    /// happens.
+    /// The earliest time at which [`WaitingPops::next_work`] may return work. `None` if only an
+    /// event can cause work.
     pub fn next_at(&self) -> Option<Now> {
         let of_loads = self.loading.as_ref().and_then(|loads| loads.next_at());
-        // In one group all work waits for the batch.
+        // In a cluster of one group, all work waits for the answer to the batch.
         if self.has_batch() && !self.has_groups {
             return of_loads;
         }
@@ -435,8 +447,8 @@ impl<L> WaitingPops<L> {
         times.into_iter().flatten().chain(yields.map(|(_, until)| until)).min()
     }
 
-    /// The work that is due, at a node with this store and this time on its wall clock.
-    /// `waker` must cause another call.
+    /// The work that is due. `clock` is the node's wall clock. When `waker` is woken, the node must
+    /// call this function again.
     pub fn next_work(
         &mut self,
         now: Now,
@@ -467,6 +479,7 @@ impl<L> WaitingPops<L> {
         work
     }
 
+    /// Proposes or forwards the commands that put elements back.
     fn ask_for_returns(&mut self, look: Look<'_>, work: &mut PopWork) {
         let (mut returns, mut bytes) = (Vec::new(), 0);
         while bytes < REQUEST_BYTES
@@ -494,7 +507,7 @@ impl<L> WaitingPops<L> {
         self.last_ticket
     }
 
-    /// Hands out the elements of a key, or has its owner watch it.
+    /// Hands out the elements of a key, or asks the group that owns the key to watch it.
     fn look_at(&mut self, key: Key, look: Look<'_>, chosen: &mut Chosen, work: &mut PopWork) {
         let (now, is_remote) = (look.now, look.is_remote(&key));
         if let Some(until) = self.reservations.reserved_until(now, &key) {
@@ -507,7 +520,7 @@ impl<L> WaitingPops<L> {
             Some(counts) => {
                 let counts: BTreeMap<_, _> = counts.into_iter().collect();
                 self.choose(&key, look, |awaited| counts.get(awaited).copied(), chosen);
-                // The report has ended the watch. The next one begins when the pops have ended.
+                // The report has ended the watch. The next watch begins when the pops have ended.
                 chosen.unfinished.push(key);
             }
             None if is_remote => {
@@ -515,7 +528,7 @@ impl<L> WaitingPops<L> {
                 work.wants.extend(self.remote_keys.set_wants(&key, wants));
             }
             None => {
-                // Its slot may just have come.
+                // The key's slot may just have moved to this group: end any watch.
                 work.wants.extend(self.remote_keys.set_wants(&key, Vec::new()));
                 if look.store.has_cold() {
                     return self.look_at_tiered(key, look, chosen, work);
@@ -526,7 +539,7 @@ impl<L> WaitingPops<L> {
         }
     }
 
-    /// Hands out the elements of a key that may be cold, or has a reader count them.
+    /// Hands out the elements of a key that may be cold, or has a reader thread count them.
     fn look_at_tiered(
         &mut self,
         key: Key,
@@ -536,7 +549,8 @@ impl<L> WaitingPops<L> {
     ) {
         let Look { store, clock, .. } = look;
         let Some(queue) = self.queues.by_key().get(&key) else { return };
-        // A stub knows the length of a list or a sorted set, and readers of a stream come first.
+        // The in-memory stub of a cold list or sorted set knows its length, so only streams need
+        // the disk. Their readers are at the front of the queue.
         let of_streams = queue.iter().take_while(|((is_pop, _), _)| !is_pop);
         let (readers, mut wanted): (Vec<BlockedId>, Vec<Awaited>) =
             of_streams.map(|((_, id), it)| (*id, it.clone())).unzip();
@@ -561,7 +575,8 @@ impl<L> WaitingPops<L> {
                 };
                 self.choose(&key, look, count, chosen);
             }
-            // Each client tries by itself, and gets the error unless the key is repaired.
+            // The stream is damaged. Each client reads it by itself, and gets the error unless the
+            // key is repaired.
             Some(Err(_)) => {
                 let ids = readers.into_iter();
                 chosen.denied.extend(ids.filter(|id| self.clients[id].request.is_none()));
@@ -574,7 +589,7 @@ impl<L> WaitingPops<L> {
         }
     }
 
-    /// What the clients that can take an element wait for at a key.
+    /// The kinds of elements that the ready clients of a key await.
     fn wants_at(&self, now: Now, key: &Key) -> Wants {
         let mut wants = BTreeMap::new();
         for ((_, id), awaited) in self.queues.clients_of(key) {
@@ -585,7 +600,8 @@ impl<L> WaitingPops<L> {
         wants.into_iter().collect()
     }
 
-    /// Chooses the clients that get the elements of a key. `count` is as [`available`].
+    /// Chooses the clients that get the elements of a key. `count` looks at the key as
+    /// [`available`] does.
     fn choose(
         &mut self,
         key: &Key,
@@ -593,13 +609,13 @@ impl<L> WaitingPops<L> {
         count: impl Fn(&Awaited) -> Option<u64>,
         chosen: &mut Chosen,
     ) {
-        // The owner of a remote key has seen to the turns.
+        // The owner of a remote key has applied the turns already.
         let (now, is_remote) = (look.now, look.is_remote(key));
         let turns = self.turns.as_ref().filter(|_| !is_remote);
         let is_own = |contender| contender == Contender::Own;
         let rivals_ahead =
             |queue| turns.map(|it| it.rivals_ahead(queue, is_own)).unwrap_or_default();
-        // The number of further clients to show, for each queue that has rivals.
+        // For each queue with rivals: the number of further clients to show to them.
         let mut to_show = BTreeMap::new();
         let has_yielded =
             self.queues.hand_out(key, now, count, rivals_ahead, |(_, id), awaited| {
@@ -640,7 +656,8 @@ impl<L> WaitingPops<L> {
                 chosen.denied.insert(id);
                 continue;
             }
-            // Earlier clients are being served, and it would overtake the next ones.
+            // Earlier clients of these keys are being served. This pop would overtake the clients
+            // that are next.
             let is_early = !client.is_over && client.pop.keys.iter().any(is_reserved);
             if !is_early && chosen.add(id, &client.pop) {
                 chosen.forwarded.insert(id);
@@ -650,14 +667,16 @@ impl<L> WaitingPops<L> {
         }
     }
 
+    /// Ends the waits that need no log, sends the forwarded pops, and proposes the batch.
     fn ask_for_pops(&mut self, look: Look<'_>, chosen: Chosen, work: &mut PopWork) {
         let Chosen { mut pops, forwarded, readers, denied, unfinished, .. } = chosen;
         self.ready_keys.extend(unfinished);
-        // The rights may have changed between two keys of a client: then its pop counts.
+        // Permissions may have changed between two keys of a client. If a pop was chosen, the pop
+        // counts.
         let denied = denied.into_iter().filter(|id| !pops.contains_key(id));
         denied.for_each(|id| self.settle(id, PopState::Denied));
         for id in readers.into_iter().filter(|id| !pops.contains_key(id)) {
-            // Its entries may have gone meanwhile.
+            // The stream's entries may have gone since they were counted.
             match cold::without_reads(|| look.read(&self.clients[&id].pop.decoded())) {
                 Some(Outcome::Nil) => {}
                 Some(outcome) => self.settle(id, PopState::Popped(Ok(outcome))),
@@ -681,7 +700,7 @@ impl<L> WaitingPops<L> {
         self.under_way.insert(BATCH, UnderWay::Pops(pops));
     }
 
-    /// Proposes the batch, or first hands its cold values to the readers.
+    /// Proposes the batch, or first has the reader threads load its cold values.
     fn load_batch(&mut self, look: Look<'_>, commands: Bytes, work: &mut PopWork) {
         self.loading = WriteLoads::plan(look.store, &commands);
         match &mut self.loading {
@@ -691,7 +710,7 @@ impl<L> WaitingPops<L> {
         self.propose_loaded(look, work);
     }
 
-    /// Proposes the batch once its cold values are loaded. A damaged one would block the log.
+    /// Proposes the batch once its cold values are loaded. A damaged value would block the log.
     fn propose_loaded(&mut self, look: Look<'_>, work: &mut PopWork) {
         let Some(loads) = &mut self.loading else { return };
         let mut submit = |job: ReaderJob| work.reads.push((None, job));
@@ -727,7 +746,7 @@ impl<L> WaitingPops<L> {
         }
     }
 
-    /// Ends the wait of a client without a pop.
+    /// Ends the wait of a client without proposing a pop.
     fn settle(&mut self, id: BlockedId, end: PopState) {
         let Some(client) = self.clients.get_mut(&id) else { return };
         (client.end, client.must_ask) = (Some(Box::new(end)), false);
@@ -736,7 +755,7 @@ impl<L> WaitingPops<L> {
         self.leave_queues(id, &pop);
     }
 
-    /// The ways to the clients whose waits [`WaitingPops::next_work`] has ended without a pop.
+    /// The handles of the clients whose waits [`WaitingPops::next_work`] has ended without a pop.
     pub fn take_settled(&mut self) -> Vec<L>
     where
         L: Clone,
@@ -745,7 +764,7 @@ impl<L> WaitingPops<L> {
         settled.map(|client| client.way.clone()).collect()
     }
 
-    /// Takes the answer to a request.
+    /// Handles the answer to the request with this ticket.
     pub fn answered(&mut self, now: Now, ticket: Ticket, mut answer: Answer) -> Served<L>
     where
         L: Clone,
@@ -765,8 +784,8 @@ impl<L> WaitingPops<L> {
         if ticket != BATCH {
             pops.values().for_each(|pop| self.reservations.release(&pop.keys));
         }
-        // Look at all these keys again: a client may have got its element from another one of its
-        // keys, and then the next client can have this one.
+        // Examine all these keys again. A client may have got its element from another of its keys,
+        // which leaves this key's element to the next client.
         self.changed(pops.values().flat_map(|pop| &pop.keys));
         let outcomes: Vec<Popped> = match answer {
             Answer::Outcomes(outcomes, _) => outcomes.into_iter().map(Ok).collect(),
@@ -785,7 +804,8 @@ impl<L> WaitingPops<L> {
             };
             client.request = None;
             let was_first = mem::take(&mut client.must_ask);
-            // Only those who add to another key must give up for want of memory or disk space.
+            // A refused first pop fails. Later, only a pop that adds to another key (BLMOVE) fails
+            // for lack of memory or disk space.
             let gives_up = |reason| {
                 let is_full = Unserved::Rejected(reason).is_lack_of_space();
                 was_first || is_full && Command::any_grows(&pop.command)
@@ -799,9 +819,10 @@ impl<L> WaitingPops<L> {
             match popped {
                 // Another node was faster.
                 Ok(Outcome::Nil) if !rests => {}
-                // In one group it waits for an eviction, or for an entry that has loaded less.
+                // The log has sent the pop back. In a cluster of one group, the pop waits for an
+                // eviction, or for an entry that has loaded less.
                 Ok(Outcome::Elsewhere(_)) => client.must_forward = self.has_groups,
-                // Certainly not done: the client waits on.
+                // The pop has certainly not happened, so the client stays blocked.
                 _ if rests => {
                     client.rests_until = now + RETRY_AFTER;
                     for key in &pop.keys {
@@ -822,12 +843,13 @@ impl<L> WaitingPops<L> {
                 self.leave_queues(id, &pop);
             }
         }
-        // The last one that was taken goes back first.
+        // Put back the last popped element first, to restore the order.
         abandoned.into_iter().for_each(|command| self.returns.push_front(command));
         served
     }
 
-    /// Frees the keys and values of the batch, and gives its withheld pops their errors.
+    /// Releases the deferred keys and loaded values of the batch. Pops that were withheld because
+    /// of a damaged value get their errors.
     fn end_batch(&mut self, answer: &mut Answer) {
         self.ready_keys.append(&mut self.reservations.take_deferred());
         if let (Some(loads), Answer::Outcomes(outcomes, _)) = (self.loaded.take(), answer) {
@@ -835,9 +857,11 @@ impl<L> WaitingPops<L> {
         }
     }
 
-    /// The client that gets the elements of a forwarded pop. The first pop of a client can reach
-    /// an element before the owner has reported it for the earlier clients. If one of those waits
-    /// with the same command, the pop counts as its own, and the later client waits on.
+    /// The client that gets the elements of a forwarded pop.
+    ///
+    /// The first pop of a client can reach an element before the owner has reported that element
+    /// for earlier clients. If an earlier client waits with the same command, it gets the elements,
+    /// and the later client stays blocked.
     fn pass_to_earlier_client(&mut self, now: Now, id: BlockedId, pop: &BlockingPop) -> BlockedId {
         if pop.only_reads() || !self.clients.get(&id).is_some_and(|client| client.must_ask) {
             return id;
@@ -857,11 +881,12 @@ impl<L> WaitingPops<L> {
         earlier
     }
 
-    /// Takes the answer to commands that put elements back. Returns the number of those in doubt.
+    /// Handles the answer to commands that put elements back. Returns the number of commands with
+    /// an unknown result.
     fn returned(&mut self, now: Now, returns: Vec<Bytes>, answer: Answer) -> usize {
         match answer {
             Answer::Unserved(Unserved::Rejected(_)) => self.return_later(now, returns),
-            // Another try might put them back twice.
+            // A retry might put the elements back twice.
             Answer::Unserved(Unserved::Unknown(_)) => return returns.len(),
             // Memory may have become full while the request was in the log, or a key locked.
             Answer::Outcomes(outcomes, _) => {
@@ -880,7 +905,7 @@ impl<L> WaitingPops<L> {
         0
     }
 
-    /// Lets commands that would have put elements back, and were refused, try again.
+    /// Queues refused returns for a retry after a pause.
     fn return_later(&mut self, now: Now, returns: Vec<Bytes>) {
         for command in returns.into_iter().rev() {
             self.return_at = now + RETRY_AFTER;
@@ -900,7 +925,7 @@ impl<L> WaitingPops<L> {
         }
     }
 
-    /// The state of a client's pop. If `is_over`, the client wants to wait no longer.
+    /// The state of a client's pop. `is_timed_out` means that the client wants to wait no longer.
     pub fn state(&mut self, id: BlockedId, is_over: bool) -> PopState {
         let Some(client) = self.clients.get_mut(&id) else { return PopState::Nothing };
         if let Some(end) = client.end.take() {
@@ -921,7 +946,7 @@ impl<L> WaitingPops<L> {
         PopState::Nothing
     }
 
-    /// Removes a client that has left. Elements that it has got, or will get, are put back: see
+    /// Removes a client that has disconnected. Its popped elements are put back, here or in
     /// [`WaitingPops::answered`].
     pub fn leave(&mut self, id: BlockedId) {
         if let Some(BlockedClient { pop, end, .. }) = self.clients.remove(&id) {
@@ -981,7 +1006,7 @@ mod tests {
         text.split_whitespace().map(str::as_bytes).collect()
     }
 
-    /// The texts of elements, also within a list.
+    /// The elements in an outcome, as text.
     fn texts(outcome: &Outcome) -> String {
         match outcome {
             Outcome::Value(value) => String::from_utf8_lossy(value).into_owned(),
@@ -1056,7 +1081,8 @@ mod tests {
             }
         }
 
-        /// Serves clients until there is no request. Returns them in order, with what they got.
+        /// Serves clients until there is no request. Returns the clients in order, with their
+        /// elements.
         fn serve(&mut self) -> String {
             let mut served = Vec::new();
             while let Some(request) = self.request() {
@@ -1091,7 +1117,7 @@ mod tests {
         assert_eq!(node.pops.next_at(), None);
         node.push("a", "1 2");
         let request = node.request().expect("two can be served");
-        // What comes meanwhile waits for the answer.
+        // An element that arrives meanwhile waits for the answer.
         node.push("a", "3");
         assert_eq!(node.request(), None);
         let outcomes = node.apply(request);
@@ -1143,7 +1169,7 @@ mod tests {
         node.wait("c2", "a");
         node.push("a", "1");
         node.push("b", "2");
-        // The first key of the command counts, so the element of the other one is free again.
+        // The first key of the command wins, so the element of the other key is free again.
         assert_eq!(node.serve(), "c1 b: 2, c2 a: 1");
         assert!(node.pops.is_empty() && node.pops.queues.by_key().is_empty());
     }
@@ -1222,7 +1248,7 @@ mod tests {
             node.pops.answered(node.now, BATCH, Answer::Outcomes(outcomes, 1)).woken,
             ["c1"]
         );
-        // It has its element, but leaves before it takes it.
+        // The client is served, but leaves before it takes its element.
         node.leave("c1");
         node.request().expect("the element goes back");
         let full = || Answer::Unserved(Rejected::OutOfMemory.into());

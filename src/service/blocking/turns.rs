@@ -1,12 +1,14 @@
-//! Whose turn it is when clients of several nodes wait for the elements of one key.
+//! Fairness between nodes whose clients block on the same key (BLPOP and its relatives).
 //!
-//! Without turns the node nearest to the leader would pop every element. No message says who waits:
-//! the log shows it. A pop that has found nothing stands for a waiting client of its node. So each
-//! node derives the same queue of *seats* from the pops that it applies:
+//! Without turns, the node nearest to the leader would pop every element. The nodes exchange no
+//! messages about their blocked clients, because the log shows them: a *miss*, a pop that has found
+//! nothing, stands for a blocked client of the node that proposed it. From the pops that it
+//! applies, each node derives the same round-robin queue of *seats*, one seat for each client:
 //!
 //! - A node that has popped moves its first seat to the back.
-//! - A node that has missed `n` times in one entry has `n` waiting seats. To show how many clients
-//!   it has, a node with rivals adds pops for the clients behind those that it can serve.
+//! - A node that has missed `n` times in one entry has `n` waiting seats. A node with *rivals*
+//!   (other nodes with seats) shows all its blocked clients: it also proposes pops for the clients
+//!   that will get nothing.
 //! - A node leaves one element to each waiting seat ahead of its own, for [`YIELD_MAX`].
 //! - A seat that was passed over no longer counts as waiting: its client may have left.
 //!
@@ -19,21 +21,23 @@ use std::time::Duration;
 use nodesync_base::types::{Entry, NodeId, Payload, RequestId};
 use nodesync_store::{Found, PopAttempt};
 
-/// The longest time for which a node leaves an element to another one. That node's pop only has to
-/// reach the leader meanwhile.
+/// The longest time for which a node leaves an element to another node. The other node's pop only
+/// has to reach the leader meanwhile.
 pub const YIELD_MAX: Duration = Duration::from_millis(50);
 
-/// The most pops that a node adds to show its waiting clients. With more clients it gets the share
-/// of this many.
+/// The most pops that a node adds to show its blocked clients. A node with more clients gets no
+/// larger share.
 pub const SHOWN_MAX: usize = 32;
 
-/// A seat that was passed over this often is dropped. Then a node without rivals adds no pops.
+/// A seat is dropped after being passed over this many times. A node without rivals needs no extra
+/// pops.
 const PASSES_MAX: u8 = 8;
 
 /// The most seats of a queue.
 const SEATS_MAX: usize = 256;
 
-/// A node remembers at least this many queues, those with the latest pops, and at most double.
+/// A node remembers at least this many queues, those with the latest pops, and at most twice as
+/// many.
 const QUEUES_MIN: usize = 1_024;
 
 /// A node that pops for its clients.
@@ -43,11 +47,12 @@ pub enum Contender {
     Own,
     /// Another member of its group.
     Member(NodeId),
-    /// A node of another group, by the id of that group's log.
+    /// A node of another Raft group, with the id of that group's log.
     Caller(u64, NodeId),
 }
 
-/// The node that has proposed an entry, unless it is the `own` request of this process.
+/// The node that has proposed an entry. `None` if the entry is an `own` request of this process, or
+/// holds no commands.
 pub fn other_proposer(entry: &Entry, own: Option<RequestId>) -> Option<NodeId> {
     match &entry.payload {
         Payload::Batch { proposal, .. } if own.is_none() => Some(proposal.id.node),
@@ -55,7 +60,9 @@ pub fn other_proposer(entry: &Entry, own: Option<RequestId>) -> Option<NodeId> {
     }
 }
 
-/// The seats of the queues that the log has popped lately.
+/// The seats of each queue that had pops lately, by the number from `Awaited::queue`.
+///
+/// Two generations bound the memory: when `recent` is full, it replaces `older`.
 #[derive(Debug, Default)]
 pub struct Turns {
     recent: BTreeMap<u32, Seats>,
@@ -72,7 +79,7 @@ struct Seat {
     passes: u8,
 }
 
-/// The pops of one node at one queue in one entry, by what they have found.
+/// The pops of one node at one queue in one entry, counted by where they found an element.
 #[derive(Clone, Copy, Debug, Default)]
 struct Tally {
     here: usize,
@@ -81,7 +88,7 @@ struct Tally {
 }
 
 impl Turns {
-    /// Takes the pops of an entry that `proposer` has proposed.
+    /// Updates the seats from the pops of an applied entry that `proposer` has proposed.
     pub fn note(&mut self, proposer: Contender, attempts: &[PopAttempt]) {
         let mut tallies: BTreeMap<_, Tally> = BTreeMap::new();
         for &PopAttempt { queue, caller, found } in attempts {
@@ -111,8 +118,9 @@ impl Turns {
         self.seats(queue).any(|seat| seat.of != Contender::Own)
     }
 
-    /// For each client in a queue: the waiting seats of rivals between it and the client before it.
-    /// `is_in_queue` is true for the nodes whose clients are in that queue.
+    /// For each client in a wait queue: the number of waiting seats of rivals between that client
+    /// and the client before it. `is_in_queue` is true for the nodes whose clients are in that wait
+    /// queue.
     pub fn rivals_ahead(&self, queue: u32, is_in_queue: fn(Contender) -> bool) -> Vec<u64> {
         let (mut gaps, mut gap) = (Vec::new(), 0);
         for seat in self.seats(queue) {
@@ -122,7 +130,7 @@ impl Turns {
                 gap += u64::from(seat.is_waiting);
             }
         }
-        // A node without a seat must pop at once: only a pop gives it one.
+        // A node without a seat must pop at once, because only a pop gives it a seat.
         if !gaps.is_empty() {
             gaps.push(gap);
         }
@@ -132,8 +140,8 @@ impl Turns {
     /// The [rivals ahead](Turns::rivals_ahead) of the nodes of other groups. `own_waits` is true if
     /// a client of this node waits in the queue.
     ///
-    /// The log need not show that client: a node that looks at the key only after a caller's pop
-    /// proposes nothing. It would never miss, and so never get a turn.
+    /// The log need not show that client. If another group's pop always comes first, this node
+    /// finds the key empty and proposes nothing. It would never miss, and so never get a turn.
     pub fn rivals_of_callers(&self, queue: u32, own_waits: bool) -> Vec<u64> {
         let is_caller = |contender| matches!(contender, Contender::Caller(..));
         let mut gaps = self.rivals_ahead(queue, is_caller);
@@ -155,14 +163,15 @@ impl Turns {
 }
 
 impl Seats {
+    /// Updates the seats of one node from its pops in one entry.
     fn take(&mut self, of: Contender, Tally { here, at_other_key, nothing }: Tally) {
         let served = (here + at_other_key).min(SHOWN_MAX);
         (0..served).for_each(|nth| self.serve(of, nth < here));
         let (waiting, seats) = (nothing.min(SHOWN_MAX), &mut self.0);
         let held = seats.iter().filter(|seat| seat.of == of).count();
         seats.extend((held..served + waiting).map(|_| Seat { of, is_waiting: false, passes: 0 }));
-        // A lone miss may be that of one new client among many, but a node that has popped has
-        // shown all of its clients.
+        // A node that has popped has shown all its clients, so its surplus seats can go. A lone
+        // miss proves less: it may come from one new client among many.
         let mut surplus = if here > 0 { held.saturating_sub(served + waiting) } else { 0 };
         seats.retain(|seat| {
             let is_surplus = seat.of == of && surplus > 0;
@@ -175,8 +184,8 @@ impl Seats {
         seats.drain(..seats.len().saturating_sub(SEATS_MAX));
     }
 
-    /// Moves the first seat of a node to the back. If its client `has_popped` from this queue, it
-    /// has passed over the seats ahead.
+    /// Moves the first seat of a node to the back. If its client `has_popped` from this queue, the
+    /// seats ahead count as passed over.
     fn serve(&mut self, of: Contender, has_popped: bool) {
         let seats = &mut self.0;
         let place = seats.iter().position(|seat| seat.of == of).unwrap_or(seats.len());
@@ -193,8 +202,8 @@ impl Seats {
 mod tests {
     use super::*;
 
-    /// Nodes with this many clients each get jobs one by one. The earlier node wins every race.
-    /// Returns the number of jobs of each node.
+    /// Simulates nodes with the given numbers of clients, and jobs that arrive one by one. The
+    /// earlier node wins every race. Returns the number of jobs that each node gets.
     fn shares(clients: &[usize], jobs: usize) -> Vec<usize> {
         let mut turns: Vec<Turns> = clients.iter().map(|_| Turns::default()).collect();
         let mut shares = vec![0; clients.len()];

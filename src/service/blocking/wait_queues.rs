@@ -1,5 +1,10 @@
-//! Queues of blocked clients by key, as Redis has them for BLPOP. The node's own clients
-//! ([`pops`](crate::blocking::pops)) and the calls of other groups each have such queues.
+//! When a key gets elements, the clients that block on it (BLPOP, XREAD and their relatives) must
+//! be served first come, first served. As in Redis, each key has a queue of its blocked clients.
+//!
+//! Unlike in Redis, clients of other nodes may wait for the same key. Those are *rivals*: when it
+//! is their [turn](crate::blocking::turns), this node *yields*, and leaves elements to them for a
+//! short time. A node has one set of queues for its own clients ([`pops`](crate::blocking::pops)),
+//! and one for the nodes of other Raft groups that watch its keys.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -17,19 +22,20 @@ pub struct WaitQueues<P> {
     by_key: BTreeMap<Key, CompactMap<P, Awaited>>,
     /// The keys whose elements are left to the clients of other nodes, and until when.
     yields: BTreeMap<Key, Now>,
-    /// The streams in which a pending entry becomes idle enough for a consumer, and when.
+    /// The streams in which a pending entry will be idle long enough for a blocked consumer to
+    /// claim it, and when.
     idle_at: BTreeMap<Key, Now>,
-    /// None of those times is earlier than this.
+    /// A lower bound of the times in `idle_at`.
     first_idle_at: Option<Now>,
 }
 
-/// The response of a client for which a key has an element.
+/// The response of a blocked client that is offered an element.
 pub enum Demand {
-    /// It takes up to this many elements.
+    /// The client takes up to this many elements.
     Take(u64),
-    /// It loses its turn, and the element stays for the next client.
+    /// The client loses its turn, and the element stays for the next client.
     Skip,
-    /// Neither it nor any later client is served now.
+    /// Neither this client nor any later one is served now.
     Stop,
 }
 
@@ -43,7 +49,7 @@ impl<P: Copy + Ord> WaitQueues<P> {
         }
     }
 
-    /// Removes a client from the queue of a key. True if it was the last one there.
+    /// Removes a client from the queue of a key. True if the queue is empty afterwards.
     pub fn remove(&mut self, key: &Key, position: P) -> bool {
         let Some(queue) = self.by_key.get_mut(key) else { return false };
         queue.remove(&position);
@@ -66,9 +72,11 @@ impl<P: Copy + Ord> WaitQueues<P> {
         self.by_key.get(key).into_iter().flat_map(CompactMap::iter)
     }
 
-    /// Offers the elements of a key to its clients, in their order. `count` is as [`available`].
-    /// The clients of other nodes get their [turns](crate::blocking::turns) in between, by
-    /// `rivals_ahead`. True if a client has got nothing because it was the turn of such a rival.
+    /// Offers the elements of a key to its blocked clients, in their order.
+    ///
+    /// `count` looks at the key as [`available`] does. `rivals_ahead` gives the number of rivals
+    /// before each client of a queue, and one element is set aside for each rival. Returns true if
+    /// a client has got nothing because it was a rival's turn.
     pub fn hand_out(
         &mut self,
         key: &Key,
@@ -123,12 +131,13 @@ impl<P: Copy + Ord> WaitQueues<P> {
         has_yielded
     }
 
-    /// The time from which on [`WaitQueues::take_idle`] may return a key.
+    /// The earliest time at which [`WaitQueues::take_idle`] may return a key.
     pub fn first_idle_at(&self) -> Option<Now> {
         self.first_idle_at
     }
 
-    /// The streams that may have got an idle entry by now. No change of the key reports that.
+    /// Takes the streams in which a pending entry may have become claimable by now. Only time has
+    /// passed, so no change of the key reports this.
     pub fn take_idle(&mut self, now: Now) -> Vec<Key> {
         if self.first_idle_at.is_none_or(|at| now < at) {
             return Vec::new();
@@ -138,7 +147,7 @@ impl<P: Copy + Ord> WaitQueues<P> {
         keys
     }
 
-    /// The keys whose elements are left to other nodes until `now` at the latest.
+    /// The keys whose yield to other nodes ends at `now` or earlier.
     pub fn yielded_until(&self, now: Now) -> impl Iterator<Item = &Key> {
         self.yields.iter().filter(move |(_, until)| **until <= now).map(|(key, _)| key)
     }
@@ -165,7 +174,7 @@ struct Supply {
     count: u64,
     /// For each further client: the number of clients of other nodes that come before it.
     rivals_ahead: std::vec::IntoIter<u64>,
-    /// True once an element is set aside for such a rival.
+    /// True once an element is set aside for a client of another node.
     has_rivals: bool,
 }
 

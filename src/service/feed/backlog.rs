@@ -1,4 +1,4 @@
-//! The changes that CHANGES has lost already, and that replicas of Redis can still get.
+//! Older changes that CHANGES can no longer return, but that Redis replicas can still get.
 //!
 //! CHANGES returns the whole value of each change, so a few SETBITs on a long string fill the feed.
 //! A replica needs only their deltas, and the backlog keeps the changes in that short form.
@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 use nodesync_base::types::Index;
 use nodesync_store::Change;
 
-/// The short forms of whole entries, up to the entry after which CHANGES begins.
+/// The short forms of whole entries, up to the position at which CHANGES begins.
 #[derive(Debug)]
 pub struct Backlog {
     changes: VecDeque<Change>,
@@ -27,7 +27,7 @@ impl Backlog {
         &self.changes
     }
 
-    /// The memory that its changes keep.
+    /// The memory of the kept changes.
     pub fn bytes(&self) -> usize {
         self.bytes
     }
@@ -47,7 +47,7 @@ impl Backlog {
         }
     }
 
-    /// Moves the changes of its oldest entry to `old`. False if it has none.
+    /// Moves the changes of the oldest entry to `old`. False if the backlog is empty.
     pub fn drop_entry(&mut self, old: &mut Vec<Change>) -> bool {
         let Some(index) = self.changes.front().map(|change| change.index) else { return false };
         let count = self.changes.iter().take_while(|change| change.index == index).count();
@@ -57,7 +57,7 @@ impl Backlog {
         true
     }
 
-    /// Its changes, for a caller that frees them later.
+    /// All changes, for a caller that frees them later.
     pub fn into_changes(self) -> VecDeque<Change> {
         self.changes
     }

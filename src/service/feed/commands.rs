@@ -1,8 +1,9 @@
-//! The commands of Redis that repeat a change, for `CHANGES … COMMANDS`.
+//! Rewrites a change as Redis commands that replay it, for `CHANGES … COMMANDS` and for Redis
+//! replicas.
 //!
-//! They tell what was done, not what was asked for: the members that SPOP has drawn, the sum of
-//! HINCRBY. A value that is new as a whole is built anew, and gets its deadline last: it must not
-//! end halfway. What is long is told in parts.
+//! The commands state the effect, not the request: the members that SPOP has drawn, the sum of
+//! HINCRBY. A value that was replaced as a whole is rebuilt, and gets its expiry last, so that it
+//! cannot expire half built. A long change is split into parts.
 
 use std::borrow::Cow;
 
@@ -14,16 +15,17 @@ use nodesync_commands::{Edit, Event, Propagation};
 use nodesync_protocol::Reply;
 use nodesync_store::Change;
 
-/// A part of a reply ends behind the command or the entry that brings it to this many bytes.
+/// A part of a reply ends after the command or the entry that brings it to this many bytes.
 pub const PART_BYTES: usize = 1 << 20;
 
-/// The longest stream in a RESTORE. That has no parts, and other clients wait while it is written.
+/// The longest stream that is sent as a RESTORE. A RESTORE cannot be split, and other clients wait
+/// while it is written.
 const RESTORE_BYTES_MAX: usize = 4 << 20;
 
-/// The memory of a word in a reply, beside its bytes.
+/// The memory overhead of one argument in a reply.
 const WORD_BYTES: usize = 64;
 
-/// Commands on their way into a reply.
+/// The commands for one part of a reply.
 #[derive(Debug, Default)]
 pub struct Commands {
     list: Vec<Vec<Reply>>,
@@ -36,18 +38,18 @@ impl Commands {
         self.bytes >= PART_BYTES
     }
 
-    /// The commands since the last call.
+    /// Takes the commands that were added since the last call, as an array.
     pub fn take(&mut self) -> Reply {
         Reply::Array(self.drain().map(Reply::Array).collect())
     }
 
-    /// The words of each of those commands.
+    /// Takes the commands that were added since the last call, each as its words.
     pub fn drain(&mut self) -> impl Iterator<Item = Vec<Reply>> {
         self.list.drain(..)
     }
 
-    /// Adds the commands that repeat a change, from the place `at` on: 0, or what an earlier call
-    /// has returned. Returns the place of the next part, if there is one.
+    /// Adds the commands that replay a change, from the cursor `at` on: 0, or the result of an
+    /// earlier call. Returns the cursor of the next part, if there is one.
     pub fn repeat(&mut self, change: &Change, at: u64) -> Option<u64> {
         let key = &Database::client_key(change.key.clone());
         let from = usize::try_from(at).unwrap_or(usize::MAX);
@@ -57,7 +59,8 @@ impl Commands {
         let deadline =
             change.deadline.map(|deadline| Cow::from(deadline.0.to_string().into_bytes()));
         let next = match (change.event, &change.value) {
-            // A client follows one database: it must not clear the copies of the others.
+            // A client follows one database, so FLUSHALL would wrongly clear its copies of the
+            // others.
             (Event::Clear | Event::ClearDatabase, _) => {
                 self.list.push(vec![Reply::text("FLUSHDB")]);
                 None
@@ -84,7 +87,7 @@ impl Commands {
                 }
                 None => self.write(key, value, from),
             },
-            // It was the last element: the deletion of the key follows.
+            // The last element was removed. The deletion of the key follows as a change of its own.
             (Event::Collection(..) | Event::Module(_), None) => None,
             (_, None) => self.add("DEL", key, []),
         };
@@ -94,7 +97,7 @@ impl Commands {
         }
     }
 
-    /// Adds one command. There is no next part.
+    /// Adds one command on a key. Always returns `None`, for "no next part".
     fn add<'w>(
         &mut self,
         name: &'static str,
@@ -111,13 +114,13 @@ impl Commands {
         None
     }
 
-    /// Adds one command.
+    /// Adds one command from all its words.
     fn push(&mut self, words: CommandWords<'_>) {
         self.bytes += words.iter().map(|word| word.len() + WORD_BYTES).sum::<usize>();
         self.list.push(words.iter().map(|word| Reply::bulk(word)).collect());
     }
 
-    /// A long text: the first part writes it, the others append to it.
+    /// Adds one part of a long string: SET for the first part, APPEND for the others.
     fn write(&mut self, key: &Key, value: &SharedBytes, from: usize) -> Option<u64> {
         let name = if from == 0 { "SET" } else { "APPEND" };
         let mut part = vec![0; value.len().saturating_sub(from).min(PART_BYTES)];
@@ -127,7 +130,7 @@ impl Commands {
         (end < value.len()).then_some(end as u64)
     }
 
-    /// An object: the first part removes what there was.
+    /// Adds one part of the commands that build an object. The first part deletes the old value.
     fn build(&mut self, key: &Key, object: ObjectRef<'_>, from: usize) -> Option<u64> {
         if from == 0 {
             self.add("DEL", key, []);
@@ -139,11 +142,11 @@ impl Commands {
         next.map(|next| next as u64)
     }
 
-    /// Changes of elements, from a byte of their form on.
+    /// Adds commands for the encoded edits of elements, from the byte offset `from` on.
     fn edit(&mut self, event: Event, key: &Key, edits: &SharedBytes, from: usize) -> Option<u64> {
         let mut reader = Reader::new(edits.get(from..).unwrap_or_default());
         while !reader.is_empty() {
-            // Only a position that no node has returned can lie within an edit.
+            // Decoding fails only for a cursor within an edit, which no node returns.
             self.push(match event {
                 Event::Module(_) => {
                     Propagation::read(&mut reader, key)?.into_iter().map(Cow::from).collect()
@@ -158,18 +161,19 @@ impl Commands {
     }
 }
 
-/// True for a stream with a pending entry that is deleted. XCLAIM cannot make such an entry.
+/// True for a stream with a pending entry that was deleted. XCLAIM cannot create such an entry.
 fn has_deleted_pending(collection: &CollectionRef<'_>) -> bool {
     collection.stream().is_some_and(|stream| stream.has_deleted_pending())
 }
 
-/// The object, if it is such a stream and RESTORE can build it.
+/// The stream, if the object must be sent as a RESTORE: it has a deleted pending entry, and RESTORE
+/// can build it.
 fn restored_stream(object: ObjectRef<'_>) -> Option<CollectionRef<'_>> {
     let stream = object.collection().filter(|it| it.len() <= RESTORE_BYTES_MAX);
     stream.filter(has_deleted_pending).filter(|_| replica_loss(object, Format::Redis70).is_none())
 }
 
-/// True if the commands that build an object leave some of it out.
+/// True if the commands that build an object would leave some of it out.
 pub fn is_built_partly(object: ObjectRef<'_>) -> bool {
     object.collection().is_some_and(|it| has_deleted_pending(&it))
         && restored_stream(object).is_none()

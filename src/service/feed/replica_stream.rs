@@ -1,10 +1,12 @@
-//! The feed as Redis's replication stream: each entry of the log is one MULTI … EXEC.
+//! Writes the change feed as Redis's replication stream, so that a Redis can be a replica of the
+//! cluster. Each log entry becomes one MULTI … EXEC.
 //!
-//! The bytes of an entry depend on nothing but its changes. So a node keeps no backlog: it writes
-//! the stream again from a [`Checkpoint`], and skips the bytes that the replica has.
+//! The bytes of an entry depend only on its changes, so a node keeps no buffer of sent bytes. For a
+//! replica that resumes, it writes the stream again from a [`Checkpoint`], and skips the bytes that
+//! the replica has.
 //!
-//! A replica does not say that it has failed. It drops a whole transaction that has an unknown
-//! command, and goes on. So the stream ends before anything that the replica may lack.
+//! A replica does not report failures: it drops a whole transaction that has an unknown command,
+//! and continues. So the stream ends before any command that the replica may not know.
 
 use std::collections::VecDeque;
 use std::io::Write;
@@ -24,24 +26,23 @@ use super::replicas::Checkpoint;
 /// The stream of one replica.
 #[derive(Debug)]
 pub struct ReplicaStream {
-    /// The format that the replica reads, which stands for its commands too.
+    /// The RDB format that the replica reads, which also shows which commands it knows.
     format: Format,
-    /// True if it has Valkey's names in Lua.
+    /// True if the replica's Lua has Valkey's global `server`.
     is_valkey: bool,
     /// The end of the latest page that is written whole.
     written: Checkpoint,
-    /// The length of the stream so far, …
+    /// The length of the stream so far.
     offset: u64,
-    /// … and of its beginning, which the replica has already.
+    /// The length of the prefix that the replica has already.
     skipped: u64,
-    /// The rest of the present page, and the position after it.
+    /// The unwritten changes of the present page. `page_end` is the position after them.
     page: VecDeque<Change>,
     page_end: Index,
-    /// The place of the next part within the first of these changes.
+    /// The cursor of the next part within the first change of `page`.
     at: u64,
-    /// True once that change has had an XDEL.
+    /// True once the commands of that first change have included an XDEL.
     has_deleted: bool,
-    /// Set from a MULTI to its EXEC, with the database that is selected in between.
     open: Option<Option<Database>>,
     renames: Renames,
 }
@@ -64,13 +65,13 @@ impl ReplicaStream {
         }
     }
 
-    /// The same stream with the node's new names of commands. As with Redis, a replica needs the
+    /// Makes the stream use the node's renamed commands. As with Redis, a replica needs the
     /// `rename-command` lines of its master.
     pub fn with_renames(self, renames: Renames) -> ReplicaStream {
         ReplicaStream { renames, ..self }
     }
 
-    /// The same stream for a replica that has Valkey's names in Lua, or lacks them.
+    /// Sets whether the replica is a Valkey, whose Lua has the global `server`.
     pub fn for_valkey(self, is_valkey: bool) -> ReplicaStream {
         ReplicaStream { is_valkey, ..self }
     }
@@ -85,12 +86,12 @@ impl ReplicaStream {
         self.offset.max(self.skipped)
     }
 
-    /// True if it needs the page after [`ReplicaStream::written`].
+    /// True if the stream needs the page after [`ReplicaStream::written`].
     pub fn needs_page(&self) -> bool {
         self.page.is_empty()
     }
 
-    /// Takes that page.
+    /// Takes the next page, once [`ReplicaStream::needs_page`] is true.
     pub fn take_page(&mut self, page: Page) {
         (self.page, self.page_end) = (page.changes.into(), page.next);
     }
@@ -130,7 +131,7 @@ impl ReplicaStream {
         self.written.offset = self.offset;
     }
 
-    /// Appends commands for a change. Returns the place of its next part, if it has one.
+    /// Appends commands for a change. Returns the cursor of its next part, if it has one.
     fn write_change(&mut self, change: &Change, out: &mut Vec<u8>) -> Result<Option<u64>, String> {
         match (change.event, &change.value) {
             _ if change.event.hands_over() || change.flushed_slots().is_some() => {
@@ -153,8 +154,9 @@ impl ReplicaStream {
         Ok(None)
     }
 
-    /// Appends one command of a delta, as [`Self::write_change`] does. It must not read the value
-    /// of the change: the feed may have dropped that when the stream is written again.
+    /// Appends one command of a delta, and returns the cursor of the next one. Must not read the
+    /// value of the change: the feed may have dropped the value by the time the stream is written
+    /// again.
     fn write_delta(
         &mut self,
         change: &Change,
@@ -197,7 +199,7 @@ impl ReplicaStream {
         Ok(None)
     }
 
-    /// Appends commands for a change of a key or a database, as [`Self::write_change`] does.
+    /// Appends commands for a change of a key or a database. Returns the cursor of the next part.
     fn write_key(&mut self, change: &Change, out: &mut Vec<u8>) -> Result<Option<u64>, String> {
         let object = change.value.as_ref().and_then(|it| it.object()).filter(|_| self.at == 0);
         if let Some(reason) = object.and_then(|it| replica_loss(it, self.format)) {
@@ -236,7 +238,7 @@ impl ReplicaStream {
                     self.put(command.iter().map(word), out);
                 }
                 b"XNACK" => return Err(lacking(change, Reason::ReleasedEntry)),
-                // The state of IDMP stays behind, as in the full copy.
+                // The IDMP state is not replicated, just as the full copy leaves it out.
                 b"XCFGSET" => {}
                 _ => self.put(command.iter().map(word), out),
             }
@@ -244,14 +246,15 @@ impl ReplicaStream {
         Ok(next)
     }
 
-    /// Each transaction selects its database anew, so it does not depend on those before it.
+    /// Appends a SELECT if needed. Each transaction selects anew, so its bytes do not depend on
+    /// earlier ones.
     fn select(&mut self, database: Database, out: &mut Vec<u8>) {
         if self.open.as_mut().is_some_and(|it| it.replace(database) != Some(database)) {
             self.put([&b"SELECT"[..], database.0.to_string().as_bytes()], out);
         }
     }
 
-    /// Appends one command, unless the replica has it.
+    /// Appends one command, without the bytes that the replica has already.
     fn put<'w>(
         &mut self,
         words: impl IntoIterator<Item = &'w [u8], IntoIter: ExactSizeIterator>,
@@ -283,7 +286,8 @@ pub fn replica_commands(format: Format) -> impl Iterator<Item = &'static str> {
     [OF_ALL, of_fields].into_iter().flat_map(str::split_whitespace)
 }
 
-/// The reason why a replica cannot load a library. It would exit during its full copy.
+/// The reason why a replica cannot load a library, if any. The replica would exit during its full
+/// copy.
 pub fn library_loss(name: &[u8], code: &[u8], is_valkey: bool) -> Option<Reason> {
     let name = || String::from_utf8_lossy(name).into_owned();
     if let Some(line) = first_luau_line(code) {

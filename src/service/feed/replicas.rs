@@ -1,11 +1,14 @@
-//! The replicas of Redis that a node serves, and the offsets at which former ones may resume.
+//! Tracks the Redis replicas that a node serves, so that a replica can resume its stream with PSYNC
+//! after a lost connection. Also delays full copies that keep failing.
 //!
-//! Each connection has a *history* with a replication id of its own, also one that resumes. Two
-//! connections place their PINGs differently, so their offsets agree only up to the point where one
-//! has continued the other. Redis handles that as it handles the promotion of a replica.
+//! Each connection has a *history* with a replication id of its own, even a connection that
+//! resumes. Two connections place their PINGs differently, so their offsets agree only up to the
+//! point where one has continued the other. Redis handles the new id as it does after the promotion
+//! of a replica.
 //!
-//! The id of a kept replica also names its cluster. Once that cluster is lost, the replica has the
-//! only copy of the data, and a new cluster at the same address must not replace it.
+//! A *kept* replica is a Redis that `nodesync migrate` keeps for switching back. Its replication id
+//! also names its cluster. If that cluster is lost, the replica has the only copy of the data, and
+//! a new cluster at the same address must not overwrite it.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -15,7 +18,8 @@ use nodesync_base::types::Index;
 use nodesync_commands::rdb::Format;
 use nodesync_protocol::psync::Psync;
 
-/// A resumption writes about this many bytes of the stream again, besides one page.
+/// The distance between checkpoints. A resumption regenerates about this many bytes of the stream,
+/// plus one page.
 const CHECKPOINT_BYTES: u64 = 64 << 10;
 
 /// The most checkpoints of a history. They cover at least 64 MB or a quarter of an hour. A replica
@@ -26,54 +30,54 @@ const CHECKPOINTS_MAX: usize = 1024;
 const ENDED_MAX: usize = 16;
 
 /// A replica asks again every second. After a failed copy, the node waits this many times as long
-/// as the attempt has taken, so that such attempts get a twentieth of one thread, …
+/// as the attempt took, so that failing attempts use a twentieth of one thread.
 const BACK_OFF_FACTOR: u32 = 20;
 
-/// … but it notices within this time that the cause is gone.
+/// The longest back-off, so that the node notices when the cause of a failure is gone.
 const BACK_OFF_MAX: Duration = Duration::from_secs(60);
 
 /// A failure that is not repeated within this time is forgotten: its replica has given up.
 const ERROR_KEPT: Duration = Duration::from_secs(60);
 
-/// The pause after the second copy in a row that a replica has not loaded. Each further one doubles
-/// it.
+/// The pause after the second copy in a row that a replica has not loaded. Each further copy
+/// doubles the pause.
 const UNLOADED_PAUSE: Duration = Duration::from_secs(2);
 
-/// The hexadecimal digits before the cluster in the replication id of a kept replica, and their
-/// position. The random id of a Redis has them once in four billion times.
+/// The position and the hexadecimal digits of the mark in the replication id of a kept replica. The
+/// cluster's id follows the mark. One in four billion random ids of Redis has the mark by chance.
 const KEPT_MARK: (usize, &str) = (16, "6b657074");
 
-/// An offset of a stream at which it has exactly the entries up to an index.
+/// A replication offset at which the stream holds exactly the entries up to a log index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Checkpoint {
     pub index: Index,
     pub offset: u64,
 }
 
-/// The number of a history in its process.
+/// Identifies a history within this process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct HistoryId(u64);
 
 /// A connected replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReplicaLink {
-    /// The number of its connection.
+    /// The client id of the replica's connection.
     pub client: u64,
-    /// The port on which it listens.
+    /// The port on which the replica listens.
     pub port: u16,
-    /// The stream has all entries up to this index …
+    /// The stream has all entries up to this log index.
     pub index: Index,
-    /// … within this many bytes.
+    /// The length of the stream so far.
     pub offset: u64,
-    /// The bytes that the replica has applied. `None` until it has loaded its copy.
+    /// The offset that the replica has applied. `None` until it has loaded its full copy.
     pub acknowledged: Option<u64>,
     /// The time since which the node has had writes that the replica has not acknowledged.
     pub behind_since: Option<Now>,
-    /// The time of its latest acknowledgement, or at which it last took a part of its copy.
+    /// The time at which the replica last acknowledged, or took a part of its full copy.
     pub heard_at: Now,
 }
 
-/// An event for the node's log.
+/// An event to write to the node's log file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ReplicaNews {
     /// A full copy begins.
@@ -84,14 +88,14 @@ pub enum ReplicaNews {
     Failed(String),
 }
 
-/// The replicas of a node.
+/// The Redis replicas of a node: connected ones, and recent ones that may resume.
 #[derive(Debug, Default)]
 pub struct RedisReplicas {
     /// The number of full copies that have begun.
     pub full_copies: u64,
     /// The number of streams that have continued.
     pub resumptions: u64,
-    /// A part of each replication id, which tells this process from all others.
+    /// A part of each replication id, which distinguishes this process from all others.
     seed: u64,
     latest_id: u64,
     histories: BTreeMap<HistoryId, History>,
@@ -99,25 +103,25 @@ pub struct RedisReplicas {
     ended: VecDeque<HistoryId>,
     /// The time and the reason of the latest failure, unless a link has begun since then.
     error: Option<(Now, String)>,
-    /// No copy in this format is tried before this time, for this reason.
+    /// The pause after a full copy that the node has failed to write.
     back_off: Option<(Format, Now, String)>,
     unloaded: Option<UnloadedCopies>,
     news: Option<ReplicaNews>,
 }
 
-/// The full copies in a row after which a replica has left without an acknowledgement. Redis 6.2
-/// does so, because it cannot read the file, and a node cannot tell it from 7.0.
+/// Consecutive full copies after which a replica has left without an acknowledgement. Redis 6.2
+/// does so because it cannot read the file, and a node cannot distinguish it from 7.0.
 #[derive(Debug)]
 struct UnloadedCopies {
-    /// The port on which it listens.
+    /// The port on which the replica listens.
     port: u16,
     count: u32,
-    /// It gets no further copy before this time.
+    /// The replica gets no further copy before this time.
     retry_at: Now,
 }
 
 impl UnloadedCopies {
-    /// One such copy may be due to the network.
+    /// The reason to report, from the second copy on. A single failure may be due to the network.
     fn reason(&self) -> Option<String> {
         let UnloadedCopies { port, count, .. } = *self;
         (count > 1).then(|| {
@@ -132,15 +136,15 @@ impl UnloadedCopies {
 #[derive(Debug)]
 struct History {
     format: Format,
-    /// True for the stream of SYNC. Its tool is no replica, and never resumes.
+    /// True for the stream of SYNC, which a tool reads. A tool is no replica, and never resumes.
     is_of_tool: bool,
-    /// The id of the cluster, if that keeps the replica for the way back.
+    /// The id of the cluster, if the cluster keeps this replica for switching back.
     keeper: Option<u64>,
-    /// The end of the latest change that was sent.
+    /// The offset at the end of the latest change that was sent.
     changes_end: u64,
     /// An offset, and a time at which the stream had all of the node's writes within that offset.
     complete: Option<(u64, Now)>,
-    /// The stream between two of them has only entries, and perhaps a PING at its very end.
+    /// Between two checkpoints the stream has only entries, and perhaps a PING at the very end.
     checkpoints: VecDeque<Checkpoint>,
     link: ReplicaLink,
 }
@@ -186,24 +190,26 @@ impl RedisReplicas {
         format!("{:016x}{keeper:0>16}{:08x}", self.seed, id.0 as u32)
     }
 
-    /// Notes that this cluster keeps the replica of a new history. That changes its id.
+    /// Notes that this cluster keeps the replica of a new history, which changes its replication
+    /// id.
     pub(crate) fn keep(&mut self, id: HistoryId, cluster: Option<u64>) {
         self.histories.entry(id).and_modify(|history| history.keeper = cluster);
     }
 
-    /// True if the replica has its data from another cluster, which has kept it.
+    /// True if the replica is kept by another cluster, and has that cluster's data.
     pub(crate) fn is_kept_by_other(asked: &Psync, cluster: Option<u64>) -> bool {
         let (at, mark) = KEPT_MARK;
         let rest = asked.from.as_ref().and_then(|from| from.id.get(at..)).unwrap_or_default();
         rest.starts_with(mark) && cluster.is_none_or(|id| !rest.starts_with(&digits_of_keeper(id)))
     }
 
-    /// The checkpoint from which the stream that a replica asks for can be written again.
+    /// The checkpoint from which to regenerate the stream that a replica asks for. `None` if the
+    /// replica needs a full copy.
     pub(crate) fn checkpoint(&self, asked: &Psync) -> Option<Checkpoint> {
         let from = asked.from.as_ref()?;
         let (_, history) =
             self.histories.iter().find(|it| self.replication_id(*it.0) == from.id)?;
-        // An older program may have taken the place of the replica.
+        // The replica may have been replaced by an older Redis, which reads another format.
         let is_its_own = history.format == asked.format && from.offset <= history.link.offset;
         let mut checkpoints = history.checkpoints.iter().rev().filter(|_| is_its_own);
         checkpoints.find(|it| it.offset <= from.offset).copied()
@@ -254,7 +260,8 @@ impl RedisReplicas {
         HistoryId(self.latest_id)
     }
 
-    /// Notes that a stream has `offset` bytes, and the end of its latest whole page or PING.
+    /// Notes that a stream has `offset` bytes, and that its latest whole page or PING ends at
+    /// `end`.
     pub(crate) fn advance(&mut self, id: HistoryId, offset: u64, end: Checkpoint, is_ping: bool) {
         let Some(History { checkpoints, link, .. }) = self.histories.get_mut(&id) else { return };
         (link.index, link.offset) = (end.index, offset);
@@ -267,7 +274,8 @@ impl RedisReplicas {
         }
     }
 
-    /// Notes that the latest bytes of a stream are changes, or else that no change is left to send.
+    /// Notes whether the node has just sent changes, or has found none left to send. This measures
+    /// the replica's lag.
     pub(crate) fn note_look(&mut self, id: HistoryId, has_changes: bool, now: Now) {
         let Some(history) = self.histories.get_mut(&id) else { return };
         if has_changes {
@@ -297,7 +305,7 @@ impl RedisReplicas {
         }
     }
 
-    /// The connection of a history has ended. Its replica may resume.
+    /// Notes that the connection of a history has ended. The replica may resume later.
     pub(crate) fn end(&mut self, id: HistoryId, now: Now) {
         let Some(history) = self.histories.get(&id) else { return };
         if history.is_of_tool {
@@ -327,7 +335,8 @@ impl RedisReplicas {
         self.unloaded = Some(unloaded);
     }
 
-    /// A replica is refused, or dropped with its history. It needs a full copy then.
+    /// Notes that a replica is refused or dropped. Its history goes, so it needs a full copy next
+    /// time.
     pub(crate) fn fail(&mut self, id: Option<HistoryId>, now: Now, reason: &str) {
         self.histories.retain(|own, _| Some(*own) != id);
         self.error = Some((now, reason.into()));
@@ -340,7 +349,8 @@ impl RedisReplicas {
         self.back_off = Some((format, now + pause, reason.into()));
     }
 
-    /// The reason why this replica gets no full copy yet: a recent one has failed, here or there.
+    /// The reason why this replica gets no full copy yet: the node has just failed to write one, or
+    /// the replica to load one.
     pub(crate) fn recent_failure(&self, asked: &Psync, now: Now) -> Option<String> {
         let failed = self.back_off.as_ref().filter(|it| it.0 == asked.format && now < it.1);
         let unloaded = self.unloaded.as_ref().filter(|it| it.port == asked.port);

@@ -1,4 +1,6 @@
-//! The next batch of a link: the items of a full copy and the commands of a stream as operations.
+//! With REPLICAOF, the cluster follows a Redis, the *source*. The source sends RDB items and then
+//! Redis commands, but the log takes only our own encoded operations. A [`Draft`] translates the
+//! items and commands, and collects them until they fill one batch for the log.
 
 use std::mem;
 
@@ -22,7 +24,7 @@ pub struct Draft {
     translator: Translator,
     commands: Vec<u8>,
     libraries: Vec<LibraryChange>,
-    /// The number of its commands, by their weights.
+    /// The number of commands, weighted by how long they may take.
     weight: usize,
     /// True if the next item is a further part of a value.
     is_in_value: bool,
@@ -34,7 +36,7 @@ impl Draft {
         Draft { translator, commands, libraries, weight, is_in_value }
     }
 
-    /// True if it is as large as a batch of a client may be.
+    /// True if the draft is as large as a batch of a client may be.
     pub fn is_full(&self) -> bool {
         let limits = self.translator.limits();
         self.commands.len() >= limits.batch_bytes_max || self.weight >= limits.batch_commands_max
@@ -51,14 +53,15 @@ impl Draft {
         (mem::take(&mut self.commands), mem::take(&mut self.libraries))
     }
 
-    /// Adds the beginning of a full copy.
+    /// Adds the start of a full copy: a flush of all keys and libraries.
     pub fn empty_the_store(&mut self) {
         Command::from(FlushAll::default()).encode(&mut self.commands);
         self.libraries.push(LibraryChange::Flush);
         self.is_in_value = false;
     }
 
-    /// Adds all commands of a unit, or none. An error says why the cluster cannot do one.
+    /// Adds all commands of a unit (one command or one transaction), or none. An error says why the
+    /// cluster cannot execute a command.
     pub fn add_unit(&mut self, unit: &Unit, clock: UnixTime) -> Result<(), String> {
         let (commands, libraries) = (self.commands.len(), self.libraries.len());
         self.weight += usize::from(unit.commands.is_empty());
@@ -107,7 +110,7 @@ impl Draft {
         Ok(())
     }
 
-    /// An entry of the log has a maximum length.
+    /// Fails if the commands exceed the maximum length of a log entry.
     fn check_len(&self) -> Result<(), String> {
         let bytes_max = self.translator.limits().request_bytes_max;
         let fits = self.commands.len() <= bytes_max;
@@ -146,7 +149,7 @@ impl Draft {
         Command::from(restore).encode(&mut self.commands);
     }
 
-    /// Adds further elements to the collection of an item, whose stored name is `key`.
+    /// Adds further elements to a collection that arrives in parts. `key` is its stored name.
     fn add_part(
         &mut self,
         item: &Key,
@@ -154,7 +157,8 @@ impl Draft {
         part: CollectionRef<'_>,
         clock: UnixTime,
     ) -> Result<(), String> {
-        // The commands of these steps would refuse some, such as a claim of a deleted entry.
+        // Apply the steps of a stream directly. Redis's commands would refuse some of them, such as
+        // a claim of a deleted entry.
         if let Some(stream) = part.stream() {
             for step in stream.steps(0) {
                 let edit = StreamEdit { at: Some(clock), ..StreamEdit::new(StreamStep { step }) };

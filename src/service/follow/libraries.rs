@@ -1,5 +1,9 @@
-//! The libraries of a source. The log holds the functions that each library registers, so the
-//! leader runs its top level. The source has checked that no two libraries share a name.
+//! Translates the FUNCTION commands of a source (the Redis that the cluster follows) into changes
+//! for the log.
+//!
+//! The source sends only a library's code, but the log also holds the functions that the library
+//! registers. So the leader runs the top level of the code to find them. The source has checked
+//! already that no two libraries share a name.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -12,8 +16,8 @@ use nodesync_protocol::LibraryStep;
 /// The most memory of a library's top level.
 const MEMORY_BYTES_MAX: usize = 128 << 20;
 
-/// A top level ends after this many calls of [`Host::check_interrupt`]: about a second, twice
-/// the time that Redis allows. A count needs no clock.
+/// A top level is stopped after this many calls of [`Host::check_interrupt`]: about a second, twice
+/// the time that Redis allows. It is a count because this crate has no clock.
 const TURNS_MAX: u32 = 100_000;
 
 /// The changes that a subcommand of FUNCTION has made at the source. An error says why a library
@@ -24,7 +28,7 @@ pub fn changes_of(step: &LibraryStep) -> Result<Vec<LibraryChange>, String> {
         LibraryStep::Restore { codes, flushes, .. } => {
             let libraries = codes.iter().map(declare).collect::<Result<Vec<_>, _>>()?;
             let mut changes = Vec::from_iter(flushes.then_some(LibraryChange::Flush));
-            // First all that go: a function may have moved from one library to another.
+            // Delete all old versions first: a function may have moved from one library to another.
             changes.extend(libraries.iter().map(|it| LibraryChange::Delete(it.name.clone())));
             changes.extend(libraries.into_iter().map(LibraryChange::Put));
             changes
@@ -37,6 +41,7 @@ pub fn changes_of(step: &LibraryStep) -> Result<Vec<LibraryChange>, String> {
     })
 }
 
+/// Runs the top level of a library, to learn which functions it registers.
 fn declare(code: &Bytes) -> Result<Library, String> {
     let text = |error: Vec<u8>| String::from_utf8_lossy(&error).into_owned();
     let (name, _) = nodesync_lua::split_library(code).map_err(text)?;
@@ -56,7 +61,7 @@ fn declare(code: &Bytes) -> Result<Library, String> {
     Ok(Library { name, code: code.clone(), sha, functions })
 }
 
-/// The world of a top level, which may call no command.
+/// The Lua host for the top level of a library, which may call no command.
 struct TopLevel {
     turns: u32,
 }

@@ -1,5 +1,5 @@
-//! The leader's side of REPLICAOF: turns the full copy and the stream of a source into batches for
-//! the log.
+//! REPLICAOF: the cluster follows a Redis, the *source*. The Raft leader acts as the source's
+//! replica, and turns its full copy and its replication stream into batches for the log.
 //!
 //! ```text
 //! claim ─▶ connect ─┬▶ +FULLRESYNC ─▶ items of the copy ─┐
@@ -7,14 +7,15 @@
 //!             └──────────────── the connection is lost ◀────────────┘
 //! ```
 //!
-//! All that must survive a leader is in the log: the source, its replication id, the offset and the
-//! selected database ([`Source`](nodesync_base::types::Source)). A new leader first *claims* the
-//! link. From then on no batch of a former leader applies, so the offset stands still, and PSYNC
-//! can ask for it. A full copy cannot be continued: a new connection begins it again.
+//! The log holds everything that must survive a change of leader: the source, its replication id,
+//! the offset and the selected database ([`Source`](nodesync_base::types::Source)). A new leader
+//! first *claims* the link with a log entry. After the claim no batch of a former leader applies,
+//! so the offset stands still, and PSYNC can ask for it. A full copy cannot be resumed: a new
+//! connection starts it again.
 //!
-//! One batch at a time is under way, and the source gets an acknowledgement only for applied ones.
-//! So its WAIT counts this cluster once a majority has the writes on disk. While the cluster is
-//! slow, the stream waits in the source's buffers.
+//! One batch is under way at a time, and the source gets acknowledgements only for applied batches.
+//! So WAIT at the source counts this cluster once a majority has the writes on disk. While the
+//! cluster is slow, the stream waits in the source's buffers.
 //!
 //! | file | idea |
 //! |---|---|
@@ -44,31 +45,32 @@ use super::completion::Answer;
 /// The pause before another connection, as in Redis.
 const RECONNECT_PAUSE: Duration = Duration::from_secs(1);
 
-/// The pause before a refused proposal is made again, and before a link that has just worked gets
-/// another connection.
+/// The pause before a refused proposal is retried, and before a link that has just worked is
+/// reconnected.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
-/// The most characters of a reason in the log.
+/// The most characters of a failure's reason in the log.
 const REASON_CHARS_MAX: usize = 500;
 
-/// The refusal of a longer batch names its length, because the memory may be far from full.
+/// From this length on, the OOM report of a batch names its length, because the memory may be far
+/// from full.
 const LONG_BATCH_BYTES: usize = 1 << 20;
 
-/// What a [`Follower`] needs next.
+/// The action that a [`Follower`] needs from the node next.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Need {
     /// Propose these commands, and pass the answer to [`Follower::answered`].
     Propose(Bytes),
     /// Call again after this time.
     Pause(Duration),
-    /// Close the connection, if there is one, and make a new one: [`Follower::connected`].
+    /// Close the connection, if there is one, open a new one, and call [`Follower::connected`].
     Connect {
         /// The position that PSYNC asks for; `None` for a full copy.
         from: Option<Position>,
     },
-    /// The next item of the full copy: [`Follower::take_item`].
+    /// Read the next item of the full copy, and pass it to [`Follower::take_item`].
     Item,
-    /// The next bytes of the stream: [`Follower::take_bytes`].
+    /// Read the next bytes of the stream, and pass them to [`Follower::take_bytes`].
     Bytes {
         /// The offset to acknowledge.
         applied: u64,
@@ -79,9 +81,9 @@ pub enum Need {
     End,
 }
 
-/// The state of one leader's link. A node drops it when it no longer leads.
+/// The state of the Raft leader's link to the source. A node drops it when it no longer leads.
 pub struct Follower {
-    /// The number of its link, once it has claimed one.
+    /// The number of the link, once this leader has claimed it.
     link: Option<Index>,
     stage: Stage,
     /// The progress of the store after all `proposals`.
@@ -89,11 +91,11 @@ pub struct Follower {
     /// The `is_behind` of the latest batch.
     is_behind: bool,
     draft: Draft,
-    /// Encoded steps. Each waits for the answer to the one before it.
+    /// Encoded proposals. Each waits for the answer to the one before it.
     proposals: VecDeque<Bytes>,
-    /// The pause before the first of them is made again.
+    /// The pause before the first proposal is retried.
     retry_pause: Option<Duration>,
-    /// The reason that the log has, if it has had no batch since.
+    /// The latest reason of failure that was proposed, unless a batch has followed it.
     reported: Option<String>,
 }
 
@@ -102,10 +104,10 @@ enum Stage {
         pause: Option<Duration>,
     },
     Copying {
-        /// The stream begins here, with this database.
+        /// The stream begins at this position, with `database` selected.
         start: Position,
         database: u32,
-        /// The items so far; `None` while the store keeps its former data.
+        /// The number of items so far; `None` while the store keeps its former data.
         items: Option<u64>,
     },
     Streaming {
@@ -129,7 +131,7 @@ impl Follower {
         }
     }
 
-    /// The next need. `clock` is the node's.
+    /// The next action. `clock` is the node's wall clock.
     pub fn next(&mut self, store: &Store, clock: UnixTime) -> Need {
         let Some(source) = store.following.source().filter(|source| source.needs_link()) else {
             return Need::End;
@@ -189,9 +191,10 @@ impl Follower {
         match outcome {
             Some(Outcome::Integer(link)) => self.link = Some(link.cast_unsigned()),
             Some(Outcome::Done) => _ = self.proposals.pop_front(),
-            // Keep the connection: another one might need another full copy.
+            // Keep the connection: a new one might need another full copy.
             Some(Outcome::Failed(failure)) => {
-                // Each further attempt at a void batch stops the group for a ballot.
+                // A void batch needs a damaged value. Retry slowly, because each attempt stops the
+                // group for a ballot.
                 let is_void = failure == Failure::Unserved(Rejected::Unreadable.into());
                 self.retry_pause = Some(if is_void { RECONNECT_PAUSE } else { RETRY_PAUSE });
                 let lack_of_memory = self.lack_of_memory();
@@ -205,7 +208,7 @@ impl Follower {
                     self.proposals.push_front(report);
                 }
             }
-            // The step has come too late, or may still be applied. A new claim settles that.
+            // The proposal has come too late, or may still be applied. A new claim settles which.
             _ => self.give_up_link(),
         }
     }
@@ -225,7 +228,7 @@ impl Follower {
 
     /// Takes an item for [`Need::Item`]; `None` at the end of the copy.
     pub fn take_item(&mut self, item: Option<Item>, clock: UnixTime) {
-        // The former data stay until the new ones come: the source may take minutes to begin.
+        // Keep the former data until the first item arrives: the source may take minutes to begin.
         if let Stage::Copying { items: items @ None, .. } = &mut self.stage {
             *items = Some(0);
             self.draft.empty_the_store();
@@ -248,7 +251,7 @@ impl Follower {
         }
     }
 
-    /// Takes bytes for [`Need::Bytes`]; none if no more have arrived.
+    /// Takes bytes for [`Need::Bytes`]. An empty slice means that no more have arrived.
     pub fn take_bytes(&mut self, bytes: &[u8]) {
         let Stage::Streaming { id, stream } = &mut self.stage else { return };
         if !bytes.is_empty() {
@@ -260,7 +263,7 @@ impl Follower {
         }
     }
 
-    /// The connection has failed or could not be made, for this reason.
+    /// Notes that the connection has failed or could not be made, for this reason.
     pub fn lost(&mut self, reason: &str) {
         let has_streamed = matches!(self.stage, Stage::Streaming { .. }) && !self.is_behind;
         self.disconnect(Some(if has_streamed { RETRY_PAUSE } else { RECONNECT_PAUSE }));
@@ -268,8 +271,8 @@ impl Follower {
         self.proposals.extend(report);
     }
 
-    /// The source has sent something that this cluster cannot hold, and that no new connection
-    /// would leave out.
+    /// Stops the link: the source has sent something that this cluster cannot hold, and would send
+    /// it again on a new connection.
     pub fn stop(&mut self, reason: &str) {
         self.disconnect(Some(RECONNECT_PAUSE));
         let status = LinkStatus::Stopped(reason.chars().take(REASON_CHARS_MAX).collect());
@@ -294,7 +297,7 @@ impl Follower {
                 Err(malformed) => Err(format!("the source has sent {malformed}")),
             };
             if let Err(reason) = added {
-                // The cluster keeps all that the source had before this unit.
+                // The cluster keeps every write that the source made before this unit.
                 let before = Progress::Streaming { id: id.clone(), offset, database };
                 self.propose(before, true);
                 return self.stop(&reason);
@@ -304,7 +307,7 @@ impl Follower {
         self.propose(reached, true);
     }
 
-    /// Makes the draft a batch, after which the store has this progress.
+    /// Queues the draft as a batch, after which the store has the progress `to`.
     fn propose(&mut self, to: Progress, is_behind: bool) {
         let (commands, libraries) = self.draft.take();
         let from = std::mem::replace(&mut self.progress, to.clone());
@@ -314,7 +317,7 @@ impl Follower {
         (self.is_behind, self.reported) = (is_behind, None);
     }
 
-    /// The reason for the log if the next proposal gets OOM.
+    /// The reason to report if the next proposal gets OOM.
     fn lack_of_memory(&self) -> String {
         match self.proposals.front().map_or(0, Bytes::len) {
             ..LONG_BATCH_BYTES => "the memory of this cluster is full".into(),
@@ -325,7 +328,7 @@ impl Follower {
         }
     }
 
-    /// The step that says why the link is down, unless the log has that reason.
+    /// The proposal that records why the link is down, unless the log has that reason already.
     fn report(&mut self, reason: &str) -> Option<Bytes> {
         let reason: String = reason.chars().take(REASON_CHARS_MAX).collect();
         let is_new = self.reported.replace(reason.clone()).is_none_or(|former| former != reason);

@@ -1,5 +1,7 @@
-//! Counts the awaited entries of cold streams on a reader thread. The apply thread and the client
-//! loops need the table of blocked clients, so its holder must not wait for the disk.
+//! To serve a blocked XREAD, the node must count the new entries of the stream. If the stream is
+//! *cold* (its value is on disk), a reader thread counts them. The apply thread and the client
+//! loops need the table of blocked clients, so the thread that holds the table must not wait for
+//! the disk.
 
 use nodesync_base::types::{Awaited, Failure, Key, Outcome, UnixTime};
 use nodesync_commands::{Command, Get};
@@ -7,17 +9,21 @@ use nodesync_store::{CapturedCommand, Pending, ReaderJob, Store};
 
 use super::remote_keys::Counts;
 
-/// The count of one key.
+/// A count of one cold key that a reader thread is making.
 #[derive(Debug)]
 pub struct ColdCount {
+    /// The key of the stream.
     pub key: Key,
     wanted: Vec<Awaited>,
+    /// The key's value when the count began, to detect a later change.
     before: CapturedCommand,
+    /// The result, once the reader thread has finished.
     pub result: Pending<Result<Counts, Failure>>,
 }
 
 impl ColdCount {
-    /// Begins to count what the clients of a key wait for.
+    /// Prepares the count of the `wanted` elements at a key. The caller gives the job to a reader
+    /// thread.
     pub fn begin(
         store: &Store,
         clock: UnixTime,
@@ -31,13 +37,17 @@ impl ColdCount {
         (ColdCount { key: key.clone(), wanted, before, result }, job)
     }
 
-    /// True unless the key has changed since, or a client waits for other elements.
+    /// True unless the key has changed since the count began, or clients wait for other elements.
     pub fn is_complete(&self, store: &Store, clock: UnixTime, wanted: &[Awaited]) -> bool {
         wanted == self.wanted && self.before.is_current(&store.applied_view(clock))
     }
 }
 
-/// The numbers of the wanted elements at a key. Those of another type have none.
+/// Counts each kind of `wanted` elements at a key. A kind that does not fit the key's type is left
+/// out.
+///
+/// # Errors
+/// [`Failure::Unreadable`] if the cold value is damaged.
 pub fn count(
     store: &Store,
     clock: UnixTime,

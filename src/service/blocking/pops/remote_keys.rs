@@ -1,33 +1,35 @@
-//! The keys of other groups that this node's clients wait for. Their owners watch them, and report
-//! their elements. A report is a hint: a wrong one costs a pop that finds nothing.
+//! A client may block on a key that another Raft group owns, and this node does not see that key
+//! change. So the node asks the owner to *watch* the key, and the owner *reports* once when the key
+//! has elements. A report is only a hint: a wrong one costs a pop that finds nothing.
 
 use std::collections::BTreeMap;
 
 use nodesync_base::clock::Now;
 use nodesync_base::types::{Awaited, Key};
 
-/// What clients wait for at a key, each with the moment at which the first of them came.
+/// The kinds of elements that clients await at a key, each with the time at which its first client
+/// blocked.
 pub type Wants = Vec<(Awaited, Now)>;
 
-/// The number of elements that the owner of a key has reported for some of its wants.
+/// The available elements at a key, for some of the kinds that clients await.
 pub type Counts = Vec<(Awaited, u64)>;
 
-/// The watches and the reports.
+/// The watches that this node has asked for, and the reports that it has not used yet.
 #[derive(Debug, Default)]
 pub(super) struct RemoteKeys {
-    /// The wants are empty after a report, which ends a watch. A change that has crossed the report
-    /// may have begun another one.
+    /// A report ends a watch, and empties its wants. The key stays here, because a change of the
+    /// wants may have crossed the report and begun another watch.
     watched: BTreeMap<Key, Wants>,
     reports: BTreeMap<Key, Counts>,
 }
 
 impl RemoteKeys {
-    /// True if the owner of a key may watch it.
+    /// True if the owner of a key may be watching it for this node.
     pub fn is_watched(&self, key: &Key) -> bool {
         self.watched.contains_key(key)
     }
 
-    /// Takes a report. False if no client waits for it any more.
+    /// Stores a report. False if no client waits for the key any more.
     pub fn add_report(&mut self, key: &Key, counts: Counts) -> bool {
         let Some(wants) = self.watched.get_mut(key) else { return false };
         wants.clear();
@@ -40,7 +42,8 @@ impl RemoteKeys {
         self.reports.remove(key)
     }
 
-    /// Sets the wants at a key; none end its watch. Returns them if the owner must hear of it.
+    /// Sets the wants at a key; empty wants end the watch. Returns them if they have changed,
+    /// because the owner must then be told.
     pub fn set_wants(&mut self, key: &Key, wants: Wants) -> Option<(Key, Wants)> {
         let has_changed = if wants.is_empty() {
             self.watched.remove(key).is_some()

@@ -1,4 +1,9 @@
-//! The keys whose elements are not handed out now, because an earlier pop may need them.
+//! Keeps later blocked clients from overtaking a forwarded pop.
+//!
+//! A forwarded pop travels apart from the node's batch of pops, so a later pop could take its
+//! element. It therefore *reserves* its keys until its answer. Serving the clients of a reserved
+//! key is *deferred*: the key is remembered here, and examined again later. Keys that wait for the
+//! batch or for a retry are deferred in the same way.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
@@ -7,8 +12,8 @@ use std::time::Duration;
 use nodesync_base::clock::Now;
 use nodesync_base::types::Key;
 
-/// The longest time for which a forwarded pop keeps later clients from its keys. It may be waiting
-/// for a lock on only one of them, or for a group that is down.
+/// The longest time for which a forwarded pop keeps later clients from its keys. The pop may be
+/// waiting for a lock on only one of the keys, or for a group that is down.
 const RESERVATION_MAX: Duration = Duration::from_millis(250);
 
 /// The keys of forwarded pops, and the keys whose blocked clients are served later.
@@ -58,7 +63,7 @@ impl Reservations {
         self.deferred.contains(key)
     }
 
-    /// The time at which a deferred key is due.
+    /// The earliest time at which a deferred key is due.
     pub fn due_at(&self) -> Option<Now> {
         self.due_at
     }

@@ -1,4 +1,5 @@
-//! The way back for elements whose client has left.
+//! A blocked client may disconnect after its pop was proposed. The popped elements would then be
+//! lost, so the node pushes them back with a command that this file builds.
 
 use bytes::Bytes;
 use nodesync_base::types::{Database, Outcome};
@@ -12,8 +13,8 @@ pub(super) fn put_back(pop: &BlockingPop, outcome: &Outcome) -> Option<Bytes> {
     let Outcome::All(parts) = outcome else { return None };
     let [Outcome::Value(key), Outcome::Elements(popped)] = &parts[..] else { return None };
     let Command::PopFirst(PopFirst { kind, end, .. }) = pop.decoded() else { return None };
-    // The outcome of a large pop may still point to pages on the disk. No peer has them any more,
-    // so damage there loses the elements.
+    // The outcome of a large pop may still point to pages on the disk. The peers have dropped those
+    // pages, so damage there cannot be repaired, and loses the elements.
     let entries: Vec<Entry<'_>> = cold::catch(|| popped.entries().collect()).ok()?;
     let edit = match kind {
         Kind::SortedSet => Edit::ZAdd(ZAdd {
