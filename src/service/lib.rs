@@ -100,7 +100,7 @@ pub use blocking::pops::{
     BlockedId, Counts, PopState, PopWork, Popped, Served, WaitingPops, Wants,
 };
 pub use blocking::turns::{YIELD_MAX, other_proposer};
-pub use blocking::wait_queues::{Demand, WaitQueues, available};
+pub use blocking::wait_queues::{Availability, OfferResponse, WaitQueues, available};
 pub use cold::load_wait::{LoadAdmission, LoadWait};
 pub use cold::write_loads::{RepairWait, with_damage};
 pub use completion::{

@@ -10,8 +10,8 @@ use nodesync_base::clock::Now;
 use nodesync_base::types::{Awaited, Key, Rejected, Version};
 use nodesync_base::values::cold;
 use nodesync_commands::Command;
-use nodesync_service::cold_counts::{self, ColdCount};
-use nodesync_service::{Counts, Demand, WaitQueues, YIELD_MAX, available};
+use nodesync_service::cold_counts::{self, Availabilities, ColdCount};
+use nodesync_service::{Availability, Counts, OfferResponse, WaitQueues, YIELD_MAX, available};
 
 use crate::node::{GroupNode, Origin, Way};
 use crate::wire::message::{Body, WATCH_BYTES, WantsChange};
@@ -169,7 +169,7 @@ impl Watchers {
     }
 
     /// Counts the awaited entries of the stream at a key. `None` while a reader does that.
-    fn count_entries(&mut self, node: &mut dyn GroupNode, key: &Key) -> Option<Counts> {
+    fn count_entries(&mut self, node: &mut dyn GroupNode, key: &Key) -> Option<Availabilities> {
         let (store, clock) = (node.store(), node.clock());
         let queue = self.queues.clients_of(key).map(|(_, awaited)| awaited);
         // A stub knows the length of a list or a sorted set.
@@ -193,7 +193,8 @@ impl Watchers {
             return None;
         };
         // After a failed load each caller tries by itself, and gets the error or a repaired key.
-        Some(counted.unwrap_or_else(|_| wanted.into_iter().map(|it| (it, 1)).collect()))
+        let one = |awaited| (awaited, Availability::Elements(1));
+        Some(counted.unwrap_or_else(|_| wanted.into_iter().map(one).collect()))
     }
 
     /// Reports a key to as many nodes as it has elements, but leaves the members of this group
@@ -215,10 +216,11 @@ impl Watchers {
             let rivals_ahead = |queue| node.rivals_of_callers(key, queue);
             self.queues.hand_out(key, node.now(), count, rivals_ahead, |position, awaited| {
                 // Another thread may have applied a pop meanwhile.
-                let report = (awaited.clone(), count(awaited).unwrap_or(0).max(1));
+                let elements = count(awaited).map_or(0, Availability::elements);
+                let report = (awaited.clone(), elements.max(1));
                 reports.entry(self.callers[&position]).or_default().push(report);
                 // XREAD takes nothing away. A want does not say how many elements it will take.
-                Demand::Take(u64::from(!matches!(awaited, Awaited::Behind(_))))
+                OfferResponse::Take(u64::from(!matches!(awaited, Awaited::Behind(_))))
             });
         } else {
             reports.extend(queue.keys().map(|position| (self.callers[position], Vec::new())));
@@ -258,7 +260,8 @@ impl Watchers {
             if let Some((position, awaited)) = first
                 && !matches!(awaited, Awaited::Behind(_))
                 && node.overlooks_callers(awaited.queue(key))
-                && cold::without_reads(|| available(key, awaited, &read)).flatten() == Some(0)
+                && cold::without_reads(|| available(key, awaited, &read)).flatten()
+                    == Some(Availability::Elements(0))
             {
                 let (caller, counts) = (self.callers[position], vec![(awaited.clone(), 1)]);
                 self.report(caller, key, counts);

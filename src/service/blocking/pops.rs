@@ -53,7 +53,7 @@ pub use self::remote_keys::{Counts, Wants};
 use self::reservations::Reservations;
 use self::returns::put_back;
 use crate::blocking::turns::{Contender, SHOWN_MAX, Turns};
-use crate::blocking::wait_queues::{Demand, WaitQueues, available};
+use crate::blocking::wait_queues::{Availability, OfferResponse, WaitQueues, available};
 use crate::cold::write_loads::{Loading, RepairWait, WriteLoads};
 use crate::completion::{Answer, Ticket};
 use crate::forwarding::forwarded::{ForwardedRequest, RoutedCommand};
@@ -355,7 +355,10 @@ impl<L> WaitingPops<L> {
             let client = &self.clients[id];
             client.request.is_none() && !client.pop.only_reads() && awaited.queue(key) == queue
         });
-        self.turns.as_ref().map(|it| it.rivals_of_callers(queue, own_waits)).unwrap_or_default()
+        self.turns
+            .as_ref()
+            .map(|turns| turns.rivals_of_callers(queue, own_waits))
+            .unwrap_or_default()
     }
 
     /// True if this group's own nodes pop from a queue, and leave no turn to another group.
@@ -441,7 +444,7 @@ impl<L> WaitingPops<L> {
             self.first_pops.front().map(|(at, _)| *at),
         ];
         let yields = self.queues.yields().filter(|(key, _)| {
-            let is_counting = |it: &ColdCount| it.key == **key && !it.result.is_ready();
+            let is_counting = |count: &ColdCount| count.key == **key && !count.result.is_ready();
             !self.reservations.is_deferred(key) && !self.cold_counts.iter().any(is_counting)
         });
         times.into_iter().flatten().chain(yields.map(|(_, until)| until)).min()
@@ -519,7 +522,9 @@ impl<L> WaitingPops<L> {
         match self.remote_keys.take_report(&key).filter(|_| is_remote) {
             Some(counts) => {
                 let counts: BTreeMap<_, _> = counts.into_iter().collect();
-                self.choose(&key, look, |awaited| counts.get(awaited).copied(), chosen);
+                let count =
+                    |awaited: &Awaited| counts.get(awaited).copied().map(Availability::Elements);
+                self.choose(&key, look, count, chosen);
                 // The report has ended the watch. The next watch begins when the pops have ended.
                 chosen.unfinished.push(key);
             }
@@ -553,9 +558,9 @@ impl<L> WaitingPops<L> {
         // the disk. Their readers are at the front of the queue.
         let of_streams = queue.iter().take_while(|((is_pop, _), _)| !is_pop);
         let (readers, mut wanted): (Vec<BlockedId>, Vec<Awaited>) =
-            of_streams.map(|((_, id), it)| (*id, it.clone())).unzip();
+            of_streams.map(|((_, id), awaited)| (*id, awaited.clone())).unzip();
         wanted.dedup();
-        let counted = match self.cold_counts.iter().position(|it| it.key == key) {
+        let counted = match self.cold_counts.iter().position(|count| count.key == key) {
             Some(at) if !self.cold_counts[at].result.is_ready() => return,
             Some(at) => {
                 let count = self.cold_counts.swap_remove(at);
@@ -570,7 +575,7 @@ impl<L> WaitingPops<L> {
             Some(Ok(counts)) => {
                 let counts: BTreeMap<_, _> = counts.into_iter().collect();
                 let count = |awaited: &Awaited| match awaited {
-                    Awaited::Elements(_) => available(&key, awaited, &|it| look.read(it)),
+                    Awaited::Elements(_) => available(&key, awaited, &|command| look.read(command)),
                     _ => counts.get(awaited).copied(),
                 };
                 self.choose(&key, look, count, chosen);
@@ -606,7 +611,7 @@ impl<L> WaitingPops<L> {
         &mut self,
         key: &Key,
         look: Look<'_>,
-        count: impl Fn(&Awaited) -> Option<u64>,
+        count: impl Fn(&Awaited) -> Option<Availability>,
         chosen: &mut Chosen,
     ) {
         // The owner of a remote key has applied the turns already.
@@ -614,31 +619,31 @@ impl<L> WaitingPops<L> {
         let turns = self.turns.as_ref().filter(|_| !is_remote);
         let is_own = |contender| contender == Contender::Own;
         let rivals_ahead =
-            |queue| turns.map(|it| it.rivals_ahead(queue, is_own)).unwrap_or_default();
+            |queue| turns.map(|turns| turns.rivals_ahead(queue, is_own)).unwrap_or_default();
         // For each queue with rivals: the number of further clients to show to them.
         let mut to_show = BTreeMap::new();
         let has_yielded =
             self.queues.hand_out(key, now, count, rivals_ahead, |(_, id), awaited| {
                 let client = &self.clients[&id];
                 if !client.is_ready(now) {
-                    return Demand::Skip;
+                    return OfferResponse::Skip;
                 }
                 let (pop, is_forwarded) = (&client.pop, is_remote || look.must_forward(client));
                 if !pop.is_permitted() {
                     chosen.denied.insert(id);
-                    return Demand::Skip;
+                    return OfferResponse::Skip;
                 }
                 if pop.only_reads() && !is_forwarded {
                     chosen.readers.insert(id);
                 } else if !chosen.add(id, pop) {
                     chosen.unfinished.push(key.clone());
-                    return Demand::Stop;
+                    return OfferResponse::Stop;
                 } else if is_forwarded {
                     chosen.forwarded.insert(id);
-                } else if turns.is_some_and(|it| it.has_rivals(awaited.queue(key))) {
+                } else if turns.is_some_and(|turns| turns.has_rivals(awaited.queue(key))) {
                     to_show.insert(awaited.clone(), SHOWN_MAX);
                 }
-                Demand::Take(pop.count)
+                OfferResponse::Take(pop.count)
             });
         // A further pop would take the element that is left to another node.
         if !has_yielded {
@@ -649,7 +654,8 @@ impl<L> WaitingPops<L> {
     /// Chooses the clients whose first pop is due.
     fn choose_first_pops(&mut self, now: Now, chosen: &mut Chosen) {
         while let Some((_, id)) = self.first_pops.pop_front_if(|(at, _)| *at <= now) {
-            let needs_pop = |it: &&BlockedClient<L>| it.must_ask && it.request.is_none();
+            let needs_pop =
+                |client: &&BlockedClient<L>| client.must_ask && client.request.is_none();
             let Some(client) = self.clients.get(&id).filter(needs_pop) else { continue };
             let is_reserved = |key| self.reservations.reserved_until(now, key).is_some();
             if !client.pop.is_permitted() {
@@ -897,7 +903,8 @@ impl<L> WaitingPops<L> {
                             Outcome::Elsewhere(_) | Outcome::Failed(Failure::Unreadable)
                         )
                 };
-                let refused = returns.into_iter().zip(outcomes).filter(|(_, it)| is_refused(it));
+                let refused =
+                    returns.into_iter().zip(outcomes).filter(|(_, outcome)| is_refused(outcome));
                 self.return_later(now, refused.map(|(command, _)| command).collect());
             }
             _ => {}
@@ -1328,7 +1335,7 @@ mod tests {
         node.pops.follow_turns();
         assert_eq!(ahead_after_pop_of(&mut node, other), 0, "no client waits here");
         node.wait("worker", "jobs");
-        let ahead = [other, own, other, other].map(|it| ahead_after_pop_of(&mut node, it));
+        let ahead = [other, own, other, other].map(|caller| ahead_after_pop_of(&mut node, caller));
         assert_eq!(ahead, [1, 0, 1, 1]);
     }
 }

@@ -29,8 +29,37 @@ pub struct WaitQueues<P> {
     first_idle_at: Option<Now>,
 }
 
+/// What a key has for the clients that await one kind of element.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Availability {
+    /// This many elements can be taken now, perhaps none.
+    Elements(u64),
+    /// The stream has no entry for a claiming consumer now. After this time, a pending entry is
+    /// idle long enough to be claimed.
+    ClaimableAfter(Duration),
+}
+
+impl Availability {
+    /// Decodes the outcome of [`Command::count_awaited`]. A negative number is the milliseconds
+    /// that [`CountClaimable`](nodesync_commands::CountClaimable) has to wait.
+    pub(crate) fn from_outcome(number: i64) -> Availability {
+        match u64::try_from(number) {
+            Ok(count) => Availability::Elements(count),
+            Err(_) => Availability::ClaimableAfter(Duration::from_millis(number.unsigned_abs())),
+        }
+    }
+
+    /// The number of elements that can be taken now.
+    pub fn elements(self) -> u64 {
+        match self {
+            Availability::Elements(count) => count,
+            Availability::ClaimableAfter(_) => 0,
+        }
+    }
+}
+
 /// The response of a blocked client that is offered an element.
-pub enum Demand {
+pub enum OfferResponse {
     /// The client takes up to this many elements.
     Take(u64),
     /// The client loses its turn, and the element stays for the next client.
@@ -81,20 +110,22 @@ impl<P: Copy + Ord> WaitQueues<P> {
         &mut self,
         key: &Key,
         now: Now,
-        count: impl Fn(&Awaited) -> Option<u64>,
+        count: impl Fn(&Awaited) -> Option<Availability>,
         rivals_ahead: impl Fn(u32) -> Vec<u64>,
-        mut offer: impl FnMut(P, &Awaited) -> Demand,
+        mut offer: impl FnMut(P, &Awaited) -> OfferResponse,
     ) -> bool {
         // A rival that has not popped in its time may have left.
         let rivals_are_late = self.yields.get(key).is_some_and(|until| *until <= now);
         let mut idle_at = None;
         let mut supply_of = |awaited: &Awaited| {
-            let count = count(awaited)?;
-            if let left_ms @ ..0 = count.cast_signed() {
-                let at = now + Duration::from_millis(left_ms.unsigned_abs());
-                idle_at = Some(at.min(idle_at.unwrap_or(at)));
-                return None;
-            }
+            let count = match count(awaited)? {
+                Availability::Elements(count) => count,
+                Availability::ClaimableAfter(delay) => {
+                    let at = now + delay;
+                    idle_at = Some(at.min(idle_at.unwrap_or(at)));
+                    return None;
+                }
+            };
             // XREAD takes nothing away, so it has no rivals.
             let is_contested =
                 count > 0 && !rivals_are_late && !matches!(awaited, Awaited::Behind(_));
@@ -114,9 +145,9 @@ impl<P: Copy + Ord> WaitQueues<P> {
                 }
             }
             match offer(*position, awaited) {
-                Demand::Take(count) => supply.take(count),
-                Demand::Skip => {}
-                Demand::Stop => break,
+                OfferResponse::Take(count) => supply.take(count),
+                OfferResponse::Skip => {}
+                OfferResponse::Stop => break,
             }
         }
         if has_yielded {
@@ -158,15 +189,14 @@ impl<P: Copy + Ord> WaitQueues<P> {
     }
 }
 
-/// The number of awaited elements at a key. `None` if the key has another type. The bits of a
-/// negative number stand for a time: see [`CountClaimable`](nodesync_commands::CountClaimable).
+/// Counts the awaited elements at a key. `None` if the key has another type.
 pub fn available(
     key: &[u8],
     awaited: &Awaited,
     read: &dyn Fn(&Command<'_>) -> Outcome,
-) -> Option<u64> {
+) -> Option<Availability> {
     let Outcome::Integer(count) = read(&Command::count_awaited(awaited, key)) else { return None };
-    Some(count.cast_unsigned())
+    Some(Availability::from_outcome(count))
 }
 
 /// The elements of a key that are not handed out yet.

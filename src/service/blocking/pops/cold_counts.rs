@@ -7,7 +7,10 @@ use nodesync_base::types::{Awaited, Failure, Key, Outcome, UnixTime};
 use nodesync_commands::{Command, Get};
 use nodesync_store::{CapturedCommand, Pending, ReaderJob, Store};
 
-use super::remote_keys::Counts;
+use crate::blocking::wait_queues::Availability;
+
+/// What a key has for each kind of awaited element.
+pub type Availabilities = Vec<(Awaited, Availability)>;
 
 /// A count of one cold key that a reader thread is making.
 #[derive(Debug)]
@@ -18,7 +21,7 @@ pub struct ColdCount {
     /// The key's value when the count began, to detect a later change.
     before: CapturedCommand,
     /// The result, once the reader thread has finished.
-    pub result: Pending<Result<Counts, Failure>>,
+    pub result: Pending<Result<Availabilities, Failure>>,
 }
 
 impl ColdCount {
@@ -53,11 +56,13 @@ pub fn count(
     clock: UnixTime,
     key: &[u8],
     wanted: &[Awaited],
-) -> Result<Counts, Failure> {
+) -> Result<Availabilities, Failure> {
     let mut counts = Vec::new();
     for awaited in wanted {
         match store.applied_view(clock).read(&Command::count_awaited(awaited, key)) {
-            Outcome::Integer(count) => counts.push((awaited.clone(), count.cast_unsigned())),
+            Outcome::Integer(count) => {
+                counts.push((awaited.clone(), Availability::from_outcome(count)))
+            }
             Outcome::Failed(Failure::Unreadable) => return Err(Failure::Unreadable),
             _ => {}
         }

@@ -11,7 +11,7 @@ use nodesync_base::types::{Awaited, Key};
 /// blocked.
 pub type Wants = Vec<(Awaited, Now)>;
 
-/// The available elements at a key, for some of the kinds that clients await.
+/// An owner's report on a key: the number of elements, for some of the kinds that clients await.
 pub type Counts = Vec<(Awaited, u64)>;
 
 /// The watches that this node has asked for, and the reports that it has not used yet.
