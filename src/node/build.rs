@@ -1,4 +1,5 @@
-//! Tells the program its commit and the date of that, for `--version`, `INFO` and `/metrics`.
+//! Build script: passes the Git commit and its date to the program, for `--version`, `INFO` and
+//! `/metrics`.
 //!
 //! The date of the build is left out, so that one source always gives the same program.
 //! `NODESYNC_COMMIT` and `SOURCE_DATE_EPOCH` take precedence, for builds without a repository. A
@@ -18,10 +19,10 @@ use std::process::Command;
 /// The root of the workspace, from this package.
 const ROOT: &str = "../..";
 
-/// What the program is made of.
+/// The paths that the program is built from.
 const SOURCES: [&str; 4] = ["src", "build.rs", "Cargo.toml", "Cargo.lock"];
 
-/// Follows a commit if the source differs from it.
+/// The suffix of the commit if the source differs from that commit.
 const CHANGED: &str = "-changed";
 
 fn main() {
@@ -39,7 +40,8 @@ fn main() {
 
 /// The commit of the work tree, and its time in seconds since 1970.
 fn from_repository() -> Option<(String, String)> {
-    // A package that was unpacked inside another project's repository is not of its commit.
+    // A package that was unpacked inside another project's repository must not report that
+    // project's commit.
     let root = Path::new(ROOT);
     if !root.join(".git").exists() || !root.join("src/node/build.rs").exists() {
         return None;

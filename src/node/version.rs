@@ -1,4 +1,5 @@
-//! Which program this is. `build.rs` finds the commit and its date; a debug build has neither.
+//! The version of this program, for `--version` and INFO. `build.rs` finds the commit and its date;
+//! a debug build has neither.
 
 use std::sync::LazyLock;
 
@@ -7,8 +8,8 @@ use nodesync_base::types::date;
 /// The release: `0.1.0`.
 pub const VERSION: &str = env!("CARGO_PKG_VERSION");
 
-/// The commit that the program is built from, or `unknown`. `-changed` behind it means that the
-/// source differed from it.
+/// The commit that the program is built from, or `unknown`. The suffix `-changed` means that the
+/// source differed from that commit.
 pub const COMMIT: &str =
     if env!("NODESYNC_COMMIT").is_empty() { "unknown" } else { env!("NODESYNC_COMMIT") };
 

@@ -1,4 +1,7 @@
-//! A condition, and the table of its kinds. docs/reference/metrics.md lists them.
+//! A health condition: a problem that needs an operator's attention, with its cause and remedy.
+//!
+//! Tools, metrics and `/readyz` must agree on the name and severity of each problem, so one table
+//! here defines all kinds. docs/reference/metrics.md lists them.
 
 use std::fmt;
 
@@ -38,14 +41,14 @@ macro_rules! kinds {
             /// All kinds.
             pub const ALL: &[ConditionKind] = &[$(ConditionKind::$kind,)*];
 
-            /// Its name in JSON and in metrics.
+            /// The kind's name in JSON and in metrics.
             pub fn as_str(self) -> &'static str {
                 match self {
                     $(ConditionKind::$kind => $name,)*
                 }
             }
 
-            /// Its severity.
+            /// The default severity of this kind.
             pub fn severity(self) -> Severity {
                 match self {
                     $(ConditionKind::$kind => Severity::$severity,)*
@@ -176,7 +179,8 @@ kinds! {
     SaveFailed: "save_failed", Warning;
     /// A running member builds an index.
     IndexesBuilding: "indexes_building", Warning;
-    /// A higher member has lost the lead repeatedly, and must stay sound before it takes over.
+    /// A member with a higher id has lost the leadership repeatedly, and must stay healthy before
+    /// it takes over.
     TakeoverDelayed: "takeover_delayed", Warning;
     /// The leader has seen ten or more elections within ten minutes.
     FrequentElections: "frequent_elections", Warning;
@@ -219,23 +223,23 @@ impl ReadyCheck {
 /// Something that needs an operator's attention.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Condition {
-    /// Its kind.
+    /// The kind of the problem.
     pub kind: ConditionKind,
-    /// That of its kind. A tool lowers it if clients are not affected.
+    /// The severity of `kind`. A tool lowers it if clients are not affected.
     pub severity: Severity,
     /// The group, in a cluster of several.
     pub group: Option<u32>,
-    /// The member; `None` if it concerns the whole group.
+    /// The member; `None` if the condition concerns the whole group.
     pub node: Option<u32>,
     /// The id or the address with which the cause begins; empty for a whole group.
     pub subject: String,
-    /// Tells apart the facts of one kind and one remedy, such as two settings.
+    /// Distinguishes problems of the same kind and remedy, such as two different settings.
     pub topic: String,
-    /// What is wrong. It names the member.
+    /// What is wrong, as a clause that names the member.
     pub cause: String,
     /// What to do.
     pub remedy: String,
-    /// The checks that the reporting node fails because of it.
+    /// The checks of `/readyz` that the reporting node fails because of this condition.
     pub fails: Vec<ReadyCheck>,
     /// True if the node is ready nonetheless, because no peer would serve better.
     pub is_excused: bool,
@@ -253,17 +257,18 @@ impl Condition {
     /// A condition of a member, whose id is the subject of `predicate`.
     pub fn at(id: u32, kind: ConditionKind, predicate: &str, remedy: &str) -> Condition {
         let found = Condition::new(kind, format!("{id} {predicate}"), remedy);
-        // The members' figures differ a little, although they report the same fact.
+        // The topic stays empty: members that report the same problem give slightly different
+        // figures.
         Condition { node: Some(id), subject: id.to_string(), topic: String::new(), ..found }
     }
 
-    /// Sets its topic.
+    /// Sets the topic.
     #[must_use]
     pub fn about(self, topic: &str) -> Condition {
         Condition { topic: topic.into(), ..self }
     }
 
-    /// A text that is equal for all conditions that report the same fact.
+    /// A key that is equal for all conditions that report the same problem.
     pub fn fact(&self) -> String {
         [self.kind.as_str(), self.severity.as_str(), &self.topic, &self.remedy].join("/")
     }
@@ -278,7 +283,7 @@ impl Condition {
         !self.fails.is_empty() && !self.is_excused
     }
 
-    /// True if it says that its group does not serve.
+    /// True if the condition says that its group does not serve.
     pub fn is_group_outage(&self) -> bool {
         matches!(self.kind, ConditionKind::GroupDown | ConditionKind::EmptyGroupDown)
     }

@@ -1,4 +1,7 @@
-//! The conditions of nodes that refuse each other for a peer secret or a certificate.
+//! Health rules for nodes that refuse each other because of a wrong peer secret or certificate.
+//!
+//! Such a node looks as if it were down, and both ends of each link report a failure. These rules
+//! read the failed handshakes in a node's INFO, and blame the one node whose credentials differ.
 
 use super::condition::{Condition, ConditionKind as Kind};
 use super::report::Report;
@@ -11,7 +14,7 @@ const SHARE_AUTHORITY: &str = "give it their --tls-ca-cert-file, and a certifica
 
 /// The conditions that follow from the failed handshakes of the member `id`.
 pub fn conditions(id: u32, report: &Report) -> Vec<Condition> {
-    // Both ends of a link see the failure. The end that hears no peer at all is the odd one.
+    // Both ends of a link see the failure. Blame the end that hears no peer at all.
     let is_isolated = !report.peers.is_empty() && report.live_peers().next().is_none();
     let mut found = Vec::new();
     let links = report.text("refused_links").split(',').filter_map(|it| it.split_once('='));
@@ -27,7 +30,7 @@ pub fn conditions(id: u32, report: &Report) -> Vec<Condition> {
                 let text = format!("{predicate} the other members");
                 Condition::at(if is_own { id } else { peer.id }, kind, &text, remedy)
             }
-            // A group that serves reports its odd member itself.
+            // Another group that serves reports its own misconfigured member.
             None if is_isolated || is_in_serving_group(report, address) => continue,
             None => {
                 let cause = format!("{address} {predicate} the other nodes of the cluster");
@@ -46,8 +49,8 @@ fn is_in_serving_group(report: &Report, address: &str) -> bool {
     report.groups.iter().any(|group| group.has_member_at(address) && group.is_serving())
 }
 
-/// Keeps one condition for each member whose credentials do not fit. Each of its peers reports it,
-/// and its silence would send the operator to the network.
+/// Keeps one condition for each member whose credentials do not fit, although each peer reports it.
+/// Also drops that member's `MemberDown`, which would make the operator suspect the network.
 pub fn drop_repeats(conditions: &mut Vec<Condition>) {
     let is_refusal = |kind| matches!(kind, Kind::WrongPeerSecret | Kind::WrongCertificate);
     let refused = Vec::from_iter(conditions.iter().filter(|it| is_refusal(it.kind)).cloned());

@@ -1,4 +1,8 @@
-//! The conditions of a whole group.
+//! Health rules for problems of a whole Raft group, such as a lost majority or a lack of disk
+//! space.
+//!
+//! Most rules read one member's parsed INFO ([`Report`]). Each returns a [`Condition`]: the cause,
+//! and a remedy for the operator.
 
 use nodesync_base::types::counted;
 use nodesync_base::types::groups::SlotSet;
@@ -42,13 +46,14 @@ pub fn lost_directories() -> Condition {
     Condition::new(Kind::NoMajority, cause, remedy)
 }
 
-/// The conditions of the group's replicated state. Ask the member that has applied the most: one
-/// that lags reports conditions that are over.
+/// The conditions of the group's replicated state. Pass the report of the member that has applied
+/// the most: a lagging member reports conditions that are over.
 pub fn of_data(report: &Report) -> impl Iterator<Item = Condition> {
     [disks(report), source(report), doubts(report), two_voters(report)].into_iter().flatten()
 }
 
-/// A majority of two is both of them. A single node promises no tolerance, so it gets no warning.
+/// Warns of a group with two voters, whose majority is both. A single node promises no fault
+/// tolerance, so it gets no warning.
 fn two_voters(report: &Report) -> Option<Condition> {
     let (standbys, others): (Vec<_>, Vec<_>) = report.peers.iter().partition(|it| it.is_standby);
     // A member that is down or joins has a condition of its own.
@@ -89,7 +94,7 @@ fn source(report: &Report) -> Option<Condition> {
         }),
         "fenced" => {
             let cause = "the cluster is fenced for a switch back to Redis: writes get READONLY";
-            // Otherwise both would take writes.
+            // The fence must stay while Redis takes writes, or both systems would take writes.
             let remedy = "move the clients to Redis, and stop the nodes. Only if Redis takes no \
                           writes, `REPLICAOF NO ONE` lifts the fence";
             Some(Condition::new(Kind::Fenced, cause, remedy))
@@ -125,7 +130,7 @@ pub fn restored_empty(slots: &SlotSet) -> Option<Condition> {
     })
 }
 
-/// The condition of one of several groups, if it does not serve.
+/// The condition of a group in a sharded cluster, if that group does not serve.
 pub fn outage(group: &GroupReport) -> Option<Condition> {
     let (effect, remedy) = outage_advice(group)?;
     let kind = if group.slots.is_empty() { Kind::EmptyGroupDown } else { Kind::GroupDown };
@@ -133,7 +138,7 @@ pub fn outage(group: &GroupReport) -> Option<Condition> {
     Some(Condition { group: Some(group.number), ..Condition::new(kind, cause, remedy) })
 }
 
-/// What the state of a group that does not serve means, and the remedy.
+/// The effect and the remedy of a group's outage. `None` if the group serves.
 pub fn outage_advice(group: &GroupReport) -> Option<(&'static str, &'static str)> {
     Some(match group.state.as_str() {
         "serving" => return None,

@@ -1,4 +1,5 @@
-//! A node's description of a group, parsed.
+//! Parses what a node says about one Raft group of a sharded cluster, in INFO or SLOTS LIST. The
+//! health rules and the tools work on this typed form.
 
 use std::collections::BTreeMap;
 
@@ -7,31 +8,31 @@ use nodesync_base::types::groups::SlotSet;
 /// A group, as SLOTS LIST and INFO describe it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupReport {
-    /// Its number.
+    /// The group's id.
     pub number: u32,
-    /// `serving`, or why it does not serve.
+    /// `serving`, or the reason why the group does not serve.
     pub state: String,
-    /// The slots that it owns.
+    /// The slots that the group owns.
     pub slots: SlotSet,
-    /// The number of its keys.
+    /// The number of keys in the group.
     pub keys: u64,
-    /// Its leader.
+    /// The id of the group's leader.
     pub leader: Option<u32>,
     /// The ids and addresses of its members.
     pub members: Vec<(u32, String)>,
-    /// The slots that it has yet to give away.
+    /// The slots that the group has yet to give away.
     pub moving: SlotSet,
-    /// Their destination.
+    /// The group to which `moving` goes.
     pub to: Option<u32>,
-    /// What the move waits for, or why the latest one has ended early.
+    /// What the slot move waits for, or why the latest move has ended early.
     pub note: String,
     /// The rate of the move, while its copy is under way.
     pub bytes_per_second: Option<u64>,
     /// The time that the move still needs at that rate.
     pub seconds_left: Option<u64>,
-    /// The number of its transactions in doubt. Only its own members know them.
+    /// The number of the group's transactions in doubt. Only its own members know them.
     pub in_doubt: u64,
-    /// The slots that its restored backup lacked. Only its own members know them.
+    /// The slots that the group's restored backup lacked. Only its own members know them.
     pub restored_empty: SlotSet,
 }
 
@@ -61,12 +62,12 @@ impl GroupReport {
         }
     }
 
-    /// True if it answers, has a leader and may serve its slots.
+    /// True if the group answers, has a leader and may serve its slots.
     pub fn is_serving(&self) -> bool {
         self.state == "serving"
     }
 
-    /// True if one of its members has this address.
+    /// True if a member of the group has this address.
     pub fn has_member_at(&self, address: &str) -> bool {
         self.members.iter().any(|(_, own)| own == address)
     }

@@ -1,4 +1,6 @@
-//! The conditions that a leader reports of its group's leadership.
+//! Health rules about leadership: a delayed takeover, frequent elections, and a leader that is far
+//! from a majority. Only the leader has the figures, so these rules read its parsed INFO. Each
+//! returns a [`Condition`]: the cause, and a remedy for the operator.
 
 use nodesync_raft::replica::ELECTIONS_WINDOW;
 

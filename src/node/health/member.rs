@@ -1,4 +1,8 @@
-//! The conditions of one member.
+//! Health rules for one member: replication, disk, memory, indexes, certificates, backups and more.
+//!
+//! Each rule is a function that reads the member's parsed INFO ([`Report`]). If something needs
+//! attention, it returns a [`Condition`]: the cause, and a remedy for the operator. A field that an
+//! older release lacks raises no condition.
 
 use nodesync_base::types::{UnixTime, counted, date, size};
 
@@ -6,13 +10,14 @@ use super::condition::{Condition, ConditionKind as Kind, ReadyCheck};
 use super::report::{PeerReport, Report};
 use super::{credentials, leader, settings};
 
-/// A member further behind the leader than this needs care.
+/// A member that lags behind the leader by more than this raises a condition.
 const LAG_MS_MAX: u64 = 1000;
 
 /// The time for which a reply with `OOM` raises a warning.
 const OOM_WARNING_SECONDS: u64 = 300;
 
-/// The archive needs care beyond this lag. Other members have stepped in by then.
+/// An archive that lags by more than this raises a condition. Other members have stepped in by
+/// then.
 const ARCHIVE_LAG_SECONDS_MAX: u64 = 10;
 
 /// The share of `maxdisk` from which the data raises a warning.
@@ -23,7 +28,8 @@ const RESIDENT_WARNING_PERCENT: u64 = 90;
 
 const DAY_SECONDS: u64 = 86_400;
 
-/// The warning before a certificate expires. Automatic renewals usually come earlier.
+/// How long before its expiry a certificate raises a warning. Automatic renewals usually come
+/// earlier.
 const EXPIRY_WARNING_SECONDS: u64 = 14 * DAY_SECONDS;
 
 /// The fields of INFO that add up to `used_memory`, except data and indexes.
@@ -87,7 +93,8 @@ pub(super) fn of_peers(report: &Report) -> Vec<Condition> {
         if peer.is_in_maintenance {
             found.push(in_maintenance(peer.id, report));
         }
-        // A cache is full as a rule, and evicts.
+        // Full memory alone is normal for a cache, which evicts. Report it only while writes are
+        // refused.
         if peer.has_full_memory && !peer.is_standby && report.is("maxmemory_reached", "yes") {
             found.push(
                 at_maxdisk(peer.id, report)
@@ -98,7 +105,7 @@ pub(super) fn of_peers(report: &Report) -> Vec<Condition> {
     found
 }
 
-/// A member that an observer does not reach.
+/// The condition of a member that an observer does not reach.
 pub fn down(id: u32, predicate: &str) -> Condition {
     Condition::at(id, Kind::MemberDown, predicate, "check its process and the network")
 }
@@ -121,7 +128,7 @@ fn replication(id: u32, report: &Report, may_catch_up: bool) -> Option<Condition
         return Some(found.failing(ReadyCheck::MEMBER).failing(ReadyCheck::CAUGHT_UP));
     }
     if report.is("raft_caught_up", "no") || report.is("users_known", "no") {
-        // A node that has served may fall behind again, and no wait need end that.
+        // A node that has already served may fall behind again, and waiting need not help then.
         let (text, remedy) = if report.is("loading", "0") && !report.is("users_known", "no") {
             ("is far behind the leader", FIND_SLOWNESS)
         } else {
@@ -146,7 +153,8 @@ fn crash_loop(id: u32, report: &Report) -> Option<Condition> {
     Some(Condition::at(id, Kind::CrashLoop, &text, "read its log, and give it more memory"))
 }
 
-/// The nodes of a removed group still forward commands, but are about to be stopped.
+/// Reports a node of a removed group. Such nodes still forward commands, but are about to be
+/// stopped.
 fn removal(id: u32, report: &Report) -> Option<Condition> {
     report.is("group_removed", "yes").then(|| {
         Condition::at(id, Kind::Removed, "belongs to a removed group", "stop it")
@@ -228,7 +236,7 @@ fn disk(id: u32, report: &Report) -> Option<Condition> {
     })
 }
 
-/// The size of the volume and its users, in brackets.
+/// The size of the volume and what fills it, in brackets.
 fn disk_use(report: &Report) -> Option<String> {
     let total = report.number("disk_total_bytes").filter(|bytes| *bytes > 0)?;
     let fields = [
@@ -251,7 +259,7 @@ fn disk_use(report: &Report) -> Option<String> {
 
 fn maxdisk(id: u32, report: &Report) -> Option<Condition> {
     let (used, max) = (report.number("maxdisk_used_bytes")?, report.number("maxdisk")?);
-    // A cache is full as a rule.
+    // Being full is normal for a cache, so warn only if no policy evicts.
     let will_refuse =
         report.is("maxmemory_policy", "noeviction") && !report.is("maxdisk_reached", "yes");
     (max > 0 && used > max / 100 * MAXDISK_WARNING_PERCENT && will_refuse).then(|| {
@@ -272,7 +280,7 @@ fn backups(id: u32, report: &Report) -> Option<Condition> {
             remedy,
         ));
     }
-    // The archive's condition names the same move.
+    // If the archive's condition reports the same move, do not repeat it.
     if report.is("backup_move", "unconfirmed") && archive_move(report).is_none() {
         let text = "has new addresses, and leaves the backups from its former ones alone";
         let remedy = "if the cluster has moved, run `nodesync member confirm-move --node NODE`; \
@@ -366,7 +374,8 @@ fn memory(id: u32, report: &Report) -> Option<Condition> {
         return Some(full_standby(id, text).failing(ReadyCheck::CAUGHT_UP));
     }
     if !report.is("maxmemory_reached", "yes") {
-        // Near the limit each snapshot frees the log, so a single look may miss the refusals.
+        // Near the limit each snapshot frees the log, so memory is full only at times. Report
+        // recent refusals too.
         let ago = report.number("last_oom_seconds_ago").filter(|ago| *ago < OOM_WARNING_SECONDS)?;
         let text = format!("answered OOM {ago} s ago ({})", memory_use(report));
         let remedy = match report.number("maxdisk") {
@@ -378,7 +387,7 @@ fn memory(id: u32, report: &Report) -> Option<Condition> {
         return Some(Condition::at(id, Kind::MemoryWasFull, &text, &remedy));
     }
     match report.text("maxmemory_reached_here") {
-        // It stops no write at any other member.
+        // A full standby stops no write at any other member.
         "yes" if report.is_standby() => Some(full_standby(id, "is a standby, and is full")),
         "yes" if let Some(condition) = at_maxdisk(id, report) => Some(condition),
         "yes" => Some(full_memory(
@@ -399,7 +408,8 @@ fn resident_near_limit(report: &Report) -> Option<(u64, u64)> {
     (resident > limit / 100 * RESIDENT_WARNING_PERCENT).then_some((resident, limit))
 }
 
-/// Only a warning: a restart frees memory, so this must not hold up a rolling one.
+/// Reports a process near its memory limit. This is only a warning: a restart frees memory, so it
+/// must not hold up a rolling restart.
 fn resident_memory(id: u32, report: &Report) -> Option<Condition> {
     resident_near_limit(report).map(|(resident, limit)| {
         let (resident, limit) = (size(resident), size(limit));
@@ -516,7 +526,7 @@ fn archive(id: u32, report: &Report) -> Option<Condition> {
     })
 }
 
-/// The cause and the remedy, if the member keeps out of the archive as a copy.
+/// The cause and the remedy, if the member does not write to the archive because it may be a copy.
 fn archive_move(report: &Report) -> Option<(&'static str, &'static str)> {
     match report.text("archive_move") {
         "unconfirmed" => Some((

@@ -1,9 +1,10 @@
-//! One line for each fact, however many members report it.
+//! Merges health conditions for display. Several members often report the same problem, and the
+//! operator should read it once, with the list of those members.
 
 use super::condition::{Condition, ConditionKind};
 
-/// The first condition of each [fact](Condition::fact). Its cause ends with the other members that
-/// report the same.
+/// One condition for each [problem](Condition::fact): the first that reports it. Its cause ends
+/// with the other members that report the same.
 pub fn merged(conditions: &[Condition]) -> Vec<Condition> {
     let mut facts: Vec<Vec<&Condition>> = Vec::new();
     for condition in conditions {
@@ -31,7 +32,7 @@ fn joined(first: &Condition, others: &[&Condition]) -> Condition {
                 subjects.push(subject);
             }
         }
-        // Ids repeat between groups.
+        // Name the group, because node ids repeat between groups.
         let group = alike[0].group.filter(|_| is_other_group);
         parts.extend(match (group, subjects.join(", ")) {
             (None, subjects) => Some(subjects).filter(|it| !it.is_empty()),

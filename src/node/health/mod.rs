@@ -7,7 +7,8 @@
 //! lacks raises no condition.
 //!
 //! A remedy names each command in full, in backticks; capitals stand for the operator's own values.
-//! It must end its condition, or say when that ends. `tests/processes/remedies` follows each one.
+//! A remedy must end its condition, or say when the condition ends. `tests/processes/remedies`
+//! follows each remedy.
 //!
 //! | file | idea |
 //! |---|---|

@@ -1,4 +1,5 @@
-//! The replicas of Redis that follow a member.
+//! Reports on the Redis servers that replicate from a member. One of them may be a *kept* replica:
+//! the old Redis, which a migration keeps up to date so that the operator can switch back.
 //!
 //! Only the member that feeds a replica knows of it. So no single report shows that a kept replica
 //! has gone: `nodesync status` and the page judge that by the reports of all members.
@@ -9,24 +10,25 @@ use serde_json::{Value, json};
 use super::condition::{Condition, ConditionKind};
 use super::report::{Report, parts};
 
-/// A replica acknowledges each second. After this silence Redis drops one too (`repl-timeout`).
+/// A replica acknowledges each second. After this silence Redis drops a replica too
+/// (`repl-timeout`).
 const SILENCE_MAX_MS: u64 = 60_000;
 
 /// While it loads a copy, a replica says nothing. This time suffices for tens of gigabytes.
 const LOADING_MAX_MS: u64 = 10 * SILENCE_MAX_MS;
 
-/// A replica, as its member describes it.
+/// A Redis replica, as the member that feeds it describes it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReplicaReport {
-    /// The address of its connection, with the port on which it listens.
+    /// The IP address of the replica's connection, with the port on which it listens.
     pub address: String,
-    /// That port.
+    /// The port on which the replica listens.
     pub port: u16,
-    /// True once it has loaded its full copy.
+    /// True once the replica has loaded its full copy.
     pub is_online: bool,
-    /// The time since it last had all writes. Older releases do not report it.
+    /// The time since the replica last had all writes. Older releases do not report it.
     pub lag_ms: Option<u64>,
-    /// True if it has stopped acknowledging, or has got stuck in its copy.
+    /// True if the replica has stopped acknowledging, or has got stuck in its copy.
     pub is_silent: bool,
 }
 
@@ -60,23 +62,24 @@ impl ReplicaReport {
         }
     }
 
-    /// Its form for the page and for `status --json`.
+    /// The JSON for the live page and for `status --json`.
     pub fn json(&self) -> Value {
         let ReplicaReport { address, port, lag_ms, .. } = self;
         json!({ "address": address, "port": port, "state": self.state(), "lag_ms": lag_ms })
     }
 }
 
-/// The Redis that `migrate --keep-replica` has kept for the way back.
+/// The Redis that `migrate --keep-replica` has kept for switching back.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KeptReplica {
     address: String,
-    /// It is known by this port, because it may connect from any of its addresses.
+    /// The replica is recognized by this port, because it may connect from any of its addresses.
     port: u16,
 }
 
 impl KeptReplica {
-    /// `None` if there is none, or while a switch in either direction is unfinished.
+    /// The kept replica in a report. `None` if there is none, or while a switch in either direction
+    /// is unfinished.
     pub fn of(report: &Report) -> Option<KeptReplica> {
         let address = report.text("redis_replica_kept");
         let port = address.rsplit_once(':')?.1.parse().ok()?;
@@ -84,7 +87,7 @@ impl KeptReplica {
         report.is("source_link_status", "-").then_some(kept)
     }
 
-    /// Its condition, unless it is among the replicas in these reports of all members.
+    /// Raises a condition unless some member feeds this replica. `reports` must cover all members.
     pub fn condition<'r>(&self, reports: impl Iterator<Item = &'r Report>) -> Option<Condition> {
         let mut replicas = reports.flat_map(ReplicaReport::all_of);
         (!replicas.any(|it| it.port == self.port && !it.is_silent)).then(|| self.gone())
@@ -101,7 +104,8 @@ impl KeptReplica {
         Condition::new(ConditionKind::RedisReplicaGone, cause, &remedy)
     }
 
-    /// Its form for the page: the port, and the condition for the case that no member feeds it.
+    /// The JSON for the live page: the port, and the condition to show if no member feeds the
+    /// replica.
     pub fn json(&self) -> Value {
         json!({ "port": self.port, "if_gone": self.gone().json() })
     }

@@ -1,4 +1,6 @@
-//! A node's answer to INFO, parsed.
+//! Parses a node's reply to INFO, the only input of the health rules.
+//!
+//! The node may run an older release, so every accessor tolerates a missing field.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +12,7 @@ use super::group_report::{GroupReport, slots};
 pub const SECTIONS: [&str; 8] =
     ["server", "memory", "persistence", "replication", "raft", "eventual", "groups", "tiering"];
 
-/// The answer of one node: the fields of INFO.
+/// The fields of one node's INFO.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Report {
     fields: BTreeMap<String, String>,
@@ -20,36 +22,37 @@ pub struct Report {
     pub groups: Vec<GroupReport>,
 }
 
-/// What a node says of another one.
+/// What a node's INFO says about one of its peers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PeerReport {
-    /// The other node.
+    /// The peer's id.
     pub id: u32,
-    /// Its address.
+    /// The peer's address.
     pub address: String,
-    /// True if the node hears it.
+    /// True if the node hears the peer.
     pub is_alive: bool,
-    /// True if it may vote.
+    /// True if the peer may vote.
     pub is_voter: bool,
-    /// True if it is a standby.
+    /// True if the peer is a standby.
     pub is_standby: bool,
-    /// True while it is in maintenance.
+    /// True while the peer is in maintenance.
     pub is_in_maintenance: bool,
-    /// Its availability zone.
+    /// The peer's availability zone.
     pub zone: Option<String>,
-    /// The end of its durable log.
+    /// The last index of the peer's durable log.
     pub matched: u64,
-    /// The time since the node has heard it last, in milliseconds.
+    /// The time since the node last heard the peer, in milliseconds.
     pub heard_ms: u64,
-    /// Its own round trip to a majority, once it has measured that.
+    /// The peer's own round trip to a majority, once it has measured that.
     pub quorum_round_trip_micros: Option<u64>,
-    /// The time for which it must stay sound, because it has lost the lead repeatedly.
+    /// How long the peer must stay healthy before it may lead, because it has lost the leadership
+    /// repeatedly.
     pub takeover_penalty_ms: u64,
-    /// True if its disk has no space for the log.
+    /// True if the peer's disk has no space for the log.
     pub has_full_disk: bool,
-    /// True if it has no memory for more data.
+    /// True if the peer has no memory for more data.
     pub has_full_memory: bool,
-    /// True if its indexes are known to answer queries.
+    /// True if the peer's indexes are known to answer queries.
     pub serves_queries: bool,
 }
 
@@ -101,7 +104,7 @@ impl Report {
         parts.filter_map(|(name, value)| Some((name, value.parse().ok()?))).collect()
     }
 
-    /// The names of all fields that begin so.
+    /// The names of all fields that begin with `prefix`.
     pub fn names<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = &'a str> {
         self.fields.keys().map(String::as_str).filter(move |name| name.starts_with(prefix))
     }
@@ -118,7 +121,8 @@ impl Report {
 
     /// The command line of a tool that asks this node's group, in backticks.
     pub fn command(&self, words: &str) -> String {
-        // A live peer's address is current. In a copied cluster, the log's may be the original's.
+        // A live peer's address is current. In a copied cluster, the address in the log may be the
+        // original's.
         let address = self.live_peers().next().map_or("NODE", |peer| &peer.address);
         format!("`nodesync {words} --node {address}`")
     }

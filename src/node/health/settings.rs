@@ -1,11 +1,15 @@
-//! The conditions of a member's settings, and of the files of the Redis that it has replaced.
+//! Health rules for a member's settings, and for the files of the Redis that it has replaced.
+//!
+//! They catch what would surprise an operator later: a running value that a restart would change,
+//! members that disagree, or an RDB or AOF file that a backup job copies but nothing updates. Each
+//! rule reads the member's parsed INFO, and gives a cause and a remedy.
 
 use nodesync_base::types::{Level, counted};
 
 use super::condition::{Condition, ConditionKind as Kind};
 use super::report::Report;
 
-/// A daily job renews the dump file within this time.
+/// A dump file older than this is stale: a daily job would have renewed it.
 const DUMP_SECONDS_MAX: u64 = 26 * 3600;
 
 pub fn conditions(id: u32, report: &Report) -> Vec<Condition> {
@@ -13,7 +17,7 @@ pub fn conditions(id: u32, report: &Report) -> Vec<Condition> {
     let of_setting =
         |kind, field, remedy: &str| Condition::at(id, kind, report.text(field), remedy);
     for field in report.names("setting_differs_") {
-        // Each member has its own files, so only equal words are one fact.
+        // Each member has its own files, so only identical texts count as the same problem.
         let differs = of_setting(Kind::SettingDiffers, field, &remedy(id, report, field));
         found.push(differs.about(report.text(field)));
     }

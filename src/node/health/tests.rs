@@ -1,4 +1,4 @@
-//! The rules, on the fields of INFO.
+//! Tests of the health rules: which fields of INFO raise which conditions.
 
 use super::*;
 

@@ -4,7 +4,7 @@
 //! |---|---|
 //! | `queries` | the threads `search-i` run the jobs of clients and of other groups |
 //! | `indexer` | the thread `index` builds indexes, and keeps them up to date |
-//! | `cache` | the thread `index-cache` saves them for the next start |
+//! | `cache` | the thread `index-cache` saves indexes for the next start |
 
 pub mod cache;
 pub mod indexer;

@@ -1,4 +1,4 @@
-//! Bounds on time for tests: a lost wake-up must fail a test, not hang it.
+//! Time limits for tests: a lost wake-up must fail a test, not hang it.
 
 use std::time::{Duration, Instant};
 

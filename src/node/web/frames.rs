@@ -1,9 +1,10 @@
-//! The frames of a WebSocket (RFC 6455 §5), as a stream of bytes.
+//! Encodes and decodes the WebSocket frames (RFC 6455 §5) that carry RESP for the live page.
 //!
-//! RESP has its own lengths, so the ends of messages mean nothing. The content of a frame is passed
-//! on as it arrives, and a frame costs no memory, whatever its length.
+//! RESP has its own lengths, so the ends of messages mean nothing, and the decoder yields a plain
+//! stream of bytes. It passes the content of a frame on as it arrives. So a frame costs no memory,
+//! whatever its length.
 
-/// The longest frame of a client, in bytes. The page sends a longer request in several.
+/// The longest frame of a client, in bytes. The page sends a longer request in several frames.
 const FRAME_BYTES_MAX: u64 = 1 << 20;
 
 /// The longest content of a control frame (§5.5).
@@ -16,7 +17,7 @@ const CLOSE: u8 = 8;
 const PING: u8 = 9;
 pub const PONG: u8 = 10;
 
-/// The bit of the last frame of a message, and that of a masked frame.
+/// The FIN bit of a frame's first byte, and the MASK bit of its second.
 const HIGH_BIT: u8 = 0x80;
 
 /// Why a WebSocket ends, with the codes of §7.4.1.
@@ -29,13 +30,13 @@ pub enum End {
 }
 
 impl End {
-    /// Appends the frame that tells this reason.
+    /// Appends a close frame with this code.
     pub fn write(self, out: &mut Vec<u8>) {
         write(CLOSE, &(self as u16).to_be_bytes(), out);
     }
 }
 
-/// Appends a frame. Those of a server have no mask (§5.1).
+/// Appends a frame. The frames of a server have no mask (§5.1).
 pub fn write(kind: u8, content: &[u8], out: &mut Vec<u8>) {
     out.push(HIGH_BIT | kind);
     match u16::try_from(content.len()) {
@@ -49,27 +50,27 @@ pub fn write(kind: u8, content: &[u8], out: &mut Vec<u8>) {
 /// Reads the frames of a client.
 #[derive(Default)]
 pub struct Frames {
-    /// The bytes of a head that is not complete.
+    /// The bytes of a frame header that is not complete yet.
     head: Vec<u8>,
-    /// The frame whose content arrives.
+    /// The frame whose content is arriving.
     frame: Option<Frame>,
     /// The content of the current control frame.
     control: Vec<u8>,
     /// True between the first and the last frame of a message.
     is_in_message: bool,
-    /// The content of the latest ping. Only that one needs an answer (§5.5.3).
+    /// The content of the latest ping. Only the latest needs an answer (§5.5.3).
     pub ping: Option<Vec<u8>>,
 }
 
 struct Frame {
     kind: u8,
-    /// The mask, turned so that it begins at the next byte.
+    /// The mask, rotated so that it begins at the next byte.
     mask: [u8; 4],
     bytes_left: usize,
 }
 
 impl Frames {
-    /// Appends the content of these bytes to `content`.
+    /// Decodes these bytes, and appends the payload of their data frames to `content`.
     ///
     /// # Errors
     /// The client has closed the WebSocket, or has broken a rule.
@@ -117,7 +118,7 @@ impl Frames {
         let (is_last, kind) = (first & HIGH_BIT != 0, first & !HIGH_BIT);
         match kind {
             TEXT => return Err(End::NotBinary),
-            // §5.4: a message goes on with continuations, and only a message does.
+            // §5.4: inside a message only continuations may follow, and outside a message none.
             BINARY | CONTINUATION if self.is_in_message == (kind == CONTINUATION) => {
                 self.is_in_message = !is_last;
             }

@@ -1,4 +1,5 @@
-//! `/`: the live page. It is one document that loads nothing from other hosts.
+//! Serves `/`, the live status page. It is one document that loads nothing from other hosts,
+//! assembled here from files that are compiled into the program.
 //!
 //! `page.html` has the view of the cluster, which draws the events of `/events` of each member. The
 //! files in `data/` are the view of the data, which sends commands through `/socket`.
@@ -53,7 +54,7 @@ pub fn page() -> Response {
     Response { policy, ..Response::new("200 OK", "text/html; charset=utf-8", page.as_str()) }
 }
 
-/// The digest by which a policy names the content of the page's only element of this kind.
+/// The digest by which the policy allows the content of the page's only `element`.
 fn digest(page: &str, element: &str) -> String {
     let (_, rest) = page.split_once(&format!("<{element}>")).expect("the page has one");
     let (content, _) = rest.split_once(&format!("</{element}>")).expect("it has an end");

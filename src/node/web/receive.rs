@@ -1,7 +1,7 @@
-//! Receives the requests of a connection, each within its time limit.
+//! Receives the HTTP requests of a connection, each within a time limit.
 //!
-//! A thread waits for each request, and a client could keep it for ever by sending single bytes. So
-//! the whole head has one deadline, also within records of TLS.
+//! A thread waits for each request, and a client could occupy it for ever by sending single bytes.
+//! So the whole head (request line and headers) has one deadline, also within TLS records.
 
 use std::cell::Cell;
 use std::io::{self, ErrorKind, IoSlice, Read, Write};
@@ -28,7 +28,7 @@ pub struct Timed<'a> {
 }
 
 impl Timed<'_> {
-    /// The first deadline is that of a head.
+    /// Wraps a socket, with the deadline for the first request's head.
     pub fn new(socket: &TcpStream) -> Timed<'_> {
         Timed { socket, deadline: Cell::new(Instant::now() + HEAD_MAX) }
     }
@@ -87,7 +87,7 @@ pub enum Arrival {
     End,
 }
 
-/// The requests of a connection.
+/// Reads the HTTP requests of one connection.
 pub struct Requests {
     received: Vec<u8>,
     /// True after the first request.
@@ -143,7 +143,7 @@ impl Requests {
         }
     }
 
-    /// A response to HEAD has no body, even with an error (RFC 9110 §9.3.2).
+    /// Builds a refusal. A response to HEAD has no body, even with an error (RFC 9110 §9.3.2).
     fn refuse(&self, refusal: Refusal) -> Arrival {
         let is_head = self.received.starts_with(b"HEAD ");
         Arrival::Bad(if is_head { Refusal { reason: "", ..refusal } } else { refusal })

@@ -1,7 +1,8 @@
-//! Moves bytes between a WebSocket and its session, in both directions at once.
+//! Lets the live page send commands: moves bytes between the browser's WebSocket and a *session*,
+//! an ordinary client connection of this node, in both directions at once.
 //!
-//! Each direction holds one read. The relay reads on only when the other side has taken it, so a
-//! browser that does not read its replies meets the limits of any other client.
+//! Each direction buffers one read. The relay reads on only when the other side has taken those
+//! bytes. So a browser that does not read its replies meets the same limits as any other client.
 
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::TcpStream;
@@ -15,18 +16,19 @@ use super::frames::{self, BINARY, End, Frames, PONG};
 use super::relayed::Relayed;
 use crate::clients::strangers::{LOGIN_TIMEOUT, Stranger};
 
-/// Bytes of one read.
+/// The size of one read.
 const READ_BYTES: usize = 64 << 10;
 
 /// The relay ends if bytes wait and neither side takes any for this long.
 const STALL_MAX: Duration = Duration::from_secs(60);
 
-/// Time between two looks whether a session has logged in. The session records that after its
-/// reply, so no byte tells of it.
+/// The time between two checks whether the session has logged in. The session records the login
+/// after its reply, so no byte announces it.
 const LOGIN_POLL: Duration = Duration::from_millis(100);
 
 /// Relays until either side ends. `first` goes to the session before the bytes of the browser.
-/// `stranger` is dropped at the login. The socket must not block.
+/// `stranger`, the registration as an unauthenticated connection, is dropped at the login. The
+/// socket must be non-blocking.
 ///
 /// # Errors
 /// The errors of the browser's socket; `TimedOut` without a login in time.
@@ -128,8 +130,8 @@ impl Relay<'_> {
         session.set(PollFlags::OUT, !self.requests.is_empty());
         let mut sockets =
             [PollFd::new(self.wire.socket, browser), PollFd::new(&self.session.stream, session)];
-        // The system reports a closed socket unasked. The last replies of a closed session wait for
-        // the browser, so that report would come again and again.
+        // `poll` reports a closed socket even without flags. A closed session's last replies may
+        // still wait for the browser, so leave the session out, or this loop would spin.
         let count = if session.is_empty() { 1 } else { 2 };
         let is_stalled = !is_flushed || !self.requests.is_empty();
         let time = if awaits_login { Some(LOGIN_POLL) } else { is_stalled.then_some(STALL_MAX) };

@@ -1,4 +1,5 @@
-//! The head of a request, parsed by the crate `httparse` and checked by the rules of RFC 9112.
+//! Parses the head of an HTTP request with the crate `httparse`, and checks it by the rules of RFC
+//! 9112.
 //!
 //! A proxy in front of the node may interpret a head in another way. Where the standard warns of
 //! that, the request is refused: two lengths, two hosts, or a transfer coding beside a length.
@@ -11,7 +12,7 @@ use httparse::Header;
 
 use nodesync_client::host_of;
 
-/// Most headers of a request.
+/// The most headers of a request.
 const HEADERS_MAX: usize = 64;
 
 /// The methods of RFC 9110 §9 and RFC 5789 that no page here supports.
@@ -34,9 +35,9 @@ pub struct Request {
     pub origin: Option<String>,
     /// The name or IP address by which the client knows this node, without a port.
     pub host: String,
-    /// The same with the port, as the client has written it.
+    /// The host with its port, as the client has written it.
     pub authority: String,
-    /// The key of a handshake for a WebSocket.
+    /// The `Sec-WebSocket-Key`, if this request opens a WebSocket.
     pub socket_key: Option<String>,
 }
 
@@ -101,8 +102,8 @@ pub fn parse(bytes: &[u8]) -> Result<Option<(Request, usize)>, Refusal> {
     Ok(Some((request, len)))
 }
 
-/// Why a head cannot be parsed. Folded lines (§5.2) and blanks before the colon of a header (§5.1)
-/// are invalid.
+/// The refusal for a head that cannot be parsed. Folded lines (§5.2) and blanks before the colon of
+/// a header (§5.1) are invalid.
 fn unreadable(error: httparse::Error, bytes: &[u8]) -> Refusal {
     let line = bytes.trim_ascii_start().split(|byte| *byte == b'\n').next().unwrap_or_default();
     let version = line.trim_ascii_end().rsplit(|byte| *byte == b' ').next().unwrap_or_default();
@@ -157,7 +158,7 @@ fn check_body(headers: &[Header<'_>], is_newest: bool) -> Result<(), Refusal> {
     if length.is_some_and(|length| !length.is_empty()) { Err(TOO_LARGE) } else { Ok(()) }
 }
 
-/// The header `Host`: exactly one in HTTP/1.1, and at most one before (§3.2).
+/// The header `Host`: exactly one in HTTP/1.1, and at most one in HTTP/1.0 (§3.2).
 fn host<'a>(headers: &[Header<'a>], is_newest: bool) -> Result<&'a str, Refusal> {
     let mut hosts = values(headers, "host");
     match (hosts.next(), hosts.next()) {
@@ -168,7 +169,7 @@ fn host<'a>(headers: &[Header<'a>], is_newest: bool) -> Result<&'a str, Refusal>
     }
 }
 
-/// A host with a port or without (RFC 3986 §3.2.2).
+/// Checks a host, with a port or without (RFC 3986 §3.2.2).
 fn valid_host(host: &[u8]) -> Result<&str, Refusal> {
     let is_part = |byte: &u8| byte.is_ascii_alphanumeric() || b"-._~%!$&'()*+,;=:[]".contains(byte);
     let valid = std::str::from_utf8(host).ok().filter(|host| host.as_bytes().iter().all(is_part));

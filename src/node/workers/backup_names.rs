@@ -1,24 +1,26 @@
-//! The names of scheduled backups, and which of them a node may delete.
+//! The names of scheduled backups, and which of them a node may delete. Several nodes, and even
+//! copies of a cluster, may write to one directory, and none may delete the backups of another.
 //!
 //! A name is `<time>-<log id>-<node>.backup`, and the files that differ only in their times are a
-//! *series*. A node that has moved, or whose directory is new, may be a part of a copy. Its backups
-//! must not displace those of the original, so it begins a series with a random id after the log's.
-//! It *inherits* an earlier series only once that has ended, and then deletes it as its own.
+//! *series*. A node that has moved, or whose directory is new, may belong to a copy of the cluster.
+//! Its backups must not displace those of the original, so it begins a series with a random id
+//! after the log id. The node *inherits* an earlier series only once that series has ended, and
+//! then deletes its files like its own.
 
 use std::time::Duration;
 
 use nodesync_base::types::{Founding, GroupId, NodeId, UnixTime};
 use nodesync_persistence::archive::objects::Object;
 
-/// The parts of one node's names.
+/// The parts from which one node's backup names are made.
 pub struct BackupNames {
     pub log: u64,
-    /// The id of its series. That of a node's first series is the log's.
+    /// The id of the node's series. A node's first series has the id of the log.
     pub series: u64,
     pub node: NodeId,
-    /// Its group, if a node of an earlier group has the same id.
+    /// The node's group, if a node of an earlier group has the same id.
     pub group: Option<GroupId>,
-    /// The present members of its group.
+    /// The current members of the node's group.
     pub members: Vec<NodeId>,
 }
 
@@ -30,7 +32,8 @@ impl BackupNames {
         time.to_string().replace([' ', ':'], "-") + &log + &self.own_end()
     }
 
-    /// The end of its names. Release 0.4.0 has left out the log's id before a random one.
+    /// The common suffix of this node's names. It omits the log id before a random series id,
+    /// because release 0.4.0 did not write it.
     pub fn own_end(&self) -> String {
         format!("-{:016x}{}", self.series, self.node_part())
     }
@@ -61,7 +64,8 @@ impl BackupNames {
     /// True for a backup of a former member, or of this node before its present series.
     pub fn is_of_predecessor(&self, name: &str) -> bool {
         self.writer_of(name).is_some_and(|(node, series)| {
-            // To a node's first series, one with a random id is a copy's or a successor's.
+            // A node that is still in its first series has no earlier one: a series with a random
+            // id belongs to a copy or a successor.
             let is_earlier = self.series != self.log || series == self.log;
             if node == self.node { is_earlier } else { !self.members.contains(&node) }
         })
@@ -73,8 +77,9 @@ pub fn series_of(name: &str) -> Option<&str> {
     Some(name.split_once("-UTC")?.1)
 }
 
-/// True if a `series` has missed two backups, and has none that is newer than the `own` oldest one.
-/// Both are sorted by name. Its writer's interval is unknown, and counts as at least `every`.
+/// True if `series` has missed two backups, and has none that is newer than the oldest of `own`.
+/// Both lists are sorted by name. The interval of the series' writer is unknown, and counts as at
+/// least `every`.
 pub fn has_ended(series: &[Object], own: &[Object], every: Duration, now: UnixTime) -> bool {
     let Some((last, earlier)) = series.split_last() else { return true };
     let gap_ms = earlier.last().map_or(0, |it| last.modified.0.saturating_sub(it.modified.0));

@@ -1,5 +1,5 @@
-//! The threads that carry out the replica's decisions, raise its alarms, and make proposals in the
-//! background. Each waits for one thing.
+//! The background threads of a node. The Raft replica does no I/O, so these threads carry out its
+//! decisions, fire its timers, and make proposals of their own. Each thread waits for one thing.
 //!
 //! | file | idea |
 //! |---|---|
@@ -12,8 +12,8 @@
 //! | `repair` | scrubs, heals damaged keys, catches up by digests |
 //! | `flushes` | for `apply` and `snapshot`: logs flushes, and keeps the states before them |
 //! | `backups` | writes backups into another directory now and then |
-//! | `backup_series` | the files of that thread: their age, their space and their deletion |
-//! | `backup_names` | their names, and which of them a node may delete |
+//! | `backup_series` | the files of `backups`: their age, their space and their deletion |
+//! | `backup_names` | the names of backups, and which of them a node may delete |
 //! | `archive` | uploads entries and snapshots to the archive |
 //! | `audit` | appends to the audit log |
 //! | `sweep` | on the leader: time for the log, and removal of expired keys |
