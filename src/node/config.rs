@@ -1,7 +1,9 @@
 //! The configuration of a node: its command line, and the checked settings that follow from it.
 //!
-//! All checks happen here, before the node touches a file or a socket. `table.rs` declares the
-//! settings, and with them [`NodeArgs`] and [`Config`].
+//! Settings come from flags, variables, a TOML file or a redis.conf. All become one command line,
+//! which clap parses into [`NodeArgs`]. [`Config::new`] checks that, before the node touches a file
+//! or a socket, so that a mistake cannot leave a half-started node. `table.rs` declares the
+//! settings, and with them both types.
 
 mod access;
 mod address;
@@ -96,13 +98,14 @@ impl NodeArgs {
 }
 
 impl Config {
-    /// True if the operator, or a program that has changed the field, has chosen the timeout.
+    /// True if the operator, or a program that has changed the field, has chosen the election
+    /// timeout. Only the default timeout may grow.
     pub(crate) fn is_election_timeout_fixed(&self) -> bool {
         self.further.explicit.election_timeout
             || self.election_timeout != Settings::ELECTION_TIMEOUT
     }
 
-    /// Whether the node moves values to its disk, if it has this `maxdisk`.
+    /// Whether the node moves cold values to its disk, given this `maxdisk`.
     #[doc(hidden)]
     pub fn tiering(&self, disk_max: u64) -> TieringMode {
         match disk_max {
@@ -122,8 +125,8 @@ impl Config {
         problems.into_result(config)
     }
 
-    /// Checks the command line. After a problem, the result is good only for further checks: it may
-    /// lack its password or TLS.
+    /// Checks the command line, and adds each mistake to `problems`. After a mistake, the result is
+    /// good only for further checks: it may lack its password or TLS.
     #[doc(hidden)] // For the program and its tools.
     pub fn draft(mut args: NodeArgs, problems: &mut Problems) -> Config {
         let id = NodeId(args.id.unwrap_or(args.place.port.into()));
@@ -198,8 +201,8 @@ impl Config {
         all
     }
 
-    /// `dir` and `dbfilename`. With a dump file they mean what they mean in Redis: backup jobs join
-    /// them in another working directory, or name their copy by `dbfilename`.
+    /// `dir` and `dbfilename` for CONFIG GET. With a dump file they mean what they mean in Redis:
+    /// backup jobs join the two in another working directory, or name their copy by `dbfilename`.
     fn describe_dir(&self) -> Vec<(&'static str, String)> {
         let file = self.dump_file().and_then(|file| std::path::absolute(file).ok());
         match file.as_deref().and_then(|file| file.parent().zip(file.file_name())) {
@@ -223,12 +226,12 @@ impl Config {
         Certificates::load_for_node(self.tls.files.clone(), self.tls.asks, self.tls_protocols())
     }
 
-    /// True if no other node can be a member of its cluster.
+    /// True if no other node can become a member of this node's cluster.
     pub(crate) fn stays_single(&self) -> bool {
         !self.accepts_peers() || !self.has_tcp()
     }
 
-    /// True if its settings name no other node.
+    /// True if the settings name no other node.
     pub(crate) fn starts_alone(&self) -> bool {
         self.peers.is_empty() && self.join.is_none() && self.extend.is_none()
     }

@@ -1,7 +1,8 @@
-//! Credentials: passwords and secrets from a command line, from files or from the environment.
+//! Reads passwords and peer secrets from the command line, from files or from the environment, and
+//! keeps them out of error messages.
 //!
-//! No message quotes a secret, not even a misplaced one. [`without_secrets`] cleans the errors of a
-//! command line. Messages about a file name it and do not quote it.
+//! No message quotes a secret, not even a misplaced one. [`without_secrets`] cleans clap's errors.
+//! Messages about a file name the file and do not quote its content.
 
 use std::ffi::OsString;
 use std::io::ErrorKind;
@@ -62,7 +63,7 @@ pub struct PeerSecretArgs {
 }
 
 impl PeerSecretArgs {
-    /// The secrets of a node with this password, its own first.
+    /// The peer secrets of a node with this password. The node's own secret comes first.
     ///
     /// # Errors
     /// A sentence for the operator: the file cannot be read, or holds no secret.
@@ -137,7 +138,7 @@ fn is_surely_a_name(file: &Path) -> bool {
     dir.file_name().is_some() && (dir.is_absolute() || dir.is_dir())
 }
 
-/// Removes the secrets from an error about these words.
+/// Removes the secrets from clap's error about the command line `words`.
 pub fn without_secrets(mut error: clap::Error, words: &[OsString]) -> clap::Error {
     let hide = |text: &str| hidden(text, words);
     let hidden: Vec<(ContextKind, ContextValue)> = error
@@ -157,7 +158,7 @@ pub fn without_secrets(mut error: clap::Error, words: &[OsString]) -> clap::Erro
     error
 }
 
-/// The text to show instead of `text`, if that may hold a secret.
+/// The text to show instead of `text`, if `text` may hold a secret.
 fn hidden(text: &str, words: &[OsString]) -> Option<String> {
     // The content of a key file in place of its name, or a password among the rules of a user.
     if text.contains("-----BEGIN")
@@ -188,7 +189,7 @@ fn hidden(text: &str, words: &[OsString]) -> Option<String> {
 mod tests {
     use super::*;
 
-    /// A file with this in it.
+    /// Writes a temporary file with this content.
     fn saved(bytes: &[u8]) -> (tempfile::TempDir, PathBuf) {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("password");

@@ -1,7 +1,8 @@
-//! Addresses on a command line: those of the other members, and the one that a node advertises.
+//! Parses and checks the addresses on a command line: those of the other members, and the address
+//! that a node advertises. One node listed twice would count twice for a majority.
 //!
 //! No name is resolved here, because a start must not wait for a name server. If two names lead to
-//! one node, the handshake notices it: there each node names its id.
+//! one node, the peer handshake notices: there each node states its id.
 
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -12,11 +13,11 @@ use nodesync_base::types::{Endpoint, Endpoints, NodeId};
 /// A member as named on the command line: `HOST:PORT` or `ID=HOST:PORT`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PeerAddress {
-    /// Its id.
+    /// The member's id. Without `ID=`, it is the port.
     pub id: NodeId,
-    /// Its host, a name or an address (IPv6 in brackets).
+    /// The host, a name or an address (IPv6 in brackets).
     pub host: String,
-    /// Its port.
+    /// The port.
     pub port: u16,
 }
 
@@ -33,12 +34,12 @@ impl PeerAddress {
         format!("{}:{}", self.host, self.port)
     }
 
-    /// Its host without brackets.
+    /// The host without the brackets of an IPv6 address.
     pub fn bare_host(&self) -> &str {
         unbracketed(&self.host)
     }
 
-    /// True if both names certainly mean the same place. No name is resolved.
+    /// True if this peer is certainly at `host` and `port`. No name is resolved.
     fn is_at(&self, host: &str, port: u16) -> bool {
         self.port == port && is_same_host(self.bare_host(), host)
     }
@@ -68,9 +69,9 @@ fn is_same_host(one: &str, other: &str) -> bool {
 /// The address that a node advertises: `HOST` or `HOST:PORT`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AdvertisedAddress {
-    /// Its host, a name or an address, without brackets.
+    /// The host, a name or an address, without brackets.
     pub host: String,
-    /// Its port, if it is not the one that the node listens on.
+    /// The port, if it differs from the port that the node listens on.
     pub port: Option<u16>,
 }
 
@@ -109,7 +110,7 @@ impl FromStr for AdvertisedAddress {
 /// password.
 ///
 /// # Errors
-/// It has the form `USER:PASSWORD@HOST:PORT`.
+/// The text has the form `USER:PASSWORD@HOST:PORT`.
 pub fn server_address(text: &str) -> Result<String, String> {
     match text.contains('@') {
         true => Err("expected HOST:PORT: user and password have flags of their own".into()),
@@ -141,7 +142,8 @@ impl FromStr for PeerAddress {
     }
 }
 
-/// The addresses for clients, from both lists of them. The error is a sentence for the operator.
+/// The addresses for clients, from `--advertise-internal` and `--advertise-external`. The error is
+/// a sentence for the operator.
 pub(super) fn endpoints(
     id: NodeId,
     internal: &[PeerList],
@@ -159,7 +161,8 @@ pub(super) fn endpoints(
     })
 }
 
-/// The most members: the origin of a version is one byte, and one of its values is reserved.
+/// The most members: an eventual write's version names its node in one byte, of which one value is
+/// reserved.
 const MEMBERS_MAX: usize = 255;
 
 /// Checks that every member has an id and an address of its own, and that no peer is this node. The
@@ -214,8 +217,7 @@ pub(super) fn check_members(
     Ok(())
 }
 
-/// The members in one text, separated by commas or blanks. There may be none, because a variable
-/// may be empty.
+/// A list of members, separated by commas or blanks. It may be empty, because a variable may be.
 #[derive(Clone, Debug)]
 pub struct PeerList(pub(super) Vec<PeerAddress>);
 

@@ -1,4 +1,5 @@
-//! The settings of the archive.
+//! The settings of the archive: a directory or S3 bucket to which a node uploads snapshots and log
+//! entries, so that an earlier state can be restored.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -39,7 +40,7 @@ pub struct ArchivePlan {
 }
 
 impl ArchiveFlags {
-    /// The plan of the flags, if there is one.
+    /// The archive's settings, if `--archive` is given.
     pub(super) fn plan(self) -> Option<ArchivePlan> {
         let (keep, snapshot_every) = (self.archive_keep.0, self.archive_snapshot_every.0);
         Some(ArchivePlan { location: self.archive?, keep, snapshot_every })

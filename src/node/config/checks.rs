@@ -1,4 +1,5 @@
-//! The rules that the parser of a single flag cannot check.
+//! The checks of a node's settings that involve several flags, and so cannot be left to the parser
+//! of a single flag. All violations are collected, so that the operator sees them at once.
 
 use std::path::Path;
 
@@ -10,11 +11,11 @@ use super::address::check_members;
 use super::problems::Problems;
 use super::values::{Http, Switch};
 
-/// The reason why a node stays single.
+/// The error when a node that accepts no peers is asked to have some.
 pub const NO_PEERS: &str =
     "this node accepts no peers: it needs a TCP port, a password, and no `accept-peers no`";
 
-/// Adds each rule that the flags of the node `id` break. It reads no file.
+/// Adds a problem for each rule that the flags of the node `id` break. Reads no file.
 pub fn check_flags(args: &NodeArgs, id: NodeId, problems: &mut Problems) {
     args.check_rows(problems);
     check_numbers(args, problems);
@@ -68,7 +69,7 @@ fn check_sentinel_port(args: &NodeArgs) -> Result<(), &'static str> {
             Err("--sentinel-port and --sentinel-advertise-port must not be 0")
         }
         (None, Some(_)) => Err("--sentinel-advertise-port needs --sentinel-port"),
-        // The number of its port alone decides how a connection is served.
+        // The port number alone decides how a connection is served.
         (Some(port), _) if port == args.place.port || is_http(port) => {
             Err("--sentinel-port must differ from the main port and from that of --http")
         }

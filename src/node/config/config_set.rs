@@ -1,5 +1,6 @@
-//! The directives of Redis in CONFIG SET. Scripts and operators send the lines of their redis.conf
-//! that way too, so a line that the file accepts without an effect is accepted here.
+//! Lets CONFIG SET take the directives of redis.conf. Scripts and operators also send the lines of
+//! their redis.conf through that command. So a directive that the file accepts without an effect is
+//! accepted here too, by the same rules (`directives.rs`).
 
 use nodesync_protocol::{Parameters, parse_bytes};
 
@@ -11,9 +12,10 @@ pub const DURABILITY: [(&str, &str); 2] = [("appendfsync", "always"), ("appendon
 /// The most bytes of a value without an effect. A restart passes all values on in one variable.
 const VALUE_LEN_MAX: usize = 256;
 
-/// The node's [`DirectiveParser`](nodesync_protocol::DirectiveParser).
+/// Translates a directive into a setting and its value. `None` for an unknown name. This is the
+/// node's [`DirectiveParser`](nodesync_protocol::DirectiveParser).
 pub fn parse_directive(name: &str, value: &str) -> Option<Result<(&'static str, String), String>> {
-    // `replicaof no one` must not seem to have ended a link.
+    // Leave out the fixed parameters: `replicaof no one` must not seem to have ended a link.
     let name = names().find(|known| *known == name && Parameters::fixed(name).is_none())?;
     Some(match rule(name)? {
         Rule::Flag(flag) => Ok((flag, value.into())),
@@ -27,12 +29,12 @@ pub fn parse_directive(name: &str, value: &str) -> Option<Result<(&'static str, 
             Ok((name, value.into()))
         }
         Rule::Only(_, advice) | Rule::Refused(advice) => Err(advice.into()),
-        // These have an effect, but only at the start.
+        // These directives have an effect, but only at the start.
         Rule::Special(_) | Rule::Path => Err(Parameters::IMMUTABLE.into()),
     })
 }
 
-/// The warning for an accepted change on which an operator may rely in vain.
+/// The warning for an accepted change that has no effect, although an operator may rely on it.
 pub fn directive_warning(name: &str, value: &str) -> Option<String> {
     match rule(name)? {
         Rule::Special(how) if is_priority(name) && value != "100" => {

@@ -1,4 +1,5 @@
-//! `--node`: the one way in which a tool names the nodes that it connects to.
+//! `--node`: the flag by which every command-line tool names the nodes that it connects to. It
+//! takes ports, addresses or URLs, which this file resolves into addresses and a login.
 //!
 //! The flags of earlier releases (`-p`, `--at`, `--from`, `--to`, `--peers`, `--url`) are hidden
 //! aliases of it. Messages quote only `HOST:PORT`, never the URL, which may hold a password.
@@ -13,8 +14,8 @@ use super::access::AccessArgs;
 use super::address::PeerAddress;
 use super::heading;
 
-/// The variable for `--node`. Clap does not read it: it would count it as a typed flag, which
-/// conflicts with `--spawn` and adds to a positional node.
+/// The variable for `--node`. It is not declared to clap, which would count it as a typed flag:
+/// that flag conflicts with `--spawn` and adds to a positional node.
 const VARIABLE: &str = "NODESYNC_NODE";
 
 /// The host of a node that is named by its port alone.
@@ -85,12 +86,12 @@ impl ConnectionArgs {
     /// The password of the flags alone, for a cluster that the tool starts itself.
     ///
     /// # Errors
-    /// A sentence for the user: its file cannot be used.
+    /// A sentence for the user: the password file cannot be used.
     pub fn password(&self) -> Result<Option<String>, String> {
         self.access.password()
     }
 
-    /// The same ports on another host: `-h` of redis-cli.
+    /// Replaces the host of each node and keeps the ports, like `-h` of redis-cli.
     #[must_use]
     pub fn on_host(mut self, host: &str) -> ConnectionArgs {
         if self.node.is_empty() {
@@ -117,7 +118,7 @@ impl ConnectionInfo {
             timeout: PROBE_TIMEOUT,
             ..self.options.clone()
         };
-        // The kernel accepts connections for a frozen node too.
+        // Send a PING: the kernel accepts connections for a frozen node too.
         let is_reachable = |address: &&String| match Connection::connect(address, &options)
             .and_then(|mut it| it.call(&["PING"]))
         {
@@ -128,7 +129,8 @@ impl ConnectionInfo {
         others.iter().find(is_reachable).unwrap_or(last)
     }
 
-    /// Refuses the default node, for a tool that copies or writes data. `instead` ends the error.
+    /// Refuses the default node, for a tool that copies or writes data. `instead` is appended to
+    /// the error.
     ///
     /// # Errors
     /// A sentence for the user.
@@ -169,8 +171,8 @@ fn common<T: PartialEq>(
 pub struct NodeList(Vec<Url>);
 
 impl NodeList {
-    /// These nodes alone, for a flag beside `--node`. The login of a URL overrides that of
-    /// `options`. `tls_flag` is the flag that gives them their TLS.
+    /// Resolves only these nodes, for a flag other than `--node`. The login of a URL overrides that
+    /// of `options`. An error names `tls_flag` as the flag that enables TLS for them.
     ///
     /// # Errors
     /// A sentence for the user.

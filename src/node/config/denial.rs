@@ -1,6 +1,7 @@
-//! The ways in which a node turns a tool away, and the flags that help.
+//! Classifies why a node has denied a command-line tool access, so that the tool can name the flag
+//! that helps.
 //!
-//! An error gets its kind where it arrives, from its type or from the code of the reply. A finished
+//! An error is classified where it arrives, by its type or by the code of the reply. A finished
 //! message is never searched: it may quote a key, a path or a command with any text.
 
 use std::{fmt, io};
@@ -27,7 +28,7 @@ pub enum Denial {
 }
 
 impl Denial {
-    /// The kind of an error reply. Under the general code `ERR`, only the whole reply counts.
+    /// Classifies an error reply. Under the general code `ERR`, only an exact match counts.
     pub fn of_reply(reply: &str) -> Option<Denial> {
         match reply.split_once(' ')? {
             ("NOAUTH", _) => Some(Denial::PasswordRequired),
@@ -44,7 +45,7 @@ impl Denial {
         }
     }
 
-    /// The kind of a connection's error.
+    /// Classifies a connection's error.
     pub fn of(error: &Error) -> Option<Denial> {
         match error {
             Error::Refused(reply) => Denial::of_reply(reply),
@@ -62,7 +63,7 @@ impl Denial {
         (cause.downcast_ref() == Some(&alert)).then_some(Denial::CertificateRequired)
     }
 
-    /// What to do about it, as a sentence.
+    /// The remedy, as a sentence.
     pub fn remedy(self) -> &'static str {
         match self {
             Denial::PasswordRequired => "The node needs a password: pass --requirepass-file FILE.",
@@ -86,7 +87,7 @@ impl Denial {
 pub struct CallError {
     /// The error, without a remedy.
     pub text: String,
-    /// Its kind, if the node has denied access.
+    /// The reason, if the node has denied access.
     pub denial: Option<Denial>,
 }
 

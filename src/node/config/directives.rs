@@ -1,29 +1,32 @@
 //! The directives of Redis 7.0 to 8.8 and of Valkey up to 9.1, and how a node treats each of them.
 //!
+//! A node can start from an existing redis.conf. Each directive must then be translated into a
+//! flag, be skipped as unnecessary, or be refused with advice. None may be dropped silently.
+//!
 //! A directive that a node has as a flag, with the same name and meaning, needs no row. Neither
-//! does one that the tables of CONFIG SET have. A directive that can restrict access or load data
-//! must never be [`Rule::Unnecessary`]. `tests/processes/redis_conf` asks the real servers for
-//! their directives.
+//! does a directive that the tables of CONFIG SET have. A directive that can restrict access or
+//! load data must never be [`Rule::Unnecessary`]. `tests/processes/redis_conf` asks the real
+//! servers for their directives.
 
 use nodesync_protocol::Parameters;
 
 /// The treatment of a directive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Rule {
-    /// It sets this flag.
+    /// The directive sets this flag.
     Flag(&'static str),
-    /// It sets this flag to a size in Redis's units.
+    /// The directive sets this flag to a size in Redis's units.
     Size(&'static str),
-    /// It sets the flag of its name to a path, which is relative to `dir`.
+    /// The directive sets the flag of the same name to a path, which is relative to `dir`.
     Path,
-    /// `redis/translation.rs` has code for it. The text says how a node does the same.
+    /// `redis/translation.rs` has code for the directive. The text says how a node does the same.
     Special(&'static str),
-    /// It is reported with this reason, and has no effect.
+    /// The directive has no effect, and is reported with this reason.
     Unnecessary(&'static str),
     /// A node always behaves as with these values, which `|` separates. It refuses other values
     /// with this advice.
     Only(&'static str, &'static str),
-    /// It is refused with this advice.
+    /// The directive is refused with this advice.
     Refused(&'static str),
 }
 

@@ -1,5 +1,7 @@
-//! The variables `NODESYNC_<FLAG>`. A variable without a flag is most likely a mistake, and would
-//! have no visible effect: a container whose peers have a wrong name founds a cluster of its own.
+//! The environment variables `NODESYNC_<FLAG>`: reports unknown ones, and ignores empty ones.
+//!
+//! A misspelt variable would otherwise have no visible effect. For example, a container with a typo
+//! in `NODESYNC_PEERS` would found a cluster of its own.
 
 use std::ffi::OsString;
 
@@ -17,7 +19,7 @@ const PREFIX: &str = "NODESYNC_";
 /// [`ROUTINE_MARK`], as a service tells systemd the level of a line.
 pub const MARK_ROUTINE: &str = "NODESYNC_MARK_ROUTINE";
 
-/// Begins a line that every start or stop of a whole cluster may cause.
+/// The prefix of a routine log line: one that every start or stop of a whole cluster may cause.
 pub const ROUTINE_MARK: &[u8] = b"<routine>";
 
 /// A node that restarts itself passes its values of CONFIG SET on in this variable.
@@ -67,9 +69,11 @@ const OTHERS: &[&str] = &[
     "NODESYNC_SIM_SECONDS",
 ];
 
-/// Ignores empty variables: a compose file sets one whose value is not given to nothing. An empty
-/// variable of a password or of TLS stays an error. Otherwise a forgotten secret would open a node,
-/// or make a tool send a password in clear text.
+/// Makes clap ignore empty variables: a compose file sets a variable to the empty string if its
+/// value is not given.
+///
+/// An empty variable of a password or of TLS stays an error. Otherwise a forgotten secret would
+/// open a node, or make a tool send a password in clear text.
 pub fn without_empty_variables(command: Command) -> Command {
     let protects = |arg: &Arg| {
         let name = arg.get_id().as_str();

@@ -1,12 +1,15 @@
-//! Settings whose default behaves differently from the same value given by the operator.
+//! Records whether the operator has given a setting explicitly. For some settings the default
+//! behaves differently from the same value typed out, and the parsed value alone cannot tell the
+//! two apart.
 
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Args, Command, Error, FromArgMatches};
 
-/// Which of these settings the operator has given. It adds no flag.
+/// The settings that the operator has given explicitly. Flattened into clap's arguments, it adds no
+/// flag.
 #[derive(Clone, Copy, Debug)]
 pub struct Explicit {
-    /// The default election timeout may grow, but a given one stays.
+    /// True if `--election-timeout` is given. The default timeout may grow, but a given one stays.
     pub election_timeout: bool,
 }
 

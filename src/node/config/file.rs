@@ -46,7 +46,7 @@ pub struct Completed {
 }
 
 impl Completed {
-    /// A note for an error about a wrong setting: the setting may be in the file.
+    /// A note to append to an error about a wrong setting, which may be in the file.
     pub fn note(&self) -> Option<String> {
         let file = self.file.as_ref().filter(|_| !self.from_file.is_empty())?;
         Some(format!("Some settings come from {}.", file.display()))
@@ -64,7 +64,7 @@ pub fn complete(command: &Command, words: &[OsString]) -> Result<Completed, Stri
     problems.into_result(completed)
 }
 
-/// Adds the good settings of the file to `words`, and each wrong one to `problems`.
+/// Adds the valid settings of the file to `words`, and a problem for each invalid setting.
 pub(super) fn add_file(
     command: &Command,
     words: &[OsString],
@@ -123,8 +123,8 @@ fn read(file: &Path) -> Result<Table, String> {
     })
 }
 
-/// What to write instead of a line that is not TOML, but looks like a setting in another format. It
-/// never quotes the value, and quotes the name only if that is a setting: the line may be just a
+/// A hint for a line that is not TOML, but looks like a setting in another format. The hint never
+/// quotes the value, and quotes the name only if that is a setting: the line may be just a
 /// password.
 fn remedy(line: &str) -> Option<String> {
     let line = line.trim();
@@ -186,7 +186,8 @@ fn texts(value: &Value) -> Option<Vec<String>> {
     }
 }
 
-/// True if the command line or the environment has this setting, or one that excludes it.
+/// True if the command line or the environment has this setting, or a setting that conflicts with
+/// it.
 pub fn is_overruled(command: &Command, typed: &ArgMatches, arg: &Arg) -> bool {
     let is_set = |arg: &Arg| {
         let source = typed.value_source(arg.get_id().as_str());

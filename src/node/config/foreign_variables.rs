@@ -1,6 +1,7 @@
-//! Variables with the prefix of the settings that Kubernetes or the test suite sets.
+//! Variables that begin with `NODESYNC_` but are not settings. Kubernetes and the test suite set
+//! them, and a node must neither warn about them nor mistake them for its own.
 
-/// With the value `always`, a node keeps no value in memory that its disk has.
+/// With the value `always`, a node keeps no value in memory that is also on its disk.
 pub const TIERING: &str = "NODESYNC_TIERING";
 
 /// True if a test has asked for a node whose values are all cold.

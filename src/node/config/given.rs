@@ -1,4 +1,5 @@
-//! The settings as the operator has written them. `sources.rs` collects them.
+//! The settings as the operator has written them, with their origins. A running node keeps them to
+//! notice when a file is edited or a running value differs. `sources.rs` collects them.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -8,21 +9,21 @@ use std::path::PathBuf;
 /// The value that the operator has given a setting.
 #[derive(Clone)]
 pub(crate) struct Given {
-    /// As it is written.
+    /// The value as it is written.
     pub text: String,
-    /// As CONFIG GET would show it: sizes in bytes, and times in the setting's unit.
+    /// The value as CONFIG GET would show it: sizes in bytes, and times in the setting's unit.
     pub canonical: String,
     /// The file, perhaps with the line. `None` for a flag or a variable.
     pub file: Option<String>,
     pub is_secret: bool,
 }
 
-/// Files that a start has looked at.
+/// The files that a start has looked at.
 #[derive(Clone, Debug, Default)]
 pub struct SeenFiles {
     /// Each redis.conf, with those that it includes.
     pub(crate) configuration: Vec<PathBuf>,
-    /// Redis's only data, in the format that `appendonly` does not choose.
+    /// Redis's only data file, if it is in the format that `appendonly` does not choose.
     pub(crate) passed_over: Option<PathBuf>,
     /// Redis's AOF or its manifest, whether or not the node loads it.
     pub(crate) aof: Option<PathBuf>,
@@ -34,7 +35,7 @@ pub struct SeenFiles {
 #[derive(Clone, Default)]
 pub struct GivenSettings {
     pub(crate) values: BTreeMap<String, Given>,
-    /// Here `configuration` has the TOML file too.
+    /// The files of the start. Their `configuration` includes the TOML file.
     pub(crate) files: SeenFiles,
     /// The command line, without the program's name.
     pub(super) words: Vec<OsString>,

@@ -1,4 +1,5 @@
-//! Better messages for words that `clap` refuses.
+//! Improves clap's error messages. Clap says "invalid digit found in string", which names no
+//! remedy, and it does not know the flags of other servers.
 
 use std::error::Error;
 use std::num::{IntErrorKind, ParseIntError};
@@ -8,9 +9,8 @@ use clap::error::{ContextKind, ContextValue, ErrorKind};
 
 use super::names::foreign;
 
-/// Explains what is wrong with a command line of `command`. `clap` would say "invalid digit found
-/// in string", which names no remedy, and does not know the flags of other servers. `is_node` is
-/// true for the command line of a node.
+/// Explains what is wrong with a command line of `command`. `is_node` is true for the command line
+/// of a node, and false for that of a tool.
 pub fn explained(error: clap::Error, command: &mut Command, is_node: bool) -> clap::Error {
     let arg = error.get(ContextKind::InvalidArg);
     if error.kind() == ErrorKind::UnknownArgument

@@ -1,4 +1,5 @@
-//! Names of settings in Redis and other systems, and what to write instead.
+//! Hints for an unknown setting: what to write instead of a name from Redis or another system, or
+//! the most similar known name after a typo.
 
 use super::directives::rule;
 

@@ -1,6 +1,8 @@
-//! The place of a node in its cluster: its port, and the other members. Both can be words of the
-//! command line, as in `nodesync 5000 node2:5000 node3:5000`. They are also settings like all
-//! others, with a flag, a variable and a key in the file: `--port`, `NODESYNC_PORT`, `port`.
+//! Parses a node's port and its peers.
+//!
+//! Both can be positional arguments, as in `nodesync 5000 node2:5000 node3:5000`. They are also
+//! settings like all others, with a flag, a variable and a key in the file: `--port`,
+//! `NODESYNC_PORT`, `port`. Clap's derive cannot express that, so this file implements its traits.
 
 use std::num::IntErrorKind;
 use std::str::FromStr;
@@ -13,7 +15,7 @@ use super::address::{PeerAddress, PeerList, split};
 use super::foreign_variables::is_service_link;
 use super::heading;
 
-/// The ids of the flags, and of the words that can replace them.
+/// The ids of the flags, and of the positional arguments that can replace them.
 const PORT: &str = "port";
 const PEERS: &str = "peers";
 const FIRST_WORD: &str = "PORT";
@@ -133,12 +135,12 @@ impl FromArgMatches for Place {
     }
 }
 
-/// True if words of the command line replace the setting with this name.
+/// True if positional arguments replace the setting with this name.
 pub(super) fn has_words(matches: &ArgMatches, name: &str) -> bool {
     !words(matches, name).is_empty()
 }
 
-/// The words of the command line that replace the setting with this name.
+/// The positional arguments that replace the setting with this name.
 fn words(matches: &ArgMatches, name: &str) -> Vec<String> {
     let raw = |id| {
         let texts = matches.get_raw(id).into_iter().flatten();

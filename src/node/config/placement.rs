@@ -1,4 +1,4 @@
-//! The flags that say where a node stands, and whether it votes.
+//! The flags for a node's availability zone, and for joining as a standby, which never votes.
 
 use clap::Args;
 use nodesync_protocol::zone_name;

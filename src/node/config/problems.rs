@@ -5,7 +5,7 @@ use std::fmt::Display;
 /// The most problems in one message. A file with more is not a configuration.
 const SHOWN_MAX: usize = 100;
 
-/// Sentences for the operator.
+/// The problems found so far, each a sentence for the operator.
 #[derive(Debug, Default)]
 pub struct Problems(pub(super) Vec<String>);
 
@@ -21,7 +21,7 @@ impl Problems {
         result.map_err(|problem| self.add(problem)).unwrap_or_default()
     }
 
-    /// Adds the `rule` of a flag, unless its value is valid.
+    /// Adds a problem with the text `rule`, unless the flag's value is valid.
     pub(super) fn require<T>(
         &mut self,
         flag: &str,

@@ -1,4 +1,5 @@
-//! The flags with which the program does the work of a service manager, under Redis's names.
+//! The flags for running without a service manager, under Redis's names: log file, pidfile and
+//! daemon. Also `--preload`, which the program handles before the node starts.
 
 use std::ffi::OsString;
 use std::path::Path;

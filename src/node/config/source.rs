@@ -1,4 +1,5 @@
-//! The flags with which a node logs in at the source of REPLICAOF, under Redis's names.
+//! The flags with which a node logs in at the server that it follows with REPLICAOF, its *source*.
+//! They have Redis's names.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -35,7 +36,7 @@ pub struct SourceLogin {
 }
 
 impl SourceArgs {
-    /// The login that follows.
+    /// The login that these flags give.
     ///
     /// # Errors
     /// A sentence for the operator: the file cannot be read, or the password is empty.

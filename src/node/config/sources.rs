@@ -1,4 +1,6 @@
-//! Collects the given settings from all sources: at a start, and again after an edit of a file.
+//! Collects the settings that the operator has given, from flags, variables and files. A node does
+//! this at its start, and again after a file is edited, to compare the file with its running
+//! values.
 
 use std::ffi::OsString;
 
@@ -31,7 +33,7 @@ impl GivenSettings {
         let values = settings(&parser).filter_map(named).collect();
         let mut files = completed.seen.clone();
         files.configuration.extend(completed.file.clone());
-        // A pipe can be read only once.
+        // Do not watch a configuration that came from a pipe: a pipe can be read only once.
         if completed.file.as_ref().is_some_and(|file| !file.is_file()) {
             files.configuration.clear();
         }

@@ -1,4 +1,5 @@
-//! The table of settings. `table_macro.rs` describes the form of a row.
+//! The table of a node's settings. Each row declares a flag with its help text, its variable, its
+//! default, its check and its field in [`Config`]. `table_macro.rs` describes the form of a row.
 //!
 //! **A new setting is one row in [`FurtherArgs`].** A further field of [`NodeArgs`] or [`Config`]
 //! could break a program that uses the crate. A setting of CONFIG SET is one row in the table of
@@ -471,27 +472,28 @@ pub struct Config(args, problems) {
     peers: Vec<PeerAddress> = args.place.peers;
     /// A member that adds this node to its cluster, if its directory is new.
     join: Option<PeerAddress> = args.join;
-    /// True if it joins as a standby.
+    /// True if the node joins as a standby.
     joins_as_standby: bool = args.placement.standby == Switch::Yes;
-    /// Its availability zone at the start.
+    /// The node's availability zone at the start.
     zone: Option<String> = args.placement.availability_zone.filter(|zone| !zone.is_empty());
-    /// A node of the cluster that this node's group becomes a part of, unless it is one.
+    /// A node of the cluster that this node's group joins, unless the group is a part of it
+    /// already.
     extend: Option<PeerAddress> = args.extend;
     /// The data directory.
     dir: PathBuf = args.dir.unwrap_or_else(|| Path::new(DATA_DIRS).join(port.to_string()));
     /// The backups that the node writes on a schedule.
     backups: Option<BackupPlan> =
         BackupPlan::new(args.backup_every, args.backup_keep, args.backup_dir);
-    /// The archive that it writes to.
+    /// The archive that the node writes to.
     archive: Option<ArchivePlan> = args.archive.plan();
     /// The password of clients.
     password: Option<String> =
         problems.check(read_password(args.requirepass, args.requirepass_file));
     /// The users that the node brings to its cluster.
     users: UserArgs = args.users;
-    /// The secrets of the nodes, this node's own first. An empty one if there is no password.
+    /// The peer secrets, this node's own first. Without a password there is one empty secret.
     peer_secrets: Vec<String> = problems.check(args.peer_secrets.read(password.as_deref()));
-    /// The file of these secrets, which the node reads again while it runs.
+    /// The file of the peer secrets, which the node reads again while it runs.
     peer_secret_file: Option<PathBuf> = args.peer_secrets.peer_secret_file;
     /// The login at the source of REPLICAOF.
     source_login: SourceLogin = problems.check(args.source.read());

@@ -1,4 +1,5 @@
-//! The macro that makes the types, checks and descriptions of the settings from `table.rs`.
+//! The macro that generates the types, checks and descriptions of the settings in `table.rs`, so
+//! that each setting is declared only once. A row has this form:
 //!
 //! ```text
 //! /// The help
@@ -11,7 +12,7 @@
 //! All parts after the first type are optional. The fields of `Config` that combine several flags
 //! are listed with their expressions.
 
-/// Whom a setting belongs to.
+/// Whether a setting belongs to one node or to the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Scope {
     /// Each node has its own value.
@@ -76,7 +77,7 @@ macro_rules! settings {
         }
 
         impl NodeArgs {
-            /// Whom the setting with this name belongs to.
+            /// The scope of the setting with this name.
             #[doc(hidden)] // For the program and its tools.
             pub fn scope(name: &str) -> Scope {
                 let all = [

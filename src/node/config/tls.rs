@@ -1,4 +1,4 @@
-//! The flags of TLS, with Redis's names, for nodes and for tools.
+//! The TLS flags of nodes and tools, with Redis's names, and the checks that they fit together.
 
 use std::path::PathBuf;
 
@@ -44,7 +44,7 @@ impl TlsFileArgs {
         Ok(Options { tls, ..Options::default() })
     }
 
-    /// The files.
+    /// The checked paths of the files.
     ///
     /// # Errors
     /// A certificate without its key or a key without its certificate, or the content of a file in
@@ -55,7 +55,7 @@ impl TlsFileArgs {
             ("--tls-key-file", &self.tls_key_file),
             ("--tls-ca-cert-file", &self.tls_ca_cert_file),
         ] {
-            // Later messages and CONFIG GET would show the key.
+            // Refuse a key in place of its file name: later messages and CONFIG GET would show it.
             let text = file.as_ref().map(|file| file.to_string_lossy());
             if text.is_some_and(|text| text.contains("-----BEGIN")) {
                 return Err(format!("{flag} takes the name of a file, not its content"));
@@ -117,7 +117,7 @@ pub struct TlsConfig {
     pub user_field: UserField,
     /// True if the node refuses clear text.
     pub only: bool,
-    /// How peers talk to each other: whether they use TLS and demand it.
+    /// Whether peers use TLS with each other, and whether they require it.
     pub peers: TlsRequirement,
     /// True if the link to the source of REPLICAOF uses TLS, until CONFIG SET changes that.
     pub replication: bool,
@@ -148,10 +148,10 @@ impl TlsConfig {
 }
 
 impl TlsArgs {
-    /// The settings that follow.
+    /// The checked settings that these flags give.
     ///
     /// # Errors
-    /// A flag is missing that another one needs.
+    /// A flag is missing that another flag needs.
     pub fn read(&self) -> Result<TlsConfig, String> {
         let files = self.files.files()?;
         let only = self.tls_only == Switch::Yes;

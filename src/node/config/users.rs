@@ -1,4 +1,4 @@
-//! The flags that declare users.
+//! The flags that declare ACL users: Redis's `aclfile`, or the rules themselves.
 
 use std::fmt;
 use std::path::PathBuf;

@@ -1,4 +1,4 @@
-//! The values of flags: sizes, times and choices, as people write them.
+//! The types and parsers of flag values: sizes, times, addresses and choices, as people write them.
 
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -82,7 +82,8 @@ pub fn listen_address(text: &str) -> Result<IpAddr, String> {
 pub struct BindAddress {
     /// The address.
     pub ip: IpAddr,
-    /// True if the node also starts on a machine that lacks it. Redis writes a `-` in front.
+    /// True if the node also starts on a machine that lacks this address. Redis writes a `-` in
+    /// front.
     pub is_optional: bool,
 }
 
@@ -115,7 +116,7 @@ pub fn log_level(text: &str) -> Result<LevelFilter, String> {
 
 /// The level for a checked value of `loglevel`.
 pub(crate) fn redis_log_level(name: &str) -> LevelFilter {
-    // Redis's `debug` is its most detailed level. Ours is Redis's `verbose`.
+    // Redis's `debug` is its most detailed level, our `trace`. Our `debug` is Redis's `verbose`.
     log_level(if name == "debug" { "trace" } else { name }).expect("each of Redis's names is known")
 }
 
@@ -134,16 +135,16 @@ pub fn master_name(text: &str) -> Result<String, String> {
 /// The backups that a node writes on a schedule.
 #[derive(Clone, Debug)]
 pub struct BackupPlan {
-    /// The time between two of them.
+    /// The time between two backups.
     pub every: Duration,
     /// The number of backups to keep.
     pub keep: usize,
-    /// The directory that they are written to.
+    /// The directory that the backups are written to.
     pub dir: PathBuf,
 }
 
 impl BackupPlan {
-    /// The plan of the flags, if there is one.
+    /// The schedule that the flags give, if they give one.
     pub fn new(every: Option<Span>, keep: usize, dir: Option<PathBuf>) -> Option<BackupPlan> {
         Some(BackupPlan { every: every?.0, keep: keep.max(1), dir: dir? })
     }
@@ -170,7 +171,7 @@ pub enum LogFormat {
     Json,
 }
 
-/// The place of the live page, the metrics and the health checks.
+/// Where the live page, the metrics and the health checks are served.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Http {
     /// The port of the clients.

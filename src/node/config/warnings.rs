@@ -1,4 +1,5 @@
-//! Values that are valid, but most likely not what the operator means.
+//! Warns about values that are valid but most likely not what the operator means, such as a time or
+//! size without its unit.
 
 use clap::{Arg, CommandFactory};
 use nodesync_base::types::units::split_unit;
@@ -7,10 +8,10 @@ use super::file::{name, settings};
 use super::table::{Config, NodeArgs};
 use super::values::ByteSize;
 
-/// A bare number has probably lost its unit if the default is this many times as long, …
+/// A bare number has probably lost its unit if the default time is this many times as long.
 const TIME_FACTOR: u64 = 100;
 
-/// … or this many times as large.
+/// A bare number has probably lost its unit if the default size is this many times as large.
 const SIZE_FACTOR: u64 = 10_000;
 
 /// Stands in for the default of a size that has none.

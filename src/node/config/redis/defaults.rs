@@ -1,4 +1,5 @@
-//! What Redis does without being told: its port, its addresses, and the files that it loads.
+//! Redis's defaults: its port, its addresses, and the data files that it loads. A node that
+//! replaces a Redis must behave the same where the redis.conf says nothing.
 
 use std::path::{Path, PathBuf};
 
@@ -23,7 +24,8 @@ pub fn data_dir(working_dir: &Path, port: u16) -> PathBuf {
     working_dir.join(DATA_DIRS).join(port.to_string())
 }
 
-/// A warning if a new node has neighbours. Redis would keep its data when its port changes.
+/// A warning if the new directory `dir` has a sibling for another port. Redis would keep its data
+/// when its port changes.
 pub fn other_ports(dir: &Path) -> Option<String> {
     let parent = dir.parent().filter(|it| it.ends_with(DATA_DIRS) && !dir.exists())?;
     let other = parent.read_dir().ok()?.flatten().next()?.path();
@@ -32,15 +34,15 @@ pub fn other_ports(dir: &Path) -> Option<String> {
 
 /// The files of the Redis that these directives describe.
 pub struct RedisFiles {
-    /// The data that it would load.
+    /// The data that Redis would load.
     pub loaded: Option<PathBuf>,
-    /// The data in the other format.
+    /// The data in the other format, RDB or AOF.
     pub other: Option<PathBuf>,
-    /// Its AOF, or the manifest of that. It is also one of the two above.
+    /// The AOF or its manifest. It is also either `loaded` or `other`.
     pub aof: Option<PathBuf>,
-    /// Its RDB file, which need not exist.
+    /// The RDB file, which need not exist.
     pub dump: PathBuf,
-    /// Its `cluster-config-file`.
+    /// The `cluster-config-file`.
     pub cluster: Option<PathBuf>,
 }
 
@@ -54,7 +56,7 @@ impl RedisFiles {
         let find = |names: &[&str]| {
             let mut paths =
                 dirs.iter().flat_map(|dir| names.iter().map(move |name| dir.join(name)));
-            // A file in a directory that is closed to this user must fail the load.
+            // Treat a file that this user cannot check as present, so that the load fails visibly.
             paths.find(|path| path.try_exists().unwrap_or(true))
         };
         // Before version 7, an AOF was a single file.

@@ -1,4 +1,6 @@
-//! The variables of the container image that replaces Redis's.
+//! Detects the container image that replaces Redis's, and password variables that it ignores. A
+//! user who comes from another image may believe that such a variable protects the node, so the
+//! node warns about it.
 
 use std::env::var_os;
 
@@ -12,7 +14,7 @@ const PASSWORD_VARIABLES: [&str; 4] =
 /// The images of Bitnami and of Redis Stack add the flags in these variables to their command.
 const FLAG_VARIABLES: [&str; 2] = ["REDIS_EXTRA_FLAGS", "REDIS_ARGS"];
 
-/// True in that image.
+/// True if this process runs in the image that replaces Redis's.
 pub fn is_in_image() -> bool {
     var_os(REDIS_IMAGE).is_some_and(|value| value == "yes")
 }

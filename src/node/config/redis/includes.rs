@@ -1,4 +1,5 @@
-//! Reads a redis.conf together with the files that it includes.
+//! Reads a redis.conf together with the files that it includes, in the order in which Redis would.
+//! Limits on size and count, and a check for cycles, keep a bad `include` from running for ever.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -18,7 +19,8 @@ const FILES_MAX: usize = 256;
 pub struct Reader {
     pub directives: Vec<Directive>,
     pub problems: Vec<String>,
-    /// Redis enters each `dir` at once, so a later `include` is relative to it.
+    /// The working directory so far. Redis enters each `dir` at once, so a later `include` is
+    /// relative to it.
     dir: PathBuf,
     /// The files that are being read, the outermost first.
     open: Vec<PathBuf>,

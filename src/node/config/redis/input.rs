@@ -1,4 +1,7 @@
-//! The settings on standard input: `redis-server -`.
+//! Reads settings from standard input, as `redis-server -` does.
+//!
+//! Standard input can be read only once. So the text is kept, and a daemon or a restarted node gets
+//! it from an environment variable.
 
 use std::env;
 use std::io::{self, Read};
@@ -19,7 +22,7 @@ pub fn standard_input() -> Option<&'static str> {
     TEXT.get()?.as_deref().ok()
 }
 
-/// Reads them, unless this process or the one before it has done so.
+/// Reads the settings, unless this process or its predecessor has done so.
 pub fn read() -> Result<String, String> {
     TEXT.get_or_init(|| env::var(STANDARD_INPUT).or_else(|_| read_without_comments())).clone()
 }
@@ -30,7 +33,7 @@ fn read_without_comments() -> Result<String, String> {
     let len = len.map_err(|error| format!("cannot read standard input: {error}"))?;
     let text = String::from_utf8_lossy(&as_utf8(bytes)).into_owned();
     let lines = text.lines().flat_map(|line| line.split('\r'));
-    // Empty lines keep the numbers of the others.
+    // Blank the comments instead of removing them, so that line numbers stay right.
     let lines = lines.map(|line| if line.trim_ascii().starts_with('#') { "" } else { line });
     let text = lines.collect::<Vec<_>>().join("\n");
     if len as u64 > BYTES_MAX || text.len() > SETTINGS_BYTES_MAX {

@@ -1,4 +1,8 @@
-//! Joins the translated directives with the node's other sources of settings.
+//! Builds one command line from all sources of a node's settings.
+//!
+//! In order of precedence these are flags, variables, the TOML file, the translated redis.conf, and
+//! Redis's defaults. Clap stops at its first mistake. So each refused word is reported and removed,
+//! until the line parses and the operator has all problems at once.
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
@@ -31,7 +35,8 @@ pub fn words(name: &str, values: &[String]) -> Vec<String> {
     values.iter().map(|value| format!("--{name}={value}")).collect()
 }
 
-/// A node's command line while it grows. The sources are added in the order of their precedence.
+/// A node's command line under construction. The sources are added in the order of their
+/// precedence.
 pub struct Line {
     /// The parser, without the variables that it has refused.
     command: Command,
@@ -136,7 +141,7 @@ impl Line {
     }
 
     /// Adds the settings, each with its values and its origin, that no earlier source overrules.
-    /// Returns a sentence for each of the others.
+    /// Returns a note for each overruled setting.
     fn add(&mut self, added: Vec<(&str, Vec<String>, String)>) -> Vec<String> {
         let lenient = self.command.clone().ignore_errors(true).no_binary_name(true);
         let Ok(given) = lenient.try_get_matches_from(&self.completed.words) else {
@@ -216,7 +221,7 @@ impl Line {
         self.completed.notes.push(note);
     }
 
-    /// Names the data that Redis would load, and the file that it would save.
+    /// Adds the data that Redis would load, and the file that it would save.
     pub fn add_data(&mut self, translation: &Translation<'_>, stands_in: bool) {
         let args = self.args();
         // A volume that Redis has used often becomes the node's directory.
@@ -244,7 +249,7 @@ impl Line {
         if self.may_have_lost_port {
             self.add_unless_set(&[("port", ANY_PORT)]);
         }
-        // `--help` is an error of the parser too.
+        // Clap reports `--help` as an error too, but not on standard error.
         if let Some(error) = self.parse(self.command.clone()).err().filter(clap::Error::use_stderr)
         {
             let problem = self.describe(error);
@@ -275,7 +280,7 @@ impl Line {
                  `requirepass` or `peer-secret-file`"
             ));
         }
-        // The start would find its problems only after the others are mended.
+        // Run the start's checks too, or their problems would show only after these are fixed.
         if !self.problems.0.is_empty() {
             check_start(args, &mut self.problems);
         }

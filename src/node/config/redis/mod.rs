@@ -1,4 +1,5 @@
-//! A node that is started like Redis: with its flags, with a redis.conf, or by its name.
+//! Lets a node start like Redis: with Redis's flags, with a redis.conf, or under the name
+//! `redis-server`. Redis's settings, its *directives*, are translated into the node's own flags.
 //!
 //! | file | content |
 //! |---|---|
@@ -8,11 +9,11 @@
 //! | `defaults` | Redis's port, addresses and data |
 //! | `image` | the variables of the container image |
 //! | `line` | all sources of settings as one command line |
-//! | `refused` | the words of that line that the parser has refused |
+//! | `refused` | the words of a command line that clap has refused |
 //!
-//! With the file or the name, the node *stands in* for Redis: all flags are directives, and Redis's
-//! defaults hold. Otherwise the node's own flags keep their meaning, so that an added
-//! `--appendonly yes` neither moves the data nor opens the port.
+//! With a redis.conf or under Redis's name, the node *stands in* for Redis: all flags are
+//! directives, and Redis's defaults hold. Otherwise the node's own flags keep their meaning, so
+//! that an added `--appendonly yes` neither moves the data nor opens the port.
 
 mod defaults;
 mod image;
@@ -51,7 +52,7 @@ pub fn is_redis_server(program: &OsStr) -> bool {
 /// Like [`complete`], for a command line that may also have Redis's flags and name a redis.conf.
 ///
 /// # Errors
-/// All problems, one on each line. If there is one, `check_start` adds those of a start.
+/// All problems, one on each line. If there is any, `check_start` adds the problems of a start.
 #[doc(hidden)]
 pub fn complete_redis<T>(
     command: &Command,
@@ -121,7 +122,7 @@ fn names_file(word: &str, is_redis_server: bool) -> bool {
     (is_redis_server || is_file(word)) && !is_address && !is_other
 }
 
-/// The flags that are directives, and all other words.
+/// Splits a command line into the flags that are Redis's directives, and all other words.
 fn split<'a>(
     command: &Command,
     words: &'a [OsString],
@@ -151,7 +152,7 @@ fn split<'a>(
     (theirs, own.into_iter().flat_map(with_separate_value).collect())
 }
 
-/// Spells "--maxmemory 1gb" in one word, which Redis takes, as clap needs it.
+/// Rewrites the single word "--maxmemory 1gb", which Redis accepts, into the form that clap needs.
 fn with_separate_value(words: &[OsString]) -> Vec<OsString> {
     let is_flag = flag_name(words).is_some_and(|name| name.starts_with(char::is_alphabetic));
     let is_joined = is_flag && words[0].as_encoded_bytes().contains(&b' ');

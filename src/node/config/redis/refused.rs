@@ -1,4 +1,5 @@
-//! Finds the words of a command line that an error of the parser is about.
+//! Finds the words of a command line that a clap error is about. Clap stops at its first mistake,
+//! so the caller removes those words and parses again to find the next.
 
 use std::ffi::OsString;
 use std::ops::Range;

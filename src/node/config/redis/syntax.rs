@@ -1,4 +1,5 @@
-//! Directives, as the lines of a redis.conf and the flags of `redis-server` spell them.
+//! Parses the lines of a redis.conf and the flags of `redis-server` into directives: a name, its
+//! values, and its origin for error messages. This file knows only the syntax, not the meanings.
 
 use std::ffi::OsString;
 use std::fmt;
@@ -9,7 +10,7 @@ use nodesync_protocol::{parse_bytes, split_words};
 
 use crate::config::values::millis;
 
-/// The place of a directive.
+/// Where a directive was written.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Origin {
     /// A file, and a line from 1.
@@ -29,7 +30,7 @@ impl fmt::Display for Origin {
 /// A setting in Redis's words.
 #[derive(Clone)]
 pub struct Directive {
-    /// In lower case.
+    /// The name, in lower case.
     pub name: String,
     pub values: Vec<String>,
     pub origin: Origin,
@@ -45,7 +46,7 @@ impl Directive {
         }
     }
 
-    /// That value, or a size or time whose unit is a word of its own, such as `7 days`.
+    /// The single value, or a size or time whose unit is a word of its own, such as `7 days`.
     pub fn quantity(&self) -> Result<String, String> {
         let text = self.values.join(" ");
         let is_quantity = parse_bytes(&text).is_some() || millis(&text).is_ok();
@@ -68,7 +69,7 @@ pub fn lines(file: &Path, bytes: Vec<u8>) -> Vec<Result<Directive, String>> {
     // Comments may be in any encoding. If a lone CR ended no line, one comment would hide the file.
     let text = String::from_utf8_lossy(&text);
     let lines = text.lines().flat_map(|line| line.split('\r'));
-    // A file that was joined from several has their byte order marks.
+    // A file that was concatenated from several files has all their byte order marks.
     let lines = lines.map(|line| line.trim_start_matches('\u{FEFF}').trim_ascii());
     let active = (1..).zip(lines).filter(|(_, line)| !line.is_empty() && !line.starts_with('#'));
     active.map(|(number, text)| line(text, Origin::File(file.to_owned(), number))).collect()

@@ -1,4 +1,5 @@
-//! Files and command lines, up to the checked settings. No node starts.
+//! Tests of starting like Redis: from files and command lines to the checked settings. No node
+//! starts.
 
 use std::fs;
 

@@ -1,4 +1,9 @@
-//! Translates directives into the flags of a node. It touches no file.
+//! Translates the directives of a redis.conf into the flags of a node, without touching any file.
+//!
+//! The table in `../directives.rs` gives each directive a rule: map it to a flag, skip it as
+//! unnecessary, or refuse it. This file applies the rules, and has the code for the directives that
+//! need more, such as `bind`, `user` and `tls-port`. It collects all problems instead of stopping
+//! at the first.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error;
@@ -16,13 +21,13 @@ use crate::config::names::{foreign, nearest};
 use crate::config::place::is_list;
 use crate::config::values::BindAddress;
 
-/// Each line with one of these directives counts. Of the others only the last line does.
+/// Each line with one of these directives counts. Of other directives only the last line does.
 const REPEATED: [&str; 3] = ["dir", "loadmodule", "user"];
 
 /// Redis's two names for the time after which a script counts as busy.
 const SCRIPT_TIMES: [&str; 2] = ["busy-reply-threshold", "lua-time-limit"];
 
-/// The default of that time and of `script-time-limit`, in milliseconds.
+/// The default of [`SCRIPT_TIMES`] and of `script-time-limit`, in milliseconds.
 const SCRIPT_MILLIS: u64 = 5000;
 
 /// The unnecessary directives that take several values, beside `save`.
@@ -52,9 +57,9 @@ pub struct Setting {
     pub origin: Origin,
 }
 
-/// The result for all directives of a start.
+/// The translation of all directives of a start.
 pub struct Translation<'a> {
-    /// By the names of their flags.
+    /// The settings, by the names of their flags.
     pub settings: BTreeMap<String, Setting>,
     /// Redis's working directory; empty for the current one.
     pub dir: PathBuf,
@@ -114,8 +119,8 @@ impl<'a> Translation<'a> {
         self.value(name).is_some_and(|own| own.eq_ignore_ascii_case(value))
     }
 
-    /// One sentence for all directives that are unnecessary for the same reason, and the
-    /// differences.
+    /// The notes for the operator: one for each group of directives that are unnecessary for the
+    /// same reason, and one for each difference from Redis.
     pub fn notes(&self) -> Vec<String> {
         let note = |(reason, names): (&&str, &BTreeSet<String>)| {
             let names: Vec<&str> = names.iter().map(String::as_str).collect();
@@ -193,8 +198,8 @@ impl<'a> Translation<'a> {
             "dir" => Ok(()),
             "port" if self.port("port").is_none() && self.port("tls-port").is_some() => Ok(()),
             "port" if self.port("port").is_none() => self.set(directive, "tcp", "no"),
-            // As in Redis, an empty password is none. Compose files rely on that for an optional
-            // one, but on the command line it may also be a variable that was forgotten.
+            // As in Redis, an empty password means none. Compose files rely on that for an optional
+            // password. But on the command line it may also be a forgotten variable, so warn.
             "requirepass" if value.is_empty() => {
                 if *origin == Origin::CommandLine {
                     self.differences.push(directive.problem("it is empty, and sets no password"));
@@ -306,7 +311,8 @@ impl<'a> Translation<'a> {
     }
 }
 
-/// Returns `value` if the flag takes it. A whole command line reports only its first mistake.
+/// Returns `value` if the flag accepts it. Each value is parsed alone, because clap reports only
+/// the first mistake of a command line.
 fn checked(arg: &Arg, value: &str) -> Result<String, String> {
     let alone = Arg::new("value").value_parser(arg.get_value_parser().clone());
     let Err(error) = Command::new("flag").arg(alone).try_get_matches_from(["flag", "--", value])
@@ -322,9 +328,10 @@ fn checked(arg: &Arg, value: &str) -> Result<String, String> {
     })
 }
 
-/// Refuses the values of an unnecessary directive that have a meaning all the same.
+/// Refuses the values of an unnecessary directive that would matter if they were ignored.
 fn check_unnecessary(directive: &Directive) -> Result<(), String> {
-    // Without its peers, the node would found a cluster of its own.
+    // An address here is a misplaced peer. Without its peers, the node would found a cluster of its
+    // own.
     if directive.values.iter().skip(1).any(|value| value.contains(':')) {
         return Err("it takes no address: write the peers before the flags".into());
     }
@@ -354,7 +361,7 @@ fn check_unnecessary(directive: &Directive) -> Result<(), String> {
 /// The value of `--acl-user` for the words of a `user` directive.
 fn user(words: &[String]) -> Result<String, String> {
     let (name, rules) = words.split_first().ok_or("the name is missing")?;
-    // The flag has no quotes, and a password may have blanks. Its digest has none.
+    // Hash the passwords: the flag has no quotes, and a password may have blanks.
     let hashed =
         |rule: &String| String::from_utf8_lossy(&hashed_rule(rule.as_bytes())).into_owned();
     let words: Vec<String> = [name.clone()].into_iter().chain(rules.iter().map(hashed)).collect();
