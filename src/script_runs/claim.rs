@@ -1,4 +1,7 @@
-//! A node's [claim](nodesync_raft::replica::claims): the leader delays other writes to its keys.
+//! A script on a busy key may lose every conflict. Its node then asks for a
+//! [claim](nodesync_raft::replica::claims): the leader delays other writes to the claimed keys
+//! until the script's entry arrives, or the claim's time is over. This file is the node's record of
+//! a claim.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -10,53 +13,63 @@ use nodesync_commands::{Command, Scripted};
 #[derive(Clone, Debug)]
 pub(super) struct Claim {
     keys: Rc<[Key]>,
-    /// `None`: the short time that the leader grants for one round. Zero: the claim is of no use
-    /// any more, but the leader may still hold it.
-    duration: Option<Duration>,
+    duration: ClaimDuration,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum ClaimDuration {
+    /// The short time that the leader grants for one round.
+    Short,
+    /// The time that one slow job needs.
+    Long(Duration),
+    /// The long claim is of no use any more, but the leader may still hold it.
+    Ended,
 }
 
 impl Claim {
     /// A claim of these sorted keys, for all jobs of the next round.
     pub fn shared(keys: Rc<[Key]>) -> Claim {
         debug_assert!(keys.is_sorted());
-        Claim { keys, duration: None }
+        Claim { keys, duration: ClaimDuration::Short }
     }
 
-    /// A claim for the job at the front of the queue alone. Without keys it claims everything.
+    /// A claim for the job at the front of the queue alone. An empty `keys` claims all keys.
     pub fn long(keys: Vec<Key>, duration: Duration) -> Claim {
         debug_assert!(!duration.is_zero(), "that would be the end of a claim");
-        Claim { keys: keys.into(), duration: Some(duration) }
+        Claim { keys: keys.into(), duration: ClaimDuration::Long(duration) }
     }
 
-    /// True if it has a duration of its own. No other job may use up that time.
+    /// True if the claim has its own duration. No other job may use up that time.
     pub fn is_long(&self) -> bool {
-        self.duration.is_some()
+        self.duration != ClaimDuration::Short
     }
 
-    /// The keys whose jobs wait until it is granted. For a long claim all jobs wait anyway.
+    /// The keys whose jobs wait until the claim is granted. For a long claim all jobs wait anyway.
     pub fn awaited_keys(&self) -> Rc<[Key]> {
         if self.is_long() { Rc::default() } else { Rc::clone(&self.keys) }
     }
 
     /// The claim that ends this one: it has no keys, and no time.
     pub fn end(&self) -> Claim {
-        Claim { keys: Rc::default(), duration: self.duration.map(|_| Duration::ZERO) }
+        let duration = if self.is_long() { ClaimDuration::Ended } else { ClaimDuration::Short };
+        Claim { keys: Rc::default(), duration }
     }
 
     /// True for a long claim of which only the end remains to be sent.
     pub fn is_abandoned(&self) -> bool {
-        self.duration == Some(Duration::ZERO)
+        self.duration == ClaimDuration::Ended
     }
 
-    /// Its command for the log.
+    /// Encodes the claim as a command for the log.
     pub fn encoded(&self) -> Vec<u8> {
         let keys = self.keys.iter().map(|key| &key[..]).collect();
         let scripted = match self.duration {
-            None => Scripted::Claim { keys },
-            Some(duration) => {
+            ClaimDuration::Short => Scripted::Claim { keys },
+            ClaimDuration::Long(duration) => {
                 let millis = duration.as_millis().try_into().unwrap_or(u32::MAX);
                 Scripted::LongClaim { keys, millis }
             }
+            ClaimDuration::Ended => Scripted::LongClaim { keys, millis: 0 },
         };
         Command::Scripted(scripted).to_vec()
     }

@@ -1,5 +1,7 @@
-//! The keys that others change too often for a script to get through by itself. `placement.rs`
-//! decides what becomes of a script that needs one.
+//! A script runs optimistically, and runs again if another writer has changed one of its keys. On a
+//! busy key it could lose for ever. This file learns from conflicts which keys are *contended*.
+//! `placement.rs` decides whether a script on such a key goes to the leader, or gets a *claim*, for
+//! which the leader delays other writes.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -8,33 +10,34 @@ use nodesync_base::clock::Now;
 use nodesync_base::types::{Key, KeyState};
 use nodesync_store::Store;
 
-/// After this many conflicts of a job its changed keys are claimed; after more, all its keys.
+/// After this many conflicts of a job, its changed keys are contended. After more, all its keys
+/// are.
 const CONFLICTS_BEFORE_CLAIM: u32 = 2;
 
 /// Keys stay contended for this long after the latest sign of other writers. That sign comes with
 /// a commit, which may be slow.
 const LIFE: Duration = Duration::from_secs(1);
 
-/// With this many contended keys, further ones are likely.
+/// With this many contended keys, further contended keys are likely.
 const WIDESPREAD_KEYS: usize = 8;
 
-/// The time of a longer list is not prolonged, or the list could grow for ever.
+/// A longer list of keys is not prolonged, or it could grow for ever.
 const KEYS_MAX: usize = 128;
 
-/// The keys that need a claim.
+/// The contended keys, and the keys that one more conflict makes contended.
 #[derive(Debug, Default)]
 pub(super) struct Contention {
     /// Sorted.
     keys: Rc<[Key]>,
     until: Now,
-    /// The keys that have cost one entry lately, …
+    /// The keys that have lately made one entry fail.
     suspects: Vec<Key>,
-    /// … and the time at which that is forgotten.
+    /// The time at which `suspects` is forgotten.
     suspected_until: Now,
 }
 
 impl Contention {
-    /// The keys at this moment, sorted.
+    /// The contended keys at this moment, sorted.
     pub fn keys(&mut self, now: Now) -> Rc<[Key]> {
         if now >= self.until && !self.keys.is_empty() {
             self.keys = Rc::default();
@@ -69,8 +72,9 @@ impl Contention {
         *self = Contention::default();
     }
 
-    /// Notes that an entry with these states has had a conflict. That also fails the rounds which
-    /// build on it, so a key counts from its second one on, whichever jobs have lost.
+    /// Notes that an entry with this read set has had a conflict. A conflict also fails the rounds
+    /// that build on the entry, so a key is contended from its second conflict on, whichever jobs
+    /// have lost.
     pub fn note_lost_entry(&mut self, now: Now, store: &Store, read_set: &[(Key, KeyState)]) {
         if now >= self.suspected_until || self.suspects.len() >= KEYS_MAX {
             self.suspects.clear();
@@ -84,7 +88,7 @@ impl Contention {
         self.add(now, again);
     }
 
-    /// Notes that a job has had this many conflicts, the latest one with these states.
+    /// Notes that a job has had this many conflicts, the latest with this read set.
     pub fn note(&mut self, now: Now, store: &Store, read_set: &[(Key, KeyState)], conflicts: u32) {
         if conflicts < CONFLICTS_BEFORE_CLAIM {
             return;

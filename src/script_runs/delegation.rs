@@ -1,8 +1,10 @@
-//! Delegation: a follower lets the leader run its scripts on busy keys.
+//! Nodes that run scripts on the same key conflict, and claiming the key costs a follower one more
+//! commit. So a follower *delegates* its scripts on busy keys to the leader. This file has the
+//! messages between the two.
 //!
-//! Nodes that run scripts on the same key conflict, and a claim costs a follower one more commit.
-//! The leader runs each round on the staged writes of the rounds before it, whichever node they
-//! come from. So a delegated script takes one commit, like a plain write.
+//! The leader runs each *round* (a batch of *units*: scripts, plain commands or MULTIs) on the
+//! staged writes of the previous rounds, whichever node they come from. So a delegated script takes
+//! one commit, like a plain write.
 //!
 //! ```text
 //! follower ── calls ──▶ leader ── Replies │ After … │ Effects │ … ──▶ log ──▶ follower
@@ -10,13 +12,14 @@
 //!
 //! The entry has the id of the follower's proposal (`replica/requests/delegation.rs`), and is
 //! validated like any other. The leader runs all units of a round or none. The follower runs a unit
-//! itself if the leader declines it, so slow scripts and the errors of their bounds stay at the
+//! itself if the leader declines it, so slow scripts and scripts that exceed a limit stay at the
 //! client's node.
 //!
 //! **Fatal scripts.** A follower delegates only scripts that it has run to their end itself, with
-//! arguments of about the same size. One may still kill the leader, and no follower can tell that
-//! from any other death. So a call is *suspect* from its delegation until the leader reports on it.
-//! A suspect reaches no second leader, and runs only in a child process (`round/invocation.rs`).
+//! arguments of about the same size. A script may still crash the leader, and no follower can tell
+//! that from any other crash. So a call is *suspect* from its delegation until the leader reports
+//! on it. A suspect call reaches no second leader, and runs only in a child process
+//! (`round/invocation.rs`).
 
 mod follower;
 mod leader;
@@ -34,12 +37,13 @@ pub struct DelegatedCalls {
     /// The feature level that the follower's clients have seen.
     level: u8,
     /// The follower's rounds in flight that hold earlier units of the same clients.
-    follows: Vec<Followed>,
+    follows: Vec<PrecedingRound>,
     units: Vec<EncodedUnit>,
 }
 
+/// An earlier proposal of the follower that must be complete for this round to count.
 #[derive(Debug)]
-struct Followed {
+struct PrecedingRound {
     seq: u64,
     is_delegated: bool,
 }
@@ -58,34 +62,37 @@ pub enum LeaderReport {
     Ran {
         /// For each unit: the position of its deciding outcome after the report, and its result.
         results: Vec<(u32, UnitResult)>,
-        /// True if it has written, and would probably have had a conflict at the follower.
+        /// True if the round has written, and would probably have had a conflict at the follower.
         is_contended: bool,
-        /// True if it had to wait for the commit of another round.
+        /// True if the round had to wait for the commit of another round.
         has_waited: bool,
-        /// The time from its arrival at the leader to the end of its run.
+        /// The time from the round's arrival at the leader to the end of its run.
         took_micros: u64,
     },
     /// Nothing is done because of one unit.
     Declined {
         /// The position of that unit.
         unit: u32,
-        /// True if it asks for a fact of its client's node.
+        /// True if the unit needs its client's node, for example to count subscribers.
         needs_node: bool,
     },
 }
 
+/// The result of one delegated unit.
 #[derive(Debug)]
 pub enum UnitResult {
+    /// The unit was the check of a preceding write.
     Checked,
     /// A plain command that has its own outcome in the entry.
     Logged,
     /// A plain command that has run on the stage.
     Outcome(Outcome),
+    /// The replies of a script or a MULTI.
     Replies(Vec<Reply>),
 }
 
 byte_form!(struct DelegatedCalls { level, follows, units });
-byte_form!(struct Followed { seq, is_delegated });
+byte_form!(struct PrecedingRound { seq, is_delegated });
 byte_form!(enum EncodedUnit { 0 Check(predecessor), 1 Job(job) });
 byte_form!(enum LeaderReport {
     0 Ran { results, is_contended, has_waited, took_micros },

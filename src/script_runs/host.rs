@@ -1,5 +1,10 @@
-//! The world of a running script: its commands go to a transaction, and its bounds are watched
-//! here.
+//! The Lua interpreter knows nothing of keys or limits, and calls its *host* for each `redis.call`.
+//! This file is that host. It runs each command in the optimistic transaction of the current
+//! *round* (a batch of jobs that share a log entry), and enforces the limits on time, memory and
+//! work.
+//!
+//! A job that cannot go on is stopped with an [`Interrupted`], which tells the scheduler what the
+//! job must wait for. A *fresh* store has every entry that was committed when the job arrived.
 
 mod messages;
 mod protection;
@@ -28,38 +33,41 @@ use nodesync_store::{
 };
 
 pub(super) use self::messages::JobMessages;
-use super::memory::{RoundGrant, SMALL_BYTES};
+use super::memory::{RoundReservation, SMALL_BYTES};
 use crate::speculation::{Branches, RUNS_BEFORE_SUSPENSION};
 use nodesync_service::Ticket;
 
-/// The memory limit of a script is at least that of its keys and writes, …
+/// The lowest memory limit of a script: the limit of its keys and writes.
 pub(super) const MEMORY_LIMIT_MIN: usize = OptimisticTransaction::BYTES_MAX;
 
-/// … and at most this: nothing interrupts the interpreter while it collects its garbage.
+/// The highest memory limit of a script. Nothing interrupts the interpreter while it collects its
+/// garbage.
 const MEMORY_LIMIT_MAX: usize = 512 << 20;
 
-/// MONITOR shows this much of a job's commands, each with about this much beside its words. They
-/// come at once, and a client with 32 MB of unread lines is disconnected.
+/// MONITOR shows this many bytes of a job's commands. The lines come at once, and a client with 32
+/// MB of unread lines is disconnected.
 const SHOWN_BYTES_MAX: usize = 8 << 20;
+/// The approximate size of a MONITOR line without the command's words.
 const LINE_BYTES: usize = 64;
 
-/// The longest time of a library's top level when it is loaded, as in Redis.
+/// The time limit of a library's top level during FUNCTION LOAD, as in Redis.
 const LOAD_TIME: Duration = Duration::from_millis(500);
 
-/// Clients know Redis's words.
+/// The exact error of Redis, which clients recognize.
 pub(super) const KILLED: &str = "ERR Script killed by user with SCRIPT KILL...";
 pub(super) const MEMORY_IS_HELD: &str =
     "TRYAGAIN other requests hold the working memory that the script needs: nothing of it was done";
-/// A script goes on for at least this long after a guess.
+/// A script goes on for at least this long after it has got a guessed outcome.
 const GUESSING_MIN: Duration = Duration::from_millis(20);
-/// A transaction across groups keeps this many messages of `redis.log`, and this much of each.
+/// A transaction across groups keeps this many messages of `redis.log`.
 const MESSAGES_MAX: usize = 1_000;
+/// The most bytes that are kept of each such message.
 const MESSAGE_BYTES: usize = 1 << 10;
 
-/// What the interpreter runs.
+/// The kind of Lua code that the interpreter runs.
 #[derive(Clone, Copy)]
 pub enum Task<'a> {
-    /// A script.
+    /// A script of EVAL or EVALSHA.
     Script,
     /// The function of this call.
     Function(&'a ScriptCall),
@@ -67,21 +75,21 @@ pub enum Task<'a> {
     Load,
 }
 
-/// The node as its scripts see it.
+/// The services and facts that scripts need from their node.
 pub trait ScriptNode {
-    /// The store.
+    /// The node's store.
     fn store(&self) -> Arc<Store>;
 
-    /// The present moment.
+    /// The time on the node's monotonic clock.
     fn now(&self) -> Now;
 
     /// The time on the node's wall clock.
     fn clock(&self) -> UnixTime;
 
-    /// The longest time of one script.
+    /// The time limit of one script.
     fn time_limit(&self) -> Duration;
 
-    /// Causes a call of [`Scripts::work`](super::Scripts::work).
+    /// Returns a waker that causes a call of [`Scripts::work`](super::Scripts::work).
     fn waker(&self) -> Waker {
         Waker::noop().clone()
     }
@@ -91,22 +99,23 @@ pub trait ScriptNode {
         false
     }
 
-    /// True while it knows that another node leads.
+    /// True while this node knows that another node leads.
     fn is_follower(&self) -> bool {
         false
     }
 
-    /// True if it is a standby, whose claims the leader ignores.
+    /// True if this node is a standby, whose claims the leader ignores.
     fn is_standby(&self) -> bool {
         false
     }
 
-    /// True if it has an isolated interpreter. Otherwise it delegates no script.
+    /// True if this node can run a script in a child process. Otherwise it delegates no script.
     fn can_isolate(&self) -> bool {
         false
     }
 
-    /// Starts that interpreter, unless it runs. `None` if the start fails.
+    /// Returns the interpreter in a child process, and starts it if necessary. `None` if the start
+    /// fails.
     fn isolated_interpreter(&self) -> Option<Rc<dyn Isolated>> {
         None
     }
@@ -116,10 +125,11 @@ pub trait ScriptNode {
         None
     }
 
-    /// Reports that a task begins, or with `None` that it ends. Only in between can it be killed.
+    /// Reports that a task begins, or with `None` that it ends. SCRIPT KILL works only in between.
     fn set_task(&self, _: Option<Task<'_>>) {}
 
-    /// Reports that the task is suspended. A kill that it has not seen yet must still reach it.
+    /// Reports that the task is suspended. A kill that the task has not seen yet must still reach
+    /// it.
     fn suspend_task(&self) {}
 
     /// True while a client uses MONITOR.
@@ -127,12 +137,13 @@ pub trait ScriptNode {
         false
     }
 
-    /// True if the running script must end: by SCRIPT KILL, or because the node ends.
+    /// True if the running script must end: by SCRIPT KILL, or because the node stops.
     fn is_killed(&self) -> bool {
         false
     }
 
-    /// The latest time at which a client has killed the suspended functions, or the other scripts.
+    /// The latest time at which a client has killed the suspended functions, or the suspended EVAL
+    /// scripts.
     fn suspended_killed_at(&self, _is_function: bool) -> Option<Now> {
         None
     }
@@ -142,8 +153,8 @@ pub trait ScriptNode {
         RUNS_BEFORE_SUSPENSION
     }
 
-    /// Answers a question that changes nothing. For a publication, counts its listeners. `None` if
-    /// a script may not ask it.
+    /// Answers a request that changes nothing. For a PUBLISH, only counts the subscribers. `None`
+    /// if a script may not make the request.
     fn answer(&self, question: &NodeRequest) -> Option<Reply>;
 
     /// Runs a job on a reader thread, and then wakes the scripts.
@@ -151,10 +162,10 @@ pub trait ScriptNode {
         job.run(&self.store());
     }
 
-    /// Takes a message of `redis.log`.
+    /// Logs a message of `redis.log`.
     fn log(&self, _level: u8, _message: &[u8]) {}
 
-    /// Takes a denial in a script that was aborted, and that this node does not run again.
+    /// Records an ACL denial in a script that was aborted, and that this node does not run again.
     fn audit(&self, denial: AuditEvent) {
         denial.record();
     }
@@ -163,33 +174,35 @@ pub trait ScriptNode {
 /// Why a job must run again, or be resumed.
 #[derive(Debug)]
 pub(super) enum Interrupted {
-    /// It needs a key that it has to wait for.
+    /// The job needs a key that it has to wait for.
     Busy(Blocker),
-    /// It reads what no state describes, such as the names of keys, and the store may be behind.
+    /// The store may lag, and the job reads something that no read set validates, such as the names
+    /// of keys.
     Stale,
-    /// It needs a key of this slot, which this group does not serve or has locked.
+    /// The job needs a key of this slot, which this group does not serve or has locked.
     Elsewhere(u16),
-    /// It needs the result of a write in flight, which no stage shows.
+    /// The job needs the result of a write in flight, which no stage shows.
     Unsettled,
-    /// It goes back to its client's session, which has something to do first.
+    /// The job goes back to its client's connection, which has something to do first.
     Returned,
-    /// A key of its round has changed.
+    /// A key of the round has changed.
     Conflict,
-    /// It is too slow to share a round, and must run alone.
+    /// The job is too slow to share a round, and must run alone.
     Slow,
-    /// It lacks working memory, which other requests hold.
+    /// The job lacks working memory, which other requests hold.
     Shortage(Shortage),
-    /// Its command with this number needs the disk. A reader loads for it, while other jobs run.
+    /// The command with this number needs the disk. A reader thread loads the value, while other
+    /// jobs run.
     Cold(u32, Box<ColdMiss>),
-    /// It needs a damaged value, which a peer may heal in a moment.
+    /// The job needs a damaged value, which a peer may repair in a moment.
     Damaged,
-    /// One of its scripts has passed a bound, and gets this error.
+    /// A script has exceeded a limit, and gets this error.
     Failed(Reply),
-    /// One of its scripts waits for another group. The steps before it have these replies.
+    /// A script waits for another group. The steps before that script have these replies.
     Suspended(Vec<Reply>),
 }
 
-/// What a job waits for before it may touch a key.
+/// The event that a job waits for before it may touch a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Blocker {
     /// The answer to this request.
@@ -198,16 +211,16 @@ pub(super) enum Blocker {
     Claim,
 }
 
-/// Sorted keys that no job may touch now.
-pub(super) type Busy = (Blocker, Rc<[Key]>);
+/// Sorted keys that no job may touch now, with the event that frees them.
+pub(super) type BlockedKeys = (Blocker, Rc<[Key]>);
 
 impl Interrupted {
-    /// The end of a script that needs more memory than this limit.
+    /// The failure of a script that needs more memory than this limit.
     pub fn too_large(bytes_max: usize) -> Interrupted {
         Interrupted::failed(&format!("needs more than {} MB of memory", bytes_max >> 20))
     }
 
-    /// The end of a script for which the allocator has no block that is long enough.
+    /// The failure of a script for which the allocator has no block that is long enough.
     pub fn allocation_failed() -> Interrupted {
         Interrupted::Failed(Reply::error(
             "OOM the script needs more memory in one piece than the process can get: \
@@ -220,20 +233,21 @@ impl Interrupted {
     }
 }
 
-/// The transaction of a round, with the rules for the current job.
+/// The optimistic transaction of a round, with the limits and the side effects of the current job.
 pub(super) struct Workspace {
     node: Rc<dyn ScriptNode>,
     pub transaction: OptimisticTransaction,
     pub result_bytes: usize,
-    /// The most memory of a script in the interpreter, and as much again for its keys, its writes
-    /// and its result.
+    /// The most memory of a script in the interpreter. Its keys, writes and result may take as much
+    /// again.
     pub memory_limit: usize,
-    pub memory: RoundGrant,
+    pub memory: RoundReservation,
     /// The memory of the running script in the interpreter.
     lua_bytes: usize,
-    busy: Vec<Busy>,
+    busy: Vec<BlockedKeys>,
     time_limit: Duration,
-    /// The work of the job. Every replica repeats its writes in one entry.
+    /// The work that the job's commands have cost. Every replica repeats the job's writes in one
+    /// entry.
     budget: WorkBudget,
     /// The work of a MULTI before its current step. Within a script only the time limit counts.
     budget_before_step: WorkBudget,
@@ -244,36 +258,38 @@ pub(super) struct Workspace {
     is_fresh: bool,
     /// True for jobs that only read, and may see an old state.
     pub passes_locks: bool,
-    /// True if the job runs again after it has met a damaged value.
+    /// True if a job that meets a damaged value runs again later, instead of failing.
     pub may_await_repair: bool,
-    /// True if it runs again after a reader has loaded a cold value, …
+    /// True if a job that meets a cold value stops, and runs again once a reader thread has loaded
+    /// it.
     pub may_await_disk: bool,
-    /// … and then the number of its commands so far.
+    /// The number of the job's commands so far. Counted only with `may_await_disk`.
     commands: u32,
     pub messages: JobMessages,
+    /// The time at which the job is interrupted as too slow.
     slice_end: Option<Now>,
     /// The keys that the job has read, if its client tracks them.
     read: Option<BTreeSet<Key>>,
-    /// The commands that the job has called, while a client uses MONITOR, …
+    /// The commands that the job has called, while a client uses MONITOR.
     pub shown: Vec<MonitorLine>,
-    /// … and the bytes that further ones may take.
+    /// The bytes that further lines in `shown` may take.
     shown_bytes_left: usize,
-    /// The events of the job for the audit log, …
+    /// The events of the job for the audit log.
     pub audited: Vec<AuditEvent>,
-    /// … and the number of those from before its current step.
+    /// The length of `audited` before the job's current step.
     pub audited_before_step: usize,
     /// The reply to TIME, which stands still during a script, as in Redis.
     time: Option<Reply>,
     /// True once the script has called a command that writes, with or without an effect.
     pub has_called_write: bool,
     interrupted: Option<Interrupted>,
-    /// In a run of a transaction across groups.
-    pub speculating: Option<Box<Speculating>>,
+    /// Set during a run of a transaction across groups.
+    pub speculating: Option<Box<SpeculationContext>>,
     job_begun: Now,
 }
 
 /// A transaction across groups while its scripts run.
-pub(super) struct Speculating {
+pub(super) struct SpeculationContext {
     pub branches: Branches,
     pub scripts_max: usize,
     /// The messages of `redis.log`, which only the last run writes.
@@ -286,14 +302,14 @@ impl Workspace {
     pub fn new(
         node: Rc<dyn ScriptNode>,
         transaction: OptimisticTransaction,
-        busy: Vec<Busy>,
+        busy: Vec<BlockedKeys>,
     ) -> Workspace {
         let time_limit = node.time_limit();
         let quarter = node.maxmemory().map_or(usize::MAX, |bytes| bytes / 4);
-        let mut memory = RoundGrant::default();
+        let mut memory = RoundReservation::default();
         let pool = transaction.store().working_memory();
         if pool.has_address_limit() {
-            memory.look(pool);
+            memory.read_pool(pool);
         }
         Workspace {
             node,
@@ -359,13 +375,14 @@ impl Workspace {
         }
     }
 
-    /// True if the job may have gone a wrong way, because an outcome was a guess.
+    /// True if the job may have taken a wrong branch, because an outcome was a guess.
     pub fn has_guessed(&self) -> bool {
         self.speculating.as_ref().is_some_and(|speculating| speculating.branches.has_guessed())
     }
 
-    /// A guess may send a script into an endless loop. It goes on for as long as it has run so
-    /// far, so the runs of a long script take twice its time, and not the square of it.
+    /// Sets a deadline after the first guess, which may send a script into an endless loop. The
+    /// script goes on for as long as it has run so far, so all runs of a long script take twice its
+    /// time, and not the square of it.
     fn limit_guessing(&mut self) {
         if self.slice_end.is_none() && self.has_guessed() {
             let now = self.node.now();
@@ -373,7 +390,7 @@ impl Workspace {
         }
     }
 
-    /// True if a key is as WATCH has found it. Then the job depends on that.
+    /// True if a key is as WATCH has found it. Then the job depends on the key staying unchanged.
     pub fn watch(&mut self, key: &Key, state: KeyState, level: Level) -> bool {
         match self.branches() {
             Some(branches) => branches.watch(key, state),
@@ -394,8 +411,12 @@ impl Workspace {
     /// Checks that the job may touch a key now.
     pub fn check_free(&self, key: &[u8]) -> Result<(), Interrupted> {
         self.check_served(key)?;
-        let has_key = |(_, keys): &&Busy| keys.binary_search_by(|own| own[..].cmp(key)).is_ok();
-        self.busy.iter().find(has_key).map_or(Ok(()), |(it, _)| Err(Interrupted::Busy(*it)))
+        let has_key =
+            |(_, keys): &&BlockedKeys| keys.binary_search_by(|own| own[..].cmp(key)).is_ok();
+        self.busy
+            .iter()
+            .find(has_key)
+            .map_or(Ok(()), |(blocker, _)| Err(Interrupted::Busy(*blocker)))
     }
 
     /// Checks the keys that scripts declare: a job that would wait for one need not begin.
@@ -415,7 +436,7 @@ impl Workspace {
         Ok(())
     }
 
-    /// Checks that the store has all that was committed when the job came.
+    /// Checks that the store has every entry that was committed when the job arrived.
     pub fn check_fresh(&self) -> Result<(), Interrupted> {
         self.is_fresh.then_some(()).ok_or(Interrupted::Stale)
     }
@@ -438,7 +459,8 @@ impl Workspace {
         if command.follows_links() { self.run_linked(&command) } else { self.run_step(command) }
     }
 
-    /// Performs each step like a command of the script, so that the entry validates its key.
+    /// Performs a command that follows links between time series. Each step runs like a command of
+    /// the script, so that the entry validates the step's key.
     #[inline(never)]
     fn run_linked(&mut self, command: &Command<'_>) -> Result<Outcome, Interrupted> {
         // The branches follow the links, because a suspended script repeats its whole command.
@@ -493,7 +515,8 @@ impl Workspace {
             return self.publish_carried(is_sharded, channel, message);
         }
         self.has_called_write |= command.is_write();
-        if let Some(Speculating { branches, is_suspendable, .. }) = self.speculating.as_deref_mut()
+        if let Some(SpeculationContext { branches, is_suspendable, .. }) =
+            self.speculating.as_deref_mut()
         {
             let outcome = if *is_suspendable {
                 branches.run_or_wait(command)
@@ -538,8 +561,8 @@ impl Workspace {
         miss.map_or(Ok(()), |miss| Err(Interrupted::Cold(self.commands, miss)))
     }
 
-    /// The end of a run whose cold values are damaged, or too large. No script may catch that
-    /// error, because its effects must not depend on where the values live.
+    /// Ends a run whose cold values are damaged, or too large. No script may catch that error,
+    /// because its effects must not depend on where the values live.
     pub fn load_failed(&self, failure: Failure) -> Interrupted {
         match failure {
             Failure::Unreadable if self.may_await_repair => Interrupted::Damaged,
@@ -551,7 +574,7 @@ impl Workspace {
         }
     }
 
-    /// The end of a run whose transaction has not done a command.
+    /// Ends a run whose transaction has refused a command.
     #[cold]
     fn aborted(&self, abort: Abort) -> Interrupted {
         match abort {
@@ -563,39 +586,42 @@ impl Workspace {
             )),
             Abort::TooMuchToLoad => self.load_failed(Failure::OUT_OF_MEMORY),
             Abort::Unreadable => self.load_failed(Failure::Unreadable),
-            // The command needs all slots, so any that this group lacks shows the way.
+            // The command needs all slots, so name any slot that this group lacks.
             Abort::Elsewhere => {
                 let held = self.node.store().layout().map(|layout| layout.held());
-                let lacking = held.and_then(|it| SlotSet::new(true).without(&it).slots().next());
+                let lacking =
+                    held.and_then(|held| SlotSet::new(true).without(&held).slots().next());
                 Interrupted::Elsewhere(lacking.unwrap_or(0))
             }
         }
     }
 
-    /// Counts the result of a script, which waits for the entry of its round.
+    /// Counts the memory of a script's result, which waits for the round's entry, and makes it a
+    /// reply.
     pub fn keep_result(&mut self, result: Resp) -> Result<Reply, Interrupted> {
         self.count_result(result_bytes(&result)).map(|()| script_reply(result))
     }
 
-    /// Counts a result of this size.
+    /// Counts a result of this size against the memory limits.
     pub fn count_result(&mut self, bytes: usize) -> Result<(), Interrupted> {
         self.result_bytes += bytes;
         self.check_size()?;
-        // Once the round has ended, no script could fail for the memory of its entry.
+        // Reserve the entry now: once the round has ended, no script could be failed for its
+        // memory.
         if self.transaction.written().len() > SMALL_BYTES && !self.transaction.reserve_entry() {
             return Err(Interrupted::allocation_failed());
         }
         Ok(())
     }
 
-    /// About the memory that the round has taken.
+    /// The approximate memory that the round has taken.
     pub fn bytes(&self) -> usize {
         self.transaction.bytes() + self.transaction.loaded_bytes() + self.result_bytes
     }
 
     fn check_size(&mut self) -> Result<(), Interrupted> {
         let bytes = self.bytes();
-        // No byte counts more than four times.
+        // `working_bytes` counts no byte more than four times, so the round is still small.
         if bytes <= SMALL_BYTES / 4 {
             return Ok(());
         }
@@ -625,7 +651,7 @@ impl Workspace {
         if self.memory.is_refused() { Err(self.shortage()) } else { Ok(()) }
     }
 
-    /// Takes the memory of the running script. Returns the most that the script may hold now.
+    /// Reserves `lua_bytes` for the running script. Returns the most that the script may hold now.
     fn reserve_for_lua(&mut self, lua_bytes: usize) -> usize {
         let working_bytes = self.working_bytes();
         self.lua_bytes = lua_bytes;
@@ -640,7 +666,7 @@ impl Workspace {
         }
     }
 
-    /// The end of a script for which the interpreter has found no memory.
+    /// Ends a script for which the interpreter has found no memory.
     pub fn out_of_memory(&self) -> Interrupted {
         if self.memory.is_refused() || self.lua_bytes + self.memory.headroom() < self.memory_limit {
             return self.shortage();
@@ -648,10 +674,11 @@ impl Workspace {
         Interrupted::too_large(self.memory_limit)
     }
 
-    /// The end of a run that lacks working memory.
+    /// Ends a run that lacks working memory: the job waits if other requests hold the memory, and
+    /// fails otherwise.
     fn shortage(&self) -> Interrupted {
         // An attempt with several scripts first lets each of them run alone.
-        let attempt = self.speculating.as_ref().filter(|it| it.scripts_max == 1);
+        let attempt = self.speculating.as_ref().filter(|run| run.scripts_max == 1);
         let attempt_bytes = attempt.map_or(0, |it| it.branches.memory.reserved_bytes());
         match self.memory.shortage(self.transaction.store().working_memory(), attempt_bytes) {
             Some(shortage) => Interrupted::Shortage(shortage),
@@ -736,16 +763,16 @@ impl Target for Workspace {
     }
 }
 
-/// The host of the scripts of a round.
+/// Answers the interpreter's calls for the scripts of one round.
 pub(super) struct ScriptHost {
     pub workspace: Workspace,
-    running: Option<Running>,
+    running: Option<RunningScript>,
     /// The connection of the latest script that has ended.
     pub spare_conn: Option<Box<ScriptConn>>,
 }
 
-/// The script that runs.
-struct Running {
+/// The script that the interpreter is running.
+struct RunningScript {
     conn: Box<ScriptConn>,
     permits: Permits,
     is_load: bool,
@@ -765,7 +792,7 @@ impl ScriptHost {
         node.set_task(Some(task));
         let is_load = matches!(task, Task::Load);
         let begun = node.now();
-        self.running = Some(Running { conn, permits, is_load, begun });
+        self.running = Some(RunningScript { conn, permits, is_load, begun });
     }
 
     /// Exempts the time of a suspension from the script's limits.
@@ -781,7 +808,8 @@ impl ScriptHost {
     /// Ends the script. Returns the reason if the host has stopped it.
     pub fn end(&mut self) -> Option<Interrupted> {
         self.spare_conn = self.running.take().map(|running| running.conn);
-        // Otherwise a kill after its last call would be lost, and the script would run again.
+        // Check for a kill after the script's last call. Otherwise it would be lost, and the script
+        // would run again.
         if self.workspace.has_guessed() && self.workspace.node.is_killed() {
             self.workspace.stop(Interrupted::Failed(Reply::error(KILLED)));
         }
@@ -794,9 +822,9 @@ impl Host for ScriptHost {
     fn call(&mut self, words: &CallWords) -> Result<CallReply, Stopped> {
         self.check_interrupt()?;
         let ScriptHost { workspace, running, .. } = self;
-        let Running { conn, permits, .. } = running.as_mut().ok_or(Stopped)?;
-        // As in Redis, a script that has begun to write is not broken off for want of memory. Its
-        // entry is refused as a whole if it would pass the hard limit.
+        let RunningScript { conn, permits, .. } = running.as_mut().ok_or(Stopped)?;
+        // As in Redis, a script that has begun to write is not aborted for lack of memory. Its
+        // entry is refused as a whole if it would exceed the hard limit.
         permits.may_grow |= workspace.has_called_write;
         let reply = conn.call(words, *permits, workspace)?;
         workspace.show(conn, words);
@@ -830,9 +858,9 @@ impl Host for ScriptHost {
 
     fn log(&mut self, level: u8, message: &[u8]) {
         match &mut self.workspace.speculating {
-            Some(it) if it.messages.len() >= MESSAGES_MAX => {}
-            Some(it) => {
-                it.messages.push((level, message[..message.len().min(MESSAGE_BYTES)].to_vec()))
+            Some(run) if run.messages.len() >= MESSAGES_MAX => {}
+            Some(run) => {
+                run.messages.push((level, message[..message.len().min(MESSAGE_BYTES)].to_vec()))
             }
             None => self.workspace.node.log(level, message),
         }
@@ -840,14 +868,15 @@ impl Host for ScriptHost {
 
     fn seconds(&mut self) -> f64 {
         let now = self.workspace.node.now();
-        let reading = self.workspace.branches().map_or(now, |it| it.clock_readings.read(now));
+        let reading =
+            self.workspace.branches().map_or(now, |branches| branches.clock_readings.read(now));
         Duration::from_micros(reading.0).as_secs_f64()
     }
 
     fn check_interrupt(&mut self) -> Result<(), Stopped> {
         let Workspace { node, time_limit, slice_end, .. } = &self.workspace;
         let now = node.now();
-        let &Running { begun, is_load, .. } = self.running.as_ref().ok_or(Stopped)?;
+        let &RunningScript { begun, is_load, .. } = self.running.as_ref().ok_or(Stopped)?;
         let interrupted = if node.is_killed() {
             Interrupted::Failed(Reply::error(KILLED))
         } else if slice_end.is_some_and(|end| now > end) {

@@ -1,15 +1,19 @@
-//! A lane: the jobs of one client that follow each other, and how far they have come.
+//! A client's scripts must take effect in the order of its pipeline, although several of them are
+//! in flight at once and any may have to run again. A *lane* queues the jobs of one client, and
+//! tracks how far they have come. [`Lanes`] gives the lanes their turns.
 //!
-//! A lane advances by *units*. A unit is one step of a pipeline, or a whole transaction. It is
-//! *launched* when a round has run it, and *settled* when the round's answer lets it count.
+//! A lane advances by *units*. A unit is one step of a pipeline, or a whole transaction. A unit is
+//! *launched* when a *round* (a batch that shares one log entry) has run it, and *settled* when the
+//! answer to the round's request lets it count.
 //!
 //! ```text
 //!   settled │ in flight, in one or more rounds │ not launched
 //!                                              ▲ cursor
 //! ```
 //!
-//! If a unit does not count, no later one does, and the cursor goes back to it. Only an *idle*
-//! lane, which has nothing in flight, waits for anything but its own rounds and the disk.
+//! If a unit does not count, no later unit does, and the cursor goes back to that unit. A lane with
+//! units in flight waits only for its own rounds and the disk. An *idle* lane, which has nothing in
+//! flight, may also wait for other events.
 
 use std::collections::VecDeque;
 use std::mem;
@@ -23,140 +27,143 @@ use nodesync_service::{RepairWait, Ticket};
 use nodesync_store::{ColdMiss, PrefetchedValues, ReaderJob, Store};
 
 use super::linger::OpenJobs;
-use super::placement::Losses;
+use super::placement::LostRuns;
 
-/// A job goes no further once its lane has made replies of this size since the job came. The client
-/// may not be reading them.
+/// A job stops once its lane has made replies of this size since the job arrived. The client may
+/// not be reading them.
 const REPLY_BYTES_MAX: usize = 1 << 20;
 
 /// The number of launched jobs that hint at the keys of the next scripts.
 const PREVIOUS_JOBS: usize = 4;
 
-/// A job goes no further after this time, so that its client gets the replies so far.
+/// A job stops after this time, so that its client gets the replies so far.
 const JOB_TIME_MAX: Duration = Duration::from_millis(250);
 
-/// After this many delays by the rounds of others, a lane lets all rounds in flight end first.
+/// After this many delays by other clients' rounds, a lane runs only once no round is in flight.
 const DELAYS_MAX: u32 = 3;
 
-/// Names a lane while it has jobs.
+/// Identifies a lane while it has jobs.
 pub(super) type LaneId = usize;
 
-/// A job without an end.
-struct Pending<L> {
-    way: L,
+/// A job that has not ended.
+struct PendingJob<L> {
+    reply_to: L,
     job: Job,
-    /// The number of steps that it came with.
+    /// The number of steps that the job arrived with.
     steps: usize,
-    /// The ticket of the first request that was made after it came.
+    /// The ticket of the first request that was made after the job arrived.
     arrival: Ticket,
-    /// The lane's [`Lane::settled_bytes`] at that time.
+    /// The lane's [`Lane::settled_bytes`] when the job arrived.
     bytes_before: usize,
-    /// The time at which its first step has begun.
+    /// The time at which the job's first step has begun.
     begun: Now,
-    /// The number of its settled steps, …
+    /// The number of settled steps.
     settled: usize,
-    /// … and their results.
+    /// The results of the settled steps.
     end: Option<JobEnd>,
-    /// The cold values of its declared keys, …
+    /// The cold values of the job's declared keys.
     values: Option<nodesync_store::Pending<PrefetchedValues>>,
-    /// … and those that its runs have missed. They stay loaded until it ends.
+    /// The cold values that the job's runs have missed. They stay loaded until the job ends.
     missed: Vec<nodesync_store::Pending<PrefetchedValues>>,
 }
 
-/// The end of a lane's launched units.
+/// The position after a lane's last launched unit.
 #[derive(Clone, Copy, Default)]
-struct Cursor {
+struct LaneCursor {
     job: usize,
     step: usize,
-    /// The number of units in flight, …
+    /// The number of units in flight.
     in_flight: usize,
-    /// … and the request of the latest one.
+    /// The request of the latest unit in flight.
     ticket: Ticket,
-    /// The size of the replies up to here.
+    /// The size of the replies up to this position.
     bytes: usize,
 }
 
-/// The event that lets a lane go on.
+/// The event that a lane waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum LaneWait {
-    /// Its turn in the queue.
+    /// The lane's turn in the queue.
     Turn,
-    /// The end of a reader's job for its next unit.
+    /// A reader thread has loaded the cold values of the next unit.
     Disk,
-    /// Another job: it has launched all that it has.
+    /// A further job: the lane has launched all its units.
     Job,
-    /// The answers to its units in flight.
+    /// The answers to the units in flight.
     Answers,
-    /// Those answers, after which its client gets all other steps back.
+    /// The answers to the units in flight, after which the client gets all other steps back.
     Stop,
-    /// The end of the present round, after which its next units go to the leader.
+    /// The end of the current round, after which the next units go to the leader.
     Delegation,
-    /// A call of [`Lanes::resume`] by the holder of its id.
+    /// A call of [`Lanes::resume`] by the code that *holds* the lane, that is, keeps its id.
     Holder,
 }
 
-/// The attempts at a lane's next unit.
+/// The history and the limits of the attempts to run a lane's next unit.
 #[derive(Default)]
-pub(super) struct Attempts {
+pub(super) struct UnitAttempts {
     /// No run begins after this time.
     pub deadline: Now,
-    /// True if it needs a round of its own: more than a slice of time, or perhaps much memory.
+    /// True if the unit needs a round of its own: it takes more than a time slice, or perhaps much
+    /// memory.
     pub is_slow: bool,
-    /// The number of times that it has waited for the round of others, or has failed with it.
+    /// How often the unit has waited for another client's round, or has failed with that round.
     pub delays: u32,
-    pub losses: Losses,
-    /// The number of its runs that have ended at a cold value, …
+    pub losses: LostRuns,
+    /// The number of runs that have stopped at a cold value.
     pub misses: u32,
-    /// … and the number of the command at which the latest one has.
+    /// The number of the command at which the latest of those runs has stopped.
     pub missed_at: u32,
-    /// Its wait for the repair of a damaged value, …
+    /// The unit's wait for the repair of a damaged value.
     pub repair: RepairWait,
-    /// … and true once that has lasted too long.
+    /// True once the wait for the repair has lasted too long.
     pub is_repair_overdue: bool,
-    /// The keys of the long claim that it needs before its next run.
+    /// The keys of the long claim that the unit needs before its next run. An empty list claims all
+    /// keys.
     pub long_claim: Option<Vec<Key>>,
-    /// The slot that its latest run has found elsewhere, if it is another node's job.
+    /// For a forwarded job: the slot that its latest run has found in another group.
     pub elsewhere: Option<u16>,
 }
 
 /// The jobs of one client.
 pub(super) struct Lane<L> {
-    jobs: VecDeque<Pending<L>>,
-    cursor: Cursor,
-    /// The cursor before its latest round.
-    before_round: Cursor,
+    jobs: VecDeque<PendingJob<L>>,
+    cursor: LaneCursor,
+    /// The cursor before the lane's latest round.
+    before_round: LaneCursor,
     /// The size of all settled replies.
     settled_bytes: usize,
     pub awaits: LaneWait,
-    pub attempts: Attempts,
-    /// True while all its plain writes run on the stage, because its scripts need more keys than
-    /// they declare.
+    pub attempts: UnitAttempts,
+    /// True while all plain writes of the lane run on the round's stage, because its scripts need
+    /// more keys than they declare.
     pub stages_writes: bool,
-    /// Its time in its latest round.
+    /// The time that the lane has taken in its latest round.
     pub took: Duration,
-    /// The store has all that was committed when this request was made.
+    /// The store has every entry that was committed when this request was made.
     pub fresh_at: Option<Ticket>,
-    /// It has waited for an entry with the time of this request.
+    /// The lane has waited for a *tick*: an entry that advances the log's time to that of this
+    /// request.
     pub ticked_at: Option<Ticket>,
 }
 
 impl<L> Lane<L> {
-    /// Its oldest job.
+    /// The oldest job.
     pub fn first(&mut self) -> &mut Job {
         &mut self.jobs[0].job
     }
 
-    /// True if it has a unit to launch.
+    /// True if the lane has a unit to launch.
     pub fn has_next(&self) -> bool {
         self.cursor.job < self.jobs.len()
     }
 
-    /// The job of its next unit, and the unit's first step.
+    /// The job of the next unit, and the unit's first step.
     pub fn next(&self) -> (&Job, usize) {
         (&self.jobs[self.cursor.job].job, self.cursor.step)
     }
 
-    /// Like [`Lane::next`], for a run that begins at `now`.
+    /// Returns the next unit as [`Lane::next`] does, and notes that its run begins at `now`.
     pub fn begin_next(&mut self, now: Now) -> (&mut Job, usize) {
         let pending = &mut self.jobs[self.cursor.job];
         if self.cursor.step == 0 {
@@ -165,7 +172,8 @@ impl<L> Lane<L> {
         (&mut pending.job, self.cursor.step)
     }
 
-    /// The reader's job for the cold values that its next job declares, unless it has had one.
+    /// Returns a reader job that loads the cold values of the next job's declared keys. `None` if
+    /// there are none, or if they were requested before.
     pub fn begin_loading(&mut self, store: &Store) -> Option<ReaderJob> {
         let pending = &mut self.jobs[self.cursor.job];
         if self.cursor.step > 0 || pending.values.is_some() {
@@ -183,7 +191,7 @@ impl<L> Lane<L> {
         Some(job)
     }
 
-    /// The reader's job for a command of its next unit.
+    /// Returns a reader job that loads the cold value which a command of the next unit has missed.
     pub fn load_missed(&mut self, miss: ColdMiss) -> ReaderJob {
         let is_long = miss.is_long();
         let (mut job, values) = ReaderJob::new(move |store: &Store| miss.load(store));
@@ -192,40 +200,41 @@ impl<L> Lane<L> {
         job
     }
 
-    /// True until the readers have done the jobs for its next unit.
+    /// True until the reader threads have loaded the values for the next unit.
     pub fn is_loading(&self) -> bool {
         self.jobs.get(self.cursor.job).is_some_and(|pending| {
             pending.values.iter().chain(pending.missed.last()).any(|values| !values.is_ready())
         })
     }
 
-    /// The steps of the unit that it has launched last.
+    /// The steps of the unit that was launched last.
     pub fn latest(&self) -> &[Step] {
-        let Cursor { job, step, .. } = self.cursor;
+        let LaneCursor { job, step, .. } = self.cursor;
         let job = &self.jobs[job - usize::from(step == 0)].job;
         let end = if step == 0 { job.steps.len() } else { step };
         &job.steps[job.unit_at(end.saturating_sub(1))]
     }
 
-    /// The steps that it has not launched.
+    /// The steps that are not launched yet.
     pub fn upcoming(&self) -> impl Iterator<Item = &Step> {
         let jobs = self.jobs.range(self.cursor.job..);
         jobs.flat_map(|pending| &pending.job.steps).skip(self.cursor.step)
     }
 
-    /// The last steps of its previous few jobs, and the upcoming ones. Scripts that have yet to
+    /// The last steps of the previous few jobs, and all upcoming steps. Scripts that have yet to
     /// arrive are likely to need the same keys.
     pub fn nearby_steps(&self) -> impl Iterator<Item = &Step> {
         let previous = self.jobs.range(..self.cursor.job).rev().take(PREVIOUS_JOBS);
         previous.filter_map(|pending| pending.job.steps.last()).chain(self.upcoming())
     }
 
-    /// The request of its latest unit in flight; `None` if it is idle.
+    /// The request of the latest unit in flight. `None` if the lane is idle.
     pub fn in_flight(&self) -> Option<Ticket> {
         (self.cursor.in_flight > 0).then_some(self.cursor.ticket)
     }
 
-    /// The client's write before its jobs, until that is known to be complete.
+    /// The plain write that the client has sent before these jobs, until the write is known to be
+    /// complete.
     pub fn predecessor(&self) -> Option<Predecessor> {
         match self.jobs[0].job.after {
             Some(JobAfter::Write(predecessor)) => Some(predecessor),
@@ -233,56 +242,58 @@ impl<L> Lane<L> {
         }
     }
 
-    /// True if the store has all that was committed when its next job came.
+    /// True if the store has every entry that was committed when the next job arrived.
     pub fn is_fresh(&self) -> bool {
-        let Pending { job, arrival, .. } = &self.jobs[self.cursor.job];
+        let PendingJob { job, arrival, .. } = &self.jobs[self.cursor.job];
         job.consistency == ReadConsistency::Local || self.fresh_at >= Some(*arrival)
     }
 
-    /// True if it has waited for an entry with a time after that job came. Once is enough.
+    /// True if the lane has waited for a tick since the next job arrived. One tick is enough.
     pub fn has_ticked(&self) -> bool {
         self.ticked_at >= Some(self.jobs[self.cursor.job].arrival)
     }
 
-    /// True if its next job must not share a round.
+    /// True if the next job must not share a round.
     pub fn is_single(&self) -> bool {
         // Without space the leader refuses a whole entry if one of its commands adds data.
         self.attempts.is_slow || self.next().0.caller.growth_refusal.is_some()
     }
 
-    /// True if it runs only while no request is under way.
+    /// True if the lane runs only while no request is in flight.
     pub fn needs_drain(&self) -> bool {
         self.attempts.is_slow || self.attempts.delays >= DELAYS_MAX
     }
 
-    /// True if its next step is a plain command that follows another one. The two must share an
-    /// entry: an EXEC may rely on that instead of the states of its WATCH.
+    /// True if the next step is a plain command that follows another plain command. The two must
+    /// share an entry: an EXEC may rely on that instead of the key states of its WATCH.
     pub fn is_amid_commands(&self) -> bool {
         let (job, at) = self.next();
         matches!(job.steps.get(..=at), Some([.., Step::Logged(_), Step::Logged(_)]))
     }
 
-    /// True if its client must get the replies so far before the next unit runs.
+    /// True if the client must get the replies so far before the next unit runs.
     pub fn owes_replies(&self, now: Now) -> bool {
-        let Pending { bytes_before, begun, .. } = &self.jobs[self.cursor.job];
+        let PendingJob { bytes_before, begun, .. } = &self.jobs[self.cursor.job];
         self.cursor.bytes.max(self.settled_bytes) - bytes_before > REPLY_BYTES_MAX
             || self.cursor.step > 0 && now.since(*begun) > JOB_TIME_MAX
     }
 
-    /// The number of its oldest job's units that are not settled.
+    /// The number of unsettled units of the oldest job.
     pub fn units_of_first(&self) -> usize {
-        let Pending { job, settled, .. } = &self.jobs[0];
+        let PendingJob { job, settled, .. } = &self.jobs[0];
         let units = if job.is_one_unit() { 1 } else { job.steps.len() - settled };
         units + usize::from(self.predecessor().is_some())
     }
 
-    /// Counts the check of its predecessor as a unit of this request.
+    /// Counts the check that the [predecessor](Lane::predecessor) is complete as a unit of this
+    /// request.
     pub fn launch_check(&mut self, ticket: Ticket) {
         self.cursor.in_flight += 1;
         self.cursor.ticket = ticket;
     }
 
-    /// Moves the cursor past the next unit, which is in this request with replies of this size.
+    /// Moves the cursor past the next unit, which travels in request `ticket` and has replies of
+    /// `bytes`.
     pub fn launch(&mut self, ticket: Ticket, bytes: usize) {
         self.launch_check(ticket);
         let (job, cursor) = (&self.jobs[self.cursor.job].job, &mut self.cursor);
@@ -292,7 +303,7 @@ impl<L> Lane<L> {
         }
     }
 
-    /// Settles the check of its predecessor.
+    /// Notes that the predecessor is complete.
     pub fn settle_check(&mut self) {
         self.cursor.in_flight -= 1;
         self.first().after = None;
@@ -303,12 +314,12 @@ impl<L> Lane<L> {
         // A staged write may have caused the conflict.
         self.stages_writes = false;
         let step = self.jobs.front().map_or(0, |pending| pending.settled);
-        self.cursor = Cursor { step, bytes: self.settled_bytes, ..Cursor::default() };
+        self.cursor = LaneCursor { step, bytes: self.settled_bytes, ..LaneCursor::default() };
     }
 }
 
-impl<L> Pending<L> {
-    /// Adds the results of its next unit.
+impl<L> PendingJob<L> {
+    /// Adds the results of the next unit.
     fn settle(&mut self, unit: JobEnd) {
         self.settled = self.job.unit_at(self.settled).end;
         match &mut self.end {
@@ -317,7 +328,7 @@ impl<L> Pending<L> {
         }
     }
 
-    /// Gives its steps before `end` this error.
+    /// Fails the unsettled steps before `end` with this error.
     fn refuse(&mut self, end: usize, unserved: Unserved) {
         if self.settled == 0 && end == self.job.steps.len() {
             (self.settled, self.end) = (end, Some(JobEnd::Unserved(unserved)));
@@ -333,13 +344,13 @@ impl<L> Pending<L> {
     /// Ends the job after its settled steps.
     fn end(self, has_completed: bool, open: &mut OpenJobs) -> (L, JobEnd) {
         open.remove(self.steps);
-        let Pending { way, mut job, settled, end, .. } = self;
+        let PendingJob { reply_to, mut job, settled, end, .. } = self;
         job.handle.end(has_completed);
-        let Some(mut end) = end else { return (way, JobEnd::Returned(Box::new(job))) };
+        let Some(mut end) = end else { return (reply_to, JobEnd::Returned(Box::new(job))) };
         if let JobEnd::Done { rest, .. } = &mut end {
             *rest = job.steps.split_off(settled);
         }
-        (way, end)
+        (reply_to, end)
     }
 }
 
@@ -350,9 +361,9 @@ pub(super) struct Lanes<L> {
     free: Vec<LaneId>,
     /// The lanes that await their turn.
     queue: VecDeque<LaneId>,
-    /// The jobs that have ended, each with the way to its client.
+    /// The jobs that have ended, each with the address of its client.
     pub ended: Vec<(L, JobEnd)>,
-    /// The count of all other jobs.
+    /// Counts the jobs that have not ended.
     pub open_jobs: OpenJobs,
 }
 
@@ -372,8 +383,8 @@ impl<L> Lanes<L> {
         (0..self.all.len()).filter(|id| !self.all[*id].jobs.is_empty()).collect()
     }
 
-    /// Takes a job. `arrival` is the ticket of the next request.
-    pub fn submit(&mut self, way: L, job: Job, arrival: Ticket, deadline: Now) {
+    /// Appends a job to its client's lane. `arrival` is the ticket of the next request.
+    pub fn submit(&mut self, reply_to: L, job: Job, arrival: Ticket, deadline: Now) {
         let id = match &job.after {
             Some(JobAfter::Job(before)) if before.has_completed() != Some(true) => before.lane(),
             _ => Some(self.open_lane(deadline)),
@@ -381,8 +392,8 @@ impl<L> Lanes<L> {
         let (begun, bytes_before) = (Now(0), id.map_or(0, |id| self[id].settled_bytes));
         let steps = job.steps.len();
         self.open_jobs.add(steps);
-        let pending = Pending {
-            way,
+        let pending = PendingJob {
+            reply_to,
             job,
             steps,
             arrival,
@@ -404,11 +415,11 @@ impl<L> Lanes<L> {
     fn open_lane(&mut self, deadline: Now) -> LaneId {
         let mut lane = Lane {
             jobs: VecDeque::new(),
-            cursor: Cursor::default(),
-            before_round: Cursor::default(),
+            cursor: LaneCursor::default(),
+            before_round: LaneCursor::default(),
             settled_bytes: 0,
             awaits: LaneWait::Job,
-            attempts: Attempts { deadline, ..Attempts::default() },
+            attempts: UnitAttempts { deadline, ..UnitAttempts::default() },
             stages_writes: false,
             took: Duration::ZERO,
             fresh_at: None,
@@ -434,7 +445,7 @@ impl<L> Lanes<L> {
         self.queue.iter().map(|id| &self.all[*id])
     }
 
-    /// Begins the turn of that lane. The caller holds it from now on.
+    /// Begins the turn of the lane at the front of the queue. The caller then holds the lane.
     pub fn take_front(&mut self) -> LaneId {
         let id = self.queue.pop_front().expect("the caller has looked at it");
         let lane = &mut self[id];
@@ -442,7 +453,7 @@ impl<L> Lanes<L> {
         id
     }
 
-    /// Lets a lane wait for an event. Its turn comes after those of all others.
+    /// Lets a lane wait for an event. With [`LaneWait::Turn`] it goes to the back of the queue.
     pub fn set(&mut self, id: LaneId, awaits: LaneWait) {
         if mem::replace(&mut self[id].awaits, awaits) == LaneWait::Turn {
             self.queue.retain(|other| *other != id);
@@ -461,22 +472,24 @@ impl<L> Lanes<L> {
         }
     }
 
-    /// Lets a lane's oldest unit in flight count. Its next one may begin until `deadline`.
+    /// Lets a lane's oldest unit in flight count. The next unit may begin until `deadline`.
     pub fn settle(&mut self, id: LaneId, unit: JobEnd, bytes: usize, deadline: Now) {
         let lane = &mut self.all[id];
         lane.cursor.in_flight -= 1;
         lane.settled_bytes += bytes;
         // A lane that waits for its answers has tried its next unit already.
         let is_slow = lane.attempts.is_slow && lane.awaits == LaneWait::Answers;
-        lane.attempts = Attempts { deadline, is_slow, ..Attempts::default() };
+        lane.attempts = UnitAttempts { deadline, is_slow, ..UnitAttempts::default() };
         lane.jobs[0].settle(unit);
-        if let Some(pending) = lane.jobs.pop_front_if(|it| it.settled == it.job.steps.len()) {
+        if let Some(pending) =
+            lane.jobs.pop_front_if(|first| first.settled == first.job.steps.len())
+        {
             lane.cursor.job -= 1;
             self.ended.push(pending.end(true, &mut self.open_jobs));
         }
     }
 
-    /// Lets a lane go on if all its units are settled.
+    /// Resumes or closes a lane if all its launched units are settled.
     pub fn wake_if_idle(&mut self, id: LaneId) {
         let lane = &self[id];
         if lane.in_flight().is_some() {
@@ -489,14 +502,15 @@ impl<L> Lanes<L> {
         }
     }
 
-    /// Takes back a lane's units in flight, which have done nothing. The caller then holds it.
+    /// Takes back a lane's units in flight, which have had no effect. The caller then holds the
+    /// lane.
     pub fn rewind(&mut self, id: LaneId) {
         self[id].rewind();
         self.set(id, LaneWait::Holder);
     }
 
-    /// Takes back a lane's units in the present round. True if it is idle now, and the caller holds
-    /// it.
+    /// Takes back a lane's units in the current round. True if the lane is idle afterwards; then
+    /// the caller holds it.
     pub fn leave_round(&mut self, id: LaneId) -> bool {
         let lane = &mut self[id];
         lane.cursor = lane.before_round;
@@ -505,27 +519,29 @@ impl<L> Lanes<L> {
         is_idle
     }
 
-    /// Launches no more of a lane. Its client gets the other steps back.
+    /// Launches no further unit of a lane. Its client gets the remaining steps back.
     pub fn stop(&mut self, id: LaneId) {
         self.set(id, LaneWait::Stop);
         self.wake_if_idle(id);
     }
 
-    /// Stops an idle lane. If its next job has not begun and starts with a step that needs the
-    /// interpreter, `end` makes the end of that job.
+    /// Stops an idle lane. If its next job has not begun, and starts with a step that needs the
+    /// interpreter, `end` makes the result of that job.
     pub fn stop_with(&mut self, id: LaneId, end: impl FnOnce(Job) -> JobEnd) {
-        let is_concerned = |it: &mut Pending<L>| {
-            it.settled == 0 && !matches!(it.job.steps.first(), Some(Step::Logged(_)))
+        let is_concerned = |pending: &mut PendingJob<L>| {
+            pending.settled == 0 && !matches!(pending.job.steps.first(), Some(Step::Logged(_)))
         };
-        if let Some(Pending { way, job, steps, .. }) = self[id].jobs.pop_front_if(is_concerned) {
+        if let Some(PendingJob { reply_to, job, steps, .. }) =
+            self[id].jobs.pop_front_if(is_concerned)
+        {
             self.open_jobs.remove(steps);
             job.handle.end(false);
-            self.ended.push((way, end(job)));
+            self.ended.push((reply_to, end(job)));
         }
         self.close(id);
     }
 
-    /// Ends a lane whose request was not served. Its units in flight share that fate.
+    /// Ends a lane whose request was not served. Its units in flight get the same error.
     pub fn refuse(&mut self, id: LaneId, unserved: Unserved) {
         // The client's own write may have filled the node's queue, and would do so at each retry.
         // The client gets its jobs back, and sends them when that write has ended.
@@ -540,7 +556,7 @@ impl<L> Lanes<L> {
             match unserved {
                 // The steps after the cursor are certainly not done.
                 Unserved::Unknown(_) => pending.refuse(cursor.step, unserved),
-                // They would only wait for the same refusal.
+                // The steps after the cursor would only wait for the same refusal.
                 Unserved::Rejected(_) if cursor.step > 0 || cursor.job == 0 => {
                     pending.refuse(pending.job.steps.len(), unserved);
                 }
@@ -550,7 +566,8 @@ impl<L> Lanes<L> {
         self.close(id);
     }
 
-    /// Ends an idle lane with an error for its next scripts. A plain command is judged by itself.
+    /// Ends an idle lane with an error for its next scripts. A plain command after them goes back
+    /// to the client's connection, and gets its own try.
     pub fn refuse_scripts(&mut self, id: LaneId, unserved: Unserved) {
         let pending = &mut self[id].jobs[0];
         let steps = pending.job.steps[pending.settled..].iter();

@@ -1,4 +1,9 @@
-//! Fills a round with the units of the lanes in the queue, and makes the round's request.
+//! Runs the waiting scripts of many clients as one batch, a *round*, and makes the request that
+//! lets the round count: a proposal with its writes, or a ReadIndex if it has only read.
+//!
+//! Each *lane* (the jobs of one client) gets one turn, in which it runs *units* (a script, a plain
+//! command or a MULTI) until the round is full. A unit that cannot finish is interrupted, and its
+//! lane waits for the cause: a request in flight, a claim, memory or the disk.
 
 use std::collections::BTreeSet;
 use std::mem;
@@ -14,50 +19,57 @@ use nodesync_store::{ReadWriteSet, StagedWrites, Store};
 
 use super::Scripts;
 use super::claim::Claim;
-use super::host::{Blocker, Busy, Interrupted, ScriptNode};
+use super::host::{BlockedKeys, Blocker, Interrupted, ScriptNode};
 use super::lane::{LaneId, LaneWait};
-use super::placement::{Occasion, Placement};
+use super::placement::{Placement, PlacementEvent};
 use super::requests::{
-    LaunchedUnit, Purpose, ReadOnlyRound, ScriptShell, Tentative, UnderWay, lanes_of,
+    InFlightRequest, LaunchedUnit, ReadOnlyRound, RequestPurpose, ScriptShell, TentativeResult,
+    lanes_of,
 };
-use super::round::{Round, declared_keys};
+use super::round::{Round, RunConditions, declared_keys};
 
-/// A round prefetches keys if this many lanes wait, …
+/// A round prefetches keys if at least this many lanes wait.
 const PREFETCHED_LANES_MIN: usize = 8;
 
-/// … and for at most this many.
+/// The most lanes for which a round prefetches keys.
 const PREFETCHED_LANES_MAX: usize = 128;
 
-/// The units of a round, and the idle lanes that it has turned down.
+/// The units that a round has run, and the idle lanes that it has turned down.
 #[derive(Default)]
-struct Triage {
+struct RoundBatch {
     ran: Vec<LaunchedUnit>,
-    /// The rounds in flight that hold earlier units of its lanes.
+    /// The rounds in flight that hold earlier units of the same lanes.
     follows: Vec<RequestId>,
-    /// The requests of other nodes among its jobs.
+    /// The ids of the forwarded jobs in the round.
     forwarded: Vec<ForeignId>,
-    /// True if one of its clients has seen a level at which later rounds may build on this one.
+    /// True if one of the clients has seen a feature level at which later rounds may build on this
+    /// one.
     has_pipelines: bool,
-    /// True if the store may be behind for one of its jobs, …
+    /// True if the store may lack entries that one of the jobs must see.
     lacks_read_index: bool,
-    /// … or the time of the log.
+    /// True if the log's time may be too old for one of the jobs. A *tick* entry advances that
+    /// time.
     lacks_tick: bool,
+    /// The lanes that need a ReadIndex before they run.
     stale: Vec<LaneId>,
+    /// The lanes that need a claim of the contended keys.
     claiming: Vec<LaneId>,
+    /// The lanes whose next units go to the leader.
     delegating: Vec<LaneId>,
+    /// The lanes that need the result of a write in flight.
     unsettled: Vec<LaneId>,
 }
 
 /// The turn of one lane in a round.
-struct Turn {
+struct LaneTurn {
     lane: LaneId,
-    /// The time after its latest unit.
+    /// The time after the lane's latest unit.
     now: Now,
     /// True while no other job waits for its reply.
     is_alone: bool,
-    /// True if its client has writes in flight before this round.
+    /// True if the client has writes in flight before this round.
     is_successor: bool,
-    /// The keys that its nearby scripts declare, once a plain write has needed them.
+    /// The keys that the lane's nearby scripts declare, once a plain write has needed them.
     declared: Option<BTreeSet<Key>>,
 }
 
@@ -78,10 +90,10 @@ impl<L> Scripts<L> {
         }
         round.reserve_like(self.latest_size);
         round.reuse_conn(self.spare_conn.take());
-        let mut triage = Triage::default();
-        triage.ran.reserve(self.lanes.queued().len().min(PREFETCHED_LANES_MAX));
+        let mut batch = RoundBatch::default();
+        batch.ran.reserve(self.lanes.queued().len().min(PREFETCHED_LANES_MAX));
         self.prefetch(&**node);
-        self.fill(node, &mut round, &mut triage);
+        self.fill(node, &mut round, &mut batch);
         self.latest_size = round.size();
         self.spare_conn = round.take_conn();
 
@@ -99,8 +111,8 @@ impl<L> Scripts<L> {
         let is_large = round.is_large();
         let is_full = round.is_out_of_time(now);
         let reserved = round.take_reserved();
-        if !triage.ran.is_empty() {
-            self.conclude(node, shell, round, &mut triage);
+        if !batch.ran.is_empty() {
+            self.conclude(node, shell, round, &mut batch);
         }
         if let Some(request) = self.requests.all.get_mut(first) {
             request.is_exclusive |= is_large;
@@ -108,40 +120,48 @@ impl<L> Scripts<L> {
             request._reserved = reserved;
         }
         match self.requests.all.last_mut() {
-            Some(latest) => latest.behind.append(&mut triage.unsettled),
-            None => self.lanes.resume(&triage.unsettled),
+            Some(latest) => latest.blocked_lanes.append(&mut batch.unsettled),
+            None => self.lanes.resume(&batch.unsettled),
         }
         self.end_claim(now, shell);
-        if !triage.delegating.is_empty() {
-            self.delegate(now, &**node, shell, &triage.delegating);
+        if !batch.delegating.is_empty() {
+            self.delegate(now, &**node, shell, &batch.delegating);
         }
-        if !triage.stale.is_empty() {
-            self.requests.ask(now, shell, Request::Read, Purpose::Wait).waiting = triage.stale;
+        if !batch.stale.is_empty() {
+            self.requests.ask(now, shell, Request::Read, RequestPurpose::Wait).waiting =
+                batch.stale;
         }
-        if !triage.claiming.is_empty() {
-            self.requests.claim(now, shell, Claim::shared(contended), triage.claiming);
+        if !batch.claiming.is_empty() {
+            self.requests.claim(now, shell, Claim::shared(contended), batch.claiming);
         }
     }
 
     /// The keys that jobs with this read consistency have to wait for.
-    pub(super) fn busy(&self, consistency: ReadConsistency, contended: &Rc<[Key]>) -> Vec<Busy> {
+    pub(super) fn busy(
+        &self,
+        consistency: ReadConsistency,
+        contended: &Rc<[Key]>,
+    ) -> Vec<BlockedKeys> {
         if consistency == ReadConsistency::Local {
             return Vec::new();
         }
         let requests = &self.requests.all;
-        let keys_of = |it: &UnderWay| (Blocker::Request(it.ticket), Rc::clone(&it.keys));
-        let mut busy: Vec<Busy> =
-            requests.iter().filter(|it| !it.keys.is_empty()).map(keys_of).collect();
+        let keys_of = |request: &InFlightRequest| {
+            (Blocker::Request(request.ticket), Rc::clone(&request.keys))
+        };
+        let mut busy: Vec<BlockedKeys> =
+            requests.iter().filter(|request| !request.keys.is_empty()).map(keys_of).collect();
         if self.claim.is_none() && !contended.is_empty() {
             // A node has one claim at a time.
-            let claim = requests.iter().find(|it| matches!(it.purpose, Purpose::Claim));
+            let claim =
+                requests.iter().find(|request| matches!(request.purpose, RequestPurpose::Claim));
             let blocker = claim.map_or(Blocker::Claim, |claim| Blocker::Request(claim.ticket));
             busy.push((blocker, Rc::clone(contended)));
         }
         busy
     }
 
-    /// Looks up the first key of each waiting script, so that their cache misses overlap.
+    /// Prefetches the first key of each waiting script, so that the cache misses overlap.
     fn prefetch(&self, node: &dyn ScriptNode) {
         let lanes = self.lanes.queued().take(PREFETCHED_LANES_MAX);
         if lanes.len() < PREFETCHED_LANES_MIN {
@@ -160,10 +180,10 @@ impl<L> Scripts<L> {
     }
 
     /// Gives the lanes at the front of the queue their turns, for as long as the round takes them.
-    fn fill(&mut self, node: &Rc<dyn ScriptNode>, round: &mut Round, triage: &mut Triage) {
+    fn fill(&mut self, node: &Rc<dyn ScriptNode>, round: &mut Round, batch: &mut RoundBatch) {
         let mut is_first = true;
         let is_drained = self.requests.all.is_empty();
-        // The entry may get the time of the claim, which is too early for a later job.
+        // The entry may get the time of the long claim, which is too early for a later job.
         let has_long_claim = self.claim.as_ref().is_some_and(Claim::is_long);
         let mut now = node.now();
         let has_cold = node.store().has_cold();
@@ -171,7 +191,7 @@ impl<L> Scripts<L> {
             let job = lane.next().0;
             let is_single = lane.is_single() || has_long_claim;
             // The log drops a later copy of a forwarded job only if another entry has done it.
-            let is_copy = job.forwarded.flatten().is_some_and(|id| triage.forwarded.contains(&id));
+            let is_copy = job.foreign_id().is_some_and(|id| batch.forwarded.contains(&id));
             let has_had_turn = lane.in_flight() == Some(self.requests.next_ticket);
             let must_wait = is_single
                 || is_copy
@@ -183,7 +203,8 @@ impl<L> Scripts<L> {
             }
             let id = self.lanes.take_front();
             if has_long_claim {
-                // Others have waited for this run, however late its claim was granted.
+                // Other writers have waited for this run, so it happens however late the claim was
+                // granted.
                 let deadline = &mut self.lanes[id].attempts.deadline;
                 *deadline = now.max(*deadline);
             }
@@ -195,7 +216,7 @@ impl<L> Scripts<L> {
             if self.contention.is_on(now)
                 && self.placement(now, &**node, id, self.turn_of(id)) == Placement::Leader
             {
-                self.await_delegation(id, triage);
+                self.await_delegation(id, batch);
                 continue;
             }
             if has_cold {
@@ -205,26 +226,24 @@ impl<L> Scripts<L> {
                 round.await_disk(self.may_await_disk(now, id));
                 round.await_repair(!self.lanes[id].attempts.is_repair_overdue);
             }
-            let is_alone = is_drained && triage.ran.is_empty();
-            let Some(is_successor) = self.order(id, round, triage) else { continue };
+            let is_alone = is_drained && batch.ran.is_empty();
+            let Some(is_successor) = self.order(id, round, batch) else { continue };
             self.predict(id, &**node, round);
-            let mut turn = Turn { lane: id, now, is_alone, is_successor, declared: None };
-            let result = self.take_turn(node, round, triage, &mut turn);
+            let mut turn = LaneTurn { lane: id, now, is_alone, is_successor, declared: None };
+            let result = self.take_turn(node, round, batch, &mut turn);
             self.lanes[id].took = turn.now.since(now);
             now = turn.now;
             match result {
                 Ok(awaits) => self.lanes.set(id, awaits),
-                Err(Interrupted::Conflict) => {
-                    self.lose_round(now, &node.store(), id, round, triage)
-                }
+                Err(Interrupted::Conflict) => self.lose_round(now, &node.store(), id, round, batch),
                 Err(Interrupted::Busy(Blocker::Claim))
-                    if self.placement(now, &**node, id, Occasion::ContendedKey)
+                    if self.placement(now, &**node, id, PlacementEvent::ContendedKey)
                         == Placement::Leader =>
                 {
-                    self.await_delegation(id, triage);
+                    self.await_delegation(id, batch);
                 }
                 Err(Interrupted::Cold(at, miss)) => self.take_miss(&**node, id, at, *miss),
-                Err(interrupted) => self.interrupt(&**node, now, id, interrupted, triage),
+                Err(interrupted) => self.interrupt(&**node, now, id, interrupted, batch),
             }
             if is_single {
                 break;
@@ -232,14 +251,14 @@ impl<L> Scripts<L> {
         }
     }
 
-    fn await_delegation(&mut self, id: LaneId, triage: &mut Triage) {
+    fn await_delegation(&mut self, id: LaneId, batch: &mut RoundBatch) {
         self.lanes.set(id, LaneWait::Delegation);
-        triage.delegating.push(id);
+        batch.delegating.push(id);
     }
 
-    /// Lets the round follow the requests that a lane's client has in flight. Returns whether there
-    /// are any, or `None` if the lane has to wait for them.
-    fn order(&mut self, id: LaneId, round: &mut Round, triage: &mut Triage) -> Option<bool> {
+    /// Makes the round depend on the requests that a lane's client has in flight. Returns whether
+    /// there are any, or `None` if the lane has to wait for them.
+    fn order(&mut self, id: LaneId, round: &mut Round, batch: &mut RoundBatch) -> Option<bool> {
         let lane = &mut self.lanes[id];
         // A local round has no entry that could keep the order.
         if round.is_local() && (lane.in_flight().is_some() || lane.predecessor().is_some()) {
@@ -251,17 +270,17 @@ impl<L> Scripts<L> {
                 self.lanes.set(id, LaneWait::Answers);
                 return None;
             };
-            if !triage.follows.contains(&staged.id) {
-                triage.follows.push(staged.id);
+            if !batch.follows.contains(&staged.id) {
+                batch.follows.push(staged.id);
                 round.follow(Predecessor { seq: staged.id.seq, part: 0 });
             }
             return Some(true);
         }
         let Some(predecessor) = lane.predecessor() else { return Some(false) };
         let outcome = round.check(predecessor);
-        // Only such a level gives a lane a predecessor.
-        triage.has_pipelines = true;
-        triage.ran.push(round.launched(id, outcome, Tentative::Check));
+        // A lane has a predecessor only at a feature level with pipelines.
+        batch.has_pipelines = true;
+        batch.ran.push(round.launched(id, outcome, TentativeResult::Check));
         lane.launch_check(self.requests.next_ticket);
         Some(true)
     }
@@ -284,12 +303,12 @@ impl<L> Scripts<L> {
         &mut self,
         node: &Rc<dyn ScriptNode>,
         round: &mut Round,
-        triage: &mut Triage,
-        turn: &mut Turn,
+        batch: &mut RoundBatch,
+        turn: &mut LaneTurn,
     ) -> Result<LaneWait, Interrupted> {
         let is_single = self.lanes[turn.lane].is_single();
         loop {
-            let result = self.run_unit(round, triage, turn);
+            let result = self.run_unit(round, batch, turn);
             let begun = mem::replace(&mut turn.now, node.now());
             result?;
             let lane = &mut self.lanes[turn.lane];
@@ -321,15 +340,15 @@ impl<L> Scripts<L> {
     fn run_unit(
         &mut self,
         round: &mut Round,
-        triage: &mut Triage,
-        turn: &mut Turn,
+        batch: &mut RoundBatch,
+        turn: &mut LaneTurn,
     ) -> Result<(), Interrupted> {
         let lane = &mut self.lanes[turn.lane];
         let is_fresh = lane.is_fresh() && !turn.is_successor;
         let elsewhere = lane.attempts.elsewhere;
         let (job, at) = lane.begin_next(turn.now);
         let level = job.caller.level;
-        let forwarded = job.forwarded.flatten();
+        let forwarded = job.foreign_id();
         let (outcome, result) = if matches!(job.steps.get(at), Some(Step::Logged(_))) {
             let mut is_declared = |key: &[u8]| {
                 lane.stages_writes
@@ -341,31 +360,32 @@ impl<L> Scripts<L> {
             round.log(lane.next().0, at, &mut is_declared)?
         } else {
             let end = match elsewhere {
-                Some(slot) => round.turn_away(job, slot),
+                Some(slot) => round.redirect(job, slot),
                 None => {
-                    round.run(&mut self.engine, job, at, (is_fresh, turn.is_alone), turn.now)?
+                    let conditions = RunConditions { is_fresh, is_alone: turn.is_alone };
+                    round.run(&mut self.engine, job, at, conditions, turn.now)?
                 }
             };
-            (round.await_segment(), Tentative::Staged(end))
+            (round.await_segment(), TentativeResult::Staged(end))
         };
-        triage.has_pipelines |= level.rules().has_pipelines;
-        triage.forwarded.extend(forwarded);
-        triage.lacks_read_index |= !is_fresh;
-        triage.lacks_tick |= !lane.has_ticked();
+        batch.has_pipelines |= level.rules().has_pipelines;
+        batch.forwarded.extend(forwarded);
+        batch.lacks_read_index |= !is_fresh;
+        batch.lacks_tick |= !lane.has_ticked();
         let unit = round.launched(turn.lane, outcome, result);
         lane.launch(self.requests.next_ticket, unit.bytes);
-        triage.ran.push(unit);
+        batch.ran.push(unit);
         Ok(())
     }
 
-    /// Lets a lane wait for whatever has interrupted its next unit.
+    /// Lets a lane wait for the cause that has interrupted its next unit.
     fn interrupt(
         &mut self,
         node: &dyn ScriptNode,
         now: Now,
         id: LaneId,
         why: Interrupted,
-        triage: &mut Triage,
+        batch: &mut RoundBatch,
     ) {
         let lane = &mut self.lanes[id];
         let is_idle = lane.in_flight().is_none();
@@ -375,37 +395,37 @@ impl<L> Scripts<L> {
                 unreachable!("the caller takes those, and this engine suspends no script")
             }
             Interrupted::Failed(_) => {
-                // Its other steps have not had their time.
+                // The failed script must not use up the time of the job's other steps.
                 lane.attempts.deadline += lane.took;
                 self.lanes.resume(&[id]);
             }
-            Interrupted::Elsewhere(slot) if lane.next().0.forwarded.is_some() => {
+            Interrupted::Elsewhere(slot) if lane.next().0.is_forwarded() => {
                 lane.attempts.elsewhere = Some(slot);
                 self.lanes.resume(&[id]);
             }
-            // Its own node takes it to the other group.
+            // The job has a client of this node, and goes on to the other group.
             Interrupted::Elsewhere(_) if is_idle => {
                 self.lanes.stop_with(id, |job| JobEnd::Elsewhere(Box::new(job)));
             }
             Interrupted::Elsewhere(_) | Interrupted::Returned => self.lanes.stop(id),
-            // Its own rounds may be the cause, and may take it back.
+            // The lane's own rounds may be the cause, and their answers may rewind the lane.
             _ if !is_idle => {
                 lane.stages_writes |=
                     matches!(why, Interrupted::Unsettled | Interrupted::Busy(Blocker::Request(_)));
                 self.lanes.set(id, LaneWait::Answers);
             }
-            Interrupted::Busy(Blocker::Claim) => triage.claiming.push(id),
+            Interrupted::Busy(Blocker::Claim) => batch.claiming.push(id),
             Interrupted::Busy(Blocker::Request(ticket)) => {
                 let request = self.requests.find(ticket).expect("no answer comes during a round");
-                // Later rounds may write the key again before this one is answered.
+                // Later rounds may write the key again before this request is answered.
                 lane.attempts.delays += u32::from(request.staged.is_some());
-                request.behind.push(id);
+                request.blocked_lanes.push(id);
             }
             Interrupted::Unsettled => {
                 lane.attempts.delays += 1;
-                triage.unsettled.push(id);
+                batch.unsettled.push(id);
             }
-            Interrupted::Stale => triage.stale.push(id),
+            Interrupted::Stale => batch.stale.push(id),
             Interrupted::Shortage(shortage) => {
                 let mut place = QueuePlace::default();
                 node.store().working_memory().wait(shortage, &mut place, &node.waker());
@@ -426,9 +446,9 @@ impl<L> Scripts<L> {
         store: &Store,
         last: LaneId,
         round: &Round,
-        triage: &mut Triage,
+        batch: &mut RoundBatch,
     ) {
-        let mut lanes = lanes_of(&mem::take(&mut triage.ran));
+        let mut lanes = lanes_of(&mem::take(&mut batch.ran));
         if lanes.last() != Some(&last) {
             lanes.push(last);
         }
@@ -437,14 +457,14 @@ impl<L> Scripts<L> {
         if round.is_local() {
             self.lanes.resume(&lanes);
         } else {
-            // The store is within an entry. A ReadIndex ends after that.
-            triage.stale.append(&mut lanes);
+            // The store is in the middle of applying an entry. A ReadIndex ends after that entry.
+            batch.stale.append(&mut lanes);
         }
     }
 
     /// Takes back the units of a round that gets no request. Returns the lanes that are idle now.
-    fn abandon_round(&mut self, triage: &Triage) -> Vec<LaneId> {
-        let mut lanes = lanes_of(&triage.ran);
+    fn abandon_round(&mut self, batch: &RoundBatch) -> Vec<LaneId> {
+        let mut lanes = lanes_of(&batch.ran);
         lanes.retain(|id| self.lanes.leave_round(*id));
         lanes
     }
@@ -455,48 +475,49 @@ impl<L> Scripts<L> {
         node: &Rc<dyn ScriptNode>,
         shell: &mut dyn ScriptShell,
         round: Round,
-        triage: &mut Triage,
+        batch: &mut RoundBatch,
     ) {
         let now = node.now();
         let store = node.store();
         let is_local = round.is_local();
         if is_local && round.is_current() {
-            return self.settle_all(now, mem::take(&mut triage.ran));
+            return self.settle_all(now, mem::take(&mut batch.ran));
         }
         let set = round.end();
-        let admit = |it| shell.admit_merges(it, set.effects.len());
+        let admit = |newest| shell.admit_merges(newest, set.effects.len());
         if is_local {
-            let lanes = self.abandon_round(triage);
+            let lanes = self.abandon_round(batch);
             self.note_loss(&store, &set.read_set, &lanes);
             self.lanes.resume(&lanes);
         } else if let Some(Err(rejected)) = set.newest.map(admit) {
-            for id in self.abandon_round(triage) {
+            for id in self.abandon_round(batch) {
                 self.lanes.refuse(id, rejected.into());
             }
-        } else if triage.lacks_tick && set.has_listed_overdue {
-            let lanes = self.abandon_round(triage);
+        } else if batch.lacks_tick && set.has_listed_overdue {
+            let lanes = self.abandon_round(batch);
             self.note_tick(&lanes);
-            self.requests.ask(now, shell, Request::ReadAfterTick, Purpose::Wait).waiting = lanes;
+            self.requests.ask(now, shell, Request::ReadAfterTick, RequestPurpose::Wait).waiting =
+                lanes;
         } else if !set.effects.is_empty() {
-            // The entry brings the time, and checks the states by it.
-            self.propose(now, shell, set, triage);
+            // The entry needs no tick: it advances the log's time, and is validated at that time.
+            self.propose(now, shell, set, batch);
         } else {
             let ReadWriteSet { read_set, libraries, reads: commands, .. } = set;
-            let ran = mem::take(&mut triage.ran);
+            let ran = mem::take(&mut batch.ran);
             let clock = node.clock();
             let is_overdue = |(key, _): &(Key, KeyState)| store.overdue().contains(key, clock);
-            let needs_tick = triage.lacks_tick && read_set.iter().any(is_overdue);
+            let needs_tick = batch.lacks_tick && read_set.iter().any(is_overdue);
             let has_read = !read_set.is_empty() || libraries.is_some() || !commands.is_empty();
             let reads = ReadOnlyRound { read_set, libraries, commands, clock };
             let request = if needs_tick {
                 self.note_tick(&lanes_of(&ran));
                 Request::ReadAfterTick
-            } else if triage.lacks_read_index && has_read {
+            } else if batch.lacks_read_index && has_read {
                 Request::Read
             } else {
                 return self.confirm(now, &store, &reads, ran);
             };
-            self.requests.ask(now, shell, request, Purpose::Confirm(reads)).ran = ran;
+            self.requests.ask(now, shell, request, RequestPurpose::Confirm(reads)).ran = ran;
         }
     }
 
@@ -513,29 +534,29 @@ impl<L> Scripts<L> {
         now: Now,
         shell: &mut dyn ScriptShell,
         set: ReadWriteSet,
-        triage: &mut Triage,
+        batch: &mut RoundBatch,
     ) {
         let ReadWriteSet { read_set, staged, mut write_set, mut effects, .. } = set;
         let claim = self.claim.take();
         if let Some(claim) = &claim {
             effects = [claim.end().encoded(), effects].concat();
-            triage.ran.iter_mut().for_each(|unit| unit.outcome += 1);
+            batch.ran.iter_mut().for_each(|unit| unit.outcome += 1);
         }
         let request = Request::Write(effects.into());
-        let request = self.requests.ask(now, shell, request, Purpose::Commit(read_set));
-        if let Some(id) = request.id().filter(|_| triage.has_pipelines) {
+        let request = self.requests.ask(now, shell, request, RequestPurpose::Commit(read_set));
+        if let Some(id) = request.id().filter(|_| batch.has_pipelines) {
             request.staged = Some(Arc::new(StagedWrites { id, records: staged }));
             request._results = set.results;
             request.is_exclusive = set.is_barrier;
         } else {
-            write_set.extend(staged.iter().map(|it| Key::from(it.record.key())));
+            write_set.extend(staged.iter().map(|write| Key::from(write.record.key())));
             write_set.sort_unstable();
         }
         if !write_set.is_empty() {
             request.keys = write_set.into();
         }
-        request.ran = mem::take(&mut triage.ran);
-        request.follows = mem::take(&mut triage.follows);
+        request.ran = mem::take(&mut batch.ran);
+        request.follows = mem::take(&mut batch.follows);
         request.sources = set.sources;
         request.claim = claim;
     }

@@ -1,37 +1,54 @@
-//! The scripts of a node's clients: which job runs when, and what becomes of its run.
+//! Runs the Lua scripts and functions of a node's clients, so that each takes effect atomically and
+//! exactly once on every replica. The crate does no I/O: [`Scripts`] is a state machine, which
+//! reaches its node through [`ScriptNode`] and [`ScriptShell`].
+//!
+//! | term | meaning |
+//! |---|---|
+//! | job | the scripts of a pipeline and the commands between them, or a MULTI with a script |
+//! | step | one script call or command of a job |
+//! | unit | steps that take effect atomically: one step of a pipeline, or a whole MULTI |
+//! | lane | the jobs of one client, in order |
+//! | round | units of many lanes that run together, and share one log entry |
 //!
 //! **A script runs at the node of its client, and the log holds only its effects.** A logged script
 //! that crashes its interpreter would stop every node, and again at each restart; another version
-//! of the interpreter would let replicas differ. Here such a script can harm one node, once. Its
-//! entry is a proposal like any other: it survives a leader, and the log applies it once. The reply
-//! needs no place in the log, because the node that has made it is the one that sends it.
+//! of the interpreter would let replicas differ. Here such a script can harm one node, once. The
+//! entry with the effects is an ordinary proposal: it survives a change of leader, and the log
+//! applies it once. The reply needs no place in the log, because the node that has made the reply
+//! also sends it.
 //!
-//! **A run counts if its states hold.** A job runs in an
-//! [`OptimisticTransaction`](nodesync_store::OptimisticTransaction), which notes the state of each
-//! key that it touches. The entry does nothing if one of them has changed by the time it is
-//! applied; then the job runs again. So a run may use a store that is behind. A run without writes
-//! needs no entry: the node compares the states after a ReadIndex.
+//! **A run counts if its read set is unchanged.** A job runs in an
+//! [`OptimisticTransaction`](nodesync_store::OptimisticTransaction), which keeps the writes on a
+//! private *stage* and notes the *state* (mostly the version) of each key that the job touches. The
+//! entry does nothing if one of those keys has changed by the time it is applied; then the job runs
+//! again. So a run may use a store that lags. A run without writes needs no entry: the node
+//! compares the states after a ReadIndex.
 //!
-//! **Functions** run as scripts do. Their libraries count like one more key, and FUNCTION LOAD
-//! leaves a library with the names of its functions in the log.
+//! **Functions** run as scripts do. The set of libraries is validated like one more key. FUNCTION
+//! LOAD logs the library together with the names of its functions.
 //!
-//! **Other groups.** A job that needs a key of another group, or a locked one, goes to
-//! [`Groups`]. If that makes a transaction of it, it comes back for each
-//! run, and after each wait for another group (`speculator.rs`).
+//! **Other groups.** A job that needs a key of another Raft group, or a locked key, goes to the
+//! crate `groups`. If the keys are in several groups, that crate coordinates a transaction, and
+//! [`speculation`] finds the transaction's reads and writes. It runs the scripts with guessed
+//! outcomes for remote commands, lets the groups execute those commands, and repeats the run until
+//! no guess is left. Such a transaction visits [`Scripts`] for each run, and after each wait for
+//! another group (`speculator.rs`).
 //!
-//! **Rounds.** Jobs that wait together run in one round, and share an entry. A round does not wait
-//! for the commit of the one before it: it runs on that round's staged records, and counts only if
-//! that round does. Below feature level 9, a job that needs a key of an entry in flight waits.
+//! **Rounds.** Jobs that wait together run in one round, and share a log entry. A round does not
+//! wait for the commit of the previous round: it runs on that round's staged records, and counts
+//! only if that round does. Below feature level 9, a job waits if it needs a key of an entry in
+//! flight.
 //!
-//! **Order.** The jobs of one client form a lane. An entry names the proposals that hold earlier
-//! steps of its lanes, and a prefix of it takes effect. So the steps that count are always a prefix
-//! of the client's pipeline, and all others run again or go back to the client's session.
+//! **Order.** An entry names the proposals that hold earlier steps of its lanes, and only a prefix
+//! of the entry may take effect. So the steps that count are always a prefix of the client's
+//! pipeline. All other steps run again, or go back to the client's connection.
 //!
 //! **Busy keys.** If other nodes or plain writes keep changing a key, a follower lets the leader
-//! run the scripts on it (`delegation.rs`). The leader [claims](nodesync_raft::replica::claims) the
-//! key against plain writes, and so does a follower for a script that has to stay. A job that keeps
-//! losing gets a long claim and a round of its own: first of its keys, and then of everything. At a
-//! standby it gets none, and keeps trying until its deadline.
+//! run the scripts on that key (`delegation.rs`). The leader
+//! [claims](nodesync_raft::replica::claims) the key, which delays plain writes to it. A follower
+//! claims the key for a script that it cannot delegate. A job that keeps losing gets a round of its
+//! own under a long claim: first a claim of its keys, and then of all keys. A standby gets no
+//! claims, so its job keeps trying until its deadline.
 //!
 //! ```text
 //!             ┌───────── conflict, or the awaited answer ─────────┐
@@ -53,7 +70,8 @@
 //! | `placement` | the table that decides where a script runs next |
 //! | `claim` | the keys that the leader keeps free for this node |
 //! | `delegation` | the rounds that the leader runs for followers |
-//! | `speculator` | the runs of transactions across groups |
+//! | `speculation` | the calls, guesses and outcomes of a transaction across groups |
+//! | `speculator` | runs the scripts of such transactions, and keeps the suspended ones |
 //!
 //! # The path of a script
 //!
@@ -62,9 +80,9 @@
 //! 2. In a round (`src/script_runs/round.rs:run`), each `redis.call` passes
 //!    `src/protocol/script_calls/caller.rs:call`, and `src/store/optimistic/mod.rs:run` executes it
 //!    on a stage.
-//! 3. States and writes travel like a strong SET, and `src/store/apply/effects.rs:scripted` repeats
-//!    the writes if the states still hold. A round that only reads the store goes to
-//!    `src/script_runs/settle.rs:confirm` instead.
+//! 3. The read set and the writes travel like a strong SET, and
+//!    `src/store/apply/effects.rs:scripted` repeats the writes if the read set is unchanged. A
+//!    round that only reads goes to `src/script_runs/settle.rs:confirm` instead.
 //! 4. `src/script_runs/settle.rs:answered` releases the replies, or lets the jobs run again.
 //!    After two conflicts the node delegates them, or claims their keys first
 //!    (`src/raft/replica/requests/claims.rs:offer`).
@@ -110,34 +128,35 @@ use self::delegation::{DelegatedRound, Delegator};
 use self::host::{MEMORY_IS_HELD, MEMORY_LIMIT_MIN};
 use self::lane::{Lane, LaneId, LaneWait, Lanes};
 use self::linger::Linger;
-use self::requests::{Purpose, Requests, UnderWay};
+use self::requests::{InFlightRequest, RequestPurpose, Requests};
 use self::speculator::Speculator;
 use crate::speculation::Speculation;
 use nodesync_service::Request;
 use nodesync_service::Ticket;
 
-/// A turn begins no further run of a transaction across groups after this time.
+/// After this time, one call of [`Scripts::work`] begins no further run of a transaction across
+/// groups.
 const SPECULATING_MAX: Duration = Duration::from_millis(2);
-/// A long claim lasts this much longer than a script may run: for the claim's way through the log,
-/// and the way of the script's entry to the leader.
+/// A long claim lasts this much longer than a script may run. The margin covers the claim's commit,
+/// and the trip of the script's entry to the leader.
 const CLAIM_MARGIN: Duration = Duration::from_secs(1);
 
-/// The jobs of a node's clients. `L` is the way to a client.
+/// Schedules and runs the script jobs of a node's clients. `L` is the address for a job's result.
 pub struct Scripts<L> {
     engine: Engine,
     timeout: Duration,
     lanes: Lanes<L>,
     /// The lanes that wait in the queue of the working memory.
     short_of_memory: Vec<(LaneId, QueuePlace)>,
-    /// The lanes that have met a damaged value, and the times of their next runs.
+    /// The lanes that have met a damaged value, each with the time of its next run.
     awaiting_repair: Vec<(LaneId, Now)>,
-    /// The lanes that wait for their cold values.
+    /// The lanes that wait while a reader thread loads their cold values.
     loading: Vec<LaneId>,
-    /// Before this time no run ends at a cold value.
+    /// Until this time, a run loads a cold value itself instead of waiting for a reader thread.
     awaits_disk_from: Now,
     requests: Requests,
     linger: Linger,
-    /// The size of the latest round.
+    /// The size of the latest round, by which the next round sizes its buffers.
     latest_size: Savepoint,
     /// The connection of the latest script, which saves the next round from building one.
     spare_conn: Option<Box<ScriptConn>>,
@@ -147,19 +166,19 @@ pub struct Scripts<L> {
     delegated_rounds: VecDeque<DelegatedRound>,
     /// The number of runs that have not counted because a key had changed.
     conflicts: u64,
-    /// The claim that the node has, from its answer to the request that ends it.
+    /// The claim that the leader has granted to this node, until the node sends the claim's end.
     claim: Option<Claim>,
-    /// The commands of other nodes' jobs that have ended, for this node's MONITOR.
+    /// The commands that finished jobs of other nodes have called, for this node's MONITOR.
     shown: Vec<MonitorLine>,
-    /// The transactions across groups that wait for a run, …
+    /// The transactions across groups that wait for a run.
     speculations: VecDeque<(Ticket, Box<Speculation>)>,
-    /// … and those that have had it.
+    /// The transactions across groups that have had their run.
     speculated: Vec<(Ticket, Box<Speculation>)>,
     speculator: Speculator,
 }
 
 impl<L> Scripts<L> {
-    /// No jobs. Each job and each request has `timeout`.
+    /// Creates a scheduler without jobs. `timeout` bounds each job and each request.
     pub fn new(timeout: Duration) -> Scripts<L> {
         Scripts {
             engine: Engine::new(MEMORY_LIMIT_MIN),
@@ -185,12 +204,12 @@ impl<L> Scripts<L> {
         }
     }
 
-    /// Takes the job that a client has made at `now`.
-    pub fn submit(&mut self, now: Now, way: L, job: Job) {
-        self.lanes.submit(way, job, self.requests.next_ticket, now + self.timeout);
+    /// Queues a job that a client has made at `now`. Its result will come with `reply_to`.
+    pub fn submit(&mut self, now: Now, reply_to: L, job: Job) {
+        self.lanes.submit(reply_to, job, self.requests.next_ticket, now + self.timeout);
     }
 
-    /// Takes a transaction across groups for one run.
+    /// Queues a transaction across groups for one run.
     pub fn speculate(&mut self, ticket: Ticket, speculation: Box<Speculation>) {
         self.speculations.push_back((ticket, speculation));
     }
@@ -202,7 +221,7 @@ impl<L> Scripts<L> {
 
     /// The number of suspended functions, or of suspended scripts of EVAL.
     pub fn suspended(&self, is_function: bool) -> usize {
-        self.speculator.suspended().filter(|it| *it == is_function).count()
+        self.speculator.suspended().filter(|kind| *kind == is_function).count()
     }
 
     /// Takes the transactions across groups that have run.
@@ -210,7 +229,7 @@ impl<L> Scripts<L> {
         mem::take(&mut self.speculated)
     }
 
-    /// Takes the jobs that have ended, each as the way to its client.
+    /// Takes the results of the jobs that have ended, each with the address of its client.
     pub fn take_ended(&mut self) -> impl Iterator<Item = (L, JobEnd)> {
         self.lanes.ended.drain(..)
     }
@@ -235,7 +254,8 @@ impl<L> Scripts<L> {
         self.engine.used_bytes() + self.speculator.lua_bytes()
     }
 
-    /// The number of further steps with which a round could begin. `None` if no number would do.
+    /// The number of further steps that the next round waits for. `None` if the round waits for
+    /// something else, such as an answer.
     pub fn missing_steps(&self) -> Option<usize> {
         if self.lanes.front().is_some_and(Lane::needs_drain)
             || self.delegated_rounds.front().is_some_and(DelegatedRound::needs_drain)
@@ -270,8 +290,8 @@ impl<L> Scripts<L> {
         if self.lanes.front().is_none() { self.claim.is_some() } else { self.admits_round() }
     }
 
-    /// The time at which a request or a wait for memory is overdue, a pause ends, or the next round
-    /// stops waiting for more jobs.
+    /// The next time at which [`Scripts::work`] is due: a request or a wait for memory is overdue,
+    /// a pause ends, or the next round stops waiting for more jobs.
     pub fn deadline(&self) -> Option<Now> {
         let unanswered = self.requests.all.iter().filter(|request| request.answer.is_none());
         let deadlines = unanswered.map(|request| request.deadline);
@@ -287,20 +307,23 @@ impl<L> Scripts<L> {
         let now = node.now();
         self.requests.advance(now);
         self.linger.advance(now);
-        let is_overdue = |it: &&mut UnderWay| it.answer.is_none() && it.deadline <= now;
+        let is_overdue =
+            |request: &&mut InFlightRequest| request.answer.is_none() && request.deadline <= now;
         while let Some(request) = self.requests.all.iter_mut().find(is_overdue) {
-            // Without an answer from `cancel`, another one is on its way.
+            // If `cancel` returns no answer, the real answer is on its way.
             request.deadline = now + self.timeout;
             let ticket = request.ticket;
-            let answer = shell.cancel(request.handle);
-            answer.into_iter().for_each(|it| self.answered(now, &node.store(), ticket, it));
+            if let Some(answer) = shell.cancel(request.handle) {
+                self.answered(now, &node.store(), ticket, answer);
+            }
         }
         self.end_memory_waits(now, node.store().working_memory());
         for (id, _) in self.awaiting_repair.extract_if(.., |(_, at)| *at <= now) {
             self.lanes.resume(&[id]);
         }
         self.resume_loaded();
-        // They may hold locks, so they come first. All that one turn takes return together.
+        // Transactions across groups may hold locks, so they run first. All that run in this call
+        // return to their coordinator together.
         while let Some((ticket, speculation)) =
             self.speculations.pop_front_if(|_| node.now().since(now) < SPECULATING_MAX)
         {
@@ -312,7 +335,8 @@ impl<L> Scripts<L> {
         }
         self.run_delegated_rounds(node, shell);
         if !self.has_own_round() {
-            // The leader gets another claim cheaply, and its own rounds may wait for this one.
+            // The leader gets a new claim cheaply, and its own proposals may wait for the end of
+            // this claim.
             if self.claim.as_ref().is_some_and(|claim| !claim.is_long()) && node.is_leader() {
                 self.end_claim(now, shell);
             }
@@ -327,11 +351,12 @@ impl<L> Scripts<L> {
         self.launch(now, node, shell);
     }
 
-    /// Claims the contended keys before the leader's next rounds. Returns whether it has: as a rule
-    /// the answer is there at the next turn.
+    /// Claims the contended keys before the leader's next rounds. Returns true if it has asked for
+    /// the claim, which as a rule is granted by the next call of [`Scripts::work`].
     fn claims_ahead(&mut self, now: Now, shell: &mut dyn ScriptShell) -> bool {
-        if self.requests.all.iter().any(|request| matches!(request.purpose, Purpose::Claim)) {
-            // The claim waits for a write to its keys.
+        if self.requests.all.iter().any(|request| matches!(request.purpose, RequestPurpose::Claim))
+        {
+            // The claim is not granted yet, because it waits for a write to its keys.
             self.contention.prolong(now);
             return false;
         }
@@ -347,29 +372,30 @@ impl<L> Scripts<L> {
         true
     }
 
-    /// Fails the overdue jobs that wait for memory, and lets one run again if its turn has come.
+    /// Fails the overdue jobs that wait for memory, and resumes one job whose turn has come.
     fn end_memory_waits(&mut self, now: Now, pool: &WorkingMemory) {
         self.short_of_memory.retain(|&(id, _)| {
             let lane = &mut self.lanes[id];
             if now < lane.attempts.deadline {
                 return true;
             }
-            // The errors pass a round, because the end of a forwarded job needs an entry.
+            // The errors still go through a round, because the result of a forwarded job needs an
+            // entry.
             let (job, at) = lane.begin_next(now);
-            for step in job.steps[at..].iter_mut().filter(|it| !matches!(it, Step::Logged(_))) {
+            for step in job.steps[at..].iter_mut().filter(|step| !matches!(step, Step::Logged(_))) {
                 *step = Step::Failed(Reply::error(pool.name_holder(MEMORY_IS_HELD)));
             }
             lane.attempts.deadline = now + self.timeout;
             self.lanes.resume(&[id]);
             false
         });
-        // One at a time: its result may take the memory that the next one waits for.
+        // Resume one job at a time: its result may take the memory that the next job waits for.
         if let Some(at) = self.short_of_memory.iter().position(|(_, place)| place.has_turn()) {
             self.lanes.resume(&[self.short_of_memory.remove(at).0]);
         }
     }
 
-    /// Asks for the long claim that the next lane needs. No other request is under way.
+    /// Asks for the long claim that the next lane needs. No other request is in flight.
     fn claim_for_front(&mut self, node: &Rc<dyn ScriptNode>, shell: &mut dyn ScriptShell) {
         let now = node.now();
         let id = self.lanes.take_front();
@@ -378,8 +404,8 @@ impl<L> Scripts<L> {
         }
         self.end_claim(now, shell);
         let keys = self.lanes[id].attempts.long_claim.take().unwrap_or_default();
-        // The leader would ignore the claim. The job tries again after the others, and may still
-        // be delegated.
+        // The leader would ignore a standby's claim. The job tries again after the other jobs, and
+        // may still be delegated.
         if node.is_standby() {
             self.lanes[id].attempts.is_slow = false;
             return self.lanes.set(id, LaneWait::Turn);
@@ -388,27 +414,28 @@ impl<L> Scripts<L> {
         self.requests.claim(now, shell, claim, vec![id]);
     }
 
-    /// Ends the node's claim, if it has one, by a request of its own.
+    /// Ends the node's claim, if it has one, with a separate request.
     fn end_claim(&mut self, now: Now, shell: &mut dyn ScriptShell) {
         if let Some(claim) = self.claim.take() {
             self.requests.ask(
                 now,
                 shell,
                 Request::Write(claim.end().encoded().into()),
-                Purpose::Wait,
+                RequestPurpose::Wait,
             );
         }
     }
 
-    /// Stops a lane at the start of its turn if its next unit must not run. Returns whether it has.
+    /// Stops a lane at the start of its turn if its next unit must not run. True if the lane is
+    /// stopped.
     fn ends_without_run(&mut self, node: &Rc<dyn ScriptNode>, id: LaneId, now: Now) -> bool {
         let lane = &self.lanes[id];
         if lane.is_amid_commands() || lane.owes_replies(now) {
             self.lanes.stop(id);
             return true;
         }
-        // A copy of another node's job may be done.
-        let forwarded = lane.next().0.forwarded.flatten();
+        // Another copy of a forwarded job may have been applied already.
+        let forwarded = lane.next().0.foreign_id();
         let end = match forwarded.and_then(|request| node.store().groups.foreign_outcome(request)) {
             Some(Outcome::Value(end)) => JobEnd::Forwarded(end.to_vec().into()),
             Some(_) => JobEnd::Unserved(Unknown::Forgotten.into()),
@@ -419,12 +446,12 @@ impl<L> Scripts<L> {
         true
     }
 
-    /// Ends all jobs, because the node ends.
+    /// Ends all jobs with an error, because the node stops.
     pub fn refuse_all(&mut self) {
         for id in self.lanes.open() {
-            let request = self.lanes[id].in_flight().and_then(|it| self.requests.find(it));
+            let request = self.lanes[id].in_flight().and_then(|ticket| self.requests.find(ticket));
             let unserved = match request.map(|request| &request.purpose) {
-                Some(Purpose::Commit(_)) => Unknown::Stopped.into(),
+                Some(RequestPurpose::Commit(_)) => Unknown::Stopped.into(),
                 _ => Rejected::Stopping.into(),
             };
             self.lanes.refuse(id, unserved);

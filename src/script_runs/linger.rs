@@ -1,9 +1,11 @@
-//! Lets rounds grow while the clients are slower than the node.
+//! Each log entry has a fixed cost, so many small *rounds* (batches of scripts that share an entry)
+//! waste the leader's time. This file delays the next round a little, so that it grows.
 //!
-//! A job queue keeps many steps going, but its workers send them one by one. A fast log answers
-//! each before the next few arrive, so the commit delay never begins, and entries take more than a
-//! quarter of the leader's time. The next round therefore *lingers* until the node has half of the
-//! steps that it has lately had at once. The clients work on the other half meanwhile.
+//! The workers of a job queue keep many steps (script calls) going, but send them one by one. A
+//! fast log answers each step before the next few arrive, so the commit delay never begins, and
+//! entries take more than a quarter of the leader's time. The next round therefore *lingers* until
+//! the node has half of its recent peak of open steps. The clients work on the other half
+//! meanwhile.
 //!
 //! That peak is only an estimate of the clients' steps, so the time is bounded too.
 //!
@@ -14,26 +16,27 @@ use std::time::Duration;
 
 use nodesync_base::clock::Now;
 
-/// Rounds linger only if the node has had this many jobs at once, …
+/// Rounds linger only if the node has lately had this many jobs at once. So a few clients that
+/// await each pipeline never wait.
 const CROWD_JOBS_MIN: usize = 8;
 
-/// … within this time. So a few clients that await each pipeline never wait.
+/// For how long a moment with [`CROWD_JOBS_MIN`] jobs lets rounds linger.
 const CROWD_LIFE: Duration = Duration::from_millis(100);
 
 /// A round gains little from more than half of this many steps.
 const PEAK_STEPS_MAX: usize = 128;
 
-/// A round lingers this many times as long as the latest one has run. So the time grows only while
-/// the interpreter is busy for more than an eighth of its time.
+/// A round lingers this many times as long as the latest round has run. So the wait grows only
+/// while the interpreter is busy for more than an eighth of its time.
 const TIME_FACTOR: u32 = 7;
 
-/// After a delegated round, the next one lingers for at most this fraction of its round trip.
+/// After a delegated round, the next round lingers for at most this fraction of the round trip.
 const ROUND_TRIP_DIVISOR: u32 = 4;
 
-/// A shorter time is not worth its timer, …
+/// A shorter wait is not worth its timer.
 const TIME_MIN: Duration = Duration::from_micros(500);
 
-/// … and no round lingers longer than this.
+/// The longest wait.
 const TIME_MAX: Duration = Duration::from_millis(4);
 
 /// The jobs that wait or are in flight, and their steps.
@@ -61,7 +64,8 @@ impl OpenJobs {
 #[derive(Debug, Default)]
 pub(super) struct Linger {
     crowded_until: Now,
-    /// The most open steps. It falls by one with each round, because clients may have left.
+    /// The recent peak of open steps. It falls by one with each round, because clients may have
+    /// left.
     peak_steps: usize,
     time: Duration,
     /// The number of open steps that ends the wait.
@@ -70,7 +74,7 @@ pub(super) struct Linger {
 }
 
 impl Linger {
-    /// Begins the wait after a round that has taken this time, and all waiting jobs.
+    /// Begins the wait after a round that has emptied the queue, and has run for `took`.
     pub fn begin(&mut self, now: Now, took: Duration, open: OpenJobs) {
         if now >= self.crowded_until {
             *self = Linger::default();
@@ -88,7 +92,7 @@ impl Linger {
     /// Begins the wait for the clients of a delegated round, whose jobs are still among `open`.
     pub fn await_clients(&mut self, now: Now, round_trip: Duration, open: OpenJobs) {
         let time = (round_trip / ROUND_TRIP_DIVISOR).min(TIME_MAX);
-        // A wait that is under way gets no longer.
+        // Do not prolong a wait that has begun.
         if open.jobs >= CROWD_JOBS_MIN && time >= TIME_MIN && self.until(open).is_none() {
             self.wanted_steps = open.steps.min(PEAK_STEPS_MAX / 2);
             self.end = Some(now + time);

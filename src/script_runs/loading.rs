@@ -1,7 +1,9 @@
-//! Lets a lane wait for a reader thread, so that no other script waits for the disk.
+//! One thread runs all scripts, so a script that reads a *cold* value (one that is only on disk)
+//! would stall the others. Instead its *lane* (the jobs of its client) waits while a reader thread
+//! loads the value.
 //!
-//! The declared keys of a job are loaded before it begins. A run that meets any other cold value or
-//! page is abandoned, and the job runs again once a reader has loaded that.
+//! The declared keys of a job are loaded before the job begins. A run that meets any other cold
+//! value or page is abandoned, and the job runs again once the value is loaded.
 
 use std::mem;
 use std::time::Duration;
@@ -13,12 +15,13 @@ use super::Scripts;
 use super::host::ScriptNode;
 use super::lane::{LaneId, LaneWait};
 
-/// Each miss repeats all earlier commands. After this many, that takes longer than a read of the
-/// disk, and the script loads its further values itself.
+/// Each miss repeats all earlier commands of the script. After this many misses, repeating takes
+/// longer than a read of the disk, and the script loads its further values itself.
 const MISSES_MAX: u32 = 32;
 
-/// After a wait in vain, scripts load their values themselves for this long. The workers of a queue
-/// all miss its first job, and all but one then miss the next one.
+/// After a wait that has brought no progress, scripts load their values themselves for this long.
+/// For example, the workers of a queue all miss its first job, and all but one then miss the next
+/// job.
 const FUTILE_PAUSE: Duration = Duration::from_secs(1);
 
 impl<L> Scripts<L> {
@@ -38,7 +41,7 @@ impl<L> Scripts<L> {
         true
     }
 
-    /// True if the next run of a lane ends at a cold value.
+    /// True if the next run of a lane stops at a cold value, instead of loading it.
     pub(super) fn may_await_disk(&self, now: Now, id: LaneId) -> bool {
         let attempts = &self.lanes[id].attempts;
         self.claim.is_none()
@@ -47,10 +50,11 @@ impl<L> Scripts<L> {
             && attempts.misses < MISSES_MAX
     }
 
-    /// Takes a run that has ended at its command with the number `at`.
+    /// Handles a run that has stopped at a cold value in its command number `at`.
     pub(super) fn take_miss(&mut self, node: &dyn ScriptNode, id: LaneId, at: u32, miss: ColdMiss) {
         let lane = &mut self.lanes[id];
         lane.attempts.misses += 1;
+        // The run got no further than the previous one, so the wait was futile.
         if at <= mem::replace(&mut lane.attempts.missed_at, at) {
             lane.attempts.misses = MISSES_MAX;
             self.awaits_disk_from = node.now() + FUTILE_PAUSE;
@@ -65,10 +69,10 @@ impl<L> Scripts<L> {
         self.loading.push(id);
     }
 
-    /// Gives the lanes whose readers have ended their turns.
+    /// Queues the lanes whose values have been loaded.
     pub(super) fn resume_loaded(&mut self) {
         self.loading.retain(|&id| {
-            // The answer to one of its rounds may have taken the lane back, or ended it.
+            // The answer to one of the lane's rounds may have rewound the lane, or ended it.
             if self.lanes[id].awaits == LaneWait::Disk && !self.lanes[id].is_loading() {
                 self.lanes.set(id, LaneWait::Turn);
             }

@@ -1,8 +1,10 @@
-//! The part of the node's [`WorkingMemory`] that a round of scripts holds.
+//! Scripts share the node's [`WorkingMemory`], the pool for all requests, with other clients. This
+//! file keeps the reservation of one *round* (a batch of scripts) in that pool.
 //!
-//! The need of a script is unknown until it ends, so its reservation grows while it runs. Lua's
-//! allocator cannot ask before each block, so the round keeps the pool's latest answer as a bound.
-//! A script that passes it is interrupted, and gives everything back before it waits.
+//! A script's need is unknown until it ends, so the reservation grows while the script runs. Lua's
+//! allocator cannot ask the pool before each block, so the round keeps the pool's latest answer as
+//! a bound. A script that exceeds the bound is interrupted, and frees all its memory before it
+//! waits.
 
 use std::sync::Arc;
 
@@ -12,63 +14,66 @@ use nodesync_base::types::{Consumer, Reserved, Shortage, WorkingMemory};
 pub(super) const SMALL_BYTES: usize = 2 << 20;
 
 /// The pool is asked again when the need has changed by this much.
-const LOOK_STEP_BYTES: usize = 256 << 10;
+const READING_STEP_BYTES: usize = 256 << 10;
 
 /// The bytes that a round may use without asking the pool again, and its reservation.
 #[derive(Default)]
-pub(super) struct RoundGrant {
+pub(super) struct RoundReservation {
     /// `None` while the round is small.
     pub reserved: Option<Reserved>,
     /// The bytes that the request of the current job holds. The job must not wait for them.
     pub request_bytes: usize,
-    /// The bytes that the round has last asked for, …
+    /// The bytes that the round has last asked for.
     needed: usize,
-    /// … the most that it could have had, …
+    /// The most bytes that the round could have had then.
     pub granted: usize,
-    /// … and the bytes that other requests held, with its own request.
+    /// The bytes that were reserved outside the round then, including `request_bytes`.
     held_by_others: usize,
-    look: Option<Look>,
+    reading: Option<PoolReading>,
 }
 
-/// The pool's answer to a round.
+/// The pool's answer to the question how far a round can grow.
 #[derive(Clone, Copy)]
-struct Look {
+struct PoolReading {
     /// The reservation of the round at that time.
     own: usize,
-    /// The most that the round could hold alone, …
+    /// The most that the round could hold if it were alone.
     capacity: usize,
-    /// … and that figure at its first look. Later ones are too high: the round reserves for copies
-    /// that it makes only at its end.
+    /// The capacity at the round's first reading. Later readings are too high: the round reserves
+    /// for copies that it makes only at its end.
     first_capacity: usize,
+    /// The longest block that the allocator can provide.
     block: usize,
 }
 
-impl RoundGrant {
+impl RoundReservation {
     /// Asks the pool how far the round can grow.
-    pub fn look(&mut self, memory: &WorkingMemory) {
+    pub fn read_pool(&mut self, memory: &WorkingMemory) {
         let own = self.own();
         let available =
             self.reserved.as_ref().map_or_else(|| memory.available(), Reserved::available);
         let capacity = own.saturating_add(available.alone);
-        let first_capacity = self.look.map_or(capacity, |look| look.first_capacity);
-        self.look = Some(Look { own, capacity, first_capacity, block: available.block });
+        let first_capacity = self.reading.map_or(capacity, |reading| reading.first_capacity);
+        self.reading = Some(PoolReading { own, capacity, first_capacity, block: available.block });
     }
 
-    /// Sets the reservation to `needed` bytes. If they do not fit, it keeps its size.
+    /// Sets the reservation to `needed` bytes. If they do not fit, the reservation keeps its size.
     pub fn resize(&mut self, memory: &Arc<WorkingMemory>, needed: usize) {
         self.needed = needed;
-        let looked_at = self.look.map_or(0, |look| look.own);
-        if needed.max(looked_at) > SMALL_BYTES && needed.abs_diff(looked_at) >= LOOK_STEP_BYTES {
+        let own_at_reading = self.reading.map_or(0, |reading| reading.own);
+        if needed.max(own_at_reading) > SMALL_BYTES
+            && needed.abs_diff(own_at_reading) >= READING_STEP_BYTES
+        {
             // The interpreter may have allocated its grant already, which must not count twice.
-            if self.look.is_some() {
+            if self.reading.is_some() {
                 self.hold_if_granted(memory);
             }
-            self.look(memory);
+            self.read_pool(memory);
         }
         let own = self.own();
         self.held_by_others = memory.used().saturating_sub(own);
-        let capacity = match self.look {
-            Some(look) => look.capacity.min(look.first_capacity),
+        let capacity = match self.reading {
+            Some(reading) => reading.capacity.min(reading.first_capacity),
             // A short script costs no measurement.
             None => memory.max_with_spare(),
         };
@@ -88,9 +93,9 @@ impl RoundGrant {
         self.reserved.as_ref().map_or(0, Reserved::bytes)
     }
 
-    /// The longest new block at the latest look.
+    /// The longest block that could be allocated at the latest reading of the pool.
     pub fn block(&self) -> usize {
-        self.look.map_or(usize::MAX, |look| look.block)
+        self.reading.map_or(usize::MAX, |reading| reading.block)
     }
 
     /// True if the latest size did not fit.
@@ -103,12 +108,13 @@ impl RoundGrant {
         self.granted.saturating_sub(self.needed)
     }
 
-    /// The shortage that a refused round must wait out. `None` if it was alone. The
-    /// `attempt_bytes` of its transaction across groups end with the round.
+    /// The shortage that a refused round must wait out. `None` if other requests hold too little to
+    /// be worth a wait. `attempt_bytes` belong to the round's transaction across groups, and are
+    /// freed with the round.
     pub fn shortage(&self, memory: &WorkingMemory, attempt_bytes: usize) -> Option<Shortage> {
         let others = self.held_by_others.saturating_sub(self.request_bytes + attempt_bytes);
         let negligible = memory.negligible_bytes();
-        // Halving keeps the runs of a script few.
+        // Wait until the others have halved their use, so that the script needs few runs.
         let used_max = self.request_bytes + negligible.max(others / 2);
         (others > negligible).then(|| Shortage(memory.max().saturating_sub(used_max)))
     }
@@ -136,7 +142,7 @@ mod tests {
 
     #[test]
     fn a_round_gets_the_free_memory_once_although_its_copies_come_later() {
-        let ((memory, free), mut round) = (pool(160), RoundGrant::default());
+        let ((memory, free), mut round) = (pool(160), RoundReservation::default());
         round.resize(&memory, 100 * MB);
         assert_eq!((round.granted, memory.used()), (160 * MB, 100 * MB));
         free.store(135, Relaxed);
@@ -150,7 +156,7 @@ mod tests {
 
     #[test]
     fn a_first_block_that_fits_only_the_budget_is_refused() {
-        let ((memory, _), mut round) = (pool(20), RoundGrant::default());
+        let ((memory, _), mut round) = (pool(20), RoundReservation::default());
         round.resize(&memory, 0);
         round.resize(&memory, 40 * MB);
         assert!(round.is_refused() && memory.used() == 0);
@@ -158,7 +164,7 @@ mod tests {
 
     #[test]
     fn a_round_waits_for_other_requests_and_not_for_its_own() {
-        let ((memory, _), mut round) = (pool(20), RoundGrant::default());
+        let ((memory, _), mut round) = (pool(20), RoundReservation::default());
         let _held = memory.force(Consumer::Request, 40 * MB);
         round.resize(&memory, 30 * MB);
         assert!(round.is_refused());

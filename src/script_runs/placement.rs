@@ -1,6 +1,8 @@
-//! Where the next run of a script takes place. The first row that fits decides.
+//! A script whose keys others keep changing may never commit at its own node. This file decides
+//! where the next run of a *unit* (a script or a MULTI) takes place: here, at the leader, or here
+//! under a *claim*, for which the leader delays other writes. The first row that fits decides.
 //!
-//! | occasion | condition | placement |
+//! | event | condition | placement |
 //! |---|---|---|
 //! | its turn | its client's earlier scripts are at the leader, and it may go | `Leader` |
 //! | its turn | it may write while many keys are contended, and it may go | `Leader` |
@@ -12,14 +14,16 @@
 //! | a conflict | | `ClaimOfOwnKeys` |
 //!
 //! A script *may go* if the leader can run it, has not declined it, and has not run it in vain too
-//! often. It has *lost little* until it has had several conflicts, or a long run without a result.
+//! often. A script has *lost little* until it has had several conflicts, or a long run that did not
+//! count.
 
 use std::time::Duration;
 
-/// A job gets a long claim after this many conflicts, …
+/// A job gets a long claim after this many conflicts.
 const CONFLICTS_BEFORE_LONG_CLAIM: u32 = 4;
 
-/// … or once its lost runs have taken this long: it would hardly fit into a plain claim.
+/// A job also gets a long claim once its lost runs have taken this long, because it would hardly
+/// fit into a short claim.
 const LOST_BEFORE_LONG_CLAIM: Duration = Duration::from_millis(20);
 
 /// After this many failed delegations a unit stays at its node, where it can get a long claim.
@@ -27,37 +31,39 @@ const FAILURES_MAX: u32 = 4;
 
 /// The runs of one unit that have not counted.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Losses {
+pub(super) struct LostRuns {
     pub conflicts: u32,
-    /// Their time in the interpreter.
+    /// The time of these runs in the interpreter.
     pub time: Duration,
     /// The number of long claims that the unit has asked for.
     pub long_claims: u32,
-    /// The number of times that delegating it was in vain.
+    /// The number of delegations of the unit that have failed.
     pub failed_delegations: u32,
-    /// True if the leader has not run it, until it has run to its end at this node.
+    /// True from the leader's refusal to run the unit until the unit has run to its end at this
+    /// node.
     pub was_declined: bool,
 }
 
-/// The reason to choose a placement, with the facts that count then.
+/// The event that asks for a placement, with the facts that matter at that event.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Occasion {
+pub(super) enum PlacementEvent {
     /// The unit is about to run.
     Turn {
-        /// True if earlier units of its client are at the leader.
+        /// True if earlier units of the same client are at the leader.
         follows_delegated: bool,
-        /// True if it may write, while many keys are contended and none is claimed.
+        /// True if the unit may write, while many keys are contended and none is claimed.
         is_at_risk: bool,
     },
-    /// Its run has stopped at a contended key.
+    /// The unit's run has stopped at a contended key.
     ContendedKey,
-    /// Its run has not counted, because a key had changed.
+    /// The unit's run has not counted, because a key had changed.
     Conflict {
-        /// False if the feature level has no long claims, or another loser of its round gets one.
+        /// False if the feature level has no long claims, or another loser of the same round gets
+        /// one.
         may_claim: bool,
-        /// True if it reads only this node's state.
+        /// True if the unit reads only this node's state.
         is_local: bool,
-        /// True if a field that the run has seen has expired since.
+        /// True if a hash field that the run has seen has expired since.
         has_expired_field: bool,
     },
 }
@@ -67,8 +73,8 @@ pub(super) enum Occasion {
 pub(super) enum Delegable {
     No,
     Yes,
-    /// It can, and this node is a standby, which gets no claims.
-    OnlyWay,
+    /// The leader can run the unit, and should: this node is a standby, which gets no claims.
+    Required,
 }
 
 /// The place of a unit's next run.
@@ -78,19 +84,19 @@ pub(super) enum Placement {
     Here,
     /// In a round of the leader.
     Leader,
-    /// In a round of this node, once that has claimed all contended keys.
+    /// In a round of this node, once the node has claimed all contended keys.
     SharedClaim,
     /// In a round of its own, under a long claim of the keys of its latest run.
     ClaimOfOwnKeys,
-    /// In a round of its own, under a long claim of everything.
+    /// In a round of its own, under a long claim of all keys.
     ClaimOfAll,
 }
 
-/// Decides by the table of this module. `delegable` looks at each step of the unit, so it is called
-/// only if the answer counts.
+/// Decides by the table of this module. `delegable` inspects each step of the unit, so it is called
+/// only if its answer matters.
 pub(super) fn place(
-    occasion: Occasion,
-    losses: &Losses,
+    event: PlacementEvent,
+    losses: &LostRuns,
     delegable: impl FnOnce() -> Delegable,
 ) -> Placement {
     let may_go = || {
@@ -98,34 +104,35 @@ pub(super) fn place(
             && match delegable() {
                 Delegable::No => false,
                 Delegable::Yes => losses.failed_delegations < FAILURES_MAX,
-                Delegable::OnlyWay => true,
+                Delegable::Required => true,
             }
     };
-    match occasion {
-        Occasion::Turn { follows_delegated, is_at_risk } => {
-            // Here it would wait for the commit of its client's earlier units. And finding each of
-            // many busy keys by its own conflicts would fail most rounds.
+    match event {
+        PlacementEvent::Turn { follows_delegated, is_at_risk } => {
+            // At this node the unit would wait for the commit of its client's earlier units. And
+            // with many busy keys, most rounds would fail before conflicts had revealed each key.
             if (follows_delegated || is_at_risk) && may_go() {
                 Placement::Leader
             } else {
                 Placement::Here
             }
         }
-        Occasion::ContendedKey => {
+        PlacementEvent::ContendedKey => {
             if may_go() {
                 Placement::Leader
             } else {
                 Placement::SharedClaim
             }
         }
-        Occasion::Conflict { may_claim, is_local, has_expired_field } => {
+        PlacementEvent::Conflict { may_claim, is_local, has_expired_field } => {
             // A local job runs again at once, so it has many conflicts within one entry of the log.
             let loses_often = !is_local && losses.conflicts >= CONFLICTS_BEFORE_LONG_CLAIM;
             let keeps_losing = loses_often || losses.time >= LOST_BEFORE_LONG_CLAIM;
             if !may_claim || !keeps_losing {
                 Placement::Here
             } else if losses.long_claims > 0 || has_expired_field {
-                // Its keys differ from run to run, or it needs the log's time to stand still.
+                // The unit's keys differ from run to run, or it needs the log's time to stand
+                // still.
                 Placement::ClaimOfAll
             } else {
                 Placement::ClaimOfOwnKeys
@@ -137,8 +144,8 @@ pub(super) fn place(
 #[cfg(test)]
 mod tests {
     use super::Delegable::*;
-    use super::Occasion::*;
     use super::Placement::*;
+    use super::PlacementEvent::*;
     use super::*;
 
     #[test]
@@ -149,28 +156,28 @@ mod tests {
             is_local,
             has_expired_field,
         };
-        let none = Losses::default();
-        let in_vain = Losses { failed_delegations: FAILURES_MAX, ..none };
-        let many = Losses { conflicts: CONFLICTS_BEFORE_LONG_CLAIM, ..none };
-        let long = Losses { time: LOST_BEFORE_LONG_CLAIM, ..none };
-        for (occasion, losses, delegable, expected) in [
+        let none = LostRuns::default();
+        let in_vain = LostRuns { failed_delegations: FAILURES_MAX, ..none };
+        let many = LostRuns { conflicts: CONFLICTS_BEFORE_LONG_CLAIM, ..none };
+        let long = LostRuns { time: LOST_BEFORE_LONG_CLAIM, ..none };
+        for (event, losses, delegable, expected) in [
             (turn(true, false), none, Yes, Leader),
             (turn(false, true), none, Yes, Leader),
             (turn(true, true), none, No, Here),
             (turn(false, false), none, Yes, Here),
             (ContendedKey, none, Yes, Leader),
             (ContendedKey, in_vain, Yes, SharedClaim),
-            (ContendedKey, in_vain, OnlyWay, Leader),
-            (ContendedKey, Losses { was_declined: true, ..none }, OnlyWay, SharedClaim),
+            (ContendedKey, in_vain, Required, Leader),
+            (ContendedKey, LostRuns { was_declined: true, ..none }, Required, SharedClaim),
             (conflict(true, false, true), none, No, Here),
             (conflict(false, false, false), many, No, Here),
             (conflict(true, true, false), many, No, Here),
             (conflict(true, true, false), long, No, ClaimOfOwnKeys),
             (conflict(true, false, false), many, No, ClaimOfOwnKeys),
             (conflict(true, false, true), many, No, ClaimOfAll),
-            (conflict(true, false, false), Losses { long_claims: 1, ..many }, No, ClaimOfAll),
+            (conflict(true, false, false), LostRuns { long_claims: 1, ..many }, No, ClaimOfAll),
         ] {
-            assert_eq!(place(occasion, &losses, || delegable), expected, "{occasion:?} {losses:?}");
+            assert_eq!(place(event, &losses, || delegable), expected, "{event:?} {losses:?}");
         }
     }
 }

@@ -1,4 +1,9 @@
-//! The requests that the scripts of a node have under way, and how they depend on each other.
+//! A node has several *rounds* (batches of scripts that share a log entry) in flight, and a later
+//! round may have run on the uncommitted writes of an earlier one. This file tracks the requests in
+//! flight and those dependencies. It releases answers in the order of the dependencies, and limits
+//! how many rounds begin.
+//!
+//! A *unit* is a script, a plain command or a MULTI. A *lane* holds the jobs of one client.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -14,24 +19,23 @@ use nodesync_store::{StagedResults, StagedWrites};
 use super::claim::Claim;
 use super::lane::LaneId;
 
-/// With this many requests under way no round begins. So rounds grow with the load.
+/// With this many requests in flight no round begins. So rounds grow with the load.
 const REQUESTS_MAX: usize = 8;
 
 /// A round that has used up its time cannot grow, and counts only against this bound.
 const FULL_REQUESTS_MAX: usize = 32;
 
-/// Under load the next round waits this many times as long as the latest one has run. An entry
+/// Under load the next round waits this many times as long as the latest round has run. An entry
 /// costs the nodes as much as a few long scripts, so only a busy interpreter gains by waiting.
 const DELAY_FACTOR: u32 = 3;
 
 /// A shorter delay is not worth its timer.
 const DELAY_MIN: Duration = Duration::from_micros(200);
 
-/// The shell, as the scripts of its node use it.
+/// The interface by which scripts send requests to their node's Raft replica.
 pub trait ScriptShell {
-    /// Makes a request. Its answer must come to
-    /// [`Scripts::answered`](nodesync_service::Scripts::answered) with this ticket, also if the log
-    /// has sent commands back.
+    /// Submits a request. Its answer must come to [`Scripts::answered`](crate::Scripts::answered)
+    /// with this ticket, also if the log has sent commands back.
     fn ask(&mut self, request: Request, ticket: Ticket, deadline: Now) -> RequestHandle;
 
     /// Appends the entry of a delegated proposal. The answer comes like that of a request.
@@ -39,51 +43,55 @@ pub trait ScriptShell {
         unreachable!("this shell has given no delegated proposal to the scripts")
     }
 
-    /// See [`Shell::cancel`](nodesync_service::Shell::cancel).
+    /// Cancels a request, as [`Shell::cancel`](nodesync_service::Shell::cancel) does.
     fn cancel(&mut self, handle: RequestHandle) -> Option<Answer>;
 
-    /// See [`Shell::admit_merges`](nodesync_service::Shell::admit_merges).
+    /// Checks that eventual writes may enter the log, as
+    /// [`Shell::admit_merges`](nodesync_service::Shell::admit_merges) does.
     ///
     /// # Errors
     /// The reason why the writes may not travel into the log now.
     fn admit_merges(&self, newest: Version, len: usize) -> Result<(), Rejected>;
 }
 
-/// A unit that a round has launched.
+/// A unit that has run in a round, and waits for the round's answer.
 pub(super) struct LaunchedUnit {
     pub lane: LaneId,
-    /// The position of the outcome that decides it, among those of the round.
+    /// The position of the outcome that decides the unit, among the outcomes of the round.
     pub outcome: usize,
-    pub result: Tentative,
-    /// The size of that result.
+    pub result: TentativeResult,
+    /// The size of `result`.
     pub bytes: usize,
-    /// The length of the round's read set after it.
+    /// The length of the round's read set after the unit.
     pub read_set: usize,
-    /// The commands that its scripts have called, while a client uses MONITOR.
+    /// The commands that the unit's scripts have called, while a client uses MONITOR.
     pub shown: Vec<MonitorLine>,
-    /// Their events for the audit log.
+    /// The events of the unit's scripts for the audit log.
     pub audited: Vec<AuditEvent>,
-    /// True if the leader runs it.
+    /// True if the leader runs the unit.
     pub is_delegated: bool,
 }
 
 /// The result of a unit in flight.
-pub(super) enum Tentative {
-    /// The lane's predecessor is complete, if the outcome is `Done`.
+pub(super) enum TentativeResult {
+    /// The unit only checks that the client's preceding write is complete, which the outcome `Done`
+    /// confirms.
     Check,
-    /// The unit has this end, if the outcome is `Done`.
+    /// The unit has run on the stage. It has this result if the outcome is `Done`.
     Staged(JobEnd),
-    /// The outcome is that of the unit's command, unless the log has sent the command back.
+    /// The unit is a plain command in the entry. The outcome is its result, unless the log has sent
+    /// the command back.
     Logged,
 }
 
-/// What a follower keeps of a delegated unit.
+/// A follower's record of a unit that it has delegated to the leader.
 #[derive(Default)]
 pub(super) struct SentUnit {
-    /// The fingerprints of its scripts.
+    /// The fingerprints of the unit's scripts.
     pub scripts: Vec<u64>,
     pub shapes: ReplyShapes,
-    /// The mark that its calls carry. `None` for the check of a predecessor.
+    /// Marks the unit's calls as possibly fatal until the leader reports on them. `None` for the
+    /// check of a preceding write.
     pub suspicion: Option<Suspicion>,
 }
 
@@ -95,8 +103,8 @@ pub(super) fn lanes_of(ran: &[LaunchedUnit]) -> Vec<LaneId> {
 }
 
 /// The reason for a request.
-pub(super) enum Purpose {
-    /// The entry of a round that has found these states.
+pub(super) enum RequestPurpose {
+    /// The entry of a round with this read set.
     Commit(Vec<(Key, KeyState)>),
     /// A ReadIndex for a round that has only read.
     Confirm(ReadOnlyRound),
@@ -108,71 +116,71 @@ pub(super) enum Purpose {
 
 /// A round without an entry.
 pub(super) struct ReadOnlyRound {
-    /// The store must still have these states, …
+    /// The store must still have these key states.
     pub read_set: Vec<(Key, KeyState)>,
-    /// … and libraries with this digest.
+    /// The store must still have libraries with this digest, if the round has used any.
     pub libraries: Option<u64>,
-    /// Its plain commands, which have not run yet.
+    /// The round's plain commands, which have not run yet.
     pub commands: Vec<u8>,
     pub clock: UnixTime,
 }
 
-/// A request that is not settled.
-pub(super) struct UnderWay {
+/// A request whose answer is missing, or is not processed yet.
+pub(super) struct InFlightRequest {
     pub ticket: Ticket,
     pub handle: RequestHandle,
     pub deadline: Now,
-    pub purpose: Purpose,
-    /// Its answer, while a round that it follows has none.
+    pub purpose: RequestPurpose,
+    /// The answer, kept until the rounds in `follows` have theirs.
     pub answer: Option<Answer>,
-    /// The units of its round, …
+    /// The units of the request's round.
     pub ran: Vec<LaunchedUnit>,
-    /// … or the lanes that have asked for it before they run.
+    /// The lanes that need the answer before they run.
     pub waiting: Vec<LaneId>,
-    /// Set if later rounds can follow it, and inherit these records.
+    /// Set if later rounds can follow this round, and inherit these records.
     pub staged: Option<Arc<StagedWrites>>,
     /// The writer can install these results for as long as they are kept here.
     pub _results: Option<Arc<StagedResults>>,
-    /// The other keys that it writes or claims, sorted, …
+    /// The keys that the request writes or claims and that are not in `staged`, sorted.
     pub keys: Rc<[Key]>,
-    /// … and the lanes that wait because they need one of them.
-    pub behind: Vec<LaneId>,
-    /// The rounds that hold earlier units of its lanes, …
+    /// The lanes that wait because they need one of `keys`.
+    pub blocked_lanes: Vec<LaneId>,
+    /// The rounds that hold earlier units of the same lanes.
     pub follows: Vec<RequestId>,
-    /// … and those whose records it has inherited.
+    /// The rounds whose staged records this round has inherited.
     pub sources: Vec<RequestId>,
-    /// True once one of these has failed.
+    /// True once a round in `follows` or `sources` has failed.
     pub is_aborted: bool,
-    /// True if its round has used up its time.
+    /// True if the round has used up its time.
     pub is_full: bool,
-    /// True if no round may begin: it takes much memory, or changes more than its keys.
+    /// True if no other round may begin: this one takes much memory, or changes more than its keys.
     pub is_exclusive: bool,
-    /// The working memory of its entry and of its results.
+    /// The working memory of the entry and of the results.
     pub _reserved: Option<Reserved>,
-    /// The claim that it begins, or ends with the effects of its round.
+    /// The claim that the request begins, or ends together with the effects of its round.
     pub claim: Option<Claim>,
-    /// At a follower: its units, if it asks the leader to run them.
+    /// At a follower: the units that the request asks the leader to run.
     pub delegated: Vec<SentUnit>,
-    /// At the leader: the follower's proposal whose entry it is.
+    /// At the leader: the follower's proposal that this entry replaces.
     pub replaces: Option<RequestId>,
 }
 
-impl UnderWay {
-    /// True if it begins or ends a long claim.
+impl InFlightRequest {
+    /// True if the request begins or ends a long claim.
     fn has_long_claim(&self) -> bool {
         self.claim.as_ref().is_some_and(Claim::is_long)
     }
 
-    /// The id of its proposal.
+    /// The id of the request's proposal.
     pub fn id(&self) -> Option<RequestId> {
         if let RequestHandle::Write(id) = self.handle { Some(id) } else { self.replaces }
     }
 }
 
-/// The requests under way.
+/// The requests in flight.
 pub(super) struct Requests {
     /// The oldest comes first.
-    pub all: Vec<UnderWay>,
+    pub all: Vec<InFlightRequest>,
     pub next_ticket: Ticket,
     /// The latest proposal of this node.
     pub latest_own: Option<RequestId>,
@@ -186,14 +194,14 @@ impl Requests {
         Requests { all: Vec::new(), next_ticket: 0, latest_own: None, timeout, delay_end: None }
     }
 
-    /// Makes a request. The caller adds whatever waits for it.
+    /// Submits a request. The caller adds the units or lanes that wait for it.
     pub fn ask(
         &mut self,
         now: Now,
         shell: &mut dyn ScriptShell,
         request: Request,
-        purpose: Purpose,
-    ) -> &mut UnderWay {
+        purpose: RequestPurpose,
+    ) -> &mut InFlightRequest {
         let handle = shell.ask(request, self.next_ticket, now + self.timeout);
         if let RequestHandle::Write(id) = handle {
             self.latest_own = Some(id);
@@ -208,10 +216,10 @@ impl Requests {
         shell: &mut dyn ScriptShell,
         id: RequestId,
         entry: Vec<u8>,
-    ) -> &mut UnderWay {
+    ) -> &mut InFlightRequest {
         let handle = shell.finish_delegated(id, entry.into(), self.next_ticket, now + self.timeout);
-        let request = self.add(now, handle, Purpose::Wait);
-        // Its own node decides its size.
+        let request = self.add(now, handle, RequestPurpose::Wait);
+        // The follower has chosen the round's size, so the round cannot grow.
         request.replaces = Some(id);
         request.is_full = true;
         request
@@ -225,17 +233,23 @@ impl Requests {
         claim: Claim,
         waiting: Vec<LaneId>,
     ) {
-        let request = self.ask(now, shell, Request::Write(claim.encoded().into()), Purpose::Claim);
+        let request =
+            self.ask(now, shell, Request::Write(claim.encoded().into()), RequestPurpose::Claim);
         request.keys = claim.awaited_keys();
         request.claim = Some(claim);
         request.waiting = waiting;
     }
 
-    fn add(&mut self, now: Now, handle: RequestHandle, purpose: Purpose) -> &mut UnderWay {
+    fn add(
+        &mut self,
+        now: Now,
+        handle: RequestHandle,
+        purpose: RequestPurpose,
+    ) -> &mut InFlightRequest {
         let ticket = self.next_ticket;
         let deadline = now + self.timeout;
         self.next_ticket += 1;
-        self.all.push(UnderWay {
+        self.all.push(InFlightRequest {
             ticket,
             handle,
             deadline,
@@ -246,7 +260,7 @@ impl Requests {
             staged: None,
             _results: None,
             keys: Rc::default(),
-            behind: Vec::new(),
+            blocked_lanes: Vec::new(),
             follows: Vec::new(),
             sources: Vec::new(),
             is_aborted: false,
@@ -260,7 +274,7 @@ impl Requests {
         self.all.last_mut().expect("it was just added")
     }
 
-    pub fn find(&mut self, ticket: Ticket) -> Option<&mut UnderWay> {
+    pub fn find(&mut self, ticket: Ticket) -> Option<&mut InFlightRequest> {
         self.all.iter_mut().find(|request| request.ticket == ticket)
     }
 
@@ -272,7 +286,7 @@ impl Requests {
             && self.all.len() < FULL_REQUESTS_MAX
     }
 
-    /// Begins the commit delay after a round that has taken this time, and all waiting jobs.
+    /// Begins the commit delay after a round that has emptied the queue, and has run for `took`.
     pub fn begin_delay(&mut self, now: Now, took: Duration) {
         let delay = (took * DELAY_FACTOR).min(DELAY_MAX);
         self.delay_end = (delay >= DELAY_MIN).then_some(now + delay);
@@ -301,18 +315,21 @@ impl Requests {
         self.all.iter().filter_map(|request| request.staged.clone()).collect()
     }
 
-    /// Takes out a request with its answer. Each lane settles its units in their order.
-    pub fn take_answered(&mut self) -> Option<(UnderWay, Answer)> {
+    /// Removes an answered request that follows no open request. So each lane settles its units in
+    /// order.
+    pub fn take_answered(&mut self) -> Option<(InFlightRequest, Answer)> {
         let is_open = |id: &RequestId| self.all.iter().any(|other| other.id() == Some(*id));
-        let is_due = |it: &UnderWay| it.answer.is_some() && !it.follows.iter().any(is_open);
+        let is_due = |request: &InFlightRequest| {
+            request.answer.is_some() && !request.follows.iter().any(is_open)
+        };
         let at = self.all.iter().position(is_due)?;
         let mut request = self.all.remove(at);
         let answer = request.answer.take()?;
         Some((request, answer))
     }
 
-    /// Keeps new rounds from building on those that depend on an incomplete proposal. Otherwise
-    /// each round on a busy key would fail with the one before it, for ever.
+    /// Keeps new rounds from building on rounds that depend on the incomplete proposal `id`.
+    /// Otherwise each round on a busy key would fail with the previous round, for ever.
     pub fn cascade_abort(&mut self, id: RequestId) {
         let mut failed = vec![id];
         for request in &mut self.all {

@@ -1,5 +1,9 @@
-//! A round: jobs that run one after the other in the same [`OptimisticTransaction`], and so share
-//! an entry of the log. A later job sees the writes of the earlier ones.
+//! A log entry for each script would be expensive. So jobs run one after the other in a *round*:
+//! one [`OptimisticTransaction`], which becomes one entry. A later job sees the writes of the
+//! earlier jobs.
+//!
+//! This file runs the steps of one *unit* (a step of a pipeline, or a whole MULTI) in the round. A
+//! savepoint after each unit lets the round end without the writes of an [`Interrupted`] unit.
 
 mod bundle;
 mod functions;
@@ -30,45 +34,58 @@ use nodesync_store::{OptimisticTransaction, ReadWriteSet, Savepoint, StagedWrite
 
 use self::invocation::Callee;
 use super::host::{
-    Busy, Interrupted, JobMessages, KILLED, MEMORY_LIMIT_MIN, ScriptHost, ScriptNode, Task,
+    BlockedKeys, Interrupted, JobMessages, KILLED, MEMORY_LIMIT_MIN, ScriptHost, ScriptNode, Task,
     Workspace,
 };
 use super::lane::LaneId;
-use super::requests::{LaunchedUnit, Tentative};
+use super::requests::{LaunchedUnit, TentativeResult};
 
-/// A round takes no further script after this time, …
+/// A round takes no further script after this time.
 pub(super) const ROUND_TIME: Duration = Duration::from_millis(8);
 
-/// … or once it has this many bytes.
+/// A round takes no further script once it has this many bytes.
 const BYTES: usize = 1 << 20;
 
 /// A node has at most one round of more than this size at a time.
 const LARGE_BYTES: usize = 16 << 20;
 
-/// While other clients wait for their replies, a job may take this long. Then it is interrupted,
-/// and runs again when it is alone.
+/// While other clients wait for their replies, a job may take this long. A slower job is
+/// interrupted, and runs again in a round of its own.
 const SLICE: Duration = Duration::from_millis(20);
 
 const NO_SCRIPT: &str = "NOSCRIPT No matching script. Please use EVAL.";
 const WRITE_FLAG: &str = "ERR Can not execute a script with write flag using *_ro command.";
 
-/// Jobs that share a transaction.
+/// The circumstances under which a unit runs.
+#[derive(Clone, Copy)]
+pub(super) struct RunConditions {
+    /// True if the store has every entry that the job must see.
+    pub is_fresh: bool,
+    /// True if no other job waits for its reply, so the unit may take longer than [`SLICE`].
+    pub is_alone: bool,
+}
+
+/// A batch of jobs that share one optimistic transaction.
 pub(super) struct Round {
     node: Rc<dyn ScriptNode>,
     host: Rc<RefCell<ScriptHost>>,
     consistency: ReadConsistency,
     begun: Now,
-    /// The transaction after the latest unit that has ended, …
+    /// The transaction after the latest unit that has ended.
     savepoint: Savepoint,
-    /// … and the size of the results up to the latest one that was launched.
+    /// The size of the results up to the latest launched unit.
     launched_bytes: usize,
-    /// True once the stage holds the writes of an interrupted job.
+    /// True once the stage holds the writes of an interrupted job. No further job may run on them.
     is_spoiled: bool,
 }
 
 impl Round {
     /// Begins a round of jobs that have this read consistency.
-    pub fn new(node: &Rc<dyn ScriptNode>, consistency: ReadConsistency, busy: Vec<Busy>) -> Round {
+    pub fn new(
+        node: &Rc<dyn ScriptNode>,
+        consistency: ReadConsistency,
+        busy: Vec<BlockedKeys>,
+    ) -> Round {
         let transaction = OptimisticTransaction::new(
             node.store(),
             node.clock(),
@@ -91,20 +108,20 @@ impl Round {
 
     /// Lets the round run on the writes of these rounds in flight.
     pub fn build_on(&mut self, in_flight: Vec<Arc<StagedWrites>>) {
-        self.with(|it| it.transaction.build_on(in_flight));
+        self.with(|workspace| workspace.transaction.build_on(in_flight));
     }
 
-    /// Sizes its buffers by the [`Round::size`] of an earlier round.
+    /// Sizes the buffers by the [`Round::size`] of an earlier round.
     pub fn reserve_like(&mut self, size: Savepoint) {
-        self.with(|it| it.transaction.reserve_like(size));
+        self.with(|workspace| workspace.transaction.reserve_like(size));
     }
 
-    /// Lets its first script reuse the connection of an earlier round.
+    /// Lets the first script reuse the connection of an earlier round.
     pub fn reuse_conn(&mut self, spare: Option<Box<ScriptConn>>) {
         self.host.borrow_mut().spare_conn = spare;
     }
 
-    /// Takes the connection of its latest script.
+    /// Takes the connection of the latest script.
     pub fn take_conn(&self) -> Option<Box<ScriptConn>> {
         self.host.borrow_mut().spare_conn.take()
     }
@@ -114,33 +131,34 @@ impl Round {
         self.savepoint
     }
 
-    /// Says whether its next jobs run again after they have met a damaged value, or fail.
+    /// Sets whether the next jobs wait for the repair of a damaged value and run again, or fail.
     pub fn await_repair(&mut self, may_wait: bool) {
-        self.with(|it| it.may_await_repair = may_wait);
+        self.with(|workspace| workspace.may_await_repair = may_wait);
     }
 
-    /// Says whether its next jobs run again after they have met a cold value, or load it.
+    /// Sets whether the next jobs leave a cold value to a reader thread and run again, or load it.
     pub fn await_disk(&mut self, may_wait: bool) {
-        self.with(|it| it.may_await_disk = may_wait);
+        self.with(|workspace| workspace.may_await_disk = may_wait);
     }
 
-    /// Gives it an entry even if it only reads.
+    /// Gives the round a log entry even if it only reads.
     pub fn require_entry(&mut self) {
         self.with(|it| it.transaction.require_entry());
     }
 
-    /// About the memory of its keys, writes and results.
+    /// The approximate memory of the round's keys, writes and results.
     pub fn bytes(&self) -> usize {
         self.with(|it| it.bytes())
     }
 
-    /// Lets its further units count only if an earlier proposal is complete.
+    /// Lets the following units count only if an earlier proposal is complete.
     pub fn follow(&mut self, predecessor: Predecessor) {
-        self.with(|it| it.transaction.follow(predecessor));
+        self.with(|workspace| workspace.transaction.follow(predecessor));
     }
 
-    /// Follows a proposal whose answer goes elsewhere. Returns the position of an outcome that
-    /// tells whether that proposal is complete, and cannot fail by a conflict.
+    /// Makes the round depend on a plain write, whose answer goes to the client's connection.
+    /// Returns the position of an outcome that tells whether the write is complete. No conflict can
+    /// fail that outcome.
     pub fn check(&mut self, predecessor: Predecessor) -> usize {
         self.save();
         self.with(|Workspace { transaction, .. }| {
@@ -152,18 +170,23 @@ impl Round {
         })
     }
 
-    /// The position of the outcome that decides its latest script.
+    /// The position, among the entry's outcomes, of the outcome that decides the latest script.
     pub fn await_segment(&mut self) -> usize {
         self.with(|it| it.transaction.await_segment())
     }
 
     /// Describes the unit that has just ended.
-    pub fn launched(&mut self, lane: LaneId, outcome: usize, result: Tentative) -> LaunchedUnit {
+    pub fn launched(
+        &mut self,
+        lane: LaneId,
+        outcome: usize,
+        result: TentativeResult,
+    ) -> LaunchedUnit {
         let shown = self.take_shown();
         let audited = self.take_audited();
-        let (result_bytes, read_set) = self.with(|it| {
-            it.result_bytes += shown.iter().map(|line| line.words.len()).sum::<usize>();
-            (it.result_bytes, it.transaction.read_set().len())
+        let (result_bytes, read_set) = self.with(|workspace| {
+            workspace.result_bytes += shown.iter().map(|line| line.words.len()).sum::<usize>();
+            (workspace.result_bytes, workspace.transaction.read_set().len())
         });
         let bytes = result_bytes - std::mem::replace(&mut self.launched_bytes, result_bytes);
         LaunchedUnit { lane, outcome, result, bytes, read_set, shown, audited, is_delegated: false }
@@ -173,17 +196,17 @@ impl Round {
         self.savepoint = self.with(|it| it.transaction.savepoint());
     }
 
-    /// True if its jobs see the state of this node, however old.
+    /// True if the jobs see the state of this node, however old.
     pub fn is_local(&self) -> bool {
         self.consistency == ReadConsistency::Local
     }
 
-    /// True once it has used up its time.
+    /// True once the round has used up its time.
     pub fn is_out_of_time(&self, now: Now) -> bool {
         now.since(self.begun) >= ROUND_TIME
     }
 
-    /// True if this job may be its next one.
+    /// True if this job may run next in the round.
     pub fn takes(&self, job: &Job, now: Now) -> bool {
         self.has_capacity(now) && !self.is_spoiled && job.consistency == self.consistency
     }
@@ -196,8 +219,8 @@ impl Round {
         act(&mut self.host.borrow_mut().workspace)
     }
 
-    /// Runs the unit of a job that begins at a step. `is_fresh`: the store has all that the job
-    /// must see. Returns the end that the unit has if the states of the round hold.
+    /// Runs the unit of a job that begins at step `at`. Returns the result that the unit has if the
+    /// round's read set stays unchanged.
     ///
     /// # Errors
     /// The unit has left nothing in the round, and must run again.
@@ -206,23 +229,24 @@ impl Round {
         engine: &mut Engine,
         job: &mut Job,
         at: usize,
-        (is_fresh, is_alone): (bool, bool),
+        RunConditions { is_fresh, is_alone }: RunConditions,
         now: Now,
     ) -> Result<JobEnd, Interrupted> {
         let slice_end = (!is_alone).then_some(now + SLICE);
-        self.with(|it| it.begin_job(is_fresh, job.tracks_keys, slice_end));
-        self.with(|it| it.memory.request_bytes = job.request_bytes);
-        if job.forwarded.is_some() {
-            // Its result travels in the round's entry.
-            self.with(|it| it.memory_limit = MEMORY_LIMIT_MIN);
+        self.with(|workspace| workspace.begin_job(is_fresh, job.tracks_keys, slice_end));
+        self.with(|workspace| workspace.memory.request_bytes = job.request_bytes);
+        if job.is_forwarded() {
+            // The result of a forwarded job travels in the round's entry.
+            self.with(|workspace| workspace.memory_limit = MEMORY_LIMIT_MIN);
         }
         engine.set_memory_limit(self.with(|it| it.memory_limit));
         let end = match self.run_steps(engine, job, at) {
-            Ok(end) if job.forwarded.is_some() => Ok(self.for_its_node(job, self.forwarded(end))),
+            Ok(end) if job.is_forwarded() => Ok(self.forwarded_result(job, self.forwarded(end))),
             end => end,
         };
-        let (savepoint, has_written) =
-            self.with(|it| (it.transaction.savepoint(), it.has_written_since(self.savepoint)));
+        let (savepoint, has_written) = self.with(|workspace| {
+            (workspace.transaction.savepoint(), workspace.has_written_since(self.savepoint))
+        });
         match &end {
             Ok(_) => self.savepoint = savepoint,
             Err(
@@ -244,22 +268,22 @@ impl Round {
 
     /// Takes the commands of the latest job for MONITOR.
     pub fn take_shown(&self) -> Vec<MonitorLine> {
-        self.with(|it| std::mem::take(&mut it.shown))
+        self.with(|workspace| std::mem::take(&mut workspace.shown))
     }
 
     /// Takes the events of the latest job for the audit log.
     pub fn take_audited(&self) -> Vec<AuditEvent> {
-        self.with(|it| std::mem::take(&mut it.audited))
+        self.with(|workspace| std::mem::take(&mut workspace.audited))
     }
 
-    /// Ends another node's job that has found this slot elsewhere.
-    pub fn turn_away(&mut self, job: &Job, slot: u16) -> JobEnd {
-        let end = self.for_its_node(job, ForwardedEnd::Elsewhere(slot));
+    /// Ends a forwarded job that has found `slot` in another group.
+    pub fn redirect(&mut self, job: &Job, slot: u16) -> JobEnd {
+        let end = self.forwarded_result(job, ForwardedEnd::Elsewhere(slot));
         self.save();
         end
     }
 
-    /// The result of another node's job that has run.
+    /// Converts the result of a forwarded job for the trip back.
     fn forwarded(&self, end: JobEnd) -> ForwardedEnd {
         let JobEnd::Done { replies, .. } = end else { return ForwardedEnd::Discarded };
         let messages = self.with(|it| it.messages.take_returned());
@@ -269,13 +293,15 @@ impl Round {
         ForwardedEnd::WithMessages(replies, messages)
     }
 
-    /// The end of another node's job.
-    fn for_its_node(&self, job: &Job, end: ForwardedEnd) -> JobEnd {
-        // Another copy of the job may write, later and at another member. So even an end without
-        // effects needs an entry, which makes it the only one.
+    /// Encodes the result of a forwarded job, and adds its receipt to the round's entry.
+    fn forwarded_result(&self, job: &Job, end: ForwardedEnd) -> JobEnd {
+        // Another copy of the job may write, later and at another member. So even a result without
+        // effects needs an entry, which makes it the only result of that job.
         let end = end.to_bytes();
-        if let Some(id) = job.forwarded.flatten() {
-            self.with(|it| it.transaction.add_receipt(Receipt { id, response: end.clone() }));
+        if let Some(id) = job.foreign_id() {
+            self.with(|workspace| {
+                workspace.transaction.add_receipt(Receipt { id, response: end.clone() })
+            });
         }
         JobEnd::Forwarded(end)
     }
@@ -290,13 +316,13 @@ impl Round {
         let is_speculative = self.with(|it| it.speculating.is_some());
         let unit = if is_speculative { 0..job.steps.len() } else { job.unit_at(at) };
         let steps = &job.steps[unit.clone()];
-        let is_own = !is_speculative && job.forwarded.is_none();
+        let is_own = !is_speculative && !job.is_forwarded();
         let mut messages = JobMessages::of(job);
         if is_own && job.publish_barrier.is_some_and(|barrier| unit.end > barrier) {
             messages.hold();
         }
-        self.with(|it| it.messages = messages);
-        let has_groups = job.forwarded.is_none() && self.node.store().layout_revision() > 0;
+        self.with(|workspace| workspace.messages = messages);
+        let has_groups = !job.is_forwarded() && self.node.store().layout_revision() > 0;
         if has_groups && !is_speculative {
             let needs_groups = |step| self.needs_groups(step, job.has_searched && at == 0);
             // A change of libraries is forwarded to the metadata group, then to all others.
@@ -304,30 +330,32 @@ impl Round {
                 return Err(Interrupted::Elsewhere(0));
             }
         }
-        if job.forwarded.is_some()
+        if job.is_forwarded()
             && job.steps.iter().any(Step::changes_libraries)
             && self.node.store().layout().is_some_and(|layout| !layout.keeps_metadata())
         {
             return Err(Interrupted::Elsewhere(METADATA_SLOT));
         }
-        self.with(|it| it.check_declared(steps))?;
-        job.watched.iter().try_for_each(|(key, _)| self.with(|it| it.check_served(key)))?;
+        self.with(|workspace| workspace.check_declared(steps))?;
+        job.watched
+            .iter()
+            .try_for_each(|(key, _)| self.with(|workspace| workspace.check_served(key)))?;
         let level = job.caller.level;
         if is_own && job.watched.iter().any(|(_, state)| state.is_pending()) {
             let watched = job.watched.iter().map(|(key, state)| (&key[..], *state)).collect();
             if !self.guess_unchanged(job, at, watched) {
                 return Err(Interrupted::Returned);
             }
-        } else if !self
-            .with(|it| job.watched.iter().all(|(key, state)| it.watch(key, *state, level)))
-        {
+        } else if !self.with(|workspace| {
+            job.watched.iter().all(|(key, state)| workspace.watch(key, *state, level))
+        }) {
             return Ok(JobEnd::Discarded);
         }
         let replies = Vec::with_capacity(unit.len());
         self.run_remaining_steps(engine, job, unit, replies, has_groups)
     }
 
-    /// Runs these steps, and adds to the replies of those before them.
+    /// Runs these steps, and appends their replies to those of the earlier steps.
     fn run_remaining_steps(
         &self,
         engine: &mut Engine,
@@ -352,14 +380,15 @@ impl Round {
                     return Err(bundle::end_before(job, at));
                 }
                 // The script's message would overtake one that this node has skipped.
-                Err(Interrupted::Returned) if job.forwarded.is_some() => {
+                Err(Interrupted::Returned) if job.is_forwarded() => {
                     return Err(Interrupted::Elsewhere(MESSAGES_SLOT));
                 }
-                // It may have failed only on a guess, or on writes that never count. But a client
-                // has killed it in any case.
+                // The script may have failed only because of a guess, or of inherited writes that
+                // never count, so run it again alone. Only SCRIPT KILL is final.
                 Err(Interrupted::Failed(reply))
-                    if self.with(|it| it.has_guessed() || it.transaction.has_inherited())
-                        && reply != Reply::error(KILLED) =>
+                    if self.with(|workspace| {
+                        workspace.has_guessed() || workspace.transaction.has_inherited()
+                    }) && reply != Reply::error(KILLED) =>
                 {
                     return Err(Interrupted::Slow);
                 }
@@ -371,29 +400,35 @@ impl Round {
                 Err(Interrupted::Suspended(_)) => return Err(Interrupted::Suspended(replies)),
                 Err(interrupted) => return Err(interrupted),
             }
-            self.with(|it| it.audited_before_step = it.audited.len());
+            self.with(|workspace| workspace.audited_before_step = workspace.audited.len());
         }
         let read = self.with(Workspace::take_read);
         Ok(JobEnd::of_replies(replies, read))
     }
 
-    /// Replaces a step by its error.
+    /// Replaces a step with its error, so that the next run skips the step.
     fn fail_step(&self, job: &mut Job, at: usize, error: &Reply) {
         if self.leave_bundle(job, at, error) {
             return;
         }
-        // A MULTI that is too much work, or falsifies its query, does nothing at all.
-        let failed = if self.with(|it| it.fails_whole_unit) { job.unit_at(at) } else { at..at + 1 };
+        // A MULTI that is too much work, or changes the result of its own query, does nothing at
+        // all.
+        let fails_whole_unit = self.with(|it| it.fails_whole_unit);
+        let failed = if fails_whole_unit { job.unit_at(at) } else { at..at + 1 };
         job.steps[failed].fill_with(|| Step::Failed(error.clone()));
         // These steps never run again. Their flushes are undone, but their denials have happened.
-        let earlier = self.with(|it| if it.fails_whole_unit { 0 } else { it.audited_before_step });
-        let events = self.take_audited().into_iter().skip(earlier);
-        events.filter(|it| it.kind == AuditKind::Denied).for_each(|it| self.node.audit(it));
+        let earlier = if fails_whole_unit { 0 } else { self.with(|it| it.audited_before_step) };
+        for event in self.take_audited().into_iter().skip(earlier) {
+            if event.kind == AuditKind::Denied {
+                self.node.audit(event);
+            }
+        }
     }
 
-    /// True if a step concerns the scripts of other groups: see `groups/routing/script_cache.rs`.
+    /// True if a step needs the script caches of other groups (`groups/routing/script_cache.rs`).
     fn needs_groups(&self, step: &Step, has_searched: bool) -> bool {
-        let is_unknown = |sha: Vec<u8>| self.with(|it| it.transaction.script(&sha)).is_none();
+        let is_unknown =
+            |sha: Vec<u8>| self.with(|workspace| workspace.transaction.script(&sha)).is_none();
         matches!(step, Step::Load(_) | Step::Flush)
             || !has_searched && step.script_names().any(is_unknown)
     }
@@ -447,31 +482,34 @@ impl Round {
                 if let Err(error) = engine.compile(&sha, text) {
                     return Ok(script_reply(Resp::Error(error)));
                 }
-                self.with(|it| {
-                    it.transaction.add(Scripted::Load { sha: &sha, text, is_kept: true })
+                self.with(|workspace| {
+                    workspace.transaction.add(Scripted::Load { sha: &sha, text, is_kept: true })
                 });
                 Reply::bulk(&sha)
             }
-            Step::Exists(names) => self.with(|it| {
-                it.check_fresh()?;
-                let exists =
-                    |sha: &Vec<u8>| Reply::Integer(it.transaction.script(sha).is_some().into());
+            Step::Exists(names) => self.with(|workspace| {
+                workspace.check_fresh()?;
+                let exists = |sha: &Vec<u8>| {
+                    Reply::Integer(workspace.transaction.script(sha).is_some().into())
+                };
                 Ok(Reply::Array(names.iter().map(exists).collect()))
             })?,
-            Step::Show(name) => self.with(|it| {
-                it.check_fresh()?;
+            Step::Show(name) => self.with(|workspace| {
+                workspace.check_fresh()?;
                 let unknown = Reply::error("NOSCRIPT No matching script.");
-                Ok(it.transaction.script(name).map_or(unknown, Reply::Bulk))
+                Ok(workspace.transaction.script(name).map_or(unknown, Reply::Bulk))
             })?,
             Step::Flush => {
-                self.with(|it| it.transaction.add(Scripted::Flush));
+                self.with(|workspace| workspace.transaction.add(Scripted::Flush));
                 Reply::OK
             }
             Step::Store(queued) if !*is_transaction => self.run_bundled(queued.command())?,
-            Step::Store(queued) => queued.reply(self.with(|it| it.run(queued.command()))?, caller),
+            Step::Store(queued) => {
+                queued.reply(self.with(|workspace| workspace.run(queued.command()))?, caller)
+            }
             Step::Failed(reply) => reply.clone(),
             Step::Protect(prefixes) => {
-                self.with(|it| it.protect(prefixes));
+                self.with(|workspace| workspace.protect(prefixes));
                 Reply::Null
             }
             // The gateway has declined any job with a guard.
@@ -490,13 +528,12 @@ impl Round {
         call: &ScriptCall,
         caller: &mut Caller,
     ) -> Result<Reply, Interrupted> {
-        let sha = match call.is_by_sha {
-            true => {
-                call.script().try_into().unwrap_or([b'?'; 40]).map(|it| it.to_ascii_lowercase())
-            }
-            false => nodesync_lua::sha(call.script()),
+        let sha = if call.is_by_sha {
+            call.script().try_into().unwrap_or([b'?'; 40]).map(|it| it.to_ascii_lowercase())
+        } else {
+            nodesync_lua::sha(call.script())
         };
-        let known = self.with(|it| it.transaction.script(&sha));
+        let known = self.with(|workspace| workspace.transaction.script(&sha));
         let text = match &known {
             _ if !call.is_by_sha => call.script(),
             Some(text) => text,
@@ -517,7 +554,9 @@ impl Round {
         }
         let may_store = caller.growth_refusal.is_none();
         if known.is_none() && may_store && self.consistency != ReadConsistency::Local {
-            self.with(|it| it.transaction.add(Scripted::Load { sha: &sha, text, is_kept: false }));
+            self.with(|workspace| {
+                workspace.transaction.add(Scripted::Load { sha: &sha, text, is_kept: false })
+            });
         }
         let may_write = !call.is_read_only && !flags.no_writes;
         let permits = Permits { may_write, may_grow: !is_full || flags.allow_oom };
@@ -532,21 +571,21 @@ impl Round {
         if caller.memory_is_full() && self.with(|it| it.has_called_write) {
             self.allow_oom(caller);
         }
-        self.with(|it| it.keep_result(result))
+        self.with(|workspace| workspace.keep_result(result))
     }
 
     /// Lets the round's entry add data at `maxmemory`, up to the hard limit. False if the cluster's
     /// feature level has no such limit yet.
     fn allow_oom(&self, caller: &Caller) -> bool {
         let has_hard_limit = caller.level.rules().has_memory_limit;
-        // Without memory a job has its round to itself, so no other client profits.
+        // Without memory a job has its round to itself, so no other client gets this allowance.
         if has_hard_limit {
             self.with(|it| it.transaction.allow_oom());
         }
         has_hard_limit
     }
 
-    /// Lets the engine `run` a task, with its seed and its host.
+    /// Prepares the host for a task, and calls `run` with the task's random seed and the host.
     fn hosted<T>(
         &self,
         task: Task<'_>,
@@ -561,11 +600,11 @@ impl Round {
         self.end_task(run(seed, &(Rc::clone(&self.host) as Rc<RefCell<dyn Host>>)))
     }
 
-    /// Takes the engine's result of the running task.
+    /// Ends the running task, and converts the engine's result.
     fn end_task<T>(&self, result: Result<T, Aborted>) -> Result<T, Interrupted> {
         if matches!(result, Err(Aborted::Suspended)) {
             self.node.suspend_task();
-            // The speculator reserves the whole interpreter while it waits.
+            // The speculator reserves the memory of the whole interpreter while the script waits.
             self.with(Workspace::release_lua);
             return Err(Interrupted::Suspended(Vec::new()));
         }
@@ -580,27 +619,27 @@ impl Round {
         result
     }
 
-    /// Takes the working memory of its writes and results, which outlive it.
+    /// Takes the reservation for the round's writes and results, which outlive the round.
     pub fn take_reserved(&self) -> Option<Reserved> {
         self.with(|it| it.memory.reserved.take())
     }
 
-    /// True if its results are so large that no other round may begin while they wait.
+    /// True if the results are so large that no other round may begin while they wait.
     pub fn is_large(&self) -> bool {
         self.with(|it| it.bytes()) > LARGE_BYTES
     }
 
-    /// True if the log has left all its keys as the round has found them.
+    /// True if no applied entry has changed a key since the round has read it.
     pub fn is_current(&self) -> bool {
         self.with(|it| it.transaction.is_current())
     }
 
-    /// All keys that its jobs have touched, also the interrupted ones.
+    /// All keys that the jobs have touched, including those of interrupted jobs.
     pub fn touched(&self) -> Vec<(Key, KeyState)> {
-        self.with(|it| it.transaction.read_set().to_vec())
+        self.with(|workspace| workspace.transaction.read_set().to_vec())
     }
 
-    /// Ends the round after its latest unit that has ended.
+    /// Ends the round, and drops the writes of an unfinished last unit.
     pub fn end(self) -> ReadWriteSet {
         let host = Rc::into_inner(self.host).expect("the engine keeps no host after a run");
         host.into_inner().workspace.transaction.finish_at(self.savepoint)

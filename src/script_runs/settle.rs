@@ -1,5 +1,9 @@
-//! Takes the answers to requests. The units of a round count up to the first one that has failed;
-//! that one and all later ones run again.
+//! A script's reply is tentative until the log has validated its run. This file takes the answers
+//! to the requests of *rounds* (batches of scripts that share an entry), and *settles* their
+//! *units* (a script, a plain command or a MULTI).
+//!
+//! The units of a round count up to the first failed unit, and their clients get the replies. That
+//! unit and all later units run again. A *lane* holds the jobs of one client.
 
 use std::mem;
 use std::time::Duration;
@@ -13,10 +17,12 @@ use nodesync_store::Store;
 use super::Scripts;
 use super::claim::Claim;
 use super::lane::{Lane, LaneId};
-use super::placement::{Delegable, Occasion, Placement, place};
-use super::requests::{LaunchedUnit, Purpose, ReadOnlyRound, Tentative, UnderWay, lanes_of};
+use super::placement::{Delegable, Placement, PlacementEvent, place};
+use super::requests::{
+    InFlightRequest, LaunchedUnit, ReadOnlyRound, RequestPurpose, TentativeResult, lanes_of,
+};
 
-/// The time of a job's lost runs is added to its deadline up to this many long claims.
+/// For this many long claims, the time of a job's lost run is added to its deadline.
 const LONG_CLAIMS_IN_TIME: u32 = 2;
 
 impl<L> Scripts<L> {
@@ -26,12 +32,12 @@ impl<L> Scripts<L> {
         let Some(request) = self.requests.find(ticket) else { return };
         request.answer = Some(answer);
         while let Some((mut request, answer)) = self.requests.take_answered() {
-            self.lanes.resume(&request.behind);
+            self.lanes.resume(&request.blocked_lanes);
             match answer {
                 Answer::Unserved(unserved) => self.take_refusal(&mut request, unserved),
                 Answer::Outcomes(all, entry) => {
                     for unit in &mut request.ran {
-                        if let Tentative::Staged(end) = &mut unit.result {
+                        if let TentativeResult::Staged(end) = &mut unit.result {
                             end.note_entry(entry);
                         }
                     }
@@ -47,25 +53,25 @@ impl<L> Scripts<L> {
         &mut self,
         now: Now,
         store: &Store,
-        request: UnderWay,
+        request: InFlightRequest,
         outcomes: Option<Vec<Outcome>>,
     ) {
         let proposal = request.id();
-        let UnderWay { ticket, purpose, mut ran, waiting, is_aborted, claim, .. } = request;
+        let InFlightRequest { ticket, purpose, mut ran, waiting, is_aborted, claim, .. } = request;
         for id in ran.iter().map(|unit| unit.lane).chain(waiting.iter().copied()) {
             let lane = &mut self.lanes[id];
-            // An entry of this node is later than all that was committed before it was proposed.
-            // A leader's own claim has no entry, and proves nothing.
-            if outcomes.is_some() || !matches!(purpose, Purpose::Claim) {
+            // An entry of this node follows every entry that was committed before it was proposed,
+            // so the store is fresh. A leader's own claim has no entry, and proves nothing.
+            if outcomes.is_some() || !matches!(purpose, RequestPurpose::Claim) {
                 lane.fresh_at = Some(ticket);
             }
-            // A tick would wait for the job's own claim.
+            // The entry counts as a tick. A separate tick would wait for the job's own claim.
             if outcomes.is_some() {
                 lane.ticked_at = Some(ticket);
             }
         }
         match purpose {
-            Purpose::Commit(read_set) => {
+            RequestPurpose::Commit(read_set) => {
                 let outcomes = outcomes.unwrap_or_default();
                 if let Some(id) = proposal.filter(|id| store.completions.version_of(*id).is_none())
                 {
@@ -82,24 +88,28 @@ impl<L> Scripts<L> {
                 let read_set = (!is_aborted).then_some(&read_set[..]);
                 self.settle(now, store, ran, outcomes, read_set);
             }
-            Purpose::Confirm(reads) => self.confirm(now, store, &reads, ran),
-            Purpose::Claim => self.claim = claim,
-            Purpose::Wait => {}
+            RequestPurpose::Confirm(reads) => self.confirm(now, store, &reads, ran),
+            RequestPurpose::Claim => self.claim = claim,
+            RequestPurpose::Wait => {}
         }
         self.lanes.resume(&waiting);
     }
 
     /// Takes a request that was not served.
-    fn take_refusal(&mut self, request: &mut UnderWay, unserved: Unserved) {
+    fn take_refusal(&mut self, request: &mut InFlightRequest, unserved: Unserved) {
         if matches!(unserved, Unserved::Unknown(_)) {
-            // The later rounds of its lanes are forgotten below, and may be done as well.
+            // The later rounds of the same lanes are forgotten below, and may have been applied
+            // too.
             let lanes = lanes_of(&request.ran);
             let later = self.requests.all.iter_mut().flat_map(|later| &mut later.ran);
-            for unit in request.ran.iter_mut().chain(later).filter(|it| lanes.contains(&it.lane)) {
+            for unit in
+                request.ran.iter_mut().chain(later).filter(|unit| lanes.contains(&unit.lane))
+            {
                 unit.audited.drain(..).for_each(AuditEvent::record_as_unknown);
             }
         }
-        // The leader may have the claim, or may have refused its end with the script's effects.
+        // The leader may still hold the claim, or may have refused the claim's end together with
+        // the script's effects.
         if let Some(claim) = request.claim.take().filter(Claim::is_long) {
             self.claim = Some(claim.end());
         }
@@ -111,11 +121,11 @@ impl<L> Scripts<L> {
         lanes.extend(&request.waiting);
         let unserved = match (&request.purpose, unserved) {
             // The entry was applied, but it may have been a conflict.
-            (Purpose::Commit(_), Unserved::Unknown(Unknown::ResultLost)) => {
+            (RequestPurpose::Commit(_), Unserved::Unknown(Unknown::ResultLost)) => {
                 Unknown::TimedOut.into()
             }
             (
-                Purpose::Commit(_),
+                RequestPurpose::Commit(_),
                 Unserved::Rejected(
                     reason @ (Rejected::OutOfMemory | Rejected::OutOfDisk | Rejected::DiskFull),
                 ),
@@ -125,19 +135,20 @@ impl<L> Scripts<L> {
                 if request.is_aborted {
                     return self.lanes.resume(&lanes);
                 }
-                return self.meet_growth_refusal(&lanes, request.ran.len(), reason);
+                return self.take_growth_refusal(&lanes, request.ran.len(), reason);
             }
             // The leader's next conflict shows whether it still needs claims.
-            (Purpose::Claim, _) if lanes.is_empty() => return self.contention.end(),
+            (RequestPurpose::Claim, _) if lanes.is_empty() => return self.contention.end(),
             // A local job is served without a leader too.
-            (Purpose::Claim, _)
+            (RequestPurpose::Claim, _)
                 if self.lanes[lanes[0]].first().consistency == ReadConsistency::Local =>
             {
                 self.lanes[lanes[0]].attempts.losses.time = Duration::ZERO;
                 return self.lanes.resume(&lanes);
             }
-            (Purpose::Commit(_), _) | (_, Unserved::Rejected(_)) => unserved,
-            // Whatever has become of a claim, its jobs are not done.
+            (RequestPurpose::Commit(_), _) | (_, Unserved::Rejected(_)) => unserved,
+            // The request was a claim or a ReadIndex. Whatever its fate, the jobs are certainly not
+            // done.
             (_, Unserved::Unknown(_)) => Rejected::NoLeader.into(),
         };
         for id in lanes {
@@ -145,7 +156,8 @@ impl<L> Scripts<L> {
         }
     }
 
-    /// Settles fresh units that have only read, if the store still has the states of their round.
+    /// Settles units that have only read, if their read set is unchanged. The store must be fresh
+    /// for them.
     pub(super) fn confirm(
         &mut self,
         now: Now,
@@ -154,10 +166,11 @@ impl<L> Scripts<L> {
         ran: Vec<LaunchedUnit>,
     ) {
         let ReadOnlyRound { read_set, libraries, commands, clock } = reads;
-        // The states have held before the plain reads. If they still hold afterwards, each script
-        // has seen the store of its position among those reads.
+        // The read set was valid before the round's plain reads. If it is still valid afterwards,
+        // each script has seen the store as it was at the script's position among those reads.
         let outcomes = store.outcomes_without_entry(commands, *clock);
-        // The locks first: a key that is unlocked later has got its new version before.
+        // Check the locks first: a transaction gives a key its new version before it unlocks the
+        // key.
         if !read_set.iter().any(|(key, _)| store.groups.locks.is_locked(key))
             && read_set.iter().all(|(key, state)| store.is_unchanged(key, *state))
             && libraries.is_none_or(|found| found == store.libraries().digest())
@@ -169,8 +182,8 @@ impl<L> Scripts<L> {
         self.lanes.resume(&lanes);
     }
 
-    /// Settles the units of a round by its outcomes. Without a `read_set`, an earlier round is the
-    /// cause of any failure.
+    /// Settles the units of a round by its outcomes. `read_set` is `None` if an earlier round is
+    /// the cause of any failure.
     fn settle(
         &mut self,
         now: Now,
@@ -181,17 +194,19 @@ impl<L> Scripts<L> {
     ) {
         let counts = |unit: &LaunchedUnit| match (&unit.result, outcomes.get(unit.outcome)) {
             (_, None | Some(Outcome::Elsewhere(_))) => false,
-            (Tentative::Logged, _) => true,
-            (Tentative::Check | Tentative::Staged(_), Some(outcome)) => *outcome == Outcome::Done,
+            (TentativeResult::Logged, _) => true,
+            (TentativeResult::Check | TentativeResult::Staged(_), Some(outcome)) => {
+                *outcome == Outcome::Done
+            }
         };
         let failed = ran.split_off(ran.iter().take_while(|unit| counts(unit)).count());
-        let is_check = |unit: &&LaunchedUnit| matches!(unit.result, Tentative::Check);
+        let is_check = |unit: &&LaunchedUnit| matches!(unit.result, TentativeResult::Check);
         let after_write = ran.iter().rfind(is_check).map(|unit| unit.lane);
         let validated = ran.last().map_or(0, |unit| unit.read_set);
-        for unit in ran.iter_mut().filter(|unit| matches!(unit.result, Tentative::Logged)) {
+        for unit in ran.iter_mut().filter(|unit| matches!(unit.result, TentativeResult::Logged)) {
             let outcome = mem::replace(&mut outcomes[unit.outcome], Outcome::Nil);
             unit.bytes += outcome.weight();
-            unit.result = Tentative::Staged(JobEnd::of_outcome(outcome));
+            unit.result = TentativeResult::Staged(JobEnd::of_outcome(outcome));
         }
         self.settle_all(now, ran);
         let Some(first) = failed.first() else { return };
@@ -207,11 +222,12 @@ impl<L> Scripts<L> {
         self.lanes.resume(others);
         let (Some(read_set), Some(last)) = (read_set, units.last()) else { return };
         let outcome = outcomes.get(first.outcome);
-        if !matches!(first.result, Tentative::Staged(_)) {
-            // The client's driver knows what a write needs that the log has sent back.
+        if !matches!(first.result, TentativeResult::Staged(_)) {
+            // The log has sent a plain write back. The client's connection knows what that write
+            // needs.
             self.lanes.stop(first.lane);
         } else if let Some(reason) = outcome.and_then(Outcome::oom_reason) {
-            self.meet_growth_refusal(suspects, units.len(), reason);
+            self.take_growth_refusal(suspects, units.len(), reason);
         } else if outcome == Some(&Outcome::AWAITS_EVICTION) {
             self.await_eviction(now, suspects);
         } else if first.is_delegated || after_write == Some(first.lane) {
@@ -230,26 +246,27 @@ impl<L> Scripts<L> {
         }
     }
 
-    /// Lets these units count.
+    /// Lets these units count: records their audit events, and gives their results to their lanes.
     pub(super) fn settle_all(&mut self, now: Now, ran: Vec<LaunchedUnit>) {
         for LaunchedUnit { lane, result, bytes, shown: mut lines, audited, .. } in ran {
             audited.into_iter().for_each(AuditEvent::record);
             match result {
-                Tentative::Check => self.lanes[lane].settle_check(),
-                Tentative::Staged(mut end) => {
+                TentativeResult::Check => self.lanes[lane].settle_check(),
+                TentativeResult::Staged(mut end) => {
                     match &mut end {
                         JobEnd::Done { shown, .. } => *shown = lines,
                         _ => self.shown.append(&mut lines),
                     }
                     self.lanes.settle(lane, end, bytes, now + self.timeout);
                 }
-                Tentative::Logged => unreachable!("its outcome has taken its place"),
+                TentativeResult::Logged => unreachable!("its outcome has taken its place"),
             }
             self.lanes.wake_if_idle(lane);
         }
     }
 
-    /// Takes back units that have done nothing, and the later ones of their lanes. Returns those.
+    /// Takes back units that have had no effect, and all later units of their lanes. Returns the
+    /// lanes.
     pub(super) fn take_back(&mut self, ran: &[LaunchedUnit]) -> Vec<LaneId> {
         let lanes = lanes_of(ran);
         self.requests.forget(&lanes);
@@ -257,8 +274,8 @@ impl<L> Scripts<L> {
         lanes
     }
 
-    /// Takes lanes of which this many units were refused for want of memory or disk space.
-    fn meet_growth_refusal(&mut self, lanes: &[LaneId], units: usize, reason: Rejected) {
+    /// Handles the refusal of this many units of these lanes for lack of memory or disk space.
+    fn take_growth_refusal(&mut self, lanes: &[LaneId], units: usize, reason: Rejected) {
         match *lanes {
             [only] if units <= self.lanes[only].units_of_first() => {
                 let caller = &mut self.lanes[only].first().caller;
@@ -269,14 +286,14 @@ impl<L> Scripts<L> {
                 // At `maxmemory`, Redis's rules may let other jobs through too.
                 caller.growth_refusal = Some(reason);
             }
-            // One of the jobs may be the cause, and must not take the others along.
+            // Only one of the jobs may be the cause, so each runs again alone.
             _ => lanes.iter().for_each(|id| self.lanes[*id].attempts.is_slow = true),
         }
         self.lanes.resume(lanes);
     }
 
-    /// Takes lanes whose entry has outrun eviction. The leader holds back their next entry until it
-    /// has evicted. This counts as no conflict, because a claim would hold up the evictions.
+    /// Retries lanes whose entry has outrun eviction. The leader holds back their next entry until
+    /// it has evicted. This counts as no conflict, because a claim would hold up the evictions.
     fn await_eviction(&mut self, now: Now, lanes: &[LaneId]) {
         for &id in lanes.iter().rev() {
             if now > self.lanes[id].attempts.deadline {
@@ -287,7 +304,7 @@ impl<L> Scripts<L> {
         }
     }
 
-    /// Counts a conflict of lanes that have found these states, and finds the keys to claim.
+    /// Counts a conflict of these lanes on this read set, and finds the keys to claim.
     pub(super) fn note_conflict(
         &mut self,
         now: Now,
@@ -300,7 +317,8 @@ impl<L> Scripts<L> {
         self.contention.note(now, store, read_set, conflicts.unwrap_or(0));
     }
 
-    /// Counts the lost run of these lanes, and lets one that keeps losing ask for a long claim.
+    /// Counts the lost run of these lanes, and lets one lane that keeps losing ask for a long
+    /// claim.
     pub(super) fn note_loss(
         &mut self,
         store: &Store,
@@ -311,11 +329,11 @@ impl<L> Scripts<L> {
         let has_expired_field = read_set.iter().any(|(key, state)| {
             matches!(state, KeyState::Until(_)) && !store.is_unchanged(key, *state)
         });
-        // One at a time: a long claim costs two round trips that no other job shares.
+        // Only one lane at a time: a long claim costs two round trips that no other job shares.
         let mut may_claim = true;
         for &id in lanes {
             let job = self.lanes[id].first();
-            let conflict = Occasion::Conflict {
+            let conflict = PlacementEvent::Conflict {
                 may_claim: may_claim && job.caller.level.rules().has_long_claims,
                 is_local: job.consistency == ReadConsistency::Local,
                 has_expired_field,
@@ -323,7 +341,7 @@ impl<L> Scripts<L> {
             let Lane { attempts, took, .. } = &mut self.lanes[id];
             attempts.losses.conflicts += 1;
             attempts.losses.time += *took;
-            // The leader comes into question only at the lane's next turn.
+            // Delegation is considered only at the lane's next turn.
             let keys = match place(conflict, &attempts.losses, || Delegable::No) {
                 Placement::ClaimOfOwnKeys => read_set.iter().map(|(key, _)| key.clone()).collect(),
                 Placement::ClaimOfAll => Vec::new(),

@@ -1,8 +1,10 @@
-//! Runs the scripts of transactions across groups, and keeps those that wait for another group.
+//! A script with keys in several Raft groups may have to wait for another group in the middle of a
+//! `redis.call`, and must not block the node's other scripts meanwhile. This file runs such scripts
+//! for the coordinator of their transaction, and keeps the suspended ones.
 //!
-//! A run that may wait has an interpreter of its own, so other scripts go on meanwhile and share
-//! neither globals nor memory with it. Dropping a suspended run is always safe: its transaction
-//! keeps the outcomes, and runs again from the start.
+//! A run that may wait has its own interpreter, so it shares neither globals nor memory with other
+//! scripts. Dropping a suspended run is always safe: its [`Speculation`] keeps the known outcomes,
+//! and runs again from the start.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -16,14 +18,14 @@ use super::host::{KILLED, MEMORY_LIMIT_MIN, ScriptNode};
 use super::round::SpeculativeRun;
 use crate::speculation::{Speculation, Work};
 
-/// While this many runs are suspended, further ones only guess.
+/// While this many runs are suspended, further runs guess unknown outcomes instead of waiting.
 const SUSPENDED_MAX: usize = 64;
 
 /// The suspended runs of a node.
 #[derive(Default)]
 pub(super) struct Speculator {
     suspended: BTreeMap<Ticket, (SuspendableRun, Reserved)>,
-    /// The interpreter of the latest run that has ended, for the next one.
+    /// The interpreter of the latest finished run, which the next run reuses.
     spare: Option<Engine>,
 }
 
@@ -35,7 +37,7 @@ struct SuspendableRun {
 }
 
 impl Speculator {
-    /// Begins or resumes a run. One that may not wait uses the `shared` interpreter.
+    /// Begins or resumes a run. A run that may not wait uses the `shared` interpreter.
     pub fn run(
         &mut self,
         node: &Rc<dyn ScriptNode>,
@@ -94,26 +96,29 @@ impl Speculator {
 
     /// For each suspended script, whether it is a function.
     pub fn suspended(&self) -> impl Iterator<Item = bool> {
-        self.suspended.values().map(|(it, _)| it.run.is_in_function())
+        self.suspended.values().map(|(suspended, _)| suspended.run.is_in_function())
     }
 
-    /// The memory of its interpreters, in bytes.
+    /// The memory of the speculator's interpreters, in bytes.
     pub fn lua_bytes(&self) -> usize {
-        let engines = self.suspended.values().map(|(it, _)| &it.engine);
+        let engines = self.suspended.values().map(|(suspended, _)| &suspended.engine);
         engines.chain(&self.spare).map(Engine::used_bytes).sum()
     }
 }
 
-/// Replaces the scripts that were killed since their suspension by their error. True if any was.
+/// Replaces each script that was killed since its suspension with an error. True if there was any.
 fn fail_killed_scripts(node: &dyn ScriptNode, works: &mut [Work]) -> bool {
     let mut is_any_killed = false;
     for work in works {
         if let Work::Job(job) = work
-            && let Some((step, since_micros)) = job.suspended
-            && let Some(Step::Run(call)) = job.steps.get(step)
-            && node.suspended_killed_at(call.is_function).is_some_and(|at| at.0 >= since_micros)
+            && let Some(suspension) = job.suspended
+            && let Some(Step::Run(call)) = job.steps.get(suspension.step)
+            && node
+                .suspended_killed_at(call.is_function)
+                .is_some_and(|at| at.0 >= suspension.since_micros)
         {
-            (job.steps[step], job.suspended) = (Step::Failed(Reply::error(KILLED)), None);
+            job.steps[suspension.step] = Step::Failed(Reply::error(KILLED));
+            job.suspended = None;
             is_any_killed = true;
         }
     }

@@ -1,9 +1,10 @@
-//! A bundle: the first steps of a job, which leave their group together.
-//! `service/forwarding/plan.rs` chooses them. This file turns their results into the end of the
-//! job.
+//! A trip to another Raft group for each step of a pipeline would be slow. So the first steps of a
+//! [`Job`] travel together, as a *bundle*. `service/forwarding/plan.rs` chooses those steps. This
+//! file turns their results into the job's [`JobEnd`], and keeps pub/sub messages in order.
 //!
-//! A bundle has at least one script, and may end after any step. Its plain commands run on the
-//! stage like those of a MULTI, and their outcomes travel as encoded replies.
+//! A bundle has at least one script, and may end after any step. Its plain commands run in the
+//! scripts' optimistic transaction like those of a MULTI, and their outcomes travel as encoded
+//! replies.
 
 use nodesync_base::codec::ByteForm;
 use nodesync_base::types::{Failure, Outcome, Rejected, Unknown, Unserved};
@@ -14,21 +15,21 @@ use crate::command::Step;
 use crate::script_calls::job::{Job, JobEnd};
 
 impl Job {
-    /// The first step of its bundle that must not publish. A bundle leaves only after the messages
-    /// before its first step.
+    /// The first step of the bundle that must not publish. That is never step 0, because a bundle
+    /// leaves only after the client's earlier messages.
     pub fn barrier_in_bundle(&self) -> Option<usize> {
         self.publish_barrier.filter(|_| !self.is_transaction).map(|at| at.max(1))
     }
 
-    /// The first travelling step that carries a message.
+    /// The first travelling step that carries the message of a PUBLISH.
     pub fn first_message(&self) -> Option<usize> {
         self.forwarded_steps().iter().position(Step::has_messages)
     }
 
-    /// Lets no carried message travel with a script.
+    /// Keeps the job's PUBLISH commands from travelling with a script.
     pub fn end_before_messages(&mut self) {
         match self.first_message() {
-            // The session sends those whose reply is null.
+            // The connection itself sends each message whose step has a null reply.
             Some(_) if self.is_transaction => {
                 for step in self.steps.iter_mut().filter(|step| step.has_messages()) {
                     *step = Step::Failed(Reply::Null);
@@ -39,8 +40,9 @@ impl Job {
         }
     }
 
-    /// Completes the replies to PUBLISH in a transaction that has returned its messages. Each is
-    /// the position of its message so far, and `counts` has the subscribers of each message.
+    /// Completes the replies to PUBLISH in a transaction that has returned its messages. Each such
+    /// reply holds the position of its message, and gets the message's number of subscribers from
+    /// `counts`.
     pub fn insert_subscriber_counts(&self, replies: &mut [Reply], counts: &[usize]) {
         for (step, reply) in self.steps.iter().zip(replies) {
             if let Reply::Integer(position) = *reply
@@ -52,14 +54,14 @@ impl Job {
         }
     }
 
-    /// True if its first step is a plain command in no bundle. That goes as an ordinary request,
-    /// which cannot conflict, and whose reply may have any length.
+    /// True if the first step is a plain command outside any bundle. Such a command goes as an
+    /// ordinary request, which cannot conflict, and whose reply may have any length.
     pub fn begins_with_lone_command(&self) -> bool {
         matches!(self.forwarded_steps(), [Step::Logged(_)])
     }
 
-    /// Completes the end of its first steps, which has a reply for each: the plain commands get
-    /// their outcomes, and the other steps become the rest.
+    /// Completes `end`, which has a reply for each finished step. The replies of plain commands
+    /// become outcomes, and the unfinished steps become the `rest`.
     pub fn unbundle(&mut self, end: &mut JobEnd) {
         let JobEnd::Done { replies, outcomes, rest, .. } = end else { return };
         *rest = self.steps.split_off(replies.len().min(self.steps.len()));
@@ -67,8 +69,8 @@ impl Job {
         for (step, reply) in self.steps.iter().zip(std::mem::take(replies)) {
             match (step, reply) {
                 (Step::Logged(_), Reply::Unserved(why)) => outcomes.push(failed(why)),
-                (Step::Logged(_), Reply::Bulk(it))
-                    if let Ok(outcome) = Outcome::from_bytes(&it) =>
+                (Step::Logged(_), Reply::Bulk(encoded))
+                    if let Ok(outcome) = Outcome::from_bytes(&encoded) =>
                 {
                     outcomes.push(outcome);
                 }
@@ -78,8 +80,8 @@ impl Job {
         }
     }
 
-    /// The end of a job whose bundle was not served. The next plain command that is certainly not
-    /// done gets its own try: it may be for another group.
+    /// The result of a job whose bundle was not served. The next plain command that is certainly
+    /// not done gets its own try, because it may be for another group.
     pub fn unserved_elsewhere(&mut self, why: Unserved) -> JobEnd {
         if self.is_transaction || self.steps.len() == 1 {
             return JobEnd::Unserved(why);
@@ -89,11 +91,11 @@ impl Job {
             Unserved::Rejected(_) => (1, why),
         };
         let mut replies = vec![Reply::Unserved(why); failed];
-        // The time-outs of scripts in a row must not add up. But a full group refuses at once, and
-        // the next script may need no space.
+        // Fail the following scripts too, so that their time-outs do not add up. But a full group
+        // refuses at once, and the next script may need no space.
         if !why.is_lack_of_space() {
             let scripts =
-                self.steps[failed..].iter().take_while(|it| !matches!(it, Step::Logged(_)));
+                self.steps[failed..].iter().take_while(|step| !matches!(step, Step::Logged(_)));
             replies.resize(failed + scripts.count(), Reply::Unserved(not_done));
         }
         self.done_elsewhere(replies)
@@ -101,7 +103,7 @@ impl Job {
 }
 
 impl Step {
-    /// Visits the stored names of the keys that it names. `name` is a buffer.
+    /// Visits the stored names of the keys that the step names. `name` is a buffer.
     pub fn for_each_named_key(&self, name: &mut Vec<u8>, visit: &mut dyn FnMut(&[u8])) {
         let Step::Logged(encoded) = self else { return self.for_each_declared_key(name, visit) };
         for command in Command::decode_all(encoded).flatten() {
@@ -109,7 +111,7 @@ impl Step {
         }
     }
 
-    /// True if it carries the message of a PUBLISH.
+    /// True if the step carries the message of a PUBLISH.
     pub fn has_messages(&self) -> bool {
         match self {
             Step::Logged(encoded) => Command::any_has_messages(encoded),

@@ -1,5 +1,7 @@
-//! A client as its scripts call commands (`redis.call`). The calls pass the same admission and the
-//! same table as those of a connection, with the rights of the client's user.
+//! A script's `redis.call` must behave like a command of its client, although the script runs on
+//! another thread or node. A [`Caller`] is a copy of the client's identity and rights. It gives
+//! each script a [`ScriptConn`], whose calls pass the same admission checks and the same command
+//! table as those of a real connection.
 
 use std::sync::Arc;
 
@@ -24,12 +26,12 @@ const NOT_ALLOWED: &str = "ERR This Redis command is not allowed from script";
 /// Capacity for a usual call, so that the spans of a script need not grow in steps.
 const REQUEST_WORDS: usize = 16;
 
-/// The distances between the random numbers of a connection's jobs, and of a job's copies. Their
+/// The distances between the random seeds of a connection's jobs, and of a job's copies. Their
 /// multiples lie far apart: they are the fractions of the golden ratio and of the root of two.
 const JOB_STRIDE: u64 = 0x9e37_79b9_7f4a_7c15;
 const COPY_STRIDE: u64 = 0x6a09_e667_f3bc_c909;
 
-/// The store and the node, as a script's commands reach them.
+/// Executes a script's commands on the store and on the node.
 pub trait Target {
     /// Performs a command on keys.
     fn execute(&mut self, command: Command<'_>) -> Result<Outcome, Stopped>;
@@ -37,20 +39,20 @@ pub trait Target {
     /// Notes that the script is about to see the expiries in this outcome as points in time.
     fn show_expiries(&mut self, outcome: &Outcome) -> Result<(), Stopped>;
 
-    /// Answers a question. `None` if a script may not ask it.
+    /// Answers a request to the node. `None` if a script may not make the request.
     fn answer(&mut self, question: &NodeRequest) -> Result<Option<Reply>, Stopped>;
 }
 
-/// What the running script may do.
+/// The kinds of commands that the running script may call.
 #[derive(Clone, Copy, Debug)]
 pub struct Permits {
-    /// It may call commands that write.
+    /// True if the script may call commands that write.
     pub may_write: bool,
-    /// It may call commands that add data.
+    /// True if the script may call commands that add data.
     pub may_grow: bool,
 }
 
-/// The client of a job, as it was when it made the job.
+/// The client of a job, as it was when the job was made.
 #[derive(Clone, Debug)]
 pub struct Caller {
     id: u64,
@@ -60,14 +62,15 @@ pub struct Caller {
     /// The feature level of the cluster.
     pub level: Level,
     clock: UnixTime,
-    /// Makes the numbers of [`ConnState::lot`] differ from script to script.
+    /// The random state, which makes [`ConnState::lot`] differ from script to script.
     draws: u64,
     /// The refusal of new data, if the job has met one: memory or disk space is missing.
     pub growth_refusal: Option<Rejected>,
-    /// True if the messages of its scripts must follow those that its node has sent beside the log.
+    /// True if the messages of the scripts must follow those that the client's node has sent
+    /// outside the log.
     pub relays_messages: bool,
     audited: Option<Arc<AuditedClient>>,
-    /// True if the job goes to a group that could not read its address.
+    /// True if the job goes to an older group that could not decode the client's address.
     pub(crate) omits_address: bool,
 }
 
@@ -80,17 +83,18 @@ pub struct ScriptConn {
     is_admitted: bool,
     /// True once a command may have changed the state of the connection.
     has_run_session_command: bool,
-    /// The refusal of a command that adds data, if the script may not.
+    /// The error for a command that adds data, if the script may not add any.
     oom_reason: Rejected,
 }
 
 impl Caller {
-    /// The client of this connection, as it is now, for its job with this number.
+    /// Copies the client of this connection, for its job with the number `job`.
     pub fn new(conn: &ConnState, job: u64) -> Caller {
         let ConnState { id, knows_users, .. } = *conn;
         let NodeState { level, clock, growth_refusal, .. } = conn.node;
         let (server_info, user) = (Arc::clone(&conn.server_info), conn.profile.user.clone());
-        // The count of commands would not do: jobs that are sent again share it, and the clock.
+        // The count of commands would be no good seed: jobs that are sent again share that count,
+        // and the clock.
         let draws = job.wrapping_mul(JOB_STRIDE);
         Caller {
             id,
@@ -108,7 +112,8 @@ impl Caller {
         }
     }
 
-    /// What another node needs to act for the client: its user, its id and its draws.
+    /// The user's name, the client's id and its random state, which another node needs to act for
+    /// the client.
     pub(crate) fn identity(&self) -> (String, (u64, u64)) {
         (self.user.name().to_owned(), (self.id, self.draws))
     }
@@ -118,7 +123,7 @@ impl Caller {
         self.audited.as_ref().filter(|_| !self.omits_address).map(|client| &*client.address)
     }
 
-    /// Gathers the events of another node's client, which has this address.
+    /// Begins to gather the audit events of another node's client, which has this address.
     pub(crate) fn audit_as(&mut self, address: String) {
         // Even a leader without an audit log must notice an event, to return the job to its node.
         let unread = || Arc::new(AuditLog::new(self.server_info.node));
@@ -126,19 +131,21 @@ impl Caller {
         self.audited = Some(Arc::new(AuditedClient { log, address }));
     }
 
-    /// The rules of its user; none if the user may do everything.
+    /// The ACL rules of the user. Empty if the user may do everything.
     pub(crate) fn rights(&self) -> Vec<u8> {
         let user = self.user.rights();
         if user.is_unlimited() { Vec::new() } else { user.rules() }
     }
 
-    /// Moves its random numbers far from those of a copy, however often that runs its scripts.
+    /// Moves the random state far from that of a delegated copy, however often the copy runs its
+    /// scripts.
     pub(crate) fn skip_copy(&mut self) {
         self.draws = self.draws.wrapping_add(COPY_STRIDE);
     }
 
     /// The client of another node, with the rights that this node knows for its user. `None` while
-    /// this node may lack the latest users: it would refuse each call, and another member need not.
+    /// this node may lack the latest users: it would refuse each call, although another member
+    /// might allow it.
     pub(crate) fn of_identity(
         (name, (id, draws)): (String, (u64, u64)),
         server_info: Arc<ServerInfo>,
@@ -146,7 +153,7 @@ impl Caller {
     ) -> Option<Caller> {
         let users = Some(&server_info.access.users).filter(|users| users.are_known())?;
         let (user, knows_users) = (Account::new(&name, users.get().get(&name)?), true);
-        // No address comes from a node without an audit log, nor below level 9.
+        // No address comes from a node without an audit log, nor below feature level 9.
         let audited = server_info.access.audited(String::new);
         Some(Caller {
             id,
@@ -169,18 +176,19 @@ impl Caller {
         self.growth_refusal.is_some_and(Rejected::is_oom)
     }
 
-    /// The refusal by those rules, which names `maxmemory` or `maxdisk`.
+    /// The OOM error for a script, which names `maxmemory` or `maxdisk`.
     pub fn oom_reason(&self) -> Rejected {
         self.growth_refusal.filter(|it| it.is_oom()).unwrap_or(Rejected::OutOfMemory)
     }
 
-    /// The bounds of the client.
+    /// The size limits that apply to the client.
     pub fn limits(&self) -> &Limits {
         &self.server_info.limits
     }
 
-    /// The connection for its next script. A SELECT of the script changes this one alone. `spare`
-    /// is that of an earlier script, which it reuses if a new one would be the same.
+    /// Returns the connection for the next script. A SELECT in the script changes only that
+    /// connection. `spare` is the connection of an earlier script, and is reused if a new one would
+    /// be the same.
     pub fn connect(
         &mut self,
         database: Database,
@@ -217,7 +225,7 @@ impl Caller {
 }
 
 impl ScriptConn {
-    /// A number for what the script leaves to chance.
+    /// A seed for the script's random numbers.
     pub fn lot(&self) -> u64 {
         self.conn.lot()
     }
@@ -283,14 +291,15 @@ impl ScriptConn {
         self.conn.profile.commands = self.conn.profile.commands.wrapping_sub(1);
     }
 
-    /// The latest call, which had these words, as MONITOR shows it, if it does.
+    /// The MONITOR line of the latest call, which had these words. `None` if MONITOR omits the
+    /// call.
     pub fn monitor_line(&self, words: &CallWords) -> Option<MonitorLine> {
         let words = self.is_admitted.then(|| shown(Args::new(&words.bytes, &self.spans)))??;
         Some(MonitorLine { database: self.conn.profile.database, is_of_script: true, words })
     }
 
-    /// Adds the event of the latest call, if it has one. A script may run several times, so only
-    /// the events of the run that counts are recorded.
+    /// Adds the audit event of the latest call to `events`, if it has one. A script may run several
+    /// times, so only the events of the run that counts are recorded.
     #[inline]
     pub fn audit(&mut self, words: &CallWords, reply: &Reply, events: &mut Vec<AuditEvent>) {
         if self.conn.audited.is_some()
@@ -334,7 +343,8 @@ impl ScriptConn {
     }
 }
 
-/// The command that a script calls. The errors and their order are Redis's (`scriptCall`).
+/// Finds the command that a script calls, and checks that the script may call it. The errors and
+/// their order are Redis's (`scriptCall`).
 fn admit_to_script(
     conn: &ConnState,
     args: Args<'_>,

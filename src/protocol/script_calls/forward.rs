@@ -1,7 +1,10 @@
-//! A job on its way to a node of the group that owns its keys, and its end on the way back. Of a
-//! transaction all steps travel, of a pipeline only its bundle (`bundle.rs`).
+//! A script must run in the Raft group that owns its keys, which may not be the group of its
+//! client's node. This file encodes a [`Job`] for the trip there, and decodes its result on the way
+//! back. All steps of a transaction travel, but of a pipeline only the leading steps, its *bundle*
+//! (`bundle.rs`).
 //!
-//! A unit that a follower delegates to its own leader has the same byte form.
+//! A *unit* (a script, a plain command or a MULTI) that a follower delegates to its own leader has
+//! the same byte form.
 
 use std::sync::Arc;
 
@@ -18,22 +21,22 @@ use nodesync_commands::table::{Args, Reply, ReplyShape, Span};
 
 use crate::command::{Guard, LibraryStep, Queued, ScriptCall, Step};
 use crate::script_calls::caller::Caller;
-use crate::script_calls::job::{Job, JobEnd, JobHandle, ReadConsistency};
+use crate::script_calls::job::{Job, JobEnd, JobHandle, JobOrigin, ReadConsistency};
 use crate::server::info::ServerInfo;
 
-/// About the length of the fields that follow the words of a job's only call.
+/// The approximate length of the fields that follow the words of a job's only call.
 const JOB_TAIL_BYTES: usize = 64;
 
-/// The end of a job, as the node that has run it reports it.
+/// The result of a forwarded job, as the node that has run the job reports it.
 #[derive(Debug)]
 pub enum ForwardedEnd {
     /// One reply for each step.
     Done(Vec<Reply>),
-    /// Those replies, and the messages that the job [returns](Job::returns_messages).
+    /// One reply for each step, and the messages that the job [returns](Job::returns_messages).
     WithMessages(Vec<Reply>, Vec<Publication>),
-    /// See [`JobEnd::Discarded`].
+    /// A key of WATCH has changed, and nothing is done.
     Discarded,
-    /// Nothing is done, because that group does not serve this slot.
+    /// Nothing is done, because the receiving group does not serve this slot.
     Elsewhere(u16),
 }
 
@@ -41,7 +44,7 @@ pub enum ForwardedEnd {
 #[derive(Debug)]
 pub struct DelegatedJob {
     job: Bytes,
-    /// The rights of its user at the client's node.
+    /// The ACL rules of the job's user at the client's node.
     rights: Bytes,
 }
 
@@ -54,7 +57,7 @@ struct ForwardedJob {
     is_transaction: bool,
     watched: Vec<(Key, KeyState)>,
     consistency: ReadConsistency,
-    /// See [`Caller::identity`].
+    /// The user's name, the client's id and its random state ([`Caller::identity`]).
     caller: (String, (u64, u64)),
 }
 
@@ -69,7 +72,8 @@ enum ForwardedStep {
     Function { words: EncodedWords, keys: u32, database: u8, is_read_only: bool },
     Library(LibraryStep),
     Protect(Vec<Bytes>),
-    // The position of `Job::publish_barrier`. Only a bundle has one, so its reader is at level 9.
+    // Marks the position of `Job::publish_barrier`. Only a bundle has one, so its reader is at
+    // feature level 9.
     PublishBarrier,
     Guard(Guard),
     // After the last step: the client's address, if its node has an audit log.
@@ -78,8 +82,8 @@ enum ForwardedStep {
     ReturnMessages,
 }
 
-/// The words of a call, in the byte form of a list. A job queue's call has some thirty, so they get
-/// no allocations of their own.
+/// The words of a call, in the byte form of a list. A job queue's call has some thirty words, so
+/// they share one allocation.
 struct EncodedWords(Vec<u8>);
 
 byte_form!(enum ForwardedEnd {
@@ -106,7 +110,7 @@ byte_form!(enum ForwardedStep {
 });
 
 impl Job {
-    /// The steps that travel.
+    /// The steps that travel to the other group.
     pub fn forwarded_steps(&self) -> &[Step] {
         &self.steps[..if self.is_transaction {
             self.steps.len()
@@ -131,7 +135,7 @@ impl Job {
         }
     }
 
-    /// About the bytes of the travelling steps.
+    /// The approximate size of the travelling steps.
     pub fn forwarded_bytes(&self) -> usize {
         let bytes = |step: &Step| match step {
             Step::Run(call) => call.words().map(<[u8]>::len).sum(),
@@ -156,12 +160,12 @@ impl Job {
     }
 
     /// The feature level that the travelling steps need. The commands of a script are checked where
-    /// it runs.
+    /// the script runs.
     pub fn forwarded_level(&self) -> Level {
         self.forwarded_steps().iter().map(Step::level).max().unwrap_or_default()
     }
 
-    /// Gives the commands beside its scripts the forms of an older group's feature level.
+    /// Rewrites the job's plain commands in the forms of an older group's feature level.
     pub fn downgrade(&mut self, level: Level) {
         self.caller.omits_address = !level.rules().has_audit_addresses;
         for step in &mut self.steps {
@@ -177,13 +181,13 @@ impl Job {
         }
     }
 
-    /// The byte form. Only a job that `stays` on its node may see that node's eventual writes.
-    /// `text_of` finds a script by its SHA-1.
+    /// Encodes the travelling steps. Only a job that `stays` on its node may see that node's
+    /// eventual writes. `text_of` finds a script by its SHA-1.
     pub fn forward(&self, stays: bool, text_of: &dyn Fn(&[u8]) -> Option<Value>) -> Bytes {
         self.encode(self.forwarded_steps(), stays, text_of)
     }
 
-    /// The unit that begins at a step, for the leader of this group.
+    /// Encodes the unit that begins at step `at`, for the leader of this group.
     pub fn delegate(&mut self, at: usize) -> (DelegatedJob, ReplyShapes) {
         let steps = &self.steps[self.unit_at(at)];
         let job = self.encode(steps, true, &|_| None);
@@ -255,8 +259,8 @@ impl Job {
         job.to_bytes()
     }
 
-    /// The job in these bytes, for a node with this feature level, clock and want of memory. `None`
-    /// if they hold none, or if this node does not know its user.
+    /// Decodes a forwarded job. `state` is this node's feature level, clock and refusal of new
+    /// data. `None` if the bytes are malformed, or if this node does not know the job's user.
     pub fn of_forwarded(
         bytes: &[u8],
         id: Option<ForeignId>,
@@ -267,13 +271,13 @@ impl Job {
             ForwardedJob::from_bytes(bytes).ok()?;
         let mut caller = Caller::of_identity(caller, server_info, state)?;
         let returns_messages =
-            steps.pop_if(|it| matches!(it, ForwardedStep::ReturnMessages)).is_some();
+            steps.pop_if(|step| matches!(step, ForwardedStep::ReturnMessages)).is_some();
         if let Some(ForwardedStep::Address(address)) = steps.last_mut() {
             caller.audit_as(std::mem::take(address));
             steps.pop();
         }
         let publish_barrier =
-            steps.iter().position(|it| matches!(it, ForwardedStep::PublishBarrier));
+            steps.iter().position(|step| matches!(step, ForwardedStep::PublishBarrier));
         if let Some(at) = publish_barrier {
             steps.remove(at);
         }
@@ -319,7 +323,7 @@ impl Job {
             request_bytes: 0,
             suspended: None,
             caller,
-            forwarded: Some(id),
+            origin: JobOrigin::Forwarded(id),
             after: None,
             earlier_commands: Vec::new(),
             handle: JobHandle::default(),
@@ -328,8 +332,8 @@ impl Job {
         })
     }
 
-    /// Reads the end of the travelling steps. Commands on keys have come back as outcomes, because
-    /// only this node knows the shapes of their replies.
+    /// Decodes the result of the travelling steps. Commands on keys have come back as outcomes,
+    /// because only this node knows the shapes of their replies.
     pub fn take_forwarded_end(&self, bytes: &[u8]) -> Option<ForwardedEnd> {
         let mut end = ForwardedEnd::from_bytes(bytes).ok()?;
         if let ForwardedEnd::Done(replies) | ForwardedEnd::WithMessages(replies, _) = &mut end {
@@ -342,7 +346,7 @@ impl Job {
         Some(end)
     }
 
-    /// The end of a job whose travelling steps have failed.
+    /// The result of a job whose travelling steps have failed.
     pub fn failed_elsewhere(&mut self, failure: Failure) -> JobEnd {
         match failure {
             Failure::Unserved(unserved) => self.unserved_elsewhere(unserved),
@@ -351,7 +355,7 @@ impl Job {
         }
     }
 
-    /// The end of a job whose travelling steps have these replies.
+    /// The result of a job whose travelling steps have these replies.
     pub fn done_elsewhere(&mut self, mut replies: Vec<Reply>) -> JobEnd {
         // A plain command that is certainly not done goes again, as an ordinary request.
         if let [Step::Logged(_), ..] = self.steps[..]
@@ -369,13 +373,13 @@ impl Job {
 }
 
 impl DelegatedJob {
-    /// About the length of its byte form.
+    /// The approximate length of the byte form.
     pub fn bytes(&self) -> usize {
         self.job.len() + self.rights.len()
     }
 
-    /// The unit as a job of this node. `None` if it is malformed, or if its user has other rights
-    /// here: a leader's store can be behind a follower's.
+    /// Decodes the unit as a job of this node. `None` if it is malformed, or if its user has other
+    /// rights here: a leader's store can lag behind a follower's.
     pub fn open(
         &self,
         server_info: &Arc<ServerInfo>,
@@ -384,8 +388,8 @@ impl DelegatedJob {
     ) -> Option<Job> {
         let state = (level, clock, None);
         let mut job = Job::of_forwarded(&self.job, None, Arc::clone(server_info), state)?;
-        job.forwarded = None;
-        // A standby also delegates the jobs of eventual sessions.
+        job.origin = JobOrigin::OwnClient;
+        // A standby also delegates the jobs of clients with eventual consistency.
         job.consistency = ReadConsistency::Strong;
         if let (false, [Step::Store(queued)]) = (job.is_transaction, &mut job.steps[..]) {
             job.steps = vec![Step::Logged(std::mem::take(&mut queued.encoded))];
@@ -408,17 +412,18 @@ impl ReplyShapes {
 }
 
 impl EncodedWords {
-    /// The words of a call, with `script` in the place of its second one.
+    /// Encodes the words of a call, with `script` in place of the second word.
     fn of(call: &ScriptCall, script: &[u8]) -> EncodedWords {
-        let words = || call.words().enumerate().map(|(at, it)| if at == 1 { script } else { it });
-        let (count, len) = words().fold((0, 0), |(count, len), it| (count + 1, len + it.len()));
+        let words =
+            || call.words().enumerate().map(|(at, word)| if at == 1 { script } else { word });
+        let (count, len) = words().fold((0, 0), |(count, len), word| (count + 1, len + word.len()));
         let mut bytes = Vec::with_capacity((1 + count) * size_of::<u32>() + len);
         put_count(&mut bytes, count);
         words().for_each(|word| put_bytes(&mut bytes, word));
         EncodedWords(bytes)
     }
 
-    /// The words in a row, and their places. `None` if they are too long for a request.
+    /// The words concatenated, and the span of each. `None` if they are too long for a request.
     fn join(&self) -> Option<(Vec<u8>, Vec<Span>)> {
         u32::try_from(self.0.len()).ok()?;
         let (mut reader, mut request) = (Reader::new(&self.0), Vec::with_capacity(self.0.len()));

@@ -1,4 +1,6 @@
-//! A reply as a script gets it: the items that a client would read, without their encoding.
+//! `redis.call` returns a command's reply to Lua. Encoding the reply as RESP and parsing it again
+//! would be slow, so this file walks the reply and hands the interpreter the items that a RESP2 or
+//! RESP3 client would read.
 
 use nodesync_base::types::{Content, Elements, ReplyFormat};
 use nodesync_base::values::time_series::RangeRow;
@@ -10,7 +12,7 @@ use crate::framing::resp::{loading_text, unserved_text};
 
 type Visited = Result<(), Stopped>;
 
-/// The reply to `redis.call`.
+/// Converts a command's reply into the result of `redis.call`.
 pub fn call_reply(reply: Reply) -> CallReply {
     CallReply::Scalar(match reply {
         Reply::Integer(number) => ReplyItem::Integer(number),
@@ -61,14 +63,18 @@ impl Visitor<'_, '_> {
             Reply::Text(text) => self.put(ReplyItem::Bulk(text.as_bytes())),
             Reply::Bulk(value) => match value.content() {
                 Content::Whole(bytes) => self.put(ReplyItem::Bulk(bytes)),
-                // As a slice it would stay in the store twice.
+                // Joining the chunks into one slice would keep the value in the store twice.
                 chunks => self.put(ReplyItem::Pieces(chunks.len(), &|out: &mut Vec<u8>| {
                     chunks.pieces(0).for_each(|piece| out.extend_from_slice(piece));
                 })),
             },
-            Reply::Streamed(it) => self.put(ReplyItem::Pieces(it.len(), &|out: &mut Vec<u8>| {
-                it.encoder().advance(usize::MAX, &mut |piece| out.extend_from_slice(piece));
-            })),
+            Reply::Streamed(streamed) => {
+                self.put(ReplyItem::Pieces(streamed.len(), &|out: &mut Vec<u8>| {
+                    streamed
+                        .encoder()
+                        .advance(usize::MAX, &mut |piece| out.extend_from_slice(piece));
+                }))
+            }
             Reply::Null | Reply::NullArray => self.put(ReplyItem::Null),
             Reply::Set(items) if is_resp3 => self.all(ReplyItem::Set(items.len()), items),
             Reply::Array(items)

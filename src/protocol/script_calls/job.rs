@@ -1,5 +1,6 @@
-//! A job: the part of a client's pipeline that needs the interpreter of scripts. It is some calls
-//! of scripts with the commands between them, or a whole transaction that has a script.
+//! A connection cannot run scripts itself, so it hands them to the node's script thread as a
+//! [`Job`], and gets a [`JobEnd`] back. A job is a list of *steps*: some script calls of a pipeline
+//! with the plain commands between them, or a whole MULTI that has a script.
 
 use std::ops::Range;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -21,38 +22,60 @@ use crate::server::audit::AuditEvent;
 pub struct Job {
     /// A [`Step::Logged`] gets one outcome, and any other step one reply.
     pub steps: Vec<Step>,
-    /// True if all must take effect at one moment. Otherwise the job may end after any step.
+    /// True if all steps must take effect atomically. Otherwise the job may end after any step.
     pub is_transaction: bool,
     /// The keys of WATCH. If one has changed, no step is done.
     pub watched: Vec<(Key, KeyState)>,
-    /// What it must see.
+    /// How recent the data must be that the job sees.
     pub consistency: ReadConsistency,
     /// True if the client caches the keys that its scripts read.
     pub tracks_keys: bool,
-    /// True once the other groups were asked for the scripts that this one lacks.
+    /// True once the other groups were asked for the scripts that this group lacks.
     pub has_searched: bool,
-    /// Once a script has waited for another group: its step, and the time from which SCRIPT KILL
-    /// concerns it, in microseconds of the node's clock.
-    pub suspended: Option<(usize, u64)>,
-    /// The working memory that its session holds for a long request, until the job ends.
+    /// Set once a script of the job has waited for another group.
+    pub suspended: Option<Suspension>,
+    /// The working memory that the connection holds for a long request, until the job ends.
     pub request_bytes: usize,
-    /// The client.
+    /// The client, with its rights.
     pub caller: Caller,
-    /// Set if another node has forwarded it, with the name of the request if it may write.
-    pub forwarded: Option<Option<ForeignId>>,
+    /// Whether a node has forwarded the job to this group.
+    pub origin: JobOrigin,
     /// The client's request in flight that must take effect first.
     pub after: Option<JobAfter>,
-    /// After a write: the encoded commands that the client has in flight, unless they are long.
+    /// If the job follows a write: the encoded commands that the client has in flight, unless they
+    /// are long.
     pub earlier_commands: Vec<u8>,
-    /// The name by which the client's next job follows this one. Each submission needs a new one.
+    /// The handle by which the client's next job follows this job. Each submission needs a new
+    /// handle.
     pub handle: JobHandle,
-    /// From this step on, a script that publishes is not done, and the job ends before it. Its
-    /// message would overtake that of a PUBLISH which the client has sent earlier.
+    /// From this step on, a script that publishes is not done, and the job ends before that script.
+    /// Its message would overtake that of a PUBLISH which the client has sent earlier.
     pub publish_barrier: Option<usize>,
-    /// True if a forwarded job returns the messages of its scripts, and a MULTI also its own.
+    /// True if a forwarded job returns the messages of its scripts to the client's node. A MULTI
+    /// also returns those of its own PUBLISH commands.
     pub returns_messages: bool,
-    /// The number of its first steps that go to other groups together, unless it is a transaction.
+    /// The number of leading steps that go to other groups together, unless the job is a
+    /// transaction.
     pub bundle_len: usize,
+}
+
+/// Where the client of a job is.
+#[derive(Clone, Copy, Debug)]
+pub enum JobOrigin {
+    /// The client is connected to this node, or to a follower that has delegated the job.
+    OwnClient,
+    /// A node has forwarded the job to this group. A job that may write has a request id, by which
+    /// the log applies only one of its copies.
+    Forwarded(Option<ForeignId>),
+}
+
+/// A script that has waited for another group.
+#[derive(Clone, Copy, Debug)]
+pub struct Suspension {
+    /// The position of the script among the job's steps.
+    pub step: usize,
+    /// The time from which SCRIPT KILL concerns the script, on the node's clock.
+    pub since_micros: u64,
 }
 
 impl Job {
@@ -68,7 +91,7 @@ impl Job {
             suspended: None,
             request_bytes: 0,
             caller,
-            forwarded: None,
+            origin: JobOrigin::OwnClient,
             after: None,
             earlier_commands: Vec::new(),
             handle: JobHandle::default(),
@@ -78,29 +101,51 @@ impl Job {
         }
     }
 
-    /// True if its steps count together or not at all.
-    pub fn is_one_unit(&self) -> bool {
-        self.is_transaction || self.forwarded.is_some()
+    /// True if a node has forwarded the job to this group.
+    #[inline]
+    pub fn is_forwarded(&self) -> bool {
+        matches!(self.origin, JobOrigin::Forwarded(_))
     }
 
-    /// The steps that count together with this one.
+    /// The request id of a forwarded job that may write.
+    #[inline]
+    pub fn foreign_id(&self) -> Option<ForeignId> {
+        match self.origin {
+            JobOrigin::OwnClient => None,
+            JobOrigin::Forwarded(id) => id,
+        }
+    }
+
+    /// Notes that the script at `step` waits for another group, in a run that began at this time.
+    pub fn note_suspension(&mut self, step: usize, begun_micros: u64) {
+        // Keep the time of the first suspension, so that no SCRIPT KILL since then is lost.
+        let since_micros = self.suspended.map_or(begun_micros, |first| first.since_micros);
+        self.suspended = Some(Suspension { step, since_micros });
+    }
+
+    /// True if the steps take effect together or not at all.
+    pub fn is_one_unit(&self) -> bool {
+        self.is_transaction || self.is_forwarded()
+    }
+
+    /// The *unit* of a step: the steps that take effect together with it.
     pub fn unit_at(&self, step: usize) -> Range<usize> {
         if self.is_one_unit() { 0..self.steps.len() } else { step..self.steps.len().min(step + 1) }
     }
 }
 
-/// The request that a job follows. Unless all of it takes effect, the job is
+/// The request that a job follows. Unless that whole request takes effect, the job is
 /// [returned](JobEnd::Returned).
 #[derive(Clone, Debug)]
 pub enum JobAfter {
     /// A part of a proposal.
     Write(Predecessor),
-    /// A job that was submitted to the node's scripts. The two end in their order.
+    /// A job that was submitted to the node's script thread. The two jobs end in their order.
     Job(JobHandle),
 }
 
 /// The identity of a submitted job. It outlives the job, because a client can submit a successor
-/// while the job's end is on its way.
+/// while the job's result is on its way.
 #[derive(Clone, Debug, Default)]
 pub struct JobHandle(Arc<JobProgress>);
 
@@ -113,22 +158,24 @@ struct JobProgress {
 }
 
 impl JobHandle {
-    /// Once the job has ended: whether each of its steps has had its final result.
+    /// Once the job has ended: whether each of its steps has got its final result.
     pub fn has_completed(&self) -> Option<bool> {
         self.0.has_completed.get().copied()
     }
 
-    /// The place at which the node's scripts keep the job, until it ends.
+    /// The *lane* (the queue of one client's jobs) in which the script thread keeps the job, until
+    /// the job ends.
     pub fn lane(&self) -> Option<usize> {
         self.0.lane.get().copied().filter(|_| self.has_completed().is_none())
     }
 
-    /// True if this step may run on a guess. It gets only one, or a wrong one would repeat.
+    /// True if this step may run on the guess that its watched keys are unchanged. Each step gets
+    /// only one guess, or a wrong guess would repeat for ever.
     pub fn take_guess(&self, step: usize) -> bool {
         self.0.guessed_end.fetch_max(step + 1, Ordering::Relaxed) <= step
     }
 
-    /// Records that place.
+    /// Records the job's [lane](JobHandle::lane).
     pub fn set_lane(&self, lane: usize) {
         _ = self.0.lane.set(lane);
     }
@@ -139,48 +186,51 @@ impl JobHandle {
     }
 }
 
-/// The state that a job must see.
+/// How recent the data must be that a job sees.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReadConsistency {
     /// The latest state of the log.
     Strong,
-    /// The same with this node's eventual writes, which the job takes into the log.
+    /// The latest state of the log, and this node's eventual writes, which the job takes into the
+    /// log.
     Update,
     /// The state of this node, however old. The job cannot write.
     Local,
 }
 
-/// The end of a job.
+/// The result of a job.
 #[derive(Debug)]
 pub enum JobEnd {
-    /// Its first steps are done: all of a transaction, and none only if the first is a plain
-    /// command that has to go as an ordinary request.
+    /// The first steps are done. For a transaction these are all steps. No step is done only if the
+    /// first is a plain command that has to go as an ordinary request.
     Done {
-        /// One for each of these steps that is no [`Step::Logged`], …
+        /// One reply for each finished step that is no [`Step::Logged`].
         replies: Vec<Reply>,
-        /// … and one for each that is. None is [`Outcome::Elsewhere`].
+        /// One outcome for each finished [`Step::Logged`]. No outcome is [`Outcome::Elsewhere`].
         outcomes: Vec<Outcome>,
         /// The other steps. They are the next job, once the client has space for their replies.
         rest: Vec<Step>,
-        /// If the client tracks keys: those that the job has read, as it has found them.
+        /// If the client tracks keys: the keys that the job has read, with their states at that
+        /// time.
         read: Vec<(Key, KeyState)>,
-        /// While a client uses MONITOR: the commands that its scripts have called.
+        /// While a client uses MONITOR: the commands that the scripts have called.
         shown: Vec<MonitorLine>,
-        /// Of a transaction across groups: the events of its scripts for the audit log.
+        /// For a transaction across groups: the events of its scripts for the audit log.
         audited: Vec<AuditEvent>,
-        /// The first entry of this group's log with the effects of one of its scripts.
+        /// The first entry of this group's log with the effects of one of the scripts.
         entry: Option<Index>,
     },
-    /// Nothing is done: the request before it is incomplete, or its first step has to go as an
-    /// ordinary write, or has met the publish barrier. All its steps are like a `rest`.
+    /// Nothing is done, and the connection must send all steps again. The preceding request is
+    /// incomplete, or the first step has to go as an ordinary write, or has met the publish
+    /// barrier.
     Returned(Box<Job>),
     /// A key of WATCH has changed, and nothing is done.
     Discarded,
-    /// It has found no moment for itself within the request time-out, and is not done.
+    /// The job has found no run that counts within the request time-out, and is not done.
     Overdue,
-    /// Its request was not served.
+    /// The job's request to the replica was not served.
     Unserved(Unserved),
-    /// Nothing is done, because this group does not serve one of its keys, or lacks a script.
+    /// Nothing is done, because this group does not serve one of the keys, or lacks a script.
     Elsewhere(Box<Job>),
     /// No group can do the transaction.
     Failed(Failure),
@@ -189,24 +239,24 @@ pub enum JobEnd {
 }
 
 impl JobEnd {
-    /// The end of steps that have these replies, and have read these keys.
+    /// The result of steps that have these replies, and have read these keys.
     pub fn of_replies(replies: Vec<Reply>, read: Vec<(Key, KeyState)>) -> JobEnd {
         let (outcomes, rest, shown, audited) = Default::default();
         JobEnd::Done { replies, outcomes, rest, read, shown, audited, entry: None }
     }
 
-    /// The end of one [`Step::Logged`].
+    /// The result of one [`Step::Logged`].
     pub fn of_outcome(outcome: Outcome) -> JobEnd {
         let (replies, rest, read, shown, audited) = Default::default();
         JobEnd::Done { replies, outcomes: vec![outcome], rest, read, shown, audited, entry: None }
     }
 
-    /// The first entry with the effects of one of its scripts.
+    /// The first log entry with the effects of one of the job's scripts.
     pub fn first_entry(&self) -> Option<Index> {
         if let JobEnd::Done { entry, .. } = self { *entry } else { None }
     }
 
-    /// Notes an entry with such effects.
+    /// Notes a log entry with the effects of one of the job's scripts.
     pub fn note_entry(&mut self, index: Index) {
         if let JobEnd::Done { entry, .. } = self {
             entry.get_or_insert(index);
@@ -232,15 +282,15 @@ impl JobEnd {
 }
 
 impl Queued {
-    /// The reply for its outcome.
+    /// Makes the reply to this queued command from its outcome.
     pub fn reply(&self, mut outcome: Outcome, caller: &Caller) -> Reply {
         let limits = caller.limits();
         match self.shape {
-            // The job is another node's, which knows the shape.
+            // The job was forwarded, and only the client's node knows the shape of the reply.
             ReplyShape::Script if outcome.weight() > limits.reply_bytes_max => {
                 Reply::of_failure(Failure::TooLongToForward)
             }
-            // An older caller could not decode these as outcomes.
+            // An older forwarding node could not decode these failures as outcomes.
             ReplyShape::Script
                 if let Outcome::Failed(
                     why @ (Failure::Unreadable | Failure::TooMuchToRead | Failure::Unserved(_)),

@@ -1,4 +1,6 @@
-//! What a session hands to the interpreter of scripts.
+//! Scripts run on another thread than their client's connection, and sometimes on another node.
+//! This module has the types that cross that boundary: the job that a connection hands over, the
+//! client's identity for `redis.call`, and the conversions between replies and Lua's values.
 //!
 //! | file | idea |
 //! |---|---|

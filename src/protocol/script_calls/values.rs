@@ -1,4 +1,5 @@
-//! A script's result as a reply.
+//! Converts the value that a Lua script returns into the reply for its client, and estimates the
+//! memory of that value.
 
 use nodesync_base::values::Score;
 use nodesync_commands::table::Reply;
@@ -8,12 +9,12 @@ use nodesync_lua::Resp;
 /// the small stacks of clients' threads.
 const DEPTH_MAX: usize = 100;
 
-/// The reply with the result of a script.
+/// Converts the result of a script into a reply.
 pub fn script_reply(result: Resp) -> Reply {
     nested(result, DEPTH_MAX)
 }
 
-/// About the memory of a script's result, also as a reply.
+/// The approximate memory of a script's result, before and after its conversion into a reply.
 pub fn result_bytes(result: &Resp) -> usize {
     size_of::<Reply>()
         + match result {

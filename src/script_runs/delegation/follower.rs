@@ -1,5 +1,7 @@
-//! The follower's part of delegation: it chooses the scripts that the leader runs in its place, and
-//! takes their results from the leader's entry.
+//! A follower's script on a busy key would keep losing conflicts, so the follower *delegates* it:
+//! the leader runs the script, and logs the result with the effects. This file is the follower's
+//! side. It chooses the scripts, sends them as a proposal, and takes their results from the
+//! leader's entry.
 //!
 //! A *unit* is one script or one MULTI. A *lane* has the jobs of one client, in order. The units
 //! that travel in one proposal are a *round*.
@@ -17,33 +19,35 @@ use nodesync_service::Request;
 use nodesync_store::Store;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::{DelegatedCalls, EncodedUnit, Followed, LeaderReport, UnitResult};
+use super::{DelegatedCalls, EncodedUnit, LeaderReport, PrecedingRound, UnitResult};
 use crate::Scripts;
 use crate::host::ScriptNode;
 use crate::lane::{LaneId, LaneWait};
-use crate::placement::{Delegable, Occasion, Placement, place};
-use crate::requests::{LaunchedUnit, Purpose, ScriptShell, SentUnit, Tentative, lanes_of};
+use crate::placement::{Delegable, Placement, PlacementEvent, place};
+use crate::requests::{
+    LaunchedUnit, RequestPurpose, ScriptShell, SentUnit, TentativeResult, lanes_of,
+};
 
-/// A proposal takes no further script after this many, because the leader runs them in one go, …
+/// A proposal takes no further script after this many, because the leader runs them in one go.
 const SCRIPTS_MAX: usize = 32;
 
-/// … or after this many bytes. A script call above this size is never delegated.
+/// A proposal takes no further script after this many bytes. A longer call is never delegated.
 const BYTES_MAX: usize = 256 << 10;
 
-/// A script is delegated if it has ended at its own node within this time, …
+/// A script may be delegated once it has ended at its own node within this time.
 const TIME_MAX: Duration = Duration::from_millis(10);
 
-/// … with calls of up to twice that call's size, and this much more.
+/// A delegated call may be twice as long as the call that has ended here, plus this many bytes.
 const SPARE_BYTES: usize = 1 << 10;
 
-/// While this many rounds that are not full are with the leader, …
+/// While this many rounds that are not full are at the leader, the next round waits and grows. The
+/// leader runs the scripts of all nodes on one thread, and pays for each round.
 const ROUNDS_IN_FLIGHT_MAX: usize = 3;
 
-/// … with this many units in all, the next one waits and grows. The leader runs the scripts of all
-/// nodes on one thread, and pays for each round.
+/// [`ROUNDS_IN_FLIGHT_MAX`] applies only if those rounds have at least this many units in all.
 const LOADED_UNITS: usize = 8;
 
-/// One such round is enough while rounds spend this share of their round trip at the leader's
+/// One round in flight is enough while rounds spend this share of their round trip at the leader's
 /// interpreter. Then processor time limits the throughput more than the network does.
 const BUSY_LEADER_PERCENT: u32 = 16;
 
@@ -56,13 +60,13 @@ const PAUSE: Duration = Duration::from_secs(1);
 /// A script that has needed its own node stays there for this long.
 const STAY: Duration = Duration::from_secs(10);
 
-/// A follower's experience with its scripts and its leader.
+/// A follower's knowledge of which scripts it may delegate, and of the leader's load.
 #[derive(Default)]
 pub(crate) struct Delegator {
-    /// By [`fingerprint`].
+    /// The scripts that have run at this node, by [`fingerprint`].
     known: BTreeMap<u64, KnownScript>,
     paused_until: Now,
-    /// True while each round takes a commit of its own at the leader. Then few large ones are best.
+    /// True while each round takes its own commit at the leader. Then a few large rounds are best.
     sends_one_round: bool,
     /// The moving average of the share of a round trip that is spent at the leader's interpreter.
     leader_percent: u32,
@@ -97,7 +101,7 @@ impl ProposalDraft {
 
     fn add(&mut self, lane: LaneId, call: EncodedUnit, sent: SentUnit) {
         let outcome = self.sent.len();
-        let result = Tentative::Check;
+        let result = TentativeResult::Check;
         let shown = Vec::new();
         self.ran.push(LaunchedUnit {
             lane,
@@ -129,7 +133,7 @@ fn calls_in(steps: &[Step]) -> impl Iterator<Item = &ScriptCall> {
     steps.iter().filter_map(|step| if let Step::Run(call) = step { Some(call) } else { None })
 }
 
-/// The mark that all calls of a proposal share.
+/// The mark that makes all calls of a proposal suspect until the leader reports on them.
 fn suspicion_of(sent: &[SentUnit]) -> Option<&Suspicion> {
     sent.iter().find_map(|unit| unit.suspicion.as_ref())
 }
@@ -162,7 +166,7 @@ impl Delegator {
             step.for_each_declared_key(&mut Vec::new(), &mut check);
         }
         match step {
-            // It may have ended one leader already.
+            // A suspect call may have crashed one leader already.
             Step::Run(call) if call.is_suspect() => false,
             Step::Run(call) => self.known.get(&fingerprint(store, call)).is_some_and(|known| {
                 is_served && now >= known.stays_until && size_of_call(call) <= known.bytes_max
@@ -184,9 +188,9 @@ impl<L> Scripts<L> {
         sizes.clone().count() >= rounds_max && sizes.sum::<usize>() >= LOADED_UNITS
     }
 
-    /// Lets a lane wait if the leader still has calls that a failed round has taken back. Until
-    /// its report they are suspected of a crash, and would run in an isolated interpreter. Returns
-    /// whether the lane waits.
+    /// Lets a lane wait if the leader still has calls that a failed round has taken back. Until the
+    /// leader's report those calls are suspected of a crash, and would run in a child process.
+    /// Returns whether the lane waits.
     pub(crate) fn awaits_report(&mut self, id: LaneId) -> bool {
         let lane = &self.lanes[id];
         let has_call = |suspicion: &Suspicion| {
@@ -197,23 +201,24 @@ impl<L> Scripts<L> {
             return false;
         }
         let mut aborted = self.requests.all.iter_mut().filter(|request| request.is_aborted);
-        let Some(request) = aborted.rfind(|it| suspicion_of(&it.delegated).is_some_and(has_call))
+        let Some(request) =
+            aborted.rfind(|request| suspicion_of(&request.delegated).is_some_and(has_call))
         else {
             return false;
         };
-        request.behind.push(id);
+        request.blocked_lanes.push(id);
         true
     }
 
-    /// Where the next unit of a lane runs.
+    /// Decides where the next unit of a lane runs.
     pub(crate) fn placement(
         &self,
         now: Now,
         node: &dyn ScriptNode,
         id: LaneId,
-        occasion: Occasion,
+        event: PlacementEvent,
     ) -> Placement {
-        place(occasion, &self.lanes[id].attempts.losses, || self.delegable(now, node, id))
+        place(event, &self.lanes[id].attempts.losses, || self.delegable(now, node, id))
     }
 
     /// Whether the leader can run the next unit of a lane.
@@ -228,9 +233,10 @@ impl<L> Scripts<L> {
             ReadConsistency::Update => !node.is_standby() || store.slots.overlaid() > 0,
             ReadConsistency::Local => true,
         };
-        // These need this node's eventual writes, its versions, or the keys and calls of the run.
+        // Such jobs need this node's eventual writes, its key versions, or the keys and calls of
+        // the run.
         let needs_node = needs_overlay
-            || job.forwarded.is_some()
+            || job.is_forwarded()
             || !job.watched.is_empty()
             || job.tracks_keys
             || node.is_monitored();
@@ -245,24 +251,24 @@ impl<L> Scripts<L> {
         if !can_run {
             Delegable::No
         } else if node.is_standby() {
-            Delegable::OnlyWay
+            Delegable::Required
         } else {
             Delegable::Yes
         }
     }
 
-    /// The facts about the turn of a lane's next unit.
-    pub(crate) fn turn_of(&self, id: LaneId) -> Occasion {
+    /// Describes the turn of a lane's next unit for [`Scripts::placement`].
+    pub(crate) fn turn_of(&self, id: LaneId) -> PlacementEvent {
         let lane = &self.lanes[id];
         let latest = lane
             .in_flight()
-            .and_then(|ticket| self.requests.all.iter().find(|it| it.ticket == ticket));
+            .and_then(|ticket| self.requests.all.iter().find(|request| request.ticket == ticket));
         let follows_delegated = latest.is_some_and(|request| !request.delegated.is_empty());
         let (job, at) = lane.next();
         let is_at_risk = self.contention.is_widespread()
             && self.claim.is_none()
             && calls_in(&job.steps[job.unit_at(at)]).any(|call| !call.is_read_only);
-        Occasion::Turn { follows_delegated, is_at_risk }
+        PlacementEvent::Turn { follows_delegated, is_at_risk }
     }
 
     /// Sends the next units of these lanes to the leader.
@@ -276,7 +282,7 @@ impl<L> Scripts<L> {
         let mut draft = ProposalDraft::default();
         let mut left = Vec::new();
         for &id in lanes {
-            // A lost round has taken the lane back.
+            // A failed round has rewound the lane.
             if self.lanes[id].awaits != LaneWait::Delegation {
                 continue;
             }
@@ -294,13 +300,14 @@ impl<L> Scripts<L> {
         let mut commands = control::DELEGATED.to_vec();
         draft.calls.put(&mut commands);
         let request = Request::Write(commands.into());
-        let request = self.requests.ask(now, shell, request, Purpose::Commit(Vec::new()));
+        let request = self.requests.ask(now, shell, request, RequestPurpose::Commit(Vec::new()));
         request.ran = draft.ran;
         request.follows = draft.follows;
         request.delegated = draft.sent;
     }
 
-    /// Adds the units of a lane. Returns the event that its next unit waits for.
+    /// Adds the units of a lane to the draft. Returns the event that the lane's next unit waits
+    /// for.
     fn draft_lane(
         &mut self,
         now: Now,
@@ -332,7 +339,7 @@ impl<L> Scripts<L> {
             if !lane.has_next() {
                 return LaneWait::Job;
             }
-            let turn = Occasion::Turn { follows_delegated: true, is_at_risk: false };
+            let turn = PlacementEvent::Turn { follows_delegated: true, is_at_risk: false };
             if !lane.is_amid_commands()
                 && (draft.is_full()
                     || lane.owes_replies(now)
@@ -343,7 +350,7 @@ impl<L> Scripts<L> {
         }
     }
 
-    /// Lets the draft follow the requests that a lane's client has in flight.
+    /// Makes the draft depend on the requests that a lane's client has in flight.
     ///
     /// # Errors
     /// The lane has to wait for this event.
@@ -351,18 +358,20 @@ impl<L> Scripts<L> {
         let lane = &mut self.lanes[id];
         let sends_one_round = self.delegator.sends_one_round;
         if let Some(ticket) = lane.in_flight() {
-            let before = self.requests.find(ticket).filter(|it| !it.is_aborted && !sends_one_round);
+            let before =
+                self.requests.find(ticket).filter(|round| !round.is_aborted && !sends_one_round);
             let before = before.ok_or(LaneWait::Answers)?;
             let proposal = before.id().filter(|_| !before.is_exclusive).ok_or(LaneWait::Answers)?;
             if !draft.follows.contains(&proposal) {
                 let is_delegated = !before.delegated.is_empty();
                 draft.follows.push(proposal);
-                draft.calls.follows.push(Followed { seq: proposal.seq, is_delegated });
+                draft.calls.follows.push(PrecedingRound { seq: proposal.seq, is_delegated });
             }
         } else if sends_one_round
-            && let Some(before) = self.requests.all.iter_mut().rfind(|it| !it.delegated.is_empty())
+            && let Some(before) =
+                self.requests.all.iter_mut().rfind(|round| !round.delegated.is_empty())
         {
-            before.behind.push(id);
+            before.blocked_lanes.push(id);
             return Err(LaneWait::Holder);
         } else if let Some(predecessor) = lane.predecessor() {
             draft.add(id, EncodedUnit::Check(predecessor), SentUnit::default());
@@ -371,8 +380,8 @@ impl<L> Scripts<L> {
         Ok(())
     }
 
-    /// Gives delegated units the results that the leader has logged. Returns the units that their
-    /// outcomes still have to decide.
+    /// Gives delegated units the results that the leader has logged. Returns the units whose
+    /// outcomes have yet to decide whether they count.
     pub(crate) fn take_report(
         &mut self,
         now: Now,
@@ -414,7 +423,7 @@ impl<L> Scripts<L> {
                 return ran;
             }
             Some(Ok(LeaderReport::Declined { unit, needs_node })) => {
-                if let Some(unit) = ran.iter().find(|it| it.outcome == unit as usize) {
+                if let Some(unit) = ran.iter().find(|ran_unit| ran_unit.outcome == unit as usize) {
                     self.lanes[unit.lane].attempts.losses.was_declined = true;
                     let stays_until = if needs_node { now + STAY } else { now };
                     for script in &sent[unit.outcome].scripts {
@@ -423,7 +432,7 @@ impl<L> Scripts<L> {
                     }
                 }
             }
-            // No sound leader logs this, and its effects may be done.
+            // No correct leader logs such a report, and the entry's effects may have been applied.
             Some(_) => {
                 let lanes = lanes_of(&ran);
                 self.requests.forget(&lanes);
@@ -431,7 +440,8 @@ impl<L> Scripts<L> {
                 return Vec::new();
             }
             None => {
-                // One of them may have ended the former leader. Each must run here again first.
+                // There is no report, so one of the scripts may have crashed the former leader.
+                // Each must run here again first.
                 self.delegator.known.clear();
                 ran.iter()
                     .for_each(|unit| self.lanes[unit.lane].attempts.losses.was_declined = true);
@@ -444,26 +454,29 @@ impl<L> Scripts<L> {
         Vec::new()
     }
 
-    fn tentative(&mut self, lane: LaneId, result: UnitResult, sent: &SentUnit) -> Tentative {
+    fn tentative(&mut self, lane: LaneId, result: UnitResult, sent: &SentUnit) -> TentativeResult {
         self.delegator.delegated += sent.scripts.len() as u64;
         match result {
-            UnitResult::Checked => Tentative::Check,
-            UnitResult::Logged => Tentative::Logged,
-            UnitResult::Outcome(outcome) => Tentative::Staged(JobEnd::of_outcome(outcome)),
+            UnitResult::Checked => TentativeResult::Check,
+            UnitResult::Logged => TentativeResult::Logged,
+            UnitResult::Outcome(outcome) => TentativeResult::Staged(JobEnd::of_outcome(outcome)),
             UnitResult::Replies(mut replies) => {
                 sent.shapes.apply(&mut replies, &self.lanes[lane].first().caller);
-                Tentative::Staged(JobEnd::of_replies(replies, Vec::new()))
+                TentativeResult::Staged(JobEnd::of_replies(replies, Vec::new()))
             }
         }
     }
 }
 
 /// True for an EXEC that cannot be delegated. Only the client's node can count the subscribers for
-/// a PUBLISH, and only it knows whether an earlier run has assumed the watched keys unchanged.
+/// a PUBLISH, and only that node knows whether an earlier run has assumed the watched keys
+/// unchanged.
 fn needs_own_node(encoded: &[u8]) -> bool {
     let Some(Ok(Command::Exec(exec))) = Command::decode_all(encoded).next() else { return false };
     let has_any = |are_messages| {
-        Command::decode_all(exec.commands).flatten().any(|it| it.is_message() == are_messages)
+        Command::decode_all(exec.commands)
+            .flatten()
+            .any(|command| command.is_message() == are_messages)
     };
     !exec.watched.is_empty() || has_any(true) && has_any(false)
 }

@@ -1,4 +1,9 @@
-//! The leader's part: it runs the rounds of followers among its own, in the order of their arrival.
+//! A follower's script on a busy key would keep losing conflicts, so the follower *delegates* it to
+//! the leader. This file is the leader's side. It runs each delegated *round* (a batch of *units*:
+//! scripts, plain commands or MULTIs) among its own rounds, in the order of arrival.
+//!
+//! The leader logs a report with the replies, followed by the effects, under the id of the
+//! follower's proposal. If any unit cannot run here, the leader declines the whole round.
 
 use std::cell::Cell;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -18,50 +23,52 @@ use nodesync_raft::replica::delegation::DELEGATION_TIMEOUT;
 use nodesync_service::Ticket;
 use nodesync_store::{ReadWriteSet, StagedWrites, Store};
 
-use super::{DelegatedCalls, EncodedUnit, Followed, LeaderReport, UnitResult};
+use super::{DelegatedCalls, EncodedUnit, LeaderReport, PrecedingRound, UnitResult};
 use crate::Scripts;
 use crate::claim::Claim;
 use crate::host::{Blocker, Interrupted, MEMORY_LIMIT_MIN, ScriptNode};
 use crate::lane::Lane;
-use crate::requests::{Purpose, ScriptShell, Tentative};
-use crate::round::{ROUND_TIME, Round, declared_keys};
+use crate::requests::{RequestPurpose, ScriptShell, TentativeResult};
+use crate::round::{ROUND_TIME, Round, RunConditions, declared_keys};
 
 /// The most memory of a delegated round. Its replies enter the log of every member.
 const BYTES_MAX: usize = 2 << 20;
 
-/// No unit begins this long after its arrival, so that the replica does not return one that runs.
+/// No unit begins this long after its round has arrived. Otherwise the replica could time out a
+/// proposal that is still running, and return it.
 const WAIT_MAX: Duration = Duration::from_millis(DELEGATION_TIMEOUT.as_millis() as u64 * 2 / 3);
 
-/// After this many interrupted runs a round lets all others end first. Twice as many decline it.
+/// After this many interrupted runs, a round waits until no request is in flight. After twice as
+/// many, the leader declines it.
 const RUNS_BEFORE_DRAIN: u32 = 3;
 
 /// A follower's round that waits at the leader.
 pub(crate) struct DelegatedRound {
     id: RequestId,
     arrived: Now,
-    follows: Vec<Followed>,
+    follows: Vec<PrecedingRound>,
     units: Vec<DelegatedUnit>,
-    /// The number of its interrupted runs, …
+    /// The number of interrupted runs.
     runs: u32,
-    /// … and the request that has interrupted the latest one.
-    behind: Option<Ticket>,
-    /// True once it has needed the commit of another round.
+    /// The request that has interrupted the latest run.
+    blocked_by: Option<Ticket>,
+    /// True once the round has needed the commit of another round.
     has_waited: bool,
 }
 
 enum DelegatedUnit {
     Check(Predecessor),
-    /// `None` if this node knows other rights of its user.
+    /// `None` if the job is malformed, or if its user has other rights at this node.
     Job(Option<Box<Job>>),
 }
 
 impl DelegatedRound {
-    /// True if it runs only while no request is under way.
+    /// True if the round runs only while no request is in flight.
     pub fn needs_drain(&self) -> bool {
         self.runs >= RUNS_BEFORE_DRAIN
     }
 
-    /// Runs all units. After an error, the length of `results` is the position of its cause.
+    /// Runs all units. After an error, the length of `results` is the position of the failed unit.
     fn run(
         &mut self,
         node: &RestrictedNode,
@@ -76,18 +83,22 @@ impl DelegatedRound {
         let (mut declared, mut units) = (None, &mut self.units[..]);
         while let Some((unit, later)) = units.split_first_mut() {
             let (outcome, result) = match unit {
-                DelegatedUnit::Check(predecessor) => (round.check(*predecessor), Tentative::Check),
+                DelegatedUnit::Check(predecessor) => {
+                    (round.check(*predecessor), TentativeResult::Check)
+                }
                 DelegatedUnit::Job(Some(job)) if matches!(job.steps[..], [Step::Logged(_)]) => {
                     let keys = || declared_keys(&mut later.iter().flat_map(DelegatedUnit::steps));
                     round.log(job, 0, &mut |key| declared.get_or_insert_with(keys).contains(key))?
                 }
                 DelegatedUnit::Job(Some(job)) => {
-                    let end = round.run(engine, job, 0, (false, false), node.now())?;
-                    // Only the client's node learns which run counts.
+                    let conditions = RunConditions { is_fresh: false, is_alone: false };
+                    let end = round.run(engine, job, 0, conditions, node.now())?;
+                    // Only the client's node learns which run counts, so only it can record audit
+                    // events.
                     if !round.take_audited().is_empty() {
                         return Err(Interrupted::Returned);
                     }
-                    (round.await_segment(), Tentative::Staged(end))
+                    (round.await_segment(), TentativeResult::Staged(end))
                 }
                 DelegatedUnit::Job(None) => return Err(Interrupted::Returned),
             };
@@ -95,12 +106,12 @@ impl DelegatedRound {
                 return Err(Interrupted::Returned);
             }
             let result = match result {
-                Tentative::Check => UnitResult::Checked,
-                Tentative::Logged => UnitResult::Logged,
-                Tentative::Staged(JobEnd::Done { replies, mut outcomes, .. }) => {
+                TentativeResult::Check => UnitResult::Checked,
+                TentativeResult::Logged => UnitResult::Logged,
+                TentativeResult::Staged(JobEnd::Done { replies, mut outcomes, .. }) => {
                     outcomes.pop().map_or(UnitResult::Replies(replies), UnitResult::Outcome)
                 }
-                Tentative::Staged(_) => return Err(Interrupted::Returned),
+                TentativeResult::Staged(_) => return Err(Interrupted::Returned),
             };
             results.push((outcome as u32, result));
             units = later;
@@ -115,10 +126,11 @@ impl DelegatedUnit {
     }
 }
 
-/// The leader as the scripts of other nodes see it. Its clients can neither watch nor kill them.
+/// The leader as delegated scripts see it. The leader's clients can neither monitor nor kill them.
 struct RestrictedNode {
     node: Rc<dyn ScriptNode>,
-    /// True once a script has needed its own node: its log, or the number of its subscribers.
+    /// True once a script has needed its own node: for `redis.log`, or for the number of
+    /// subscribers.
     was_asked: Cell<bool>,
 }
 
@@ -165,8 +177,8 @@ impl ScriptNode for RestrictedNode {
 }
 
 impl<L> Scripts<L> {
-    /// Takes a proposal that a follower has delegated. If it is malformed or overdue, the replica
-    /// returns it.
+    /// Queues a proposal that a follower has delegated. A malformed proposal is dropped here, and
+    /// the replica returns it when it is overdue.
     pub fn accept(
         &mut self,
         arrived: Now,
@@ -188,7 +200,7 @@ impl<L> Scripts<L> {
             follows,
             units: units.into_iter().map(unit).collect(),
             runs: 0,
-            behind: None,
+            blocked_by: None,
             has_waited: false,
         });
     }
@@ -196,7 +208,7 @@ impl<L> Scripts<L> {
     /// True if the oldest delegated round can run now.
     pub(crate) fn has_delegated_round(&self) -> bool {
         let Some(delegated) = self.delegated_rounds.front() else { return false };
-        // An own job that waits for all rounds to drain would starve.
+        // A job of this node that waits for all rounds to drain would starve.
         if self.lanes.front().is_some_and(Lane::needs_drain)
             || self.claim.as_ref().is_some_and(Claim::is_long)
         {
@@ -206,7 +218,7 @@ impl<L> Scripts<L> {
             return self.requests.all.is_empty();
         }
         self.requests.admits_delegated_round()
-            && self.requests.all.iter().all(|request| Some(request.ticket) != delegated.behind)
+            && self.requests.all.iter().all(|request| Some(request.ticket) != delegated.blocked_by)
     }
 
     /// Runs the delegated rounds that can run now.
@@ -220,8 +232,8 @@ impl<L> Scripts<L> {
             && let Some(delegated) = self.delegated_rounds.pop_front()
         {
             let now = node.now();
-            // Followers get as much of a turn as the leader's own clients. But all rounds that have
-            // waited for a claim share it.
+            // Followers get as much time as the leader's own clients. But all rounds that have
+            // waited for a claim run under that one claim.
             if now > *turn_end.get_or_insert(now + ROUND_TIME) && self.claim.is_none() {
                 return self.delegated_rounds.push_front(delegated);
             }
@@ -233,7 +245,8 @@ impl<L> Scripts<L> {
                     control::RETURNED.to_vec(),
                 );
             } else if self.follows_failure(&node.store(), &delegated) {
-                // No unit is to blame. Later rounds must not build on one that is bound to fail.
+                // No unit is to blame. Later rounds must not build on a round that is bound to
+                // fail.
                 self.decline(now, shell, &delegated, delegated.units.len(), false);
             } else if let Some(interrupted) = self.run_delegated(node, shell, delegated) {
                 return self.delegated_rounds.push_front(interrupted);
@@ -251,7 +264,7 @@ impl<L> Scripts<L> {
         })
     }
 
-    /// Runs a delegated round. Returns it if it has to run again.
+    /// Runs a delegated round. Returns the round if it has to run again.
     fn run_delegated(
         &mut self,
         node: &Rc<dyn ScriptNode>,
@@ -265,11 +278,12 @@ impl<L> Scripts<L> {
             Round::new(&(Rc::clone(&view) as Rc<dyn ScriptNode>), ReadConsistency::Strong, busy);
         round.build_on(self.requests.staged());
         round.reserve_like(self.latest_size);
-        // The follower cannot check the states of a round that only reads.
+        // The follower cannot validate the read set of a round that only reads.
         round.require_entry();
         let mut results = Vec::with_capacity(delegated.units.len());
         let run = || delegated.run(&view, &mut self.engine, &mut round, &mut results);
-        // The round has changed nothing that other threads see. The script may end its own node.
+        // Surviving a panic is safe: the round has changed nothing that other threads see. The
+        // follower then runs the script itself.
         let result = catch_unwind(AssertUnwindSafe(run)).unwrap_or_else(|_| {
             self.engine = Engine::new(MEMORY_LIMIT_MIN);
             Err(Interrupted::Returned)
@@ -282,7 +296,7 @@ impl<L> Scripts<L> {
                 return None;
             }
             Err(Interrupted::Busy(Blocker::Request(ticket))) if may_retry => {
-                delegated.behind = Some(ticket);
+                delegated.blocked_by = Some(ticket);
                 delegated.has_waited |=
                     self.requests.find(ticket).is_some_and(|it| it.staged.is_some());
             }
@@ -322,12 +336,14 @@ impl<L> Scripts<L> {
         let report = LeaderReport::Ran { results, is_contended, has_waited, took_micros };
         let entry = entry(&report, &set.effects);
         let request = self.requests.finish_delegated(now, shell, id, entry);
-        request.purpose = Purpose::Commit(read_set);
+        request.purpose = RequestPurpose::Commit(read_set);
         request.staged = Some(Arc::new(StagedWrites { id, records: staged }));
         request._results = set.results;
         (request.keys, request.is_exclusive) = (write_set.into(), set.is_barrier);
         request.sources = sources;
-        request.sources.extend(delegated.follows.iter().map(|it| RequestId { seq: it.seq, ..id }));
+        request
+            .sources
+            .extend(delegated.follows.iter().map(|before| RequestId { seq: before.seq, ..id }));
     }
 
     fn decline(

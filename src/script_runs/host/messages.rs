@@ -1,5 +1,9 @@
-//! The messages of a job: those that its scripts publish, and those of the PUBLISH commands that it
-//! carries. None leaves during the run, because nobody may hear of a run that is not done.
+//! A script may run several times, and subscribers must hear only of the run that counts. So no
+//! pub/sub message leaves during a run. This file chooses how each message reaches its subscribers
+//! afterwards, in the order in which the client has published.
+//!
+//! A *scripted* message comes from `redis.call`. A *carried* message comes from a plain PUBLISH
+//! that is a step of the job.
 
 use nodesync_base::types::{Outcome, Publication};
 use nodesync_commands::Scripted;
@@ -7,22 +11,23 @@ use nodesync_protocol::{Job, NodeRequest, Reply};
 
 use super::{Interrupted, Workspace};
 
-/// The way of a message to its subscribers.
+/// How a message reaches its subscribers.
 #[derive(Clone, Copy, Default)]
 enum MessageRoute {
-    /// It goes into the run's entry, and each member delivers it.
+    /// The message goes into the run's entry, and each member delivers it.
     Publish,
-    /// It goes into the run's entry, and the client's node sends it when that is applied. So it
-    /// follows the messages that this node has sent beside the log.
+    /// The message goes into the run's entry, and the client's node sends it when the entry is
+    /// applied. So it follows the messages that this node has sent outside the log.
     #[default]
     Relay,
-    /// The job is forwarded, and returns it to the client's node.
+    /// The job is forwarded, and returns the message to the client's node.
     Return,
-    /// The job is forwarded, and the client's session has kept it until its reply is due.
+    /// The job is forwarded, and the client's connection has kept the message until its reply is
+    /// due.
     Skip,
 }
 
-/// The routes of the current job's messages. Those of one client keep their order.
+/// The routes of the current job's messages.
 #[derive(Default)]
 pub(crate) struct JobMessages {
     scripted: MessageRoute,
@@ -36,7 +41,7 @@ impl JobMessages {
     /// The routes for a run of this job.
     #[inline]
     pub fn of(job: &Job) -> JobMessages {
-        let is_forwarded = job.forwarded.is_some();
+        let is_forwarded = job.is_forwarded();
         let returns = is_forwarded && job.returns_messages;
         let scripted = if returns {
             MessageRoute::Return
@@ -68,11 +73,19 @@ impl JobMessages {
 
 impl Workspace {
     /// Takes the message of a script's PUBLISH.
-    pub(super) fn publish_for_script(&mut self, it: &Publication) -> Result<(), Interrupted> {
+    pub(super) fn publish_for_script(
+        &mut self,
+        publication: &Publication,
+    ) -> Result<(), Interrupted> {
         if self.messages.is_held {
             return Err(Interrupted::Returned);
         }
-        self.add_message(self.messages.scripted, it.is_sharded, &it.channel, &it.message)
+        self.add_message(
+            self.messages.scripted,
+            publication.is_sharded,
+            &publication.channel,
+            &publication.message,
+        )
     }
 
     /// Takes the message of a PUBLISH that the job carries, and returns that command's outcome.
@@ -87,7 +100,8 @@ impl Workspace {
         self.add_message(route, is_sharded, channel, message)?;
         match route {
             MessageRoute::Skip => Ok(Outcome::Nil),
-            // Only the client's node can count its subscribers. It replaces this position.
+            // Only the client's node can count its subscribers. It replaces this position with the
+            // count.
             MessageRoute::Return => Ok(Outcome::count(self.messages.returned.len() - 1)),
             MessageRoute::Publish | MessageRoute::Relay => {
                 let publication =
@@ -118,7 +132,7 @@ impl Workspace {
                     Publication { is_sharded, channel: channel.into(), message: message.into() };
                 self.messages.returned.push(publication);
             }
-            // The client's node sends it later, so no script may publish before then.
+            // The client's node sends this message later, so no script may publish before then.
             MessageRoute::Skip => self.messages.hold(),
         }
         self.check_size()

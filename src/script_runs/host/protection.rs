@@ -1,5 +1,7 @@
-//! The writes of a transaction after one of its queries. The query runs only after the commit, so
-//! they must leave its documents alone (`service/connection/session/late_reads.rs`).
+//! A search query inside MULTI runs only after the transaction has committed
+//! (`service/connection/session/late_reads.rs`), so it would see writes that the client has queued
+//! after it. This file aborts a transaction whose later write touches a document that the query may
+//! cover: a hash or a JSON value under one of the index's key prefixes.
 
 use bytes::Bytes;
 use nodesync_base::types::{Database, Key, Outcome};
@@ -35,7 +37,7 @@ impl Workspace {
         }
         let mut covered = Vec::new();
         command.for_each_key(&mut |key| {
-            let has_prefix = self.protected.iter().flatten().any(|it| key.starts_with(it));
+            let has_prefix = self.protected.iter().flatten().any(|prefix| key.starts_with(prefix));
             if has_prefix && Database::of(key) == Database::ZERO {
                 covered.push(Key::from(key));
             }
@@ -44,7 +46,7 @@ impl Workspace {
         if !covered.is_empty() {
             self.set_suspendable(false);
         }
-        // The write may remove a document, or create one.
+        // Check before and after: the write may remove a document, or create one.
         self.refuse_documents(&covered)?;
         let outcome = self.run_unchecked(command)?;
         self.refuse_documents(&covered)?;

@@ -1,5 +1,9 @@
-//! The steps of a pipeline that run as one unit: for a node of another group, or in a transaction
-//! across groups. The client's node sends the steps again that the unit has not come to.
+//! A trip to another Raft group for each step of a pipeline would be slow. So the first steps
+//! travel together as a *bundle*, and run as one unit: in the group that owns their keys, or in a
+//! transaction across groups.
+//!
+//! This file decides where a running bundle ends, and runs its plain commands. The client's node
+//! sends the steps again that the bundle has not reached.
 
 use nodesync_base::codec::ByteForm;
 use nodesync_base::types::{Failure, Outcome};
@@ -9,34 +13,38 @@ use nodesync_protocol::{Job, Reply, Step};
 use super::{Round, SLICE};
 use crate::host::{Interrupted, Workspace};
 
-/// The results of a forwarded bundle travel in its entry. So it takes no further step once its
-/// round has this many bytes, and no plain command with a longer outcome.
+/// The results of a forwarded bundle travel in its entry. So the bundle takes no further step once
+/// its round has this many bytes, and no plain command with a longer outcome.
 const BYTES_MAX: usize = 256 << 10;
 
-/// The same bound for a transaction across groups. Its coordinator copies each outcome, also if
-/// many steps have read the same long value.
+/// The bound on the results of a transaction across groups. Its coordinator copies each outcome,
+/// also if many steps have read the same long value.
 const TRANSACTION_BYTES_MAX: usize = 8 << 20;
 
 impl Round {
-    /// True if the unit of a pipeline goes on with this step.
+    /// True if the bundle goes on with the step `at`.
     pub(super) fn continues_bundle(&self, job: &Job, at: usize) -> bool {
-        if let Some(most) = self.with(|it| it.speculating.as_ref().map(|it| it.scripts_max)) {
+        if let Some(most) =
+            self.with(|workspace| workspace.speculating.as_ref().map(|run| run.scripts_max))
+        {
             // Runs with the same outcomes must take the same steps, so time does not count.
             let is_script = matches!(job.steps[at], Step::Run(_) | Step::Failed(_));
             let goes_along = is_script && at < job.publish_barrier.unwrap_or(most).min(most);
             return (goes_along || most > 1 && at < job.bundle_len)
                 && self.with(|it| it.result_bytes) < TRANSACTION_BYTES_MAX;
         }
-        // A script may be allowed to add data at `maxmemory`. No later step may profit.
+        // A script may be allowed to add data at `maxmemory`. No later step may share that
+        // allowance.
         job.caller.growth_refusal.is_none()
             && self.bytes() < BYTES_MAX
             && self.node.now().since(self.begun) < SLICE / 2
     }
 
-    /// Forbids a step of a bundle to publish if it follows an unsent PUBLISH. True if it does.
+    /// Forbids a step of a bundle to publish if it follows an unsent PUBLISH. True if it is
+    /// forbidden.
     pub(super) fn forbid_messages(&self, job: &Job, at: usize) -> bool {
         let follows_message = job.barrier_in_bundle().is_some_and(|barrier| at >= barrier)
-            && (job.forwarded.is_some() || self.with(|it| it.speculating.is_some()));
+            && (job.is_forwarded() || self.with(|it| it.speculating.is_some()));
         if follows_message {
             self.with(|it| it.messages.hold());
         }
@@ -55,21 +63,25 @@ impl Round {
         })?;
         outcome
             .load_pages(TRANSACTION_BYTES_MAX)
-            .map_err(|why| self.with(|it| it.load_failed(why)))?;
+            .map_err(|why| self.with(|workspace| workspace.load_failed(why)))?;
         Ok(Reply::bulk(&outcome.to_bytes()))
     }
 
-    /// Takes a step that has passed a bound out of its bundle. False if it must get this error.
+    /// Takes a step that has exceeded a limit out of its bundle. False if the step must get `error`
+    /// instead.
     pub(super) fn leave_bundle(&self, job: &mut Job, at: usize, error: &Reply) -> bool {
-        let has_code = |code: &str| matches!(error, Reply::Error(it) if it.starts_with(code));
+        let has_code = |code: &str| matches!(error, Reply::Error(text) if text.starts_with(code));
         let lacks_memory = has_code("OOM") || has_code("TRYAGAIN");
         let may_be_crowded_out = job.bundle_len > 1
-            && self.with(|it| {
-                it.speculating.as_ref().is_some_and(|it| {
-                    it.scripts_max > 1 && (lacks_memory || it.branches.is_too_large())
+            && self.with(|workspace| {
+                workspace.speculating.as_ref().is_some_and(|run| {
+                    run.scripts_max > 1 && (lacks_memory || run.branches.is_too_large())
                 })
             });
-        let split = || _ = self.with(|it| it.branches().map(|it| it.memory.give_up()));
+        let split = || {
+            _ = self
+                .with(|workspace| workspace.branches().map(|branches| branches.memory.give_up()))
+        };
         match job.steps[at] {
             _ if job.is_transaction => return false,
             // The bounds of scripts do not hold for a plain command.
@@ -89,7 +101,7 @@ impl Round {
 /// Lets a bundle run again without this step and the later ones, as after a step that has failed.
 pub(super) fn end_before(job: &mut Job, at: usize) -> Interrupted {
     job.bundle_len = at;
-    if job.forwarded.is_some() {
+    if job.is_forwarded() {
         job.steps.truncate(at);
     }
     Interrupted::Failed(Reply::Null)

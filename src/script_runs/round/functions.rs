@@ -1,7 +1,9 @@
-//! The steps of a round that concern functions: FCALL, and the commands on libraries.
+//! Runs FCALL and the subcommands of FUNCTION inside a *round*, the optimistic transaction that a
+//! batch of scripts shares.
 //!
-//! They use the libraries of the transaction, so a run counts only if the libraries are still the
-//! same where it takes effect. Names and limits that hold here therefore hold in the log.
+//! These steps use the transaction's view of the libraries, so a run counts only if the libraries
+//! are unchanged when its entry is applied. Names and limits that are checked here therefore also
+//! hold in the log.
 
 use bytes::Bytes;
 use nodesync_base::types::glob::Glob;
@@ -21,14 +23,14 @@ use crate::host::{Interrupted, Task};
 const NAME_BYTES_MAX: usize = 256;
 
 /// Why a step changes no library.
-enum Unchanged {
-    /// It has this error.
+enum LibraryError {
+    /// The step gets this error reply.
     Refused(Reply),
     Interrupted(Interrupted),
 }
 
-/// Changes of the libraries that are not in the transaction yet, and their result.
-struct Draft {
+/// Changes of the libraries that are not in the transaction yet, and the libraries after them.
+struct LibraryDraft {
     changes: Vec<LibraryChange>,
     result: Libraries,
 }
@@ -42,7 +44,11 @@ impl Round {
         caller: &mut Caller,
     ) -> Result<Reply, Interrupted> {
         // No log checks the libraries of a transaction across groups, so they must be recent.
-        self.with(|it| if it.speculating.is_some() { it.check_fresh() } else { Ok(()) })?;
+        self.with(
+            |workspace| {
+                if workspace.speculating.is_some() { workspace.check_fresh() } else { Ok(()) }
+            },
+        )?;
         let libraries = self.with(|it| it.transaction.libraries());
         let Some((library, function)) = libraries.function(call.script()) else {
             return Ok(Reply::error("ERR Function not found"));
@@ -55,17 +61,17 @@ impl Round {
             if !function.has_flag("allow-oom") {
                 return Ok(Reply::Unserved(caller.oom_reason().into()));
             }
-            // Without memory a job has its round to itself, so no other client profits.
+            // Without memory a job has its round to itself, so no other client gets this allowance.
             self.with(|it| it.transaction.allow_oom());
         }
         let sha = library.sha[..].try_into().unwrap_or_else(|_| nodesync_lua::sha(&library.code));
         let permits = Permits { may_write, may_grow: true };
         let callee = Callee { sha: &sha, text: &library.code, function: Some(&function.name[..]) };
         let result = self.invoke(engine, callee, call, caller, permits)?;
-        self.with(|it| it.keep_result(result))
+        self.with(|workspace| workspace.keep_result(result))
     }
 
-    /// Does a subcommand of FUNCTION.
+    /// Runs a subcommand of FUNCTION.
     pub(super) fn library_step(
         &self,
         engine: &mut Engine,
@@ -90,20 +96,21 @@ impl Round {
                 (Reply::Unserved(Rejected::ReadOnly.into()), 0)
             }
             step => {
-                let mut draft = Draft { changes: Vec::new(), result: Libraries::clone(&libraries) };
+                let mut draft =
+                    LibraryDraft { changes: Vec::new(), result: Libraries::clone(&libraries) };
                 match self.draft(engine, step, caller, &mut draft) {
                     Ok(reply) => {
-                        self.with(|it| {
-                            it.transaction.change_libraries(draft.changes, draft.result)
+                        self.with(|workspace| {
+                            workspace.transaction.change_libraries(draft.changes, draft.result)
                         });
                         (reply, 0)
                     }
-                    Err(Unchanged::Refused(reply)) => (reply, 0),
-                    Err(Unchanged::Interrupted(interrupted)) => return Err(interrupted),
+                    Err(LibraryError::Refused(reply)) => (reply, 0),
+                    Err(LibraryError::Interrupted(interrupted)) => return Err(interrupted),
                 }
             }
         };
-        self.with(|it| it.count_result(bytes)).map(|()| reply)
+        self.with(|workspace| workspace.count_result(bytes)).map(|()| reply)
     }
 
     /// Drafts the changes of a step, and returns its reply.
@@ -112,8 +119,8 @@ impl Round {
         engine: &mut Engine,
         step: &LibraryStep,
         caller: &mut Caller,
-        draft: &mut Draft,
-    ) -> Result<Reply, Unchanged> {
+        draft: &mut LibraryDraft,
+    ) -> Result<Reply, LibraryError> {
         match step {
             LibraryStep::Load { code, replaces } => {
                 let name = name_of(code)?;
@@ -127,7 +134,8 @@ impl Round {
                 if *flushes {
                     draft.add(LibraryChange::Flush);
                 }
-                // First all that go: a function may have moved from one library to another.
+                // Delete all replaced libraries first: a function may have moved from one library
+                // to another.
                 for code in codes.iter().filter(|_| *replaces) {
                     draft.add(LibraryChange::Delete(name_of(code)?.into()));
                 }
@@ -144,14 +152,14 @@ impl Round {
         Ok(Reply::OK)
     }
 
-    /// Drafts new libraries. All of them together have the time of one script.
+    /// Drafts the libraries of FUNCTION RESTORE. Together they have the time limit of one script.
     fn restore(
         &self,
         engine: &mut Engine,
         codes: &[Bytes],
         caller: &mut Caller,
-        draft: &mut Draft,
-    ) -> Result<(), Unchanged> {
+        draft: &mut LibraryDraft,
+    ) -> Result<(), LibraryError> {
         let begun = self.node.now();
         for code in codes {
             let name = name_of(code)?;
@@ -166,16 +174,16 @@ impl Round {
         Ok(())
     }
 
-    /// Runs the top level of a library.
+    /// Runs the top level of a library, which registers its functions.
     fn declare(
         &self,
         engine: &mut Engine,
         code: &Bytes,
         caller: &mut Caller,
-    ) -> Result<Library, Unchanged> {
+    ) -> Result<Library, LibraryError> {
         // A transaction may have queued the step while there was memory.
         if caller.memory_is_full() {
-            return Err(Unchanged::Refused(Reply::Unserved(caller.oom_reason().into())));
+            return Err(LibraryError::Refused(Reply::Unserved(caller.oom_reason().into())));
         }
         let sha = nodesync_lua::sha(code);
         let permits = Permits { may_write: false, may_grow: false };
@@ -187,21 +195,21 @@ impl Round {
             description: description.map(Bytes::from),
             flags,
         };
-        let declared = declared.map_err(Unchanged::Interrupted)?.map_err(of_script)?;
+        let declared = declared.map_err(LibraryError::Interrupted)?.map_err(of_script)?;
         let functions = declared.into_iter().map(function).collect();
         let (name, sha) = (name_of(code)?.into(), Bytes::copy_from_slice(&sha));
         Ok(Library { name, code: code.clone(), sha, functions })
     }
 }
 
-impl Draft {
+impl LibraryDraft {
     fn add(&mut self, change: LibraryChange) {
         self.result.change(&change);
         self.changes.push(change);
     }
 
-    /// Adds a library, unless its names are taken or it does not fit.
-    fn put(&mut self, library: Library) -> Result<(), Unchanged> {
+    /// Adds a library, unless a name is too long or taken, or the libraries exceed their limits.
+    fn put(&mut self, library: Library) -> Result<(), LibraryError> {
         let names = library.functions.iter().map(|function| &function.name);
         if names.chain([&library.name]).any(|name| name.len() > NAME_BYTES_MAX) {
             return Err(refused(format!("a name is longer than {NAME_BYTES_MAX} bytes")));
@@ -220,15 +228,15 @@ impl Draft {
     }
 }
 
-fn refused(text: String) -> Unchanged {
-    Unchanged::Refused(Reply::error(format!("ERR {text}")))
+fn refused(text: String) -> LibraryError {
+    LibraryError::Refused(Reply::error(format!("ERR {text}")))
 }
 
-fn of_script(error: Vec<u8>) -> Unchanged {
-    Unchanged::Refused(script_reply(Resp::Error(error)))
+fn of_script(error: Vec<u8>) -> LibraryError {
+    LibraryError::Refused(script_reply(Resp::Error(error)))
 }
 
-fn name_of(code: &[u8]) -> Result<&str, Unchanged> {
+fn name_of(code: &[u8]) -> Result<&str, LibraryError> {
     nodesync_lua::split_library(code).map(|(name, _)| name).map_err(of_script)
 }
 

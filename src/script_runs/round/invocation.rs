@@ -1,5 +1,6 @@
-//! Gives a client's call to an interpreter. A call that may have ended a leader gets an isolated
-//! one, so that it cannot end this node too.
+//! Passes an EVAL or FCALL to a Lua interpreter. If a follower has delegated the call and the
+//! leader has never reported on it, the call is *suspect*: it may have crashed that leader. A
+//! suspect call runs in a child process, so that it cannot crash this node too.
 
 use nodesync_lua::{Call, Engine, Invocation, Resp};
 use nodesync_protocol::{Caller, Permits, Reply, ScriptCall};

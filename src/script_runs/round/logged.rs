@@ -1,7 +1,10 @@
-//! The plain commands between the scripts of a pipeline.
+//! A pipeline may mix scripts with plain commands such as SET, and all must take effect in order.
+//! This file adds those plain commands to a *round*, the optimistic transaction that becomes one
+//! log entry.
 //!
-//! As a rule such a command passes through to the log, and so cannot conflict. Only a write whose
-//! result a script may need runs on the stage. Otherwise that script would wait for a commit.
+//! As a rule a plain command passes through to the entry unchanged, and so cannot conflict. Only a
+//! write whose result a script may need runs on the *stage*, the round's private copy of its keys.
+//! Otherwise that script would wait for a commit.
 
 use std::collections::BTreeSet;
 
@@ -12,7 +15,7 @@ use nodesync_store::Abort;
 
 use super::Round;
 use crate::host::{Interrupted, JobMessages, Workspace};
-use crate::requests::Tentative;
+use crate::requests::TentativeResult;
 
 /// A round looks this many steps ahead for the keys of scripts.
 const LOOKAHEAD_STEPS: usize = 1_024;
@@ -31,12 +34,12 @@ pub(crate) fn declared_keys(steps: &mut dyn Iterator<Item = &Step>) -> BTreeSet<
 }
 
 impl Round {
-    /// Lets it find these keys as the encoded commands in flight will probably leave them.
+    /// Lets the round see `keys` as the encoded `commands` in flight will probably leave them.
     pub fn predict(&mut self, commands: &[u8], keys: &BTreeSet<Key>) {
-        self.with(|it| it.transaction.predict(commands, &|key| keys.contains(key)));
+        self.with(|workspace| workspace.transaction.predict(commands, &|key| keys.contains(key)));
     }
 
-    /// Adds the plain command at a step of a job. `is_declared` is true for the keys of the
+    /// Adds the plain command at step `at` of a job. `is_declared` is true for the keys of the
     /// client's later scripts. Returns the position of the deciding outcome, and the result.
     ///
     /// # Errors
@@ -46,16 +49,18 @@ impl Round {
         job: &Job,
         at: usize,
         is_declared: &mut dyn FnMut(&[u8]) -> bool,
-    ) -> Result<(usize, Tentative), Interrupted> {
+    ) -> Result<(usize, TentativeResult), Interrupted> {
         let Step::Logged(encoded) = &job.steps[at] else { unreachable!("the caller has looked") };
         let command = Command::decode_all(encoded).next().and_then(Result::ok);
         let command = command.expect("the session has encoded it");
         // Without space the leader would refuse the scripts of the entry too.
         let lacks_space = job.caller.growth_refusal.is_some();
-        if lacks_space && command.grows() || !self.with(|it| is_served(it, &command)) {
+        if lacks_space && command.grows() || !self.with(|workspace| is_served(workspace, &command))
+        {
             return Err(Interrupted::Returned);
         }
-        let mut is_staged = !lacks_space && self.with(|it| needs_stage(it, &command, is_declared));
+        let mut is_staged =
+            !lacks_space && self.with(|workspace| needs_stage(workspace, &command, is_declared));
         if is_staged
             && let Command::Exec(exec) = &command
             && !exec.watched.is_empty()
@@ -65,7 +70,7 @@ impl Round {
         let result = self.with(|workspace| {
             if !is_staged || !prepare_stage(workspace, &command)? {
                 let outcome = workspace.transaction.pass_through(&command, encoded);
-                return Ok((outcome, Tentative::Logged));
+                return Ok((outcome, TentativeResult::Logged));
             }
             // The bounds of scripts do not hold for an ordinary write.
             let outcome = run_staged(workspace, command).map_err(|why| match why {
@@ -73,7 +78,7 @@ impl Round {
                 _ => Interrupted::Returned,
             })?;
             let end = JobEnd::of_outcome(outcome);
-            Ok((workspace.transaction.await_segment(), Tentative::Staged(end)))
+            Ok((workspace.transaction.await_segment(), TentativeResult::Staged(end)))
         });
         match result {
             Ok(_) => self.save(),
@@ -82,8 +87,8 @@ impl Round {
         result
     }
 
-    /// Lets the transaction at a step run on the guess that its watched keys are unchanged. The log
-    /// checks that, and a wrong guess is a conflict. False if the step may not guess.
+    /// Lets the MULTI at step `at` run on the guess that its watched keys are unchanged. The log
+    /// checks the guess, and a wrong guess is a conflict. False if the step may not guess.
     pub(super) fn guess_unchanged(
         &mut self,
         job: &Job,
@@ -93,19 +98,20 @@ impl Round {
         let may_guess = job.handle.take_guess(at);
         if may_guess {
             let check = Command::Scripted(Scripted::Unchanged { watched });
-            self.with(|it| it.transaction.pass_through(&check, &check.to_vec()));
+            self.with(|workspace| workspace.transaction.pass_through(&check, &check.to_vec()));
             self.save();
         }
         may_guess
     }
 }
 
-/// True if this group can do all of a command now.
+/// True if this group serves all keys of a command, and none is locked.
 fn is_served(workspace: &Workspace, command: &Command<'_>) -> bool {
     if workspace.transaction.store().layout_revision() == 0 {
         return true;
     }
-    let mut is_served = all_inner(command, |it| it.scope() == Scope::NamedKeys || it.is_message());
+    let mut is_served =
+        all_inner(command, |inner| inner.scope() == Scope::NamedKeys || inner.is_message());
     command.for_each_key(&mut |key| is_served &= workspace.check_served(key).is_ok());
     is_served
 }
@@ -113,7 +119,9 @@ fn is_served(workspace: &Workspace, command: &Command<'_>) -> bool {
 /// True if a command passes a test, or each command of an EXEC does.
 fn all_inner(command: &Command<'_>, test: fn(&Command<'_>) -> bool) -> bool {
     match command {
-        Command::Exec(exec) => Command::decode_all(exec.commands).flatten().all(|it| test(&it)),
+        Command::Exec(exec) => {
+            Command::decode_all(exec.commands).flatten().all(|inner| test(&inner))
+        }
         command => test(command),
     }
 }
@@ -125,9 +133,10 @@ fn needs_stage(
     is_declared: &mut dyn FnMut(&[u8]) -> bool,
 ) -> bool {
     // Only the log knows the exact expiries at this position.
-    let can_be_staged = !all_inner(command, |it| !it.is_write() || it.is_message())
-        && all_inner(command, |it| {
-            it.scope() == Scope::NamedKeys && !matches!(it, Command::Ttl(_)) || it.is_message()
+    let can_be_staged = !all_inner(command, |inner| !inner.is_write() || inner.is_message())
+        && all_inner(command, |inner| {
+            inner.scope() == Scope::NamedKeys && !matches!(inner, Command::Ttl(_))
+                || inner.is_message()
         })
         && !workspace.transaction.refuses_writes();
     if !can_be_staged {
@@ -141,7 +150,7 @@ fn needs_stage(
     is_needed && is_free
 }
 
-/// Brings the keys of a command into the stage. Returns whether it can run there.
+/// Brings the keys of a command into the stage. Returns whether the command can run there.
 fn prepare_stage(workspace: &mut Workspace, command: &Command<'_>) -> Result<bool, Interrupted> {
     match workspace.transaction.touch_keys(command) {
         Err(Abort::Conflict) => Err(Interrupted::Conflict),

@@ -1,5 +1,9 @@
-//! A run of a transaction across groups that has scripts. Their commands on keys go to its
-//! [`Branches`], and all else to the round's own transaction.
+//! Runs the scripts of a transaction across Raft groups once, at its coordinator. Their commands on
+//! keys go to the transaction's [`Branches`], which knows or guesses each outcome. Everything else,
+//! such as loading a script, goes to an ordinary [`Round`].
+//!
+//! A script may be suspended until another group answers. [`SpeculativeRun`] keeps the position, so
+//! that the run can go on there.
 
 use std::mem;
 use std::rc::Rc;
@@ -8,14 +12,14 @@ use nodesync_base::clock::Now;
 use nodesync_lua::Engine;
 use nodesync_protocol::{Caller, Job, JobEnd, ReadConsistency, Reply, ScriptCall, Step};
 
-use super::Round;
-use crate::host::{Interrupted, ScriptNode, Speculating, Task};
+use super::{Round, RunConditions};
+use crate::host::{Interrupted, ScriptNode, SpeculationContext, Task};
 use crate::speculation::{Branches, Speculation, Work, WorkEnd, run_commands};
 
-/// The part of a run that stays at the interpreter while one of its scripts is suspended.
+/// The state of a run that stays with the interpreter while one of its scripts is suspended.
 pub(crate) struct SpeculativeRun {
     round: Round,
-    /// The position of the current work.
+    /// The position of the current part of the transaction.
     work: usize,
     ends: Vec<WorkEnd>,
     is_stale: bool,
@@ -27,14 +31,14 @@ pub(crate) struct SpeculativeRun {
 struct SuspendedJob {
     since: Now,
     is_function: bool,
-    /// The client after the random draws of the steps so far, …
+    /// The client, with its random state after the steps so far.
     caller: Caller,
-    /// … and the replies of the steps before the script.
+    /// The replies of the steps before the suspended script.
     replies: Vec<Reply>,
 }
 
 impl SpeculativeRun {
-    /// A run before its first work.
+    /// Creates a run that begins at the transaction's first part.
     pub fn new(node: &Rc<dyn ScriptNode>) -> SpeculativeRun {
         let round = Round::new(node, ReadConsistency::Strong, Vec::new());
         let (work, ends, is_stale, messages, suspended) = Default::default();
@@ -46,7 +50,7 @@ impl SpeculativeRun {
         self.suspended.as_ref().is_some_and(|job| job.is_function)
     }
 
-    /// About the memory of its results so far.
+    /// The approximate memory of the results so far.
     pub fn bytes(&self) -> usize {
         self.round.with(|it| it.bytes())
     }
@@ -57,13 +61,14 @@ impl SpeculativeRun {
         let begun = self.round.node.now();
         branches.resume();
         let messages = mem::take(&mut self.messages);
-        let speculating = Speculating { branches, scripts_max, messages, is_suspendable: false };
-        self.round.with(|it| it.speculating = Some(Box::new(speculating)));
+        let speculating =
+            SpeculationContext { branches, scripts_max, messages, is_suspendable: false };
+        self.round.with(|workspace| workspace.speculating = Some(Box::new(speculating)));
         while let Some(work) = works.get_mut(self.work) {
             let end = match work {
                 Work::Job(job) => self.advance_job(engine, job, is_fresh).map(WorkEnd::Job),
                 Work::Commands(commands) => {
-                    self.round.with(|it| Some(run_commands(it.branches()?, commands)))
+                    self.round.with(|workspace| Some(run_commands(workspace.branches()?, commands)))
                 }
             };
             if self.suspended.is_some() {
@@ -73,7 +78,7 @@ impl SpeculativeRun {
             self.work += 1;
         }
 
-        let Speculating { mut branches, messages, .. } =
+        let SpeculationContext { mut branches, messages, .. } =
             *self.round.with(|it| it.speculating.take()).expect("it was put in above");
         let took = self.round.node.now().since(begun);
         if self.suspended.is_some() {
@@ -84,8 +89,10 @@ impl SpeculativeRun {
                 ..Speculation::new(works, branches, scripts_max)
             };
         }
-        self.round
-            .with(|it| branches.add_keyless(it.transaction.written(), it.transaction.allows_oom()));
+        self.round.with(|workspace| {
+            branches
+                .add_keyless(workspace.transaction.written(), workspace.transaction.allows_oom())
+        });
         let (ends, is_stale) = (mem::take(&mut self.ends), self.is_stale);
         if ends.len() == works.len() && !branches.has_guessed() {
             messages.iter().for_each(|(level, message)| self.round.node.log(*level, message));
@@ -93,7 +100,7 @@ impl SpeculativeRun {
         Speculation { works, branches, scripts_max, is_fresh, is_stale, ends, took }
     }
 
-    /// Begins or resumes a job. Returns its end, unless it is suspended or interrupted.
+    /// Begins or resumes a job. Returns its result, unless it is suspended or interrupted.
     fn advance_job(
         &mut self,
         engine: &mut Engine,
@@ -108,7 +115,7 @@ impl SpeculativeRun {
                 let steps = replies.len()..job.steps.len();
                 self.round.run_remaining_steps(engine, job, steps, replies, true)
             }
-            None => self.round.run(engine, job, 0, (is_fresh, true), now),
+            None => self.round.run(engine, job, 0, RunConditions { is_fresh, is_alone: true }, now),
         };
         // Each run must draw the same random numbers, or it would make other calls.
         let caller = mem::replace(&mut job.caller, initial);
@@ -122,20 +129,22 @@ impl SpeculativeRun {
             }
             Err(Interrupted::Suspended(replies)) => {
                 let (step, since) = (replies.len(), self.round.node.now());
-                // The first time stays, so that no SCRIPT KILL since then is lost.
-                job.suspended = Some((step, job.suspended.map_or(now.0, |(_, first)| first)));
+                job.note_suspension(step, now.0);
                 let is_function = matches!(&job.steps[step], Step::Run(call) if call.is_function);
                 self.suspended = Some(SuspendedJob { since, is_function, caller, replies });
             }
             Err(interrupted) => {
-                // A script may pass a bound between the decision to wait and its suspension.
-                self.round.with(|it| it.branches().map(Branches::resume));
+                // A script may exceed a limit between the decision to wait and its suspension.
+                self.round.with(|workspace| workspace.branches().map(Branches::resume));
                 self.is_stale |= matches!(interrupted, Interrupted::Stale);
-                // The attempt may hold locks, so it ends, and its coordinator waits. After a guess
-                // the next run shows whether the script needs that memory at all.
+                // The attempt may hold locks, so it ends, and its coordinator waits for the memory.
+                // After a guess, the next run first shows whether the script needs that memory at
+                // all.
                 if let Interrupted::Shortage(shortage) = interrupted {
-                    self.round.with(|it| {
-                        if let Some(branches) = it.branches().filter(|it| !it.has_guessed()) {
+                    self.round.with(|workspace| {
+                        if let Some(branches) =
+                            workspace.branches().filter(|branches| !branches.has_guessed())
+                        {
                             branches.memory.wait_for(shortage);
                         }
                     });

@@ -1,9 +1,12 @@
-//! The commands that the runs of a transaction have called, by group, and their outcomes as far as
-//! the groups have reported them.
+//! A transaction across Raft groups runs again and again at its coordinator, with a guess for each
+//! outcome that another group has not reported yet, until a run needs no guess. This file remembers
+//! the *calls* of all runs (commands whose keys are in one group) and their reported outcomes. From
+//! the last run it makes each group's *branch*: the read set and the writes to commit.
 //!
 //! The outcome of a command depends only on the states of its keys, and on the transaction's
-//! earlier writes to them. So a call is named by its bytes and by the latest of those writes, and
-//! its outcome holds in every later run that makes the same call.
+//! earlier writes to them. So a call is identified by its bytes and by the latest of those writes,
+//! and its outcome holds in every later run that makes the same call. A *blind write*, such as a
+//! plain SET, has an outcome that is known without asking.
 
 mod long_values;
 #[cfg(test)]
@@ -28,28 +31,28 @@ use nodesync_protocol::Reply;
 use nodesync_store::slot::slot_number;
 use nodesync_store::{AppliedSizes, OptimisticTransaction, Scratch, ShownExpiries, Store};
 
-use self::long_values::Staging;
+use self::long_values::LongValueStaging;
 pub use self::long_values::{LongValue, LongWrite, ValueOrigin, ValueSource};
-use self::waiting::Waiting;
+use self::waiting::WaitState;
 use super::clock_readings::ClockReadings;
 use super::memory::AttemptReservation;
 use super::stage::{BranchStage, Effect};
 
 /// The most bytes of the commands and outcomes of all runs.
 const BYTES_MAX: usize = 4 * OptimisticTransaction::BYTES_MAX;
-/// About the memory of a call beside its command and its outcome.
+/// The approximate memory of a call without its command and its outcome.
 const CALL_BYTES: usize = 256;
-/// The state that every key is in.
+/// A state that every key matches.
 const ANY_STATE: KeyState = KeyState::Until(UnixTime(u64::MAX));
 
 /// A group's report on the commands that it has executed on a stage.
 #[derive(Clone, Debug)]
 pub struct Executed {
-    /// The time at which they have run.
+    /// The time at which the commands have run.
     pub time: UnixTime,
-    /// One for each command.
+    /// The outcome and the effect of each command.
     pub results: Vec<(Outcome, Effect)>,
-    /// The states in which it has found their keys.
+    /// The states in which the commands have found their keys.
     pub read_set: Vec<(Key, KeyState)>,
     /// The wanted keys that are small enough, each with the encoded command that rebuilds it.
     pub copies: Vec<(Key, Bytes)>,
@@ -59,71 +62,75 @@ byte_form!(struct Executed { time, results, read_set, copies });
 
 /// A key has changed between two reports.
 #[derive(Debug)]
-pub struct Changed;
+pub struct KeyChanged;
 
 /// A command whose keys are in one group.
-struct Call {
+struct BranchCall {
     group: GroupId,
     command: Bytes,
-    /// For each of its keys, the value of [`Run::keys`] before it.
-    writes: Vec<usize>,
+    /// For each key of the command, the position of the latest write before this call.
+    writes: Vec<Option<usize>>,
     result: Option<(Outcome, Effect)>,
 }
 
-impl Call {
-    /// True if a stage must execute it: for its outcome, or for its writes.
+impl BranchCall {
+    /// True if a stage must execute the call: for its outcome, or for its writes.
     fn is_needed(&self) -> bool {
         self.result.as_ref().is_none_or(|(_, effect)| *effect != Effect::None)
     }
 }
 
-/// The calls of one attempt of a transaction.
+/// The calls and the known outcomes of one attempt of a transaction.
 pub struct Branches {
     pub(super) store: Arc<Store>,
     owners: SlotMap<Owner>,
-    /// The coordinator's group and the transaction, once it may find outcomes itself.
+    /// The coordinator's group and the transaction's id, once the coordinator may execute calls
+    /// itself.
     local: Option<(GroupId, TransactionId)>,
     clock: UnixTime,
-    calls: Vec<Call>,
+    calls: Vec<BranchCall>,
     /// The position of each call, by its command and the latest writes to its keys.
-    positions: BTreeMap<(Bytes, Vec<usize>), usize>,
+    positions: BTreeMap<(Bytes, Vec<Option<usize>>), usize>,
     states: BTreeMap<Key, Vec<KeyState>>,
     times: BTreeMap<GroupId, UnixTime>,
     /// The encoded commands that rebuild some keys. They only improve the guesses.
     copies: BTreeMap<Key, Bytes>,
     bytes: usize,
+    /// The working memory of the attempt.
     pub memory: AttemptReservation,
-    staging: Option<Staging>,
+    staging: Option<LongValueStaging>,
     /// The groups that may lack the newest feature level, each with its level if that is known.
     pub older_groups: BTreeMap<GroupId, Option<Level>>,
-    /// One of these that cannot read a call. The attempt must end before it sends any.
+    /// An older group that cannot decode one of the calls. The attempt must end before it sends any
+    /// call.
     pub too_old: Option<GroupId>,
-    /// The reply to TIME. A script that makes keys of it must get the same in each run.
+    /// The reply to TIME. A script that makes keys of the time must get the same time in each run.
     pub time: Option<Reply>,
-    /// The results of `os.clock`, for the same reason.
+    /// The results of `os.clock`, which must also be the same in each run.
     pub clock_readings: ClockReadings,
-    /// Counts the coordinator's listeners of a message.
+    /// Counts the subscribers of a message at the coordinator's node.
     pub listener_count: Box<dyn Fn(&Publication) -> usize + Send + Sync>,
     runs: u64,
-    waiting: Waiting,
+    waiting: WaitState,
     /// The groups that have executed a long write apart from the rest of their branch. Such writes
     /// share one budget of work, which only one stage can count.
     unbudgeted: BTreeSet<GroupId>,
-    pub(super) run: Run,
+    pub(super) run: CurrentRun,
 }
 
 /// The current run.
-pub(super) struct Run {
-    /// The positions of its calls, in order.
+pub(super) struct CurrentRun {
+    /// The positions of the run's calls in [`Branches::calls`], in order.
     called: Vec<usize>,
-    /// Its keys, each with one more than the position of its latest write, or 0.
-    keys: BTreeMap<Key, usize>,
+    /// The run's keys, each with the position of its latest write.
+    keys: BTreeMap<Key, Option<usize>>,
     /// Makes the guesses: the outcomes that the commands would have if their keys were missing.
     pub scratch: Scratch,
     has_guessed: bool,
-    /// `None` once a call on the coordinator's group has got a guess, which later ones may need.
+    /// `None` once a call on the coordinator's group has got a guess, because later calls may
+    /// depend on that call.
     local: Option<LocalRun>,
-    /// Its encoded commands that concern no key.
+    /// The encoded commands that concern no key.
     pub keyless: Vec<u8>,
     /// The encoded messages that the coordinator sends, each with the number of calls before it.
     messages: Vec<(usize, Vec<u8>)>,
@@ -135,15 +142,15 @@ pub(super) struct Run {
 #[derive(Default)]
 struct LocalRun {
     stage: Option<BranchStage>,
-    /// The number of the run's calls that the stage is past, …
+    /// The number of the run's calls that the stage has executed or skipped.
     calls: usize,
-    /// … and their work.
+    /// The estimated work of the executed calls.
     work: u64,
 }
 
-impl Run {
-    fn new(clock: UnixTime) -> Run {
-        Run {
+impl CurrentRun {
+    fn new(clock: UnixTime) -> CurrentRun {
+        CurrentRun {
             called: Vec::new(),
             keys: BTreeMap::new(),
             scratch: Scratch::new(clock),
@@ -158,7 +165,7 @@ impl Run {
 }
 
 impl Branches {
-    /// No calls yet, of an attempt that goes by these owners.
+    /// Begins an attempt that routes keys by `owners`.
     pub fn new(store: Arc<Store>, owners: SlotMap<Owner>, clock: UnixTime) -> Branches {
         Branches {
             memory: AttemptReservation::new(store.working_memory()),
@@ -180,8 +187,8 @@ impl Branches {
             listener_count: Box::new(|_| 0),
             runs: 0,
             unbudgeted: BTreeSet::new(),
-            waiting: Waiting::default(),
-            run: Run::new(clock),
+            waiting: WaitState::default(),
+            run: CurrentRun::new(clock),
         }
     }
 
@@ -196,8 +203,8 @@ impl Branches {
         self.runs += 1;
         self.clock_readings.rewind();
         self.waiting = self.waiting.for_next_run();
-        self.run = Run::new(self.clock);
-        for command in self.copies.values().flat_map(|it| Command::decode_all(it).flatten()) {
+        self.run = CurrentRun::new(self.clock);
+        for command in self.copies.values().flat_map(|copy| Command::decode_all(copy).flatten()) {
             self.run.scratch.run(&self.store, &command);
         }
     }
@@ -222,25 +229,27 @@ impl Branches {
         let downgraded = self.downgrade(group, command);
         let command = downgraded.as_ref().unwrap_or(command);
         let mut writes = Vec::new();
-        command.for_each_key(&mut |key| writes.push(self.run.keys.get(key).copied().unwrap_or(0)));
+        command.for_each_key(&mut |key| writes.push(self.run.keys.get(key).copied().flatten()));
         let encoded = Bytes::from(command.to_vec());
         let next = self.calls.len();
         let position = *self.positions.entry((encoded.clone(), writes.clone())).or_insert(next);
         if position == next {
             self.bytes += encoded.len() + CALL_BYTES;
             self.memory.add(REQUEST_COPIES * encoded.len() + CALL_BYTES);
-            self.calls.push(Call { group, command: encoded, writes, result: None });
+            self.calls.push(BranchCall { group, command: encoded, writes, result: None });
         }
         self.run.called.push(position);
 
         let is_watch = matches!(command, Command::Exec(_));
         let is_write = command.is_write() && !is_watch;
         // A second SRANDMEMBER must not get the outcome of the first.
-        let is_random =
-            matches!(command, Command::QueryCollection(it) if matches!(it.query, Query::Random(_)));
-        let latest = if is_write || is_random { position + 1 } else { 0 };
+        let is_random = match command {
+            Command::QueryCollection(read) => matches!(read.query, Query::Random(_)),
+            _ => false,
+        };
+        let latest = (is_write || is_random).then_some(position);
         command.for_each_key(&mut |key| match self.run.keys.get_mut(key) {
-            Some(write) if latest > 0 => *write = latest,
+            Some(write) if latest.is_some() => *write = latest,
             Some(_) => {}
             None => _ = self.run.keys.insert(key.into(), latest),
         });
@@ -253,7 +262,8 @@ impl Branches {
                 self.take_blind_write(position, command);
             }
             Some((own, id)) if own == group => {
-                self.run.local = self.run.local.take().and_then(|it| self.catch_up(it, own, id));
+                self.run.local =
+                    self.run.local.take().and_then(|local| self.catch_up(local, own, id));
             }
             Some(_) => self.take_blind_write(position, command),
             None => {}
@@ -302,7 +312,8 @@ impl Branches {
         Some(command)
     }
 
-    /// Gives a call its result if that does not depend on its keys. `prepare` still locks them.
+    /// Gives a call its result if the result does not depend on the keys. The prepare phase still
+    /// locks them.
     fn take_blind_write(&mut self, position: usize, command: &Command<'_>) {
         let Some(outcome) = blind_outcome(command) else { return };
         command.for_each_key(&mut |key| {
@@ -329,14 +340,15 @@ impl Branches {
     }
 
     /// Executes the run's latest call on this node's store, after the writes before it. `None` if
-    /// the group must be asked, which waits for locks, ticks and the disk, and reports failures.
+    /// the call must go to the group as a request, which can wait for locks, ticks and the disk,
+    /// and reports failures.
     fn catch_up(
         &mut self,
         mut local: LocalRun,
         own: GroupId,
         id: TransactionId,
     ) -> Option<LocalRun> {
-        // The session may have seen eventual writes, which must enter the log first.
+        // The client may have seen eventual writes, which must enter the log first.
         if self.store.slots.overlaid() > 0 {
             return None;
         }
@@ -346,7 +358,7 @@ impl Branches {
         let states = stage.read_set().len();
         let mut latest = None;
         for &position in self.run.called.get(local.calls..)? {
-            let Call { group, command: encoded, .. } = &self.calls[position];
+            let BranchCall { group, command: encoded, .. } = &self.calls[position];
             if *group != own || !self.calls[position].is_needed() {
                 continue;
             }
@@ -381,7 +393,7 @@ impl Branches {
         self.run.allows_oom |= allows_oom;
     }
 
-    /// Adds a message after the calls so far. Returns about its memory.
+    /// Adds a pub/sub message after the calls so far. Returns its approximate memory.
     pub fn add_message(&mut self, message: &Command<'_>) -> usize {
         let encoded = message.to_vec();
         let bytes = encoded.capacity() + size_of::<(usize, Vec<u8>)>();
@@ -399,7 +411,7 @@ impl Branches {
         self.bytes > BYTES_MAX
     }
 
-    /// About the memory of its calls and their outcomes.
+    /// The approximate memory of the calls and their outcomes.
     pub fn bytes(&self) -> usize {
         self.bytes
     }
@@ -440,7 +452,7 @@ impl Branches {
         }
         wanted.retain(|group, calls| {
             self.has_all_outcomes() && self.unbudgeted.contains(group)
-                || calls.iter().any(|it| self.calls[*it].result.is_none())
+                || calls.iter().any(|position| self.calls[*position].result.is_none())
         });
         wanted
     }
@@ -458,13 +470,20 @@ impl Branches {
 
     /// The encoded commands of these calls.
     pub fn commands(&self, calls: &[usize]) -> Bytes {
-        calls.iter().map(|it| &self.calls[*it].command[..]).collect::<Vec<_>>().concat().into()
+        calls
+            .iter()
+            .map(|position| &self.calls[*position].command[..])
+            .collect::<Vec<_>>()
+            .concat()
+            .into()
     }
 
-    /// The keys without a copy at which at least `guesses_min` of these calls have got a guess.
+    /// The keys that have no copy, and on which at least `guesses_min` of these calls have got a
+    /// guess.
     pub fn guessed_keys(&self, calls: &[usize], guesses_min: usize) -> Vec<Key> {
         let mut keys = BTreeMap::<&[u8], usize>::new();
-        let guessed = calls.iter().map(|it| &self.calls[*it]).filter(|it| it.result.is_none());
+        let guessed =
+            calls.iter().map(|position| &self.calls[*position]).filter(|it| it.result.is_none());
         for command in guessed.flat_map(|call| Command::decode_all(&call.command).flatten()) {
             command.for_each_key(&mut |key| *keys.entry(key).or_default() += 1);
         }
@@ -475,13 +494,13 @@ impl Branches {
     /// Takes a group's report on these calls.
     ///
     /// # Errors
-    /// The outcomes are of no use.
+    /// A key has changed since an earlier report, so the outcomes are of no use.
     pub fn take(
         &mut self,
         group: GroupId,
         calls: &[usize],
         report: Executed,
-    ) -> Result<(), Changed> {
+    ) -> Result<(), KeyChanged> {
         let Executed { time, results, read_set, copies } = report;
         self.times.insert(group, time);
         if self.has_all_outcomes() {
@@ -491,7 +510,7 @@ impl Branches {
             add_state(self.states.entry(key).or_default(), state)?;
         }
         for (position, result) in calls.iter().zip(results) {
-            // An earlier run may have gone on with the first outcome, so that one stays.
+            // An earlier run may have gone on with the first outcome, so keep that outcome.
             if let missing @ None = &mut self.calls[*position].result {
                 self.bytes += result.0.weight();
                 self.memory.add(result.0.copied_bytes());
@@ -518,13 +537,13 @@ impl Branches {
                 messages = later;
             }
             let Some(&position) = self.run.called.get(nth) else { break };
-            let Call { group, command, result, .. } = &self.calls[position];
+            let BranchCall { group, command, result, .. } = &self.calls[position];
             let effect = match result {
                 Some((_, Effect::Same)) => command,
                 Some((_, Effect::Rewritten(command))) => command,
                 Some((_, Effect::None)) | None => continue,
             };
-            // A group that has got only blind writes has no time, and those have no TTL.
+            // A group that has got only blind writes has no time, and blind writes have no TTL.
             let time = self.time_of(*group).unwrap_or_default();
             let effect = self.run.shown_expiries.pin(effect, time);
             effects.entry(*group).or_default().extend_from_slice(&effect);
@@ -564,14 +583,16 @@ pub fn is_blind_write(command: &Command<'_>) -> bool {
     match command {
         Command::Exec(Exec { watched, commands }) => {
             watched.is_empty()
-                && Command::decode_all(commands).flatten().all(|it| blind_outcome(&it).is_some())
+                && Command::decode_all(commands)
+                    .flatten()
+                    .all(|inner| blind_outcome(&inner).is_some())
         }
         command => blind_outcome(command).is_some(),
     }
 }
 
-/// Adds a state of a key to those that must hold at the commit.
-fn add_state(known: &mut Vec<KeyState>, state: KeyState) -> Result<(), Changed> {
+/// Adds a state of a key to the states that must hold at the commit.
+fn add_state(known: &mut Vec<KeyState>, state: KeyState) -> Result<(), KeyChanged> {
     let version = |state: &KeyState| match *state {
         KeyState::Present(version) | KeyState::PresentUntil(version, _) => Some(Some(version)),
         KeyState::Absent(_) => Some(None),
@@ -585,7 +606,7 @@ fn add_state(known: &mut Vec<KeyState>, state: KeyState) -> Result<(), Changed> 
         (earlier, state) => earlier == state,
     };
     if version(&state).is_some_and(|new| known.iter().filter_map(version).any(|old| old != new)) {
-        return Err(Changed);
+        return Err(KeyChanged);
     }
     if !known.iter().any(implies) {
         known.push(state);

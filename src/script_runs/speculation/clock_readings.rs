@@ -1,8 +1,9 @@
-//! The results of `os.clock` in the runs of a transaction.
+//! A script with keys in several Raft groups runs several times, and must make the same calls in
+//! each run, even if it passes the result of `os.clock` to a command.
 //!
-//! A script that passes the time to a command must make the same call in each run. The clock cannot
-//! stand still as TIME does, because scripts wait for it in loops. So each run gets the readings of
-//! the earlier runs again, and only further readings come from the node's clock.
+//! The clock cannot stand still as TIME does, because scripts wait for it in loops. So each run
+//! gets the readings of the earlier runs again, and only further readings come from the node's
+//! clock.
 
 use std::time::Duration;
 
@@ -12,14 +13,14 @@ use nodesync_base::clock::Now;
 const EXACT_MAX: usize = 1 << 10;
 const STEP: Duration = Duration::from_millis(1);
 
-/// The readings so far.
+/// The results of `os.clock` in the runs so far.
 #[derive(Default)]
 pub struct ClockReadings {
-    /// Each different time, after the number of the first reading that has got it.
+    /// Each different time, with the number of the first reading that has returned it.
     times: Vec<(u64, Now)>,
-    /// The number of readings of the longest run, …
+    /// The number of readings in the longest run.
     recorded: u64,
-    /// … and of the current one.
+    /// The number of readings in the current run.
     taken: u64,
 }
 

@@ -1,10 +1,12 @@
-//! Turns any command into calls whose keys are in one group each.
+//! A command such as RENAME or SUNIONSTORE may have keys in several Raft groups, and no group can
+//! execute it alone. The coordinator of its transaction turns the command into *calls*: commands
+//! whose keys are all in one group.
 //!
 //! A command that only moves or counts elements [splits](nodesync_commands::Operation::split) into
-//! commands on one key, so no collection travels for it. Any other one needs whole values: the
-//! coordinator fetches them, runs the command on a scratch keyspace, and puts the results.
-//! A long result travels in parts. COPY and RENAME do not even fetch a long value: they run on a
-//! placeholder, and the parts come from the source.
+//! commands on one key, so no collection travels for it. Any other command needs whole values: the
+//! coordinator fetches them, runs the command on a scratch keyspace, and writes the results back. A
+//! long result travels in parts. COPY and RENAME do not even fetch a long value: they run on a
+//! placeholder, and the parts come from the source's group.
 
 use std::collections::BTreeMap;
 
@@ -20,7 +22,7 @@ use nodesync_store::Scratch;
 use super::branches::{Branches, LongWrite, ValueOrigin, ValueSource};
 
 /// The values of a command's keys.
-struct Fetched {
+struct FetchedValues {
     scratch: Scratch,
     /// The long source of a COPY or RENAME. `scratch` has a placeholder for it.
     long_source: Option<ValueSource>,
@@ -70,7 +72,9 @@ impl Branches {
 
     fn exec(&mut self, Exec { watched, commands }: &Exec<'_>) -> Outcome {
         let commands = || Command::decode_all(commands).flatten();
-        if commands().any(|it| it.concerns_all_keys() && !matches!(it, Command::Sort(_))) {
+        if commands()
+            .any(|command| command.concerns_all_keys() && !matches!(command, Command::Sort(_)))
+        {
             return Outcome::Failed(Failure::AllGroups);
         }
         if !watched.iter().all(|(key, state)| self.watch(key, *state)) {
@@ -82,13 +86,13 @@ impl Branches {
     /// Runs a command on copies of its values.
     fn compute(&mut self, command: &Command<'_>) -> Outcome {
         // At time 0 nothing expires: the owners have decided which keys exist.
-        let mut fetched = Fetched { scratch: Scratch::new(UnixTime(0)), long_source: None };
+        let mut fetched = FetchedValues { scratch: Scratch::new(UnixTime(0)), long_source: None };
         let first_read = self.called().len();
         let before = match self.fetch_keys(command, &mut fetched) {
             Ok(before) => before,
             Err(failure) => return Outcome::Failed(failure),
         };
-        let Fetched { mut scratch, mut long_source } = fetched;
+        let FetchedValues { mut scratch, mut long_source } = fetched;
         let reads = self.called()[first_read..].to_vec();
         let origin =
             |key: Key| ValueOrigin { command: command.to_vec(), key, reads: reads.clone() };
@@ -103,7 +107,7 @@ impl Branches {
             self.memory.compute(&mut |headroom| scratch.run_within(store, command, headroom));
         for (key, before) in before {
             let is_written =
-                |it: &&Record| before.as_ref().map(Record::address) != Some(it.address());
+                |record: &&Record| before.as_ref().map(Record::address) != Some(record.address());
             let Some(record) = scratch.get(&key).filter(is_written) else { continue };
             let is_long =
                 self.short_bytes_max(&[&key[..]]).is_some_and(|max| record.value_weight() > max);
@@ -120,10 +124,11 @@ impl Branches {
         outcome
     }
 
-    /// Writes a record by one command that holds its whole value.
+    /// Writes a record with one command that holds its whole value.
     fn put(&mut self, event: Event, record: &Record) {
         let weight = record.value_weight();
-        // The next run counts instead. By then this node may know that the group takes parts.
+        // This run does not count anyway. By the next run this node may know that the group takes
+        // parts.
         if !self.has_all_outcomes() && weight > self.store.working_memory().small_bytes() {
             return;
         }
@@ -138,7 +143,7 @@ impl Branches {
     fn fetch_keys(
         &mut self,
         command: &Command<'_>,
-        Fetched { scratch, long_source }: &mut Fetched,
+        FetchedValues { scratch, long_source }: &mut FetchedValues,
     ) -> Result<BTreeMap<Key, Option<Record>>, Failure> {
         let mut named = BTreeMap::<&[u8], usize>::new();
         command.for_each_key(&mut |key| *named.entry(key).or_default() += 1);
@@ -148,7 +153,7 @@ impl Branches {
             _ => (footprint.destination.filter(|_| !footprint.reads_destination), None),
         };
         for (&key, &count) in &named {
-            // Of a value that is replaced it only matters whether there is one.
+            // For a value that is only replaced, it suffices to know whether it exists.
             if replaced == Some(key) && count == 1 {
                 if self.run(Exists { keys: vec![key] }.into()) == Outcome::Integer(1) {
                     scratch.insert(key, &Value::from([]), None);
@@ -192,12 +197,14 @@ impl Branches {
         Ok(named.into_keys().map(|key| (key.into(), scratch.get(key).cloned())).collect())
     }
 
-    /// The outcome of a read of a whole value.
+    /// Runs a command that reads a whole value, and checks that the value fits into memory.
     fn fetch(&mut self, read: Command<'_>) -> Result<Outcome, Failure> {
         match self.run(read) {
             _ if self.is_too_large() => Err(Failure::TransactionTooLarge),
             // The scratch keyspace copies a string that is not in chunks.
-            Outcome::Value(it) if !it.record().is_chunked() && !self.memory.admits(it.len()) => {
+            Outcome::Value(value)
+                if !value.record().is_chunked() && !self.memory.admits(value.len()) =>
+            {
                 Err(Failure::OUT_OF_MEMORY)
             }
             Outcome::Failed(failure) => Err(failure),

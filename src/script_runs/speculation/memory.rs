@@ -1,5 +1,7 @@
-//! The working memory of an attempt at its coordinator. An attempt that finds none ends and
-//! frees all that it holds, so two of them never wait for each other.
+//! The coordinator of a transaction across groups holds commands, outcomes and values of unknown
+//! size. This file reserves them in the node's working memory, for one *attempt* of the
+//! transaction. An attempt that gets no memory ends and frees all that it holds, so two attempts
+//! never wait for each other.
 
 use std::sync::Arc;
 
@@ -13,7 +15,7 @@ use nodesync_commands::Headroom;
 pub struct AttemptReservation {
     pool: Arc<WorkingMemory>,
     bytes: usize,
-    /// The part of them that the sessions have reserved with their requests.
+    /// The part of `bytes` that the connections have reserved with their requests.
     prepaid: usize,
     reserved: Reserved,
     refusal: Option<NoMemory>,
@@ -51,14 +53,14 @@ impl AttemptReservation {
     /// Ends the attempt after this run, because other requests hold the memory.
     pub fn wait_for(&mut self, shortage: Shortage) {
         self.give_up();
-        // The reservations of its own requests outlast the attempt.
+        // The reservations of the attempt's own requests outlast the attempt.
         let wanted = shortage.0.min(self.pool.nearly_all().saturating_sub(self.prepaid));
         let others = self.pool.used().saturating_sub(self.reserved.bytes());
         let is_over = others.saturating_add(wanted) <= self.pool.max();
         self.shortage = (!is_over).then_some(Shortage(wanted));
     }
 
-    /// Ends the attempt after this run, because others hold memory for this many more bytes.
+    /// Ends the attempt after this run, because it needs `bytes` more, which other requests hold.
     pub fn lack(&mut self, bytes: usize) {
         self.wait_for(Shortage::after_attempt(&self.pool, self.reserved.bytes() + bytes));
     }
@@ -82,7 +84,7 @@ impl AttemptReservation {
                 grown => self.refusal = grown.err(),
             }
         }
-        // The caller has these bytes, or makes them at once.
+        // The caller has allocated these bytes, or does so at once.
         self.reserved.set_unallocated(0);
         if self.refusal.is_none() {
             self.bytes += bytes;
@@ -104,8 +106,8 @@ impl AttemptReservation {
         fits
     }
 
-    /// Runs a command whose result has an unknown size: first as a small one, then with all memory
-    /// that is free. A command that passes its headroom changes nothing.
+    /// Runs a command whose result has an unknown size: first with the headroom of a small request,
+    /// then with all free memory. A command that exceeds its headroom changes nothing.
     pub(super) fn compute(&mut self, run: &mut dyn FnMut(Headroom) -> Outcome) -> Outcome {
         let outcome = run(Headroom(self.pool.small_bytes() as u64));
         if outcome != Outcome::OUT_OF_MEMORY {

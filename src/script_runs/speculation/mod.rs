@@ -1,10 +1,12 @@
-//! The runs of a transaction across groups at its coordinator.
+//! A transaction across Raft groups must know its reads and writes in each group before it can
+//! commit, but a script reveals them only by running. The coordinator finds them by *speculation*.
 //!
 //! No thread waits for another group. A command whose outcome is not known yet gets a guess, and
-//! the run goes on. Then the groups execute all commands that it has called, and it begins again.
-//! So a MULTI needs one round trip, and a script one for each outcome on which its further calls
-//! depend. Only a run without a guess counts. Commands on keys of the coordinator's own group need
-//! no guess as a rule: they run on its store at once. Neither does a plain SET or MSET.
+//! the run goes on. Then the groups execute all commands that the run has called, and the
+//! transaction runs again. So a MULTI needs one round trip, and a script needs one for each outcome
+//! on which its further calls depend. Only a run without a guess counts. As a rule, commands on
+//! keys of the coordinator's own group need no guess, because they run on its store at once. A
+//! plain SET or MSET needs none either.
 //!
 //! A script that still needs guesses after several runs is suspended at its calls instead.
 //!
@@ -36,44 +38,45 @@ pub use self::branches::is_blind_write;
 pub use self::branches::{Branches, Executed, LongValue, ValueSource};
 pub use self::stage::{BranchStage, StageError};
 
-/// From this run on the guesses are made with copies of the keys, as for a loop that pops until its
-/// list is empty.
+/// From this run on, guesses are made with copies of the keys. That helps, for example, a loop that
+/// pops until its list is empty.
 pub const RUNS_BEFORE_COPIES: u64 = 8;
 /// Scripts may be suspended after this many runs. If copies suffice, one run guesses with them, and
-/// the next one is the last.
+/// the next run is the last.
 pub const RUNS_BEFORE_SUSPENSION: u64 = RUNS_BEFORE_COPIES + 2;
 
-/// One client's part of a transaction.
+/// One client's part of a transaction. Requests of several clients can share a transaction.
 #[derive(Debug)]
 pub enum Work {
     /// Encoded commands.
     Commands(Vec<Bytes>),
-    /// Scripts.
+    /// A job with scripts.
     Job(Box<Job>),
 }
 
-/// The end of a [`Work`].
+/// The result of a [`Work`].
 #[derive(Debug)]
 pub enum WorkEnd {
-    /// The outcomes of the first commands, at least of one.
+    /// The outcomes of the first commands, at least of one command.
     Outcomes(Vec<Outcome>),
-    /// The end of the job.
+    /// The result of the job.
     Job(JobEnd),
 }
 
 /// A transaction between two runs. It travels to the thread that runs scripts if it has a job.
 pub struct Speculation {
-    /// They take effect in this order.
+    /// The clients' parts, which take effect in this order.
     pub works: Vec<Work>,
-    /// What the runs so far have called and learned.
+    /// The commands that the runs so far have called, and the known outcomes.
     pub branches: Branches,
     /// The most scripts of one pipeline that take part.
     pub scripts_max: usize,
-    /// True once this node has all that its group had committed when the transaction began.
+    /// True once this node has every entry that its group had committed when the transaction began.
     pub is_fresh: bool,
-    /// True if the latest run has needed that, as for the text of a script.
+    /// True if the latest run has needed `is_fresh` and lacked it, for example to find the text of
+    /// a script.
     pub is_stale: bool,
-    /// One for each work that has ended in the latest run.
+    /// The result of each part that has ended in the latest run.
     pub ends: Vec<WorkEnd>,
     /// The time of the latest run in the interpreter.
     pub took: Duration,
@@ -86,8 +89,8 @@ impl Speculation {
         Speculation { works, branches, scripts_max, is_fresh, is_stale, ends, took }
     }
 
-    /// True if the latest run counts. A script that has passed a bound has no end: it has left its
-    /// calls, and gets its error in the next run.
+    /// True if the latest run counts. A script that has exceeded a limit has no result: its calls
+    /// are still in the run, and it gets its error in the next run.
     pub fn is_complete(&self) -> bool {
         !self.branches.has_guessed() && self.ends.len() == self.works.len()
     }
@@ -95,21 +98,23 @@ impl Speculation {
     /// True if more than one script may take part.
     pub fn has_several_scripts(&self) -> bool {
         let scripts = |work: &Work| match work {
-            Work::Job(job) => job.steps.iter().filter(|it| matches!(it, Step::Run(_))).count(),
+            Work::Job(job) => job.steps.iter().filter(|step| matches!(step, Step::Run(_))).count(),
             Work::Commands(_) => 0,
         };
         self.works.iter().map(scripts).sum::<usize>() > 1
     }
 
-    /// True if one of its works carries the message of a PUBLISH.
+    /// True if one of the parts carries the message of a PUBLISH.
     pub fn has_messages(&self) -> bool {
         self.works.iter().any(|work| match work {
             Work::Job(job) => job.first_message().is_some(),
-            Work::Commands(commands) => commands.iter().any(|it| Command::any_has_messages(it)),
+            Work::Commands(commands) => {
+                commands.iter().any(|encoded| Command::any_has_messages(encoded))
+            }
         })
     }
 
-    /// Runs it, unless it needs the interpreter. True if it has run.
+    /// Runs the transaction, unless it needs the interpreter. True if it has run.
     pub fn run_without_scripts(&mut self) -> bool {
         if self.works.iter().any(|work| matches!(work, Work::Job(_))) {
             return false;
@@ -125,7 +130,7 @@ impl Speculation {
     }
 }
 
-/// Runs the commands of a work.
+/// Runs the commands of a [`Work::Commands`].
 pub(super) fn run_commands(branches: &mut Branches, commands: &[Bytes]) -> WorkEnd {
     let commands = commands.iter().flat_map(|encoded| Command::decode_all(encoded).flatten());
     WorkEnd::Outcomes(commands.map(|command| branches.run(command)).collect())

@@ -1,5 +1,6 @@
-//! A transaction's commands for one group on a stage, at a member of that group. They leave nothing
-//! behind in its store.
+//! The coordinator of a transaction across Raft groups needs the outcomes of its commands before
+//! anything is committed. A member of each group therefore executes that group's commands, its
+//! *branch*, on a *stage*: a private copy of their keys. The member's store stays unchanged.
 
 use std::sync::Arc;
 
@@ -11,14 +12,14 @@ use nodesync_base::types::{
 use nodesync_commands::{Command, Exec, Exists, Scope};
 use nodesync_store::{Abort, OptimisticTransaction, Store, WorkBudget};
 
-/// What the log needs to repeat a command.
+/// The form in which the log repeats a command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Effect {
-    /// Nothing: it has changed no key.
+    /// Nothing: the command has changed no key.
     None,
     /// The command itself.
     Same,
-    /// This form of it, in which its time and its conditions are fixed.
+    /// This form of the command, in which its time and its conditions are fixed.
     Rewritten(Bytes),
 }
 
@@ -27,13 +28,13 @@ byte_form!(enum Effect { 0 None, 1 Same, 2 Rewritten(command) });
 /// Why a [`BranchStage`] is of no further use.
 #[derive(Debug)]
 pub enum StageError {
-    /// The log has changed one of its keys.
+    /// The log has changed one of the stage's keys.
     Changed,
     /// No attempt can do the command.
     Failed(Failure),
 }
 
-/// The commands so far, and the states in which they have found their keys.
+/// The effects of a branch's commands so far, and the states in which they have found their keys.
 pub struct BranchStage {
     transaction: OptimisticTransaction,
     budget: WorkBudget,
@@ -51,7 +52,7 @@ impl BranchStage {
     /// Executes a command, whose byte form is `encoded`.
     ///
     /// # Errors
-    /// The command has no outcome.
+    /// The command has no outcome, and the stage is of no further use.
     pub fn execute(
         &mut self,
         command: Command<'_>,
@@ -77,8 +78,8 @@ impl BranchStage {
         Ok((outcome, effect))
     }
 
-    /// Reserves the values that the commands have computed. Their own bytes are here twice, as
-    /// writes and as values, and were reserved with their request.
+    /// Reserves memory for the values that the commands have computed. The commands' own bytes are
+    /// on the stage twice, as writes and as values, and were reserved with their request.
     fn reserve(&mut self) -> Result<(), StageError> {
         let bytes = self.transaction.bytes().saturating_sub(2 * self.transaction.written().len());
         let bytes = bytes + self.transaction.loaded_bytes();
@@ -112,7 +113,7 @@ impl BranchStage {
                     Abort::Conflict | Abort::Elsewhere | Abort::Unsettled => StageError::Changed,
                 })
             }
-            // These would change more than the stage.
+            // These commands would change more than the stage.
             Scope::Metadata
             | Scope::Envelope(_)
             | Scope::Cleanup
@@ -121,7 +122,7 @@ impl BranchStage {
         }
     }
 
-    /// The states, in the order in which the commands have found them.
+    /// The states of the keys, in the order in which the commands have found them.
     pub fn read_set(&self) -> &[(Key, KeyState)] {
         self.transaction.read_set()
     }

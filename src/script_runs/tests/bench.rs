@@ -201,15 +201,15 @@ impl Bench {
         JobAfter::Job(handle)
     }
 
-    /// Like [`Bench::send`], for the later requests of a client.
+    /// Submits further requests of an existing client, and runs all rounds that can run.
     pub fn send_after(&mut self, after: &JobAfter, requests: &str) -> JobAfter {
         let handle = self.submit_with(requests, &|job| job.after = Some(after.clone()));
         self.work();
         JobAfter::Job(handle)
     }
 
-    /// Like [`Bench::send_after`], with a job for each request. A session keeps a command that may
-    /// take long out of the job of a script.
+    /// Submits further requests of an existing client, with a job for each request. A connection
+    /// keeps a command that may take long out of the job of a script.
     pub fn send_apart(&mut self, mut after: JobAfter, requests: &str) -> JobAfter {
         for request in requests.split("; ") {
             let handle = self.submit_with(request, &|job| job.after = Some(after.clone()));

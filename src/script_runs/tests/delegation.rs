@@ -149,7 +149,7 @@ impl Pair {
     fn commit(&mut self) {
         let mut at = 0;
         while let Some((_, seq, request)) = self.follower.log.asked.get_mut(at) {
-            if let Some(found) = self.shell.finished.iter().position(|it| it.0 == *seq) {
+            if let Some(found) = self.shell.finished.iter().position(|entry| entry.0 == *seq) {
                 let (_, entry, ticket) = self.shell.finished.remove(found);
                 *request = Request::Write(entry);
                 self.follower.serve(at);

@@ -1,5 +1,7 @@
-//! The long values that a transaction writes. No call holds one: the attempt stages it at its group
-//! in parts, and the next run calls a short command that publishes it.
+//! A transaction across Raft groups may write a value that is too long for one message or log
+//! entry. The coordinator *stages* such a value: it sends the value in parts to the group of its
+//! key, which keeps it invisible. The next run of the transaction then calls a short command,
+//! `PutStaged`, which publishes the value. This file tracks the wanted and the staged values.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,12 +14,15 @@ use super::Branches;
 
 /// A value that must be staged before the next run.
 pub struct LongValue {
+    /// The name of the value at its destination.
     pub id: StagedId,
+    /// Where the value's bytes come from.
     pub source: ValueSource,
-    /// The key that gets it, and the group of that key.
+    /// The key that gets the value.
     pub key: Key,
+    /// The group of that key.
     pub to: GroupId,
-    /// True if its command works while memory is full.
+    /// True if the value's command works while memory is full.
     pub allows_oom: bool,
     origin: ValueOrigin,
     write: LongWrite,
@@ -33,34 +38,39 @@ pub struct LongWrite {
 
 /// Where a [`LongValue`] is.
 pub enum ValueSource {
-    /// It is the outcome of the last of these encoded commands in this group.
-    Stored { group: GroupId, commands: Bytes },
-    /// The coordinator has computed it.
+    /// The value is the outcome of the last of some commands on a group's stage.
+    Stored {
+        /// The group that has the value.
+        group: GroupId,
+        /// The encoded writes of the transaction to that group, followed by a read of the value.
+        commands: Bytes,
+    },
+    /// The coordinator has computed the value.
     Computed(Record),
 }
 
-/// Names a value in all runs: the same command makes the same value from the same outcomes.
+/// Identifies a value in all runs: the same command makes the same value from the same outcomes.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ValueOrigin {
     pub command: Vec<u8>,
     pub key: Key,
-    /// The positions of the calls that have fetched its keys.
+    /// The positions of the calls that have fetched the command's keys.
     pub reads: Vec<usize>,
 }
 
 /// The long values of an attempt.
-pub(super) struct Staging {
+pub(super) struct LongValueStaging {
     transaction: TransactionId,
     /// A heavier value is long.
     short_bytes_max: usize,
     /// The groups whose feature level has staged values. Empty once values must travel whole.
     groups: Vec<GroupId>,
-    staged: BTreeMap<ValueOrigin, Staged>,
+    staged: BTreeMap<ValueOrigin, StagedValue>,
     wanted: Option<LongValue>,
 }
 
 #[derive(Clone)]
-struct Staged {
+struct StagedValue {
     write: LongWrite,
     id: StagedId,
     len: u64,
@@ -76,7 +86,8 @@ impl Branches {
         groups: Vec<GroupId>,
     ) {
         let (staged, wanted) = (BTreeMap::new(), None);
-        self.staging = Some(Staging { transaction, short_bytes_max, groups, staged, wanted });
+        self.staging =
+            Some(LongValueStaging { transaction, short_bytes_max, groups, staged, wanted });
     }
 
     /// The weight above which values travel in parts, if the groups of all these keys allow that.
@@ -91,7 +102,7 @@ impl Branches {
         &self.run.called
     }
 
-    /// The value of a key after the run's writes so far.
+    /// The source for the value that a key has after the run's writes so far.
     pub fn stored_value(&self, key: &[u8]) -> ValueSource {
         let (group, mut seen, mut commands) = (self.owner(key), BTreeSet::new(), Vec::new());
         for &position in &self.run.called {
@@ -104,9 +115,11 @@ impl Branches {
         ValueSource::Stored { group, commands: commands.into() }
     }
 
-    /// Writes a value if it is staged. Returns the outcome of its command then.
+    /// Writes a value if it is staged, and returns the outcome of the command that has made the
+    /// value.
     pub fn put_staged(&mut self, origin: &ValueOrigin) -> Option<Outcome> {
-        let Staged { write, id, len, weight } = self.staging.as_ref()?.staged.get(origin)?.clone();
+        let StagedValue { write, id, len, weight } =
+            self.staging.as_ref()?.staged.get(origin)?.clone();
         let put =
             PutStaged { len, weight, ..PutStaged::new(write.event, &origin.key, write.expiry, id) };
         self.call(self.owner(&origin.key), &put.into());
@@ -155,10 +168,11 @@ impl Branches {
         Some(value)
     }
 
-    /// Notes that the destination has a value: parts of `len` bytes, which take `weight` there.
+    /// Notes that the destination has staged a value: parts of `len` bytes in all, which take
+    /// `weight` there.
     pub fn note_staged(&mut self, value: &LongValue, len: u64, weight: u64) {
         if let Some(staging) = &mut self.staging {
-            let staged = Staged { write: value.write.clone(), id: value.id, len, weight };
+            let staged = StagedValue { write: value.write.clone(), id: value.id, len, weight };
             staging.staged.insert(value.origin.clone(), staged);
         }
         if let ValueSource::Computed(record) = &value.source {

@@ -62,7 +62,7 @@ impl Coordinator {
             cost.sent += calls.len();
             let (mut stage, commands) = (BranchStage::at(&store, time), branches.commands(&calls));
             let results = with_bytes(&commands)
-                .map(|(it, bytes)| stage.execute(it, bytes).unwrap())
+                .map(|(command, bytes)| stage.execute(command, bytes).unwrap())
                 .collect();
             let copies = branches.guessed_keys(&calls, 1).into_iter().filter_map(copy).collect();
             let report = Executed { time, results, read_set: stage.read_set().to_vec(), copies };
@@ -81,47 +81,49 @@ fn commit(script: &dyn Fn(&mut Coordinator) -> Option<()>) -> (Cost, Writer) {
     let mut owners = SlotMap::new(Owner { group: GroupId(2), epoch: 1 });
     owners.set(SlotRange::new(0, 8191).unwrap(), Owner { group: GroupId(3), epoch: 1 });
     let branches = Branches::new(writer.store(), owners, UnixTime(1));
-    let mut it = Coordinator { branches, cost: Cost::default() };
+    let mut coordinator = Coordinator { branches, cost: Cost::default() };
     loop {
-        it.branches.begin_run();
-        if it.branches.runs() > RUNS_BEFORE_SUSPENSION {
-            it.branches.allow_waiting();
+        coordinator.branches.begin_run();
+        if coordinator.branches.runs() > RUNS_BEFORE_SUSPENSION {
+            coordinator.branches.allow_waiting();
         }
-        let end = script(&mut it);
-        if !it.branches.has_guessed() {
+        let end = script(&mut coordinator);
+        if !coordinator.branches.has_guessed() {
             assert!(end.is_some(), "the script has got a wrong outcome");
             break;
         }
-        it.ask_groups();
+        coordinator.ask_groups();
     }
-    while it.branches.needs_work_check() {
-        it.ask_groups();
+    while coordinator.branches.needs_work_check() {
+        coordinator.ask_groups();
     }
-    for branch in it.branches.finish(GroupId(2)).values().filter(|it| !it.effects.is_empty()) {
+    for branch in
+        coordinator.branches.finish(GroupId(2)).values().filter(|branch| !branch.effects.is_empty())
+    {
         requests::apply(&mut writer, branch.effects.to_vec(), MemoryLimit::NONE);
     }
-    (it.cost, writer)
+    (coordinator.cost, writer)
 }
 
 #[test]
 fn dependent_reads_cost_one_round_trip_each_and_few_repeats() {
-    let (cost, _) = commit(&|it| (0..KEYS).try_for_each(|key| it.need(key)));
+    let (cost, _) = commit(&|script| (0..KEYS).try_for_each(|key| script.need(key)));
     assert_eq!((cost.round_trips, cost.sent), (KEYS, KEYS));
     assert!(cost.called < 4 * KEYS, "{cost:?}");
 }
 
 #[test]
 fn independent_calls_share_round_trips_after_and_between_dependent_ones() {
-    let (after, _) = commit(&|it| {
-        (0..30).try_for_each(|key| it.need(key))?;
-        (0..KEYS).for_each(|key| _ = it.call(&format!("INCR k{key}")));
+    let (after, _) = commit(&|script| {
+        (0..30).try_for_each(|key| script.need(key))?;
+        (0..KEYS).for_each(|key| _ = script.call(&format!("INCR k{key}")));
         Some(())
     });
     assert!(after.round_trips < 60, "{after:?}");
-    let (between, _) = commit(&|it| {
+    let (between, _) = commit(&|script| {
         (0..20).try_for_each(|key| {
-            (0..50).for_each(|at| _ = it.call(&format!("GET other{key}-{at}")));
-            it.need(key)
+            (0..50).for_each(|at| _ = script.call(&format!("GET other{key}-{at}")));
+            script.need(key)
         })
     });
     assert_eq!(between.round_trips, 20);
@@ -129,10 +131,10 @@ fn independent_calls_share_round_trips_after_and_between_dependent_ones() {
 
 #[test]
 fn a_wait_does_not_send_all_earlier_writes_again() {
-    let (cost, mut writer) = commit(&|it| {
+    let (cost, mut writer) = commit(&|script| {
         (1..KEYS).try_for_each(|key| {
-            (it.call(&format!("INCR k{key}")) == Outcome::Integer(2)).then_some(())?;
-            (it.call("INCR k0") == Outcome::Integer(1 + key as i64)).then_some(())
+            (script.call(&format!("INCR k{key}")) == Outcome::Integer(2)).then_some(())?;
+            (script.call("INCR k0") == Outcome::Integer(1 + key as i64)).then_some(())
         })
     });
     assert!(cost.sent < 20 * KEYS && cost.called < 20 * KEYS, "{cost:?}");
@@ -142,10 +144,10 @@ fn a_wait_does_not_send_all_earlier_writes_again() {
 #[test]
 fn awaited_long_writes_are_sent_once_more_so_that_one_stage_counts_their_work() {
     let cost_of = |request: &str| {
-        let (cost, _) = commit(&|it| {
-            (0..12).try_for_each(|key| it.need(key))?;
-            it.call("RPUSH list a");
-            it.call(request);
+        let (cost, _) = commit(&|script| {
+            (0..12).try_for_each(|key| script.need(key))?;
+            script.call("RPUSH list a");
+            script.call(request);
             Some(())
         });
         (cost.called, cost.round_trips, cost.sent)
@@ -156,13 +158,13 @@ fn awaited_long_writes_are_sent_once_more_so_that_one_stage_counts_their_work() 
 
 #[test]
 fn a_command_on_two_groups_takes_effect_once_however_often_it_waits() {
-    let (_, mut writer) = commit(&|it| {
+    let (_, mut writer) = commit(&|script| {
         (0..50).try_for_each(|key| {
-            it.need(key)?;
-            it.call(&format!("RPUSH from{key} a b c"));
-            it.call(&format!("LMOVE from{key} to LEFT LEFT"));
-            it.call(&format!("RENAME from{key} rest{key}"));
-            (it.call(&format!("LLEN rest{key}")) == Outcome::Integer(2)).then_some(())
+            script.need(key)?;
+            script.call(&format!("RPUSH from{key} a b c"));
+            script.call(&format!("LMOVE from{key} to LEFT LEFT"));
+            script.call(&format!("RENAME from{key} rest{key}"));
+            (script.call(&format!("LLEN rest{key}")) == Outcome::Integer(2)).then_some(())
         })
     });
     assert_eq!(requests::run(&mut writer, "LLEN to"), Outcome::Integer(50));
@@ -170,9 +172,9 @@ fn a_command_on_two_groups_takes_effect_once_however_often_it_waits() {
 
 #[test]
 fn a_script_that_writes_other_values_in_each_run_commits() {
-    let (_, mut writer) = commit(&|it| {
-        let request = format!("RPUSH list {}", it.branches.runs());
-        (0..100).for_each(|_| _ = it.call(&request));
+    let (_, mut writer) = commit(&|script| {
+        let request = format!("RPUSH list {}", script.branches.runs());
+        (0..100).for_each(|_| _ = script.call(&request));
         Some(())
     });
     assert_eq!(requests::run(&mut writer, "LLEN list"), Outcome::Integer(100));

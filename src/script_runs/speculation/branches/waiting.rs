@@ -1,4 +1,6 @@
-//! Decides whether a script waits for an unknown outcome, or gets a guess.
+//! A script in a transaction across Raft groups calls commands whose outcomes only another group
+//! knows. The script can get a guess and run again later, or be suspended until the group answers.
+//! This file chooses between the two.
 //!
 //! Guesses let all independent calls share a round trip. But a script that fails on each guess
 //! gains one outcome in each run, and its time grows with the square of its calls. Waiting repeats
@@ -17,42 +19,43 @@ use super::{Branches, CALL_BYTES};
 
 /// The quota of the first run that waits.
 const QUOTA_MIN: usize = 4;
-/// Guesses are worth a further run if they have gained this many calls, …
+/// Guesses are worth a further run if they have gained at least this many calls.
 const GAIN_MIN: usize = 16;
-/// … and one for this many repeated calls, which take about as long as a round trip.
+/// Guesses must also gain one call for this many repeated calls, which take about as long as a
+/// round trip.
 const REPEATS_PER_GAIN: usize = 64;
 /// The most bytes of earlier writes that travel with an awaited call. A loop that changes one key
 /// would send all its writes each time, so it gets guesses from a copy of the key instead.
 const RESENT_BYTES_MAX: usize = 16 << 10;
 
-/// The unknown outcomes that a run waits for.
+/// Decides for how many unknown outcomes a run waits.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
-enum Policy {
+enum WaitPolicy {
     #[default]
     Never,
     /// The first unknown outcome shows how much the previous run has gained.
     Undecided,
-    /// This many more.
+    /// The run waits for this many more outcomes.
     Quota(usize),
-    /// All, because the next run would make other calls.
+    /// The run waits for all outcomes, because the next run would make other calls.
     Always,
 }
 
 /// How far a run has come, in indexes of its calls.
 #[derive(Clone, Copy, Default)]
-struct Progress {
+struct RunProgress {
     first_guess: Option<usize>,
     last_wait: usize,
 }
 
 /// The waits of the current run.
 #[derive(Default)]
-pub(super) struct Waiting {
-    policy: Policy,
+pub(super) struct WaitState {
+    policy: WaitPolicy,
     /// The latest quota that a run has got.
     quota: usize,
-    previous: Progress,
-    current: Progress,
+    previous: RunProgress,
+    current: RunProgress,
     /// True during a command at which the script can be suspended.
     is_suspendable: bool,
     /// True from the first awaited call of a command until the script repeats that command.
@@ -61,15 +64,15 @@ pub(super) struct Waiting {
     pub awaited: Vec<usize>,
 }
 
-impl Waiting {
+impl WaitState {
     /// The state at the start of the next run.
-    pub fn for_next_run(&self) -> Waiting {
-        Waiting { quota: self.quota, previous: self.current, ..Waiting::default() }
+    pub fn for_next_run(&self) -> WaitState {
+        WaitState { quota: self.quota, previous: self.current, ..WaitState::default() }
     }
 
     /// True if the run may wait at all.
     pub fn is_allowed(&self) -> bool {
-        self.policy != Policy::Never
+        self.policy != WaitPolicy::Never
     }
 
     /// True if the scratch keyspace must skip the call with this index. A suspended command runs
@@ -79,30 +82,31 @@ impl Waiting {
     }
 
     /// The policy of a run whose first unknown outcome has this index.
-    fn choose_policy(&mut self, index: usize) -> Policy {
-        let Progress { first_guess, last_wait } = self.previous;
-        // All those outcomes are known, so a call has changed: it may hold a table's address.
+    fn choose_policy(&mut self, index: usize) -> WaitPolicy {
+        let RunProgress { first_guess, last_wait } = self.previous;
+        // The outcomes up to that guess are known, so a call has changed since the previous run. It
+        // may hold the address of a Lua table.
         if first_guess.is_some_and(|guess| index <= guess) {
-            return Policy::Always;
+            return WaitPolicy::Always;
         }
         let gain = index.saturating_sub(last_wait.max(first_guess.unwrap_or(0)));
         if gain >= GAIN_MIN.max(index / REPEATS_PER_GAIN) {
-            return Policy::Quota(0);
+            return WaitPolicy::Quota(0);
         }
         self.quota = self.quota.saturating_mul(2).max(QUOTA_MIN);
-        Policy::Quota(self.quota)
+        WaitPolicy::Quota(self.quota)
     }
 }
 
 impl Branches {
     /// Lets the run that has just begun wait for outcomes.
     pub fn allow_waiting(&mut self) {
-        self.waiting.policy = Policy::Undecided;
+        self.waiting.policy = WaitPolicy::Undecided;
     }
 
-    /// Gives the rest of the run guesses.
+    /// Lets the rest of the run guess instead of waiting.
     pub fn forbid_waiting(&mut self) {
-        self.waiting.policy = Policy::Quota(0);
+        self.waiting.policy = WaitPolicy::Quota(0);
     }
 
     /// True while a script is suspended until the [wanted](Branches::wanted) calls have outcomes.
@@ -117,7 +121,7 @@ impl Branches {
 
     /// True if the latest run has made other calls than the previous one, from the same outcomes.
     pub fn is_nondeterministic(&self) -> bool {
-        self.waiting.policy == Policy::Always
+        self.waiting.policy == WaitPolicy::Always
     }
 
     /// Runs a command of a script that can be suspended. `None` if the script must wait, and then
@@ -133,7 +137,9 @@ impl Branches {
         // A command on keys of several groups has made many calls, which share the round trip.
         let calls = &self.run.called[self.waiting.current.last_wait..];
         self.waiting.awaited = match self.waiting.policy {
-            Policy::Always if self.with_dependencies(calls[0]).is_none() => self.run.called.clone(),
+            WaitPolicy::Always if self.with_dependencies(calls[0]).is_none() => {
+                self.run.called.clone()
+            }
             _ => calls.iter().map_while(|call| self.with_dependencies(*call)).flatten().collect(),
         };
         self.roll_back(start);
@@ -146,17 +152,17 @@ impl Branches {
             return true;
         }
         let index = self.run.called.len() - 1;
-        if self.waiting.policy == Policy::Undecided {
+        if self.waiting.policy == WaitPolicy::Undecided {
             self.waiting.policy = self.waiting.choose_policy(index);
         }
         self.waiting.is_waiting = match self.waiting.policy {
             _ if !self.waiting.is_suspendable => false,
-            Policy::Always => true,
-            Policy::Quota(left @ 1..) if self.with_dependencies(position).is_some() => {
-                self.waiting.policy = Policy::Quota(left - 1);
+            WaitPolicy::Always => true,
+            WaitPolicy::Quota(left @ 1..) if self.with_dependencies(position).is_some() => {
+                self.waiting.policy = WaitPolicy::Quota(left - 1);
                 true
             }
-            Policy::Never | Policy::Undecided | Policy::Quota(_) => false,
+            WaitPolicy::Never | WaitPolicy::Undecided | WaitPolicy::Quota(_) => false,
         };
         if self.waiting.is_waiting {
             self.waiting.current.last_wait = index;
@@ -166,13 +172,13 @@ impl Branches {
         self.waiting.is_waiting
     }
 
-    /// A call with all writes that it depends on, which have lower positions. `None` if they are
-    /// too many to send again.
+    /// The position of a call, and the lower positions of all writes that it depends on. `None` if
+    /// those writes are too many to send again.
     fn with_dependencies(&self, position: usize) -> Option<BTreeSet<usize>> {
         let (mut found, mut unvisited) = (BTreeSet::from([position]), vec![position]);
         let mut bytes_left = RESENT_BYTES_MAX;
         while let Some(call) = unvisited.pop() {
-            for write in self.calls[call].writes.iter().filter_map(|write| write.checked_sub(1)) {
+            for &write in self.calls[call].writes.iter().flatten() {
                 if found.insert(write) {
                     let bytes = self.calls[write].command.len() + CALL_BYTES;
                     bytes_left = bytes_left.checked_sub(bytes)?;
