@@ -1,5 +1,8 @@
-//! [`GroupNode`]: the node as [`Groups`](crate::Groups) uses it. A server implements it with its
-//! core and with sockets, the simulator with events.
+//! This crate does no I/O and reads no clock, so that the simulator can run it. [`GroupNode`] is
+//! the trait through which it reaches everything else: the store, the node's threads, and the links
+//! to other nodes. A server implements the trait with sockets, the simulator with events.
+//!
+//! The file also has the settings and reports that cross this boundary.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -25,10 +28,10 @@ use crate::wire::message::{BackupId, Roster};
 /// The default of [`GroupSettings::piece_bytes`].
 const PIECE_BYTES: usize = 16 << 20;
 
-/// A longer reply is streamed on any node, because it would hold up its link.
+/// Every node streams a longer reply, because one response of that length would block its link.
 const UNSTREAMED_BYTES_MAX: usize = 4 << 20;
 
-/// Names the link by which a call has come.
+/// Identifies the link on which a call has arrived.
 pub type Way = u64;
 
 /// Where the response to a call goes, and the caller's number for it.
@@ -38,46 +41,48 @@ pub(super) enum Origin {
     Link(Way, u64),
 }
 
-/// What stays the same while a node runs.
+/// The settings of [`Groups`](crate::Groups). They do not change while the node runs.
 #[derive(Clone, Debug)]
 pub struct GroupSettings {
-    /// The node.
+    /// This node's id.
     pub id: NodeId,
-    /// Its boot number.
+    /// This node's boot number.
     pub boot: u64,
     /// The longest time that a command waits without progress.
     pub request_timeout: Duration,
-    /// The greatest difference of clocks across which slots move.
+    /// The greatest clock difference between two groups at which slots still move.
     pub clock_offset_max: Duration,
     /// The longest response, in bytes.
     pub response_bytes_max: usize,
     /// A longer response travels in pieces of at least this many bytes.
     pub piece_bytes: usize,
-    /// How long replies are streamed.
+    /// The sizes of streamed replies.
     pub streaming: Streaming,
-    /// The address of a node of the cluster that this group extends, unless it has entered it.
+    /// The address of a node of the cluster that this group is to enter. Unused once it has
+    /// entered.
     pub extends: Option<String>,
-    /// The most records of a portion, unless one slot has more. It bounds the time in which no
-    /// group serves them.
+    /// The most records in one batch of a move, unless a single slot has more. This bounds the time
+    /// in which no group serves them.
     pub portion_records: u64,
-    /// The same for its bytes.
+    /// The most bytes in one batch of a move, unless a single slot has more.
     pub portion_bytes: u64,
-    /// The most bytes of a copy in one entry.
+    /// The most bytes of copied records in one log entry.
     pub chunk_bytes: usize,
-    /// A transaction brings a heavier value to another group in parts of `chunk_bytes`.
+    /// A transaction sends a larger value to another group in parts of `chunk_bytes`.
     pub short_value_bytes: usize,
     /// The longest time for which a backup holds back the writes of a group, if commits are fast.
     pub hold_lease: Duration,
-    /// Blind writes across groups wait for company while at least this many are undecided.
+    /// From this many undecided blind writes across groups on, further ones wait to share a
+    /// transaction.
     pub siblings_min: usize,
 }
 
 /// The sizes of streamed replies.
 #[derive(Clone, Copy, Debug)]
 pub struct Streaming {
-    /// An outcome of more weight stays at its owner. It is at least the size of an `Outcome`.
+    /// A larger outcome stays at its owner, and is streamed. At least the size of an `Outcome`.
     pub bytes_min: usize,
-    /// The longest window.
+    /// The most bytes of a reply that one call fetches.
     pub window_bytes_max: usize,
 }
 
@@ -90,7 +95,7 @@ impl Streaming {
 }
 
 impl GroupSettings {
-    /// The settings of a node in its start `boot`, with defaults for the rest.
+    /// The default settings for the node `id` with this boot number.
     pub fn new(id: NodeId, boot: u64) -> GroupSettings {
         GroupSettings {
             id,
@@ -112,26 +117,26 @@ impl GroupSettings {
     }
 }
 
-/// A node's own group at one moment.
+/// The current state of a node's own group, as that node knows it.
 #[derive(Clone, Debug)]
 pub struct Facts {
     /// The group, once it is founded.
     pub group: Option<Group>,
-    /// Its leader.
+    /// The group's leader.
     pub leader: Option<NodeId>,
     /// The members that this node does not hear.
     pub away: Vec<NodeId>,
-    /// Its standbys and zones.
+    /// The group's standbys and zones.
     pub roster: Roster,
-    /// Its feature level.
+    /// The group's feature level.
     pub level: Level,
-    /// The bytes of memory that it has left for data.
+    /// The bytes of memory that the group has left for data.
     pub free_memory: u64,
-    /// The longest write that adds data and fits at this node.
+    /// The length of the longest write that adds data and still fits at this node.
     pub write_bytes_max: u64,
-    /// The refusal of new data once memory is full.
+    /// The error for new data once memory is full.
     pub oom_reason: Rejected,
-    /// See [`Replica::awaited`].
+    /// The index that the store must apply before this node knows its state: [`Replica::awaited`].
     pub awaited: Index,
     /// The last index that this node knows to be committed.
     pub commit: Index,
@@ -140,7 +145,7 @@ pub struct Facts {
 }
 
 impl Facts {
-    /// What a replica knows. The caller fills in the zones, and the addresses of founders.
+    /// Reads the status from a replica. The caller fills in the zones and the founders' addresses.
     pub fn of(replica: &Replica) -> Facts {
         let (members, status) = (replica.members(), replica.status());
         let group = replica.greeting().founding.map(|founding| Group {
@@ -171,38 +176,41 @@ impl Facts {
 /// A transaction that this node has coordinated, for its statistics.
 #[derive(Debug)]
 pub struct TransactionReport<'a> {
-    /// The stored names of its keys.
+    /// The stored names of the transaction's keys.
     pub keys: &'a BTreeSet<Key>,
-    /// The number of groups that own them. 1 for commands that have met a lock, or a frozen slot.
+    /// The number of groups that own the keys. It is 1 for commands that became a transaction
+    /// because of a lock or a frozen slot.
     pub groups: usize,
-    /// The number of requests that have shared it.
+    /// The number of client requests that have shared the transaction.
     pub requests: usize,
-    /// The time since the first of them came.
+    /// The time since the first of those requests arrived.
     pub took: Duration,
-    /// The number of its attempts.
+    /// The number of attempts.
     pub attempts: u32,
-    /// True if its last attempt has locked the keys before it ran.
+    /// True if the last attempt locked the keys before it executed.
     pub has_locked: bool,
-    /// How it has ended.
+    /// How the transaction has ended.
     pub end: TransactionEnd,
 }
 
-/// The end of a transaction.
+/// How a transaction has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TransactionEnd {
-    /// It has written.
+    /// The transaction has committed its writes.
     Committed,
-    /// It has only read.
+    /// The transaction has only read, and its reads are validated.
     Validated,
-    /// It is not done.
+    /// The transaction is certainly not done.
     Aborted,
-    /// The decider has not answered.
+    /// The group that decides the commit has not answered.
     Unknown,
 }
 
 /// The node, and its links to the nodes of all groups. No method waits for another node.
+///
+/// A result that "comes as an input" is a [`GroupInput`](crate::GroupInput) of a later turn.
 pub trait GroupNode {
-    /// The present moment.
+    /// The time on the node's monotonic clock.
     fn now(&self) -> Now;
 
     /// The time on the node's wall clock.
@@ -211,47 +219,49 @@ pub trait GroupNode {
     /// The store.
     fn store(&self) -> &Arc<Store>;
 
-    /// Causes a call of [`Groups::work`](crate::Groups::work).
+    /// A waker that causes a call of [`Groups::work`](crate::Groups::work).
     fn waker(&self) -> Waker;
 
     /// True if this node leads its group.
     fn is_leader(&self) -> bool;
 
-    /// True if slots may have left the group without this node's consent.
+    /// True if this node is a standby: slots can leave the group without its consent.
     fn is_standby(&self) -> bool;
 
-    /// The node's group. It may cost a lock.
+    /// The status of the node's group. It may cost a lock.
     fn facts(&self) -> Facts;
 
-    /// What the sessions of this node share.
+    /// The settings and limits that the connections of this node share.
     fn server_info(&self) -> Arc<ServerInfo>;
 
-    /// Makes a request of the shell. Its answer comes as an input with this ticket.
+    /// Submits a request to the node's own replica. The answer comes as an input with this ticket.
     fn ask(&mut self, request: Request, ticket: Ticket, deadline: Now) -> RequestHandle;
 
-    /// See [`Shell::cancel`](nodesync_service::Shell::cancel).
+    /// Cancels a submitted request. The answer says whether it may still be done; `None` if another
+    /// answer is already on its way.
     fn cancel(&mut self, handle: RequestHandle) -> Option<Answer>;
 
-    /// See [`Shell::admit_merges`](nodesync_service::Shell::admit_merges).
+    /// Checks that `len` bytes of undrained eventual writes, up to the version `newest`, may enter
+    /// the log together with a command that depends on them.
     ///
     /// # Errors
-    /// The reason why the writes may not travel into the log now.
+    /// The reason why the writes may not enter the log now.
     fn admit_merges(&self, newest: Version, len: usize) -> Result<(), Rejected>;
 
-    /// See [`Shell::drain`](nodesync_service::Shell::drain).
+    /// True once this node holds no eventual write and no lock for the frozen slots, and will take
+    /// none. Until then, ask again.
     fn drain(&mut self, freeze: Index, slots: SlotRange) -> bool;
 
-    /// Hands a job to the node's [`Scripts`](nodesync_service::Scripts). Its end comes as an input.
+    /// Hands a job to the node's script runner. Its end comes as an input.
     fn submit(&mut self, ticket: Ticket, job: Job);
 
-    /// Hands a transaction to the node's [`Scripts`](nodesync_service::Scripts) for one run. It
-    /// comes back as an input.
+    /// Hands a transaction to the node's script runner for one run. It comes back as an input.
     fn speculate(&mut self, ticket: Ticket, speculation: Box<Speculation>);
 
     /// Drops the suspended script of a transaction whose attempt is aborted.
     fn abandon_speculation(&mut self, ticket: Ticket);
 
-    /// Hands a job to a thread of search. Its end comes as an input.
+    /// Hands a job to a search thread. Its end comes as an input.
     fn search(&mut self, ticket: Ticket, job: SearchJob);
 
     /// Hands a job to a reader thread. Its end comes as an input.
@@ -260,47 +270,51 @@ pub trait GroupNode {
     /// Takes the report on a transaction that this node has coordinated.
     fn note_transaction(&mut self, _report: &TransactionReport<'_>) {}
 
-    /// From now on, and while [`Groups::has_watchers`](crate::Groups::has_watchers), the keys of
-    /// [`Writer::filled`](nodesync_store::Writer::filled) come as inputs. The node also follows the
-    /// turns of those who pop.
+    /// Starts reporting the keys that get elements, as inputs, for as long as
+    /// [`Groups::has_watchers`](crate::Groups::has_watchers) holds. The node also tracks whose turn
+    /// it is to pop.
     fn watch_filled(&mut self);
 
-    /// See [`WaitingPops::rivals_of_callers`](nodesync_service::WaitingPops::rivals_of_callers).
+    /// For each node of another group in this key's queue: how many blocked clients of this group
+    /// are ahead of it.
     fn rivals_of_callers(&self, key: &Key, queue: u32) -> Vec<u64>;
 
-    /// See [`WaitingPops::overlooks_callers`](nodesync_service::WaitingPops::overlooks_callers).
+    /// True if this group's own nodes pop from the queue, and leave no turn to another group.
     fn overlooks_callers(&self, queue: u32) -> bool;
 
-    /// See [`WaitingPops::report_elements`](nodesync_service::WaitingPops::report_elements).
+    /// Tells this node's blocked clients which keys of other groups have elements.
     fn report_elements(&mut self, reports: Vec<(Key, Counts)>);
 
-    /// Sends a client's message to all groups, as PUBLISH does. Returns this node's listeners.
+    /// Sends a client's message to all groups, as PUBLISH does. Returns the number of receivers at
+    /// this node.
     fn publish_for_client(&mut self, publication: &Publication) -> usize;
 
-    /// A function that counts this node's listeners of a message.
+    /// A function that counts this node's subscribers to a message.
     fn listener_count(&self) -> Box<dyn Fn(&Publication) -> usize + Send + Sync>;
 
-    /// Tells the listeners of all members of this group.
+    /// Sends a message to the subscribers of all members of this group.
     fn publish(&mut self, publication: &Publication);
 
-    /// Tells the listeners of this node.
+    /// Sends a message to the subscribers of this node.
     fn deliver(&mut self, publication: &Publication);
 
-    /// The classes of keyspace notifications that this node's clients want of other groups; none
+    /// The classes of keyspace notifications that this node's clients want from other groups. Empty
     /// while no client listens.
     fn wanted_events(&self) -> EventClasses;
 
-    /// Gives another group's keyspace notification to those clients.
+    /// Gives another group's keyspace notification to this node's clients.
     fn notify(&mut self, publication: &Publication);
 
-    /// From now on, and while [`Groups::wants_changes`](crate::Groups::wants_changes), the changes
-    /// of each entry come as an input, after the feed has them.
+    /// Starts reporting the changes of each entry, as inputs, for as long as
+    /// [`Groups::wants_changes`](crate::Groups::wants_changes) holds. The feed gets the changes
+    /// first.
     fn watch_changes(&mut self);
 
     /// Calls `read` with the node's feed.
     fn read_feed(&self, read: &mut dyn FnMut(&Feed));
 
-    /// See [`Subscriptions::count`](nodesync_service::Subscriptions::count).
+    /// The channels or patterns of a query that have subscribers at this node, each with their
+    /// number.
     fn subscribers(&self, query: &SubscribersQuery) -> Vec<(Value, u64)>;
 
     /// Takes a snapshot before any later request is applied. It comes as an input.
@@ -315,7 +329,7 @@ pub trait GroupNode {
     /// Sends the response to a call. It may get lost with its link.
     fn respond(&mut self, way: Way, number: u64, bytes: Bytes);
 
-    /// Takes a line for the node's log.
+    /// Writes a line to the node's log file.
     fn log(&mut self, _line: String) {}
 
     /// Stops the node, because its group can never enter the cluster that it is to extend.

@@ -1,5 +1,10 @@
-//! The node that was asked for a backup. It works in rounds: the next one begins when all calls of
-//! the latest one have ended.
+//! Coordinates a backup of all groups at one instant, at the node that the client has asked.
+//!
+//! The coordinator probes all groups, lets each *hold* back its writes and take a snapshot,
+//! releases them, and lets them write the snapshots. It then streams the snapshots to a
+//! [`BackupReader`], as one file. Each of these steps is a *round*, which begins when all calls of
+//! the previous round have ended. A failed attempt is repeated after a pause, unless the file has
+//! begun.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -22,22 +27,22 @@ use crate::wire::message::{Addressed, BackupId, BackupReply, BackupStep, Body, C
 /// A backup fails after this many attempts.
 const ATTEMPTS_MAX: u32 = 20;
 
-/// The pause between two questions to members that write their snapshots.
+/// The pause between two polls of the members that write their snapshots.
 const WRITING_PAUSE: Duration = Duration::from_millis(20);
 
-/// The number of no backup, for calls whose ends mean nothing.
+/// A number that no backup has, for calls whose results are ignored.
 const NO_BACKUP: u64 = 0;
 
-/// Takes the file of a backup. No method waits.
+/// The receiver of a backup's file. No method blocks.
 pub trait BackupReader: fmt::Debug + Send + Sync {
     /// Takes the next delivery.
     fn put(&self, delivery: Delivery);
 
-    /// True if it takes another piece now. When that changes, it lets
-    /// [`Groups`](crate::Groups) work.
+    /// True if the reader can take another piece now. When that changes, the reader must wake
+    /// [`Groups`](crate::Groups).
     fn has_capacity(&self) -> bool;
 
-    /// True if it wants nothing any more.
+    /// True if the reader no longer wants the backup.
     fn has_left(&self) -> bool;
 }
 
@@ -50,8 +55,8 @@ pub enum Delivery {
     Piece(Bytes),
     /// The file is complete.
     End,
-    /// The node's own snapshot must do: there is no other group, or one is below feature level 8
-    /// and cannot be held. Nothing follows.
+    /// The node's own snapshot must suffice: there is no other group, or one is below feature level
+    /// 8 and cannot be held. Nothing follows.
     OwnGroupOnly,
     /// The backup has failed for this reason. Nothing follows.
     Failed(String),
@@ -61,9 +66,9 @@ pub enum Delivery {
 #[derive(Debug, Default)]
 pub(crate) struct BackupCoordinator {
     backups: BTreeMap<u64, (Backup, Arc<dyn BackupReader>)>,
-    /// The attempts that this node makes for standbys, up to their release.
+    /// The attempts that this node makes for standbys. They end with the release.
     cuts: BTreeMap<u64, (Backup, Origin)>,
-    /// Backups and attempts take their numbers from here.
+    /// The latest number given to a backup or an attempt.
     last_number: u64,
 }
 
@@ -75,13 +80,13 @@ struct Backup {
     attempts: u32,
     /// The round that is under way, or has just ended.
     round: Round,
-    /// The number of its calls that have not ended.
+    /// The number of the round's unfinished calls.
     calls: usize,
-    /// The first thing that has gone wrong in it.
+    /// The first failure of the round.
     trouble: Option<Trouble>,
-    /// The next round is due then.
+    /// The time at which the next round is due.
     resume_at: Now,
-    /// True once it has asked for a piece in this turn of the thread.
+    /// True once the backup has asked for a piece in this turn of the thread.
     has_read: bool,
     /// The members that have held their groups, until their snapshots are read.
     members: BTreeMap<GroupId, HoldingMember>,
@@ -90,16 +95,17 @@ struct Backup {
 #[derive(Debug)]
 enum Round {
     Pause,
-    /// A ReadIndex in each group, so that no client waits while a group is down.
+    /// A ReadIndex in each group. It finds a group that is down before any client's writes are
+    /// held.
     Probe,
     Hold,
     Release,
     Write(Manifest),
     Read {
-        /// The snapshots that are left, the next one last.
+        /// The groups whose snapshots are not read yet, the next one last.
         rest: Vec<GroupId>,
         offset: u64,
-        /// The members that wait for their turn then hear that the coordinator is alive.
+        /// When to renew the leases of the members that wait for their turn.
         renew_at: Now,
     },
 }
@@ -108,7 +114,7 @@ enum Round {
 struct HoldingMember {
     address: String,
     held: Held,
-    /// The length of its snapshot, once that is written.
+    /// The length of the member's snapshot, once that is written.
     len: Option<u64>,
 }
 
@@ -149,8 +155,8 @@ impl BackupCoordinator {
         }
     }
 
-    /// Allows each backup one more piece. This node's own member answers at once, and all of its
-    /// snapshot in one turn would hold up the forwarded commands.
+    /// Allows each backup one more piece. This node's own member answers at once, and reading its
+    /// whole snapshot in one turn would delay the forwarded commands.
     pub fn begin_turn(&mut self) {
         self.backups.values_mut().for_each(|(backup, _)| backup.has_read = false);
     }
@@ -170,7 +176,7 @@ impl BackupCoordinator {
         responses
     }
 
-    /// Takes the end of a call to a group.
+    /// Takes the result of a call to a group.
     pub fn ended(&mut self, cx: &Context<'_>, number: u64, group: GroupId, ended: Ended) {
         let own = self.backups.get_mut(&number).map(|(backup, reader)| (backup, Some(&**reader)));
         let cut = self.cuts.get_mut(&number).map(|(backup, _)| (backup, None));
@@ -216,7 +222,8 @@ impl Backup {
             Trouble::Passing(_) => {
                 *last_number += 1;
                 self.id = attempt_id(cx, *last_number);
-                // Clients get most of the time, and two coordinators do not meet again and again.
+                // A long, random pause: clients get most of the time, and two coordinators do not
+                // collide again and again.
                 let now = cx.node.now();
                 let lease = cx.timeout(cx.settings.hold_lease);
                 let mut rng = Rng::new(now.0 ^ self.id.log ^ u64::from(cx.settings.id.0));
@@ -229,7 +236,8 @@ impl Backup {
         false
     }
 
-    /// Begins the next round of an attempt for a standby. Returns the reply once it is over.
+    /// Begins the next round of an attempt for a standby. Returns the reply once the attempt is
+    /// over.
     fn tick_for_standby(&mut self, cx: &mut Context<'_>) -> Option<BackupReply> {
         if self.calls > 0 {
             return None;
@@ -294,7 +302,7 @@ impl Backup {
                     let reason = "this node's group serves no slots: see `nodesync status`";
                     return Err(Trouble::Final(Delivery::Failed(reason.into())));
                 }
-                // The probe finds out why a group has not told its level.
+                // If a group's level is only unknown, go on: the probe finds out why.
                 if let Err(trouble @ Trouble::Final(_)) = check_levels(cx) {
                     return Err(trouble);
                 }
@@ -387,7 +395,7 @@ impl Backup {
         Ok(())
     }
 
-    /// Takes the end of a call of this round.
+    /// Takes the result of a call of this round.
     fn take(
         &mut self,
         cx: &Context<'_>,
@@ -469,7 +477,8 @@ fn level(cx: &Context<'_>, group: GroupId) -> Option<Level> {
     Some(cx.node.facts().level).filter(|level| level.rules().has_groups)
 }
 
-/// This node's group, if the file may name it: each group's program must be able to restore it.
+/// This node's group, for the file's header. `None` unless every group's program can restore a file
+/// that names it.
 fn origin(cx: &Context<'_>) -> Option<GroupId> {
     let knows_origins = |group| Rules::if_known(level(cx, group)).has_backup_origin;
     groups(cx).into_iter().all(knows_origins).then(|| cx.hints.own())

@@ -1,4 +1,7 @@
-//! The states of all groups at one instant: whether they fit together, and how each is resolved.
+//! A backup takes each group's snapshot at one instant, when transactions and slot moves may be
+//! half done. This file checks that the groups' states form a whole cluster. It then computes each
+//! group's *resolution*: the commits and the slot handover, known from other groups, that complete
+//! its snapshot.
 
 use std::collections::BTreeMap;
 
@@ -8,16 +11,16 @@ use nodesync_store::{Manifest, ManifestEntry, Resolution};
 
 use crate::wire::message::Held;
 
-/// What a backup consists of.
+/// The manifest of a backup, and the resolution of each group's snapshot.
 #[derive(Debug)]
 pub(super) struct Cut {
-    /// Without the lengths of the snapshots.
+    /// The manifest, still without the lengths of the snapshots.
     pub manifest: Manifest,
     pub resolutions: BTreeMap<GroupId, Resolution>,
 }
 
 impl Cut {
-    /// Resolves the held states. An error says why they are no whole cluster.
+    /// Resolves the groups' held states. An error says why they do not form a whole cluster.
     pub fn of(all: &BTreeMap<GroupId, &Held>) -> Result<Cut, String> {
         all.values().try_for_each(|held| check(&held.layout, all))?;
         // A decision is kept until each participant has finished, so some group still has it.
@@ -33,7 +36,8 @@ impl Cut {
             entries.push(ManifestEntry { group, index: *index, slots, len: 0 });
             resolutions.insert(group, Resolution { giver, committed: committed.clone() });
         }
-        // While the role moves, no group has it. The latest copy is as good then.
+        // The metadata group comes first. While that role moves, no group has it, and the latest
+        // copy is as good.
         entries.sort_by_key(|entry| {
             let layout = &all[&entry.group].layout;
             std::cmp::Reverse((layout.keeps_metadata(), layout.metadata_version()))
@@ -46,7 +50,8 @@ impl Cut {
     }
 }
 
-/// Fails unless a group serves, and all logs that it knows of are held.
+/// Fails unless the group serves its slots, and every group in its layout is held with the same
+/// log.
 fn check(layout: &Layout, all: &BTreeMap<GroupId, &Held>) -> Result<(), String> {
     let own = layout.own;
     if layout.ownership != Ownership::Valid {

@@ -1,5 +1,8 @@
-//! The member that holds its group for a backup, and keeps the snapshot until the coordinator has
-//! read it. Nothing of this is replicated: if the member dies, the attempt fails.
+//! One group's side of a backup of all groups. The called member *holds* back the group's writes
+//! with a leased claim in the log, takes a snapshot, and releases the claim. It keeps the snapshot
+//! until the coordinator has read it.
+//!
+//! The snapshot is not replicated: if the member dies, the attempt fails.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,8 +18,8 @@ use crate::calls::Context;
 use crate::node::Origin;
 use crate::wire::message::{BackupId, BackupReply, BackupStep, Body, Held};
 
-/// A coordinator waits for the holds for this many leases. A hold that comes late still counts if
-/// no other group has written meanwhile.
+/// A coordinator waits this many leases for all holds. A late hold still counts if no other group
+/// has written meanwhile.
 const HOLD_TIMEOUT_LEASES: u32 = 25;
 
 /// The most backups at one member. Each has a snapshot in memory or on the disk.
@@ -27,7 +30,7 @@ const PIECE_BYTES_MIN: usize = 1 << 10;
 
 /// The bytes of a node's snapshot for a backup. Dropping them frees the snapshot.
 pub trait SnapshotBytes: fmt::Debug + Send {
-    /// Its length in bytes.
+    /// The length of the snapshot in bytes.
     fn total(&self) -> u64;
 
     /// Fills `piece` with the bytes from `offset` on. Reads come in order, but the latest one may
@@ -38,7 +41,7 @@ pub trait SnapshotBytes: fmt::Debug + Send {
     fn read_at(&mut self, offset: u64, piece: &mut [u8]) -> io::Result<()>;
 }
 
-/// This node's parts in backups.
+/// The backups in which this node holds its group, or keeps a snapshot.
 #[derive(Debug, Default)]
 pub(crate) struct Member {
     parts: BTreeMap<BackupId, Part>,
@@ -47,20 +50,20 @@ pub(crate) struct Member {
 #[derive(Debug)]
 struct Part {
     stage: Stage,
-    /// The state of the hold, until it is written.
+    /// The snapshot at the hold, until it is written.
     snapshot: Option<Box<Snapshot>>,
     /// The hold or the release on its way through the log, and the call that waits for it.
     proposal: Option<(Ticket, RequestHandle, Origin)>,
-    /// The lease is over by then, or has hardly begun.
+    /// By this time the claim's lease is over, or has hardly begun.
     lease_ends: Now,
-    /// The coordinator counts as dead then.
+    /// From this time on the coordinator counts as dead.
     expires: Now,
 }
 
 #[derive(Debug)]
 enum Stage {
     Claiming,
-    /// With the index of the hold.
+    /// The group is held, at this log index.
     Held(Index),
     Releasing(Index),
     Released,
@@ -69,7 +72,8 @@ enum Stage {
 }
 
 impl Member {
-    /// Takes a step, for which it may use `ticket`. Returns the response if there is one already.
+    /// Serves one step of a backup, with `ticket` for any proposal. Returns the response if there
+    /// is one already.
     pub fn serve(
         &mut self,
         cx: &mut Context<'_>,
@@ -142,7 +146,7 @@ impl Member {
         }
         let now = cx.node.now();
         let lease = cx.timeout(cx.settings.hold_lease);
-        // A node's next claim ends its earlier one.
+        // A node's next claim would end its earlier claim, so only one backup may hold at a time.
         let is_holding = |part: &Part| {
             matches!(part.stage, Stage::Claiming | Stage::Held(_)) && now < part.lease_ends
         };
@@ -158,7 +162,7 @@ impl Member {
         None
     }
 
-    /// Takes the shell's answer, if it is for a backup. Returns the response that it brings.
+    /// Takes the shell's answer, if it is for a backup. Returns the response that is due then.
     pub fn answered(
         &mut self,
         cx: &mut Context<'_>,
@@ -170,11 +174,12 @@ impl Member {
         let (.., origin) = part.proposal.take()?;
         let store = cx.node.store();
         let reply = match (answer, &part.stage, store.layout()) {
-            // A source's full copy may have begun just before the hold.
+            // A full copy from a REPLICAOF source may have begun just before the hold.
             (&Answer::Outcomes(_, index), Stage::Claiming, Some(layout))
                 if !store.following.is_copying() =>
             {
-                // The store may be past the hold by now. Then the release is not its next entry.
+                // The store may be past the hold by now. Then the release is not the next entry,
+                // and the attempt fails.
                 let committed =
                     store.groups.locks.decisions().into_iter().map(|(id, _)| id).collect();
                 let node = cx.settings.id;
@@ -213,7 +218,7 @@ impl Member {
         self.parts.entry(id).and_modify(|part| part.stage = Stage::Written(bytes));
     }
 
-    /// Drops the parts whose coordinators have fallen silent.
+    /// Drops the backups whose coordinators have fallen silent.
     pub fn tick(&mut self, cx: &mut Context<'_>) {
         let now = cx.node.now();
         while let Some((&id, _)) = self.parts.iter().find(|(_, part)| part.expires <= now) {
@@ -233,7 +238,7 @@ impl Member {
     }
 }
 
-/// The request for a long claim of everything, or with 0 for its end.
+/// The request for a long claim of all keys. With 0 it ends the claim.
 fn claim(millis: u32) -> Request {
     let claim = Command::Scripted(Scripted::LongClaim { keys: Vec::new(), millis });
     Request::Write(claim.to_vec().into())
@@ -244,8 +249,8 @@ pub(super) fn hold_timeout(cx: &Context<'_>) -> Duration {
     cx.timeout(cx.settings.hold_lease * HOLD_TIMEOUT_LEASES)
 }
 
-/// The time until which a part is kept after a call. A snapshot keeps each replaced value alive,
-/// and nothing bounds that memory before it is written, so until then it goes sooner.
+/// The time until which a backup is kept after a call. An unwritten snapshot expires sooner: it
+/// keeps each replaced value alive, and nothing bounds that memory.
 fn expiry(cx: &Context<'_>, stage: &Stage) -> Now {
     match stage {
         Stage::Writing | Stage::Written(_) => cx.node.now() + cx.settings.request_timeout * 3,

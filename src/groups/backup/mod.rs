@@ -1,17 +1,19 @@
-//! A backup of all groups at one instant. `docs/internals/groups.md` has the protocol.
+//! Separate backups of the groups could hold half of a transaction, or a moved slot twice. This
+//! module backs up all groups at one instant: each group briefly *holds* back its writes, and one
+//! member takes a snapshot. `docs/internals/groups.md` has the protocol.
 //!
 //! ```text
 //!  probe ─▶ hold ─▶ release ─▶ write ─▶ read one snapshot after the other ─▶ end
 //!            └────────┴──────────┴─▶ end, and again after a pause
 //! ```
 //!
-//! The hold is a [long claim](nodesync_raft::replica::claims) of everything, and its release the
-//! end of that claim. No group is released before all are held. So if each release is the very next
-//! entry after its hold, all groups were in the states of their holds at one instant. That proof
-//! needs no clock: the lease only bounds the wait of clients if the coordinator dies.
+//! The hold is a [long claim](nodesync_raft::replica::claims) of all keys, and the release ends
+//! that claim. No group is released before all are held. So if each release is the very next log
+//! entry after its hold, all groups were in their held states at one instant. That proof needs no
+//! clock: the claim's lease only bounds the wait of clients if the coordinator dies.
 //!
-//! A standby may be far away, so its leader does the hold and the release. The standby goes on from
-//! there.
+//! A standby may be far away, so its leader does the hold and the release. The standby does the
+//! remaining steps.
 //!
 //! | file | idea |
 //! |---|---|

@@ -1,9 +1,10 @@
-//! Has the other groups watch the keys that this node's clients wait for. `watchers` is the other
-//! end.
+//! A client of this node may block, as in BLPOP, on a key of another group. This file asks that
+//! group to watch the key, and passes on its reports. `watchers` is the other end. A *want* is the
+//! kind of element that a blocked client waits for.
 //!
-//! One member of each group keeps this node's wants, so a call brings only their changes. The
+//! One member of each group remembers this node's wants, so a call carries only their changes. The
 //! member holds the latest call until a key has elements, or for [`HOLD`]. So any number of idle
-//! clients cost two calls a second. After any failure a member gets all wants anew.
+//! clients cost two calls a second. After any failure, a member gets all wants anew.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
@@ -19,7 +20,7 @@ use crate::calls::{Context, Ended, OWN, Purpose};
 use crate::compat::watches::Watches;
 use crate::wire::message::{Addressed, Body, Call, WATCH_BYTES, WantsChange};
 
-/// The pause after a first failure. Each further one doubles it, up to [`HOLD`].
+/// The pause after a first failure. Each further failure doubles it, up to [`HOLD`].
 const PAUSE_MIN: Duration = Duration::from_millis(5);
 
 /// The wants of this node's clients at other groups.
@@ -38,7 +39,8 @@ struct GroupWaits {
     /// The keys whose wants the member does not know yet.
     changed: BTreeSet<Key>,
     member: Option<Member>,
-    /// Keys that are not watched. At `retry_at` they go to the group that seems to own them then.
+    /// The keys that no member watches. At `retry_at` they go to the group that then seems to own
+    /// them.
     unwatched: BTreeMap<Key, Wants>,
     retry_at: Option<Now>,
     failures: u32,
@@ -48,7 +50,7 @@ struct GroupWaits {
 #[derive(Debug)]
 struct Member {
     address: String,
-    /// Names its calls.
+    /// The number in the purpose of all calls to this member.
     number: u64,
     open_calls: usize,
 }
@@ -104,7 +106,7 @@ impl RemoteWaits {
         }
     }
 
-    /// Takes the end of a call.
+    /// Takes the result of a call.
     pub fn ended(&mut self, cx: &mut Context<'_>, group: GroupId, number: u64, ended: Ended) {
         if let Some(report) = self.watches.end(number) {
             return cx.node.report_elements(vec![report]);
@@ -134,7 +136,7 @@ impl RemoteWaits {
 }
 
 impl GroupWaits {
-    /// Sends the changes, or only a call to be held.
+    /// Sends the changed wants. Without changes, sends an empty call for the member to hold.
     fn call(&mut self, cx: &mut Context<'_>, group: GroupId, last_number: &mut u64) {
         let now = cx.node.now();
         let (to, addresses) = if group == cx.hints.own() {
@@ -143,7 +145,8 @@ impl GroupWaits {
             cx.hints.members(now, group).unwrap_or_default()
         };
         let Some(address) = addresses.into_iter().next() else { return self.fail(now) };
-        // The wants follow the leader, which knows of an element first.
+        // The wants move to the preferred member, usually the leader, which knows of an element
+        // first.
         self.member.take_if(|member| member.address != address);
         let mut is_first = self.member.is_none();
         if is_first {
@@ -179,7 +182,7 @@ impl GroupWaits {
         }
     }
 
-    /// Gives up the member, which may have missed a change, or whose report may be lost.
+    /// Abandons the member: it may have missed a change, or its report may be lost.
     fn fail(&mut self, now: Now) {
         self.forget_member();
         self.unwatched.append(&mut self.keys);

@@ -1,6 +1,10 @@
-//! Watches keys for the nodes of other groups whose clients wait for elements. `remote_waits` is
-//! the other end. A report ends the watch of its key, and the node then pops. No element is taken
-//! for it here, so a report that is lost loses nothing.
+//! Clients of other groups' nodes may block, as in BLPOP, on this group's keys. This file watches
+//! the keys for those nodes, and reports elements to them in the order in which their clients began
+//! to wait. `remote_waits` is the other end. A *want* is the kind of element that a client waits
+//! for.
+//!
+//! A node's call is held until there is a report. A report ends the watch of its key, and the node
+//! then pops. No element is taken here, so a lost report loses no data.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::mem;
@@ -22,15 +26,16 @@ pub(crate) const HOLD: Duration = Duration::from_millis(500);
 /// The wants of a node are kept for this long after a response.
 const KEPT: Duration = Duration::from_secs(2);
 
-/// The position of a want in its queue: the moment at which its first client began to wait, in
-/// microseconds of this node's clock, and a number of its own.
+/// The position of a want in its queue: when its first client began to wait, in microseconds of
+/// this node's clock, and a unique number.
 type Position = (i128, u64);
 
 /// A node whose wants are kept.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Caller {
     Own,
-    /// A link delivers calls in order. Its end may lose some, so the next link begins anew.
+    /// A node behind a link. A link delivers calls in order, but may lose some when it ends, so a
+    /// new link starts without wants.
     Link(Way),
     /// A program below level 8, whose wants last for one call.
     Once(u64),
@@ -42,14 +47,15 @@ pub(crate) struct Watchers {
     watchers: BTreeMap<Caller, Watcher>,
     queues: WaitQueues<Position>,
     callers: BTreeMap<Position, Caller>,
-    /// The next moment of each watcher.
+    /// The next time at which each watcher has work.
     agenda: BTreeSet<(Now, Caller)>,
-    /// Keys whose elements were reported to some nodes only. Those may not pop after all.
+    /// The keys to check again, because their elements were reported to only some nodes, which may
+    /// not pop after all.
     rechecks: VecDeque<(Now, Key)>,
     reservations: BTreeMap<Key, Reservation>,
-    /// The streams whose entries a reader counts.
+    /// The streams whose entries a reader thread is counting.
     cold_counts: Vec<ColdCount>,
-    /// The store's revision of its layout at the latest look.
+    /// The revision of the store's layout at the latest check.
     revision: u64,
     last_number: u64,
 }
@@ -57,18 +63,18 @@ pub(crate) struct Watchers {
 #[derive(Debug, Default)]
 struct Watcher {
     keys: BTreeMap<Key, Vec<Position>>,
-    /// Not sent yet. A key without counts is not served here.
+    /// The reports that are not sent yet. Empty counts mean that this group does not serve the key.
     reports: VecDeque<(Key, Counts)>,
     held: Option<Origin>,
-    /// The end of the held call; without one, the end of the watcher.
+    /// When the held call gets its response. Without a held call: when the watcher is dropped.
     until: Now,
 }
 
-/// All elements of a key are reported. A further node would pop in vain, and be out of the queue
-/// meanwhile.
+/// Marks a key whose elements are all reported. A further node would pop in vain, and be out of the
+/// queue meanwhile.
 #[derive(Debug)]
 struct Reservation {
-    /// The key's version then. Any push or pop ends the reservation.
+    /// The key's version at the report. Any push or pop ends the reservation.
     version: Version,
     callers: Vec<Caller>,
     until: Now,
@@ -119,7 +125,7 @@ impl Watchers {
     }
 
     fn watch(&mut self, node: &mut dyn GroupNode, caller: Caller, changes: Vec<WantsChange>) {
-        // Before the look at the keys, so that no element comes unnoticed in between.
+        // Subscribe before checking the keys, so that no element comes unnoticed in between.
         node.watch_filled();
         for WantsChange { key, wants } in changes {
             self.unwatch(caller, &key);
@@ -168,11 +174,11 @@ impl Watchers {
         self.watchers.remove(&caller);
     }
 
-    /// Counts the awaited entries of the stream at a key. `None` while a reader does that.
+    /// Counts the awaited entries of the stream at a key. `None` while a reader thread counts them.
     fn count_entries(&mut self, node: &mut dyn GroupNode, key: &Key) -> Option<Availabilities> {
         let (store, clock) = (node.store(), node.clock());
         let queue = self.queues.clients_of(key).map(|(_, awaited)| awaited);
-        // A stub knows the length of a list or a sorted set.
+        // Lists and sorted sets need no count: their length is in memory even if they are cold.
         let wanted: Vec<Awaited> =
             queue.filter(|it| !matches!(it, Awaited::Elements(_))).cloned().collect();
         let counted = match self.cold_counts.iter().position(|it| it.key == *key) {
@@ -197,8 +203,8 @@ impl Watchers {
         Some(counted.unwrap_or_else(|_| wanted.into_iter().map(one).collect()))
     }
 
-    /// Reports a key to as many nodes as it has elements, but leaves the members of this group
-    /// their turns. All nodes hear of it if this group does not serve the key.
+    /// Reports a key to as many nodes as it has elements, but leaves this group's own clients their
+    /// turns. If this group does not serve the key, all waiting nodes are told so.
     fn look(&mut self, node: &mut dyn GroupNode, key: &Key) {
         let Some(entries) = self.count_entries(node, key) else { return };
         let (entries, node): (BTreeMap<_, _>, _) = (entries.into_iter().collect(), &*node);
@@ -249,14 +255,14 @@ impl Watchers {
         }
     }
 
-    /// Looks at keys that the log has filled.
+    /// Checks the keys to which the log has added elements.
     pub fn look_at_filled(&mut self, node: &mut dyn GroupNode, keys: &[Key]) {
         for key in keys {
             self.look(node, key);
             let first = self.queues.clients_of(key).next();
             let read = |command: &Command<'_>| node.store().read(command);
-            // This group's clients may take each element before the look. Only a missed pop gives
-            // another group its turn, so the first caller hears of the element all the same.
+            // This group's clients may take each element before this check. Only a missed pop gives
+            // another group its turn, so report the element to the first caller anyway.
             if let Some((position, awaited)) = first
                 && !matches!(awaited, Awaited::Behind(_))
                 && node.overlooks_callers(awaited.queue(key))
@@ -269,12 +275,12 @@ impl Watchers {
         }
     }
 
-    /// Looks at keys that may have got elements.
+    /// Checks keys that may have got elements.
     fn look_at(&mut self, node: &mut dyn GroupNode, keys: &[Key]) {
         keys.iter().for_each(|key| self.look(node, key));
     }
 
-    /// Looks at all keys, because any may have changed.
+    /// Checks all watched keys, because any may have changed.
     pub fn look_at_all(&mut self, node: &mut dyn GroupNode) {
         let keys: Vec<Key> = self.queues.by_key().keys().cloned().collect();
         self.look_at(node, &keys);

@@ -1,5 +1,6 @@
-//! Back pressure for long calls: a link reads one only once it has working memory. Until then the
-//! bytes wait at the caller, which has reserved memory for its client's request.
+//! Many long calls at once could exhaust the receiver's memory. So a link reads a long call only
+//! after the call has reserved working memory, the node's budget for requests under way. Until then
+//! the bytes wait at the caller, which has already reserved memory for its client's request.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -12,20 +13,20 @@ use crate::node::Way;
 /// A long call whose first bytes have arrived.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LongCall {
-    /// The link that carries it.
+    /// The link that carries the call.
     pub way: Way,
-    /// The caller's number for it.
+    /// The caller's number for the call.
     pub number: u64,
-    /// The length of its whole frame.
+    /// The length of the call's whole frame.
     pub len: usize,
 }
 
 /// The long calls to this node, from their first bytes to their responses.
 #[derive(Debug, Default)]
 pub struct LongCalls {
-    /// At most one of each link, in the order of their arrival.
+    /// The calls without memory, in order of arrival. Each link has at most one.
     waiting: VecDeque<LongCall>,
-    /// The place of the first one in the queue of the working memory.
+    /// The first waiting call's place in the queue for working memory.
     place: QueuePlace,
     admitted: BTreeMap<(Way, u64), Reserved>,
 }
@@ -43,12 +44,13 @@ impl LongCalls {
         self.waiting.iter().any(|call| call.way == way)
     }
 
-    /// Admits the first waiting call, if it has memory. Call it again after each other method, and
-    /// when `waker` is woken.
+    /// Admits the first waiting call if there is memory for it. Call this again after every other
+    /// method, and when `waker` is woken.
     pub fn admit(&mut self, memory: &Arc<WorkingMemory>, waker: &Waker) -> Option<LongCall> {
         let &LongCall { way, number, len } = self.waiting.front()?;
         let bytes = len * REQUEST_COPIES;
-        // One call always passes: those that would free the memory may follow it on its link.
+        // One call always passes, because the calls that would free the memory may be queued behind
+        // it on its link.
         let mut reserved = if self.admitted.is_empty() {
             self.place.leave();
             memory.force(Consumer::Call, bytes)

@@ -1,11 +1,12 @@
-//! Calls under way. A call goes to one member of its group after the other until one has a result.
-//! It never goes to another group: only the group that may have done it can say that it has not.
+//! Delivers a request (a *call*) to another group, although any of its members may be down or slow.
 //!
-//! The next member gets a copy only if the last one has refused, or is silent. A member that
-//! reports progress (`progress.rs`) is not silent, so a slow call runs once.
+//! A call goes to one member after the other until one has a result. Each transmission is a *copy*,
+//! with its own number. The next member gets a copy only if the last one has refused or is silent.
+//! A member that reports progress is not silent, so a slow call runs once. A call never goes to
+//! another group: only the group that may have done it can say that it has not.
 //!
-//! A call without a result is *not done* if each copy was refused or never left. Otherwise it is
-//! *unknown*.
+//! A call without a result is *not done* if each copy was refused or never left. Otherwise its
+//! result is *unknown*.
 
 pub(crate) mod long_calls;
 pub(crate) mod offers;
@@ -38,13 +39,14 @@ use crate::wire::message::{Addressed, BackupStep, Body, Call, Response};
 /// The address of this node itself.
 pub(crate) const OWN: &str = "";
 
-/// After this silence the next member of a fast group gets a copy. It is enough for an election.
+/// After this silence, the next member of a fast group gets a copy. An election fits into this
+/// time.
 const SILENCE_MAX: Duration = Duration::from_millis(500);
 
-/// A window has no other member to come from, so its call waits this much longer.
+/// Only one member has a kept reply, so the call for its next window waits this much longer.
 const WINDOW_WAIT_MS: u64 = 1_500;
 
-/// Long calls get the time that they take at this many bytes a microsecond.
+/// A long call gets extra time, as if it travelled at this many bytes per microsecond.
 pub(crate) const BYTES_PER_MICRO: u64 = 20;
 
 /// The pause after all members have refused.
@@ -53,10 +55,12 @@ const PAUSE: Duration = Duration::from_millis(20);
 /// A call that is certainly not done ends once all members have refused it for this long.
 const REFUSALS_MAX: Duration = Duration::from_secs(1);
 
-/// The most superseded copies whose addresses are kept. The offer for an older one times out.
+/// The most superseded copies whose addresses are kept. An offered response to an older copy is not
+/// dismissed, and times out at its member.
 const SUPERSEDED_MAX: usize = 1_024;
 
-/// The part of [`Groups`](crate::Groups) that waits for a call, and its own name for it.
+/// The part of [`Groups`](crate::Groups) that gets a call's result, with that part's id for the
+/// call.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Purpose {
     Route(u64),
@@ -81,11 +85,11 @@ pub(crate) enum Purpose {
 /// The purpose of a call for transactions.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum TransactionCall {
-    /// The steps that were gathered under this number.
+    /// A batch of log steps, by its number.
     Steps(u64),
-    /// A request of the attempt with this number to this group.
+    /// A call to this group for the attempt with this number.
     Branch(u64, GroupId),
-    /// No attempt waits for its end.
+    /// A call whose result no attempt waits for.
     Unawaited,
 }
 
@@ -99,24 +103,24 @@ pub(crate) enum ListenPurpose {
     /// The call with this number for this group's events.
     Events(GroupId, u64),
     Lease,
-    /// A node's share of the PUBSUB with this number.
+    /// One node's part of the PUBSUB command with this number.
     Subscribers(u64),
 }
 
-/// The purpose of a call of the gossip.
+/// The purpose of a gossip call.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Talk {
     Ask(GroupId),
-    /// For the details that only the leader of this node's own group has.
+    /// Asks the leader of this node's own group for the details that only it has.
     AskOwn,
     Learn(GroupId),
     Enter,
 }
 
-/// The end of a call.
+/// The response to a call, or why there is none: the call is not done, or its result is unknown.
 pub(crate) type Ended = Result<Body, Unserved>;
 
-/// What all parts of [`Groups`](crate::Groups) use.
+/// The state that all parts of [`Groups`](crate::Groups) share during one turn.
 pub(crate) struct Context<'a> {
     pub node: &'a mut dyn GroupNode,
     pub settings: &'a GroupSettings,
@@ -127,7 +131,8 @@ pub(crate) struct Context<'a> {
 }
 
 impl Context<'_> {
-    /// Calls a group, in a form that its level knows. This node answers for its own.
+    /// Calls a group, in a form that its feature level knows. This node itself answers for its own
+    /// group.
     pub fn call(&mut self, group: GroupId, call: Call, purpose: Purpose, deadline: Now) {
         let call = older_calls::downgrade(call, || self.hints.reached_rules(group));
         let (to, addresses) = if group == self.hints.own() {
@@ -138,7 +143,7 @@ impl Context<'_> {
         self.call_at(addresses, Addressed { to, call }, purpose, deadline);
     }
 
-    /// A place in the queue of the working memory. Its turn wakes this thread.
+    /// Queues for working memory. This thread is woken when the returned place has its turn.
     pub fn queue_for_memory(&self, shortage: Shortage) -> QueuePlace {
         let mut place = QueuePlace::default();
         self.node.store().working_memory().wait(shortage, &mut place, &self.node.waker());
@@ -160,13 +165,13 @@ impl Context<'_> {
         self.calls.begin(self.node.now(), callee, &call, purpose, until);
     }
 
-    /// Makes a call that the group may hold back until it has news.
+    /// Makes a long-polling call: the group may delay its response until it has news.
     pub fn listen(&mut self, group: GroupId, call: ListenCall, purpose: ListenPurpose) {
         let deadline = self.deadline() + Duration::from_millis(call.wait_ms());
         self.call(group, Call::Listen(call), Purpose::Listen(purpose), deadline);
     }
 
-    /// Lets a group's log do encoded commands, once.
+    /// Applies encoded commands through a group's log, at most once.
     pub fn write(&mut self, group: GroupId, commands: Bytes, purpose: Purpose, deadline: Now) {
         let id = self.next_id();
         self.call(group, Call::Write { id, commands }, purpose, deadline);
@@ -191,7 +196,7 @@ impl Context<'_> {
             && self.has_leader()
     }
 
-    /// Names a request, for the very next call.
+    /// A unique id for a write. It must be used for the very next call.
     pub fn next_id(&mut self) -> ForeignId {
         self.calls.last_seq += 1;
         let GroupSettings { id, boot, .. } = self.settings;
@@ -214,13 +219,13 @@ impl Context<'_> {
         self.node.store().time().max(self.node.clock())
     }
 
-    /// The timeout for a step in any group: `least`, unless a group is too slow or too distant.
+    /// The time-out for a step in any group: `least`, or more if a group is slow or distant.
     pub fn timeout(&self, least: Duration) -> Duration {
         let slowest = self.calls.latencies.values().map(GroupLatency::write_time).max();
         commit_timeout(least, slowest.unwrap_or_default())
     }
 
-    /// The end of that timeout, if it begins now.
+    /// The end of [`Context::timeout`], if it begins now.
     pub fn after(&self, least: Duration) -> Now {
         self.node.now() + self.timeout(least)
     }
@@ -231,15 +236,15 @@ impl Context<'_> {
     }
 }
 
-/// The calls of a node.
+/// The calls that this node has under way.
 ///
 /// Invariants: each open call has one time in the agenda, and each unanswered copy belongs to an
 /// open call. A call that must not be done twice never has two copies that may have arrived.
 #[derive(Debug, Default)]
 pub(crate) struct Calls {
-    /// By the number of their first copy.
+    /// The open calls by id, which is the number of a call's first copy.
     open: BTreeMap<u64, OpenCall>,
-    /// For the number of each copy without a response: its call, and the index of its member.
+    /// For the number of each unanswered copy: the id of its call, and the index of its member.
     copies: BTreeMap<u64, (u64, usize)>,
     /// The next time at which each call has work.
     agenda: BTreeSet<(Now, u64)>,
@@ -251,12 +256,12 @@ pub(crate) struct Calls {
     pub ended: Vec<(Purpose, Ended)>,
     /// The long responses to fetch, by the number of their copy.
     pub offered: Vec<(u64, Offered)>,
-    /// The handles in responses, with the addresses of the nodes that keep their replies.
+    /// The handles of kept replies that responses have brought, each with its keeper's address.
     pub remote_replies: Vec<(String, RemoteReply)>,
     /// The addresses of copies whose responses are no longer awaited.
     superseded: BTreeMap<u64, String>,
     reports: ProgressReports,
-    /// The measurements of the groups that answer, by the ids of their logs.
+    /// The latencies of the groups that answer, by the ids of their logs.
     pub latencies: BTreeMap<u64, GroupLatency>,
 }
 
@@ -273,11 +278,11 @@ impl GroupLatency {
     }
 }
 
-/// A long response that waits at another node.
+/// A long response that waits at another node until this node fetches it.
 #[derive(Debug)]
 pub(crate) struct Offered {
     pub address: String,
-    /// About its length.
+    /// The approximate length of the response.
     pub len: usize,
     /// The purpose of its call; `None` if the copy is superseded.
     pub purpose: Option<Purpose>,
@@ -298,37 +303,37 @@ struct OpenCall {
     addresses: Vec<String>,
     /// The number of copies so far.
     sent: usize,
-    /// The numbers of those without a response.
+    /// The numbers of the copies without a response.
     unanswered: Vec<u64>,
     seq: Option<u64>,
-    /// False if a second copy would be done a second time.
+    /// False if a second copy would take effect a second time.
     may_repeat: bool,
-    /// True if it builds on earlier calls to its one member. Any failure ends it.
+    /// True if the call builds on earlier calls to its only member. Any failure ends it.
     is_pinned: bool,
     /// True if a member that may still execute a copy gets no second one.
     goes_once_to_each_member: bool,
     /// The silence after which the next member gets a copy.
     silence_max: Duration,
-    /// A probe goes out this long before that copy. `None` if the group reports no progress.
+    /// A probe is sent this long before the next copy. `None` if the group reports no progress.
     probe_lead: Option<Duration>,
     /// The time of the next copy.
     send_at: Now,
-    /// Its time in the agenda: that of a probe, of the next copy, or its deadline.
+    /// The call's time in the agenda: that of a probe, of the next copy, or its deadline.
     next_at: Now,
     deadline: Now,
-    /// Its deadline before reports of progress have postponed that.
+    /// The deadline without the time that progress reports have added.
     plain_deadline: Now,
-    /// The number of the latest copy that has left before that deadline.
+    /// The number of the latest copy that was sent before `plain_deadline`.
     last_timely_copy: u64,
-    /// The time from its beginning to its first deadline.
+    /// The time from the call's beginning to its first deadline.
     timeout: Duration,
     /// Why a copy may have been done.
     doubt: Option<Unknown>,
     /// The time of the first refusal, and the reason of the latest.
     refused: Option<(Now, Rejected)>,
-    /// The indexes of the members that have refused it for lack of disk space.
+    /// The indexes of the members that have refused the call for lack of disk space.
     without_space: Vec<usize>,
-    /// Its outcomes if an offered response never arrives.
+    /// The outcomes to use if an offered response never arrives.
     fallback: Option<Vec<Outcome>>,
     /// The copy whose offered response waits for the working memory of this node.
     unfetched: Option<u64>,
@@ -338,10 +343,10 @@ impl OpenCall {
     fn unserved(&self) -> Unserved {
         let silence = (!self.unanswered.is_empty()).then_some(Unknown::TimedOut);
         match (silence.or(self.doubt), self.refused) {
-            // The copy that a snapshot has swallowed may have found the slot elsewhere.
+            // A snapshot has replaced the result of a copy, which may have been a redirect.
             (Some(Unknown::ResultLost), _) => Unknown::Forgotten.into(),
             (Some(unknown), _) => unknown.into(),
-            // A client would take these for the state of its own node.
+            // A client would mistake these errors for the state of its own node.
             (
                 None,
                 None | Some((_, Rejected::Loading | Rejected::Joining | Rejected::Stopping)),
@@ -463,7 +468,8 @@ impl Calls {
         self.await_response(now, name, back_off as u32);
     }
 
-    /// Plans the next copy after `back_off` times the usual silence, and a probe before it.
+    /// Schedules the next copy after `back_off` times the usual silence, and a probe before that
+    /// copy.
     fn await_response(&mut self, now: Now, name: u64, back_off: u32) {
         let Some(call) = self.open.get_mut(&name) else { return };
         if !call.may_repeat {
@@ -497,7 +503,7 @@ impl Calls {
         }
     }
 
-    /// Lets the call of this copy wait anew, because its member still executes it.
+    /// Restarts the wait of this copy's call, because the member still executes the copy.
     fn note_progress(&mut self, now: Now, copy: u64) {
         let Some(&(name, _)) = self.copies.get(&copy) else { return };
         let call = self.open.get_mut(&name).expect("a call that ends takes its copies along");
@@ -511,7 +517,7 @@ impl Calls {
         self.await_response(now, name, 1);
     }
 
-    /// Plans the next copy, without a probe.
+    /// Schedules the next copy, without a probe.
     fn schedule(&mut self, name: u64, at: Now) {
         if let Some(call) = self.open.get_mut(&name) {
             call.send_at = at;
@@ -538,7 +544,7 @@ impl Calls {
         self.ended.push((call.purpose, body.ok_or_else(|| call.unserved())));
     }
 
-    /// Stops waiting for these copies of a call to these addresses.
+    /// Stops waiting for these copies. `addresses` are the members of their call.
     fn supersede(&mut self, numbers: &[u64], addresses: &[String]) {
         for number in numbers {
             if let Some((_, member)) = self.copies.remove(number) {
@@ -582,7 +588,7 @@ impl Calls {
         }
     }
 
-    /// Lets the call of an offered response wait until this time at least.
+    /// Postpones the deadline of an offered response's call to at least `deadline`.
     pub fn prolong(&mut self, number: u64, deadline: Now) {
         if let Some(&(name, _)) = self.copies.get(&number)
             && let Some(call) = self.open.get_mut(&name).filter(|call| call.deadline < deadline)
@@ -593,8 +599,8 @@ impl Calls {
         }
     }
 
-    /// Ends the call of an offered response for which waiting brings no memory. Its short outcomes
-    /// have come with the offer.
+    /// Ends a call whose offered response gets no memory. The call keeps the short outcomes that
+    /// came with the offer.
     pub fn decline(&mut self, number: u64) {
         if let Some((name, _)) = self.copies.remove(&number)
             && let Some(call) = self.open.get_mut(&name)
@@ -669,8 +675,8 @@ impl Calls {
         }
     }
 
-    /// Notes the remote replies in the response to a copy. Those of a superseded copy reach no
-    /// session, so the next renewal ends them.
+    /// Records the handles of kept replies in the response to a copy. The handles of a superseded
+    /// copy reach no connection, so the next renewal drops their replies.
     fn note_handles(&mut self, number: u64, outcomes: &[Outcome]) {
         for outcome in outcomes {
             match outcome {
@@ -706,7 +712,8 @@ impl Calls {
         let Some((name, member)) = self.copies.remove(&number) else { return };
         let call = self.open.get_mut(&name).expect("a call that ends takes its copies along");
         call.unanswered.retain(|other| *other != number);
-        // No member executes the call any more, so the time that progress has gained is void.
+        // No member executes the call any more, so it loses the time that progress reports have
+        // added.
         if call.unanswered.is_empty() {
             call.deadline = call.plain_deadline;
         }
@@ -719,8 +726,8 @@ impl Calls {
         if unserved == Rejected::DiskFull.into() && !call.without_space.contains(&member) {
             call.without_space.push(member);
         }
-        // All members refuse alike, and waiting does not help. But a minority may speak only of
-        // its own disks.
+        // If memory is full, all members refuse alike, and waiting does not help. Full disks count
+        // only at a majority: a minority may speak only of its own disks.
         let is_full = unserved.is_oom() || 2 * call.without_space.len() > call.addresses.len();
         if !is_full {
             hints.shun(now, &call.addresses[member]);
@@ -743,7 +750,7 @@ impl Calls {
         } else if !has_asked_all {
             self.send(now, name);
         } else if unserved == Rejected::Unreadable.into() {
-            // Each copy may stop the group for a ballot.
+            // Each copy may stop the group while its members vote on the damaged value.
             self.schedule(name, now + SILENCE_MAX);
         } else {
             self.schedule(name, now + PAUSE);

@@ -1,8 +1,9 @@
-//! Long responses that wait at this node until their callers fetch them (`fetches.rs`).
+//! A long response would block its link, and its caller may have no memory for it. So the called
+//! node keeps the response and sends only an *offer* with its length. The caller then fetches it in
+//! pieces (`routing/fetches.rs`), between the link's short responses.
 //!
-//! A response shares its values with the store, so it costs little while it waits. It is encoded
-//! only once its caller has memory for it. It then travels in pieces, between the short responses
-//! of its link.
+//! A waiting response shares its values with the store, so it costs little. It is encoded only when
+//! its caller asks for the first piece.
 
 use bytes::Bytes;
 use nodesync_base::clock::Now;
@@ -24,7 +25,7 @@ pub(crate) fn response_bytes_max(memory: &WorkingMemory) -> usize {
 /// The most pieces of a response. Each costs a round trip.
 const PIECES_MAX: usize = 16;
 
-/// The responses by their link, and by their caller's number for the call.
+/// The offered responses, by link and by the caller's number for the call.
 #[derive(Debug, Default)]
 pub(crate) struct Offers(Streams<(Way, u64), Offer>);
 
@@ -36,13 +37,14 @@ struct Offer {
 
 #[derive(Debug)]
 enum Content {
-    /// With about the length of its byte form.
+    /// The response is not encoded yet. The number is its approximate encoded length.
     Waiting(Box<Response>, usize),
     Encoded(Bytes),
 }
 
 impl Offer {
-    /// The byte form of the response. `is_sending`: another response of this node is encoded.
+    /// Encodes the response, once. `is_sending` is true if this node holds another encoded
+    /// response.
     fn encoded(
         &mut self,
         node: &dyn GroupNode,
@@ -63,7 +65,7 @@ impl Offer {
         };
         let mut reserved = reserved.map_err(|_| NoWindow::Answered(Body::Done(false)))?;
         let mut encoded = Vec::new();
-        // Under `ulimit` a long block may find no place, although it fits the budget.
+        // Under `ulimit` a large allocation may fail, although it fits the budget.
         if encoded.try_reserve_exact(len + settings.piece_bytes).is_err() {
             return Err(NoWindow::Answered(Body::Unserved(Unknown::Dropped.into())));
         }
@@ -76,8 +78,8 @@ impl Offer {
 }
 
 impl Offers {
-    /// Keeps a long response. Returns the short one that the caller gets instead. If the call
-    /// `may_wait`, a copy that finds no memory is dropped, and the caller asks again.
+    /// Keeps a long response, and returns the offer that the caller gets instead. If `may_wait`, a
+    /// response without memory for its copied values is dropped, and the caller asks again.
     pub fn add(
         &mut self,
         node: &dyn GroupNode,
@@ -111,7 +113,7 @@ impl Offers {
         call: (Way, u64),
         offset: u64,
     ) -> Option<Body> {
-        // The caller's later responses wait for this one.
+        // The caller fetches in order, so renew the leases of its later responses too.
         self.0.renew(call..=(call.0, u64::MAX), node.now() + settings.request_timeout);
         let is_sending = self.0.sources().any(|it| matches!(it.content, Content::Encoded(_)));
         let read = self.0.read(call, offset, |offer| {
@@ -143,7 +145,7 @@ impl Offers {
 }
 
 impl Body {
-    /// The outcomes of commands in it.
+    /// The outcomes of commands in this body.
     pub(crate) fn outcomes(&self) -> impl Iterator<Item = &Outcome> {
         let (outcomes, results): (&[_], &[_]) = match self {
             Body::Outcomes(outcomes) => (outcomes, &[]),
@@ -154,7 +156,7 @@ impl Body {
         outcomes.iter().chain(results.iter().map(|(outcome, _)| outcome))
     }
 
-    /// About the length of the results in its byte form.
+    /// The approximate encoded length of the results.
     pub(crate) fn weight(&self) -> usize {
         self.outcomes().map(Outcome::weight).sum::<usize>() + self.encoded_bytes()
     }
@@ -168,10 +170,10 @@ impl Body {
         }
     }
 
-    /// Its memory beside the store's, unless that is reserved already.
+    /// The memory of the results that is neither shared with the store nor reserved already.
     fn uncounted_bytes(&self) -> usize {
         match self {
-            // The stage has counted its outcomes.
+            // The execution has already reserved memory for its outcomes.
             Body::Executed(_) => self.encoded_bytes(),
             _ => self.outcomes().map(Outcome::copied_bytes).sum::<usize>() + self.encoded_bytes(),
         }
@@ -185,7 +187,7 @@ impl Body {
         Some(all.map(|(outcome, fits)| if fits { outcome } else { &dropped }).cloned().collect())
     }
 
-    /// Puts this failure in the place of each outcome that does not fit into this many bytes.
+    /// Replaces each outcome that does not fit into `bytes_max` with `failure`.
     pub(crate) fn shorten_to(&mut self, bytes_max: usize, failure: Failure) {
         let outcomes = match self {
             Body::Outcomes(outcomes) => &mut outcomes[..],

@@ -1,7 +1,7 @@
-//! The reports of members on the calls that they still execute.
-//!
-//! Silence does not tell a slow call from a dead member. So before a caller sends a further copy,
-//! it probes the member that has the first one. One probe covers all calls to that member.
+//! A caller cannot tell a slow call from a dead member by silence alone, and a second copy of a
+//! slow call would double the work. So before it repeats a call at another member, the caller
+//! *probes* the first member, which reports the calls that it still executes. One probe covers all
+//! calls to that member. This file keeps the reports.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -27,7 +27,7 @@ struct Report {
 }
 
 impl ProgressReports {
-    /// True if a probe may go to this member now. The caller must send it then.
+    /// True if a probe may go to this member now. The caller must then send the probe.
     pub fn begin_probe(&mut self, now: Now, address: &str) -> bool {
         let report = self.0.entry(address.to_owned()).or_default();
         let is_due = now >= report.next_probe_at;

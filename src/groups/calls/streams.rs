@@ -1,7 +1,8 @@
-//! Long data that a node of another group pulls from this member, one window at a time.
+//! Some data is too long for one response, so a node of another group pulls it from this member,
+//! one piece (*window*) at a time. Responses can get lost, and readers can die. A stream therefore
+//! keeps its latest window until the reader confirms it, and closes when its lease ends.
 //!
-//! A stream has a handle, a read at an offset, a lease and a close. Its source supplies only the
-//! next window:
+//! A stream's source only supplies the next window. There are three kinds of source:
 //!
 //! | source | file | read | close |
 //! |---|---|---|---|
@@ -9,8 +10,8 @@
 //! | any other long response | `offers` | `Fetch` | `Dismiss` |
 //! | a value of a transaction | `transactions/exports` | `ReadPart` | `EndExport` |
 //!
-//! Released versions know the calls under these names. The snapshot of a backup needs no stream: it
-//! is a file, which any read can repeat, and it lives as long as the backup's own lease.
+//! Released versions know the calls under these names. A backup's snapshot needs no stream: it is a
+//! file, so any read can be repeated, and the backup has its own lease.
 
 use std::collections::BTreeMap;
 use std::ops::RangeBounds;
@@ -34,14 +35,14 @@ struct Stream<Source> {
     next_offset: u64,
     /// The latest window, until the reader confirms it. A broken link may have lost it.
     unconfirmed: Option<Window>,
-    /// From then on its reader counts as gone.
+    /// The time from which the reader counts as gone.
     lease_end: Now,
 }
 
 /// The next bytes of a source.
 #[derive(Debug)]
 pub(crate) struct Window {
-    /// The response that carries them.
+    /// The response that carries the bytes.
     body: Body,
     len: u64,
     _reserved: Reserved,
@@ -57,16 +58,17 @@ impl Window {
 /// The reason why a read gets no window.
 #[derive(Debug)]
 pub(crate) enum NoWindow {
-    /// A reader thread prepares it. The gateway keeps the call, and reads again.
+    /// A reader thread is preparing the window. The gateway keeps the call, and reads again later.
     Pending,
-    /// The source answers so, and stays at its offset.
+    /// The source responds with this body instead, and stays at its offset.
     Answered(Body),
     /// The stream is closed, or has passed the offset.
     Gone,
 }
 
 impl NoWindow {
-    /// The response to the read, if it has one yet. Each kind of stream has its own for `gone`.
+    /// The response to the read; `None` while it is pending. `gone` is the response for a closed
+    /// stream.
     pub fn response(self, gone: Body) -> Option<Body> {
         match self {
             NoWindow::Pending => None,
@@ -104,7 +106,7 @@ impl<Id: Ord + Copy, Source> Streams<Id, Source> {
     ) -> Result<Body, NoWindow> {
         let stream = self.0.get_mut(&id).ok_or(NoWindow::Gone)?;
         if offset == stream.next_offset {
-            // This read confirms the window before it, whose memory the next one may need.
+            // This read confirms the previous window, whose memory the next window may need.
             stream.unconfirmed = None;
             let window = next(&mut stream.source)?;
             stream.next_offset += window.len;
@@ -143,7 +145,8 @@ impl<Id: Ord + Copy, Source> Streams<Id, Source> {
         self.0.values().map(|stream| stream.lease_end).min()
     }
 
-    /// Closes the streams whose sources `keep` refuses. It sees them in the order of their handles.
+    /// Closes the streams whose sources `keep` rejects. Sources are visited in the order of their
+    /// handles.
     pub fn retain(&mut self, mut keep: impl FnMut(&Source) -> bool) {
         self.0.retain(|_, stream| keep(&stream.source));
     }

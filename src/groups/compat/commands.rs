@@ -1,19 +1,21 @@
-//! Commands and jobs for a group at a lower feature level. A session checks a command against the
-//! level of its own group, but the command may be for the log of another one.
+//! During a rolling upgrade, the group that owns a key may be at a lower feature level than the
+//! client's group, and its log must get no command that a member cannot read. A connection checks
+//! commands only against its own group's level. This file checks and rewrites them for another
+//! level.
 //!
-//! The caller checks it against the level that it has heard of the owner: the called node may run
-//! an older program that checks nothing. The called node checks it again: the caller may run one.
+//! Both ends check, because either may run an older program that checks nothing. The caller uses
+//! the level that it has heard from the owner.
 
 use nodesync_base::types::{Level, Rules};
 use nodesync_commands::{Command, Exec};
 use nodesync_protocol::Job;
 
-/// True if a group at this level may get the command. Each of its members can read it then.
+/// True if every member of a group at this level can read the command.
 pub fn is_allowed(command: &Command<'_>, level: Level) -> bool {
     level >= Level::NEWEST || command.level() <= level
 }
 
-/// The encoded commands in the forms of this level: see [`Command::downgrade`].
+/// Rewrites encoded commands for this level, each by [`Command::downgrade`].
 pub fn downgraded(commands: &[u8], level: Level) -> Vec<u8> {
     let mut encoded = Vec::new();
     for command in Command::decode_all(commands).flatten() {
@@ -31,16 +33,16 @@ pub fn downgraded(commands: &[u8], level: Level) -> Vec<u8> {
     encoded
 }
 
-/// Rewrites a job for a group at this level, and keeps back the steps that cannot travel there.
+/// Rewrites a script job for a group at this level, and keeps back the steps that cannot go there.
 pub fn downgrade_job(job: &mut Job, level: Option<Level>) {
     if let Some(level) = level.filter(|level| *level < Level::NEWEST) {
         job.downgrade(level);
-        // Bundles came with pipelines.
+        // An older group takes one step of a pipeline per job.
         if !level.rules().has_pipelines {
             job.bundle_len = 1;
         }
     }
-    // So did the messages that a job carries.
+    // An older group, or one of unknown level, cannot take a job that carries pub/sub messages.
     if !Rules::if_known(level).has_pipelines {
         job.end_before_messages();
     }

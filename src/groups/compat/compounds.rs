@@ -1,9 +1,10 @@
-//! Version 0.3 sends several transactions of a pipeline as one job, a *compound*. The called group
-//! may decline it. The caller then sends the same commands in the ordinary way.
+//! Version 0.3 sends several transactions of a pipeline as one job, a *compound*. This version does
+//! not execute compounds, but declines them, as their protocol allows. The caller then sends the
+//! same commands in the ordinary way.
 
 use nodesync_protocol::{Job, Reply, Step};
 
-/// Returns the job itself, or for a compound a job that declines it.
+/// Returns the job unchanged, or for a compound a job whose only reply declines it.
 pub(crate) fn decline(mut job: Job) -> Job {
     if job.steps.iter().any(|step| matches!(step, Step::Guard(_))) {
         // The caller takes a null as its first reply for "not done". That reply must pass through

@@ -1,4 +1,5 @@
-//! Lower bounds on the feature level of a group, which hold before this node has heard it.
+//! A node must sometimes call a group whose feature level it has not heard by gossip. This file has
+//! the lower bounds that hold anyway, because the cluster's layout could not exist without them.
 
 use nodesync_base::types::groups::Layout;
 use nodesync_base::types::{GroupId, Level};

@@ -1,11 +1,13 @@
-//! The older forms of calls. A caller makes the newest form, and accepts the response to either.
+//! A group at a lower feature level cannot read the newest form of some calls. Callers always build
+//! the newest form, and accept the response to either. This file converts a call before it is sent.
 
 use nodesync_base::types::Rules;
 
 use crate::wire::listen_calls::ListenCall;
 use crate::wire::message::Call;
 
-/// The form of a call that a group with these rules can read. Most calls need no `rules`.
+/// The form of a call that a group with these features can read. `rules` is lazy: most calls do not
+/// need it.
 pub fn downgrade(call: Call, rules: impl Fn() -> Rules) -> Call {
     match call {
         // `polls.rs` asks for the details.

@@ -1,4 +1,5 @@
-//! Asks a group whose description has no details for its roster, and for the progress of its move.
+//! A group below feature level 10 gossips without details: its standbys and zones (the *roster*),
+//! and the progress of its move. This file polls such a group for them with separate calls.
 
 use std::time::Duration;
 
@@ -8,14 +9,14 @@ use nodesync_base::types::GroupId;
 use crate::topology::hints::Hints;
 use crate::wire::message::{Body, Call};
 
-/// The least time between two questions. Gossip's timer, which is a little slower, brings the node
-/// here.
+/// The least time between two polls. Polls have no timer: the slightly slower gossip timer triggers
+/// them.
 const INTERVAL: Duration = Duration::from_millis(400);
 
 /// The longest wait for an answer. By then the group may have another leader.
 pub const POLL_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// This node's questions to older groups.
+/// The schedule of this node's polls of older groups.
 #[derive(Debug, Default)]
 pub struct Polls {
     ask_at: Now,
@@ -44,7 +45,7 @@ impl Polls {
     }
 }
 
-/// Takes the answer of a group, if there was one.
+/// Records a group's answer to a poll, if there was one.
 pub fn take_answer(hints: &mut Hints, group: GroupId, answer: Option<Body>) {
     match answer {
         Some(Body::Roster(roster)) => hints.set_roster(group, *roster),

@@ -1,4 +1,5 @@
-//! The queries of search that a group at a lower feature level cannot answer.
+//! A search query goes to all groups, but during a rolling upgrade one of them may lack the command
+//! or a feature of the index. This file recognizes such a query before it is sent.
 
 use nodesync_base::codec::ByteForm;
 use nodesync_base::types::Level;
@@ -18,7 +19,8 @@ pub fn is_too_new(call: &SearchCall, definition: &[u8], level: Level) -> bool {
     if matches!(call.row.name, "ft.hybrid" | "ft.profile") {
         return !rules.serves_hybrid_search;
     }
-    // From the lexicon on, a group can hold every definition, so none needs decoding.
+    // From the level with `has_lexicon` on, a group can hold every definition, so decoding is
+    // needless.
     rules.has_search
         && !rules.has_lexicon
         && Definition::from_bytes(definition).is_ok_and(|it| it.level() > level)

@@ -1,5 +1,6 @@
-//! Responses in the forms that older callers can read. A call does not name the level of its
-//! caller, so the oldest group decides.
+//! A caller that runs an older version cannot read newer errors, stop reasons or forms of response.
+//! A call does not name its caller's feature level. So this file chooses the form of each response
+//! by the oldest group of the cluster.
 
 use nodesync_base::codec::ByteForm;
 use nodesync_base::types::{Failure, Outcome, Rejected, Rules, StopReason, Unserved};
@@ -14,7 +15,8 @@ fn common_rules(hints: &Hints) -> Rules {
     Rules::if_known(groups.map(|it| hints.reached_level(*it)).min().flatten())
 }
 
-/// True if every group is known to join the packed names of KEYS. An old one would drop some.
+/// True if every group is known to handle packed names in a KEYS response. An older group would
+/// drop some names.
 pub fn may_pack(hints: &Hints) -> bool {
     common_rules(hints).has_long_responses
 }
@@ -77,7 +79,8 @@ fn downgrade_reason(hints: &Hints, why: &mut Unserved) {
     }
 }
 
-/// The caller may be in a group below the level of transactions, and cannot read `Locked` then.
+/// The refusal of a call that has met a lock. A caller whose group lacks transactions cannot read
+/// `Locked`, so that needs all groups to have them.
 pub fn refusal_for_lock(hints: &Hints) -> Rejected {
     let mut groups = hints.layout().into_iter().flat_map(|layout| layout.groups.keys());
     let is_known_to_all = groups.all(|group| hints.has_transactions(*group) == Some(true));

@@ -1,5 +1,6 @@
-//! Slow calls to a group below feature level 10, which reports no progress. The caller can only
-//! guess from the kind of a call that it is slow.
+//! A caller repeats a call at another member if the first one is silent, unless that member reports
+//! progress. A group below feature level 10 reports none. So for such a group, the caller guesses
+//! from the kind of a call whether it is slow.
 
 use crate::wire::message::Call;
 
@@ -12,8 +13,8 @@ pub fn further_wait_ms(call: &Call) -> u64 {
     }
 }
 
-/// True if a member that has not answered gets no second copy. These calls, such as that of KEYS,
-/// visit all keys of the group, and a second copy would double their time and memory.
+/// True if a member that has not answered gets no second copy of the call. Scatter reads such as
+/// KEYS visit all keys of the group, so a second copy would double their time and memory.
 pub fn goes_once_to_each_member(call: &Call) -> bool {
     matches!(call, Call::Survey { .. } | Call::ScatterReadPastLocks { .. })
 }

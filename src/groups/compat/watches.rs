@@ -1,5 +1,6 @@
-//! Blocked pops at a group that does not keep the wants of other nodes. Such a group watches one
-//! key for one call, and its response does not say whether an element has come.
+//! A blocked pop, such as BLPOP, may wait for a key in a group below feature level 8. Such a group
+//! does not remember which elements other nodes wait for (their *wants*). So the node makes one
+//! `Watch` call for each key, and the response does not say whether an element has come.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -22,8 +23,8 @@ impl Watches {
         Call::Watch { wants: awaited, millis: hold.as_millis() as u64 }
     }
 
-    /// Ends the call with this number, if it is one of these. Returns a report of one element for
-    /// each want, so that a pop finds out whether there is one.
+    /// Ends the call with this number, if it is a `Watch`. Reports one element for each want, so
+    /// that a pop finds out whether the element exists.
     pub fn end(&mut self, number: u64) -> Option<(Key, Counts)> {
         let (key, wants) = self.0.remove(&number)?;
         Some((key, wants.into_iter().map(|(awaited, _)| (awaited, 1)).collect()))

@@ -1,8 +1,11 @@
-//! Long replies that this node keeps for the clients of other groups (`remote_replies.rs`).
+//! A reply to a client of another group's node can be too long for one response, and that client
+//! may read slowly. So this node keeps the result (*outcome*) of the command, and responds with a
+//! handle. The caller (`routing/remote_replies.rs`) pulls the rendered reply one piece (*window*)
+//! at a time, and renews a lease while its client is slow.
 //!
-//! The response to a call has a handle in the place of a long outcome. The outcome stays here, and
-//! mostly shares its value with the store. The caller asks for one window of the reply at a time,
-//! and renews a lease while its client is slow.
+//! A kept outcome mostly shares its values with the store. A *cold* value is on disk, so a reader
+//! thread renders its windows. A *deferred* read has not loaded its values yet, and first waits for
+//! their memory.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::mem;
@@ -22,29 +25,34 @@ use crate::calls::Context;
 use crate::calls::streams::{NoWindow, Streams, Window};
 use crate::wire::message::Body;
 
-/// The interval between two looks for readers that are gone, and for replaced values.
+/// The interval between two checks for expired leases, and for values that the store has replaced.
 const SWEEP_INTERVAL: Duration = Duration::from_millis(100);
 
-/// A reader is stalled after this time without a window. A lease outlasts a request by as much.
+/// A caller counts as stalled after this time without a window. A lease is this much longer than
+/// the request time-out.
 const STALLED_AFTER: Duration = Duration::from_secs(2);
 
-/// The length of a window without working memory. So the replies that hold that memory can end.
+/// The length of a window that needs no working memory. So the replies that hold that memory can
+/// always finish.
 const WINDOW_BYTES_MIN: usize = 32 << 10;
 
-/// Beyond this many bytes of outcomes in one response, also those of one such window stay here.
+/// Once a response has this many bytes of outcomes, each further outcome above [`WINDOW_BYTES_MIN`]
+/// is kept too.
 const RESPONSE_BYTES: usize = 8 << 20;
 
-/// The replies by their names.
+/// The replies that this node keeps for other nodes.
 #[derive(Debug, Default)]
 pub(crate) struct KeptReplies {
     replies: Streams<ReplyId, KeptReply>,
     last_seq: u64,
-    /// For the values that the store has replaced, and that only these replies keep.
+    /// The memory of the values that the store has replaced, and that only these replies keep
+    /// alive.
     retained: Reserved,
     sweep_at: Now,
     /// The replies that wait for the memory of their values, in order of arrival.
     unadmitted: VecDeque<ReplyId>,
-    /// One for all, or each of a transaction's replies would wait out the same shortage.
+    /// All replies share this one wait. Otherwise each reply of a transaction would wait for the
+    /// same memory again.
     load_wait: LoadWait,
     memory_place: QueuePlace,
 }
@@ -56,9 +64,9 @@ type LoadedWindow = Option<(Vec<u8>, WindowWriter)>;
 struct KeptReply {
     /// `None` while a reader has it, and after a failed load.
     writer: Option<WindowWriter>,
-    /// True if the reply needs the disk. Then a reader writes each window.
+    /// True if the reply needs the disk. A reader thread then writes each window.
     is_cold: bool,
-    /// True if its next window may scan a large value.
+    /// True if the next window may scan a large value.
     is_long: bool,
     /// Until the first window of a deferred read: the memory of its values.
     unreserved: Option<usize>,
@@ -66,11 +74,11 @@ struct KeptReply {
     is_queued: bool,
     /// The window that a reader writes, with its memory.
     loading: Option<(Pending<LoadedWindow>, Reserved)>,
-    /// For the part of the reply that is a copy.
+    /// The memory for the part of the reply that is not shared with the store.
     reserved: Reserved,
-    /// The long values that it shares with the store, until the store replaces them.
+    /// The long values that the reply shares with the store, until the store replaces them.
     stored: Vec<Value>,
-    /// The time of its latest window, which may be an empty one.
+    /// The time of the latest window, which may have been empty.
     read_at: Now,
 }
 
@@ -81,7 +89,7 @@ impl KeptReply {
         self.unreserved = None;
     }
 
-    /// Writes the next window, begins a reader's job for it, or takes the result of that job.
+    /// Writes the next window, starts a reader thread's job for it, or takes that job's result.
     fn next_window(
         &mut self,
         cx: &mut Context<'_>,
@@ -105,10 +113,11 @@ impl KeptReply {
         }
         let mut writer = self.writer.take().ok_or(NoWindow::Gone)?;
         let streaming = cx.settings.streaming;
-        // Windows double, so a client that does not read gets only short ones.
+        // Windows double in length, so a client that does not read gets only short ones.
         let len = (offset as usize).max(streaming.bytes_min / 8);
         let len = len.min(streaming.window_bytes_max);
-        // A window is small, so the pool would refuse none. But a node may have thousands.
+        // The pool would grant any single window, because it is small. But a node may have
+        // thousands, so check the free memory.
         let memory = cx.node.store().working_memory();
         let reserved = (len <= memory.free()).then(|| memory.force(Consumer::Call, len));
         let len = if reserved.is_some() { len } else { len.min(WINDOW_BYTES_MIN) };
@@ -126,8 +135,8 @@ impl KeptReply {
         Err(NoWindow::Pending)
     }
 
-    /// An empty window for a call that waits for memory or for a slow read. Its caller asks again,
-    /// and so outlasts a wait that is longer than its own `--request-timeout`.
+    /// Responds with an empty window while the reply waits for memory or for a slow read. The
+    /// caller asks again, and so can wait longer than its own `--request-timeout`.
     fn keep_alive(&mut self, now: Now) -> NoWindow {
         if now.since(self.read_at) < SWEEP_INTERVAL / 2 {
             return NoWindow::Pending;
@@ -156,7 +165,8 @@ impl KeptReply {
 
 impl KeptReplies {
     /// Keeps the long outcomes that have a rendering, and returns the response with their handles.
-    /// If the commands `may_wait` for memory, it ends before the first copy that finds none.
+    /// If the commands `may_wait` for memory, the response ends before the first outcome that finds
+    /// none.
     pub fn keep_long(
         &mut self,
         cx: &Context<'_>,
@@ -170,7 +180,8 @@ impl KeptReplies {
             let weight = outcome.quick_weight();
             let is_long =
                 weight > streaming.bytes_min || sent > RESPONSE_BYTES && weight > WINDOW_BYTES_MIN;
-            // The caller routes by other outcomes, or counts them as errors.
+            // The caller must see these two kinds itself: it routes by them, or counts them as
+            // errors.
             if is_long && !matches!(outcome, Outcome::States(_) | Outcome::Error(_)) {
                 return self.keep(cx, outcome, shape, may_wait);
             }
@@ -193,7 +204,8 @@ impl KeptReplies {
         Body::Outcomes(outcomes)
     }
 
-    /// Puts a handle in the place of an outcome. False if it must wait for memory.
+    /// Keeps an outcome, and leaves a handle in its place. False if the outcome must wait for
+    /// memory.
     fn keep(
         &mut self,
         cx: &Context<'_>,
@@ -202,8 +214,8 @@ impl KeptReplies {
         may_wait: bool,
     ) -> bool {
         let store = cx.node.store();
-        // A value that a read has loaded is a copy, which waits for its memory like any other.
-        // Counted as a replaced value, it would end replies that are under way.
+        // A value that a read has loaded from disk is a copy, and waits for memory like any copy.
+        // If it counted as a replaced value, it would end replies that are under way.
         let is_loaded = |value: &Value| {
             may_wait
                 && store.has_cold()
@@ -296,7 +308,7 @@ impl KeptReplies {
                 let (place, waker) = (&mut self.memory_place, &cx.node.waker());
                 match self.load_wait.poll(cx.node.store(), bytes, now, timeout, place, waker) {
                     LoadAdmission::Granted(reserved) => kept.admit(reserved),
-                    // The sweeps bring a turn often enough for its deadline.
+                    // The periodic sweep polls often enough to notice the deadline.
                     LoadAdmission::Waiting(_) => return,
                     LoadAdmission::Overdue => self.replies.close(id),
                 }
@@ -306,7 +318,8 @@ impl KeptReplies {
         self.memory_place.leave();
     }
 
-    /// Renews the lease of each reply that has its number of received bytes, and drops the others.
+    /// Renews the lease of each reply that comes with a count of received bytes, and drops the
+    /// other named replies.
     pub fn renew(&mut self, cx: &Context<'_>, received: &[(ReplyId, Option<u64>)]) {
         for &(id, received) in received {
             if let Some(received) = received {
@@ -328,11 +341,11 @@ impl KeptReplies {
         self.bound_memory(cx.node.store(), now);
     }
 
-    /// Counts the replaced values, and drops the latest replies beyond the budget. Stalled readers
-    /// may keep only half of it, as this node's own clients may by default.
+    /// Counts the replaced values, and drops the latest replies that exceed the budget. Stalled
+    /// callers may keep only half of the budget, as this node's own clients may by default.
     ///
-    /// A value that those clients keep too counts twice, which errs on the safe side: they are
-    /// closed by another rule, so `--max-client-memory` has its own count.
+    /// A value that a local client keeps too counts twice, which errs on the safe side. Local
+    /// clients are closed by another rule, so `--max-client-memory` has its own count.
     fn bound_memory(&mut self, store: &Store, now: Now) {
         let memory = store.working_memory();
         let mut retained = 0;

@@ -1,9 +1,9 @@
-//! A client of Redis Cluster sends each FUNCTION LOAD, DELETE and RESTORE to the master of every
-//! group, and fails if one of them refuses. All groups share their libraries, so only the first
-//! copy can succeed.
+//! A Redis Cluster client sends each FUNCTION LOAD, DELETE and RESTORE to the master of every
+//! group, and fails if one of them refuses. But all groups share their libraries, so only the first
+//! copy of the command can succeed.
 //!
-//! Therefore the latest change of the libraries has its reply once for each group. A client that
-//! repeats its command at the same node gets the error of Redis.
+//! This node therefore remembers the latest successful change, and repeats its reply once for each
+//! calling group. A client that repeats its command at the same node gets Redis's error.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -16,14 +16,14 @@ use nodesync_protocol::{ForwardedEnd, Job, Reply, Step};
 use nodesync_service::Ticket;
 use xxhash_rust::xxh3::xxh3_128;
 
-/// A copy that comes this long after the previous one is a command of its own.
+/// A copy that comes this long after the previous copy counts as a new command.
 const WINDOW: Duration = Duration::from_secs(5);
 
 /// The changes of libraries that this node runs for all groups. Cluster clients ask the leaders,
 /// and those call the leader of this group, so one node sees all copies.
 #[derive(Debug, Default)]
 pub(crate) struct LibraryRepeats {
-    /// Of each job under way: the digest of its command, and the log of the calling group.
+    /// For each running job: the digest of its command, and the log id of the calling group.
     running: BTreeMap<Ticket, (u128, u64)>,
     latest: Option<Latest>,
 }
@@ -32,9 +32,9 @@ pub(crate) struct LibraryRepeats {
 #[derive(Debug)]
 struct Latest {
     digest: u128,
-    /// The encoded end of its job.
+    /// The encoded result of the job that made the change.
     end: Bytes,
-    /// The logs of the groups that have had it.
+    /// The log ids of the groups that have got this result.
     answered: BTreeSet<u64>,
     at: Now,
 }
@@ -52,13 +52,14 @@ impl LibraryRepeats {
         }
     }
 
-    /// Returns the encoded end of a job as its caller gets it.
+    /// Returns the encoded result for a job's caller: `end`, or the remembered success if the job
+    /// has failed as a copy.
     pub fn end(&mut self, now: Now, ticket: Ticket, end: Bytes) -> Bytes {
         let Some((digest, group)) = self.running.remove(&ticket) else { return end };
         let Ok(ForwardedEnd::Done(replies)) = ForwardedEnd::from_bytes(&end) else { return end };
         match (replies.first(), &mut self.latest) {
             (Some(Reply::Error(text)), Some(latest)) => {
-                // Any other error, such as NOPERM, concerns this very client.
+                // Any other error, such as NOPERM, concerns this particular client.
                 let is_done = text.ends_with("already exists") || text.ends_with("not found");
                 let is_copy = latest.digest == digest && now.since(latest.at) < WINDOW;
                 if is_done && is_copy && latest.answered.insert(group) {

@@ -1,7 +1,13 @@
-//! Serves the calls of other nodes, and those of this node to its own group.
+//! The receiving end of calls: serves the requests of other groups' nodes, and this node's requests
+//! to its own group.
 //!
-//! It never refuses a write because the slot seems to be elsewhere. An earlier copy of the call may
-//! be done, or a later one may still come: only the log can say "not here" for all copies.
+//! Most calls first wait for the local replica, through the node's *shell*: a write for its log
+//! entry, a read for a ReadIndex. A [`Continuation`] says how the call goes on. Work that is slow
+//! or needs the disk goes to a reader thread (`reader_calls`). A call that meets a transaction's
+//! lock waits in `parked_calls`.
+//!
+//! The gateway never refuses a write because its slot seems to be elsewhere. An earlier copy of the
+//! call may be done, or a later one may still come. Only the log can redirect all copies alike.
 
 mod kept_replies;
 mod library_repeats;
@@ -54,17 +60,18 @@ use crate::transactions::participant;
 use crate::wire::listen_calls::ListenCall;
 use crate::wire::message::{Addressed, BackupStep, Body, Call, Description, Execute, Response};
 
-/// A longer write is worth the lock that tells whether it fits.
+/// A longer write is checked against free memory before it is copied. The check costs a lock.
 const LONG_WRITE_BYTES: usize = 2 << 20;
 
-/// A branch waits this long for a lock. Then its coordinator lets its other requests go on.
+/// The longest wait of a transaction's commands for a lock. Afterwards their coordinator lets its
+/// other requests go on.
 const LOCK_TIMEOUT: Duration = Duration::from_millis(250);
 const NONSENSE: &str = "the call makes no sense";
 
 /// The calls that this node serves.
 #[derive(Debug, Default)]
 pub(crate) struct Gateway {
-    /// Tickets and deadlines grow together.
+    /// The calls that wait for the shell. A later ticket has a later deadline.
     asked: BTreeMap<Ticket, Asked>,
     jobs: BTreeMap<Ticket, Origin>,
     /// The removals of this group that wait for the handover of its scripts.
@@ -74,9 +81,9 @@ pub(crate) struct Gateway {
     pub replies: KeptReplies,
     parked: ParkedCalls<(Origin, Then)>,
     reader_calls: Vec<ReaderCall>,
-    /// The time of the next look for cold outcomes that no caller waits for any more.
+    /// The next time to drop the cold outcomes that no caller waits for any more.
     forget_at: Now,
-    /// The calls for a window or a part that a reader prepares.
+    /// The calls whose next window or part a reader thread is preparing.
     streaming: Vec<(Origin, Call)>,
     pub backups: Member,
     /// The standbys that have asked this node to hold all groups for their backups.
@@ -107,7 +114,7 @@ struct Removal {
     renderings: Vec<Rendering>,
 }
 
-/// What follows the shell's answer.
+/// How a call goes on once the shell has answered.
 #[derive(Debug)]
 enum Then {
     Outcomes(Withheld, Vec<Rendering>),
@@ -127,7 +134,7 @@ enum Then {
 }
 
 impl Then {
-    /// True if it is a strong read that may meet an overdue key.
+    /// True if this is a strong read that may meet a key whose expiry is due but not logged yet.
     fn meets_overdue(&self, cx: &Context<'_>) -> bool {
         let store = cx.node.store();
         let clock = cx.node.clock();
@@ -150,7 +157,7 @@ impl Then {
 }
 
 impl Gateway {
-    /// Takes an encoded call.
+    /// Serves an encoded call. The response is sent now or in a later turn.
     pub fn take(
         &mut self,
         cx: &mut Context<'_>,
@@ -203,8 +210,8 @@ impl Gateway {
         }
     }
 
-    /// The numbers of the prober's calls that no other member would end sooner. A call that waits
-    /// for this member's log or for a short read of its disk is not among them: either may hang.
+    /// The numbers of the prober's calls that no other member would finish sooner. This omits calls
+    /// that wait for this member's log or for a short disk read, because either may hang.
     fn executing(&self, probe: Origin) -> Vec<u64> {
         let jobs = self.jobs.values().copied();
         let walks = self.scatter_reads.iter().map(|(origin, _)| *origin);
@@ -218,7 +225,7 @@ impl Gateway {
         jobs.chain(walks).chain(parked).chain(slow_reads).filter_map(number_on_link).collect()
     }
 
-    /// Takes a step that reads the store: after a ReadIndex if `is_fresh`, and else at once.
+    /// Begins a read of the store: after a ReadIndex if `is_fresh`, otherwise at once.
     fn read(
         &mut self,
         cx: &mut Context<'_>,
@@ -379,7 +386,8 @@ impl Gateway {
         let mut decoded = Vec::new();
         for command in Command::decode_all(commands) {
             match command {
-                // Not an outcome: this member may lag, and another may have taken an earlier copy.
+                // Refuse only this copy: this member may lag, and another may have accepted an
+                // earlier copy.
                 Ok(command) if !is_allowed(&command, self.level) => {
                     return Some(Body::Unserved(Rejected::Loading.into()));
                 }
@@ -388,7 +396,7 @@ impl Gateway {
                 Ok(command) => decoded.push(command),
             }
         }
-        // The replica would refuse it too, but only after the copy below.
+        // The replica would refuse this write too, but only after the copy below.
         if commands.len() > LONG_WRITE_BYTES
             && commands.len() as u64 > cx.node.facts().write_bytes_max
             && cx.node.store().eviction().evictable_bytes() == 0
@@ -405,7 +413,7 @@ impl Gateway {
         }
         Command::Foreign(Foreign { id, commands: &commands }).encode(&mut request);
         if decoded.iter().any(is_removal) {
-            // After a ReadIndex this member has all scripts of the group.
+            // After a ReadIndex this member has all scripts of the group, and can hand them over.
             let removal = Removal { request: request.into(), withheld, renderings };
             return self.ask(cx, origin, Request::Read, Then::Leave(removal));
         }
@@ -417,7 +425,8 @@ impl Gateway {
             self.work_on_store(cx, origin, StoreWork::TryFinish(request.into()), then);
             return None;
         }
-        // A transaction has loaded its values when it was executed, and may hold locks by now.
+        // A transaction's values were loaded when it was executed, and it may hold locks by now. So
+        // its steps skip the preload.
         if decoded.iter().any(|command| matches!(command, Command::Group(_))) {
             return self.ask(cx, origin, Request::Write(request.into()), then);
         }
@@ -442,7 +451,7 @@ impl Gateway {
         }
     }
 
-    /// Takes the end of a call that has brought scripts to another group.
+    /// Takes the result of a call that has handed scripts to another group.
     pub fn handed_over(&mut self, cx: &mut Context<'_>, ticket: Ticket, ended: Ended) {
         let Some((origin, removal, scripts)) = self.removals.remove(&ticket) else { return };
         let unserved = match ended {
@@ -476,8 +485,8 @@ impl Gateway {
         None
     }
 
-    /// Gives a new group its number, if this is the metadata group. Any other one only describes
-    /// itself, which shows the newcomer the way.
+    /// Gives a new group its number, if this is the metadata group. Any other group only describes
+    /// itself, so that the newcomer learns which group to ask.
     fn admit(&mut self, cx: &mut Context<'_>, origin: Origin, newcomer: Group) -> Option<Body> {
         let facts = cx.node.facts();
         let layout = cx.hints.layout();
@@ -495,7 +504,7 @@ impl Gateway {
             Some(layout) if layout.retired.contains(&newcomer.founding.id) => {
                 Some(Body::Refused("that group was removed, or replaced by a restored copy".into()))
             }
-            // A restored group may not know all numbers that were given.
+            // A restored group may not know all group numbers that are in use.
             Some(layout) if layout.ownership != Ownership::Valid => {
                 Some(Body::Unserved(Rejected::Loading.into()))
             }
@@ -548,7 +557,7 @@ impl Gateway {
         respond(cx, origin, body);
     }
 
-    /// Takes the end of a job of search.
+    /// Takes the end of a search job.
     pub fn searched(&mut self, cx: &mut Context<'_>, ticket: Ticket, end: SearchEnd) {
         let Some(origin) = self.jobs.remove(&ticket) else { return };
         let is_too_long = |partial: &Bytes| partial.len() > cx.settings.response_bytes_max;
@@ -557,7 +566,7 @@ impl Gateway {
                 Body::Searched(Share::Failed(Reply::of_failure(Failure::TooLongToForward)))
             }
             SearchEnd::Share(share) => Body::Searched(share),
-            // Another member may serve it.
+            // Another member may be able to serve the query.
             SearchEnd::Reply(Reply::Unserved(why)) if why != Rejected::Locked.into() => {
                 Body::Unserved(why)
             }
@@ -570,7 +579,7 @@ impl Gateway {
         respond(cx, origin, body);
     }
 
-    /// Takes the shell's answer.
+    /// Takes the shell's answer to a call's request, and continues the call.
     pub fn answered(&mut self, cx: &mut Context<'_>, ticket: Ticket, answer: Answer) {
         if let Some((origin, body)) = self.backups.answered(cx, ticket, &answer) {
             return respond(cx, origin, body);
@@ -613,8 +622,9 @@ impl Gateway {
         respond(cx, origin, body);
     }
 
-    /// Goes on with a call whose request is granted. Returns its response if there is one already.
-    /// `has_waited`: the transactions that were ahead of it have ended.
+    /// Continues a call that needs no further answer from the shell. Returns its response if there
+    /// is one already. `has_waited` is true if the transactions that were ahead of the call have
+    /// ended.
     fn proceed(
         &mut self,
         cx: &mut Context<'_>,
@@ -633,7 +643,8 @@ impl Gateway {
                 ahead => return Some(Body::Stopped(ahead.err().unwrap_or(StopReason::Overtaken))),
             },
             Then::ScatterRead(slots, command, reading) => {
-                // A prepared transaction may be committed, and its client may have the reply.
+                // Wait for prepared transactions: one may be committed, and its client may have the
+                // reply.
                 let may_wait = !has_waited && *reading == Reading::Strong;
                 let open =
                     if may_wait { store.groups.locks.open_transactions() } else { Vec::new() };
@@ -785,7 +796,8 @@ pub(crate) fn respond(cx: &mut Context<'_>, origin: Origin, body: Body) {
     send_response(cx, origin, body, true);
 }
 
-/// `may_wait`: the caller asks again if a long response finds no memory.
+/// Sends a response, or an offer if it is long. With `may_wait`, a long response that finds no
+/// memory is dropped, and the caller asks again.
 fn send_response(cx: &mut Context<'_>, origin: Origin, mut body: Body, may_wait: bool) {
     let weight = body.weight();
     if weight > cx.settings.response_bytes_max {

@@ -1,4 +1,6 @@
-//! Calls that wait until some transactions have ended in this member's store.
+//! A call may need keys that transactions have locked, and the thread that serves calls must not
+//! block. So the call is parked here until those transactions have ended in this member's store, or
+//! until its time-out.
 
 use std::time::Duration;
 
@@ -10,7 +12,7 @@ use nodesync_store::Store;
 #[derive(Debug)]
 pub(crate) struct ParkedCalls<T> {
     calls: Vec<Parked<T>>,
-    /// The store's revision of its locks at the latest look.
+    /// The revision of the store's locks at the latest check. `None` forces a check.
     revision: Option<u64>,
 }
 
@@ -29,10 +31,11 @@ impl<T> Default for ParkedCalls<T> {
 }
 
 impl<T> ParkedCalls<T> {
-    /// Lets a call wait for these transactions, but for none of them longer than `timeout`.
+    /// Parks a call until the transactions `ahead` have ended. `timeout` restarts whenever one of
+    /// them ends.
     pub fn add(&mut self, now: Now, call: T, ahead: Vec<TransactionId>, timeout: Duration) {
         self.calls.push(Parked { call, ahead, timeout, until: now + timeout });
-        // They may have ended since the caller has looked.
+        // The transactions may have ended since the caller has checked them.
         self.revision = None;
     }
 
@@ -46,7 +49,8 @@ impl<T> ParkedCalls<T> {
         self.calls.is_empty()
     }
 
-    /// Takes the calls whose wait is over, each with true if its transactions have ended.
+    /// Takes the calls whose wait is over. The flag is true if their transactions have ended, and
+    /// false after a time-out.
     pub fn take_due(&mut self, now: Now, store: &Store) -> Vec<(T, bool)> {
         if self.calls.is_empty() {
             return Vec::new();

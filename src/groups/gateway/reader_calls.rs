@@ -1,7 +1,9 @@
-//! The calls that compute for long, or wait for the disk.
+//! One thread, `groups`, serves all calls and forwarded requests of a node, so it must neither
+//! compute for long nor read the disk. This file tries a call's work on that thread, and otherwise
+//! gives it to a *reader* thread. The gateway then continues with the result.
 //!
-//! All forwarded requests of a node share the thread `groups`. So a reader thread does such work,
-//! and the gateway goes on with the result.
+//! If the work meets a damaged block on disk, it is repeated while the node repairs the block. A
+//! *cold* value is on disk only.
 
 use std::mem;
 use std::ops::Range;
@@ -31,10 +33,10 @@ pub(super) enum StoreWork {
     Execute(Execute),
     /// Loads the values of an encoded write that is not proposed yet.
     Preload(Bytes),
-    /// Tries the prepared writes that an encoded request finishes. In the log, each attempt at a
-    /// damaged value would stop the group for a ballot.
+    /// Tries the prepared writes of the transactions that an encoded request finishes. If they met
+    /// a damaged value only in the log, each attempt would stop the group for a vote.
     TryFinish(Bytes),
-    /// Loads the cold outcomes of a response. True if those are of writes.
+    /// Loads the cold outcomes of a response. The flag is true if they are outcomes of writes.
     Respond(Body, bool),
 }
 
@@ -53,10 +55,10 @@ pub(super) struct ReaderCall {
     work: StoreWork,
     then: Then,
     pending: Pending<Worked>,
-    /// True if it computes for long. Otherwise a delay means that this member's disk is slow.
+    /// True if the work computes for long. Otherwise a delay means that this member's disk is slow.
     is_slow: bool,
     repair: RepairWait,
-    /// After a damaged block the work is repeated at this time.
+    /// The time at which to repeat work that has met a damaged block.
     pub retry_at: Option<Now>,
 }
 
@@ -69,7 +71,7 @@ impl ReaderCall {
 
 type ReaderWork = Box<dyn FnOnce(&Arc<Store>) -> Worked + Send>;
 
-/// The result of work, or the rest of it for a reader.
+/// The result of work that was done at once, or the remaining work for a reader.
 enum Begun {
     Done(Body),
     Later(ReaderWork),
@@ -129,7 +131,7 @@ impl StoreWork {
         }
     }
 
-    /// True if it is too much work for the thread `groups`, even on resident values.
+    /// True if the work is too much for the thread `groups`, even on values in memory.
     fn is_slow(&self, store: &Store) -> bool {
         match self {
             StoreWork::Read(commands, _) | StoreWork::Execute(Execute { commands, .. }) => {
@@ -140,7 +142,7 @@ impl StoreWork {
         }
     }
 
-    /// True if it may keep a reader for long.
+    /// True if the work may occupy a reader for long.
     fn is_long(&self) -> bool {
         match self {
             StoreWork::Read(commands, _) | StoreWork::Execute(Execute { commands, .. }) => {
@@ -153,7 +155,7 @@ impl StoreWork {
 }
 
 impl Gateway {
-    /// Does the work of a call, here or on a reader thread. `then` takes the result.
+    /// Does the work of a call, here or on a reader thread, and continues with `then`.
     pub(super) fn work_on_store(
         &mut self,
         cx: &mut Context<'_>,
@@ -202,10 +204,10 @@ impl Gateway {
         }
     }
 
-    /// Goes on with the calls whose readers have ended.
+    /// Continues the calls whose readers have finished.
     pub(super) fn tick_reader_calls(&mut self, cx: &mut Context<'_>) {
         let now = cx.node.now();
-        // Gossip brings a tick often enough.
+        // This needs no timer: gossip causes a tick often enough.
         if now >= self.forget_at {
             self.forget_at = now + cx.settings.request_timeout;
             cx.node.store().groups.forget_cold_outcomes();
@@ -266,8 +268,8 @@ impl Gateway {
     }
 }
 
-/// The same request, in which the commands with these numbers fail. Their error must come from the
-/// log: another member may propose or answer another copy of the call, and the first copy counts.
+/// Rewrites a request so that the `damaged` commands fail. Their error must come from the log:
+/// another member may propose or answer another copy of the call, and the first copy counts.
 fn without_commands(request: &[u8], damaged: Vec<Range<usize>>) -> Bytes {
     let Foreign { id, commands } = decode_request(request);
     let failure = GroupStep::Unreadable.command();
@@ -279,7 +281,7 @@ fn without_commands(request: &[u8], damaged: Vec<Range<usize>>) -> Bytes {
     Command::Foreign(Foreign { id, commands: &reduced }).to_vec().into()
 }
 
-/// Puts `stall` in the place of each `finish` of a request that needs a damaged value.
+/// Replaces each `finish` step of a request with `stall`, if the step needs a damaged value.
 fn with_stalls(store: &Arc<Store>, request: &[u8]) -> Bytes {
     let Foreign { id, commands } = decode_request(request);
     let mut reduced = Vec::<u8>::new();
@@ -297,7 +299,7 @@ fn decode_request(request: &[u8]) -> Foreign<'_> {
     foreign
 }
 
-/// The report on a branch that no lock holds up.
+/// Executes a transaction's commands, which no lock blocks, and returns the response.
 fn executed(store: &Arc<Store>, clock: UnixTime, execute: &Execute) -> Body {
     match participant::execute(store, clock, execute) {
         Ok(report) => Body::Executed(Box::new(report)),
@@ -314,7 +316,8 @@ fn is_long(outcome: &Outcome) -> bool {
     }
 }
 
-/// A response whose outcomes need no disk.
+/// Loads the cold values of a response's outcomes. An outcome that cannot be loaded becomes an
+/// error.
 fn loaded(store: &Store, mut body: Body, are_writes: bool) -> Body {
     let mut bytes_left = response_bytes_max(store.working_memory());
     let mut load = |outcome: &mut Outcome| {

@@ -1,7 +1,11 @@
-//! The reads of one call, at a member of the group that has their keys.
+//! Runs the read commands of one call, at a member of the group that owns their keys. The reads
+//! must see states in their order, but the thread `groups` must neither compute for long nor read
+//! the disk.
 //!
-//! They begin in order, while the layout and the locks are held. Each runs at once or is captured
-//! (`src/store/read/task.rs`), so the thread `groups` neither computes for long nor reads the disk.
+//! So the reads begin in order, while the layout and the lock table cannot change. A short read
+//! runs at once. Any other read becomes a *task* for a reader thread, which *captures* its values
+//! if it can (`src/store/read/task.rs`). A *link* is a key that a command reaches through the value
+//! of another key, and so may be in another group.
 
 use nodesync_base::types::groups::Layout;
 use nodesync_base::types::{
@@ -17,17 +21,18 @@ use nodesync_store::{
 
 use crate::wire::message::Body;
 
-/// From this many bytes of outcomes on, the other reads of a call are left to a later one.
+/// Once the outcomes have this many bytes, the remaining reads are left to a later call.
 const READ_BYTES: usize = 4 << 20;
 
-/// What a read must see.
+/// Which writes a read must see.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Reading {
-    /// All that is committed, also by a transaction that this group has not finished.
+    /// All committed writes, even of a transaction that this group has not finished. A locked key
+    /// is not read.
     Strong,
-    /// All that this member has applied.
+    /// All writes that this member has applied. Locks are ignored.
     PastLocks,
-    /// The same with this node's eventual writes.
+    /// Like `PastLocks`, and also this node's eventual writes.
     Eventual,
 }
 
@@ -47,7 +52,7 @@ enum Begun {
 }
 
 impl Begun {
-    /// True if its outcome will be of a later time than its position in the call.
+    /// True if the read is a task without captured values, and so sees a later state of the store.
     fn runs_on_store(&self) -> bool {
         matches!(self, Begun::Task(task) if !task.is_captured())
     }
@@ -116,13 +121,15 @@ impl CallReads {
                     Begun::Task(task)
                 }
             };
-            // A load asks whether its key was used before, so a task counts only after its run.
+            // Loading a cold value checks whether its key was used before, so a task's access is
+            // recorded only after its run.
             if store.policies().wants_notes() && matches!(read, Begun::Done(_)) {
                 store.access_tracker().note(&command, clock);
             }
             // A later read would show an older state than a task that runs on the store itself.
             let must_be_last = read.runs_on_store();
-            // Afterwards too: the decider of a transaction changes a link without locking its key.
+            // Check the links after the read too: a transaction's decider changes a link without
+            // locking its key.
             reads.push(link_refusal().map_or(read, Begun::Done));
             if must_be_last || bytes >= READ_BYTES || work >= CHUNK_WORK_MAX {
                 break;
@@ -204,7 +211,7 @@ fn run(store: &Store, mut task: ReadTask, clock: UnixTime, obeys_locks: bool) ->
     Some(link_refusal(&task).unwrap_or(outcome))
 }
 
-/// The outcome of a read with a link to a key that is elsewhere or locked.
+/// The refusal of a read whose link leads to a key that is locked or in another group.
 fn refusal_of_links(
     store: &Store,
     layout: &Layout,
@@ -219,7 +226,7 @@ fn refusal_of_links(
     }
 }
 
-/// The outcome of a read that this group does not do now.
+/// The refusal of a read whose keys are locked, or not served by this group.
 fn refusal(layout: &Layout, locks: Option<&Locks>, command: &Command<'_>) -> Option<Outcome> {
     match verdict(layout, command) {
         Verdict::Here if !locks.is_some_and(|locks| locks.block(command)) => None,

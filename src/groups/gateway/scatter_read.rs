@@ -1,5 +1,7 @@
-//! A scatter read: one group's share of a read of all keys. It names the slots that it has covered,
-//! and the caller asks the owners of the others. So each slot counts once, also while slots move.
+//! KEYS, SCAN, DBSIZE, RANDOMKEY and KEYRANGE read the keys of all groups: they are *scatter
+//! reads*. This file computes one group's part. The response names the slots that it covers, and
+//! the caller asks the owners of the remaining slots. So each slot counts once, even while slots
+//! move.
 
 use std::sync::Arc;
 
@@ -9,17 +11,18 @@ use nodesync_commands::{Command, DbSize, RandomKey};
 use nodesync_store::slot::slot_number;
 use nodesync_store::{Store, Walk};
 
-/// A read of all keys under way.
+/// One group's part of a scatter read, under way.
 #[derive(Debug)]
 pub(crate) struct ScatterRead {
-    /// The wanted slots that the group served when it began, …
+    /// The requested slots that the group served when the read began.
     slots: SlotSet,
-    /// … by this layout.
+    /// The layout when the read began.
     layout: Arc<Layout>,
     stage: Stage,
-    /// True for KEYS of a caller that takes packed names.
+    /// True for KEYS if the caller can read packed names.
     packs: bool,
-    /// The copy revision of the store when it began.
+    /// The store's copy revision when the read began. It reveals a copy from a REPLICAOF source
+    /// meanwhile.
     copy_revision: u64,
 }
 
@@ -68,13 +71,14 @@ impl ScatterRead {
         Some(ScatterRead { slots, layout: Arc::clone(&layout), stage, packs, copy_revision })
     }
 
-    /// Works for one turn. In the end returns the covered slots and their outcome.
+    /// Works for one turn. Once the read is complete, returns the covered slots and their outcome.
     pub fn advance(&mut self, store: &Store) -> Option<(SlotSet, Outcome)> {
         let (mut slots, outcome) = match &mut self.stage {
             Stage::Done(outcome) => (self.slots.clone(), outcome.clone()),
             Stage::Walk(walk) => {
                 let outcome = if self.packs {
-                    // The caller holds the shares of other groups, so it frees them and waits.
+                    // Out of memory: on `Busy` the caller frees the other groups' results, and
+                    // waits.
                     let packed = walk.advance_packing(store, Walk::TURN_WORK)?;
                     packed.map_or(Rejected::Busy.into(), |(outcome, _)| outcome)
                 } else {
@@ -113,7 +117,8 @@ impl ScatterRead {
     }
 }
 
-/// The number of keys in these slots. It visits them, or the group's others if those are fewer.
+/// Counts the keys in `slots`. If the group's other slots are fewer, it subtracts their keys from
+/// the total.
 fn count(store: &Store, layout: &Layout, database: Database, slots: &SlotSet) -> Outcome {
     let keys_in = |slots: &SlotSet| slots.slots().map(|it| store.slots.keys_in(database, it)).sum();
     let (others, all) = (layout.held().without(slots), store.published.stats_of(database).keys);

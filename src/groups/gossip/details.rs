@@ -1,4 +1,6 @@
-//! Fills in the [`Details`] of this group's description, and takes in those of others.
+//! Time-outs must fit the slowest group, and operators want to see standbys, zones and the progress
+//! of moves. Gossip carries these figures as the optional [`Details`] of a group's description.
+//! This file produces this group's details, records those of other groups, and forgets stale ones.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -22,7 +24,7 @@ pub(crate) fn own_details(cx: &Context<'_>) -> Details {
     }
 }
 
-/// Takes the details of a group, whose answer has taken `round_trip`.
+/// Records the details of a group, whose answer has taken `round_trip`.
 pub(crate) fn take_details(
     cx: &mut Context<'_>,
     group: GroupId,
@@ -43,7 +45,7 @@ pub(crate) fn take_details(
     cx.hints.set_move(group, details.move_progress);
 }
 
-/// Takes in the details of this node's own group.
+/// Records the details of this node's own group.
 pub(crate) fn refresh_own_details(cx: &mut Context<'_>, layout: &Layout) {
     let mut details = own_details(cx);
     if layout.order.is_some() && !cx.node.is_leader() {
@@ -66,8 +68,8 @@ pub(crate) fn refresh_own_details(cx: &mut Context<'_>, layout: &Layout) {
     take_details(cx, layout.own, details, Duration::ZERO);
 }
 
-/// Forgets the moves that have ended, and the details of groups that have fallen silent. Waiting
-/// longer for such a group would only hold up the keys of the others.
+/// Forgets the moves that have ended, and the latencies of groups that have fallen silent. Longer
+/// time-outs for a silent group would only block the keys of the others.
 pub(crate) fn forget_stale_details(cx: &mut Context<'_>, layout: &Layout) {
     let now = cx.node.now();
     let mut logs = BTreeSet::from([cx.own_log()]);

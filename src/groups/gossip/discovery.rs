@@ -1,8 +1,10 @@
-//! Finds groups at addresses that the log does not know: after a restore of the whole cluster, or
-//! if all nodes have moved at once.
+//! After a restore of the whole cluster, or if all nodes of a group have moved at once, the
+//! addresses in the log are wrong and gossip cannot reach the group. This file finds the group
+//! again.
 //!
-//! While a group is silent, a node asks the node of `--extend`, the members of its own group and
-//! the other groups in turn where that group is. The question also describes the asking group.
+//! While a group is silent, a node asks other nodes in turn where that group is: the node of
+//! `--extend`, the members of its own group, and the other groups. The call also describes the
+//! asking group.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -16,22 +18,24 @@ use super::{Recipient, describe};
 use crate::calls::{Context, Ended, OWN, Purpose};
 use crate::wire::message::{Addressed, Body, Call};
 
-/// The time between two questions, and the longest wait for an answer.
+/// The time between two calls. A call waits for at most four times as long.
 const INTERVAL: Duration = Duration::from_millis(250);
 
-/// A group that has not described itself for this long may be elsewhere. Gossip asks more often.
+/// A group that has not described itself for this long may have new addresses. Gossip asks more
+/// often than this.
 const SILENCE: Duration = Duration::from_millis(1_500);
 
-/// The least time between two entries with a group's addresses. Its members may disagree on them.
+/// The least time between two log entries with a group's addresses, because its members may
+/// disagree on them.
 const LOG_INTERVAL: Duration = Duration::from_secs(60);
 
 /// This node's search for silent groups.
 #[derive(Debug, Default)]
 pub(crate) struct Discovery {
-    /// The moment at which this node has got its layout.
+    /// The time at which this node first had a layout.
     since: Option<Now>,
     look_at: Now,
-    /// The number of questions so far, which picks the next node to ask.
+    /// The number of calls so far, which picks the next node to ask.
     questions: usize,
     is_searching: bool,
     /// When the addresses of each group may be logged again.
@@ -85,8 +89,8 @@ impl Discovery {
         }
     }
 
-    /// Logs the addresses of each group that is at none of its logged ones. Then a node that starts
-    /// finds the group by itself.
+    /// Logs the addresses of each group that is at none of its logged addresses. A node that
+    /// restarts then finds the group by itself.
     fn log_addresses(&mut self, cx: &mut Context<'_>, layout: &Layout) {
         let now = cx.node.now();
         for (&group, logged) in &layout.groups {
@@ -110,7 +114,7 @@ impl Discovery {
     }
 }
 
-/// Takes the end of a call.
+/// Takes the result of a call.
 pub(crate) fn ended(cx: &mut Context<'_>, ended: Ended) {
     let Ok(Body::Located { cluster, groups }) = ended else { return };
     if cx.hints.layout().is_some_and(|layout| layout.cluster != cluster) {
@@ -124,7 +128,8 @@ pub(crate) fn ended(cx: &mut Context<'_>, ended: Ended) {
     }
 }
 
-/// The response to [`Call::Locate`]: this group, and those that this node hears.
+/// The response to [`Call::Locate`]: the addresses of this group, and of the groups that answer
+/// this node.
 pub(crate) fn locate(cx: &Context<'_>) -> Body {
     let Some((layout, own)) = cx.hints.layout().zip(cx.node.facts().group) else {
         return Body::Unserved(Rejected::Loading.into());

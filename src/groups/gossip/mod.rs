@@ -1,10 +1,16 @@
-//! Groups describe themselves to each other. Each node asks each other group now and then, and a
-//! leader does so at once when its layout or its metadata has changed. A node that hears what its
-//! log does not say yet proposes it. That is how a destination learns of `give`, a source of `own`,
-//! all groups of the metadata, and a restored group whether its slots are still its own.
+//! Groups share no log, but each must learn the others' layouts (their records of groups and slot
+//! owners) and the metadata, such as users. So they exchange *descriptions*. Each node asks each
+//! other group twice a second, and a leader asks at once when its layout or metadata has changed.
+//!
+//! A node proposes any news to its own log. That is how the destination of a move learns of `give`,
+//! the source of `own`, all groups of the metadata, and a restored group whether its slots are
+//! still its own.
 //!
 //! A new group has no layout. Its leader asks the metadata group for a number, and proposes the
 //! layout that comes back.
+//!
+//! `details` handles the optional fields of a description, and `discovery` finds groups at new
+//! addresses.
 
 pub(crate) mod details;
 pub(crate) mod discovery;
@@ -24,17 +30,18 @@ use crate::calls::{Context, Ended, OWN, Purpose, Talk};
 use crate::compat::levels;
 use crate::wire::message::{Addressed, Body, Call, Description};
 
-/// The time between two questions to a group.
+/// The time between two exchanges with a group.
 const INTERVAL: Duration = Duration::from_millis(500);
 
-/// The same while clients wait for the answer: no group serves slots that are given and not owned.
+/// The time between two exchanges while clients wait: no group serves slots between `give` and
+/// `own`.
 const URGENT_INTERVAL: Duration = Duration::from_millis(20);
 
-/// A restored copy of a group is not believed until the original has been silent for this long. So
-/// a backup that somebody tries out beside a running cluster takes nothing over.
+/// A restored copy of a group is ignored until the original has been silent for this long. So a
+/// backup that is tried out beside a running cluster takes nothing over.
 const SILENCE: Duration = Duration::from_secs(3);
 
-/// This node's talk with the other groups.
+/// The state of this node's gossip with the other groups.
 #[derive(Debug, Default)]
 pub(crate) struct Gossip {
     partners: BTreeMap<GroupId, Partner>,
@@ -42,9 +49,9 @@ pub(crate) struct Gossip {
     unread: BTreeSet<GroupId>,
     /// The groups whose report is on its way through the log.
     learning: BTreeSet<GroupId>,
-    /// The revisions of layout and metadata that the other groups were told.
+    /// The revisions of layout and metadata that were last announced to the other groups.
     announced: (u64, u64),
-    /// The time of the next look at this node's own group.
+    /// The next time to refresh the details of this node's own group.
     report_at: Now,
     entry: Entry,
 }
@@ -52,11 +59,11 @@ pub(crate) struct Gossip {
 #[derive(Debug, Default)]
 struct Partner {
     ask_at: Now,
-    /// The time of the question that is under way.
+    /// The start of the exchange that is under way.
     asked_at: Option<Now>,
 }
 
-/// The way of a new group into its cluster.
+/// The progress of a new group's admission to its cluster.
 #[derive(Debug, Default)]
 struct Entry {
     /// The time of the next call; `None` while one is under way, or nothing is to be done.
@@ -69,7 +76,7 @@ struct Entry {
 /// The reader of a description. It decides which kinds of metadata the description may hold.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Recipient<'a> {
-    /// The group that has just described itself so.
+    /// The group that has just sent this description.
     Caller(&'a Description),
     /// A group as this node has last heard it, if at all. Its level may have risen since.
     Callee(Option<&'a Description>),
@@ -77,12 +84,14 @@ pub(crate) enum Recipient<'a> {
     AllGroups,
     /// A node that downgrades the copy for each group.
     Distributor,
-    /// A program of any version that replaces no copy with this one, such as a new group.
+    /// A program of any version that replaces no copy of the metadata with this one, such as a new
+    /// group.
     Unknown,
 }
 
 impl Recipient<'_> {
-    /// The feature level that its copy is made for, and whether it may be at a higher one.
+    /// The feature level for the recipient's copy of the metadata, and whether its real level may
+    /// be higher.
     fn level(self, cx: &Context<'_>, layout: &Layout) -> (Level, bool) {
         match self {
             // A restored group is about to leave the first level.
@@ -98,12 +107,14 @@ impl Recipient<'_> {
     }
 }
 
-/// This node's description of its group; `None` without a layout. The metadata group adds its
-/// metadata unless the recipient has it. Any group adds its copy for one that has missed a removal.
+/// This node's description of its group; `None` without a layout.
+///
+/// The metadata group adds the metadata, unless the recipient has it. Any group adds its copy for a
+/// recipient that has missed a removal.
 pub(crate) fn describe(cx: &Context<'_>, recipient: Recipient<'_>) -> Option<Description> {
     let store = cx.node.store();
     let facts = cx.node.facts();
-    // The index first: the layout must be at least as new.
+    // Read the index first: the layout must be at least as new as the index.
     let applied = store.applied();
     let layout = Layout::clone(&*store.layout()?);
     let theirs = match recipient {
@@ -113,14 +124,15 @@ pub(crate) fn describe(cx: &Context<'_>, recipient: Recipient<'_>) -> Option<Des
     };
     let (level, may_be_higher) = recipient.level(cx, &layout);
     let metadata_digest = theirs.map(|theirs| theirs.metadata_digest);
-    // No group below this level reads such a layout, so the copy may have all its kinds.
+    // No group below the implied level can read this layout, so the copy may have all kinds of that
+    // level.
     let level = levels::implied_by(&layout).map_or(level, |implied| implied.max(level));
     let own = store.metadata().snapshot();
     let own_digest = store.metadata().copy_digest(level);
     let is_wanted = layout.keeps_metadata() && metadata_digest != Some(own_digest)
         || theirs.is_some_and(|theirs| theirs.report.layout.lacks_removals_of(&layout));
-    // A group drops the kinds that a newer copy lacks. Without a copy it keeps them, and its own
-    // next question states its level.
+    // A group drops the kinds of metadata that a newer copy lacks. So if its level may be higher,
+    // send no copy: its own next call states its level.
     let may_drop = may_be_higher && own_digest != store.metadata().copy_digest(Level::NEWEST);
     // Metadata of a later index would let an older copy replace a newer one.
     let is_sent = is_wanted && !may_drop && store.applied() == applied;
@@ -189,8 +201,8 @@ impl Gossip {
         }
     }
 
-    /// A restored group may learn of its empty slots before it has a feature level. Its leader logs
-    /// them once the level allows it, so that all members keep them.
+    /// Logs the slots that a restore has left empty, so that all members keep them. A restored
+    /// group may learn of them before its feature level allows that entry.
     fn report_restored_empty(&mut self, cx: &mut Context<'_>, own: GroupId) {
         let slots = cx.node.store().groups.unsaved_restored_empty();
         if slots.is_empty() || !cx.node.is_leader() {
@@ -236,7 +248,8 @@ impl Gossip {
         self.entry.call_at = Some(now + INTERVAL / 5);
         let facts = cx.node.facts();
         let may_enter = cx.node.is_leader() && facts.level.rules().has_groups;
-        // Keys of a log that is being applied may be followed by the entry that has entered.
+        // Wait for the whole log: while it is being applied, its keys may precede the entry that
+        // has entered the cluster.
         let is_loaded = cx.node.store().applied() >= facts.awaited;
         let Some(own) = facts.group.filter(|_| may_enter && is_loaded) else { return };
         if cx.node.store().stats().keys > 0 && cx.node.store().layout().is_none() {
@@ -249,7 +262,7 @@ impl Gossip {
         cx.call_at(addresses, call, Purpose::Gossip(Talk::Enter), cx.deadline());
     }
 
-    /// Takes the end of a call.
+    /// Takes the result of a call.
     pub fn ended(&mut self, cx: &mut Context<'_>, talk: Talk, ended: Ended) {
         match talk {
             Talk::Learn(group) => _ = self.learning.remove(&group),
@@ -302,7 +315,8 @@ impl Gossip {
         let keeper = report.layout.groups.get(&report.layout.metadata_group());
         let members = keeper.into_iter().flat_map(|it| &it.members);
         self.entry.metadata_members = members.map(|(_, address)| address.clone()).collect();
-        // With the users, or the group would serve clients by the wrong rights.
+        // Enter only with the metadata, or the group would serve clients without the cluster's
+        // users and rights.
         let has_metadata = report.layout.keeps_metadata() && report.metadata.is_some();
         let facts = cx.node.facts();
         if report.layout.has_removals() && !facts.level.rules().has_group_removal {
@@ -326,8 +340,8 @@ impl Gossip {
     }
 }
 
-/// The part of the metadata that this group's log may hold, unless the store has that part already.
-/// A group that is too old for libraries still needs the users.
+/// The part of a metadata copy that this group's level allows, unless the store has that part
+/// already. A group that is too old for libraries still needs the users.
 fn new_part(cx: &Context<'_>, copy: &Bytes) -> Option<Bytes> {
     // A restored group has no level yet, and must not drop the libraries of its backup for that.
     let level = Some(cx.node.facts().level).filter(|level| level.rules().has_groups)?;
@@ -336,7 +350,7 @@ fn new_part(cx: &Context<'_>, copy: &Bytes) -> Option<Bytes> {
     (part == *copy || part != own.encode_copy(level)).then_some(part)
 }
 
-/// True if slots are without a group that serves them until this group and `other` have talked.
+/// True if some slots stay unserved until this group and `other` have exchanged descriptions.
 fn waits_for(layout: &Layout, other: GroupId) -> bool {
     layout.leaving.is_some_and(|it| it.stage == Stage::Given && it.to.group == other)
         || layout.arriving.is_some_and(|it| it.ready.is_some() && it.from == other)

@@ -1,10 +1,11 @@
-//! `CHANGES … CLUSTER`: the feeds of all groups as one. A position has an index for each group, so
-//! any node can continue from it.
+//! `CHANGES … CLUSTER` shows the change feeds of all groups as one. The client's position has a log
+//! index for each group, so any node can continue from it.
 //!
-//! A reader asks all groups for a page, in *rounds*. Each page keeps the order of its log. **The
-//! changes of a key also keep their order across a move:** a page that begins with the arrival of
-//! slots is held back until the reader has passed their departure from the former owner. If
-//! that group has been removed, nobody can tell what the reader has missed: it gets `COMPACTED`.
+//! A *reader* is one such command. It asks all groups for a page, in *rounds*. Each page keeps the
+//! order of its log. **The changes of a key also keep their order across a slot move:** a page that
+//! begins with the arrival of slots is held back until the reader has passed their departure from
+//! the former owner. If that group has been removed, the reader may have missed changes, and gets
+//! `COMPACTED`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
@@ -22,7 +23,7 @@ use crate::wire::message::{Body, Call};
 /// The longest time for which a group holds a call that waits for a change, in milliseconds.
 const AWAIT_MS: u64 = 2_000;
 
-/// The calls of `CHANGES … CLUSTER` under way.
+/// The `CHANGES … CLUSTER` commands under way.
 #[derive(Debug, Default)]
 pub(super) struct ChangeReaders {
     readers: BTreeMap<u64, Reader>,
@@ -42,16 +43,16 @@ struct Reader {
     /// The position after `changes`.
     position: ClusterPosition,
     changes: Vec<Reply>,
-    /// The end of its BLOCK.
+    /// The end of the command's BLOCK time.
     until: Now,
-    /// `$` begins no round after this time.
+    /// A reader that starts at `$` begins no round after this time.
     deadline: Now,
-    /// The groups of this round, and their responses so far.
+    /// The number of groups asked in this round. `pages` has their responses so far.
     asked: usize,
     pages: BTreeMap<GroupId, Ended>,
-    /// The arrivals of the previous round.
+    /// The slot arrivals that the previous round has seen.
     arrivals: Vec<Handover>,
-    /// True once it has had a further round for an arrival.
+    /// True once the reader has had an extra round because of an arrival.
     has_rechecked: bool,
 }
 
@@ -63,7 +64,7 @@ enum Next {
 }
 
 impl ChangeReaders {
-    /// Begins a client's call.
+    /// Begins a client's command.
     pub fn begin(
         &mut self,
         cx: &mut Context<'_>,
@@ -102,7 +103,8 @@ impl ChangeReaders {
         }
         reader.asked = groups.len();
         for group in groups {
-            // A group that the position does not name is newer: all of its log is news.
+            // A group that the position does not name is newer than the position, so read its whole
+            // log.
             let known = reader.position.0.get(&group).copied().unwrap_or_default();
             let since = (!reader.position.0.is_empty()).then_some(known);
             let call = Call::Listen(ListenCall::Changes { since, query: reader.query.clone() });
@@ -118,7 +120,8 @@ impl ChangeReaders {
         if reader.pages.len() < reader.asked {
             return;
         }
-        // A node that lagged has asked too few groups, or has taken its own for the first one.
+        // The set of groups has changed: this node lagged, and has asked too few groups or has
+        // taken its own for the first group.
         if !reader.pages.keys().copied().eq(groups(cx)) {
             reader.pages.clear();
             if reader.since.0.is_empty() {
@@ -144,7 +147,8 @@ impl ChangeReaders {
         }
     }
 
-    /// A call that waits for a change has ended. The next round of each reader finds out why.
+    /// Takes the end of a call that waited for a change. Each blocked reader begins a round to find
+    /// out what has changed.
     pub fn wake(&mut self, cx: &mut Context<'_>, group: GroupId, since: Index) {
         self.awaited.remove(&(group, since));
         for (_, number) in mem::take(&mut self.blocked) {
@@ -192,7 +196,8 @@ impl Reader {
         for (group, ended) in mem::take(&mut self.pages) {
             match ended {
                 Ok(Body::Listened(ListenReply::Page(page))) => _ = pages.insert(group, page),
-                // An error comes before any change. Otherwise a busy group would hide it for ever.
+                // Return an error before any change. Otherwise a busy group would hide the error
+                // for ever.
                 Ok(Body::Listened(ListenReply::Compacted(oldest))) if !self.since.0.is_empty() => {
                     return Next::Reply(self.compacted(group, oldest));
                 }
@@ -216,8 +221,9 @@ impl Reader {
         }
     }
 
-    /// `$` takes two rounds. The groups answer the first one at different moments, so one may be
-    /// before a departure and another after the arrival. Then the second round finds the departure.
+    /// Finds the position of `$`, in two rounds. The groups answer the first round at different
+    /// moments, so one may answer before a slot's departure and another after its arrival. The
+    /// second round then finds the departure, and the search begins again.
     fn find_present(&mut self, cx: &Context<'_>, pages: &BTreeMap<GroupId, GroupPage>) -> Next {
         if self.position.0.is_empty() {
             self.position.0.extend(pages.iter().map(|(group, page)| (*group, page.next)));
@@ -236,7 +242,7 @@ impl Reader {
         if is_overdue { Next::Reply(Reply::Unserved(Rejected::Busy.into())) } else { Next::Round }
     }
 
-    /// Takes the pages that need not wait for another group.
+    /// Adds the pages to the reply, except those that must wait for a departure from another group.
     fn merge(
         &mut self,
         cx: &Context<'_>,
@@ -255,9 +261,10 @@ impl Reader {
         let seen = mem::replace(&mut self.arrivals, arrivals);
         let must_recheck = self.arrivals.iter().any(|arrival| !seen.contains(arrival));
         let may_pass = |arrival: &Handover| {
-            // A restored group gains slots from nobody.
+            // A restored group gains slots without a source.
             let Some(from) = arrival.from else { return true };
-            // Only a page that was asked for after the arrival was seen must know the departure.
+            // Only a page that was requested after the arrival was seen is sure to know the
+            // departure.
             let source = pages.get(&from).filter(|_| seen.contains(arrival));
             source.is_some_and(|source| !source.departures.iter().any(|it| it.precedes(arrival)))
         };
@@ -269,13 +276,14 @@ impl Reader {
             self.position.0.insert(group, page.next);
             self.changes.extend(page.changes);
         }
-        // Also with changes in hand: otherwise a busy group would hold an arrival back for ever.
+        // Recheck even if there are changes to return. Otherwise a busy group would hold an arrival
+        // back for ever.
         if must_recheck && !mem::replace(&mut self.has_rechecked, true) {
             return Next::Round;
         }
         match unserved {
             _ if !self.changes.is_empty() => Next::Reply(self.reply()),
-            // An empty reply would say that the client knows all.
+            // An empty reply would tell the client that it has seen all changes.
             Some(reason) => Next::Reply(Reply::Unserved(reason.into())),
             None if cx.node.now() >= self.until => Next::Reply(self.reply()),
             None if has_progress || must_recheck => Next::Round,
@@ -288,7 +296,8 @@ impl Reader {
         Reply::Array(vec![Reply::text(self.position.to_string()), changes])
     }
 
-    /// The error for a group whose changes up to an index are gone. It names the position after it.
+    /// The error for a group whose changes up to `oldest` are gone. It names the position after
+    /// that index.
     fn compacted(&mut self, group: GroupId, oldest: Index) -> Reply {
         self.since.0.insert(group, Position::behind(oldest));
         Reply::error(format!("COMPACTED {}", self.since))

@@ -1,5 +1,6 @@
-//! This node's listeners hear the whole cluster. The node asks the other groups, so nothing travels
-//! while no client listens.
+//! A client that subscribes at one node expects to hear the whole cluster. Published messages are
+//! pushed to the other groups (`relay`). For everything else the client's node asks the other
+//! groups (whose end is `source`), so nothing travels while no client listens.
 //!
 //! | file | serves |
 //! |---|---|
@@ -22,7 +23,7 @@ use self::notifications::Notifications;
 use self::subscribers::SubscriberCounts;
 use crate::calls::{Context, Ended, ListenPurpose};
 
-/// The work for this node's listeners.
+/// The requests of this node's listening clients that need other groups.
 #[derive(Debug, Default)]
 pub(super) struct ClusterListeners {
     changes: ChangeReaders,
@@ -42,7 +43,7 @@ impl ClusterListeners {
         }
     }
 
-    /// Takes the end of a call.
+    /// Takes the result of a call.
     pub fn ended(&mut self, cx: &mut Context<'_>, purpose: ListenPurpose, ended: Ended) {
         match purpose {
             ListenPurpose::Page(reader, group) => self.changes.take_page(cx, reader, group, ended),

@@ -1,8 +1,9 @@
-//! Keyspace notifications of the other groups, for the clients of this node.
+//! Keyspace notifications arise in the group that owns the key, but a client subscribes at any
+//! node. This file fetches the other groups' notifications (*events*) for this node's clients.
 //!
-//! While a client listens, the node has one call at a time with each group, from the index that the
-//! previous one has reached. It names its own `notify-keyspace-events`, so the other groups need no
-//! setting.
+//! While a client listens, the node long-polls each group, from the log index that the previous
+//! call has reached. The call names this node's `notify-keyspace-events`, so the other groups need
+//! no setting.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -32,16 +33,16 @@ const PAUSE: Duration = Duration::from_millis(100);
 #[derive(Debug, Default)]
 pub(super) struct Notifications {
     streams: BTreeMap<GroupId, Stream>,
-    /// Replies to SUBSCRIBE and CONFIG SET, each with the end of its timeout. They wait until all
-    /// groups keep their events: the client's next command may cause one.
+    /// The replies to SUBSCRIBE and CONFIG SET, each with its deadline. They wait until all groups
+    /// keep their events, because the client's next command may cause an event.
     held: VecDeque<(Now, Reply, ReplyTo)>,
     last_call: u64,
 }
 
-/// The events of one group.
+/// The subscription to one group's events.
 #[derive(Debug, Default)]
 struct Stream {
-    /// The id of the log whose indexes it counts.
+    /// The id of the log to which `since` refers.
     log: u64,
     since: Option<Index>,
     /// The classes that are wanted from `since` on; none at first.
@@ -82,7 +83,7 @@ impl Notifications {
         self.release(if hears_all { Now(u64::MAX) } else { cx.node.now() }, cx.answers);
     }
 
-    /// Makes the calls to a group that are due. True if its stream has the wanted classes.
+    /// Makes the calls to a group that are due. True if the subscription has the wanted classes.
     fn ask(&mut self, cx: &mut Context<'_>, group: GroupId, wanted: u32) -> bool {
         let now = cx.node.now();
         let log = cx.hints.log_of(group).unwrap_or_default();
@@ -97,7 +98,7 @@ impl Notifications {
             }
         }
         if stream.call.map_or(stream.call_at <= now, |(_, then)| then != wanted) {
-            // New classes count from now on, so the stream first catches up with its former ones.
+            // New classes count only from now on, so first catch up with the former classes.
             let millis = if stream.classes == wanted { WAIT_MS } else { 0 };
             self.last_call += 1;
             stream.call = Some((self.last_call, wanted));
@@ -116,10 +117,10 @@ impl Notifications {
         stream.classes == wanted
     }
 
-    /// Takes the end of a call.
+    /// Takes the result of a call.
     pub fn ended(&mut self, cx: &mut Context<'_>, group: GroupId, number: u64, ended: Ended) {
         let Some(stream) = self.streams.get_mut(&group) else { return };
-        // A later call has taken its place, and brings the same events.
+        // Ignore a replaced call: the later call brings the same events.
         let Some((_, classes)) = stream.call.take_if(|(call, _)| *call == number) else { return };
         let Ok(Body::Listened(ListenReply::Events { next, publications, has_gap })) = ended else {
             return stream.call_at = cx.node.now() + PAUSE;
@@ -132,7 +133,7 @@ impl Notifications {
         publications.iter().for_each(|publication| cx.node.notify(publication));
     }
 
-    /// Gives the clients the replies whose timeout ends by this time.
+    /// Sends the held replies whose deadline is at or before `by`.
     pub fn release(&mut self, by: Now, answers: &mut Answers) {
         let due = self.held.partition_point(|(until, ..)| *until <= by);
         for (_, reply, reply_to) in self.held.drain(..due) {

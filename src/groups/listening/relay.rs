@@ -1,6 +1,7 @@
-//! Publications on their way to the other groups. Each member gets them from this node itself, as
-//! the members of this node's group do. So they arrive at most once and in their order, and the
-//! death of a node costs only its own listeners a message.
+//! A PUBLISH at this node must reach the subscribers in all other groups. This node sends each
+//! message (*publication*) to every member directly, as it does within its own group. So messages
+//! arrive at most once and in order, and the death of a node costs only its own subscribers a
+//! message.
 
 use std::collections::BTreeMap;
 use std::mem;
@@ -14,13 +15,13 @@ use crate::wire::message::{Addressed, Call};
 const WAITING_BYTES_MAX: usize = 16 << 20;
 
 /// The most bytes that still wait after a call has failed. The next call and its link each copy
-/// them, and a frozen group would hold these copies for each of its members.
+/// them, and this node would hold those copies for each member of a frozen group.
 const AFTER_FAILURE_BYTES_MAX: usize = 1 << 20;
 
-/// The publications that wait.
+/// The publications that wait to be sent.
 #[derive(Debug, Default)]
 pub(crate) struct Relay {
-    /// Those of this turn.
+    /// The publications of this turn.
     new: Vec<Publication>,
     /// The recipients that have a call under way. One call at a time keeps the order.
     queues: BTreeMap<Recipient, Queue>,
@@ -31,7 +32,8 @@ pub(crate) struct Relay {
 enum Recipient {
     /// The id of a group's log, and the address of one of its members.
     Member(u64, String),
-    /// Any member of a group below level 8. It tells the others as if its own client had published.
+    /// Any member of a group below level 8. That member passes the message on as if its own client
+    /// had published it.
     Group(GroupId),
 }
 
@@ -49,7 +51,7 @@ impl Relay {
         self.new.push(publication);
     }
 
-    /// Sends what waits.
+    /// Sends the waiting publications to each recipient that has no call under way.
     pub fn tick(&mut self, cx: &mut Context<'_>) {
         let new = mem::take(&mut self.new);
         if !new.is_empty() {
@@ -76,7 +78,7 @@ impl Relay {
         }
     }
 
-    /// Takes the end of the call with this number.
+    /// Takes the result of the call with this number.
     pub fn ended(&mut self, number: u64, ended: &Ended) {
         let Some(queue) = self.queues.values_mut().find(|it| it.call == Some(number)) else {
             return;
@@ -109,12 +111,12 @@ impl Queue {
     }
 }
 
-/// About the memory of a publication.
+/// The approximate memory of a publication.
 fn weight(publication: &Publication) -> usize {
     size_of::<Publication>() + publication.channel.len() + publication.message.len()
 }
 
-/// The recipients that make up all other groups.
+/// The recipients that together reach all other groups.
 fn recipients(cx: &Context<'_>) -> Vec<Recipient> {
     let groups = cx.hints.layout().into_iter().flat_map(|layout| layout.groups.keys().copied());
     let mut recipients = Vec::new();
@@ -137,7 +139,8 @@ mod tests {
     use super::*;
     use crate::wire::message::Body;
 
-    /// Of 100 long publications during a call, the numbers of those that the next call takes.
+    /// Queues 100 long publications during a call. Returns the numbers of those that the next call
+    /// takes.
     fn sent_after(ended: &Ended) -> Vec<u8> {
         let (mut relay, message) = (Relay::default(), Value::from(vec![0; 400 << 10]));
         let queue = relay.queues.entry(Recipient::Member(1, "member".into())).or_default();

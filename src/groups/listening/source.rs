@@ -1,7 +1,9 @@
-//! Serves the listeners of other nodes: pages of this group's feed, and its keyspace events.
+//! Clients of other groups' nodes follow this group's changes and keyspace notifications
+//! (*events*). This file serves their nodes' calls: pages of the change *feed*, and long polls for
+//! changes and events.
 //!
-//! Events are kept only under a lease that their listeners renew. Their positions are indexes of
-//! the log, so a listener can go on at another member and hears nothing twice.
+//! Events are kept only under a lease that the listening nodes renew. Their positions are log
+//! indexes, so a listener can continue at another member, and hears nothing twice.
 
 use std::time::Duration;
 
@@ -21,16 +23,16 @@ use crate::wire::message::Body;
 /// Events are kept for this long after the latest call for them.
 const LEASE: Duration = Duration::from_secs(10);
 
-/// The most memory of the kept events. It equals that of publications which wait for a group.
+/// The most memory for kept events. It equals the limit on publications that wait for a recipient.
 const EVENTS_BYTES_MAX: usize = 16 << 20;
 
-/// A response looks through about this many events.
+/// About this many events are examined at a time.
 const EVENTS_COUNT: usize = 10_000;
 
 /// A page ends with the entry that brings it to this many bytes.
 const PAGE_BYTES: usize = 4 << 20;
 
-/// The pause while the apply thread has applied an entry, and has not added it to the feed.
+/// The pause while the apply thread has applied an entry, but has not added it to the feed yet.
 const FEED_PAUSE: Duration = Duration::from_millis(1);
 
 /// The calls of listeners that this node serves.
@@ -54,8 +56,8 @@ struct Waiting {
 }
 
 impl ListenSource {
-    /// Takes a call that has just come. Returns its response, unless it needs a ReadIndex. That
-    /// also sends the caller away from a member that is cut off, and would never have news.
+    /// Takes a new call. Returns its response, unless the call needs a ReadIndex. The ReadIndex
+    /// also turns the caller away from a member that is cut off, and would never have news.
     pub fn admit(&mut self, cx: &mut Context<'_>, call: &ListenCall) -> Option<Body> {
         if matches!(
             call,
@@ -78,7 +80,7 @@ impl ListenSource {
     /// Takes a call whose ReadIndex is granted.
     pub fn add(&mut self, cx: &mut Context<'_>, origin: Origin, call: ListenCall) {
         if matches!(call, ListenCall::AwaitChange { .. }) {
-            // Before the look at the feed, so that no change comes unnoticed in between.
+            // Subscribe before reading the feed, so that no change comes unnoticed in between.
             cx.node.watch_changes();
         }
         let until = match call {
@@ -131,7 +133,7 @@ impl ListenSource {
 }
 
 impl Waiting {
-    /// The response, unless the call waits on.
+    /// The response, or `None` while the call keeps waiting.
     fn response(&mut self, cx: &Context<'_>, events: Option<&Feed>) -> Option<Body> {
         let is_over = cx.node.now() >= self.until;
         match &mut self.call {
@@ -155,8 +157,8 @@ impl Waiting {
     }
 }
 
-/// The response to a call for the events after the entry `next`, which it moves on. `None` while
-/// there are none, unless the call's time `is_over`.
+/// The response to a call for the events after the entry `next`, which this function advances.
+/// `None` while there are no events, unless the call's time `is_over`.
 fn notifications(
     events: Option<&Feed>,
     next: &mut Index,
@@ -242,8 +244,8 @@ fn changes(
     Some(Body::Listened(ListenReply::Page(page)))
 }
 
-/// Ends a page before an entry that must begin one, or once it is long. Returns about the bytes of
-/// its keys and strings.
+/// Truncates a page once it is long, or before an entry that must begin a page. Returns the
+/// approximate bytes of its keys and strings.
 fn cut(page: &mut Page, following: &Following) -> usize {
     let (mut kept, mut bytes) = (0, 0);
     for entry in page.changes.chunk_by(|one, other| one.index == other.index) {

@@ -1,4 +1,5 @@
-//! PUBSUB in a cluster of several groups: it asks each node of each group for its subscribers.
+//! PUBSUB must count the subscribers of the whole cluster, but each node knows only its own. So
+//! this file asks every node of every group, and adds up the counts.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,7 +15,7 @@ use crate::wire::message::{Addressed, Body, Call};
 /// A node that is silent for this long is left out: a message might not reach it either.
 const WAIT_MAX: Duration = Duration::from_secs(1);
 
-/// The calls of PUBSUB under way.
+/// The PUBSUB commands under way.
 #[derive(Debug, Default)]
 pub(super) struct SubscriberCounts {
     counts: BTreeMap<u64, Count>,
@@ -46,7 +47,7 @@ impl SubscriberCounts {
         self.counts.insert(self.last_number, count);
     }
 
-    /// Takes the end of a call.
+    /// Takes the result of a call.
     pub fn ended(&mut self, cx: &mut Context<'_>, number: u64, ended: Ended) {
         let Some(mut count) = self.counts.remove(&number) else { return };
         if let Ok(Body::Listened(ListenReply::Subscribers(topics))) = ended {
@@ -69,7 +70,8 @@ impl SubscriberCounts {
     }
 }
 
-/// This node, and all others that are heard and know the call: the id of the log, and the address.
+/// The log id and address of this node, and of each other node that is reachable and knows the
+/// call.
 fn nodes(cx: &Context<'_>) -> Vec<(u64, String)> {
     let (facts, mut nodes) = (cx.node.facts(), vec![(cx.own_log(), OWN.to_owned())]);
     let groups = cx.hints.layout().into_iter().flat_map(|layout| layout.groups.keys());

@@ -1,4 +1,6 @@
-//! Encodes the chunks of a copy with cold values on a reader thread.
+//! A slot move or a long transfer copies records in chunks, and some values may be on disk only
+//! (*cold*). The thread that serves all groups must not read the disk. So this file lends the copy
+//! stream to a reader thread, which prepares the next chunk.
 
 use std::mem;
 
@@ -6,12 +8,13 @@ use nodesync_store::{CopyStream, Pending, ReaderJob, Store};
 
 use crate::node::GroupNode;
 
-/// Holds a stream while a reader works on it.
+/// The stream that a reader thread is working on, if any.
 #[derive(Debug, Default)]
 pub(crate) struct ChunkLoader(Option<Pending<CopyStream>>);
 
 impl ChunkLoader {
-    /// True once the next chunk of `stream` needs no disk. Until then `stream` is empty.
+    /// True once the next chunk of `stream` needs no disk. Until then `stream` is empty, because
+    /// the reader thread has it.
     pub fn poll(&mut self, node: &mut dyn GroupNode, stream: &mut CopyStream, len: usize) -> bool {
         if let Some(prepared) = self.0.as_ref().and_then(Pending::take) {
             (*stream, self.0) = (prepared, None);

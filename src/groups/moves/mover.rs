@@ -1,4 +1,8 @@
-//! The leader of a group works on the group's order, one portion of slots after the other.
+//! Moves slots to another group while clients keep using them. An operator's request is an *order*
+//! in the source's log. The source's leader carries it out, one batch of slots (*portion*) after
+//! the other. It checks the destination, copies the keys, freezes the slots, waits until all
+//! members have drained their eventual writes, sends the last changes, and gives the slots away.
+//! `keep` cancels an attempt.
 //!
 //! ```text
 //!  prove ─▶ begin ─▶ offer ─▶ copy ─▶ freeze ─▶ drain ─▶ read ─▶ last changes, ready ─▶ give
@@ -7,7 +11,7 @@
 //!
 //! Only the node that has proposed `begin` knows what it has copied. So any other leader ends an
 //! attempt that it finds with `keep`, and begins a new one. Nothing here decides who owns a slot:
-//! each step is a proposal, which the log takes or refuses.
+//! each step is a proposal, which the log accepts or refuses.
 
 use std::time::Duration;
 
@@ -27,57 +31,57 @@ use crate::topology::move_meter::MoveMeter;
 use crate::topology::pauses::PauseWait;
 use crate::wire::message::{Addressed, Body, Call, Description};
 
-/// While slots are frozen, the attempt ends after this long without progress. Each such timeout
-/// doubles the time for the rest of the order, or a slow member would fail every attempt.
+/// While slots are frozen, the attempt ends after this long without progress. Each such time-out
+/// doubles the time for the rest of the order. Otherwise a slow member would fail every attempt.
 const FREEZE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The doubled timeout stays below the default timeout of the requests that wait for the slots.
 const TIMEOUT_DOUBLINGS_MAX: u32 = 3;
 
-/// The pause between two questions to members that have not drained, and between two looks at the
-/// pauses of queries.
+/// The pause between two polls of members that have not drained, or of the pauses that queries have
+/// requested.
 const DRAIN_PAUSE: Duration = Duration::from_millis(2);
 
-/// The pause after a first failed attempt. It doubles with each further one, …
+/// The pause after a first failed attempt. It doubles with each further failure.
 const PAUSE_MIN: Duration = Duration::from_millis(50);
 
-/// … up to this, so that a lasting fault freezes the slots rarely.
+/// The longest pause after a failed attempt, so that a lasting fault rarely freezes the slots.
 const PAUSE_MAX: Duration = Duration::from_secs(5);
 
-/// The most slots of a portion: few clients wait for it, even if it has hardly any keys.
+/// The most slots in a batch, so that few clients wait for it, even if it has hardly any keys.
 const PORTION_SLOTS: usize = 1_024;
 
-/// A pass whose patches fill more chunks than this has taken long, and has left many changes. So
-/// another one brings those before the slots are frozen, …
+/// A copy pass with more chunks than this has taken long, so many changes have gathered. Another
+/// pass copies them before the slots are frozen.
 const LONG_PASS_CHUNKS: usize = 4;
 
-/// … but clients may write faster than the copy goes.
+/// The most passes before the freeze, because clients may write faster than the copy goes.
 const PASSES_MAX: u32 = 5;
 
-/// A destination that is full writes a snapshot, which frees its log. It gets the time that the
-/// copy takes at this many bytes a microsecond, beyond the time-out of a request.
+/// A full destination writes a snapshot to free its log. Beyond the request time-out, it gets the
+/// time that the copy takes at this many bytes per microsecond.
 pub(crate) const SNAPSHOT_BYTES_PER_MICRO: u64 = 10;
 
 /// An order that is under way ends for lack of space only after this many failed attempts.
 const SHORTAGES_MAX: u32 = 7;
 
-/// A leader's work on its group's order.
+/// A leader's progress on its group's move.
 #[derive(Debug, Default)]
 pub(crate) struct Mover {
     work: Work,
-    /// Names the latest calls. The ends of earlier ones mean nothing any more.
+    /// The number of the latest round of calls. Results of earlier rounds are ignored.
     round: u64,
-    /// The number of those that have not ended.
+    /// The number of that round's unfinished calls.
     calls: usize,
-    /// The next step is due then.
+    /// The time at which the next step is due.
     resume_at: Now,
-    /// The order's rate at the latest look.
+    /// The order's rate limit at the latest tick.
     rate: Option<u64>,
     /// Failed attempts in a row.
     failures: u32,
     /// The attempts of this order that have timed out while their slots were frozen.
     frozen_timeouts: u32,
-    /// The queries that the next portion waits for.
+    /// The pauses of search queries that the next batch waits for.
     pause: Option<PauseWait>,
     next_at: Option<Now>,
 }
@@ -87,9 +91,10 @@ pub(crate) struct Mover {
 enum Work {
     #[default]
     Nothing,
-    /// The destination describes itself. This group had this time before the call.
+    /// The destination is asked to describe itself. The field is this group's time before the call.
     Prove(UnixTime),
-    /// The destination has reported this feature level. True for a long portion.
+    /// `begin` is proposed. The fields are the destination's feature level, and true for an
+    /// oversized batch.
     Begin(Level, bool),
     Attempt(Box<Attempt>),
     /// `give`, `keep`, or the end of the order.
@@ -104,13 +109,13 @@ struct Attempt {
     phase: Phase,
     stream: CopyStream,
     loader: ChunkLoader,
-    /// True for one slot that is larger than a usual portion, and may take hours.
+    /// True for a single slot that is larger than a usual batch, and may take hours.
     is_long: bool,
-    /// The number of the stream's passes so far.
+    /// The number of copy passes so far.
     passes: u32,
     /// The moment of the latest progress since `freeze` was proposed.
     frozen_at: Option<Now>,
-    /// Since this moment the destination refuses the next chunk for lack of memory or disk space.
+    /// Since this time the destination has refused the next chunk for lack of memory or disk space.
     refused_at: Option<Now>,
 }
 
@@ -121,7 +126,7 @@ enum Phase {
     Freeze,
     /// True unless a member has said that it has not drained.
     Drain(bool),
-    /// A ReadIndex: this store must have all that the members have drained.
+    /// A ReadIndex: this store must have all writes that the members have drained.
     Read,
     LastChanges,
     Ready,
@@ -145,7 +150,7 @@ impl Mover {
                 "the destination, or a member with eventual writes, to answer in time",
             );
         }
-        // A pause for the former rate may last for hours.
+        // A new rate limit applies at once: a pause for the former rate may last for hours.
         let rate = layout.order.map(|order| order.rate);
         if rate != self.rate {
             self.rate = rate;
@@ -154,8 +159,7 @@ impl Mover {
         if self.calls == 0 && self.resume_at <= now {
             self.step(cx, &layout);
         }
-        // No event says that this node has become the leader, or has ceased to be: gossip's timer
-        // brings it here often enough.
+        // No event reports a change of leadership, but gossip's timer causes a tick often enough.
         let resume_at = (self.calls == 0 && self.resume_at > now).then_some(self.resume_at);
         self.next_at = resume_at.into_iter().chain(self.part_deadline(cx)).min();
     }
@@ -178,7 +182,7 @@ impl Mover {
             (Work::Attempt(own), Some(leaving), Some(order)) if own.name == leaving.attempt => {
                 self.continue_attempt(cx, layout, leaving, order);
             }
-            // Gossip tells the destination, until its own log says so.
+            // The slots are given. Gossip repeats that to the destination until its own log has it.
             (_, Some(Leaving { stage: Stage::Given, .. }), _) => self.work = Work::Nothing,
             (_, Some(leaving), _) => {
                 self.propose(cx, Work::Decide, GroupStep::Keep(leaving.attempt))
@@ -200,7 +204,7 @@ impl Mover {
         }
     }
 
-    /// True while the next portion waits for queries, whose rounds it would spoil.
+    /// True while the next batch waits for search queries, whose rounds it would spoil.
     fn is_paused(&mut self, cx: &Context<'_>) -> bool {
         let now = cx.node.now();
         let pauses = &cx.hints.pauses;
@@ -242,8 +246,8 @@ impl Mover {
         }
     }
 
-    /// Ends the order. A description tells nothing of disks, so `begin` would never end it, and
-    /// each attempt would fill the destination again.
+    /// Cancels the order. A description says nothing about disks, so `begin` would never cancel it,
+    /// and each attempt would fill the destination again.
     fn cancel_for_disk_space(&mut self, cx: &mut Context<'_>) {
         let reason = "the destination has too little disk space".into();
         self.propose(cx, Work::Decide, GroupStep::Cancel(reason));
@@ -348,7 +352,7 @@ impl Mover {
         }
     }
 
-    /// Takes the end of a call.
+    /// Takes the result of a call.
     pub fn ended(&mut self, cx: &mut Context<'_>, round: u64, ended: Ended) {
         if round != self.round {
             return;
@@ -400,8 +404,9 @@ impl Mover {
             {
                 self.cancel_for_disk_space(cx);
             }
-            // But a long value that clients keep changing fills the log in every attempt. The wait
-            // is no progress, so it ends with the timeout for frozen slots.
+            // A long value that clients keep changing fills the destination's log in every attempt,
+            // so wait for space. Waiting is no progress: it ends with the time-out for frozen
+            // slots.
             (Work::Attempt(attempt), ..) if is_full && attempt.stream.is_in_long_record() => {
                 attempt.stream.rewind();
                 self.resume_at = cx.node.now() + PAUSE_MIN;
@@ -423,7 +428,8 @@ impl Mover {
         }
     }
 
-    /// Proposes `begin` for the next portion if the destination can take it, or ends the order.
+    /// Proposes `begin` for the next batch if the destination can take it. Otherwise waits, or
+    /// cancels the order.
     fn begin(&mut self, cx: &mut Context<'_>, theirs: &Description, before: UnixTime) {
         let Some(layout) = cx.hints.layout().cloned() else { return };
         let (Some(order), Some(rest)) = (layout.order, layout.ordered().ranges().next()) else {
@@ -439,7 +445,8 @@ impl Mover {
         let mean = stored / (stats.keys + stats.tombstones).max(1);
         let records_max = cx.settings.portion_records.min(cx.settings.portion_bytes / mean.max(1));
         let slots = portion(store, rest, records_max);
-        // The mean hides a large key. Its slot moves alone, so that no other one is frozen with it.
+        // The mean size hides a large key. That key's slot moves alone, so that no other slot is
+        // frozen with it.
         let (slots, memory) = store.slots.copy_slots(slots).first_slots(
             slots,
             cx.settings.portion_bytes,
@@ -447,17 +454,17 @@ impl Mover {
         );
         let records: u64 =
             layout.ordered().ranges().flat_map(|it| store.slots.records_in(it)).sum();
-        // All groups have the same policies, so the destination may evict the keys of earlier
-        // portions. But a portion that does not fit would be copied again for ever.
+        // All groups have the same eviction policies, so the destination may evict the keys of
+        // earlier batches. But a batch that does not fit would be copied again for ever.
         let lasting = store.data_bytes().saturating_sub(store.eviction().evictable_bytes());
         let needed = (mean * records).min(lasting + memory).max(memory);
-        // The later portions get their share of the memory that this one leaves.
+        // Estimate the later batches by their share of the remaining memory.
         let own: u64 = store.slots.records_in(slots).sum();
         let others = (stats.keys + stats.tombstones).saturating_sub(own).max(1);
         let later = stored.saturating_sub(memory) / others * records.saturating_sub(own);
         cx.hints.meter.begin_portion(memory, later);
         let offset = cx.settings.clock_offset_max.as_millis() as u64;
-        // The destination has read its time between these two, however slow its answer was.
+        // The destination has read its clock between these two times, however slow its answer was.
         let before = before.0;
         let after = cx.group_time().0;
         let step = if theirs.free_memory < needed {
@@ -489,7 +496,8 @@ impl Mover {
 }
 
 impl Attempt {
-    /// Takes the end of a call, after which this many are left. An error says what is missing.
+    /// Takes the result of a call, after which `calls` calls are left. An error names what the move
+    /// waits for.
     fn take(
         &mut self,
         cx: &Context<'_>,
@@ -538,7 +546,8 @@ impl Attempt {
         self.stream.has_ended() && was_long && self.passes < PASSES_MAX
     }
 
-    /// Lets the stream bring the destination's copy up to the store. An error says what is missing.
+    /// Begins a pass that brings the destination's copy up to date. An error names what the move
+    /// waits for.
     fn renew(
         &mut self,
         cx: &Context<'_>,
@@ -549,8 +558,8 @@ impl Attempt {
         if self.is_long && self.frozen_at.is_none() && cx.node.store().has_cold() {
             copy = copy.for_long_hold();
         }
-        // This group may have been upgraded since `begin`. Ask after the copy is taken: then no
-        // record of the copy is of a higher level.
+        // This group may have been upgraded since `begin`. Check the level after taking the copy:
+        // then no record of the copy is of a higher level.
         if self.level < cx.node.facts().level {
             return Err("the destination to reach the feature level of this group");
         }
@@ -562,7 +571,7 @@ impl Attempt {
 
 /// The encoded commands that bring a step to a destination of this feature level.
 fn for_destination(step: GroupStep, level: Level, store: &Store) -> Bytes {
-    // The history of deletions stays behind, so the destination must fail the watches that need it.
+    // The history of deletions stays behind, so the destination must fail each WATCH that needs it.
     let ends_copy = matches!(step, GroupStep::Ready { .. }) && level.rules().has_deletion_history;
     match ends_copy.then(|| store.deletions.latest_purged()).flatten() {
         Some(version) => [step.command(), GroupStep::Purged(version).command()].concat().into(),
@@ -570,7 +579,8 @@ fn for_destination(step: GroupStep, level: Level, store: &Store) -> Bytes {
     }
 }
 
-/// The first slots of a range that have no more than this many records together, or its first one.
+/// The first slots of `rest` that together have at most `records_max` records, but at least one
+/// slot.
 fn portion(store: &Store, rest: SlotRange, records_max: u64) -> SlotRange {
     let mut records = 0;
     let fits = |more: &u64| {

@@ -1,8 +1,9 @@
-//! Fetches the long responses that other nodes offer (`offers.rs`): in the order of their calls,
-//! and as fast as this node's clients take their replies.
+//! A node does not send a long response, but *offers* it (`calls/offers.rs`). This file is the
+//! caller's side: it reserves working memory, and fetches the response in pieces. Responses get
+//! memory in the order of their calls, and only as fast as this node's clients take their replies.
 //!
-//! The call stays open meanwhile. If a fetch fails, it goes to the next member, as after any lost
-//! response.
+//! The call stays open meanwhile. If a fetch fails, the call goes to the next member, as after any
+//! lost response. A *listing* is a read such as KEYS, which holds one *share* from each group.
 
 use std::collections::BTreeMap;
 use std::mem;
@@ -21,18 +22,20 @@ use crate::calls::offers::response_bytes_max;
 use crate::calls::{BYTES_PER_MICRO, Context, Ended, Offered, Purpose};
 use crate::wire::message::{Addressed, Body, Call, Response};
 
-/// The wait for a piece. The first response in line waits as long for unread replies. Then it may
-/// use the whole budget, and `--max-client-memory` closes the clients that do not read.
+/// The longest wait for a piece, and for clients to take their unread replies. After that wait, the
+/// first response in line may use the whole budget, and `--max-client-memory` closes the clients
+/// that do not read.
 const WAIT_MAX: Duration = Duration::from_secs(2);
 
-/// The pause after the other node has had no memory to encode a response. It reports no release.
+/// The pause before asking again, after the other node had no memory to encode a response. That
+/// node does not report when it has memory.
 const ENCODING_PAUSE: Duration = Duration::from_millis(5);
 
-/// The responses by the number of their call's copy.
+/// The offered responses, by the number of the copy that each answers.
 #[derive(Debug, Default)]
 pub(crate) struct Fetches {
     waiting: BTreeMap<u64, Offered>,
-    /// Since this moment no waiting response has got memory.
+    /// The time since which no waiting response has got memory.
     stalled_at: Option<Now>,
     /// The place of the first waiting response in the queue of the working memory.
     memory_place: QueuePlace,
@@ -44,9 +47,9 @@ pub(crate) struct Fetches {
 struct Fetch {
     offered: Offered,
     bytes: Vec<u8>,
-    /// For the bytes, and for the decoded response.
+    /// The memory for the bytes, and for the decoded response.
     reserved: Reserved,
-    /// The time of the call for the next piece; `None` while one is under way.
+    /// When to ask for the next piece; `None` while that call is under way.
     due_at: Option<Now>,
 }
 
@@ -79,13 +82,15 @@ impl Fetches {
         self.next_at = self.running.values().filter_map(|it| it.due_at).chain(look_at).min();
     }
 
-    /// Takes the first waiting response out of the line, unless it must wait for memory.
+    /// Starts or refuses the fetch of the first waiting response. `None` if no response waits, or
+    /// if the first must wait for memory.
     fn begin_first(&mut self, cx: &mut Context<'_>, router: &Router) -> Option<()> {
         let (first, now) = (self.waiting.first_entry()?, cx.node.now());
         let (memory, len) = (cx.node.store().working_memory(), first.get().len);
         let listing = first.get().purpose.and_then(|purpose| router.listed_bytes(purpose));
         let listed_bytes = listing.unwrap_or(0);
-        // A full process may lack a part of the budget, even once all other requests have ended.
+        // A process near its memory limit may lack a part of the budget, even once all other
+        // requests have ended.
         let if_alone = memory.available().alone;
         let len_max = response_bytes_max(memory).min(if_alone / 2).saturating_sub(listed_bytes / 2);
         if len > len_max + cx.settings.piece_bytes {
@@ -122,15 +127,15 @@ impl Fetches {
         Some(())
     }
 
-    /// Takes the end of a call for a piece.
+    /// Takes the result of a call for a piece.
     pub fn ended(&mut self, cx: &mut Context<'_>, number: u64, ended: Ended) {
         let Some(fetch) = self.running.get_mut(&number) else { return };
         let (now, deadline) = (cx.node.now(), cx.deadline());
         let response = match ended {
-            // The other node has no memory to encode it yet.
+            // The other node has no memory to encode the response yet.
             Ok(Body::Done(_)) => return fetch.due_at = Some(now + ENCODING_PAUSE),
             Ok(Body::Fetched { total, bytes }) if !bytes.is_empty() => {
-                // Progress for the responses that wait for this one too.
+                // A piece is also progress for the responses that wait behind this one.
                 self.waiting.keys().chain([&number]).for_each(|it| cx.calls.prolong(*it, deadline));
                 let rest = (total as usize).saturating_sub(fetch.bytes.len());
                 if fetch.bytes.try_reserve_exact(rest).is_err() {
@@ -169,7 +174,8 @@ fn reserve(
     memory.try_reserve(Consumer::Call, bytes).map_err(|_| Shortage(bytes))
 }
 
-/// True if a call still waits for this response. Otherwise the other node is told to drop it.
+/// True if a call still waits for this response. Otherwise tells the other node to drop the
+/// response.
 fn is_wanted(cx: &mut Context<'_>, number: u64, offered: &Offered) -> bool {
     let is_awaited = cx.calls.is_awaited(number);
     if !is_awaited {
@@ -178,7 +184,8 @@ fn is_wanted(cx: &mut Context<'_>, number: u64, offered: &Offered) -> bool {
     is_awaited
 }
 
-/// Calls the node that has a response. Its link tells it the caller, so the call names no group.
+/// Calls the node that has offered a response. The link identifies the caller, so the call names no
+/// group.
 fn call(cx: &mut Context<'_>, number: u64, offered: &Offered, call: Call) {
     let until =
         cx.node.now() + WAIT_MAX + Duration::from_micros(offered.len as u64 / BYTES_PER_MICRO);

@@ -1,10 +1,10 @@
-//! A job whose keys another group may own. A script runs where its keys are, so the job goes there:
-//! a transaction whole, and of a pipeline the first steps that form a bundle.
+//! A script must run in the group that owns its keys. A *job* is a connection's scripts, as a list
+//! of *steps*. This file takes a job to that group: a MULTI goes whole, and a pipeline goes in
+//! *bundles* of steps that can run together. If the group cannot do the job alone, the job becomes
+//! a transaction across groups.
 //!
-//! If that group cannot do it alone, the job becomes a transaction across groups.
-//!
-//! A job that changes the libraries of functions goes to the metadata group. Its client gets the
-//! reply only when all other groups have the new copy: then every node can call the new functions.
+//! A job that changes function libraries goes to the metadata group. Its client gets the reply only
+//! when all other groups have the new copy, so that every node can then call the new functions.
 
 use nodesync_base::clock::Now;
 use nodesync_base::types::groups::{GossipReport, GroupStep, MESSAGES_SLOT, METADATA_SLOT};
@@ -22,17 +22,17 @@ use crate::compat::levels::{KNOWN_TO_ALL, known_level};
 use crate::topology::hints::Hints;
 use crate::wire::message::{Body, Call};
 
-/// A job on its way to another group, and the steps that follow its run there.
+/// A job on its way to another group, and the state of what follows its run there.
 #[derive(Debug)]
 pub(crate) struct JobForwarding {
     job: Box<Job>,
-    /// The slot that chooses the group: that of the first named key, or else of the first key that
-    /// the script was refused.
+    /// The slot that chooses the group: that of the first declared key, or else of the first key
+    /// that was refused to the script.
     anchor: Option<u16>,
     asked: GroupId,
-    /// True once the owner of its first key has found that it cannot do the job alone, or not now.
+    /// True once the owner of the first key has found that it cannot do the job alone, or not now.
     needs_transaction: bool,
-    /// Set once the metadata group has done a change of the libraries.
+    /// Set once the metadata group has changed the libraries.
     spreading: Option<Spreading>,
 }
 
@@ -41,7 +41,7 @@ pub(crate) struct JobForwarding {
 pub(crate) enum Unsent {
     /// This node has not heard the feature level of the group yet.
     LevelIsUnknown,
-    /// That level is too low, or the first step needs no job. The job has this end.
+    /// The group's level is too low, or the first step needs no job. The job ends with this result.
     Refused(Box<JobEnd>),
 }
 
@@ -52,12 +52,12 @@ struct Spreading {
     replies: Vec<Reply>,
     /// The report with the new copy, once the metadata group has described itself.
     report: Option<Box<GossipReport>>,
-    /// The groups that have not taken it yet.
+    /// The groups that have not logged the new copy yet.
     groups: Vec<GroupId>,
 }
 
 impl JobForwarding {
-    /// Nothing is sent yet.
+    /// Prepares to forward a job. Nothing is sent yet.
     pub fn new(job: Box<Job>) -> JobForwarding {
         let anchor = job.forwarded_keys().first().map(|key| slot_number(key));
         JobForwarding {
@@ -69,7 +69,7 @@ impl JobForwarding {
         }
     }
 
-    /// The end of a job that must not be sent: a group may be too old to read libraries.
+    /// The error for a change of libraries, if some group may be too old to read libraries.
     pub fn refusal(&mut self, cx: &Context<'_>) -> Option<JobEnd> {
         let layout = cx.hints.layout().filter(|_| self.job.forwarded_changes_libraries())?;
         let others = layout.groups.keys().filter(|group| **group != layout.own);
@@ -80,7 +80,7 @@ impl JobForwarding {
         }
     }
 
-    /// Plans its next attempt, which may shorten its bundle. True if that is a transaction.
+    /// Plans the next attempt, which may shorten the bundle. True if that attempt is a transaction.
     pub fn plan(&mut self, cx: &Context<'_>) -> bool {
         if self.spreading.is_some() {
             return false;
@@ -91,7 +91,8 @@ impl JobForwarding {
         let plan = plan_job(cx, &mut self.job, steps_max, self.needs_transaction || is_own);
         let wants_transaction = matches!(plan, Plan::Transaction(_));
 
-        // A call leaves the job's messages to the session, but a transaction would log them.
+        // A call leaves the job's pub/sub messages to the connection, but a transaction would log
+        // them.
         if self.job.caller.relays_messages && !cx.can_log_messages() {
             self.job.caller.relays_messages = false;
         }
@@ -105,7 +106,7 @@ impl JobForwarding {
         wants_transaction
     }
 
-    /// True if a transaction across groups can run the travelling steps.
+    /// True if a transaction across groups can run the steps of the bundle.
     fn may_be_transaction(&self, hints: &Hints) -> bool {
         let takes_part = |slot| hints.has_transactions(hints.owner(slot)) != Some(false);
         let mut all_take_part = self.anchor.is_none_or(takes_part);
@@ -121,7 +122,7 @@ impl JobForwarding {
         self.job
     }
 
-    /// The end of a job whose time is over.
+    /// The result of a job whose deadline has passed.
     pub fn overdue(&mut self, error: Rejected) -> JobEnd {
         self.job.unserved_elsewhere(match self.spreading {
             Some(_) => Unknown::Partly.into(),
@@ -129,7 +130,7 @@ impl JobForwarding {
         })
     }
 
-    /// Sends the job.
+    /// Sends the job, or the next call that distributes its changed libraries.
     pub fn call(
         &mut self,
         cx: &mut Context<'_>,
@@ -161,11 +162,12 @@ impl JobForwarding {
         };
         downgrade_job(&mut self.job, cx.hints.level(self.asked));
         self.job.returns_messages = cx.hints.reached_rules(self.asked).orders_messages;
-        // The messages of a MULTI keep their positions only if they return, or go through a log.
+        // The messages of a MULTI keep their order only if they return to this node, or go through
+        // a log.
         let loses_positions = self.job.is_transaction
             && !self.job.returns_messages
             && !self.job.caller.relays_messages;
-        // A call that follows the wish for a transaction shows that no log can take them.
+        // If the job needs a transaction but is sent as a call, no log can take its messages.
         if loses_positions || self.needs_transaction {
             self.job.end_before_messages();
         }
@@ -191,7 +193,7 @@ impl JobForwarding {
         Ok(Call::Job { id, job })
     }
 
-    /// Takes the end of its call. `None` if the job is not done, and must go again.
+    /// Takes the result of the call. `None` if the job needs a further call.
     pub fn ended(&mut self, cx: &mut Context<'_>, ended: Ended) -> Option<JobEnd> {
         if let Some(spreading) = &mut self.spreading {
             let replies = spreading.ended(cx.hints, ended)?;
@@ -209,7 +211,7 @@ impl JobForwarding {
         match end {
             Some(ForwardedEnd::Done(replies)) => self.done(replies),
             Some(ForwardedEnd::WithMessages(mut replies, messages)) => {
-                // Send them before the client has its reply, and can publish again.
+                // Publish the messages before the client has its reply and can publish again.
                 let mut counts = Vec::with_capacity(messages.len());
                 for message in &messages {
                     counts.push(cx.node.publish_for_client(message));
@@ -218,7 +220,7 @@ impl JobForwarding {
                 self.done(replies)
             }
             Some(ForwardedEnd::Discarded) => Some(JobEnd::Discarded),
-            // The role is on its way to the next group.
+            // Another group is taking over the metadata. Try again.
             Some(ForwardedEnd::Elsewhere(METADATA_SLOT)) => None,
             Some(ForwardedEnd::Elsewhere(MESSAGES_SLOT)) => {
                 self.needs_transaction = self.job.caller.relays_messages;
@@ -254,7 +256,7 @@ impl JobForwarding {
         None
     }
 
-    /// Lets the first step of a refused bundle go again alone: any step may be the cause.
+    /// Retries a refused bundle with its first step alone, because any step may be the cause.
     fn split(&mut self) -> Option<JobEnd> {
         self.job.bundle_len = 1;
         None
@@ -291,15 +293,15 @@ fn plan_job(cx: &Context<'_>, job: &mut Job, steps_max: usize, is_refused: bool)
 }
 
 impl Spreading {
-    /// Takes the end of a call. Returns the replies once all groups have the copy. After any other
-    /// end the same call goes again, which does no harm.
+    /// Takes the result of a call. Returns the job's replies once all groups have the copy. A
+    /// failed call is repeated, which does no harm.
     fn ended(&mut self, hints: &Hints, ended: Ended) -> Option<Vec<Reply>> {
         match ended {
-            // Only the group with the role is sure to have the change. Others send no copy here.
+            // Only the metadata group is sure to have the change. Other groups send no copy here.
             Ok(Body::Description(keeper)) if keeper.report.metadata.is_some() => {
                 let GossipReport { layout, .. } = &keeper.report;
                 self.groups = layout.remaining().filter(|group| *group != layout.own).collect();
-                // The client's next call runs at this node.
+                // A removed group needs the copy too: the client's next call runs at this node.
                 self.groups.extend(Some(hints.own()).filter(|own| layout.is_removed(*own)));
                 self.report = Some(Box::new(keeper.report));
             }

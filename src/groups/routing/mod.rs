@@ -1,4 +1,11 @@
-//! Takes the requests of this node's clients to the groups that own their keys.
+//! The sending end: takes the requests of this node's clients to the groups that own their keys,
+//! and brings the replies back. Begin with `router`.
+//!
+//! - `router` keeps the requests, joins their commands into calls, and retries.
+//! - `fan_out` divides the commands of one request among groups, and merges their results.
+//! - `job_forwarding` takes a script to the owner of its keys.
+//! - `script_cache` makes the script caches of all groups look like one.
+//! - `fetches` and `remote_replies` pull long responses and long replies.
 
 mod fan_out;
 pub(crate) mod fetches;

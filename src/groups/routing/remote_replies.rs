@@ -1,8 +1,10 @@
-//! Relays the long replies that other nodes keep (`kept_replies.rs`) to this node's clients.
+//! A long reply stays at the node that has computed it (`gateway/kept_replies.rs`), so that a slow
+//! client fills no memory here. This file relays such a reply to a client of this node, one piece
+//! (*window*) at a time, and renews its lease.
 //!
-//! A session asks for the next window once its client has taken the previous one. The call for a
-//! window may be repeated, also on a new link, but only at the member that has the reply. If that
-//! member is gone, the session closes its connection: RESP cannot end a reply early.
+//! A connection asks for the next window once its client has taken the previous one. The call for a
+//! window may be repeated, even on a new link, but only at the member that has the reply. If that
+//! member is gone, the connection closes: RESP cannot end a reply early.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::mem;
@@ -19,7 +21,7 @@ use crate::wire::message::{Addressed, Body, Call};
 /// The interval between two renewals of the leases.
 const RENEWAL_INTERVAL: Duration = Duration::from_millis(250);
 
-/// The most windows on their way from one node. They hold up the short responses of their link.
+/// The most windows under way from one node, because they delay the short responses on their link.
 const WINDOWS_MAX: usize = 8;
 
 /// The replies, by the address of the node that keeps them.
@@ -33,21 +35,21 @@ pub(crate) struct RemoteReplies {
 #[derive(Debug, Default)]
 struct Keeper {
     replies: BTreeMap<ReplyId, Progress>,
-    /// The sessions whose calls for a window wait for their turn, …
+    /// The connections whose calls for a window wait for their turn.
     waiting: VecDeque<(ReplyId, Protocol, ReplyTo)>,
-    /// … and those whose calls are under way.
+    /// The connections whose calls for a window are under way.
     running: BTreeMap<ReplyId, ReplyTo>,
 }
 
 #[derive(Debug)]
 struct Progress {
     handle: RemoteReply,
-    /// The number of bytes that have come; `None` once all have.
+    /// The number of bytes received; `None` once the reply is complete.
     received: Option<u64>,
 }
 
 impl RemoteReplies {
-    /// Takes a session's request for the next window.
+    /// Takes a connection's request for the next window.
     pub fn take(&mut self, cx: &mut Context<'_>, id: ReplyId, protocol: Protocol, to: ReplyTo) {
         match self.keepers.values_mut().find(|keeper| keeper.replies.contains_key(&id)) {
             None => cx.answers.push(to, Answer::Unserved(Unknown::Forgotten.into())),
@@ -59,7 +61,7 @@ impl RemoteReplies {
         }
     }
 
-    /// Takes the end of the call for a window.
+    /// Takes the result of the call for a window.
     pub fn ended(&mut self, cx: &mut Context<'_>, id: ReplyId, ended: Ended) {
         let found = self.keepers.iter_mut().find(|(_, keeper)| keeper.running.contains_key(&id));
         let Some((address, keeper)) = found else { return };
@@ -67,7 +69,7 @@ impl RemoteReplies {
             (Ok(Body::Window { bytes, is_last }), Some(Progress { received, .. })) => {
                 *received = received.filter(|_| !is_last).map(|sum| sum + bytes.len() as u64);
                 if is_last {
-                    // Other reads may wait for the memory of this reply.
+                    // End the reply at once: other reads may wait for its memory.
                     let mut ends = keeper.take_abandoned();
                     ends.push((id, None));
                     call(cx, address, Call::RenewReplies(ends), Purpose::Renewal);
@@ -76,7 +78,8 @@ impl RemoteReplies {
             }
             (Ok(_), _) => Answer::Unserved(Unknown::Forgotten.into()),
             (Err(unserved), _) => {
-                // The node is gone. Its other readers must not time out one after the other.
+                // The keeper is gone. Fail its other readers now, or they would time out one after
+                // the other.
                 for (_, _, reply_to) in keeper.waiting.drain(..) {
                     cx.answers.push(reply_to, Answer::Unserved(unserved));
                 }
@@ -138,7 +141,8 @@ impl Keeper {
         }
     }
 
-    /// Forgets the replies whose handles no session holds. Returns their ends for a renewal.
+    /// Forgets the replies whose handles no connection holds. Returns the items of a renewal that
+    /// drop them at the keeper.
     fn take_abandoned(&mut self) -> Vec<(ReplyId, Option<u64>)> {
         let abandoned = self.replies.iter().filter(|(_, progress)| !progress.handle.is_shared());
         let ends: Vec<(ReplyId, Option<u64>)> = abandoned.map(|(id, _)| (*id, None)).collect();
@@ -147,7 +151,7 @@ impl Keeper {
     }
 }
 
-/// Calls the node that keeps replies. Their ids name its group, so the call does not.
+/// Calls the node that keeps replies. The replies' ids name its group, so the call does not.
 fn call(cx: &mut Context<'_>, address: &str, call: Call, purpose: Purpose) {
     let deadline = cx.deadline();
     cx.call_at(vec![address.to_owned()], Addressed { to: 0, call }, purpose, deadline);

@@ -1,5 +1,11 @@
-//! The forwarded requests of this node's clients. The commands that several requests have for one
-//! group share a call, and so an entry of that group's log or a ReadIndex.
+//! A client may send any command to any node. If this node's group cannot serve a request, the
+//! request is *forwarded* to the router, which takes it to the groups that own its keys, and
+//! retries until its deadline.
+//!
+//! A request proceeds in *rounds*: its `FanOut` chooses the next commands (*sub-requests*), which
+//! become calls or a transaction across groups. The commands that several requests have for one
+//! group share a call, and so share one log entry or ReadIndex there. A script is a *job*, which
+//! `JobForwarding` sends.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
@@ -25,24 +31,24 @@ use crate::calls::{Context, Ended, Purpose};
 use crate::transactions::Coordinator;
 use crate::wire::message::{Body, Call};
 
-/// From this many bytes on, a call takes the commands of no further request.
+/// A call of this many bytes takes the commands of no further request.
 const CALL_BYTES: usize = 1 << 20;
 
-/// From this many bytes of outcomes on, reads return to their client, which asks for the rest once
-/// it has taken the replies.
+/// Once a request's reads have this many bytes of outcomes, they return to their client. The
+/// connection asks for the rest when the client has taken the replies.
 const READ_BYTES: usize = 4 << 20;
 
-/// The requests under way.
+/// The forwarded requests under way.
 #[derive(Debug, Default)]
 pub(crate) struct Router {
     requests: BTreeMap<u64, Underway>,
-    /// The requests whose next round is due, and when.
+    /// The requests that wait for their next round, by its time.
     agenda: BTreeSet<(Now, u64)>,
     /// The entries of the agenda that become due earlier when they get working memory.
     short_of_memory: Vec<((Now, u64), QueuePlace)>,
     /// The sub-requests of each call, with their requests.
     calls: BTreeMap<u64, Vec<(u64, Vec<SubRequest>)>>,
-    /// The sub-requests that the coordinator has, by request.
+    /// The sub-requests that the transaction coordinator has, by request.
     transactions: BTreeMap<u64, Vec<SubRequest>>,
     pub scripts: ScriptCache,
     last_number: u64,
@@ -53,11 +59,13 @@ struct Underway {
     reply_to: ReplyTo,
     task: Task,
     schedule: RetrySchedule,
-    /// The attempts of a listing that has lacked memory. Its shares are no progress for these.
+    /// The retries of a listing, such as KEYS, that has lacked memory. Unlike `schedule`, a group's
+    /// partial result does not reset them.
     listing_schedule: Option<RetrySchedule>,
-    /// The calls of its round that have not ended.
+    /// The number of unfinished calls in the current round.
     calls: usize,
-    /// True once a full group has refused it because of other commands. It shares no further call.
+    /// True once a full group has refused the request because of other commands in its call. The
+    /// request then shares no further call.
     is_alone: bool,
     cache_changes: CacheChanges,
 }
@@ -66,7 +74,7 @@ struct Underway {
 enum Task {
     Commands(FanOut, Form),
     Job(JobForwarding),
-    /// The coordinator has the job.
+    /// The transaction coordinator has the job.
     Transaction,
 }
 
@@ -188,7 +196,7 @@ impl Router {
         let Some(request) = self.requests.get_mut(&number) else { return };
         debug_assert_eq!(request.calls, 0, "a round must not overtake the one before it");
         if request.reply_to.is_cancelled() {
-            // Its earlier rounds may be done.
+            // The request's earlier rounds may be done, so its result is unknown.
             cx.answers.push(request.reply_to.clone(), Answer::Unserved(Unknown::TimedOut.into()));
             self.requests.remove(&number);
             return;
@@ -224,7 +232,8 @@ impl Router {
                 return coordinator.take(cx, number, Work::Commands(commands), deadline);
             }
         };
-        // A drained group may be stopped before it is removed. Without indexes no flush needs it.
+        // A drained metadata group may be stopped before it is removed. Without indexes, a flush
+        // does not need that group.
         let keeper = cx.hints.metadata_group();
         let is_unheard = keeper != cx.hints.own() && cx.hints.heard(keeper).is_none();
         if (is_unheard || cx.hints.seems_down(cx.node.now(), keeper))
@@ -264,7 +273,8 @@ impl Router {
                 _ if parts.iter().any(|part| part.command.is_write) => Mode::Write,
                 _ if is_own && !merges.is_empty() && parts[0].slots().is_none() => Mode::Write,
                 Form::Read { is_eventual: true } if is_own => Mode::EventualRead,
-                // The session must see its own transaction, so it waits for the end of that one.
+                // A connection must see its own transaction, so it reads past locks only if no such
+                // transaction is finishing.
                 Form::Read { is_eventual: true }
                     if has_transactions && !parts.iter().any(is_finishing) =>
                 {
@@ -324,7 +334,8 @@ impl Router {
         self.calls.insert(number, parts);
     }
 
-    /// The working memory that the earlier shares of a scatter read hold. `None` for other calls.
+    /// The working memory that a scatter read holds for the results of earlier groups. `None` for
+    /// other calls.
     pub fn listed_bytes(&self, purpose: Purpose) -> Option<usize> {
         let Purpose::Route(number) = purpose else { return None };
         let (request, parts) = self.calls.get(&number)?.first()?;
@@ -333,7 +344,7 @@ impl Router {
         is_scatter_read.then(|| fan_out.listed_bytes())
     }
 
-    /// Takes the end of a call.
+    /// Takes the result of a call, and distributes its outcomes to the requests.
     pub fn ended(&mut self, cx: &mut Context<'_>, number: u64, ended: Ended) {
         let Some(requests) = self.calls.remove(&number) else {
             return self.own_call_ended(cx, number, ended);
@@ -350,14 +361,15 @@ impl Router {
         for (number, parts) in requests {
             let Some(request) = self.requests.get_mut(&number) else { continue };
             let Task::Commands(fan_out, _) = &mut request.task else { continue };
-            // The response was full with the outcomes of earlier requests, so the line has moved.
+            // The outcomes of earlier requests have filled the response. That is progress for this
+            // request too.
             if unserved.is_none() && outcomes.as_slice().is_empty() {
                 request.schedule.extend_to(cx.deadline());
             }
             let mut has_progress = false;
             let mut has_stopped = false;
             for part in parts {
-                // A read must not overtake the one that is sent again.
+                // A read must not overtake an earlier command that is sent again.
                 let outcome = outcomes.next().filter(|_| !has_stopped || part.command.is_write);
                 match (unserved, &covered, outcome) {
                     _ if is_refused_for_growth && !part.grows() => {
@@ -402,7 +414,8 @@ impl Router {
         if let Some(request) = self.requests.get_mut(&number)
             && let Task::Commands(fan_out, _) = &mut request.task
         {
-            // After a time-out the later commands of the pipeline must not each have their own.
+            // Only progress renews the deadline. Otherwise each later command of the pipeline would
+            // wait out its own time-out.
             if fan_out.take_transaction(cx.hints, parts, outcomes) {
                 request.schedule = RetrySchedule::until(cx.deadline());
             }
@@ -410,7 +423,7 @@ impl Router {
         }
     }
 
-    /// Takes the end of the call of a job, which has the number of its request.
+    /// Takes the result of a job's call, which has the number of its request.
     fn own_call_ended(&mut self, cx: &mut Context<'_>, number: u64, ended: Ended) {
         let Some(request) = self.requests.get_mut(&number) else { return };
         let Task::Job(job) = &mut request.task else { return };
@@ -455,7 +468,7 @@ impl Router {
                     }
                 }
             }
-            // A job goes again only to find its owner. The coordinator waits for its locks.
+            // A job is retried only to find its owner. Waiting for locks is the coordinator's task.
             Task::Job(job) => match request.schedule.next_attempt(now, StopReason::Elsewhere) {
                 Ok(at) => at,
                 Err(error) => {
@@ -479,7 +492,8 @@ impl Router {
             self.requests.remove(&number)
         {
             let answer = match form {
-                // A failure of the first commands must not stand for the others.
+                // Return the outcomes one by one: a failure of the first commands must not stand
+                // for the pending ones.
                 Form::Write(entry) if fan_out.has_pending() => {
                     Answer::Outcomes(fan_out.into_outcomes(), entry)
                 }
@@ -517,8 +531,7 @@ impl Router {
     }
 }
 
-/// The fan-out that does eventual writes as strong ones, after this node's earlier writes to their
-/// keys.
+/// Turns eventual writes into strong ones, ordered after this node's earlier writes to their keys.
 fn as_strong_writes(cx: &Context<'_>, writes: &[Write]) -> Result<FanOut, Rejected> {
     let mut commands = Vec::new();
     for write in writes {

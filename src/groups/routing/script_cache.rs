@@ -1,4 +1,6 @@
-//! Makes the groups' caches of scripts look like one.
+//! Each group has its own script cache, but a client expects EVALSHA to find a loaded script at any
+//! node and for any key. This file makes the caches look like one. A *job* is a connection's script
+//! commands, and a *text* is a script's source.
 //!
 //! - A job that names a SHA-1 which its group lacks first asks the other groups for the text.
 //! - SCRIPT LOAD and SCRIPT FLUSH are repeated in every group before their reply.
@@ -19,13 +21,13 @@ use nodesync_service::{Answer, Answers, ReplyTo};
 use crate::calls::{Context, Ended, Purpose};
 use crate::wire::message::{Body, Call};
 
-/// The longest wait for a text. A client that gets NOSCRIPT sends it again.
+/// The longest wait for a text. A client that gets NOSCRIPT sends the text again.
 const WAIT_MAX: Duration = Duration::from_millis(500);
 
-/// From this many bytes on, an entry of a handover takes no further text.
+/// A handover's log entry of this many bytes takes no further text.
 const HANDOVER_BYTES: usize = 1 << 20;
 
-/// The changes of the cache that the steps of a job make, each with the position of its reply.
+/// The changes that a job's steps make to the cache, each with the position of its reply.
 #[derive(Debug, Default)]
 pub(crate) struct CacheChanges(Vec<(usize, Change)>);
 
@@ -78,8 +80,8 @@ impl CacheChanges {
 }
 
 impl ScriptCache {
-    /// Asks the other groups for the texts that this one lacks. Then the job returns to its client
-    /// as [`JobEnd::Elsewhere`], and begins anew. Returns a job that needs no text.
+    /// Returns the job if it needs no text from another group. Otherwise fetches the missing texts.
+    /// The job then returns to its connection as [`JobEnd::Elsewhere`], and begins anew.
     pub fn search(
         &mut self,
         cx: &mut Context<'_>,
@@ -146,7 +148,8 @@ impl ScriptCache {
                 }
             }
         }
-        // A group that has missed a text can fetch it. One that has missed a flush would serve it.
+        // A group that misses a text can fetch it later. A group that misses a flush would keep
+        // serving flushed scripts, so wait longer.
         let deadline = if flushes.is_empty() { cx.after(WAIT_MAX) } else { cx.deadline() };
         let number = self.wait(reply_to, end, groups.len(), flushes);
         let commands = commands.into();
@@ -162,7 +165,7 @@ impl ScriptCache {
         self.last_number
     }
 
-    /// Takes the end of a call.
+    /// Takes the result of a call.
     pub fn ended(&mut self, cx: &mut Context<'_>, number: u64, ended: Ended) {
         let Some(waiting) = self.waiting.get_mut(&number) else { return };
         waiting.calls -= 1;
@@ -179,7 +182,7 @@ impl ScriptCache {
         self.advance(cx, number);
     }
 
-    /// Once the calls of a job have ended: logs the texts that they have found, or answers.
+    /// Once all calls of a job have ended: logs the texts that they have found, or answers the job.
     fn advance(&mut self, cx: &mut Context<'_>, number: u64) {
         let Some(waiting) = self.waiting.get_mut(&number).filter(|it| it.calls == 0) else {
             return;
@@ -212,7 +215,7 @@ impl ScriptCache {
 pub(crate) struct ScriptHandover(std::vec::IntoIter<(Value, bool)>);
 
 impl ScriptHandover {
-    /// All texts of this group; none if it cannot leave, or has left.
+    /// Collects all texts of this group, or none if the group cannot leave or has left.
     pub fn new(cx: &Context<'_>) -> ScriptHandover {
         let is_drained =
             cx.hints.layout().is_some_and(|it| it.held().is_empty() && !it.is_removed(it.own));
@@ -231,7 +234,8 @@ impl ScriptHandover {
         if loads.is_empty() {
             return false;
         }
-        // An owner of slots cannot leave at the same time. The other groups fetch from it.
+        // Send them to an owner of slots, which cannot leave at the same time. The other groups
+        // fetch from that group.
         cx.write(cx.hints.owner(0), loads.into(), purpose, cx.deadline());
         true
     }

@@ -1,12 +1,16 @@
-//! The shares of a strong query form a consistent cut: they have all of a transaction, or nothing.
+//! A strong search query must see all of a transaction or nothing, although each group computes its
+//! partial result (*share*) at another moment. This file makes the shares of one round a consistent
+//! cut, without locks.
 //!
-//! Each group is told an entry of its log that was committed before the round began. It refuses its
-//! share if a later entry is a *crossing*: a transaction across groups has changed the documents,
-//! or slots have moved. So each such transaction in any share was committed before the round. Every
-//! other share has it too, because it follows a ReadIndex and waits for prepared transactions.
+//! Each group is told an entry of its log that was committed before the round began. The group
+//! refuses its share if a later entry is a *crossing*: a transaction across groups has changed the
+//! documents, or slots have moved. So each such transaction in any share was committed before the
+//! round. Every other share has it too, because a share follows a ReadIndex and waits for prepared
+//! transactions.
 //!
-//! A round counts only as a whole. Under a stream of crossings none would, so the query then asks
-//! all nodes for a pause (`pauses.rs`), and probes until the transactions under way have ended.
+//! A round counts only as a whole. Under a stream of crossings no round would count. The query then
+//! asks all nodes to pause (`topology/pauses.rs`), and sends *probes*, rounds whose results are not
+//! used, until the transactions under way have ended.
 
 use std::mem;
 use std::time::Duration;
@@ -20,12 +24,12 @@ use nodesync_service::CutCheck;
 use crate::calls::{Context, OWN, Purpose, TransactionCall};
 use crate::wire::message::{Addressed, Call};
 
-/// Probes and pauses begin after this many lost rounds. The first one may only have been told an
-/// old entry.
+/// Probes and pauses begin after this many lost rounds. The first round may have failed only
+/// because it named an old entry.
 const PLAIN_ROUNDS: u32 = 2;
 
-/// The first lease of a pause. A slow query outlasts it: a share needs the pause only until it has
-/// its version of the index.
+/// The first lease of a pause. A slow query may outlast it: a share needs the pause only until it
+/// has its version of the index.
 const LEASE_MIN: Duration = Duration::from_millis(100);
 
 /// One query's search for a consistent cut.
@@ -33,13 +37,13 @@ const LEASE_MIN: Duration = Duration::from_millis(100);
 pub(crate) struct QueryCut {
     /// True during a round with checks.
     is_checking: bool,
-    /// True if that round, or the next one, is a probe.
+    /// True if the current round, or the next one, is a probe.
     is_probe: bool,
     /// True if the latest round has met a crossing.
     is_crossed: bool,
     lost_rounds: u32,
     crossed_rounds: u32,
-    /// The beginning of its pause.
+    /// The time at which the query first asked for a pause.
     paused_at: Option<Now>,
     renew_at: Now,
 }
@@ -53,7 +57,7 @@ impl QueryCut {
         prefixes: &dyn Fn() -> Vec<Bytes>,
     ) {
         self.is_checking = can_check(cx);
-        // Probes for slots without an owner gain nothing from a pause.
+        // A probe that has only found slots without an owner gains nothing from a pause.
         let needs_pause = mem::take(&mut self.is_crossed) || !self.is_probe;
         let now = cx.node.now();
         if needs_pause && self.crossed_rounds >= PLAIN_ROUNDS && now >= self.renew_at {
@@ -74,14 +78,14 @@ impl QueryCut {
         self.is_checking.then_some(CutCheck { known, is_probe: self.is_probe })
     }
 
-    /// Notes that the log with this id has a crossing, at the entry `applied` or before.
+    /// Records that the log with this id has a crossing, at the entry `applied` or before.
     pub fn note_crossing(&mut self, cx: &mut Context<'_>, log: u64, applied: u64) {
         let known = cx.hints.committed.entry(log).or_default();
         *known = applied.max(*known);
         self.is_crossed = true;
     }
 
-    /// Ends a round, which `is_complete` if it has covered all slots. True if its partials count.
+    /// Ends a round, which `is_complete` if it has covered all slots. True if its shares count.
     pub fn end_round(&mut self, is_complete: bool) -> bool {
         if !mem::take(&mut self.is_checking) {
             return true;
@@ -93,12 +97,12 @@ impl QueryCut {
         counts
     }
 
-    /// True if a partial is no progress any more, because rounds are lost again and again.
+    /// True if so many rounds are lost that a single share no longer counts as progress.
     pub fn is_contended(&self) -> bool {
         self.lost_rounds >= PLAIN_ROUNDS
     }
 
-    /// Why the query is not done when its time is over.
+    /// The error of a query whose deadline has passed.
     pub fn when_overdue(&self) -> Rejected {
         let has_owners = self.is_crossed || self.is_contended() && !self.is_probe;
         if has_owners { Rejected::Locked } else { Rejected::NoOwner }
@@ -123,7 +127,8 @@ fn can_check(cx: &Context<'_>) -> bool {
     hints.layout().is_some_and(|layout| !layout.remaining().any(|it| is_old(it) && takes_part(it)))
 }
 
-/// Tells all nodes, because any of them may coordinate a transaction. No response is awaited.
+/// Asks all nodes to pause, because any of them may coordinate a transaction. No response is
+/// awaited.
 fn ask_for_pause(cx: &mut Context<'_>, number: u64, prefixes: &[Bytes], lease: Duration) {
     let Some(layout) = cx.hints.layout().cloned() else { return };
     let request = RequestId { node: cx.settings.id, boot: cx.settings.boot, seq: number };

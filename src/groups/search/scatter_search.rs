@@ -1,14 +1,16 @@
-//! The queries of this node's clients in a cluster of several groups.
+//! A search index covers keys in all groups, so a client's query must run in each of them. This
+//! file collects their partial results (*partials*), in rounds of calls:
 //!
-//! 1. The metadata group has the catalog, and names the definition of the index.
-//! 2. The owner of each slot runs the query by that very definition. It names the slots that it has
-//!    covered, and the owners of the others are asked again. So each slot counts once, and a
-//!    document is found once also while its slot moves.
+//! 1. The metadata group, which has the catalog, sends the definition of the index.
+//! 2. The owner of each slot runs the query by exactly that definition, and names the slots that it
+//!    has covered. The owners of the other slots are asked again. So each slot counts once, and a
+//!    document is found once even while its slot moves.
 //!
-//! A query by labels skips the first step, and sends its scope in place of a definition.
+//! A time series query by labels skips the first step, and sends its scope in place of a
+//! definition.
 //!
-//! Each group answers at an applied index of its own. For a strong query `query_cut.rs` checks that
-//! these fit together.
+//! Each group answers at its own applied index. For a strong query, `query_cut.rs` checks that the
+//! partials fit together.
 
 use std::collections::BTreeMap;
 use std::mem;
@@ -52,13 +54,13 @@ struct ScatterSearch {
     missing: SlotSet,
     /// True if the next round asks for the definition.
     needs_definition: bool,
-    /// The calls of its round that have not ended.
+    /// The number of unfinished calls in the current round.
     calls: usize,
     rounds: u32,
     cut: QueryCut,
     /// The beginning of the next round; `None` during a round.
     next_at: Option<Now>,
-    /// It begins no round after this time.
+    /// No round begins after this time.
     deadline: Now,
 }
 
@@ -92,7 +94,7 @@ impl ScatterSearches {
         });
     }
 
-    /// Takes the end of a call.
+    /// Takes the result of a call.
     pub fn ended(&mut self, cx: &mut Context<'_>, number: u64, ended: Ended) {
         let Some(mut search) = self.searches.remove(&number) else { return };
         search.calls -= 1;
@@ -138,7 +140,7 @@ impl ScatterSearch {
             let group = cx.hints.metadata_group();
             let names_index = !matches!(self.call.row.handler, SearchHandler::Names(_));
             let index = names_index.then(|| query.index().to_vec().into());
-            // An eventual session reads its own group without a ReadIndex.
+            // An eventual connection reads its own group without a ReadIndex.
             let is_local = group == cx.hints.own() && !query.is_strong;
             let call = match cx.hints.level(group) {
                 _ if is_local => {
@@ -195,7 +197,8 @@ impl ScatterSearch {
         if is_old(group) || cx.hints.owners().runs().any(|(_, owner)| is_old(owner.group)) {
             return Some(reply(Reply::of_failure(Failure::OwnerNotUpgraded)));
         }
-        // A node that has just started knows no levels. A check of them alone waits for the gossip.
+        // A node that has just started knows no levels. A command that only checks them waits for
+        // the gossip.
         let checks_levels = self.call.row == INDEX_CHECK_ROW && query.words.len() == 1;
         let is_unheard = |group| cx.hints.level(group).is_none();
         if checks_levels && cx.hints.owners().runs().any(|(_, owner)| is_unheard(owner.group)) {
@@ -212,7 +215,7 @@ impl ScatterSearch {
         self.end_round(cx)
     }
 
-    /// Takes the end of a call. Returns the client's answer if that is known now.
+    /// Takes the result of a call. Returns the client's answer if that is known now.
     fn take(&mut self, cx: &mut Context<'_>, ended: Ended) -> Option<Answer> {
         let handler = self.call.row.handler;
         match ended {
@@ -308,8 +311,8 @@ fn prefixes(call: &SearchCall, definition: &[u8]) -> Vec<Bytes> {
     decode_query_part::<Definition>(definition).map(|it| it.prefixes).unwrap_or_default()
 }
 
-/// The time that TIMEOUT gives a query, without parsing it. A parameter of that name may mislead,
-/// but no group's own limit depends on this.
+/// The query's TIMEOUT, found without parsing the query. A parameter of that name may mislead this
+/// search, but no group's own limit depends on it.
 fn time_limit(query: &SearchQuery) -> Option<Duration> {
     let pairs = query.words.windows(2).filter(|it| it[0].eq_ignore_ascii_case(b"timeout"));
     // The client's option follows the node's default, and replaces it.

@@ -1,5 +1,9 @@
-//! What this node has heard about the other groups. It only chooses whom to ask: a wrong hint costs
-//! a hop, and the response corrects it.
+//! To route a command, a node must know which group owns its slot, and which member of that group
+//! to call. Its own log is authoritative only for its own slots. This file collects the rest from
+//! gossip and from responses, as *hints*: a wrong hint costs a hop, and the response corrects it.
+//!
+//! The *layout* is the log's record of groups and slot owners. Of two owners of a slot, the one
+//! with the higher epoch wins. A group's *rules* are the features that its feature level enables.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,16 +24,16 @@ const SHUN: Duration = Duration::from_secs(3);
 /// A group that has not described itself for this long has missed two rounds of the gossip.
 const SILENCE: Duration = Duration::from_millis(1_200);
 
-/// The cluster as one node knows it, for people and for clients that follow maps.
+/// The cluster as one node knows it, for operators and for cluster clients.
 #[derive(Clone, Debug)]
 pub struct Picture {
     /// The latest known owner of each slot.
     pub owners: SlotMap<Owner>,
-    /// The latest description of each other group, and the moment at which it came.
+    /// The latest description of each other group, and the time of its arrival.
     pub others: BTreeMap<GroupId, (Now, Description)>,
-    /// See [`Description::waits_for`].
+    /// Why the move that this node leads is waiting, or empty.
     pub waits_for: String,
-    /// The moves whose leaders have reported a rate, by their sources.
+    /// The moves whose leaders have reported a rate, by source group.
     pub moves: BTreeMap<GroupId, MoveProgress>,
     /// The latest roster of each other group.
     pub rosters: BTreeMap<GroupId, Roster>,
@@ -42,20 +46,20 @@ pub(crate) struct Hints {
     layout: Option<Arc<Layout>>,
     owners: Option<SlotMap<Owner>>,
     heard: BTreeMap<GroupId, (Now, Description)>,
-    /// Addresses, and the end of their time at the back.
+    /// The members that have failed a call, by address, and until when each is asked last.
     shunned: BTreeMap<String, Now>,
-    /// Where other nodes have heard the groups that are silent here.
+    /// The addresses at which other nodes reach the groups that do not answer this node.
     suggested: BTreeMap<GroupId, Vec<String>>,
     waits_for: String,
     moves: BTreeMap<GroupId, MoveProgress>,
     rosters: BTreeMap<GroupId, Roster>,
     /// True if this node is a standby.
     pub is_standby: bool,
-    /// The move that this node leads.
+    /// Measures the move that this node leads.
     pub meter: MoveMeter,
     /// The pauses that queries have asked of this node.
     pub pauses: Pauses,
-    /// By the id of each log: an entry that a query has found committed.
+    /// For the id of each group's log: an index that a search query has found committed.
     pub committed: BTreeMap<u64, u64>,
     has_news: bool,
     /// A feature level that this node's group has reached.
@@ -63,7 +67,7 @@ pub(crate) struct Hints {
 }
 
 impl Hints {
-    /// Takes in the store's layout, if it has changed.
+    /// Copies the store's layout, if it has changed.
     pub fn follow(&mut self, store: &Store) {
         if self.revision != store.layout_revision() {
             self.revision = store.layout_revision();
@@ -92,7 +96,7 @@ impl Hints {
         self.layout.as_ref().map_or(GroupId::FIRST, |layout| layout.metadata_group())
     }
 
-    /// The group that takes a transaction's effects without keys: this one, if it can take part.
+    /// The group that logs a transaction's keyless effects: this group, if it can take part.
     pub fn home(&self, any_participant: Option<GroupId>) -> GroupId {
         let is_removed =
             self.layout.as_ref().is_some_and(|layout| layout.ownership == Ownership::Removed);
@@ -104,13 +108,13 @@ impl Hints {
         }
     }
 
-    /// The outcome of a request to remove a group, if that group must not get the request.
+    /// The outcome of a request to remove a group, if the request need not or must not be sent.
     pub fn outcome_of_removal(&self, group: GroupId) -> Option<Outcome> {
         let layout = self.layout.as_ref()?;
         if layout.is_removed(group) {
             return Some(Outcome::Done);
         }
-        // A group below the level could read no layout of the others any more.
+        // A group below that level could no longer read the layouts of the others.
         let failure = match layout.remaining().map(|it| self.level(it)).min().flatten() {
             _ if !layout.groups.contains_key(&group) => Failure::NoSuchGroup,
             None => Failure::Unserved(Rejected::NoOwner.into()),
@@ -122,8 +126,8 @@ impl Hints {
 
     /// The group to ask for a slot.
     pub fn owner(&self, slot: u16) -> GroupId {
-        // A standby may hear of a move before its log has it. A write must then pass through that
-        // log, or the session's next eventual read would find the old value here.
+        // A standby may hear of a move before its log has the move. A write must then pass through
+        // that log, or the connection's next eventual read would find the old value here.
         if self.is_standby && self.layout.as_ref().is_some_and(|layout| layout.serves(slot)) {
             return self.own();
         }
@@ -141,8 +145,8 @@ impl Hints {
         self.owners.iter().flat_map(SlotMap::runs).any(|(_, owner)| owner.group != first)
     }
 
-    /// Begins anew with the latest word of each group. So an owner that a restore has undone is
-    /// forgotten, although its epoch is the highest.
+    /// Rebuilds the owners from the latest description of each group. This forgets an owner that a
+    /// restore has undone, although its epoch is the highest.
     fn gather(&mut self) {
         self.owners = self.layout.as_ref().map(|layout| {
             let reported = self.heard.values().map(|(_, heard)| &heard.report.layout.owners);
@@ -151,12 +155,12 @@ impl Hints {
         self.has_news = true;
     }
 
-    /// Takes in the owners of a response.
+    /// Merges the slot owners that a response has reported.
     pub fn correct(&mut self, reported: &SlotMap<Owner>) {
         self.owners = self.owners.as_ref().map(|owners| owners.zip(reported, Owner::later));
     }
 
-    /// Takes in the description of another group.
+    /// Records the description of another group.
     pub fn hear(&mut self, now: Now, mut description: Description) {
         let group = description.report.layout.own;
         if let Some((_, before)) = self.heard(group)
@@ -176,7 +180,7 @@ impl Hints {
         self.gather();
     }
 
-    /// Takes only the feature level from a description, if it is of a log that this node knows.
+    /// Records only the feature level of a description, if this node knows the described log.
     pub fn raise_level(&mut self, description: &Description) {
         if let Some((_, known)) = self.heard.get_mut(&description.report.layout.own)
             && known.report.group.founding.id == description.report.group.founding.id
@@ -185,7 +189,7 @@ impl Hints {
         }
     }
 
-    /// The latest description of a group, and the moment at which it came.
+    /// The latest description of a group, and the time of its arrival.
     pub fn heard(&self, group: GroupId) -> Option<&(Now, Description)> {
         self.heard.get(&group)
     }
@@ -196,9 +200,10 @@ impl Hints {
             .is_some_and(|(at, heard)| now.since(*at) >= SILENCE || heard.leader.is_none())
     }
 
-    /// A feature level that a group has reached. `None` before this node has heard of one.
+    /// A feature level that a group has reached, or the newest level for this node's own group.
+    /// `None` before this node has heard the level.
     pub fn level(&self, group: GroupId) -> Option<Level> {
-        // The session has checked its commands against the level of this group.
+        // The connection has already checked its commands against the level of this group.
         if group == self.own() {
             return Some(Level::NEWEST);
         }
@@ -206,7 +211,7 @@ impl Hints {
         self.heard(group).map(|(_, heard)| heard.level).filter(|level| level.rules().has_groups)
     }
 
-    /// A feature level that a group has really reached, also if it is this node's own.
+    /// Like [`Hints::level`], but with the real level of this node's own group.
     pub fn reached_level(&self, group: GroupId) -> Option<Level> {
         let own = Some(self.own_level).filter(|level| level.rules().has_groups);
         if group == self.own() { own } else { self.level(group) }
@@ -287,7 +292,8 @@ impl Hints {
         Some((known.founding.id, addresses))
     }
 
-    /// Notes the addresses at which another node hears a group. They come first until it answers.
+    /// Records the addresses at which another node reaches a group. Calls try them first, until the
+    /// group describes itself.
     pub fn suggest(&mut self, group: GroupId, mut addresses: Vec<String>) {
         addresses.sort_by_key(|address| self.shunned.contains_key(address));
         self.suggested.insert(group, addresses);
@@ -299,12 +305,12 @@ impl Hints {
         self.shunned.insert(address.to_owned(), now + SHUN);
     }
 
-    /// What this node's order waits for.
+    /// Why the move that this node leads is waiting, or empty.
     pub fn waits_for(&self) -> &str {
         &self.waits_for
     }
 
-    /// Notes what the order waits for. True if that is news.
+    /// Records why the move is waiting. Returns true if the reason has changed.
     pub fn set_waits_for(&mut self, what: &str) -> bool {
         let is_news = self.waits_for != what;
         if is_news {
@@ -319,7 +325,7 @@ impl Hints {
         self.moves.get(&source).copied()
     }
 
-    /// Notes what a source's leader has reported of its move.
+    /// Records the progress that the leader of a source group has reported.
     pub fn set_move(&mut self, source: GroupId, progress: Option<MoveProgress>) {
         let before = match progress {
             Some(progress) => self.moves.insert(source, progress),
@@ -334,12 +340,12 @@ impl Hints {
         self.rosters.insert(group, roster);
     }
 
-    /// Forgets the reports of all groups but these sources.
+    /// Forgets the progress of each group that is no longer the source of a move.
     pub fn keep_moves(&mut self, is_source: impl Fn(GroupId) -> bool) {
         self.has_news |= self.moves.extract_if(.., |group, _| !is_source(*group)).count() > 0;
     }
 
-    /// See [`Groups::take_picture`](crate::Groups::take_picture).
+    /// The cluster as this node knows it, if that has changed since the last call.
     pub fn take_picture(&mut self) -> Option<Picture> {
         let owners = self.owners.as_ref().filter(|_| std::mem::take(&mut self.has_news))?.clone();
         let others = self.heard.clone();

@@ -1,4 +1,5 @@
-//! What this node has heard about the other groups.
+//! This node's unreplicated knowledge of the cluster: slot owners, members, feature levels, the
+//! speed of moves, and requested pauses. Losing any of it costs time, but never changes an answer.
 
 pub(crate) mod hints;
 pub(crate) mod move_meter;

@@ -1,5 +1,6 @@
-//! The source's leader measures the rate of its move, and estimates the time that is left. The
-//! figures are for people: they decide nothing.
+//! Operators want to know how fast slots move, and when the move ends. The source's leader counts
+//! the bytes that it sends, and estimates the rest from the memory of the remaining slots. A move
+//! proceeds in batches of slots (*portions*). The figures decide nothing.
 
 use std::time::Duration;
 
@@ -7,20 +8,20 @@ use nodesync_base::clock::Now;
 
 use crate::wire::message::MoveProgress;
 
-/// A rate is the mean of at least this time, because one chunk leaves in no time.
+/// The shortest time over which the rate is averaged. A single chunk leaves in no time.
 const SPAN_MIN: Duration = Duration::from_millis(100);
 
-/// A leader's count of the copy, since its latest failed attempt.
+/// The bytes that a leader has copied since its latest failed attempt.
 #[derive(Debug, Default)]
 pub(crate) struct MoveMeter {
-    /// The order's limit in bytes per second; 0 for none.
+    /// The move's rate limit in bytes per second; 0 for none.
     limit: u64,
-    /// The moment of the first chunk under that limit, and the bytes since then.
+    /// The time of the first chunk under this limit, and the bytes sent since then.
     span: Option<(Now, u64)>,
     portion: Copied,
-    /// The sum of the earlier portions. It shows how many bytes a byte of memory takes on the wire.
+    /// The sum of the earlier batches. It gives the ratio of bytes on the wire to bytes in memory.
     earlier: Copied,
-    /// The memory of the later portions.
+    /// The memory of the batches after the current one.
     later_memory: u64,
 }
 
@@ -31,7 +32,7 @@ struct Copied {
 }
 
 impl MoveMeter {
-    /// Begins a portion that takes this much memory, after which `later_memory` is left.
+    /// Begins a batch whose records take `memory` bytes. `later_memory` bytes remain after it.
     pub fn begin_portion(&mut self, memory: u64, later_memory: u64) {
         let done = std::mem::replace(&mut self.portion, Copied { memory, sent_bytes: 0 });
         self.earlier.memory += done.memory;
@@ -39,9 +40,9 @@ impl MoveMeter {
         self.later_memory = later_memory;
     }
 
-    /// Counts a chunk that leaves under this limit.
+    /// Counts a chunk that is sent under this rate limit.
     pub fn add_chunk(&mut self, now: Now, bytes: usize, limit: u64) {
-        // The mean under a former limit says nothing about the rest.
+        // The mean under an earlier limit says nothing about the rest of the move.
         if std::mem::replace(&mut self.limit, limit) != limit {
             self.span = None;
         }
@@ -49,7 +50,7 @@ impl MoveMeter {
         self.portion.sent_bytes += bytes as u64;
     }
 
-    /// `None` before the first byte.
+    /// The rate and the remaining time. `None` before the first byte.
     pub fn progress(&self, now: Now) -> Option<MoveProgress> {
         let (since, sent) = self.span.filter(|(_, sent)| *sent > 0)?;
         let (sent, elapsed) = (sent as f64, now.since(since).max(SPAN_MIN).as_secs_f64());
@@ -60,7 +61,7 @@ impl MoveMeter {
             Copied { memory: all, sent_bytes } => memory as f64 * sent_bytes as f64 / all as f64,
         };
         let of_portion = (wire(self.portion.memory) - self.portion.sent_bytes as f64).max(0.0);
-        // A limit pauses after each chunk, so the time of the latest chunk may still be ahead.
+        // The rate limit pauses after each chunk, so the latest chunk's pause may still be ahead.
         let seconds = (sent + of_portion + wire(self.later_memory)) / rate - elapsed;
         let (bytes_per_second, seconds_left) = (rate.round() as u64, seconds.ceil() as u64);
         Some(MoveProgress { bytes_per_second, seconds_left })

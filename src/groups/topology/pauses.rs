@@ -1,8 +1,10 @@
-//! The pauses that queries ask of a node, because transactions or moves keep spoiling their cuts
-//! (`query_cut.rs`). A pause is a hint with a lease: a lost one costs time, and changes no answer.
+//! A strong search query must see all of a transaction or nothing, and is repeated otherwise
+//! (`search/query_cut.rs`). If transactions or moves keep spoiling it, the query asks every node to
+//! pause them. This file keeps those pauses. Each has a lease: a lost pause costs time, but changes
+//! no answer.
 //!
-//! Work waits only for the pauses that it finds at its arrival. So a stream of queries starves no
-//! transaction, and a query competes only with the work that was there before its pause.
+//! Work waits only for the pauses that exist at its arrival. So a stream of queries starves no
+//! transaction, and a query competes only with work that began before its pause.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,10 +13,10 @@ use bytes::Bytes;
 use nodesync_base::clock::Now;
 use nodesync_base::types::groups::TransactionId;
 
-/// Work waits for at most the time-out of a request divided by this.
+/// Work waits for at most the request time-out divided by this number.
 const WAIT_PART: u32 = 4;
 
-/// The pauses of a node.
+/// The pauses in force at this node, by the id of each query.
 #[derive(Debug, Default)]
 pub(crate) struct Pauses(BTreeMap<TransactionId, Pause>);
 
@@ -38,7 +40,8 @@ impl Pauses {
         self.0.retain(|_, pause| pause.until > now);
     }
 
-    /// The wait of work that arrives now, and may write keys with some prefixes.
+    /// Begins the wait of work that arrives now. `may_write` tells whether the work may write keys
+    /// with a pause's prefixes.
     pub fn wait(
         &self,
         now: Now,

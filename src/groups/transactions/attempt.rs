@@ -1,4 +1,9 @@
-//! One attempt of a transaction at its coordinator.
+//! One attempt of a transaction across groups, as a state machine at its coordinator.
+//!
+//! The coordinator *runs* the commands or scripts locally, and *guesses* the results that other
+//! groups must supply. The groups then *execute* those commands without applying them, and the run
+//! is repeated with the real results. A run without a guess can commit: all groups but one check
+//! and lock their keys (`prepare`), and the log of that one, the *decider*, decides (`commit`).
 //!
 //! ```text
 //!                 ┌─ guess or wait ─┐
@@ -7,10 +12,7 @@
 //!                 └──── no guess ───────────────┴─▶ prepare ─▶ commit ─▶ finish ─▶ forget
 //! ```
 //!
-//! A run that writes a long value is followed by a transfer, and by another run.
-//!
-//! Until it sends `commit` the coordinator may abort by itself: no other node sends one. From then
-//! on only the decider's log knows the result.
+//! If a run writes a long value to another group, a transfer and another run follow.
 
 mod transfer;
 
@@ -38,29 +40,30 @@ use crate::calls::{Context, Ended, Purpose, TransactionCall};
 use crate::node::TransactionEnd;
 use crate::wire::message::{Body, Call, Execute};
 
-/// The time between two signs of life to the groups that hold locks.
+/// The time between two renewals at the groups that hold the attempt's locks.
 pub(super) const RENEWAL: Duration = Duration::from_millis(120);
 /// The longest wait for a group while other requests share the attempt, and for the outcome of
-/// `commit`. It is enough to ask a second member.
+/// `commit`. It leaves time to ask a second member.
 const CALL_TIMEOUT: Duration = Duration::from_millis(750);
-/// `finish` waits this long for the entry of this node's next transaction, which an entry of its
-/// own would hold up for a sync.
+/// `finish` waits this long to share the log entry of this node's next transaction. An entry of its
+/// own would delay that transaction by a sync.
 const FINISH_WAIT: Duration = Duration::from_millis(2);
-/// The same for `forget`, which nobody waits for.
+/// `forget` waits this long to share a log entry. No client waits for it.
 const FORGET_WAIT: Duration = Duration::from_millis(50);
 const COMMITTED: Action = Action::Finish { is_committed: true };
 /// A read of nothing, which only a group with a leader and a quorum answers.
 const READ_INDEX: Call = Call::Read { commands: Bytes::new(), is_eventual: false };
-/// The copies of a run may take this many bytes for each run so far, which have cost as much.
+/// The coordinator copies keys to improve its guesses. The copies may take this many bytes for each
+/// run so far, which has cost as much.
 const COPY_BYTES_PER_RUN: u64 = 64 << 10;
-/// In the first runs of several scripts, a key with this many guesses is copied, …
+/// In the first runs of several scripts, a key with this many guesses is copied.
 const EARLY_COPY_GUESSES_MIN: usize = 3;
-/// … and the copies may take this many bytes for each run so far.
+/// Those early copies may take this many bytes for each run so far.
 const EARLY_COPY_BYTES_PER_RUN: u64 = 8 << 10;
 
 /// The result of an attempt for its requests.
 pub(super) enum Conclusion {
-    /// The ends of the latest run count.
+    /// The results of the latest run count.
     Done(TransactionEnd),
     Aborted(StopReason),
     Unknown(Unknown),
@@ -85,27 +88,29 @@ impl Conclusion {
 /// What an attempt waits for.
 enum Phase {
     Begin,
-    /// Eventual writes of this node enter its group's log, before the locks or the calls.
+    /// Waits until this node's eventual writes are in its group's log, before the locks or the
+    /// calls.
     Merge {
         is_before_run: bool,
     },
-    /// The groups that seem to be down confirm a ReadIndex, before `lock` or `prepare`.
+    /// Waits for a ReadIndex from the groups that seem to be down, before `lock` or `prepare`.
     Probe {
         is_before_run: bool,
     },
-    /// A group logs `lock`. It names its keys if they wait in a queue.
+    /// Waits until a group has logged `lock` for these keys. The outcome says whether the locks are
+    /// queued.
     Lock(GroupId, Vec<Key>),
-    /// A transaction that is earlier in a queue ends.
+    /// Waits for the end of a transaction that is ahead in a lock queue.
     AwaitLock,
     Run,
     Transfer(Box<Transfer>),
-    /// Each group executes these calls.
+    /// Waits while each group executes the commands with these numbers.
     Execute(BTreeMap<GroupId, Vec<usize>>),
     Validate,
-    /// All groups but the decider prepare. This is the decider's branch.
+    /// Waits until all groups but the decider have prepared. The field is the decider's branch.
     Prepare(Branch),
     Commit,
-    /// The outcome of `commit` is lost for this reason.
+    /// Asks the decider for its decision, because the outcome of `commit` is lost for this reason.
     Resolve(Unknown),
     Finish {
         is_answered: bool,
@@ -117,21 +122,21 @@ enum Phase {
 pub(super) struct Attempt {
     id: TransactionId,
     pub batch: Batch,
-    /// `None` while the thread for scripts has it.
+    /// The commands and scripts with their guesses. `None` while the script thread has them.
     speculation: Option<Box<Speculation>>,
     phase: Phase,
-    /// The calls and steps of its phase that have not ended.
+    /// The number of unfinished calls and steps in this phase.
     calls: usize,
-    /// The worst news of its phase.
+    /// The worst failure of this phase.
     stop_reason: Option<StopReason>,
     /// The latest outcome of a step.
     outcome: Option<Outcome>,
-    /// The keys that it has yet to lock.
+    /// The keys that the attempt has yet to lock.
     unlocked: BTreeMap<GroupId, Vec<Key>>,
-    /// The groups that it has probed.
+    /// The groups that the attempt has probed.
     probed: BTreeSet<GroupId>,
     decider: Option<Participant>,
-    /// The groups that may hold locks for it.
+    /// The groups that may hold locks for the attempt.
     holders: BTreeSet<GroupId>,
     prepared: Vec<Participant>,
     renewed_at: Now,
@@ -139,10 +144,11 @@ pub(super) struct Attempt {
     has_staged: bool,
 }
 
-/// Tells by the router's number of a request whether its client has cancelled it.
+/// Tells whether a client has cancelled the request with this router number.
 pub(super) type IsCancelled<'a> = &'a dyn Fn(u64) -> bool;
 
-/// `Ok(None)`: the attempt has begun its next phase.
+/// The result of one transition. `Ok(None)` means that the next phase has begun, and an error
+/// aborts the attempt.
 type Progress = Result<Option<Conclusion>, StopReason>;
 
 impl Attempt {
@@ -177,7 +183,8 @@ impl Attempt {
         }
     }
 
-    /// Goes on until it has to wait. Call it when no call or step of it is under way.
+    /// Advances the attempt until it has to wait. Call this when none of its calls or steps is
+    /// under way.
     pub fn advance(
         &mut self,
         cx: &mut Context<'_>,
@@ -216,7 +223,8 @@ impl Attempt {
         };
         match (mem::replace(&mut self.phase, Phase::Over), reason) {
             (Phase::Finish { is_answered }, _) => {
-                // Otherwise the leaders that keep the decision finish the transaction.
+                // If a `finish` has failed, the leaders that keep the decision finish the
+                // transaction.
                 if reason.is_none() {
                     self.forget(cx, steps);
                 }
@@ -285,7 +293,7 @@ impl Attempt {
         Ok(None)
     }
 
-    /// Brings this node's eventual writes to these keys into the log. A session may have seen them.
+    /// Logs this node's eventual writes to these keys, because a connection may have seen them.
     fn merge(&mut self, cx: &mut Context<'_>, keys: &[Key], is_before_run: bool) -> Progress {
         let (merges, newest) = cx.node.store().overlays().undrained(&exists(keys));
         if !merges.is_empty() {
@@ -310,7 +318,8 @@ impl Attempt {
         self.calls > 0
     }
 
-    /// Locks the keys of the next group. All coordinators go by the same order, so none deadlocks.
+    /// Locks the keys of the next group. All coordinators lock groups in the same order, so none
+    /// deadlocks.
     fn lock(&mut self, cx: &mut Context<'_>, steps: &mut Steps) -> Progress {
         let groups: Vec<GroupId> = self.unlocked.keys().copied().collect();
         if self.probe(cx, groups.iter().copied()) {
@@ -339,7 +348,8 @@ impl Attempt {
         let id = self.id;
         let has_failed = self.batch.conflicts > 0;
         let branches = &mut self.speculation().branches;
-        // After a conflict this node may lag, or a key may be locked. Only asking waits for that.
+        // After a conflict this node may lag, or a key may be locked. Only a call waits for that,
+        // so do not execute locally.
         if participant(cx, own).is_ok() && (!has_failed || branches.time_of(own).is_some()) {
             branches.execute_locally(own, id);
         }
@@ -362,7 +372,7 @@ impl Attempt {
 
     fn after_run(&mut self, cx: &mut Context<'_>, steps: &mut Steps) -> Progress {
         let is_complete = self.speculation().is_complete();
-        // The group would let all requests wait for the lock on the key of one.
+        // Executing would make all joined requests wait if the key of one is locked.
         if !is_complete && self.batch.is_disjoint() {
             return Err(StopReason::Changed);
         }
@@ -385,7 +395,8 @@ impl Attempt {
         if let Some(value) = branches.take_long_value() {
             return self.begin_transfer(cx, value);
         }
-        // The other requests of a batch get guesses, so with such a script no run would count.
+        // The other requests of a batch get guesses, so with a nondeterministic script no run would
+        // count.
         if branches.is_nondeterministic() && branches.has_guessed() && works.len() > 1 {
             return Err(StopReason::Stuck);
         }
@@ -407,7 +418,7 @@ impl Attempt {
             return Err(StopReason::Failed(Failure::TransactionTooLarge));
         }
         // All reads have ended. If each key is unchanged and unlocked at some later moment, then
-        // all keys have had their states now.
+        // all the states that were read hold together now.
         if all.values().all(|branch| branch.effects.is_empty()) {
             for (group, Branch { read_set, .. }) in all {
                 self.call(cx, group, Call::Validate { holder: self.id, read_set })?;
@@ -440,8 +451,8 @@ impl Attempt {
         let branches = &speculation.branches;
         let wanted = speculation.branches.wanted();
         let runs = branches.runs();
-        // One wrongly guessed write voids the outcomes of all later calls on its key. Without a
-        // copy, scripts that share a key would need a round trip each.
+        // One wrongly guessed write voids the outcomes of all later commands on its key. Without a
+        // copy of the key, scripts that share it would need a round trip each.
         let is_early = runs < RUNS_BEFORE_COPIES;
         let wants_copies =
             !branches.is_waiting() && (!is_early || speculation.has_several_scripts());
@@ -456,8 +467,8 @@ impl Attempt {
             let commands = branches.commands(calls);
             let time = branches.time_of(*group);
             let execute = Execute { holder, commands, time, copies: (keys, runs * bytes_per_run) };
-            // The commit checks the states, so a member that lags only costs an attempt. After a
-            // transfer that is too dear.
+            // The commit checks the key states, so a member that lags only costs an attempt. After
+            // a transfer that is too expensive, so ask for a ReadIndex.
             let is_fresh = has_staged || has_failed && time.is_none();
             (*group, Call::Execute { execute, is_fresh })
         };
@@ -470,14 +481,15 @@ impl Attempt {
         self.enter(Phase::Execute(wanted))
     }
 
-    /// The decider. If there is none yet, one of these groups becomes it.
+    /// The decider. If there is none yet, this chooses one of `groups`.
     fn decider(
         &mut self,
         cx: &Context<'_>,
         groups: Vec<GroupId>,
     ) -> Result<Participant, StopReason> {
-        // Its own group saves a hop, and has applied the writes when the client reads them here.
-        // Messages leave with the writes of that group, which no other group's may precede.
+        // Prefer this node's group: it saves a hop, and has applied the writes when the client
+        // reads them here. Also, pub/sub messages leave with this group's writes, which no other
+        // group's writes may precede.
         let has_messages = || self.speculation.as_ref().is_some_and(|it| it.has_messages());
         let own = Some(cx.hints.own())
             .filter(|own| groups.contains(own) || cx.hints.home(None) == *own && has_messages());
@@ -487,10 +499,11 @@ impl Attempt {
         }
     }
 
-    /// Tells the other groups of the commit. The client need not wait for them: until they have
-    /// finished, their keys are locked.
+    /// Tells the other groups of the commit. The client need not wait for them, because their keys
+    /// stay locked until they have finished.
     fn finish(&mut self, cx: &mut Context<'_>, steps: &mut Steps) -> Option<Conclusion> {
-        // An eventual read at this node would pass the lock, and miss its session's write.
+        // But if this node's group has prepared, the client waits: an eventual read here would pass
+        // the lock, and miss its connection's write.
         let is_answered = self.prepared.iter().all(|it| it.group != cx.hints.own());
         self.decider.iter().for_each(|decider| _ = self.holders.remove(&decider.group));
         for group in mem::take(&mut self.holders) {
@@ -532,7 +545,7 @@ impl Attempt {
         self.holders.insert(group);
     }
 
-    /// Keeps the leaders that hold its locks from aborting it.
+    /// Renews the attempt at the groups that hold its locks, so that their leaders do not abort it.
     pub fn renew(&mut self, cx: &Context<'_>, steps: &mut Steps) {
         let now = cx.node.now();
         if now.since(self.renewed_at) >= RENEWAL && !matches!(self.phase, Phase::Resolve(_)) {
@@ -568,7 +581,7 @@ impl Attempt {
         Purpose::Transaction(TransactionCall::Branch(self.id.request.seq, group))
     }
 
-    /// Takes the end of a call. True if the attempt can go on.
+    /// Takes the result of a call. True if the attempt can advance.
     pub fn call_ended(&mut self, group: GroupId, ended: Ended) -> bool {
         let reason = match (ended, &mut self.phase, &mut self.speculation) {
             (Ok(body @ (Body::Exporter(_) | Body::Part(_))), Phase::Transfer(transfer), _) => {
@@ -587,7 +600,7 @@ impl Attempt {
         self.one_ended(reason)
     }
 
-    /// Takes the outcome of a step. True if the attempt can go on.
+    /// Takes the outcome of a log step. True if the attempt can advance.
     pub fn step_ended(&mut self, result: Result<Outcome, Unserved>) -> bool {
         let reason = match &result {
             Ok(Outcome::Done | Outcome::Integer(_)) => None,
@@ -619,7 +632,7 @@ impl Attempt {
         self.batch.keys.extend(found.cloned());
     }
 
-    /// Takes the ends of its requests, after [`Conclusion::Done`].
+    /// Takes the results of the requests, after [`Conclusion::Done`].
     pub fn take_ends(&mut self) -> Vec<(u64, WorkEnd)> {
         let Speculation { works, mut ends, .. } = *self.speculation.take().expect("it has run");
         for (work, end) in works.into_iter().zip(&mut ends) {
@@ -630,8 +643,8 @@ impl Attempt {
         self.batch.requests.iter().map(|(request, _)| *request).zip(ends).collect()
     }
 
-    /// Takes its requests back, after [`Conclusion::Unknown`]. The bundle of each job becomes the
-    /// steps that the latest run has taken, because exactly those may be done.
+    /// Takes the requests back, after [`Conclusion::Unknown`]. Each job's bundle shrinks to the
+    /// steps of the latest run, because exactly those may be done.
     pub fn take_doubtful_batch(&mut self) -> Batch {
         let Speculation { works, ends, .. } = self.speculation();
         for pair in works.iter_mut().zip(ends.iter()) {
@@ -642,7 +655,7 @@ impl Attempt {
         self.take_batch()
     }
 
-    /// Takes its requests back, after any other conclusion.
+    /// Takes the requests back, after [`Conclusion::Aborted`].
     pub fn take_batch(&mut self) -> Batch {
         self.note_keys();
         self.batch.works = mem::take(&mut self.speculation().works);
@@ -650,7 +663,7 @@ impl Attempt {
         mem::take(&mut self.batch)
     }
 
-    /// True if it has nothing more to do.
+    /// True if the attempt has nothing more to do.
     pub fn is_over(&self) -> bool {
         matches!(self.phase, Phase::Over)
     }
@@ -661,12 +674,12 @@ fn participant(cx: &Context<'_>, group: GroupId) -> Result<Participant, StopReas
     match (cx.hints.has_transactions(group), cx.hints.log_of(group)) {
         (Some(true), Some(log)) => Ok(Participant { group, log }),
         (Some(false), _) => Err(StopReason::Failed(Failure::SeveralGroups)),
-        // This node has not heard of the group yet.
+        // This node has not heard from the group yet.
         _ => Err(StopReason::Elsewhere),
     }
 }
 
-/// An encoded command that names these keys, and costs little.
+/// An encoded EXISTS: a cheap command that names these keys.
 fn exists(keys: &[Key]) -> Bytes {
     Command::from(Exists { keys: keys.iter().map(|key| &key[..]).collect() }).to_vec().into()
 }

@@ -1,4 +1,9 @@
-//! Requests that share a transaction, and how they part again when its attempt is not done.
+//! A transaction across groups is expensive, so the requests of several clients may share one: they
+//! form a *batch*. This file joins batches, counts their conflicts, and splits them again after a
+//! failed attempt, so that one request cannot fail the others.
+//!
+//! A batch has requests that share keys, or *disjoint* blind writes: writes such as a plain SET,
+//! which read nothing.
 
 use std::collections::BTreeSet;
 use std::mem;
@@ -20,44 +25,45 @@ use crate::topology::hints::Hints;
 
 /// After this many conflicts a batch locks its keys before it runs.
 const CONFLICTS_BEFORE_LOCKS: u32 = 2;
-/// A batch takes no further request beyond this number, …
+/// The most requests in a batch.
 const REQUESTS_MAX: usize = 256;
-/// … or beyond this many bytes.
+/// The most bytes of requests in a joined batch.
 const BYTES_MAX: usize = 1 << 20;
-/// The most bytes of requests that share no key. A group admits a transaction as a whole, so they
-/// may pass `maxmemory` together.
+/// The most bytes of requests that share no key. A group admits a transaction as a whole, so
+/// together they may exceed `maxmemory`.
 const DISJOINT_BYTES_MAX: usize = 64 << 10;
 
 /// Requests that take effect together.
 #[derive(Default)]
 pub(super) struct Batch {
-    /// The router's number of each request, and the time after which it begins no attempt.
+    /// The router's number of each request, and the time after which no attempt begins for it.
     pub requests: Vec<(u64, Now)>,
-    /// One for each request, while no attempt has them.
+    /// The commands or the job of each request. Empty while an attempt has them.
     pub works: Vec<Work>,
     /// The keys that the requests name, and those that their attempts have found.
     pub keys: BTreeSet<Key>,
-    /// The keys for which other requests wait.
+    /// The keys that this batch has reserved in the queue. Other requests wait for them.
     pub reserved: Vec<Key>,
     /// The length of the requests.
     pub bytes: usize,
-    /// True if it must run alone: a batch with it has failed, and any request may be the cause.
+    /// True if the batch must run alone: it was part of a failed batch, and any request may be the
+    /// cause.
     pub is_alone: bool,
-    /// True if it may share its attempt with requests for other keys: it has only blind writes,
-    /// and has not met a rival for its keys.
+    /// True if the batch may share its attempt with requests for other keys: it has only blind
+    /// writes, and has not met a rival for its keys.
     pub joins_disjoint: bool,
     /// True once an attempt has needed the transfer of a long value.
     pub has_long_value: bool,
-    /// The requests that were split off from it. They wait for the end of its next attempt.
+    /// The requests that were split off from this batch. They wait for the end of its next attempt.
     pub successors: Vec<Batch>,
-    /// The memory of this node that its latest attempt has lacked.
+    /// The memory of this node that the latest attempt has lacked.
     pub shortage: Option<Shortage>,
     pub conflicts: u32,
     attempts: u32,
-    /// The number of those that have staged a part of a long value.
+    /// The number of attempts that have staged a part of a long value.
     pub staging_attempts: u32,
     since: Now,
-    /// It begins no attempt before this time. Its wait for other attempts counts from then.
+    /// No attempt begins before this time. The wait for other attempts counts from then.
     pub due_at: Now,
 }
 
@@ -94,7 +100,8 @@ impl Batch {
         }
     }
 
-    /// True if it may write a key with one of these prefixes, each of which names its database.
+    /// True if the batch may write a key with one of these prefixes. Each prefix names its
+    /// database.
     pub fn may_write(&self, prefixes: &[Bytes]) -> bool {
         let is_covered = |key: &Key| {
             prefixes.iter().any(|it| Database::of(it) == Database::of(key) && key.starts_with(it))
@@ -109,7 +116,7 @@ impl Batch {
         })
     }
 
-    /// The batch after its wait for queries, which does not count against its time-outs.
+    /// The batch after its wait for search queries, which does not count against its deadlines.
     pub fn resumed(mut self, now: Now) -> Batch {
         let waited = now.since(mem::replace(&mut self.due_at, now));
         self.requests.iter_mut().for_each(|(_, deadline)| *deadline += waited);
@@ -126,17 +133,18 @@ impl Batch {
         self.requests.iter().map(|(_, deadline)| *deadline).min()
     }
 
-    /// The end of its pause, or a deadline that comes before.
+    /// The end of the batch's pause, or an earlier deadline.
     pub fn next_at(&self) -> Now {
         self.deadline().map_or(self.due_at, |deadline| deadline.min(self.due_at))
     }
 
-    /// True if its next attempt begins with its locks.
+    /// True if the next attempt locks the keys before it runs.
     pub fn must_lock(&self) -> bool {
         self.conflicts >= CONFLICTS_BEFORE_LOCKS
     }
 
-    /// True if it has requests that share no key. None of them may wait for the key of another.
+    /// True if the batch joins requests that share no key. None of them may wait for the key of
+    /// another.
     pub fn is_disjoint(&self) -> bool {
         self.joins_disjoint && self.requests.len() > 1
     }
@@ -148,11 +156,12 @@ impl Batch {
         groups
     }
 
-    /// True if it has room for the requests of another batch.
+    /// True if this batch has space for the requests of `other`.
     pub fn takes(&self, other: &Batch) -> bool {
         let is_disjoint = self.joins_disjoint && other.joins_disjoint;
         let bytes_max = if is_disjoint { DISJOINT_BYTES_MAX } else { BYTES_MAX };
-        // A script may be allowed to add data at `maxmemory`. No other client may profit.
+        // A script may be allowed to add data at `maxmemory`. No other client may share that
+        // exemption.
         let is_exempt =
             |it: &Batch| matches!(&it.works[0], Work::Job(job) if job.caller.memory_is_full());
         self.requests.len() + other.requests.len() <= REQUESTS_MAX
@@ -174,23 +183,24 @@ impl Batch {
         self.since = self.since.min(other.since);
     }
 
-    /// Notes why an attempt is not done.
+    /// Records why an attempt has failed, and schedules the next attempt.
     pub fn note(&mut self, now: Now, reason: StopReason) {
         self.conflicts = match reason {
             StopReason::Changed => self.conflicts + 1,
             StopReason::Overtaken => CONFLICTS_BEFORE_LOCKS.max(self.conflicts + 1),
-            // Locks would not help, and would hold up the commands on its other keys.
+            // Locks would not help, and would block the commands on the batch's other keys.
             _ => 1,
         };
         self.is_alone &= !matches!(reason, StopReason::Changed | StopReason::Overtaken);
-        // With company it would be split again, forget its conflicts, and so never lock.
+        // If joined with others, the batch would be split again, forget its conflicts, and so never
+        // lock.
         self.is_alone |= self.has_long_value;
         self.joins_disjoint = false;
         self.attempts += 1;
         self.due_at = now + retry::policy(reason).pause(self.attempts);
     }
 
-    /// One batch for the first command or script of each request.
+    /// Splits into one batch for the first command or script of each request. Each must run alone.
     pub fn split(mut self) -> Vec<Batch> {
         for work in &mut self.works {
             match work {
@@ -201,7 +211,8 @@ impl Batch {
         self.separate().into_iter().map(|single| Batch { is_alone: true, ..single }).collect()
     }
 
-    /// One batch for each request. It will be joined only with those that share a key with it.
+    /// Splits into one batch for each request. Each is joined again only with requests that share a
+    /// key.
     pub fn separate(mut self) -> Vec<Batch> {
         let all = self.requests.iter().zip(mem::take(&mut self.works));
         all.map(|(request, work)| self.single(*request, work)).collect()
@@ -213,7 +224,7 @@ impl Batch {
         Batch { attempts, staging_attempts, joins_disjoint: false, ..single }
     }
 
-    /// Takes its successors. Their wait does not count, so they get a new deadline.
+    /// Takes the successors. Their wait does not count, so they get a new deadline.
     pub fn take_successors(&mut self, deadline: Now) -> Vec<Batch> {
         for request in self.successors.iter_mut().flat_map(|it| &mut it.requests) {
             request.1 = deadline;
@@ -237,7 +248,7 @@ impl Batch {
         overdue
     }
 
-    /// True if it is one job, whose keys have moved to one group that seems to lack transactions.
+    /// True for a single job whose keys have moved to one group that seems to lack transactions.
     pub fn is_job_of_one_old_group(&self, hints: &Hints) -> bool {
         let mut owners = self.keys.iter().map(|key| hints.owner(slot_number(key)));
         let old = owners.next().filter(|group| hints.has_transactions(*group) == Some(false));
@@ -245,7 +256,7 @@ impl Batch {
             && old.is_some_and(|old| owners.all(|it| it == old))
     }
 
-    /// True if it is one job, of whose bundle only a plain command is left.
+    /// True for a single job of which only a plain command is left to run.
     pub fn is_lone_command_of_job(&self) -> bool {
         matches!(&self.works[..], [Work::Job(job)] if job.begins_with_lone_command())
     }
@@ -266,7 +277,8 @@ impl Batch {
         for ((request, _), work) in self.requests.into_iter().zip(self.works) {
             let end = match work {
                 Work::Commands(commands) => {
-                    // The later commands of a pipeline get their own try, unless they may be done.
+                    // The later commands of a pipeline get their own attempt, unless they may be
+                    // done.
                     let count = if is_unknown { commands.len() } else { 1 };
                     WorkEnd::Outcomes(vec![Outcome::Failed(failure); count])
                 }
@@ -276,7 +288,7 @@ impl Batch {
         }
     }
 
-    /// Tells the node of its end.
+    /// Reports the transaction's end to the node's statistics.
     pub fn report(&self, cx: &mut Context<'_>, end: TransactionEnd) {
         let report = TransactionReport {
             keys: &self.keys,

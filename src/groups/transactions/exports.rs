@@ -1,5 +1,6 @@
-//! The source's side of a transfer: a member cuts a long value into parts, as the coordinator asks
-//! for them. It shares the value with the store meanwhile.
+//! A transaction may bring a long value to another group in parts (`attempt/transfer.rs`). This
+//! file is the source's side: a member keeps (*exports*) the value, and cuts the next part when the
+//! coordinator asks for it. The export shares the value with the store meanwhile.
 
 use std::time::Duration;
 
@@ -31,21 +32,22 @@ pub(super) fn reserve_for_parts(cx: &Context<'_>) -> Result<Reserved, StopReason
     memory.try_reserve(Consumer::Transaction, parts_bytes(cx)).map_err(|_| StopReason::NoMemory)
 }
 
-/// A value on its way into parts.
+/// Cuts a value into parts.
 #[derive(Debug)]
 pub(super) struct ValueStream {
     stream: CopyStream,
-    /// About the length of all parts.
+    /// The approximate length of all parts together.
     len: u64,
     total_weight: u64,
 }
 
 impl ValueStream {
-    /// `destination` has the rules of the group that takes the parts, or older ones.
+    /// Begins to cut `record`. `destination` has the features of the receiving group, or of an
+    /// older level.
     pub fn new(record: Record, destination: Rules) -> ValueStream {
         let len = record.encoded_len() as u64;
-        // The destination reserves this figure. With less than it counts for the value, it could
-        // take all parts and then refuse to publish them.
+        // The destination reserves this figure. If it were below the destination's own count, that
+        // group could take all parts and then refuse to publish them.
         let total_weight = record.value_weight() as u64 - record.weight_discount().at(destination);
         let mut stream = CopyStream::default();
         // At time 0 nothing has expired: the transaction has decided that the key exists.
@@ -74,7 +76,8 @@ pub(crate) struct Exports(Streams<StagedId, Export>);
 
 #[derive(Debug)]
 struct Export {
-    /// `None` after the last part: the value of a renamed key must be freed with the key.
+    /// The uncut rest of the value. `None` after the last part: the value of a renamed key must be
+    /// freed with the key.
     rest: Option<(ValueStream, Reserved)>,
     loader: ChunkLoader,
     read_set: Vec<(Key, KeyState)>,
@@ -93,7 +96,7 @@ impl Exports {
         Body::Exporter(cx.settings.id)
     }
 
-    /// The part of a value at this offset. `None` while a reader loads it.
+    /// The part of a value at this offset. `None` while a reader thread loads it.
     pub fn part(&mut self, cx: &mut Context<'_>, id: StagedId, offset: u64) -> Option<Body> {
         self.0.renew(id..=id, part_deadline(cx, offset) + cx.settings.request_timeout);
         let read = self.0.read(id, offset, |export| export.next_window(cx, offset));
@@ -106,7 +109,8 @@ impl Exports {
         Body::Done(true)
     }
 
-    /// Drops the values whose coordinators are gone. Gossip's timer brings a node here.
+    /// Drops the values whose coordinators are gone. This needs no timer: gossip causes a tick
+    /// often enough.
     pub fn tick(&mut self, now: Now) {
         self.0.expire(now);
     }
@@ -118,7 +122,7 @@ impl Export {
             return Err(StopReason::Changed);
         };
         let reserved = reserve_for_parts(cx)?;
-        // The call does not name the destination.
+        // The call does not name the destination, so assume the oldest group.
         let stream = ValueStream::new(value.record().clone(), cx.hints.common_rules());
         let rest = Some((stream, reserved));
         Ok(Export { rest, loader: ChunkLoader::default(), read_set: report.read_set })
@@ -130,7 +134,8 @@ impl Export {
         if !self.loader.poll(cx.node, &mut value.stream, cx.settings.chunk_bytes) {
             return Err(NoWindow::Pending);
         }
-        // The commit would fail. The next attempt locks the keys, so that it sends nothing in vain.
+        // The value has changed, so the commit would fail. The next attempt locks the keys, so that
+        // it sends nothing in vain.
         if !self.read_set.iter().all(|(key, state)| cx.node.store().is_unchanged(key, *state)) {
             return Err(fail(StopReason::Overtaken));
         }
@@ -142,8 +147,8 @@ impl Export {
     }
 }
 
-/// The time until which the part at this offset may wait for its destination. The parts fill the
-/// log there, and only a snapshot with all earlier ones frees it.
+/// The deadline of the part at this offset. The parts fill the destination's log, and only a
+/// snapshot with all earlier parts frees it, so later parts wait longer.
 pub(super) fn part_deadline(cx: &Context<'_>, offset: u64) -> Now {
     cx.deadline() + Duration::from_micros(offset / SNAPSHOT_BYTES_PER_MICRO)
 }

@@ -1,4 +1,5 @@
-//! A multiset of keys: several attempts may have the same key.
+//! The coordinator must know whether any transaction attempt uses a key, and several attempts may
+//! use the same key. So it keeps the keys in a multiset.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,10 @@
-//! Transactions across groups. `docs/internals/groups.md` has the protocol, and
-//! `store/groups/transactions.rs` the part of the logs.
+//! A command, MULTI or script whose keys are in several groups must still be atomic. The client's
+//! node *coordinates* it as an optimistic two-phase commit. Each group's part is a *branch*, and
+//! the log of one group, the *decider*, decides the commit. So a dead coordinator blocks nothing.
+//!
+//! The [`Coordinator`] in this file queues requests, runs their attempts, and retries after
+//! conflicts. `docs/internals/groups.md` has the protocol, and `store/groups/transactions.rs`
+//! applies its log steps.
 //!
 //! | file | idea |
 //! |---|---|
@@ -40,27 +45,28 @@ use crate::calls::{Context, Ended, TransactionCall};
 use crate::node::GroupSettings;
 use crate::topology::pauses::PauseWait;
 
-/// The transactions of this node's clients, and the recovery of those that other nodes have left.
+/// Coordinates the transactions of this node's clients, and recovers those that other nodes have
+/// abandoned.
 pub(super) struct Coordinator {
     queue: Queue,
-    /// The requests that wait for queries, before they enter the queue.
+    /// The requests that wait for search queries, before they enter the queue.
     paused: Vec<(Batch, PauseWait)>,
     /// When the first of these waits may end by itself.
     resume_at: Option<Now>,
     /// The requests that wait for working memory. They hold no lock and no memory meanwhile.
     short_of_memory: Vec<(Batch, QueuePlace)>,
-    /// By their numbers.
+    /// The attempts under way, by number.
     attempts: BTreeMap<u64, Attempt>,
     /// The attempts whose calls have all ended.
     due: BTreeSet<u64>,
-    /// The keys of the attempts that are answered, and wait for `finish`.
+    /// The keys of the attempts whose clients have their replies, and that still wait for `finish`.
     finishing: KeyCounts,
-    /// When the attempts that hold locks are looked at next.
+    /// The next time to renew the locks of the attempts.
     renew_at: Option<Now>,
     last_number: u64,
     steps: Steps,
     recovery: Recovery,
-    /// The ends of requests, for the router.
+    /// The results of requests, for the router.
     ended: Vec<(u64, WorkEnd)>,
 }
 
@@ -82,12 +88,13 @@ impl Coordinator {
         }
     }
 
-    /// Takes the work of a request. It begins no attempt after `deadline`.
+    /// Takes the work of a request. No attempt for it begins after `deadline`.
     pub fn take(&mut self, cx: &Context<'_>, request: u64, work: Work, deadline: Now) {
         let now = cx.node.now();
         let pauses = &cx.hints.pauses;
         let mut batch = Batch::of(now, request, work, deadline);
-        // Beside undrained eventual writes this node's group must be asked, which parts a batch.
+        // With undrained eventual writes, this node's group must be asked first, which would split
+        // a joined batch.
         batch.joins_disjoint &= cx.node.store().slots.overlaid() == 0;
         let mut wait = pauses.wait(now, cx.settings.request_timeout, &|it| batch.may_write(it));
         match wait.next_at(now, pauses) {
@@ -117,10 +124,10 @@ impl Coordinator {
         let mut woken = Vec::new();
         for (mut batch, place) in std::mem::take(&mut self.short_of_memory) {
             self.refuse_overdue(cx, &mut batch, StopReason::NoMemory);
-            // A shortage is an estimate that ignores the spare memory, so an attempt may fit
-            // without a turn.
+            // A shortage is an estimate that ignores the spare memory, so try again after the pause
+            // even without a turn.
             let is_due = batch.next_at() <= now;
-            // An attempt may wait for another group, so it must not keep the first place.
+            // An attempt may wait for another group, so it gives up its place in the memory queue.
             if batch.requests.is_empty() || is_due || place.has_turn() {
                 woken.push(batch);
             } else {
@@ -134,17 +141,18 @@ impl Coordinator {
         }
     }
 
-    /// Takes the ends of requests.
+    /// Takes the results of the finished requests.
     pub fn take_ended(&mut self) -> Vec<(u64, WorkEnd)> {
         std::mem::take(&mut self.ended)
     }
 
-    /// True if [`Coordinator::tick`] has work that no time or input will bring it to.
+    /// True if [`Coordinator::tick`] has work now, which no timer or input will trigger.
     pub fn has_work(&self) -> bool {
         self.queue.has_news() || !self.due.is_empty() || !self.ended.is_empty()
     }
 
-    /// True if this node has answered a write to a key that its owner may not have done yet.
+    /// True if this node has acknowledged a write to this key that the key's owner may not have
+    /// applied yet.
     pub fn is_finishing(&self, key: &[u8]) -> bool {
         self.finishing.contains(key)
     }
@@ -162,7 +170,7 @@ impl Coordinator {
         }
     }
 
-    /// Takes the end of a call.
+    /// Takes the result of a call.
     pub fn ended(&mut self, cx: &mut Context<'_>, call: TransactionCall, ended: Ended) {
         let results = match call {
             TransactionCall::Steps(number) => self.steps.ended(number, ended),
@@ -225,7 +233,8 @@ impl Coordinator {
                 self.steps.undecided.remove(&number);
                 self.queue.release(&mut attempt.batch);
                 if !attempt.batch.successors.is_empty() {
-                    // During an outage their time-outs must not add up.
+                    // During an outage the successors run at once, so that their time-outs do not
+                    // add up.
                     let successors = attempt.batch.take_successors(cx.deadline());
                     self.queue.push_split(successors, !conclusion.suggests_outage());
                 }
@@ -264,9 +273,9 @@ impl Coordinator {
         let may_pass =
             matches!(reason, StopReason::Failed(Failure::Unserved(Unserved::Unknown(_))));
         match reason {
-            // One request may be the cause, and must not take the others along.
+            // One request may be the cause, and must not fail the others. Split the batch.
             StopReason::Failed(_) | StopReason::Stuck | StopReason::NoMemory if !batch.is_alone => {
-                // They share keys, and each conflict between them would repeat a transfer.
+                // The requests share keys, and each conflict between them would repeat a transfer.
                 let is_serial = batch.has_long_value;
                 let mut batches = batch.split();
                 for plain in batches.extract_if(.., |it| it.is_lone_command_of_job()) {
@@ -306,7 +315,7 @@ impl Coordinator {
         }
     }
 
-    /// True if its recovery looks at the store's locks soon, also without news.
+    /// True if recovery will check the store's locks soon, even if they do not change.
     pub fn will_look_at_locks(&self) -> bool {
         self.recovery.next_at().is_some()
     }

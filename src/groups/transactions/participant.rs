@@ -1,5 +1,8 @@
-//! A member's part in a transaction outside of the log: it executes a branch on a stage, and
-//! validates the states of a transaction that has only read. Neither leaves anything behind.
+//! The work of a group in a transaction that needs no log entry, and that any member can do.
+//!
+//! The member executes the group's commands (its *branch*) on a private view of the store, a
+//! *stage*, and returns their results with the states of the keys read. For a transaction that has
+//! only read, it validates that those states still hold. Neither changes the store.
 
 use std::sync::Arc;
 
@@ -18,7 +21,7 @@ use crate::wire::message::Execute;
 /// The transactions that must end before a branch can run.
 ///
 /// # Errors
-/// Waiting does not help.
+/// The reason why waiting would not help.
 pub(crate) fn ahead_of(
     store: &Store,
     Execute { holder, commands, .. }: &Execute,
@@ -34,7 +37,8 @@ pub(crate) fn ahead_of(
     let mut ahead = Vec::new();
     for key in keys {
         let others = locks.ahead_of(*holder, key);
-        // It may hold locks that these transactions wait for, so it must not wait out of order.
+        // This transaction may hold locks that the others wait for. Waiting outside the lock queue
+        // could deadlock.
         if !others.is_empty() && locks.is_open(*holder) && !locks.queue(key).contains(holder) {
             return Err(StopReason::Overtaken);
         }
@@ -66,7 +70,7 @@ pub(crate) fn execute(
     Ok(Executed { time, results, read_set, copies })
 }
 
-/// The step of a command that does the prepared writes of a transaction.
+/// The transaction step in a command, if that step applies prepared writes.
 pub(crate) fn finishing_step<'c>(command: &'c Command<'_>) -> Option<&'c TransactionStep> {
     let Command::Group(group) = command else { return None };
     let GroupStep::Transaction(step) = &*group.step else { return None };
@@ -74,11 +78,12 @@ pub(crate) fn finishing_step<'c>(command: &'c Command<'_>) -> Option<&'c Transac
         .then_some(&**step)
 }
 
-/// The encoded `stall` for a `finish` whose writes meet a damaged block. It reads the disk.
+/// The encoded `stall` step that replaces a `finish` whose writes meet a damaged block. This reads
+/// the disk.
 pub(crate) fn stall_for(store: &Arc<Store>, command: &Command<'_>) -> Option<Bytes> {
     let &TransactionStep { id, floor, .. } = finishing_step(command)?;
     let (effects, time) = store.groups.locks.read().prepared_effects(id)?;
-    // A stage refuses messages.
+    // A stage refuses pub/sub messages, so leave them out.
     let on_keys = with_bytes(&effects).filter(|(it, _)| matches!(it.scope(), Scope::NamedKeys));
     let commands = Vec::from_iter(on_keys.map(|(_, bytes)| bytes)).concat().into();
     let writes = Execute { holder: id, commands, time: Some(time), copies: Default::default() };
@@ -122,7 +127,7 @@ pub(crate) fn validate(
     holder: TransactionId,
     read_set: &[(Key, KeyState)],
 ) -> Result<(), StopReason> {
-    // The locks first: a key that is unlocked later has got its new version before.
+    // Check the locks first: a transaction writes a key's new version before it unlocks the key.
     let locks = store.groups.locks.read();
     let is_free = read_set.iter().all(|(key, _)| locks.ahead_of(holder, key).is_empty());
     drop(locks);

@@ -1,16 +1,19 @@
-//! The requests that wait for an attempt, and which of them share one.
+//! Transactions across groups are expensive, and abort each other on shared keys. So requests wait
+//! in this queue, which decides when each begins an attempt, and which requests share one as a
+//! *batch*.
 //!
 //! **Requests for the same key.** Attempts of one node on the same key would only abort each other.
-//! So a request waits while its node has an attempt on one of its keys, and all that have waited
-//! for a key then run as one transaction. If that transfers a long value, they run one after the
-//! other instead.
+//! So a request waits while its node has an attempt on one of its keys. All requests that have
+//! waited for a key then run as one transaction, or one after the other if a long value must be
+//! transferred.
 //!
-//! **Disjoint requests.** An attempt costs far more than a short write in it. So blind writes for
-//! the same groups run as one transaction too. They need no outcome from any group, so none waits
-//! for the locked or cold key of another. After a conflict each has its own attempt.
+//! **Disjoint requests.** An attempt costs far more than a short write in it. So *blind* writes,
+//! which read nothing, run as one transaction if they are for the same groups. They need no result
+//! from any group, so none waits for another's locked or cold key. After a conflict each gets its
+//! own attempt.
 //!
-//! Both are sound, because the requests of a batch are under way at the same time. Linearizability
-//! lets them take effect in any order, at one moment too.
+//! Both are sound, because the requests of a batch are concurrent. Linearizability lets them take
+//! effect in any order, and so also at the same moment.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::mem;
@@ -25,8 +28,8 @@ use super::key_counts::KeyCounts;
 
 /// The longest wait for another attempt of this node, which may wait for a group that is down.
 const WAIT_MAX: Duration = Duration::from_millis(250);
-/// For each disjoint request that a conflict has repeated, this many later ones stay apart. So
-/// where conflicts are common, few requests lose an attempt to the conflict of another.
+/// For each joined request that a conflict has repeated, this many later requests are not joined.
+/// So where conflicts are common, few requests lose an attempt to another's conflict.
 const APART_PER_REPEAT: usize = 4;
 
 /// The batches without an attempt.
@@ -34,9 +37,9 @@ pub(super) struct Queue {
     waiting: VecDeque<Batch>,
     /// The batches that further disjoint requests may join, by their groups.
     open: BTreeMap<BTreeSet<GroupId>, Batch>,
-    /// Says how long those stay open.
+    /// Decides how long the open batches wait for more requests.
     delay: CommitDelay,
-    /// The number of the next requests that join no disjoint ones.
+    /// How many of the next requests join no disjoint batch.
     apart: usize,
     /// The keys that attempts and open batches have reserved.
     busy: KeyCounts,
@@ -68,7 +71,7 @@ impl Queue {
         }
     }
 
-    /// Queues a batch that has had an attempt, so that the later ones may join it.
+    /// Queues a batch that has had an attempt at the front, so that later requests may join it.
     pub fn push_front(&mut self, batch: Batch) {
         if !batch.requests.is_empty() {
             self.waiting.push_front(batch);
@@ -109,8 +112,8 @@ impl Queue {
         ready
     }
 
-    /// Adds a batch to the open one of its groups, if it may join. Returns a batch that is ready:
-    /// this one, or the open one if that is full.
+    /// Adds a batch to the open batch of its groups, if it may join. Returns a batch that is ready:
+    /// `batch` itself, or the open batch if that is full.
     fn join_disjoint(&mut self, mut batch: Batch, owner: impl Fn(u16) -> GroupId) -> Option<Batch> {
         if !batch.joins_disjoint {
             return Some(batch);
@@ -137,7 +140,8 @@ impl Queue {
         let mut by_key = BTreeMap::<Key, usize>::new();
         for mut batch in mem::take(&mut self.waiting) {
             let is_busy = batch.keys.iter().any(|key| self.busy.contains(key));
-            // A key that is busy here may be busy at other nodes too, and would abort its company.
+            // A key that is busy here may be busy at other nodes too, and would abort the joined
+            // requests.
             batch.joins_disjoint &= !is_busy;
             let may_wait = now < batch.due_at + WAIT_MAX;
             if now < batch.due_at || !batch.is_alone && is_busy && may_wait {

@@ -1,5 +1,10 @@
-//! A leader ends the transactions whose coordinators are silent. Its time-outs only say when to
-//! ask: the decider's log answers, and a coordinator that is alive after all gets the same answer.
+//! A transaction's coordinator may die while groups hold its locks, or before all have heard the
+//! decision. Each leader therefore ends the transactions in its store whose coordinators are
+//! silent.
+//!
+//! The leader asks the *decider*, the group whose log decides the commit, and logs the answer.
+//! Time-outs only say when to ask: a coordinator that is alive after all gets the same answer. A
+//! leader that keeps a commit decision sends `finish` to the groups that may lack it.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,53 +18,55 @@ use super::steps::Steps;
 use crate::calls::Context;
 use crate::node::GroupNode;
 
-/// The silence after which a leader acts. A coordinator gives three signs of life in this time.
+/// The silence after which a leader acts. A coordinator renews its locks three times in this time.
 const SILENCE: Duration = Duration::from_millis(400);
-/// The time between two looks at the store, while it has locks or decisions.
+/// The time between two checks of the store, while it has locks or decisions.
 const INTERVAL: Duration = Duration::from_millis(100);
-/// The longest wait for a group. Then the leader asks again, perhaps of a restored one.
+/// The longest wait for a group. Then the leader asks again, and may reach a restored copy of the
+/// group.
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The transactions that this node has seen in its store.
 #[derive(Default)]
 pub(super) struct Recovery {
-    /// The store's revision of its locks at the latest turn.
+    /// The revision of the store's locks at the latest turn.
     pub revision: u64,
-    /// For each transaction its renewals, `None` for a decision, and the time since they are so.
-    /// Every member keeps it, so that a new leader need not wait anew.
+    /// For each transaction: its count of renewals (`None` for a decision), and the time at which
+    /// that last changed. Every member tracks this, so that a new leader need not wait anew.
     seen: BTreeMap<TransactionId, (Option<u64>, Now)>,
     inquiries: BTreeMap<TransactionId, Inquiry>,
     /// The lost keys of stalled transactions, as this node has logged them.
     reported: BTreeMap<TransactionId, Vec<Key>>,
     look_at: Option<Now>,
-    /// The last index that the store had applied at the latest look.
+    /// The store's applied index at the latest check.
     applied: Index,
 }
 
-/// The steps under way for one transaction.
+/// The recovery steps under way for one transaction.
 struct Inquiry {
     question: Question,
     /// The number of steps without a result.
     open: usize,
     have_all_answered: bool,
-    /// The latest decision that a group has reported. A commit stays.
+    /// The decision that a group has reported. A reported commit is never replaced.
     is_committed: Option<bool>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Question {
-    /// `resolve`, of the decider.
+    /// Sends `resolve` to the decider.
     Decider,
-    /// `resolve`, of all groups, because the decider's log is lost.
+    /// Sends `resolve` to all groups, because the decider's log is lost.
     Survivors,
-    /// `finish`, of the groups that may lack this group's decision.
+    /// Sends `finish` to the groups that may lack this group's decision.
     Unfinished,
-    /// The last step, of this group.
+    /// Logs the last step in this group.
     Own,
 }
 
 impl Recovery {
-    /// Looks at the store if that is due, and asks for what a silent coordinator has left.
+    /// Checks the store if that is due, and begins to recover the transactions of silent
+    /// coordinators.
     pub fn tick(&mut self, cx: &mut Context<'_>, steps: &mut Steps) {
         let (now, store) = (cx.node.now(), cx.node.store());
         let has_news =
@@ -81,7 +88,8 @@ impl Recovery {
             return;
         }
         for OpenTransaction { id, decider, peers, is_prepared, has_staged, .. } in open {
-            // A transfer is dear to repeat, and should outlast an election or a slow snapshot.
+            // A transfer is expensive to repeat, so it should outlast an election or a slow
+            // snapshot.
             let is_in_transfer = has_staged && !is_prepared;
             // While apply waits for a snapshot, the coordinator's renewals wait in the log.
             if is_in_transfer && has_paused && cx.node.facts().commit > applied {
@@ -129,7 +137,7 @@ impl Recovery {
         asked: &[Participant],
         action: Action,
     ) {
-        // The signs of life come through the log, so they are as far apart as its commits.
+        // Renewals come through the log, so a slow log lengthens the allowed silence.
         let is_silent = cx.node.now().since(self.seen[&id].1) >= cx.timeout(SILENCE);
         if is_silent && !self.inquiries.contains_key(&id) {
             let deadline = cx.after(CALL_TIMEOUT);
@@ -164,7 +172,7 @@ impl Recovery {
         }
     }
 
-    /// Logs what the answers have shown. If they show nothing, the next look asks again.
+    /// Logs the decision that the answers show. If they show none, the next check asks again.
     fn conclude(&mut self, cx: &mut Context<'_>, steps: &mut Steps, id: TransactionId) {
         let Some(inquiry) = self.inquiries.remove(&id) else { return };
         let action = match (inquiry.question, inquiry.is_committed) {

@@ -1,5 +1,7 @@
-//! Steps on their way into the logs. The steps of all transactions that one turn has for a group
-//! share a call, and so an entry.
+//! Each step of a transaction (`lock`, `prepare`, `commit`, `finish` and so on) must enter a
+//! group's log, and a log entry costs a sync. So the steps that all transactions have for a group
+//! in one turn share a call, and so an entry. Steps that are not urgent wait for the next such
+//! entry.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
@@ -12,10 +14,10 @@ use nodesync_commands::{Group, GroupStepExt};
 use crate::calls::{Context, Ended, Purpose, TransactionCall};
 use crate::wire::message::Body;
 
-/// From this many bytes on, a call takes no further step. So parts of long values share no entry.
+/// A call of this many bytes takes no further step. So parts of long values share no entry.
 const CALL_BYTES: usize = 128 << 10;
 
-/// Who waits for the outcome of a step.
+/// The part of the coordinator that waits for the outcome of a step.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Asker {
     Attempt(u64),
@@ -29,7 +31,7 @@ struct Gathered {
     commands: Vec<u8>,
     askers: Vec<Asker>,
     deadline: Now,
-    /// A copy of its first steps, if these add no data and the others do.
+    /// A copy of the call's first steps, if those add no data and the others do.
     piggybacked: Option<Box<Gathered>>,
 }
 
@@ -38,10 +40,10 @@ struct Gathered {
 pub(super) struct Steps {
     /// The numbers of this node's attempts that may still lock, commit or ask for their decision.
     pub undecided: BTreeSet<u64>,
-    /// By group, and by whether they add data: without memory a leader refuses a whole entry, but
-    /// it must take the steps that end transactions.
+    /// The calls to send, by group and by whether they add data. A leader without memory refuses a
+    /// whole entry, but must accept the steps that end transactions.
     gathered: BTreeMap<(GroupId, bool), Vec<Gathered>>,
-    /// The steps that are not urgent, and the time at which they go alone.
+    /// The steps that are not urgent, and the time at which they are sent alone.
     later: BTreeMap<GroupId, (Now, Gathered)>,
     /// The calls under way, without their commands.
     calls: BTreeMap<u64, (GroupId, Gathered)>,
@@ -72,7 +74,7 @@ impl Steps {
         self.push(group, TransactionStep { id, floor: 0, action }, Asker::Recovery(id), deadline);
     }
 
-    /// Adds a step that waits until `at` for the entry of another one.
+    /// Adds a step that waits until `at` to share the entry of another step.
     pub fn add_later(
         &mut self,
         group: GroupId,
@@ -122,7 +124,7 @@ impl Steps {
         }
     }
 
-    /// Takes the end of a call. Returns the result of each of its steps.
+    /// Takes the result of a call. Returns the result of each of its steps.
     pub fn ended(&mut self, number: u64, ended: Ended) -> Vec<(Asker, Result<Outcome, Unserved>)> {
         let (outcomes, unserved) = match ended {
             Ok(Body::Outcomes(outcomes)) => (outcomes, Unknown::Forgotten.into()),
@@ -130,7 +132,8 @@ impl Steps {
             Err(unserved) => (Vec::new(), unserved),
         };
         let Some((group, mut call)) = self.calls.remove(&number) else { return Vec::new() };
-        // The leader has refused them only for their company, so they go again alone.
+        // The leader has refused these steps only because the others add data. Send them again
+        // alone.
         if let Some(again) = call.piggybacked.filter(|_| unserved.is_lack_of_space()) {
             call.askers.drain(..again.askers.len());
             self.gathered.entry((group, false)).or_default().push(*again);

@@ -1,4 +1,6 @@
-//! The calls by which a node's listeners hear the other groups, and their responses.
+//! A client that listens at one node (`CHANGES … CLUSTER`, keyspace notifications, PUBSUB) expects
+//! to hear the whole cluster. Its node therefore asks the other groups. This file has those calls
+//! and their responses. A group's *feed* is its list of recent changes, kept in memory.
 
 use nodesync_base::codec::byte_form;
 use nodesync_base::types::{Index, Publication, Value};
@@ -6,26 +8,28 @@ use nodesync_protocol::{Position, Reply};
 use nodesync_service::{ChangesQuery, SubscribersQuery};
 use nodesync_store::Handover;
 
-/// A call for a listener.
+/// A call that a node makes for its listening clients. The variant's response follows the arrow.
 #[expect(missing_docs, reason = "the fields are what their names say")]
 #[derive(Clone, Debug)]
 pub enum ListenCall {
-    /// → `Page`, `Compacted` or `NoFeed`, after a ReadIndex. Without `since`, the present position
+    /// Reads a page of the feed after a ReadIndex → `Page`, `Compacted` or `NoFeed`. Without
+    /// `since`, it asks for the current position.
     Changes { since: Option<Position>, query: ChangesQuery },
-    /// → `Done`, once the feed has a change after this index, or after this time
+    /// Waits at most `millis` for a change after the index `since` → `Done`.
     AwaitChange { since: Index, millis: u64 },
-    /// → `Events`, once there are notifications of these classes, or after this time
+    /// Waits at most `millis` for keyspace notifications of these classes → `Events`.
     Events { since: Option<Index>, classes: u16, millis: u64 },
-    /// → `Events`, for classes with the channels of subkeys, which need more bits
+    /// Like `Events`, with more bits for the classes that have subkey channels → `Events`.
     SubkeyEvents { since: Option<Index>, classes: u32, millis: u64 },
-    /// → `Done`. This very member keeps its latest events, so that it can take over from another
+    /// Asks the called member to keep its latest events, so that it can take over from another
+    /// member → `Done`.
     KeepEvents,
-    /// → `Subscribers` of this very member
+    /// Counts the subscribers of the called member → `Subscribers`.
     Subscribers(SubscribersQuery),
 }
 
 impl ListenCall {
-    /// The time for which the called member may hold it back, in milliseconds.
+    /// The time for which the called member may delay its response, in milliseconds.
     pub(crate) fn wait_ms(&self) -> u64 {
         match *self {
             ListenCall::AwaitChange { millis, .. }
@@ -41,7 +45,7 @@ impl ListenCall {
 #[derive(Clone, Debug)]
 pub enum ListenReply {
     Page(GroupPage),
-    /// The changes up to this index are gone.
+    /// The feed has dropped the changes up to this index.
     Compacted(Index),
     /// The member runs without `--feed-memory`.
     NoFeed,
@@ -54,18 +58,19 @@ pub enum ListenReply {
     Subscribers(Vec<(Value, u64)>),
 }
 
-/// One group's share of a reply to `CHANGES … CLUSTER`.
+/// One group's part of a reply to `CHANGES … CLUSTER`.
 #[derive(Clone, Debug)]
 pub struct GroupPage {
     /// The position to continue from.
     pub next: Position,
-    /// The entry of the first change, wanted or not. `None` if there is no change.
+    /// The log index of the first change, whether or not the query matches it. `None` if there is
+    /// no change.
     pub first: Option<Index>,
-    /// The wanted changes, as the client gets them.
+    /// The changes that match the query, as the client gets them.
     pub changes: Vec<Reply>,
-    /// The slots that the first entry brings. No later entry of a page brings any.
+    /// The slots that arrive with the page's first entry. No later entry of a page brings slots.
     pub arrivals: Vec<Handover>,
-    /// The slots that have left since the wanted position, also after this page.
+    /// The slots that have left the group since the requested position, even after this page.
     pub departures: Vec<Handover>,
 }
 

@@ -1,4 +1,8 @@
-//! Calls between nodes of any groups, and their responses. Each call may come several times.
+//! The requests between groups (*calls*), their responses, and the encoding of both.
+//!
+//! A caller repeats a call until some member of the called group answers, so each call may arrive
+//! several times. A *level* is a group's feature level: only a group at that level can read the
+//! call. An *outcome* is the result of one command, before it is rendered as a RESP reply.
 
 use std::collections::BTreeMap;
 
@@ -19,7 +23,7 @@ use nodesync_store::Resolution;
 
 use super::listen_calls::{ListenCall, ListenReply};
 
-/// From this many bytes of keys on, a call for elements or its response takes no further one.
+/// The bytes of keys after which a call for elements, or its response, takes no further key.
 pub(crate) const WATCH_BYTES: usize = 256 << 10;
 
 /// The tag of [`Call::RenderedWrite`] in its byte form.
@@ -28,14 +32,15 @@ const RENDERED_WRITE: u8 = 132;
 /// A call, and the group that it is meant for.
 #[derive(Clone, Debug)]
 pub struct Addressed {
-    /// The id of that group's log. Another group may listen at the address by now.
+    /// The id of the called group's log. The receiver checks it, because another group may have
+    /// taken over the address.
     pub to: u64,
     /// The call.
     pub call: Call,
 }
 
 impl Addressed {
-    /// Decodes a call. The commands of a write share the frame, because they may be long.
+    /// Decodes a call. A write's commands may be long, so they share the frame's memory.
     pub(crate) fn of_frame(frame: &Bytes) -> Result<Addressed, Malformed> {
         let reader = &mut Reader::new(frame);
         let to = u64::take(reader)?;
@@ -50,79 +55,88 @@ impl Addressed {
     }
 }
 
-/// A request that any member of a group can answer.
+/// A request that any member of a group can answer. The variant's response follows the arrow.
 #[expect(missing_docs, reason = "the fields are what their names say")]
 #[derive(Clone, Debug)]
 pub enum Call {
-    /// → `Outcomes`. Encoded commands that go through the log, once
+    /// Applies encoded commands through the log, at most once for each `id` → `Outcomes`.
     Write { id: ForeignId, commands: Bytes },
-    /// → `Outcomes` of the first of these encoded reads, at least of one. Only a node's own
-    /// eventual sessions read without a ReadIndex
+    /// Runs encoded reads → `Outcomes` of the first reads, at least one. Only a node's own eventual
+    /// connections read without a ReadIndex.
     Read { commands: Bytes, is_eventual: bool },
-    /// → `Surveyed`. A scatter read: an encoded read of all keys, as far as the group serves these
-    /// slots
+    /// Runs a scatter read, such as KEYS, on those of `slots` that the group serves → `Surveyed`.
     Survey { slots: SlotSet, command: Bytes },
-    /// → `Job`. An encoded job; with an id if it may write
+    /// Runs an encoded script job → `Job`. A job that may write has an id.
     Job { id: Option<ForeignId>, job: Bytes },
-    /// → `Done`, once one of the keys may have an element, or after this time. For a group
-    /// below level 8
+    /// Waits at most `millis` until one of the keys may have an element → `Done`. For a group below
+    /// level 8.
     Watch { wants: Vec<(Key, Awaited)>, millis: u64 },
-    /// → `Done`. For the listeners of all members of a group below level 8
+    /// Publishes to the subscribers of all members → `Done`. For a group below level 8.
     Publish(Vec<Publication>),
-    /// → `Done`. For the listeners of this very member. From level 8 on
+    /// Publishes to the subscribers of the called member only → `Done`. From level 8 on.
     Deliver(Vec<Publication>),
-    /// For a listener at the calling node. From level 8 on
+    /// Serves a listening client of the calling node → `Listened` or `Done`. From level 8 on.
     Listen(ListenCall),
-    /// → `Description`. It brings the caller's own, unless its group is new
+    /// Exchanges descriptions → `Description`. A caller whose group is new sends none.
     Describe(Option<Box<Description>>),
-    /// → `Description`, or `Refused`. A new group asks the metadata group for its number
+    /// Asks the metadata group to give a new group its number → `Description` or `Refused`.
     Admit(Group),
-    /// → `Done`. A new group, whose log has this id, takes its layout. Only from the node itself
+    /// Logs the first layout of a new group, whose log has this id → `Done`. A node sends this call
+    /// only to itself.
     Enter { id: u64, report: Box<GossipReport> },
-    /// → `Done`, with true once this very member has drained the slots of this `freeze`
+    /// Asks whether the called member has drained its eventual writes for the slots of this
+    /// `freeze` → `Done`, with the answer.
     Drain { freeze: Index, slots: SlotRange },
-    /// → `Description` after a ReadIndex, with the metadata if this group keeps it
+    /// Asks for a description after a ReadIndex → `Description`, with the metadata if the group
+    /// keeps it.
     Metadata,
-    /// → `Description` as for `Metadata`, but also with the kinds that some group cannot read yet.
-    /// From level 9 on
+    /// Like `Metadata`, but includes the kinds of metadata that some group cannot read yet. From
+    /// level 9 on.
     WholeMetadata,
-    /// → `Elements`, or `Done` if this member lacks the caller's wants. The changes are to those of
-    /// the earlier calls on this link, unless it `is_first`. From level 8 on
+    /// Waits for elements at the keys of blocked clients → `Elements`, or `Done` if the member has
+    /// lost the caller's wants. Unless `is_first`, `changes` amend the wants of the earlier calls
+    /// on this link. From level 8 on.
     AwaitElements { is_first: bool, changes: Vec<WantsChange> },
-    /// → `Scripts`, after a ReadIndex. The texts with these SHA-1. From level 8 on
+    /// Asks for the scripts with these SHA-1 digests, after a ReadIndex → `Scripts`. From level 8
+    /// on.
     Scripts(Vec<Vec<u8>>),
-    /// → `Backup`, or `Refused`. From level 8 on
+    /// One step of a backup of all groups → `Backup` or `Refused`. From level 8 on.
     Backup(BackupId, BackupStep),
-    /// → `Located`. It brings the caller's description. From level 8 on
+    /// Sends the caller's description, and asks for the addresses of all groups → `Located`. From
+    /// level 8 on.
     Locate(Box<Description>),
-    /// → `Executed`, or `Stopped`. With `is_fresh` it waits for a ReadIndex. From level 8 on
+    /// Executes a transaction's commands without applying them → `Executed` or `Stopped`. With
+    /// `is_fresh` it waits for a ReadIndex. From level 8 on.
     Execute { execute: Execute, is_fresh: bool },
-    /// → `Done`, or `Stopped`. After a ReadIndex these keys must have these states, and no lock but
-    /// that of `holder`. From level 8 on
+    /// Validates a read set after a ReadIndex → `Done` or `Stopped`. The keys must have these
+    /// states, and no lock but that of `holder`. From level 8 on.
     Validate { holder: TransactionId, read_set: Vec<(Key, KeyState)> },
-    /// → `Exporter`, or `Stopped`. After a ReadIndex the member executes a branch, and keeps the
-    /// value that its last command returns. From level 9 on
+    /// Like `Execute` after a ReadIndex, but the member keeps the value that the last command
+    /// returns → `Exporter` or `Stopped`. From level 9 on.
     Export { id: StagedId, execute: Execute },
-    /// → `Part`, or `Stopped`. The next part of a value that this very member keeps
+    /// Reads the next part of a value that the called member has exported → `Part` or `Stopped`.
     ReadPart { id: StagedId, offset: u64 },
-    /// → `Done`. The member drops that value
+    /// Drops an exported value → `Done`.
     EndExport(StagedId),
-    /// `Read` for an eventual session of another node: it waits for a ReadIndex, but for no lock.
-    /// From level 8 on
+    /// Like `Read`, for an eventual connection of another node: it waits for a ReadIndex, but for
+    /// no lock. From level 8 on.
     ReadPastLocks(Bytes),
-    /// `Survey` for an eventual session: it waits for no lock. From level 8 on
+    /// Like `Survey`, for an eventual connection: it waits for no lock. From level 8 on.
     ScatterReadPastLocks { slots: SlotSet, command: Bytes },
-    /// → `MoveProgress`, which only the leader has. From level 8 on
+    /// Asks for the progress of a move, which only the leader knows → `MoveProgress`. From level 8
+    /// on.
     MoveProgress,
-    /// → `Definitions` after a ReadIndex, or `Done` if this group does not keep the metadata. It
-    /// names an index or an alias, or asks for all. From level 8 on
+    /// Asks for the definition of one index or alias, or for all names, after a ReadIndex →
+    /// `Definitions`, or `Done` if the group does not keep the metadata. From level 8 on.
     Definitions(Option<Bytes>),
-    /// `Definitions` for the encoded part of the catalog that these words name. From level 9 on
+    /// Like `Definitions`, for the encoded part of the catalog that these words name. From level 9
+    /// on.
     CatalogPart(Vec<Bytes>),
-    /// → `Searched`. A query by this encoded definition, as far as the group serves these slots.
-    /// It may run for this time. From level 8 on
+    /// Runs a search query for at most `millis`, on those of `slots` that the group serves →
+    /// `Searched`. `definition` is the encoded index definition. From level 8 on.
     Search { query: SearchQuery, definition: Bytes, slots: SlotSet, millis: u64 },
-    /// `Search` with a check that the share fits those of the other groups. From level 9 on
+    /// Like `Search`, but checks that the result is consistent with those of the other groups. From
+    /// level 9 on.
     CheckedSearch {
         query: SearchQuery,
         definition: Bytes,
@@ -130,67 +144,72 @@ pub enum Call {
         millis: u64,
         check: CutCheck,
     },
-    /// → `Done`. For this time this very member begins no new transaction on keys with these
-    /// prefixes, and no portion of a move. 0 ends the pause. From level 9 on
+    /// Pauses the called member for `millis` → `Done`. Meanwhile it begins no transaction on keys
+    /// with these prefixes, and no batch of a move. 0 ends the pause. From level 9 on.
     Pause { id: TransactionId, prefixes: Vec<Bytes>, millis: u64 },
-    /// → `Fetched`, or `Done` to ask again. A piece of the response that this very member has
-    /// offered to the call with this number, on this link. From level 9 on
+    /// Fetches a piece of the long response that the called member has offered for the call
+    /// `number` on this link → `Fetched`, or `Done` to ask again. From level 9 on.
     Fetch { number: u64, offset: u64 },
-    /// → `Done`. The member drops that response. From level 9 on
+    /// Drops the response that was offered for the call with this number → `Done`. From level 9 on.
     Dismiss(u64),
-    /// `Write` with a rendering for each outcome. A long one may be `Remote`. From level 9 on
+    /// Like `Write`, with the reply format of each outcome. A long outcome may then stay at the
+    /// member, as `Outcome::Remote`. From level 9 on.
     RenderedWrite { id: ForeignId, commands: Bytes, renderings: Vec<Rendering> },
-    /// `Read` or `ReadPastLocks` with such renderings. From level 9 on
+    /// Like `Read` or `ReadPastLocks`, with the reply format of each outcome. From level 9 on.
     RenderedRead { commands: Bytes, is_past_locks: bool, renderings: Vec<Rendering> },
-    /// → `Window`, or `Refused`. A part of a reply that this very member keeps. From level 9 on
+    /// Reads a part of a long reply that the called member keeps → `Window` or `Refused`. From
+    /// level 9 on.
     Window { id: ReplyId, offset: u64, protocol: Protocol },
-    /// → `Done`. Such replies with their numbers of received bytes. The member drops those that
-    /// have no number. From level 9 on
+    /// Renews the leases of kept replies, each with the number of bytes received → `Done`. The
+    /// member drops a reply that has `None`. From level 9 on.
     RenewReplies(Vec<(ReplyId, Option<u64>)>),
-    /// → `Roster`. From level 9 on
+    /// Asks for the group's standbys and zones → `Roster`. From level 9 on.
     Roster,
-    /// `Describe` → `Detailed`. From level 10 on
+    /// Like `Describe`, with the optional fields → `Detailed`. From level 10 on.
     DescribeInDetail(Option<Box<Description>>),
-    /// → `Progress`. Asks this very member about the earlier calls on this link. From level 10 on
+    /// Asks the called member which earlier calls on this link it still executes → `Progress`. From
+    /// level 10 on.
     Progress,
 }
 
-/// What the clients of a node wait for at a key from now on.
+/// The elements that a node's blocked clients wait for at one key. It replaces the earlier list.
 #[derive(Clone, Debug)]
 pub struct WantsChange {
     pub key: Key,
-    /// Each with the microseconds for which its first client has waited. None end the watch.
+    /// Each want, with the microseconds that its first client has waited. An empty list ends the
+    /// watch.
     pub wants: Vec<(Awaited, u64)>,
 }
 
-/// A transaction's commands for one group, to be executed on a stage.
+/// A transaction's commands for one group, which executes them on a private view of its store.
 #[derive(Clone, Debug)]
 pub struct Execute {
-    /// The transaction, whose own locks do not hold it up.
+    /// The transaction. Its own locks do not block its commands.
     pub holder: TransactionId,
     /// The encoded commands.
     pub commands: Bytes,
-    /// The time at which its earlier commands have run in that group.
+    /// The time at which the transaction's earlier commands ran in this group.
     pub time: Option<UnixTime>,
-    /// The keys of which the coordinator wants copies, and the most bytes of all.
+    /// The keys whose values the coordinator wants copied, and the limit on their total bytes.
     pub copies: (Vec<Key>, u64),
 }
 
 /// The response to a call.
 #[derive(Clone, Debug)]
 pub struct Response {
-    /// What the call asks for.
+    /// The result of the call.
     pub body: Body,
-    /// The owners by the responding node's log, if the caller may have asked the wrong group.
+    /// The slot owners according to the responder's log, if the caller may have asked the wrong
+    /// group.
     pub owners: Option<SlotMap<Owner>>,
 }
 
-/// See [`Call`].
+/// The result in a response. Each variant of [`Call`] names the variants that answer it.
 #[expect(missing_docs, reason = "the calls describe them")]
 #[derive(Clone, Debug)]
 pub enum Body {
     Outcomes(Vec<Outcome>),
-    /// The outcome, and the slots that it covers.
+    /// The outcome of a scatter read, and the slots that it covers.
     Surveyed {
         slots: SlotSet,
         outcome: Outcome,
@@ -198,7 +217,7 @@ pub enum Body {
     Job(Bytes),
     Description(Box<Description>),
     Done(bool),
-    /// No member would answer otherwise.
+    /// A final refusal: no other member would answer differently.
     Refused(String),
     /// This copy of the call has no result. Another member may have one.
     Unserved(Unserved),
@@ -206,34 +225,35 @@ pub enum Body {
     Stopped(StopReason),
     Exporter(NodeId),
     Part(ValuePart),
-    /// The keys that have elements, and those that the group does not serve. Their watches end.
+    /// The keys that have elements, and the keys that the group does not serve. The watches of both
+    /// end.
     Elements {
         filled: Vec<(Key, Counts)>,
         elsewhere: Vec<Key>,
     },
     Scripts(Vec<Bytes>),
-    /// The encoded definition of the named index, if there is one; or the names of all.
+    /// The encoded definition of the named index, if it exists, or the names of all indexes.
     Definitions(Vec<Bytes>),
     Searched(Share),
-    /// The response has about this many bytes, and the caller must fetch it.
-    /// If that fails, it takes the `fallback`: the outcomes, with an error for each long one.
+    /// The response has about `len` bytes, and the caller must fetch it. If the fetch fails, the
+    /// caller uses `fallback`: the outcomes, with an error in place of each long one.
     Offered {
         len: u64,
         fallback: Option<Vec<Outcome>>,
     },
-    /// Bytes of a remote reply, as its client reads them.
+    /// The next bytes of a kept reply, rendered as the client reads them.
     Window {
         bytes: Bytes,
         is_last: bool,
     },
-    /// A piece of an encoded response, and the length of all.
+    /// A piece of an encoded response, and the length of the whole response.
     Fetched {
         total: u64,
         bytes: Bytes,
     },
     Roster(Box<Roster>),
     Detailed(Box<Description>, Box<Details>),
-    /// The numbers of the calls that the member still executes. Without a leader it may never
+    /// The numbers of the calls that the member still executes. A member without a leader may never
     /// finish them.
     Progress {
         executing: Vec<u64>,
@@ -243,7 +263,7 @@ pub enum Body {
     Backup(BackupReply),
     /// `None` while no copy is under way.
     MoveProgress(Option<MoveProgress>),
-    /// The addresses of the node's own group, and of the groups that it hears.
+    /// The addresses of the responder's own group, and of the other groups that answer it.
     Located {
         cluster: u64,
         groups: Vec<(GroupId, Vec<String>)>,
@@ -259,12 +279,12 @@ pub struct Roster {
     pub zones: BTreeMap<NodeId, String>,
 }
 
-/// The speed of a group's move.
+/// The speed of a slot move, and its remaining time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MoveProgress {
     /// The mean rate of the copy.
     pub bytes_per_second: u64,
-    /// An estimate, at that rate.
+    /// The estimated time until the move ends, at that rate.
     pub seconds_left: u64,
 }
 
@@ -273,26 +293,28 @@ pub struct MoveProgress {
 pub struct BackupId {
     /// The id of the log of the coordinator's group.
     pub log: u64,
-    /// The coordinator, its boot, and its number for the attempt.
+    /// The coordinator's node id, its boot number, and its number for the attempt.
     pub request: RequestId,
 }
 
-/// A group's part in a backup. All steps after `Hold` go to the member that has answered it.
+/// One step of a group in a backup. All later steps go to the member that has answered `Hold`.
 #[derive(Clone, Debug)]
 pub enum BackupStep {
-    /// → `Held`, or `Busy`. The leader holds back all writes, and the member takes a snapshot
+    /// The leader holds back all writes, and the member takes a snapshot → `Held` or `Busy`.
     Hold,
-    /// → `Released`, or `Lapsed` if the log has an entry between the hold and its release
+    /// Lets writes go on → `Released`, or `Lapsed` if the log has an entry between the hold and its
+    /// release.
     Release,
-    /// → `Writing`. The member resolves its snapshot, and writes it to its disk
+    /// The member completes the open transactions and moves in its snapshot, and writes the
+    /// snapshot to its disk → `Writing`.
     Write(Box<Resolution>),
-    /// → `Writing`, or `Written`. The coordinator is alive
+    /// Renews the coordinator's lease → `Writing` or `Written`.
     Renew,
-    /// → `Piece`, from this offset on
+    /// Reads the written snapshot from this offset on → `Piece`.
     Read(u64),
-    /// → `Released`. The member releases its group, and drops the snapshot
+    /// The member releases its group, and drops the snapshot → `Released`.
     End,
-    /// → `Cut`, or `NoCut`. For a standby, its leader holds and releases all groups
+    /// A standby asks its leader to hold and release all groups → `Cut` or `NoCut`.
     Cut,
 }
 
@@ -304,10 +326,10 @@ pub enum BackupReply {
     Released,
     Lapsed,
     Writing,
-    /// The length of the snapshot.
+    /// The snapshot is on disk, and has this length.
     Written(u64),
     Piece(Bytes),
-    /// The member knows nothing of the attempt, or the step comes out of turn.
+    /// The member does not know the attempt, or the step comes out of order.
     Unknown,
     /// All groups are released. These members keep their snapshots under this id.
     Cut(BackupId, Vec<Held>),
@@ -315,53 +337,54 @@ pub enum BackupReply {
     NoCut(String),
 }
 
-/// The state in which a group is held.
+/// The state of a group at the moment when a backup holds back its writes.
 #[derive(Clone, Debug)]
 pub struct Held {
     /// The member that has the snapshot.
     pub node: NodeId,
-    /// The index of the hold.
+    /// The log index of the hold.
     pub index: Index,
     /// The group's layout.
     pub layout: Layout,
-    /// Its commits that another group may not have finished.
+    /// The transactions that this group has committed, and that another group may not have
+    /// finished.
     pub committed: Vec<TransactionId>,
 }
 
-/// A group, as one of its nodes describes it.
+/// The gossip message: the state of a group, as one of its nodes sees it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Description {
-    /// What its log says.
+    /// The layout and members according to the group's log.
     pub report: GossipReport,
-    /// Its leader.
+    /// The group's leader.
     pub leader: Option<NodeId>,
     /// The members that the node does not hear.
     pub away: Vec<NodeId>,
-    /// Its feature level.
+    /// The group's feature level.
     pub level: Level,
-    /// The time that its log would give an entry.
+    /// The time that the group's log would give a new entry.
     pub time: UnixTime,
-    /// The bytes of memory that it has left for data, or can free by eviction.
+    /// The bytes of memory that the group has left for data, or can free by eviction.
     pub free_memory: u64,
-    /// The number of its keys.
+    /// The number of keys in the group.
     pub keys: u64,
-    /// The digest of its metadata.
+    /// The digest of the group's copy of the metadata.
     pub metadata_digest: u64,
-    /// From its leader: what its order waits for; else empty.
+    /// Why the group's move is waiting. Empty unless the leader describes the group.
     pub waits_for: String,
 }
 
 /// The optional fields of a [`Description`].
 ///
-/// Each travels with a tag and a length, and a reader skips the tags that it does not know. So a
-/// new field needs no feature level. No log holds them.
+/// Each field travels with a tag and a length, and a reader skips unknown tags. So a new field
+/// needs no feature level. No log holds these fields.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Details {
     /// The expected time from an append to its commit.
     pub commit_micros: Option<u64>,
     /// The standbys and zones.
     pub roster: Option<Roster>,
-    /// From the leader, while it copies slots.
+    /// The progress of a move. Only the leader sends it, while it copies slots.
     pub move_progress: Option<MoveProgress>,
 }
 
@@ -477,8 +500,8 @@ byte_form!(struct Description {
     report, leader, away, level, time, free_memory, keys, metadata_digest, waits_for,
 });
 
-/// The byte form of an outcome has no stop reason. From level 10 on, the reasons follow the other
-/// fields of a response, unless all are unstated.
+/// An encoded outcome has no stop reason. So from level 10 on, the reasons follow the other fields
+/// of a response, unless all are `Unstated`.
 impl ByteForm for Response {
     fn put(&self, out: &mut Vec<u8>) {
         self.body.put(out);
@@ -504,7 +527,7 @@ impl ByteForm for Response {
 }
 
 impl Body {
-    /// The reasons of the commands that it sends back.
+    /// The stop reasons of the commands that the group has sent back undone.
     fn stop_reasons_mut(&mut self) -> impl Iterator<Item = &mut StopReason> {
         let outcomes = if let Body::Outcomes(all) = self { &mut all[..] } else { &mut [] };
         outcomes.iter_mut().filter_map(|outcome| match outcome {

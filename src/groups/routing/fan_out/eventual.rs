@@ -1,6 +1,7 @@
-//! The eventual commands that a forwarded run has piggybacked on its writes. They need neither a
-//! majority nor an unlocked key. So the fan-out ends early where one of them would begin a round or
-//! has failed, and the session serves that command by its own route.
+//! A connection may send eventual commands along with its forwarded strong writes (*piggybacked*).
+//! Eventual commands need neither a majority nor an unlocked key, so they must not wait or fail as
+//! strong ones do. The fan-out therefore ends early where a piggybacked command would begin a round
+//! or has failed. The connection then serves that command by its ordinary route.
 
 use nodesync_base::types::{Failure, Outcome};
 
@@ -13,13 +14,14 @@ impl FanOut {
         let (now, layout) = (cx.node.now(), cx.hints.layout());
         let has_outage = layout
             .is_some_and(|layout| layout.remaining().any(|group| cx.hints.seems_down(now, group)));
-        // A transaction would let them wait for that group, or for the locks that it has left.
+        // In a transaction, eventual commands would wait for the group that is down, or for its
+        // locks.
         self.is_cautious |= has_outage || !cx.has_leader();
         self.piggybacked = positions;
     }
 
-    /// The position from which the session takes over, if it must. The commands from there on have
-    /// failed or are pending, so none has overtaken a piggybacked one.
+    /// The position from which the connection must take over, if any. All commands from there on
+    /// have failed or are pending, so none has overtaken a piggybacked command.
     pub(super) fn handover(&self) -> Option<usize> {
         let first = self.first_pending();
         let latest = self.piggybacked.iter().rfind(|at| **at <= first)?;

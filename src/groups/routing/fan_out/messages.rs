@@ -1,6 +1,9 @@
-//! The messages that a forwarded run carries. Only the client's node can send them in order, so its
-//! commands travel without them, and the fan-out sends each once the commands before it have ended.
-//! Under [`MessageRule::Logged`] a transaction takes them into this group's log instead.
+//! A forwarded pipeline or MULTI may contain PUBLISH, and its messages must leave in order with the
+//! commands. Only the client's node can ensure that. So the commands travel without their messages,
+//! and the fan-out publishes each message once the commands before it have ended.
+//!
+//! Messages arrive here wrapped in an EXEC. Under [`MessageRule::Logged`], a transaction takes them
+//! into this group's log instead.
 
 use bytes::Bytes;
 use nodesync_base::types::{Failure, Outcome, Publication, Unserved};
@@ -18,7 +21,7 @@ pub(super) struct CarriedMessages {
     /// The EXEC with its messages.
     whole: Bytes,
     publications: Vec<Publication>,
-    /// True if it has nothing else, and so cannot fail.
+    /// True if the EXEC has only messages, and so cannot fail.
     is_alone: bool,
     /// True while a transaction has the whole EXEC.
     is_logged: bool,
@@ -43,7 +46,8 @@ impl FanOut {
         let is_alone = commands.is_empty() && exec.watched.is_empty();
         let rest = Exec { watched: exec.watched.clone(), commands: &commands };
         command.bytes = Command::Exec(rest).to_vec().into();
-        // An empty EXEC goes along with the command before it, so that it is no change of group.
+        // An empty EXEC takes the slot of the previous command, so that it causes no change of
+        // group.
         if is_alone
             && let Some(previous) = self.pending.back()
             && let Target::Keys { first_slot: slot, .. } = previous.command.target
@@ -96,7 +100,7 @@ impl FanOut {
         self.messages.partition_point(|it| it.position < position)
     }
 
-    /// True if a sub-request has nothing but messages, and the target of the command before it.
+    /// True if a sub-request has only messages, and has taken the slot of the previous command.
     pub(super) fn goes_along(&self, part: &SubRequest) -> bool {
         let carried = self.messages.get(self.messages_before(part.position));
         carried.is_some_and(|it| it.position == part.position && it.is_alone)

@@ -1,13 +1,15 @@
-//! Fan-out: the commands of one forwarded request on their way to the groups that own their keys.
+//! The commands of one forwarded request may belong to several groups, but must take effect in
+//! their order. A fan-out sends them to their groups and collects their results (*outcomes*).
 //!
-//! It goes in rounds. A round sends one group its next commands in order. A command that comes back
-//! as `Elsewhere` is certainly not done, and neither are the later ones: they go again in the next
-//! round. So a pipeline keeps its order, also while slots move. Only eventual reads and writes go
-//! to all groups at the same time.
+//! It works in rounds. A round sends one group its next commands, in order. A command that comes
+//! back as `Elsewhere` is certainly not done, and neither are the later ones, so all go again in
+//! the next round. A pipeline thus keeps its order even while slots move. Only eventual reads and
+//! writes go to all groups at once.
 //!
 //! The [`plan`] chooses the commands of each round, and whether they become a transaction. Below
-//! the level of transactions a command is divided by its keys if it can be. A command on all keys
-//! has a round of its own.
+//! the feature level of transactions, a command is divided by its keys if possible. A command on
+//! all keys, such as KEYS or FLUSHALL, has a round of its own, and collects one *share* from each
+//! group. Such a read of names is a *listing*.
 
 mod eventual;
 mod messages;
@@ -39,18 +41,18 @@ const STOPS_MAX: u32 = 8;
 /// A command, or the part of it that is not done yet.
 #[derive(Debug)]
 pub(crate) struct SubRequest {
-    /// The position of its outcome.
+    /// The position of the command's outcome in the request.
     position: usize,
     pub command: RoutedCommand,
     /// If the command was divided: the positions of these keys in the whole command.
     key_positions: Vec<usize>,
-    /// The group that has got it last, and true if its keys seemed to be in several then.
+    /// The group that was asked last, and true if the keys then seemed to be in several groups.
     asked: Option<(GroupId, bool)>,
-    /// Why it has come back last.
+    /// Why the sub-request was last sent back undone.
     stop_reason: Option<StopReason>,
-    /// The number of rounds that have ended at it since it first came back.
+    /// The number of rounds that have stopped at this sub-request since it was first sent back.
     stops: u32,
-    /// The slots of a read on all keys before its first share came.
+    /// The slots of a read on all keys, as they were before its first share came.
     all_slots: Option<SlotSet>,
     /// True once a flush has reached the metadata group.
     has_dropped_indexes: bool,
@@ -61,10 +63,10 @@ pub(crate) struct SubRequest {
 /// Which commands of a request must take effect in their order.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Order {
-    /// All.
+    /// All commands.
     #[default]
     Kept,
-    /// Those on the same key.
+    /// Only commands on the same key.
     ByKey,
 }
 
@@ -79,18 +81,19 @@ pub(crate) struct FanOut {
     outcomes: Vec<Option<Outcome>>,
     /// Encoded eventual writes that the commands for this node's group must see.
     pub merges: Vec<u8>,
-    /// About the bytes of the outcomes that have come.
+    /// The approximate bytes of the outcomes so far.
     pub weight: usize,
-    /// True if one of them is long, and has stayed at its owner.
+    /// True if an outcome is long, and has stayed at its owner.
     pub has_remote_reply: bool,
-    /// For the key names that wait for those of further groups.
+    /// The memory of a listing's key names, which wait for those of further groups.
     reserved: Reserved,
     /// The memory of this node that a listing waits for, before it begins anew.
     pub shortage: Option<Shortage>,
     order: Order,
-    /// True once a transaction of several commands has failed, or would. Each goes by itself.
+    /// True once a transaction of several commands has failed, or would fail. Each command then
+    /// gets its own transaction.
     is_cautious: bool,
-    /// The groups that have not served a round. Their further commands fail at once.
+    /// The groups that have failed to serve a round. Further commands for them fail at once.
     silent: BTreeSet<GroupId>,
     /// The unsent messages, by position.
     messages: VecDeque<CarriedMessages>,
@@ -114,18 +117,19 @@ impl SubRequest {
         }
     }
 
-    /// True if `test` holds for one of its keys.
+    /// True if `test` holds for one of the command's keys.
     pub fn any_key(&self, test: impl Fn(&[u8]) -> bool) -> bool {
         let mut holds = false;
         self.decoded().for_each_key(&mut |key| holds = holds || test(key));
         holds
     }
 
-    /// The reason if this outcome says that it is not done, and that another attempt may do it.
+    /// The stop reason, if `outcome` says that the command is not done and may succeed in another
+    /// attempt.
     fn stopped_by(&self, outcome: &Outcome) -> Option<StopReason> {
         let seemed_in_one_group = matches!(self.asked, Some((_, false)));
         match outcome {
-            // A slot has moved, and its keys are in several groups now.
+            // A slot has moved, so the command's keys are in several groups now.
             Outcome::Failed(failure) if failure.needs_transaction() && seemed_in_one_group => {
                 Some(StopReason::CrossesGroups)
             }
@@ -133,7 +137,7 @@ impl SubRequest {
         }
     }
 
-    /// True if it is on named keys, and their groups may take part in a transaction.
+    /// True if the command names its keys, and their groups may take part in a transaction.
     fn may_be_transaction(&self, hints: &Hints) -> bool {
         let Target::Keys { first_slot: Some(first), other_slots, .. } = &self.command.target else {
             return false;
@@ -143,7 +147,7 @@ impl SubRequest {
         owners.all(|group| hints.has_transactions(group) != Some(false))
     }
 
-    /// Where it can be executed, by the hints and by its refusals so far.
+    /// Where the command can be executed, according to the hints and its refusals so far.
     fn destination(&self, hints: &Hints, order: Order) -> Destination {
         let (group, is_crossed) = self.group(hints, 0);
         let wants_transaction =
@@ -157,7 +161,7 @@ impl SubRequest {
         }
     }
 
-    /// True if its keys need not be read or written atomically.
+    /// True if the command's keys need not be read or written atomically.
     fn may_be_divided(&self, order: Order) -> bool {
         match self.decoded() {
             // Each key only has to be unchanged from the time of its own read on.
@@ -166,7 +170,7 @@ impl SubRequest {
         }
     }
 
-    /// True if the owner of all its keys has sent it back, and another call would hardly help.
+    /// True if the owner of all keys has sent the command back, and another call would hardly help.
     fn is_blocked_at(&self, owner: GroupId) -> bool {
         let Some(reason) = self.stop_reason.filter(|_| self.asked == Some((owner, false))) else {
             return false;
@@ -183,7 +187,7 @@ impl SubRequest {
         self.decoded().grows()
     }
 
-    /// True if it may share a transaction with the other commands of its pipeline.
+    /// True if the command may share a transaction with the other commands of its pipeline.
     fn is_short(&self) -> bool {
         self.command.bytes.len() <= plan::BYTES_MAX && !self.decoded().may_take_long()
     }
@@ -204,7 +208,7 @@ impl SubRequest {
         if let Target::Slots(slots, _) = &self.command.target { Some(slots) } else { None }
     }
 
-    /// True if this group has got it last.
+    /// True if this group was asked last.
     pub fn was_sent_to(&self, group: GroupId) -> bool {
         self.asked.is_some_and(|(asked, _)| asked == group)
     }
@@ -218,7 +222,7 @@ impl SubRequest {
         }
     }
 
-    /// True if it is a flush that must go to the metadata group, although that may own no slot.
+    /// True for a flush that must go to the metadata group, although that group may own no slot.
     fn must_drop_indexes(&self) -> bool {
         self.slots().is_some()
             && !self.has_dropped_indexes
@@ -226,7 +230,8 @@ impl SubRequest {
             && self.decoded().drops_indexes()
     }
 
-    /// The group to ask, and true if the keys seem to be in several. `seed` is any number.
+    /// The group to ask, and true if the keys seem to be in several groups. `seed` chooses the slot
+    /// of RANDOMKEY.
     fn group(&self, hints: &Hints, seed: u64) -> (GroupId, bool) {
         match &self.command.target {
             Target::Keys { first_slot, concerns_all_keys: true, .. } => {
@@ -250,7 +255,8 @@ impl SubRequest {
         }
     }
 
-    /// A sub-request for each group that owns some of the keys; `None` if it must stay whole.
+    /// Divides the command into a sub-request for each owner of its keys. `None` if it must stay
+    /// whole.
     fn divide(&self, hints: &Hints) -> Option<Vec<(GroupId, SubRequest)>> {
         let mut command = self.decoded();
         let all = std::mem::take(keys_mut(&mut command)?);
@@ -271,7 +277,7 @@ impl SubRequest {
     }
 }
 
-/// The keys of a command that groups may share.
+/// The keys of a command that can be divided among groups.
 fn keys_mut<'c, 'a>(command: &'c mut Command<'a>) -> Option<&'c mut Vec<&'a [u8]>> {
     match command {
         Command::MGet(MGet { keys })
@@ -356,7 +362,7 @@ impl FanOut {
         self.pending.front().map_or(self.outcomes.len(), |part| part.position)
     }
 
-    /// True if no part of that command or of a later one is done.
+    /// True if no part of the first pending command, or of a later command, is done.
     fn is_rest_untouched(&self) -> bool {
         let is_whole = |part: &SubRequest| {
             part.key_positions.is_empty() && (part.slots().is_none() || part.asked.is_none())
@@ -365,7 +371,7 @@ impl FanOut {
             && self.pending.iter().all(is_whole)
     }
 
-    /// True if the first command has its outcome. Not while a round is under way.
+    /// True if the first command has its outcome. Call this only between rounds.
     pub fn has_first(&self) -> bool {
         self.pending.iter().all(|part| part.position > 0)
     }
@@ -412,7 +418,8 @@ impl FanOut {
         self.pending.drain(..len).collect()
     }
 
-    /// Takes the outcomes of the first of a transaction's sub-requests. False if it has timed out.
+    /// Takes a transaction's outcomes, which may cover only the first `parts`. False if it has
+    /// timed out.
     pub fn take_transaction(
         &mut self,
         hints: &Hints,
@@ -432,7 +439,8 @@ impl FanOut {
                 {
                     self.pending.push_back(part);
                 }
-                // It is not done, and its keys are in one group. A plain call streams its reply.
+                // The command is not done, and its keys are in one group. A plain call can stream
+                // its reply.
                 Some(Outcome::Failed(Failure::TooLongToForward | Failure::TransactionTooLarge))
                     if !self.is_cautious && !part.group(hints, 0).1 =>
                 {
@@ -449,8 +457,8 @@ impl FanOut {
         is_served
     }
 
-    /// Takes the round of a [`Plan::Call`]. `seed` is any number. The round may be empty although
-    /// sub-requests are pending: they wait until this node has heard the level of their group.
+    /// Takes the round of a [`Plan::Call`]. `seed` is a random number. The round may be empty
+    /// although sub-requests are pending: they wait until this node has heard their group's level.
     pub fn next_round(&mut self, hints: &Hints, len: usize, seed: u64) -> Round {
         let mut round = self.take_pending(hints, len, seed);
         round.retain(|group, parts| {
@@ -462,7 +470,7 @@ impl FanOut {
                 }
                 Some(level) => parts.retain_mut(|part| self.admit(part, level)),
                 None if parts.iter().all(|part| part.is_allowed(KNOWN_TO_ALL)) => {}
-                // All of them wait, so that none overtakes another.
+                // All sub-requests for this group wait, so that none overtakes another.
                 None => self.pending.extend(parts.drain(..)),
             }
             !parts.is_empty()
@@ -470,8 +478,8 @@ impl FanOut {
         round
     }
 
-    /// Rewrites a sub-request for a group at this level. False if that is impossible: then its
-    /// command has failed.
+    /// Rewrites a sub-request for a group at this level. If that is impossible, fails the command
+    /// and returns false.
     fn admit(&mut self, part: &mut SubRequest, level: Level) -> bool {
         if part.is_allowed(level) {
             return true;
@@ -484,7 +492,7 @@ impl FanOut {
         is_allowed
     }
 
-    /// Sorts the first `len` sub-requests by their groups.
+    /// Takes the first `len` pending sub-requests, and sorts them by group.
     fn take_pending(&mut self, hints: &Hints, len: usize, seed: u64) -> Round {
         let mut round = Round::new();
         for _ in 0..len {
@@ -521,7 +529,7 @@ impl FanOut {
                 self.pending.push_back(SubRequest { stop_reason: Some(reason), ..part });
                 false
             }
-            // The step of a group has the slots that it has covered.
+            // The outcome of a flush in one group is the set of slots that it has covered.
             Some(outcome) if part.slots().is_some() => {
                 let covered = match &outcome {
                     Outcome::Value(slots) => SlotSet::from_bytes(slots).unwrap_or_default(),
@@ -540,12 +548,12 @@ impl FanOut {
         }
     }
 
-    /// The working memory of the names that have come.
+    /// The working memory of the names that a listing has collected.
     pub fn listed_bytes(&self) -> usize {
         self.reserved.bytes()
     }
 
-    /// Takes one group's share of a read on all keys. True if the read has got any further.
+    /// Takes one group's share of a read on all keys. True if the read has made progress.
     pub fn take_share(
         &mut self,
         mut part: SubRequest,
@@ -562,7 +570,8 @@ impl FanOut {
         if share != busy {
             return self.cover(SubRequest { stop_reason: None, ..part }, covered, share);
         }
-        // Two listings that hold half of their names must not wait for each other.
+        // Start over and free the names: two half-complete listings must not wait for each other's
+        // memory.
         wanted.clone_from(all_slots);
         self.outcomes[part.position] = Some(initial.clone());
         self.reserved = Reserved::default();
@@ -580,8 +589,9 @@ impl FanOut {
         is_local: bool,
         memory: &Arc<WorkingMemory>,
     ) -> Outcome {
-        // This node's walk takes the earlier shares for the memory of other requests. If they
-        // are negligible, it has met a request that has ended since.
+        // This node's own walk mistakes the earlier shares for the memory of other requests, so
+        // waiting is futile. If those shares are negligible, the walk has met a request that has
+        // ended since.
         let is_in_own_way = is_local
             && self.listed_bytes() > memory.negligible_bytes()
             && share == Outcome::from(Rejected::Busy)
@@ -591,7 +601,8 @@ impl FanOut {
         }
         let bytes = share.copied_bytes();
         let own = bytes + self.listed_bytes();
-        // The names exist already. The first share has had its admission, and few hold up nothing.
+        // The names exist already. The first share was admitted before it came, and a few names
+        // block no other request.
         if own == bytes || own <= memory.negligible_bytes() {
             self.reserved.merge(memory.force(Consumer::Listing, bytes));
             return share;
@@ -609,7 +620,8 @@ impl FanOut {
         }
     }
 
-    /// Takes the outcome of a command on all keys for some slots. True if it has got any further.
+    /// Takes the outcome of a command on all keys for the `covered` slots. True if the command has
+    /// made progress.
     fn cover(&mut self, mut part: SubRequest, covered: &SlotSet, outcome: Outcome) -> bool {
         let drops_indexes = part.must_drop_indexes() && matches!(outcome, Outcome::Value(_));
         part.has_dropped_indexes |= drops_indexes;
@@ -621,7 +633,7 @@ impl FanOut {
                 self.pending.push_back(part);
                 return false;
             }
-            // One page, or one key, is all that is wanted.
+            // SCAN wants only one page, and RANDOMKEY only one key.
             Outcome::Page(..) | Outcome::Value(_) if !part.command.is_write => true,
             _ => rest.is_empty(),
         };
@@ -647,7 +659,7 @@ impl FanOut {
         let has_begun = part.has_dropped_indexes
             || part.slots().is_some_and(|slots| *slots != SlotSet::of(SlotRange::ALL));
         let unserved = match unserved {
-            // A read has done nothing.
+            // A read has no effect, so its result is never unknown.
             Unserved::Unknown(Unknown::Dropped) if !part.command.is_write => Rejected::Busy.into(),
             Unserved::Unknown(_) if !part.command.is_write => Rejected::NoOwner.into(),
             Unserved::Rejected(_) if part.command.is_write && has_begun => Unknown::Partly.into(),
@@ -656,15 +668,16 @@ impl FanOut {
         self.add(part, Outcome::Failed(Failure::Unserved(unserved)));
     }
 
-    /// Notes that a round has left sub-requests. Returns the reason of the first one, for which the
-    /// others wait.
+    /// Counts a stop at the first pending sub-request, and returns its reason. The others only wait
+    /// for that one.
     pub fn note_stop(&mut self) -> StopReason {
         match self.pending.iter_mut().min_by_key(|part| part.position) {
             Some(SubRequest { stop_reason: Some(reason), stops, .. }) => {
                 *stops += 1;
                 *reason
             }
-            // It is for another group than that round, or for one whose level is not known yet.
+            // The sub-request is for another group than the last round was, or for a group of
+            // unknown level.
             _ => StopReason::Elsewhere,
         }
     }
@@ -722,14 +735,14 @@ impl FanOut {
         });
     }
 
-    /// The outcomes up to the first command that is not done. Not while a round is under way.
+    /// The outcomes up to the first command that is not done. Call this only between rounds.
     pub fn into_outcomes(self) -> Vec<Outcome> {
         let done = self.pending.iter().map(|part| part.position).min().unwrap_or(usize::MAX);
         self.outcomes.into_iter().take(done).flatten().collect()
     }
 }
 
-/// True if, of two parts of a DEL, only one is certainly not done.
+/// True if exactly one of two parts of a divided DEL is certainly not done.
 fn is_partly_done(part: &SubRequest, one: &Outcome, other: &Outcome) -> bool {
     let is_rejected =
         |it: &Outcome| matches!(it, Outcome::Failed(Failure::Unserved(Unserved::Rejected(_))));

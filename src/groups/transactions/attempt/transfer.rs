@@ -1,4 +1,7 @@
-//! An attempt brings a long value to another group, and holds one part of it at a time.
+//! A command such as COPY may bring a value to another group that is too long for one log entry.
+//! The transaction's coordinator sends it ahead in parts, and holds only one part at a time. The
+//! source *exports* the value, and the destination *stages* the parts outside its keyspace until
+//! the commit.
 //!
 //! ```text
 //!  (export) ─▶ read a part ─▶ stage it ─▶ run again
@@ -7,7 +10,7 @@
 //! ```
 //!
 //! The transfer locks no key. The source exports the value after a ReadIndex, so the value is not
-//! older than the states that the run has found. The commit checks that it is not newer.
+//! older than the key states that the transaction has read. The commit checks that it is not newer.
 
 use std::time::Duration;
 
@@ -37,7 +40,7 @@ pub(super) struct Transfer {
     /// The response to the latest call.
     pub response: Option<Body>,
     unconfirmed: Option<SentPart>,
-    /// The weight that still fits into the destination below `maxmemory`.
+    /// The bytes that still fit into the destination below `maxmemory`.
     free_memory: u64,
     progress_at: Now,
     _reserved: Reserved,
@@ -47,9 +50,9 @@ pub(super) struct Transfer {
 struct SentPart {
     part: ValuePart,
     allows_oom: bool,
-    /// After a refusal it is sent again at this time, …
+    /// After a refusal, the time at which the part is sent again.
     repeat_at: Option<Now>,
-    /// … but not after this one.
+    /// The deadline for the part.
     until: Now,
 }
 
@@ -124,7 +127,7 @@ impl Attempt {
         self.enter(Phase::Run)
     }
 
-    /// Makes the next call or step. True if the destination has the whole value.
+    /// Makes the next call or log step. True if the destination has the whole value.
     fn advance_transfer(
         &mut self,
         cx: &mut Context<'_>,
@@ -154,7 +157,8 @@ impl Attempt {
         part.weight += record_bytes(key);
         part.total_weight += record_bytes(key);
         let until = part_deadline(cx, part.offset);
-        // The first part is judged as the command. The others give way while memory is full.
+        // The first part may exceed `maxmemory` if the command may. The other parts wait while
+        // memory is full.
         let allows_oom = allows_oom && part.offset == 0;
         // As the decider, the destination drops the parts of a dead coordinator without any help.
         let decider = self.decider(cx, vec![to])?;
@@ -165,7 +169,7 @@ impl Attempt {
         Ok(false)
     }
 
-    /// The next part; `None` if a member of the source is asked for the one at this offset.
+    /// The next part, or `None` after asking the source's member for the part at this offset.
     fn read_part(
         &mut self,
         cx: &mut Context<'_>,
@@ -194,7 +198,8 @@ impl Attempt {
         }
     }
 
-    /// Lets a part wait for which the destination had no memory, or returns the reason.
+    /// Schedules a retry of a part for which the destination had no memory. Returns any other
+    /// failure.
     fn pause(
         &mut self,
         now: Now,
@@ -254,7 +259,7 @@ impl Attempt {
     }
 }
 
-/// True if these works are a single command, MULTI or script.
+/// True if `works` is a single command, MULTI or script.
 fn is_one_command(works: &[Work]) -> bool {
     match works {
         [Work::Commands(commands)] => commands.len() == 1,
