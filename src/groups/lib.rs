@@ -1,52 +1,68 @@
-//! A node among several groups: it takes its clients' commands to the groups that own their keys,
-//! serves such commands of other nodes, and moves slots while it leads. `docs/internals/groups.md`
-//! has the protocol.
+//! Makes several Raft groups look like one Redis server.
+//!
+//! Each group owns some of the hash slots, and a client may send any command to any node. This
+//! crate takes a command to the groups that own its keys, serves such commands for other nodes,
+//! runs transactions across groups, and moves slots. `docs/internals/groups.md` has the protocols.
+//!
+//! # How it runs
+//!
+//! The crate does no I/O. One thread of each node gives [`GroupInput`]s to [`Groups::work`], which
+//! acts through the trait [`GroupNode`]. One such call is a *turn*. The simulator runs the same
+//! code under virtual time.
 //!
 //! Everything between groups is a *call*: a request that any member of a group can answer, and that
-//! is repeated at the next member until one does. No call decides anything. Logs do.
+//! is repeated at the next member until one does. Calls may be lost or arrive twice, so no call
+//! decides anything. Each decision is an entry in the log of exactly one group.
 //!
 //! ```text
-//!  Shell ─forwards─▶ router ─┐                 ┌─▶ gateway ──▶ Shell, store, scripts
-//!                    mover ──┼─▶ calls ─ ─ ─ ─ ┤   of the called node,
-//!                    gossip ─┘                 └─▶ gossip     which may be this one
+//!            the client's node                         a member of the owning group
+//!
+//!  connection ─▶ routing ─▶ transactions
+//!                   │            │
+//!                   ▼            ▼
+//!  moves, gossip ─▶     calls       ─ ─ ─ wire ─ ─ ─▶  gateway ─▶ log, store, scripts
 //! ```
 //!
-//! | file | idea |
+//! To follow a SET for another group's key, read `routing/router.rs`, `calls/mod.rs` and
+//! `gateway/mod.rs`, in this order.
+//!
+//! # The modules
+//!
+//! Each module uses only those below it in this table.
+//!
+//! | module | job |
 //! |---|---|
-//! | `node` | the node as this module uses it |
-//! | `message` | calls and responses |
-//! | `calls` | repeats a call at one member after the other; not done, or unknown |
-//! | `progress` | tells a slow call from a silent member |
-//! | `streams` | long data that another node pulls in windows |
-//! | `kept_replies`, `remote_replies` | a long reply, streamed from its owner to a client |
-//! | `offers`, `fetches` | any other long response, at the called node and at its caller |
-//! | `long_calls` | a long call holds up its link until it has working memory |
-//! | `hints` | what this node has heard of owners and members |
-//! | `router` | the forwarded requests of this node's clients, joined into calls |
-//! | `fan_out` | the commands of one request, until each has its outcome |
-//! | `job_forwarding` | a script on its way to the owner of its keys |
-//! | `script_cache` | the texts of scripts on their way between groups |
-//! | `transactions` | commands and scripts whose keys are in several groups, or locked |
-//! | `compat` | serves and calls released versions |
-//! | `gateway` | serves calls |
-//! | `reads` | the reads of one call |
-//! | `chunk_loader` | the cold values of a move or a transfer |
-//! | `scatter_read` | a group's share of KEYS, SCAN, DBSIZE and RANDOMKEY |
-//! | `scatter_search` | a query of search in all groups |
-//! | `query_cut`, `pauses` | such a query sees whole transactions, and pauses them if it must |
-//! | `parked_calls` | calls that wait for the end of transactions |
-//! | `remote_waits` | the keys of other groups that this node's clients wait for |
-//! | `watchers` | the keys of this group that other groups' clients wait for |
-//! | `gossip` | groups describe themselves to each other; a new group enters |
-//! | `details` | the optional fields of a description: latency, roster, progress of a move |
-//! | `mover` | a leader works on its group's order |
-//! | `move_meter` | rate and time left of a move |
+//! | `gateway` | serves the calls that arrive at this node |
+//! | `routing` | takes the requests of this node's clients to the owners of their keys |
+//! | `transactions` | two-phase commit for keys in several groups, and its recovery |
+//! | `moves` | a leader moves slots to another group |
+//! | `search` | a search query over all groups, on a consistent cut |
+//! | `blocking` | BLPOP and its kin on the keys of another group |
+//! | `listening` | pub/sub, keyspace notifications and `CHANGES` across groups |
 //! | `backup` | a backup of all groups at one instant |
-//! | `discovery` | finds groups at new addresses |
-//! | `listening` | this node's listeners hear the other groups |
-//! | `listen_calls`, `listen_source` | their calls, and the member that serves them |
-//! | `library_repeats` | a change of libraries that a cluster client sends to every group |
-//! | `relay` | publications on their way to other groups |
+//! | `gossip` | groups exchange layouts and metadata, and find each other |
+//! | `calls` | delivers a call despite failed members; streams long responses |
+//! | `compat` | the older forms of calls and responses, for rolling upgrades |
+//! | `topology` | this node's hints about slot owners, members and feature levels |
+//! | `node` | the trait through which the crate reaches its node |
+//! | `wire` | calls and responses, and their encoding |
+//!
+//! Most parts have the same four methods. `take` accepts a request, `tick` does the work that is
+//! due, `ended` accepts the result of a call, and `next_at` says when `tick` has work again.
+//!
+//! # Terms
+//!
+//! | term | meaning |
+//! |---|---|
+//! | layout | a log's record of the groups, the slot owners, and the move under way |
+//! | metadata group | the group that owns users, function libraries and index definitions |
+//! | level | a group's feature level: which calls and entries all its members can read |
+//! | shell | the part of a node that proposes writes and asks for a ReadIndex |
+//! | outcome | the result of one command, before it is rendered as a reply |
+//! | job | script commands of one connection, which run together |
+//! | eventual write | a write that a node acknowledges at once, and later *drains* into the log |
+//! | cold value | a value that is on disk only; a *reader* thread loads it |
+//! | working memory | a node's budget for the requests under way |
 
 #![warn(clippy::unwrap_used)]
 
@@ -112,7 +128,7 @@ use nodesync_service::{Answer, Answers, ReplyTo, Ticket};
 /// An event for [`Groups`].
 #[derive(Debug)]
 pub enum GroupInput {
-    /// From the shell: a request of this node's clients.
+    /// A request of this node's clients that needs another group, or a transaction.
     Forwarded(ForwardedRequest, ReplyTo),
     /// An encoded [`Addressed`] has come under the caller's number.
     #[expect(missing_docs, reason = "the fields are what their names say")]
@@ -133,15 +149,15 @@ pub enum GroupInput {
     Loaded,
     /// A transaction of [`GroupNode::speculate`] has had its run.
     Speculated(Ticket, Box<Speculation>),
-    /// See [`GroupNode::watch_filled`].
+    /// These keys have got elements. [`GroupNode::watch_filled`] starts these inputs.
     Filled(Vec<Key>),
-    /// The same after a flush, which names no keys.
+    /// A flush may have changed any watched key.
     Cleared,
-    /// See [`PopWork::wants`](nodesync_service::PopWork::wants).
+    /// The elements that this node's blocked clients wait for at these keys of other groups.
     Wants(Vec<(Key, Wants)>),
-    /// The changes of this entry without their values: see [`GroupNode::watch_changes`].
+    /// The changes of a log entry, without values. [`GroupNode::watch_changes`] starts these.
     Changed(Index, Vec<Change>),
-    /// A client of this node has published this.
+    /// A client of this node has published this message.
     Published(Publication),
     /// This reader wants a backup of all groups.
     BackUp(Arc<dyn BackupReader>),
@@ -151,7 +167,7 @@ pub enum GroupInput {
     SnapshotWritten(BackupId, Result<Box<dyn SnapshotBytes>, String>),
 }
 
-/// One node's part among the groups of its cluster.
+/// All that one node does with other groups, as a state machine without I/O.
 #[derive(Debug)]
 pub struct Groups {
     settings: GroupSettings,
@@ -175,7 +191,7 @@ pub struct Groups {
 }
 
 impl Groups {
-    /// Nothing is under way, and nothing is known beside the node's log.
+    /// Starts without calls, and without knowledge beyond the node's own log.
     pub fn new(settings: GroupSettings) -> Groups {
         Groups {
             coordinator: Coordinator::new(&settings),
@@ -210,7 +226,7 @@ impl Groups {
         let Groups { settings, calls, hints, router, waits, coordinator, gateway, .. } = self;
         let Groups { gossip, mover, relay, backups, discovery, .. } = self;
         let Groups { listeners, searches, offers, fetches, replies, .. } = self;
-        // All forwarded requests of the node wait for this thread.
+        // This thread must not read the disk: all forwarded requests of the node wait for it.
         let _rule = cold::forbid_reads();
         let mut answers = Answers::default();
         let cx = &mut Context { node, settings, calls, offers, hints, answers: &mut answers };
@@ -243,17 +259,17 @@ impl Groups {
                 GroupInput::Answer(ticket, answer) => gateway.answered(cx, ticket, answer),
                 GroupInput::JobEnded(ticket, end) => gateway.job_ended(cx, ticket, end),
                 GroupInput::Searched(ticket, end) => gateway.searched(cx, ticket, end),
-                // The tick of its owner finds the result.
+                // The part that has started the job finds its result in the next tick.
                 GroupInput::Loaded => {}
-                GroupInput::Speculated(ticket, it) => coordinator.speculated(ticket, it),
+                GroupInput::Speculated(ticket, run) => coordinator.speculated(ticket, run),
                 GroupInput::Filled(keys) => gateway.watchers.look_at_filled(cx.node, &keys),
                 GroupInput::Cleared => gateway.watchers.look_at_all(cx.node),
                 GroupInput::Wants(changes) => waits.change(cx, changes),
-                GroupInput::Changed(index, it) => gateway.listeners.changed(index, &it),
+                GroupInput::Changed(index, changes) => gateway.listeners.changed(index, &changes),
                 GroupInput::Published(publication) => relay.add(publication),
                 GroupInput::BackUp(reader) => backups.begin(cx, reader),
-                GroupInput::SnapshotTaken(id, it) => gateway.backups.snapshot_taken(id, it),
-                GroupInput::SnapshotWritten(id, it) => gateway.backups.written(id, it),
+                GroupInput::SnapshotTaken(id, taken) => gateway.backups.snapshot_taken(id, taken),
+                GroupInput::SnapshotWritten(id, bytes) => gateway.backups.written(id, bytes),
             }
         }
         gateway.tick(cx);
@@ -267,14 +283,14 @@ impl Groups {
                     Purpose::Route(number) => router.ended(cx, number, result),
                     Purpose::Fetch(number) => fetches.ended(cx, number, result),
                     Purpose::Window(id) => replies.ended(cx, id, result),
-                    Purpose::Renewal | Purpose::Probe => {}
+                    Purpose::Probe | Purpose::Unawaited => {}
                     Purpose::Wait(group, number) => waits.ended(cx, group, number, result),
                     Purpose::Scripts(number) => router.scripts.ended(cx, number, result),
                     Purpose::ScriptHandover(number) => gateway.handed_over(cx, number, result),
                     Purpose::Search(number) => searches.ended(cx, number, result),
                     Purpose::Move(round) => mover.ended(cx, round, result),
                     Purpose::Poll(group) => polls::take_answer(cx.hints, group, result.ok()),
-                    Purpose::Gossip(talk) => gossip.ended(cx, talk, result),
+                    Purpose::Gossip(call) => gossip.ended(cx, call, result),
                     Purpose::Transaction(call) => coordinator.ended(cx, call, result),
                     Purpose::Listen(purpose) => listeners.ended(cx, purpose, result),
                     Purpose::Relay(number) => relay.ended(number, &result),
@@ -338,13 +354,13 @@ impl Groups {
         self.hints.take_picture()
     }
 
-    /// True while a change of the store's locks is work: a call waits for a lock, or no look at the
-    /// locks is planned.
+    /// True while a change of the store's locks must cause a turn: a call waits for a lock, or no
+    /// check of the locks is scheduled.
     pub fn watches_locks(&self) -> bool {
         self.gateway.has_parked_calls() || !self.coordinator.will_look_at_locks()
     }
 
-    /// True if there has been such a change since the latest [`Groups::work`].
+    /// True if the watched locks have changed since the latest [`Groups::work`].
     pub fn lags(&self, store: &Store) -> bool {
         self.watches_locks() && self.coordinator.lags(store.groups.locks.revision())
     }
@@ -359,7 +375,7 @@ impl Groups {
         self.gateway.listeners.wants_changes()
     }
 
-    /// True while this node keeps a reply for another one, or the reverse.
+    /// True while this node keeps a reply for another node, or another node keeps one for it.
     pub fn has_streamed_replies(&self) -> bool {
         self.replies.next_at().or(self.gateway.replies.next_at()).is_some()
     }

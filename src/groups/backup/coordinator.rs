@@ -20,18 +20,15 @@ use nodesync_store::Manifest;
 
 use super::cut::Cut;
 use super::member::hold_timeout;
-use crate::calls::{Context, Ended, OWN, Purpose};
+use crate::calls::{CallResult, Context, OWN, Purpose};
 use crate::node::Origin;
-use crate::wire::message::{Addressed, BackupId, BackupReply, BackupStep, Body, Call, Held};
+use crate::wire::message::{Addressed, BackupId, BackupReply, BackupStep, Body, Call, HeldGroup};
 
 /// A backup fails after this many attempts.
 const ATTEMPTS_MAX: u32 = 20;
 
 /// The pause between two polls of the members that write their snapshots.
 const WRITING_PAUSE: Duration = Duration::from_millis(20);
-
-/// A number that no backup has, for calls whose results are ignored.
-const NO_BACKUP: u64 = 0;
 
 /// The receiver of a backup's file. No method blocks.
 pub trait BackupReader: fmt::Debug + Send + Sync {
@@ -79,11 +76,11 @@ struct Backup {
     id: BackupId,
     attempts: u32,
     /// The round that is under way, or has just ended.
-    round: Round,
+    round: BackupRound,
     /// The number of the round's unfinished calls.
     calls: usize,
     /// The first failure of the round.
-    trouble: Option<Trouble>,
+    trouble: Option<AttemptEnd>,
     /// The time at which the next round is due.
     resume_at: Now,
     /// True once the backup has asked for a piece in this turn of the thread.
@@ -93,7 +90,7 @@ struct Backup {
 }
 
 #[derive(Debug)]
-enum Round {
+enum BackupRound {
     Pause,
     /// A ReadIndex in each group. It finds a group that is down before any client's writes are
     /// held.
@@ -113,32 +110,32 @@ enum Round {
 #[derive(Debug)]
 struct HoldingMember {
     address: String,
-    held: Held,
+    held: HeldGroup,
     /// The length of the member's snapshot, once that is written.
     len: Option<u64>,
 }
 
 #[derive(Debug)]
-enum Trouble {
+enum AttemptEnd {
     /// Another attempt may succeed.
-    Passing(String),
+    Transient(String),
     Final(Delivery),
 }
 
 impl BackupCoordinator {
     /// Begins a backup.
     pub fn begin(&mut self, cx: &Context<'_>, reader: Arc<dyn BackupReader>) {
-        let backup = self.next_backup(cx, Round::Pause);
+        let backup = self.next_backup(cx, BackupRound::Pause);
         self.backups.insert(backup.number, (backup, reader));
     }
 
     /// Begins one attempt for a standby, which has probed the groups.
     pub fn begin_cut(&mut self, cx: &Context<'_>, standby: Origin) {
-        let backup = self.next_backup(cx, Round::Probe);
+        let backup = self.next_backup(cx, BackupRound::Probe);
         self.cuts.insert(backup.number, (backup, standby));
     }
 
-    fn next_backup(&mut self, cx: &Context<'_>, round: Round) -> Backup {
+    fn next_backup(&mut self, cx: &Context<'_>, round: BackupRound) -> Backup {
         self.last_number += 1;
         let number = self.last_number;
         let id = attempt_id(cx, number);
@@ -177,7 +174,7 @@ impl BackupCoordinator {
     }
 
     /// Takes the result of a call to a group.
-    pub fn ended(&mut self, cx: &Context<'_>, number: u64, group: GroupId, ended: Ended) {
+    pub fn ended(&mut self, cx: &Context<'_>, number: u64, group: GroupId, ended: CallResult) {
         let own = self.backups.get_mut(&number).map(|(backup, reader)| (backup, Some(&**reader)));
         let cut = self.cuts.get_mut(&number).map(|(backup, _)| (backup, None));
         let Some((backup, reader)) = own.or(cut) else { return };
@@ -210,16 +207,16 @@ impl Backup {
             Ok(()) => return true,
             Err(trouble) => trouble,
         };
-        let has_sent = matches!(self.round, Round::Read { .. });
+        let has_sent = matches!(self.round, BackupRound::Read { .. });
         self.end_attempt(cx);
         self.attempts += 1;
         let last = match trouble {
-            Trouble::Final(delivery) => delivery,
-            Trouble::Passing(reason) if has_sent => Delivery::Failed(reason),
-            Trouble::Passing(reason) if self.attempts >= ATTEMPTS_MAX => {
+            AttemptEnd::Final(delivery) => delivery,
+            AttemptEnd::Transient(reason) if has_sent => Delivery::Failed(reason),
+            AttemptEnd::Transient(reason) if self.attempts >= ATTEMPTS_MAX => {
                 Delivery::Failed(format!("{reason}, in the last of {ATTEMPTS_MAX} attempts"))
             }
-            Trouble::Passing(_) => {
+            AttemptEnd::Transient(_) => {
                 *last_number += 1;
                 self.id = attempt_id(cx, *last_number);
                 // A long, random pause: clients get most of the time, and two coordinators do not
@@ -244,8 +241,8 @@ impl Backup {
         }
         let trouble = match (self.trouble.take(), &self.round) {
             (Some(trouble), _) => trouble,
-            (None, Round::Probe) => self.hold(cx).err()?,
-            (None, Round::Hold) => {
+            (None, BackupRound::Probe) => self.hold(cx).err()?,
+            (None, BackupRound::Hold) => {
                 self.release(cx);
                 return None;
             }
@@ -256,31 +253,31 @@ impl Backup {
         };
         self.end_attempt(cx);
         Some(BackupReply::NoCut(match trouble {
-            Trouble::Passing(reason) | Trouble::Final(Delivery::Failed(reason)) => reason,
-            Trouble::Final(_) => "the leader cannot hold all groups".into(),
+            AttemptEnd::Transient(reason) | AttemptEnd::Final(Delivery::Failed(reason)) => reason,
+            AttemptEnd::Final(_) => "the leader cannot hold all groups".into(),
         }))
     }
 
-    fn hold(&mut self, cx: &mut Context<'_>) -> Result<(), Trouble> {
+    fn hold(&mut self, cx: &mut Context<'_>) -> Result<(), AttemptEnd> {
         check_levels(cx)?;
         let until = cx.node.now() + hold_timeout(cx);
-        self.call_groups(cx, Round::Hold, &Call::Backup(self.id, BackupStep::Hold), until);
+        self.call_groups(cx, BackupRound::Hold, &Call::Backup(self.id, BackupStep::Hold), until);
         Ok(())
     }
 
     fn release(&mut self, cx: &mut Context<'_>) {
-        self.round = Round::Release;
+        self.round = BackupRound::Release;
         self.call_members(cx, |_| BackupStep::Release);
     }
 
     /// Lets this standby's leader do the hold and the release.
-    fn ask_leader(&mut self, cx: &mut Context<'_>) -> Result<(), Trouble> {
+    fn ask_leader(&mut self, cx: &mut Context<'_>) -> Result<(), AttemptEnd> {
         check_levels(cx)?;
         let own = cx.hints.own();
         let leader = cx.node.facts().leader.and_then(|leader| address(cx, own, leader));
         let leader =
-            leader.ok_or_else(|| Trouble::Passing(format!("group {own} has no leader")))?;
-        self.round = Round::Release;
+            leader.ok_or_else(|| AttemptEnd::Transient(format!("group {own} has no leader")))?;
+        self.round = BackupRound::Release;
         self.calls = 1;
         let call = Addressed { to: cx.own_log(), call: Call::Backup(self.id, BackupStep::Cut) };
         cx.call_at(vec![leader], call, Purpose::Backup(self.number, own), cx.deadline());
@@ -291,39 +288,42 @@ impl Backup {
         &mut self,
         cx: &mut Context<'_>,
         reader: &dyn BackupReader,
-    ) -> Result<(), Trouble> {
+    ) -> Result<(), AttemptEnd> {
         let now = cx.node.now();
         match &self.round {
-            Round::Read { .. } => return self.read(cx, reader),
+            BackupRound::Read { .. } => return self.read(cx, reader),
             _ if now < self.resume_at => {}
-            Round::Pause => {
+            BackupRound::Pause => {
                 // No client should wait for a group that has left, or was replaced.
                 if cx.hints.layout().is_some_and(|layout| layout.ownership != Ownership::Valid) {
                     let reason = "this node's group serves no slots: see `nodesync status`";
-                    return Err(Trouble::Final(Delivery::Failed(reason.into())));
+                    return Err(AttemptEnd::Final(Delivery::Failed(reason.into())));
                 }
                 // If a group's level is only unknown, go on: the probe finds out why.
-                if let Err(trouble @ Trouble::Final(_)) = check_levels(cx) {
+                if let Err(trouble @ AttemptEnd::Final(_)) = check_levels(cx) {
                     return Err(trouble);
                 }
                 let call = Call::Read { commands: Bytes::new(), is_eventual: false };
-                self.call_groups(cx, Round::Probe, &call, cx.deadline());
+                self.call_groups(cx, BackupRound::Probe, &call, cx.deadline());
             }
-            Round::Probe if cx.hints.is_standby && !cx.node.is_leader() => self.ask_leader(cx)?,
-            Round::Probe => self.hold(cx)?,
-            Round::Hold => self.release(cx),
-            Round::Release => {
-                let all = self.members.iter().map(|(group, it)| (*group, &it.held)).collect();
-                let Cut { manifest, resolutions } = Cut::of(&all).map_err(Trouble::Passing)?;
-                self.round = Round::Write(manifest);
+            BackupRound::Probe if cx.hints.is_standby && !cx.node.is_leader() => {
+                self.ask_leader(cx)?
+            }
+            BackupRound::Probe => self.hold(cx)?,
+            BackupRound::Hold => self.release(cx),
+            BackupRound::Release => {
+                let all =
+                    self.members.iter().map(|(group, member)| (*group, &member.held)).collect();
+                let Cut { manifest, resolutions } = Cut::of(&all).map_err(AttemptEnd::Transient)?;
+                self.round = BackupRound::Write(manifest);
                 let write = |group| BackupStep::Write(Box::new(resolutions[&group].clone()));
                 self.call_members(cx, write);
             }
-            Round::Write(_) if self.members.values().any(|it| it.len.is_none()) => {
+            BackupRound::Write(_) if self.members.values().any(|member| member.len.is_none()) => {
                 self.resume_at = now + WRITING_PAUSE;
                 self.call_members(cx, |_| BackupStep::Renew);
             }
-            Round::Write(manifest) => {
+            BackupRound::Write(manifest) => {
                 let mut manifest = manifest.clone();
                 for entry in &mut manifest.0 {
                     entry.len = self.members[&entry.group].len.unwrap_or_default();
@@ -333,7 +333,7 @@ impl Backup {
                 reader.put(Delivery::Ready(head.len() as u64 + snapshots));
                 reader.put(Delivery::Piece(head.into()));
                 let rest = manifest.0.iter().rev().map(|entry| entry.group).collect();
-                self.round = Round::Read { rest, offset: 0, renew_at: now };
+                self.round = BackupRound::Read { rest, offset: 0, renew_at: now };
                 return self.read(cx, reader);
             }
         }
@@ -341,15 +341,15 @@ impl Backup {
     }
 
     /// Asks for the next piece, if the reader can take it.
-    fn read(&mut self, cx: &mut Context<'_>, reader: &dyn BackupReader) -> Result<(), Trouble> {
-        let Round::Read { rest, offset, renew_at } = &mut self.round else { return Ok(()) };
+    fn read(&mut self, cx: &mut Context<'_>, reader: &dyn BackupReader) -> Result<(), AttemptEnd> {
+        let BackupRound::Read { rest, offset, renew_at } = &mut self.round else { return Ok(()) };
         if rest.last().is_some_and(|group| self.members[group].len <= Some(*offset))
             && let Some(member) = rest.pop().and_then(|group| self.members.remove(&group))
         {
-            member.call(cx, self.id, BackupStep::End, NO_BACKUP);
+            member.call(cx, self.id, BackupStep::End, None);
             *offset = 0;
         }
-        let Some(group) = rest.last() else { return Err(Trouble::Final(Delivery::End)) };
+        let Some(group) = rest.last() else { return Err(AttemptEnd::Final(Delivery::End)) };
         let now = cx.node.now();
         if *renew_at <= now {
             *renew_at = now + cx.settings.request_timeout / 2;
@@ -358,13 +358,13 @@ impl Backup {
         } else if reader.has_capacity() && !self.has_read {
             self.calls = 1;
             self.has_read = true;
-            self.members[group].call(cx, self.id, BackupStep::Read(*offset), self.number);
+            self.members[group].call(cx, self.id, BackupStep::Read(*offset), Some(self.number));
         }
         Ok(())
     }
 
     /// Calls any member of each group.
-    fn call_groups(&mut self, cx: &mut Context<'_>, round: Round, call: &Call, until: Now) {
+    fn call_groups(&mut self, cx: &mut Context<'_>, round: BackupRound, call: &Call, until: Now) {
         let groups = groups(cx);
         self.round = round;
         self.calls = groups.len();
@@ -376,20 +376,25 @@ impl Backup {
     fn call_members(&mut self, cx: &mut Context<'_>, step: impl Fn(GroupId) -> BackupStep) {
         self.calls = self.members.len();
         for (group, member) in &self.members {
-            member.call(cx, self.id, step(*group), self.number);
+            member.call(cx, self.id, step(*group), Some(self.number));
         }
     }
 
     /// Lets the members release their groups, and drop their snapshots.
     fn end_attempt(&mut self, cx: &mut Context<'_>) {
-        self.round = Round::Pause;
+        self.round = BackupRound::Pause;
         for member in std::mem::take(&mut self.members).into_values() {
-            member.call(cx, self.id, BackupStep::End, NO_BACKUP);
+            member.call(cx, self.id, BackupStep::End, None);
         }
     }
 
-    fn add_member(&mut self, cx: &Context<'_>, group: GroupId, held: Held) -> Result<(), Trouble> {
-        let changed = || Trouble::Passing(format!("group {group} has changed"));
+    fn add_member(
+        &mut self,
+        cx: &Context<'_>,
+        group: GroupId,
+        held: HeldGroup,
+    ) -> Result<(), AttemptEnd> {
+        let changed = || AttemptEnd::Transient(format!("group {group} has changed"));
         let address = address(cx, group, held.node).ok_or_else(changed)?;
         self.members.insert(group, HoldingMember { address, held, len: None });
         Ok(())
@@ -401,10 +406,10 @@ impl Backup {
         cx: &Context<'_>,
         reader: Option<&dyn BackupReader>,
         group: GroupId,
-        ended: Ended,
-    ) -> Result<(), Trouble> {
-        let passing = |what: &str| Trouble::Passing(format!("group {group} {what}"));
-        let failed = |what: String| Trouble::Final(Delivery::Failed(what));
+        ended: CallResult,
+    ) -> Result<(), AttemptEnd> {
+        let transient = |what: &str| AttemptEnd::Transient(format!("group {group} {what}"));
+        let failed = |what: String| AttemptEnd::Final(Delivery::Failed(what));
         let reply = match (ended, &self.round) {
             (Ok(Body::Backup(reply)), _) => reply,
             (Ok(Body::Refused(reason)), _) => {
@@ -412,12 +417,13 @@ impl Backup {
             }
             (Ok(_), _) => return Ok(()),
             // The call has waited out an election already.
-            (Err(_), Round::Probe) => {
-                let owners = cx.hints.layout().map(|it| it.owners.map(|it| it.group == group));
+            (Err(_), BackupRound::Probe) => {
+                let owners =
+                    cx.hints.layout().map(|layout| layout.owners.map(|owner| owner.group == group));
                 let slots = owners.unwrap_or_default();
                 return Err(failed(format!("group {group} (slots: {slots}) does not answer")));
             }
-            (Err(_), _) => return Err(passing("has ceased to answer")),
+            (Err(_), _) => return Err(transient("has ceased to answer")),
         };
         match (reply, &mut self.round) {
             (BackupReply::Held(held), _) => self.add_member(cx, group, *held)?,
@@ -425,24 +431,24 @@ impl Backup {
                 self.id = id;
                 all.into_iter().try_for_each(|held| self.add_member(cx, held.layout.own, held))?;
             }
-            (BackupReply::NoCut(reason), _) => return Err(Trouble::Passing(reason)),
+            (BackupReply::NoCut(reason), _) => return Err(AttemptEnd::Transient(reason)),
             (BackupReply::Written(len), _) => {
                 self.members.entry(group).and_modify(|member| member.len = Some(len));
             }
-            (BackupReply::Piece(piece), Round::Read { offset, .. }) if !piece.is_empty() => {
+            (BackupReply::Piece(piece), BackupRound::Read { offset, .. }) if !piece.is_empty() => {
                 *offset += piece.len() as u64;
                 reader.expect("an attempt for a standby reads nothing").put(Delivery::Piece(piece));
             }
             (BackupReply::Released | BackupReply::Writing, _) => {}
             (BackupReply::Lapsed, _) => {
                 let millis = cx.timeout(cx.settings.hold_lease).as_millis();
-                return Err(passing(&format!(
+                return Err(transient(&format!(
                     "has not held its writes, under a lease of {millis} ms"
                 )));
             }
-            (BackupReply::Busy, _) => return Err(passing("is busy with other backups")),
+            (BackupReply::Busy, _) => return Err(transient("is busy with other backups")),
             (BackupReply::Unknown | BackupReply::Piece(_), _) => {
-                return Err(passing("has lost its snapshot"));
+                return Err(transient("has lost its snapshot"));
             }
         }
         Ok(())
@@ -450,11 +456,13 @@ impl Backup {
 }
 
 impl HoldingMember {
-    fn call(&self, cx: &mut Context<'_>, id: BackupId, step: BackupStep, number: u64) {
+    /// Sends a step to the member. The backup with the number `awaited_by` gets the result.
+    fn call(&self, cx: &mut Context<'_>, id: BackupId, step: BackupStep, awaited_by: Option<u64>) {
         let layout = &self.held.layout;
         let call =
             Addressed { to: layout.id_of(layout.own).unwrap_or(0), call: Call::Backup(id, step) };
-        let purpose = Purpose::Backup(number, layout.own);
+        let purpose =
+            awaited_by.map_or(Purpose::Unawaited, |number| Purpose::Backup(number, layout.own));
         cx.call_at(vec![self.address.clone()], call, purpose, cx.deadline());
     }
 }
@@ -485,16 +493,21 @@ fn origin(cx: &Context<'_>) -> Option<GroupId> {
 }
 
 /// Fails unless each group is known to have the feature level of long claims.
-fn check_levels(cx: &Context<'_>) -> Result<(), Trouble> {
+fn check_levels(cx: &Context<'_>) -> Result<(), AttemptEnd> {
     let level = |group| level(cx, group);
     let groups = groups(cx);
     if groups.len() < 2
-        || groups.iter().filter_map(|it| level(*it)).any(|it| !it.rules().has_cluster_backups)
+        || groups
+            .iter()
+            .filter_map(|group| level(*group))
+            .any(|level| !level.rules().has_cluster_backups)
     {
-        return Err(Trouble::Final(Delivery::OwnGroupOnly));
+        return Err(AttemptEnd::Final(Delivery::OwnGroupOnly));
     }
     match groups.into_iter().find(|group| level(*group).is_none()) {
-        Some(group) => Err(Trouble::Passing(format!("group {group} has no feature level yet"))),
+        Some(group) => {
+            Err(AttemptEnd::Transient(format!("group {group} has no feature level yet")))
+        }
         None => Ok(()),
     }
 }

@@ -9,7 +9,7 @@ use nodesync_base::types::GroupId;
 use nodesync_base::types::groups::{GossipReport, Layout, Ownership};
 use nodesync_store::{Manifest, ManifestEntry, Resolution};
 
-use crate::wire::message::Held;
+use crate::wire::message::HeldGroup;
 
 /// The manifest of a backup, and the resolution of each group's snapshot.
 #[derive(Debug)]
@@ -21,14 +21,14 @@ pub(super) struct Cut {
 
 impl Cut {
     /// Resolves the groups' held states. An error says why they do not form a whole cluster.
-    pub fn of(all: &BTreeMap<GroupId, &Held>) -> Result<Cut, String> {
+    pub fn of(all: &BTreeMap<GroupId, &HeldGroup>) -> Result<Cut, String> {
         all.values().try_for_each(|held| check(&held.layout, all))?;
         // A decision is kept until each participant has finished, so some group still has it.
-        let mut committed: Vec<_> = all.values().flat_map(|it| it.committed.clone()).collect();
+        let mut committed: Vec<_> = all.values().flat_map(|held| held.committed.clone()).collect();
         committed.sort_unstable();
         committed.dedup();
         let (mut entries, mut resolutions) = (Vec::new(), BTreeMap::new());
-        for (&group, Held { layout, index, .. }) in all {
+        for (&group, HeldGroup { layout, index, .. }) in all {
             let source = layout.arriving.and_then(|arriving| all.get(&arriving.from));
             let giver = source.and_then(|source| gossip_report(source));
             let giver = giver.filter(|report| layout.after(report).held() != layout.held());
@@ -52,7 +52,7 @@ impl Cut {
 
 /// Fails unless the group serves its slots, and every group in its layout is held with the same
 /// log.
-fn check(layout: &Layout, all: &BTreeMap<GroupId, &Held>) -> Result<(), String> {
+fn check(layout: &Layout, all: &BTreeMap<GroupId, &HeldGroup>) -> Result<(), String> {
     let own = layout.own;
     if layout.ownership != Ownership::Valid {
         return Err(format!("group {own} serves no slots: see `nodesync status`"));
@@ -66,7 +66,7 @@ fn check(layout: &Layout, all: &BTreeMap<GroupId, &Held>) -> Result<(), String> 
     }
 }
 
-fn gossip_report(held: &Held) -> Option<GossipReport> {
+fn gossip_report(held: &HeldGroup) -> Option<GossipReport> {
     let group = held.layout.groups.get(&held.layout.own)?.clone();
     Some(GossipReport { layout: held.layout.clone(), applied: held.index, group, metadata: None })
 }

@@ -16,7 +16,7 @@ use nodesync_store::Snapshot;
 
 use crate::calls::Context;
 use crate::node::Origin;
-use crate::wire::message::{BackupId, BackupReply, BackupStep, Body, Held};
+use crate::wire::message::{BackupId, BackupReply, BackupStep, Body, HeldGroup};
 
 /// A coordinator waits this many leases for all holds. A late hold still counts if no other group
 /// has written meanwhile.
@@ -43,13 +43,13 @@ pub trait SnapshotBytes: fmt::Debug + Send {
 
 /// The backups in which this node holds its group, or keeps a snapshot.
 #[derive(Debug, Default)]
-pub(crate) struct Member {
-    parts: BTreeMap<BackupId, Part>,
+pub(crate) struct BackupMember {
+    parts: BTreeMap<BackupId, LocalBackup>,
 }
 
 #[derive(Debug)]
-struct Part {
-    stage: Stage,
+struct LocalBackup {
+    stage: BackupStage,
     /// The snapshot at the hold, until it is written.
     snapshot: Option<Box<Snapshot>>,
     /// The hold or the release on its way through the log, and the call that waits for it.
@@ -61,7 +61,7 @@ struct Part {
 }
 
 #[derive(Debug)]
-enum Stage {
+enum BackupStage {
     Claiming,
     /// The group is held, at this log index.
     Held(Index),
@@ -71,7 +71,7 @@ enum Stage {
     Written(Result<Box<dyn SnapshotBytes>, String>),
 }
 
-impl Member {
+impl BackupMember {
     /// Serves one step of a backup, with `ticket` for any proposal. Returns the response if there
     /// is one already.
     pub fn serve(
@@ -91,39 +91,42 @@ impl Member {
         part.expires = part.expires.max(expiry(cx, &part.stage));
         let reply = match (step, &mut part.stage) {
             (BackupStep::End, stage) => {
-                if matches!(stage, Stage::Held(_)) {
+                if matches!(stage, BackupStage::Held(_)) {
                     cx.node.ask(claim(0), ticket, cx.deadline());
                 }
                 self.drop_part(cx, id);
                 BackupReply::Released
             }
             // A second copy of the call: the link of the first one may be lost.
-            (BackupStep::Hold, Stage::Claiming) | (BackupStep::Release, Stage::Releasing(_)) => {
+            (BackupStep::Hold, BackupStage::Claiming)
+            | (BackupStep::Release, BackupStage::Releasing(_)) => {
                 part.proposal.iter_mut().for_each(|(.., waiting)| *waiting = origin);
                 return None;
             }
-            (BackupStep::Release, &mut Stage::Held(index)) => {
+            (BackupStep::Release, &mut BackupStage::Held(index)) => {
                 part.proposal =
                     Some((ticket, cx.node.ask(claim(0), ticket, cx.deadline()), origin));
-                part.stage = Stage::Releasing(index);
+                part.stage = BackupStage::Releasing(index);
                 return None;
             }
-            (BackupStep::Release, Stage::Released) => BackupReply::Released,
-            (BackupStep::Write(resolution), Stage::Released) => {
+            (BackupStep::Release, BackupStage::Released) => BackupReply::Released,
+            (BackupStep::Write(resolution), BackupStage::Released) => {
                 let Some(snapshot) = part.snapshot.take() else {
                     return Some(Body::Backup(BackupReply::Unknown));
                 };
                 cx.node.write_snapshot(id, snapshot, *resolution);
-                part.stage = Stage::Writing;
+                part.stage = BackupStage::Writing;
                 part.expires = expiry(cx, &part.stage);
                 BackupReply::Writing
             }
-            (_, Stage::Written(Err(reason))) => return Some(Body::Refused(reason.clone())),
-            (BackupStep::Read(offset), Stage::Written(Ok(bytes))) => {
+            (_, BackupStage::Written(Err(reason))) => return Some(Body::Refused(reason.clone())),
+            (BackupStep::Read(offset), BackupStage::Written(Ok(bytes))) => {
                 return Some(read(cx, bytes.as_mut(), offset));
             }
-            (BackupStep::Write(_) | BackupStep::Renew, Stage::Writing) => BackupReply::Writing,
-            (BackupStep::Write(_) | BackupStep::Renew, Stage::Written(Ok(bytes))) => {
+            (BackupStep::Write(_) | BackupStep::Renew, BackupStage::Writing) => {
+                BackupReply::Writing
+            }
+            (BackupStep::Write(_) | BackupStep::Renew, BackupStage::Written(Ok(bytes))) => {
                 BackupReply::Written(bytes.total())
             }
             _ => BackupReply::Unknown,
@@ -147,18 +150,19 @@ impl Member {
         let now = cx.node.now();
         let lease = cx.timeout(cx.settings.hold_lease);
         // A node's next claim would end its earlier claim, so only one backup may hold at a time.
-        let is_holding = |part: &Part| {
-            matches!(part.stage, Stage::Claiming | Stage::Held(_)) && now < part.lease_ends
+        let is_holding = |part: &LocalBackup| {
+            matches!(part.stage, BackupStage::Claiming | BackupStage::Held(_))
+                && now < part.lease_ends
         };
         if self.parts.len() >= BACKUPS_MAX || self.parts.values().any(is_holding) {
             return Some(Body::Backup(BackupReply::Busy));
         }
         let millis = u32::try_from(lease.as_millis()).unwrap_or(u32::MAX).max(1);
         let proposal = Some((ticket, cx.node.ask(claim(millis), ticket, cx.deadline()), origin));
-        let stage = Stage::Claiming;
+        let stage = BackupStage::Claiming;
         let lease_ends = now + lease;
         let expires = expiry(cx, &stage);
-        self.parts.insert(id, Part { stage, snapshot: None, proposal, lease_ends, expires });
+        self.parts.insert(id, LocalBackup { stage, snapshot: None, proposal, lease_ends, expires });
         None
     }
 
@@ -169,13 +173,15 @@ impl Member {
         ticket: Ticket,
         answer: &Answer,
     ) -> Option<(Origin, Body)> {
-        let (&id, part) =
-            self.parts.iter_mut().find(|(_, it)| it.proposal.is_some_and(|it| it.0 == ticket))?;
+        let (&id, part) = self
+            .parts
+            .iter_mut()
+            .find(|(_, part)| part.proposal.is_some_and(|(own, ..)| own == ticket))?;
         let (.., origin) = part.proposal.take()?;
         let store = cx.node.store();
         let reply = match (answer, &part.stage, store.layout()) {
             // A full copy from a REPLICAOF source may have begun just before the hold.
-            (&Answer::Outcomes(_, index), Stage::Claiming, Some(layout))
+            (&Answer::Outcomes(_, index), BackupStage::Claiming, Some(layout))
                 if !store.following.is_copying() =>
             {
                 // The store may be past the hold by now. Then the release is not the next entry,
@@ -185,21 +191,23 @@ impl Member {
                 let node = cx.settings.id;
                 let layout = (*layout).clone();
                 cx.node.take_snapshot(id);
-                part.stage = Stage::Held(index);
-                BackupReply::Held(Box::new(Held { node, index, layout, committed }))
+                part.stage = BackupStage::Held(index);
+                BackupReply::Held(Box::new(HeldGroup { node, index, layout, committed }))
             }
-            (&Answer::Outcomes(_, index), &Stage::Releasing(held), _) => {
+            (&Answer::Outcomes(_, index), &BackupStage::Releasing(held), _) => {
                 // Any entry in between means that the claim has ended early, or was never granted.
                 let is_next = index == held + 1;
-                if is_next && part.snapshot.as_ref().is_some_and(|it| it.meta().index == held) {
-                    part.stage = Stage::Released;
+                if is_next
+                    && part.snapshot.as_ref().is_some_and(|snapshot| snapshot.meta().index == held)
+                {
+                    part.stage = BackupStage::Released;
                     BackupReply::Released
                 } else {
                     self.parts.remove(&id);
                     BackupReply::Lapsed
                 }
             }
-            (&Answer::Unserved(unserved), Stage::Claiming, _) => {
+            (&Answer::Unserved(unserved), BackupStage::Claiming, _) => {
                 self.parts.remove(&id);
                 return Some((origin, Body::Unserved(unserved)));
             }
@@ -215,7 +223,7 @@ impl Member {
 
     /// Takes the written snapshot, or the reason why there is none.
     pub fn written(&mut self, id: BackupId, bytes: Result<Box<dyn SnapshotBytes>, String>) {
-        self.parts.entry(id).and_modify(|part| part.stage = Stage::Written(bytes));
+        self.parts.entry(id).and_modify(|part| part.stage = BackupStage::Written(bytes));
     }
 
     /// Drops the backups whose coordinators have fallen silent.
@@ -232,7 +240,7 @@ impl Member {
         }
     }
 
-    /// The time at which [`Member::tick`] has work.
+    /// The time at which [`BackupMember::tick`] has work.
     pub fn next_at(&self) -> Option<Now> {
         self.parts.values().map(|part| part.expires).min()
     }
@@ -251,9 +259,11 @@ pub(super) fn hold_timeout(cx: &Context<'_>) -> Duration {
 
 /// The time until which a backup is kept after a call. An unwritten snapshot expires sooner: it
 /// keeps each replaced value alive, and nothing bounds that memory.
-fn expiry(cx: &Context<'_>, stage: &Stage) -> Now {
+fn expiry(cx: &Context<'_>, stage: &BackupStage) -> Now {
     match stage {
-        Stage::Writing | Stage::Written(_) => cx.node.now() + cx.settings.request_timeout * 3,
+        BackupStage::Writing | BackupStage::Written(_) => {
+            cx.node.now() + cx.settings.request_timeout * 3
+        }
         _ => cx.node.now() + 2 * hold_timeout(cx),
     }
 }

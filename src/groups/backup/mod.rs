@@ -27,5 +27,5 @@ mod member;
 
 pub(super) use coordinator::BackupCoordinator;
 pub use coordinator::{BackupReader, Delivery};
-pub(super) use member::Member;
+pub(super) use member::BackupMember;
 pub use member::SnapshotBytes;

@@ -16,7 +16,7 @@ use nodesync_service::Wants;
 use nodesync_store::slot::slot_number;
 
 use super::watchers::HOLD;
-use crate::calls::{Context, Ended, OWN, Purpose};
+use crate::calls::{CallResult, Context, OWN, Purpose};
 use crate::compat::watches::Watches;
 use crate::wire::message::{Addressed, Body, Call, WATCH_BYTES, WantsChange};
 
@@ -38,7 +38,7 @@ struct GroupWaits {
     keys: BTreeMap<Key, Wants>,
     /// The keys whose wants the member does not know yet.
     changed: BTreeSet<Key>,
-    member: Option<Member>,
+    member: Option<WatchingMember>,
     /// The keys that no member watches. At `retry_at` they go to the group that then seems to own
     /// them.
     unwatched: BTreeMap<Key, Wants>,
@@ -48,7 +48,7 @@ struct GroupWaits {
 
 /// The member that keeps the wants.
 #[derive(Debug)]
-struct Member {
+struct WatchingMember {
     address: String,
     /// The number in the purpose of all calls to this member.
     number: u64,
@@ -107,12 +107,14 @@ impl RemoteWaits {
     }
 
     /// Takes the result of a call.
-    pub fn ended(&mut self, cx: &mut Context<'_>, group: GroupId, number: u64, ended: Ended) {
+    pub fn ended(&mut self, cx: &mut Context<'_>, group: GroupId, number: u64, ended: CallResult) {
         if let Some(report) = self.watches.end(number) {
             return cx.node.report_elements(vec![report]);
         }
         let Some(waits) = self.groups.get_mut(&group) else { return };
-        let Some(member) = waits.member.as_mut().filter(|it| it.number == number) else { return };
+        let Some(member) = waits.member.as_mut().filter(|member| member.number == number) else {
+            return;
+        };
         member.open_calls -= 1;
         let Ok(Body::Elements { filled, elsewhere }) = ended else {
             return waits.fail(cx.node.now());
@@ -153,8 +155,11 @@ impl GroupWaits {
             self.changed = self.keys.keys().cloned().collect();
             *last_number += 1;
         }
-        let member =
-            self.member.get_or_insert(Member { address, number: *last_number, open_calls: 0 });
+        let member = self.member.get_or_insert(WatchingMember {
+            address,
+            number: *last_number,
+            open_calls: 0,
+        });
         loop {
             let mut changes = Vec::new();
             let mut bytes = 0;
@@ -162,7 +167,8 @@ impl GroupWaits {
                 && let Some(key) = self.changed.pop_first()
             {
                 let wants = self.keys.get(&key).into_iter().flatten();
-                let wants = wants.map(|(it, since)| (it.clone(), now.0.saturating_sub(since.0)));
+                let wants =
+                    wants.map(|(awaited, since)| (awaited.clone(), now.0.saturating_sub(since.0)));
                 let change = WantsChange { wants: wants.collect(), key };
                 bytes += change.key.len() + size_of_val(&change.wants[..]);
                 changes.push(change);

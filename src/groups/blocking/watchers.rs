@@ -28,11 +28,11 @@ const KEPT: Duration = Duration::from_secs(2);
 
 /// The position of a want in its queue: when its first client began to wait, in microseconds of
 /// this node's clock, and a unique number.
-type Position = (i128, u64);
+type WantPosition = (i128, u64);
 
 /// A node whose wants are kept.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Caller {
+enum WatcherId {
     Own,
     /// A node behind a link. A link delivers calls in order, but may lose some when it ends, so a
     /// new link starts without wants.
@@ -44,15 +44,15 @@ enum Caller {
 /// The wants of other nodes.
 #[derive(Debug, Default)]
 pub(crate) struct Watchers {
-    watchers: BTreeMap<Caller, Watcher>,
-    queues: WaitQueues<Position>,
-    callers: BTreeMap<Position, Caller>,
+    watchers: BTreeMap<WatcherId, Watcher>,
+    queues: WaitQueues<WantPosition>,
+    callers: BTreeMap<WantPosition, WatcherId>,
     /// The next time at which each watcher has work.
-    agenda: BTreeSet<(Now, Caller)>,
+    agenda: BTreeSet<(Now, WatcherId)>,
     /// The keys to check again, because their elements were reported to only some nodes, which may
     /// not pop after all.
     rechecks: VecDeque<(Now, Key)>,
-    reservations: BTreeMap<Key, Reservation>,
+    reservations: BTreeMap<Key, KeyReservation>,
     /// The streams whose entries a reader thread is counting.
     cold_counts: Vec<ColdCount>,
     /// The revision of the store's layout at the latest check.
@@ -62,7 +62,7 @@ pub(crate) struct Watchers {
 
 #[derive(Debug, Default)]
 struct Watcher {
-    keys: BTreeMap<Key, Vec<Position>>,
+    keys: BTreeMap<Key, Vec<WantPosition>>,
     /// The reports that are not sent yet. Empty counts mean that this group does not serve the key.
     reports: VecDeque<(Key, Counts)>,
     held: Option<Origin>,
@@ -73,10 +73,10 @@ struct Watcher {
 /// Marks a key whose elements are all reported. A further node would pop in vain, and be out of the
 /// queue meanwhile.
 #[derive(Debug)]
-struct Reservation {
+struct KeyReservation {
     /// The key's version at the report. Any push or pop ends the reservation.
     version: Version,
-    callers: Vec<Caller>,
+    callers: Vec<WatcherId>,
     until: Now,
 }
 
@@ -90,8 +90,8 @@ impl Watchers {
         changes: Vec<WantsChange>,
     ) -> Option<(Origin, Body)> {
         let caller = match origin {
-            Origin::Own(_) => Caller::Own,
-            Origin::Link(way, _) => Caller::Link(way),
+            Origin::Own(_) => WatcherId::Own,
+            Origin::Link(way, _) => WatcherId::Link(way),
         };
         // A member without a leader may miss elements.
         if !node.is_leader() && node.facts().leader.is_none() {
@@ -106,7 +106,8 @@ impl Watchers {
         self.watchers.entry(caller).or_default().held = Some(origin);
         self.schedule(caller, node.now() + HOLD);
         self.watch(node, caller, changes);
-        earlier.map(|it| (it, Body::Elements { filled: Vec::new(), elsewhere: Vec::new() }))
+        earlier
+            .map(|earlier| (earlier, Body::Elements { filled: Vec::new(), elsewhere: Vec::new() }))
     }
 
     /// Holds the call of a program below level 8 until a key has an element, or until this time.
@@ -118,19 +119,23 @@ impl Watchers {
         until: Now,
     ) {
         self.last_number += 1;
-        let caller = Caller::Once(self.last_number);
+        let caller = WatcherId::Once(self.last_number);
         self.watchers.entry(caller).or_default().held = Some(origin);
         self.schedule(caller, until);
         self.watch(node, caller, wants);
     }
 
-    fn watch(&mut self, node: &mut dyn GroupNode, caller: Caller, changes: Vec<WantsChange>) {
+    fn watch(&mut self, node: &mut dyn GroupNode, caller: WatcherId, changes: Vec<WantsChange>) {
         // Subscribe before checking the keys, so that no element comes unnoticed in between.
         node.watch_filled();
         for WantsChange { key, wants } in changes {
             self.unwatch(caller, &key);
             // A node that asks again is done with its report.
-            if self.reservations.get(&key).is_some_and(|it| it.callers.contains(&caller)) {
+            if self
+                .reservations
+                .get(&key)
+                .is_some_and(|reserved| reserved.callers.contains(&caller))
+            {
                 self.reservations.remove(&key);
             }
             for (awaited, waited_micros) in wants {
@@ -149,24 +154,24 @@ impl Watchers {
         }
     }
 
-    fn watcher(&mut self, caller: Caller) -> &mut Watcher {
+    fn watcher(&mut self, caller: WatcherId) -> &mut Watcher {
         self.watchers.get_mut(&caller).expect("a watcher takes its wants along when it ends")
     }
 
-    fn unwatch(&mut self, caller: Caller, key: &Key) {
+    fn unwatch(&mut self, caller: WatcherId, key: &Key) {
         for position in self.watcher(caller).keys.remove(key).unwrap_or_default() {
             self.queues.remove(key, position);
             self.callers.remove(&position);
         }
     }
 
-    fn schedule(&mut self, caller: Caller, until: Now) {
+    fn schedule(&mut self, caller: WatcherId, until: Now) {
         let before = mem::replace(&mut self.watcher(caller).until, until);
         self.agenda.remove(&(before, caller));
         self.agenda.insert((until, caller));
     }
 
-    fn remove(&mut self, caller: Caller) {
+    fn remove(&mut self, caller: WatcherId) {
         let Some(watcher) = self.watchers.get(&caller) else { return };
         self.agenda.remove(&(watcher.until, caller));
         let keys: Vec<Key> = watcher.keys.keys().cloned().collect();
@@ -180,8 +185,8 @@ impl Watchers {
         let queue = self.queues.clients_of(key).map(|(_, awaited)| awaited);
         // Lists and sorted sets need no count: their length is in memory even if they are cold.
         let wanted: Vec<Awaited> =
-            queue.filter(|it| !matches!(it, Awaited::Elements(_))).cloned().collect();
-        let counted = match self.cold_counts.iter().position(|it| it.key == *key) {
+            queue.filter(|awaited| !matches!(awaited, Awaited::Elements(_))).cloned().collect();
+        let counted = match self.cold_counts.iter().position(|count| count.key == *key) {
             Some(at) if !self.cold_counts[at].result.is_ready() => return None,
             Some(at) => {
                 let count = self.cold_counts.swap_remove(at);
@@ -209,9 +214,10 @@ impl Watchers {
         let Some(entries) = self.count_entries(node, key) else { return };
         let (entries, node): (BTreeMap<_, _>, _) = (entries.into_iter().collect(), &*node);
         let Some(queue) = self.queues.by_key().get(key) else { return };
-        let mut reports = BTreeMap::<Caller, Counts>::new();
+        let mut reports = BTreeMap::<WatcherId, Counts>::new();
         let version = node.store().version(key);
-        let was_reserved = self.reservations.get(key).is_some_and(|it| it.version == version);
+        let was_reserved =
+            self.reservations.get(key).is_some_and(|reserved| reserved.version == version);
         if node.store().groups.serves_key(key) {
             let read = |command: &Command<'_>| node.store().read(command);
             let count = |awaited: &Awaited| match awaited {
@@ -237,7 +243,7 @@ impl Watchers {
         });
         if is_reserved {
             let callers = reports.keys().copied().collect();
-            self.reservations.insert(key.clone(), Reservation { version, callers, until });
+            self.reservations.insert(key.clone(), KeyReservation { version, callers, until });
         }
         for (caller, counts) in reports {
             self.report(caller, key, counts);
@@ -247,7 +253,7 @@ impl Watchers {
         }
     }
 
-    fn report(&mut self, caller: Caller, key: &Key, counts: Counts) {
+    fn report(&mut self, caller: WatcherId, key: &Key, counts: Counts) {
         self.unwatch(caller, key);
         self.watcher(caller).reports.push_back((key.clone(), counts));
         if self.watcher(caller).held.is_some() {
@@ -298,7 +304,7 @@ impl Watchers {
         let counted = self.cold_counts.iter().filter(|count| count.result.is_ready());
         keys.extend(counted.map(|count| count.key.clone()));
         while let Some((_, key)) = self.rechecks.pop_front_if(|(at, _)| *at <= now) {
-            if self.reservations.get(&key).is_some_and(|it| it.until <= now) {
+            if self.reservations.get(&key).is_some_and(|reserved| reserved.until <= now) {
                 self.reservations.remove(&key);
             }
             keys.push(key);
@@ -308,11 +314,11 @@ impl Watchers {
         while let Some(&(_, caller)) = self.agenda.first().filter(|(at, _)| *at <= now) {
             match (self.watcher(caller).held.take(), caller) {
                 (None, _) => self.remove(caller),
-                (Some(origin), Caller::Once(_)) => {
+                (Some(origin), WatcherId::Once(_)) => {
                     responses.push((origin, Body::Done(true)));
                     self.remove(caller);
                 }
-                (Some(origin), Caller::Own | Caller::Link(_)) => {
+                (Some(origin), WatcherId::Own | WatcherId::Link(_)) => {
                     responses.push((origin, self.watcher(caller).take_reports()));
                     self.schedule(caller, now + KEPT);
                 }

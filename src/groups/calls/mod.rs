@@ -66,11 +66,10 @@ pub(crate) enum Purpose {
     Route(u64),
     Fetch(u64),
     Window(ReplyId),
-    Renewal,
     Probe,
     Move(u64),
     Poll(GroupId),
-    Gossip(Talk),
+    Gossip(GossipPurpose),
     Wait(GroupId, u64),
     Scripts(u64),
     ScriptHandover(u64),
@@ -80,6 +79,8 @@ pub(crate) enum Purpose {
     Backup(u64, GroupId),
     Discovery,
     Transaction(TransactionCall),
+    /// No part waits for the result.
+    Unawaited,
 }
 
 /// The purpose of a call for transactions.
@@ -89,8 +90,6 @@ pub(crate) enum TransactionCall {
     Steps(u64),
     /// A call to this group for the attempt with this number.
     Branch(u64, GroupId),
-    /// A call whose result no attempt waits for.
-    Unawaited,
 }
 
 /// The purpose of a call for listeners.
@@ -102,14 +101,13 @@ pub(crate) enum ListenPurpose {
     Change(GroupId, Index),
     /// The call with this number for this group's events.
     Events(GroupId, u64),
-    Lease,
     /// One node's part of the PUBSUB command with this number.
     Subscribers(u64),
 }
 
 /// The purpose of a gossip call.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Talk {
+pub(crate) enum GossipPurpose {
     Ask(GroupId),
     /// Asks the leader of this node's own group for the details that only it has.
     AskOwn,
@@ -118,7 +116,7 @@ pub(crate) enum Talk {
 }
 
 /// The response to a call, or why there is none: the call is not done, or its result is unknown.
-pub(crate) type Ended = Result<Body, Unserved>;
+pub(crate) type CallResult = Result<Body, Unserved>;
 
 /// The state that all parts of [`Groups`](crate::Groups) share during one turn.
 pub(crate) struct Context<'a> {
@@ -253,7 +251,7 @@ pub(crate) struct Calls {
     open_seqs: BTreeSet<u64>,
     /// Copies to send: address, number, bytes.
     pub outbox: Vec<(String, u64, Bytes)>,
-    pub ended: Vec<(Purpose, Ended)>,
+    pub ended: Vec<(Purpose, CallResult)>,
     /// The long responses to fetch, by the number of their copy.
     pub offered: Vec<(u64, Offered)>,
     /// The handles of kept replies that responses have brought, each with its keeper's address.
@@ -306,10 +304,7 @@ struct OpenCall {
     /// The numbers of the copies without a response.
     unanswered: Vec<u64>,
     seq: Option<u64>,
-    /// False if a second copy would take effect a second time.
-    may_repeat: bool,
-    /// True if the call builds on earlier calls to its only member. Any failure ends it.
-    is_pinned: bool,
+    repetition: Repetition,
     /// True if a member that may still execute a copy gets no second one.
     goes_once_to_each_member: bool,
     /// The silence after which the next member gets a copy.
@@ -339,7 +334,40 @@ struct OpenCall {
     unfetched: Option<u64>,
 }
 
+/// When a call may be sent again.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Repetition {
+    /// After a refusal or a silence, because a second copy does no harm.
+    Always,
+    /// Only after a refusal, because a second copy would take effect a second time.
+    AfterRefusal,
+    /// Never: the call builds on earlier calls to its only member. Any failure ends it.
+    Never,
+}
+
+impl Repetition {
+    fn of(call: &Call) -> Repetition {
+        match call {
+            Call::AwaitElements { .. }
+            | Call::Fetch { .. }
+            | Call::Dismiss(_)
+            | Call::Backup(_, BackupStep::Cut)
+            | Call::Pause { .. }
+            | Call::RenewReplies(_)
+            | Call::Progress => Repetition::Never,
+            Call::Publish(_) | Call::Deliver(_) => Repetition::AfterRefusal,
+            _ => Repetition::Always,
+        }
+    }
+}
+
 impl OpenCall {
+    /// True if the call may have another copy although an earlier one may be done.
+    fn may_repeat(&self) -> bool {
+        self.repetition == Repetition::Always
+    }
+
+    /// The result of the call if it ends without a response.
     fn unserved(&self) -> Unserved {
         let silence = (!self.unanswered.is_empty()).then_some(Unknown::TimedOut);
         match (silence.or(self.doubt), self.refused) {
@@ -389,18 +417,6 @@ impl Calls {
             debug_assert!(is_new, "the log would drop a second call with this id as a copy");
         }
         let micros = wait_ms * 1_000 + bytes.len() as u64 / BYTES_PER_MICRO;
-        let is_pinned = matches!(
-            addressed.call,
-            Call::AwaitElements { .. }
-                | Call::Fetch { .. }
-                | Call::Dismiss(_)
-                | Call::Backup(_, BackupStep::Cut)
-                | Call::Pause { .. }
-                | Call::RenewReplies(_)
-                | Call::Progress
-        );
-        let is_publication = matches!(addressed.call, Call::Publish(_) | Call::Deliver(_));
-
         let latency = self.latencies.get(&addressed.to).copied().unwrap_or_default();
         let commits = seq.is_some() || matches!(addressed.call, Call::Backup(..));
         let expected = if commits { latency.write_time() } else { latency.round_trip.get() };
@@ -413,8 +429,7 @@ impl Calls {
             sent: 0,
             unanswered: Vec::new(),
             seq,
-            may_repeat: !is_pinned && !is_publication,
-            is_pinned,
+            repetition: Repetition::of(&addressed.call),
             goes_once_to_each_member: reports_progress
                 || slow_calls::goes_once_to_each_member(&addressed.call),
             silence_max: silence_max + Duration::from_micros(micros),
@@ -431,16 +446,16 @@ impl Calls {
             fallback: None,
             unfetched: None,
         };
-        let name = self.last_number + 1;
-        self.open.insert(name, call);
-        self.send(now, name);
+        let call_id = self.last_number + 1;
+        self.open.insert(call_id, call);
+        self.send(now, call_id);
     }
 
     /// Sends a copy to the next member.
-    fn send(&mut self, now: Now, name: u64) {
-        let Some(call) = self.open.get_mut(&name) else { return };
+    fn send(&mut self, now: Now, call_id: u64) {
+        let Some(call) = self.open.get_mut(&call_id) else { return };
         debug_assert!(
-            call.may_repeat || call.unanswered.is_empty() && call.doubt.is_none(),
+            call.may_repeat() || call.unanswered.is_empty() && call.doubt.is_none(),
             "an earlier copy may be done"
         );
         let member = call.sent % call.addresses.len();
@@ -449,32 +464,32 @@ impl Calls {
         call.sent += 1;
 
         let may_execute = |copy: &u64| {
-            self.copies.get(copy) == Some(&(name, member))
+            self.copies.get(copy) == Some(&(call_id, member))
                 && self.reports.may_execute(address, *copy)
         };
         if call.goes_once_to_each_member && call.unanswered.iter().any(may_execute) {
-            return self.await_response(now, name, 1);
+            return self.await_response(now, call_id, 1);
         }
         self.last_number += 1;
         if now < call.plain_deadline {
             call.last_timely_copy = self.last_number;
         }
         call.unanswered.push(self.last_number);
-        self.copies.insert(self.last_number, (name, member));
+        self.copies.insert(self.last_number, (call_id, member));
         self.outbox.push((address.clone(), self.last_number, call.bytes.clone()));
 
         // The wait grows with each round, so that copies do not pile up at a silent group.
         let back_off = call.unanswered.len().min(round + 1).min(8);
-        self.await_response(now, name, back_off as u32);
+        self.await_response(now, call_id, back_off as u32);
     }
 
     /// Schedules the next copy after `back_off` times the usual silence, and a probe before that
     /// copy.
-    fn await_response(&mut self, now: Now, name: u64, back_off: u32) {
-        let Some(call) = self.open.get_mut(&name) else { return };
-        if !call.may_repeat {
+    fn await_response(&mut self, now: Now, call_id: u64, back_off: u32) {
+        let Some(call) = self.open.get_mut(&call_id) else { return };
+        if !call.may_repeat() {
             let deadline = call.deadline;
-            return self.schedule(name, deadline);
+            return self.schedule(call_id, deadline);
         }
         // This node loses no call to itself. It probes itself only to postpone the deadline.
         let is_own = call.addresses == [OWN];
@@ -482,19 +497,19 @@ impl Calls {
         call.send_at = if is_own { call.deadline } else { now + wait };
         let until_due = call.send_at.min(call.deadline).since(now);
         let lead = call.probe_lead.unwrap_or_default().min(until_due / 2);
-        self.put_on_agenda(name, now + (until_due - lead));
+        self.put_on_agenda(call_id, now + (until_due - lead));
     }
 
     /// Asks the members with unanswered copies of a call for their progress.
-    fn probe(&mut self, now: Now, name: u64) {
-        let call = &self.open[&name];
+    fn probe(&mut self, now: Now, call_id: u64) {
+        let call = &self.open[&call_id];
         let probe = Addressed { to: call.log, call: Call::Progress };
         let deadline = now + call.silence_max;
         let address_of = |copy| call.addresses[self.copies[copy].1].clone();
         let addresses: Vec<String> = call.unanswered.iter().map(address_of).collect();
         // If this thread is late itself, the members still get their time to answer.
         let lateness = now.since(call.next_at);
-        self.schedule(name, call.send_at + lateness);
+        self.schedule(call_id, call.send_at + lateness);
         for address in addresses {
             if self.reports.begin_probe(now, &address) {
                 let callee = Callee { addresses: vec![address], reports_progress: true };
@@ -505,8 +520,8 @@ impl Calls {
 
     /// Restarts the wait of this copy's call, because the member still executes the copy.
     fn note_progress(&mut self, now: Now, copy: u64) {
-        let Some(&(name, _)) = self.copies.get(&copy) else { return };
-        let call = self.open.get_mut(&name).expect("a call that ends takes its copies along");
+        let Some(&(call_id, _)) = self.copies.get(&copy) else { return };
+        let call = self.open.get_mut(&call_id).expect("a call that ends takes its copies along");
         // A client waits for a slow command as long as it would at the owner. Other callers may
         // hold locks or leases, and keep their deadlines.
         let is_for_client = matches!(call.purpose, Purpose::Route(_));
@@ -514,29 +529,29 @@ impl Calls {
         if is_for_client && copy <= call.last_timely_copy {
             call.deadline = call.deadline.max(now + call.timeout);
         }
-        self.await_response(now, name, 1);
+        self.await_response(now, call_id, 1);
     }
 
     /// Schedules the next copy, without a probe.
-    fn schedule(&mut self, name: u64, at: Now) {
-        if let Some(call) = self.open.get_mut(&name) {
+    fn schedule(&mut self, call_id: u64, at: Now) {
+        if let Some(call) = self.open.get_mut(&call_id) {
             call.send_at = at;
         }
-        self.put_on_agenda(name, at);
+        self.put_on_agenda(call_id, at);
     }
 
-    fn put_on_agenda(&mut self, name: u64, at: Now) {
-        if let Some(call) = self.open.get_mut(&name) {
-            self.agenda.remove(&(call.next_at, name));
+    fn put_on_agenda(&mut self, call_id: u64, at: Now) {
+        if let Some(call) = self.open.get_mut(&call_id) {
+            self.agenda.remove(&(call.next_at, call_id));
             call.next_at = at.min(call.deadline);
-            self.agenda.insert((call.next_at, name));
+            self.agenda.insert((call.next_at, call_id));
         }
     }
 
-    fn end(&mut self, name: u64, body: Option<Body>) {
-        let Some(mut call) = self.open.remove(&name) else { return };
+    fn end(&mut self, call_id: u64, body: Option<Body>) {
+        let Some(mut call) = self.open.remove(&call_id) else { return };
         let body = body.or_else(|| call.fallback.take().map(Body::Outcomes));
-        self.agenda.remove(&(call.next_at, name));
+        self.agenda.remove(&(call.next_at, call_id));
         self.supersede(&call.unanswered, &call.addresses);
         if let Some(seq) = call.seq {
             self.open_seqs.remove(&seq);
@@ -558,21 +573,21 @@ impl Calls {
 
     /// Takes the offer of a long response. The call then waits for this copy alone.
     fn take_offer(&mut self, number: u64, len: usize, fallback: Option<Vec<Outcome>>) {
-        let Some(&(name, member)) = self.copies.get(&number) else {
+        let Some(&(call_id, member)) = self.copies.get(&number) else {
             let address = self.superseded.remove(&number);
             let offered = address.map(|address| Offered { address, len, purpose: None });
             return self.offered.extend(offered.map(|offered| (number, offered)));
         };
-        let call = self.open.get_mut(&name).expect("a call that ends takes its copies along");
+        let call = self.open.get_mut(&call_id).expect("a call that ends takes its copies along");
         call.fallback = fallback;
         call.unfetched = Some(number);
-        let others: Vec<u64> = call.unanswered.extract_if(.., |it| *it != number).collect();
+        let others: Vec<u64> = call.unanswered.extract_if(.., |copy| *copy != number).collect();
         let addresses = call.addresses.clone();
         let deadline = call.deadline;
         let offered =
             Offered { address: addresses[member].clone(), len, purpose: Some(call.purpose) };
         self.supersede(&others, &addresses);
-        self.schedule(name, deadline);
+        self.schedule(call_id, deadline);
         self.offered.push((number, offered));
     }
 
@@ -583,40 +598,42 @@ impl Calls {
 
     /// Notes that the offered response to this copy has got its memory.
     pub fn begin_fetch(&mut self, number: u64) {
-        if let Some(call) = self.copies.get(&number).and_then(|(name, _)| self.open.get_mut(name)) {
+        if let Some(call) =
+            self.copies.get(&number).and_then(|(call_id, _)| self.open.get_mut(call_id))
+        {
             call.unfetched = None;
         }
     }
 
     /// Postpones the deadline of an offered response's call to at least `deadline`.
     pub fn prolong(&mut self, number: u64, deadline: Now) {
-        if let Some(&(name, _)) = self.copies.get(&number)
-            && let Some(call) = self.open.get_mut(&name).filter(|call| call.deadline < deadline)
+        if let Some(&(call_id, _)) = self.copies.get(&number)
+            && let Some(call) = self.open.get_mut(&call_id).filter(|call| call.deadline < deadline)
         {
             call.deadline = deadline;
             call.plain_deadline = deadline;
-            self.schedule(name, deadline);
+            self.schedule(call_id, deadline);
         }
     }
 
     /// Ends a call whose offered response gets no memory. The call keeps the short outcomes that
     /// came with the offer.
     pub fn decline(&mut self, number: u64) {
-        if let Some((name, _)) = self.copies.remove(&number)
-            && let Some(call) = self.open.get_mut(&name)
+        if let Some((call_id, _)) = self.copies.remove(&number)
+            && let Some(call) = self.open.get_mut(&call_id)
         {
             call.unanswered.clear();
             call.doubt = Some(Unknown::Dropped);
-            self.end(name, None);
+            self.end(call_id, None);
         }
     }
 
     /// Repeats the calls that are due, and ends those that are overdue.
     pub fn tick(&mut self, now: Now, hints: &mut Hints) {
-        while let Some(&(_, name)) = self.agenda.first().filter(|(at, _)| *at <= now) {
-            let call = &self.open[&name];
+        while let Some(&(_, call_id)) = self.agenda.first().filter(|(at, _)| *at <= now) {
+            let call = &self.open[&call_id];
             if call.next_at < call.send_at.min(call.deadline) {
-                self.probe(now, name);
+                self.probe(now, call_id);
                 continue;
             }
             // The member has answered, so the client must not take this time-out for an outage.
@@ -630,7 +647,7 @@ impl Calls {
             if let Some(number) = call.unanswered.last() {
                 hints.shun(now, &call.addresses[self.copies[number].1]);
             }
-            if now >= call.deadline { self.end(name, None) } else { self.send(now, name) }
+            if now >= call.deadline { self.end(call_id, None) } else { self.send(now, call_id) }
         }
         debug_assert_eq!(self.agenda.len(), self.open.len(), "a call without a time never ends");
         debug_assert!(
@@ -654,12 +671,12 @@ impl Calls {
         if let Some(Response { body: Body::Offered { len, fallback }, .. }) = got {
             return self.take_offer(number, len as usize, fallback);
         }
-        let Some(&(name, member)) = self.copies.get(&number) else { return };
+        let Some(&(call_id, member)) = self.copies.get(&number) else { return };
         if let Some(Response { owners: Some(owners), .. }) = &got {
             hints.correct(owners);
         }
         if let Some(Response { body: Body::Progress { executing, has_leader }, .. }) = &got {
-            self.reports.take(&self.open[&name].addresses[member], number, executing);
+            self.reports.take(&self.open[&call_id].addresses[member], number, executing);
             // Without a leader the member may be cut off from its group, so another one must try.
             if *has_leader {
                 executing.iter().for_each(|copy| self.note_progress(now, *copy));
@@ -670,7 +687,7 @@ impl Calls {
             Some(Body::Unserved(unserved)) => self.failed(now, hints, number, unserved),
             Some(body) => {
                 self.copies.remove(&number);
-                self.end(name, Some(body));
+                self.end(call_id, Some(body));
             }
         }
     }
@@ -683,10 +700,11 @@ impl Calls {
                 Outcome::All(queued) => self.note_handles(number, queued),
                 Outcome::Remote(handle) => {
                     let address = match self.copies.get(&number) {
-                        Some((name, member)) => self.open[name].addresses.get(*member),
+                        Some((call_id, member)) => self.open[call_id].addresses.get(*member),
                         None => self.superseded.get(&number),
                     };
-                    self.remote_replies.extend(address.map(|it| (it.clone(), handle.clone())));
+                    self.remote_replies
+                        .extend(address.map(|keeper| (keeper.clone(), handle.clone())));
                 }
                 _ => {}
             }
@@ -701,16 +719,18 @@ impl Calls {
     /// Notes that no copy to this address will get its response.
     pub fn link_lost(&mut self, now: Now, hints: &mut Hints, address: &str) {
         self.reports.forget(address);
-        let is_lost = |(_, (name, member)): &(&u64, &(u64, usize))| {
-            self.open[name].addresses[*member] == address
+        let is_lost = |(_, (call_id, member)): &(&u64, &(u64, usize))| {
+            self.open[call_id].addresses[*member] == address
         };
-        let lost: Vec<u64> = self.copies.iter().filter(is_lost).map(|(it, _)| *it).collect();
-        lost.into_iter().for_each(|it| self.failed(now, hints, it, Unknown::TimedOut.into()));
+        let lost: Vec<u64> = self.copies.iter().filter(is_lost).map(|(copy, _)| *copy).collect();
+        for copy in lost {
+            self.failed(now, hints, copy, Unknown::TimedOut.into());
+        }
     }
 
     fn failed(&mut self, now: Now, hints: &mut Hints, number: u64, unserved: Unserved) {
-        let Some((name, member)) = self.copies.remove(&number) else { return };
-        let call = self.open.get_mut(&name).expect("a call that ends takes its copies along");
+        let Some((call_id, member)) = self.copies.remove(&number) else { return };
+        let call = self.open.get_mut(&call_id).expect("a call that ends takes its copies along");
         call.unanswered.retain(|other| *other != number);
         // No member executes the call any more, so it loses the time that progress reports have
         // added.
@@ -734,26 +754,26 @@ impl Calls {
         }
         let has_asked_all = call.sent.is_multiple_of(call.addresses.len());
         let is_hopeless = match (call.unserved(), call.refused) {
-            _ if call.is_pinned || now >= call.deadline => true,
-            (Unserved::Unknown(_), _) => !call.may_repeat,
+            _ if call.repetition == Repetition::Never || now >= call.deadline => true,
+            (Unserved::Unknown(_), _) => !call.may_repeat(),
             // A lock ends by itself, so the call waits for as long as its client does.
             (_, Some((_, Rejected::Locked))) => false,
             (_, Some((since, _))) => is_full || has_asked_all && now.since(since) >= REFUSALS_MAX,
             (_, None) => false,
         };
         if is_hopeless {
-            self.end(name, None);
+            self.end(call_id, None);
         } else if unserved == Unknown::Dropped.into() {
             // The member has computed a long response in vain. It needs time to send its others.
             let pause = SILENCE_MAX * call.sent.min(4) as u32;
-            self.schedule(name, now + pause);
+            self.schedule(call_id, now + pause);
         } else if !has_asked_all {
-            self.send(now, name);
+            self.send(now, call_id);
         } else if unserved == Rejected::Unreadable.into() {
             // Each copy may stop the group while its members vote on the damaged value.
-            self.schedule(name, now + SILENCE_MAX);
+            self.schedule(call_id, now + SILENCE_MAX);
         } else {
-            self.schedule(name, now + PAUSE);
+            self.schedule(call_id, now + PAUSE);
         }
     }
 }

@@ -13,7 +13,7 @@ use nodesync_base::types::{
 };
 use nodesync_service::Share;
 
-use super::streams::{NoWindow, Streams, Window};
+use super::streams::{NoWindow, PullStreams, Window};
 use crate::node::{GroupNode, GroupSettings, Way};
 use crate::wire::message::{Body, Response};
 
@@ -27,16 +27,16 @@ const PIECES_MAX: usize = 16;
 
 /// The offered responses, by link and by the caller's number for the call.
 #[derive(Debug, Default)]
-pub(crate) struct Offers(Streams<(Way, u64), Offer>);
+pub(crate) struct Offers(PullStreams<(Way, u64), Offer>);
 
 #[derive(Debug)]
 struct Offer {
-    content: Content,
+    content: OfferContent,
     _reserved: Reserved,
 }
 
 #[derive(Debug)]
-enum Content {
+enum OfferContent {
     /// The response is not encoded yet. The number is its approximate encoded length.
     Waiting(Box<Response>, usize),
     Encoded(Bytes),
@@ -52,8 +52,8 @@ impl Offer {
         is_sending: bool,
     ) -> Result<Bytes, NoWindow> {
         let (response, len) = match &self.content {
-            Content::Encoded(encoded) => return Ok(encoded.clone()),
-            Content::Waiting(response, len) => (response, *len),
+            OfferContent::Encoded(encoded) => return Ok(encoded.clone()),
+            OfferContent::Waiting(response, len) => (response, *len),
         };
         let memory = node.store().working_memory();
         // One response may always leave: two nodes that have reserved their memory for each
@@ -72,7 +72,7 @@ impl Offer {
         response.put(&mut encoded);
         reserved.set_unallocated(0);
         let encoded = Bytes::from(encoded);
-        *self = Offer { content: Content::Encoded(encoded.clone()), _reserved: reserved };
+        *self = Offer { content: OfferContent::Encoded(encoded.clone()), _reserved: reserved };
         Ok(encoded)
     }
 }
@@ -99,7 +99,7 @@ impl Offers {
             return Response { body: Body::Unserved(Unknown::Dropped.into()), owners: None };
         };
         let fallback = response.body.short_outcomes(settings.piece_bytes);
-        let content = Content::Waiting(Box::new(response), len);
+        let content = OfferContent::Waiting(Box::new(response), len);
         let until = node.now() + settings.request_timeout;
         self.0.open(call, Offer { content, _reserved: reserved }, until);
         Response { body: Body::Offered { len: len as u64, fallback }, owners: None }
@@ -115,7 +115,8 @@ impl Offers {
     ) -> Option<Body> {
         // The caller fetches in order, so renew the leases of its later responses too.
         self.0.renew(call..=(call.0, u64::MAX), node.now() + settings.request_timeout);
-        let is_sending = self.0.sources().any(|it| matches!(it.content, Content::Encoded(_)));
+        let is_sending =
+            self.0.sources().any(|offer| matches!(offer.content, OfferContent::Encoded(_)));
         let read = self.0.read(call, offset, |offer| {
             let encoded = offer.encoded(node, settings, is_sending)?;
             let total = encoded.len();

@@ -16,10 +16,10 @@ const PROBE_INTERVAL: Duration = Duration::from_millis(50);
 /// Probes and copies take their numbers from one counter, and share a link. So a report covers
 /// exactly the copies with a lower number than its probe.
 #[derive(Debug, Default)]
-pub(crate) struct ProgressReports(BTreeMap<String, Report>);
+pub(crate) struct ProgressReports(BTreeMap<String, ProgressReport>);
 
 #[derive(Debug, Default)]
-struct Report {
+struct ProgressReport {
     next_probe_at: Now,
     /// The number of the latest answered probe.
     probe: u64,
@@ -47,7 +47,9 @@ impl ProgressReports {
 
     /// True unless the member has reported that it does not execute this copy.
     pub fn may_execute(&self, address: &str, copy: u64) -> bool {
-        self.0.get(address).is_none_or(|it| it.probe < copy || it.executing.contains(&copy))
+        self.0
+            .get(address)
+            .is_none_or(|report| report.probe < copy || report.executing.contains(&copy))
     }
 
     /// Forgets a member whose link has ended.

@@ -26,10 +26,10 @@ use crate::wire::message::Body;
 /// Invariant: a source makes each window once, and in order. A repeated read gets the same bytes.
 /// An empty window leaves the offset where it was, so a repeated read asks the source again.
 #[derive(Debug)]
-pub(crate) struct Streams<Id, Source>(BTreeMap<Id, Stream<Source>>);
+pub(crate) struct PullStreams<Id, Source>(BTreeMap<Id, PullStream<Source>>);
 
 #[derive(Debug)]
-struct Stream<Source> {
+struct PullStream<Source> {
     source: Source,
     /// The number of bytes in all windows so far.
     next_offset: u64,
@@ -78,15 +78,15 @@ impl NoWindow {
     }
 }
 
-impl<Id, Source> Default for Streams<Id, Source> {
+impl<Id, Source> Default for PullStreams<Id, Source> {
     fn default() -> Self {
-        Streams(BTreeMap::new())
+        PullStreams(BTreeMap::new())
     }
 }
 
-impl<Id: Ord + Copy, Source> Streams<Id, Source> {
+impl<Id: Ord + Copy, Source> PullStreams<Id, Source> {
     pub fn open(&mut self, id: Id, source: Source, lease_end: Now) {
-        self.0.insert(id, Stream { source, next_offset: 0, unconfirmed: None, lease_end });
+        self.0.insert(id, PullStream { source, next_offset: 0, unconfirmed: None, lease_end });
     }
 
     pub fn is_open(&self, id: Id) -> bool {
@@ -121,7 +121,7 @@ impl<Id: Ord + Copy, Source> Streams<Id, Source> {
 
     /// Frees the latest window if the reader has `received` all bytes so far.
     pub fn confirm(&mut self, id: Id, received: u64) {
-        if let Some(stream) = self.0.get_mut(&id).filter(|it| it.next_offset == received) {
+        if let Some(stream) = self.0.get_mut(&id).filter(|stream| stream.next_offset == received) {
             stream.unconfirmed = None;
         }
     }
@@ -165,7 +165,7 @@ mod tests {
     use super::*;
 
     /// Reads stream 1, whose windows have ten bytes and are numbered.
-    fn read(streams: &mut Streams<u8, u8>, offset: u64) -> Option<u8> {
+    fn read(streams: &mut PullStreams<u8, u8>, offset: u64) -> Option<u8> {
         let read = streams.read(1, offset, |count| {
             *count += 1;
             Ok(Window::new(Body::Job(vec![*count].into()), 10, Reserved::default()))
@@ -175,7 +175,7 @@ mod tests {
 
     #[test]
     fn only_the_unconfirmed_window_can_be_read_again() {
-        let mut streams = Streams::default();
+        let mut streams = PullStreams::default();
         streams.open(1, 0, Now(9));
         let windows = [0, 0, 10, 0, 30, 10].map(|offset| read(&mut streams, offset));
         assert_eq!(windows, [Some(1), Some(1), Some(2), None, None, Some(2)]);
@@ -187,7 +187,7 @@ mod tests {
 
     #[test]
     fn a_stream_ends_with_its_lease() {
-        let mut streams = Streams::default();
+        let mut streams = PullStreams::default();
         streams.open(1, 0, Now(5));
         streams.renew(1..=1, Now(9));
         streams.expire(Now(8));

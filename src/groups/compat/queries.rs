@@ -23,5 +23,5 @@ pub fn is_too_new(call: &SearchCall, definition: &[u8], level: Level) -> bool {
     // needless.
     rules.has_search
         && !rules.has_lexicon
-        && Definition::from_bytes(definition).is_ok_and(|it| it.level() > level)
+        && Definition::from_bytes(definition).is_ok_and(|index| index.level() > level)
 }

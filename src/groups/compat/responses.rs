@@ -12,7 +12,7 @@ use crate::wire::message::Body;
 /// The rules that every group is known to have.
 fn common_rules(hints: &Hints) -> Rules {
     let groups = hints.layout().into_iter().flat_map(|layout| layout.groups.keys());
-    Rules::if_known(groups.map(|it| hints.reached_level(*it)).min().flatten())
+    Rules::if_known(groups.map(|group| hints.reached_level(*group)).min().flatten())
 }
 
 /// True if every group is known to handle packed names in a KEYS response. An older group would
@@ -25,7 +25,7 @@ pub fn may_pack(hints: &Hints) -> bool {
 /// heard does not count: it may be down for days, and an old caller only asks again.
 pub fn may_offer(hints: &Hints) -> bool {
     let groups = hints.layout().into_iter().flat_map(|layout| layout.groups.keys());
-    Rules::if_known(groups.filter_map(|it| hints.reached_level(*it)).min()).has_long_responses
+    Rules::if_known(groups.filter_map(|group| hints.reached_level(*group)).min()).has_long_responses
 }
 
 /// Replaces the failures and the stop reasons that an older caller cannot read.

@@ -22,7 +22,7 @@ use nodesync_service::{LoadAdmission, LoadWait, Rendering};
 use nodesync_store::{Pending, ReaderJob, Store};
 
 use crate::calls::Context;
-use crate::calls::streams::{NoWindow, Streams, Window};
+use crate::calls::streams::{NoWindow, PullStreams, Window};
 use crate::wire::message::Body;
 
 /// The interval between two checks for expired leases, and for values that the store has replaced.
@@ -43,7 +43,7 @@ const RESPONSE_BYTES: usize = 8 << 20;
 /// The replies that this node keeps for other nodes.
 #[derive(Debug, Default)]
 pub(crate) struct KeptReplies {
-    replies: Streams<ReplyId, KeptReply>,
+    replies: PullStreams<ReplyId, KeptReply>,
     last_seq: u64,
     /// The memory of the values that the store has replaced, and that only these replies keep
     /// alive.
@@ -60,20 +60,14 @@ pub(crate) struct KeptReplies {
 /// A window, and the writer of the next one. `None` if a page is damaged.
 type LoadedWindow = Option<(Vec<u8>, WindowWriter)>;
 
+/// One reply that its caller has not read to the end.
 #[derive(Debug)]
 struct KeptReply {
-    /// `None` while a reader has it, and after a failed load.
-    writer: Option<WindowWriter>,
+    state: ReplyState,
     /// True if the reply needs the disk. A reader thread then writes each window.
     is_cold: bool,
     /// True if the next window may scan a large value.
     is_long: bool,
-    /// Until the first window of a deferred read: the memory of its values.
-    unreserved: Option<usize>,
-    /// True once it has begun to wait for that memory.
-    is_queued: bool,
-    /// The window that a reader writes, with its memory.
-    loading: Option<(Pending<LoadedWindow>, Reserved)>,
     /// The memory for the part of the reply that is not shared with the store.
     reserved: Reserved,
     /// The long values that the reply shares with the store, until the store replaces them.
@@ -82,11 +76,44 @@ struct KeptReply {
     read_at: Now,
 }
 
+/// What must happen before a reply has its next window.
+///
+/// ```text
+///  (Unreserved ─▶ Queued) ─▶ Ready ◀──▶ Loading
+///                              └───────────┴─▶ Failed
+/// ```
+#[derive(Debug)]
+enum ReplyState {
+    /// A deferred read, whose first call must reserve this many bytes for its values.
+    Unreserved { writer: WindowWriter, bytes: usize },
+    /// That memory was not free, so the reply waits in [`KeptReplies::unadmitted`].
+    Queued { writer: WindowWriter, bytes: usize },
+    /// The next call can begin a window.
+    Ready(WindowWriter),
+    /// A reader thread has the writer, and writes a window into the reserved memory.
+    Loading(Pending<LoadedWindow>, Reserved),
+    /// A window has met a damaged page. No further window follows.
+    Failed,
+}
+
 impl KeptReply {
     /// Takes the memory for the values of a deferred read.
     fn admit(&mut self, reserved: Reserved) {
         self.reserved.merge(reserved);
-        self.unreserved = None;
+        self.state = match mem::replace(&mut self.state, ReplyState::Failed) {
+            ReplyState::Unreserved { writer, .. } | ReplyState::Queued { writer, .. } => {
+                ReplyState::Ready(writer)
+            }
+            _ => unreachable!("a reply is admitted once"),
+        };
+    }
+
+    /// Marks a deferred read as waiting for the memory of its values.
+    fn enqueue(&mut self) {
+        self.state = match mem::replace(&mut self.state, ReplyState::Failed) {
+            ReplyState::Unreserved { writer, bytes } => ReplyState::Queued { writer, bytes },
+            _ => unreachable!("only the first call queues a reply"),
+        };
     }
 
     /// Writes the next window, starts a reader thread's job for it, or takes that job's result.
@@ -96,22 +123,45 @@ impl KeptReply {
         offset: u64,
         protocol: Protocol,
     ) -> Result<Window, NoWindow> {
-        debug_assert!(self.writer.is_none() || self.loading.is_none(), "one window at a time");
-        let loaded = self.loading.take_if(|(it, _)| it.is_ready());
-        // The client waits for a slow read as long as it would at this node. A short one has no
-        // such excuse: its disk may hang.
-        if self.loading.is_some() && self.is_long {
-            return Err(self.keep_alive(cx.node.now()));
+        let now = cx.node.now();
+        match mem::replace(&mut self.state, ReplyState::Failed) {
+            ReplyState::Ready(writer) => {
+                self.read_at = now;
+                self.begin_window(cx, writer, offset, protocol)
+            }
+            ReplyState::Loading(pending, reserved) if pending.is_ready() => {
+                self.read_at = now;
+                self.is_long = false;
+                self.take_window(pending.take().flatten(), reserved)
+            }
+            // A short load gets no keep-alive: if it takes long, the disk may hang.
+            loading @ ReplyState::Loading(..) if !self.is_long => {
+                self.read_at = now;
+                self.state = loading;
+                Err(NoWindow::Pending)
+            }
+            // The client waits for memory or for a slow read as long as it would at this node.
+            waiting @ (ReplyState::Unreserved { .. }
+            | ReplyState::Queued { .. }
+            | ReplyState::Loading(..)) => {
+                self.state = waiting;
+                Err(self.keep_alive(now))
+            }
+            ReplyState::Failed => {
+                self.read_at = now;
+                Err(NoWindow::Gone)
+            }
         }
-        self.read_at = cx.node.now();
-        if let Some((pending, reserved)) = loaded {
-            self.is_long = false;
-            return self.take_window(pending.take().flatten(), reserved);
-        }
-        if self.loading.is_some() {
-            return Err(NoWindow::Pending);
-        }
-        let mut writer = self.writer.take().ok_or(NoWindow::Gone)?;
+    }
+
+    /// Writes the window at `offset`, or for a cold reply lets a reader thread write it.
+    fn begin_window(
+        &mut self,
+        cx: &mut Context<'_>,
+        mut writer: WindowWriter,
+        offset: u64,
+        protocol: Protocol,
+    ) -> Result<Window, NoWindow> {
         let streaming = cx.settings.streaming;
         // Windows double in length, so a client that does not read gets only short ones.
         let len = (offset as usize).max(streaming.bytes_min / 8);
@@ -130,7 +180,7 @@ impl KeptReply {
         }
         let (mut job, pending) = ReaderJob::new(write);
         job.is_long = self.is_long;
-        self.loading = Some((pending, reserved.unwrap_or_default()));
+        self.state = ReplyState::Loading(pending, reserved.unwrap_or_default());
         cx.node.load(job);
         Err(NoWindow::Pending)
     }
@@ -145,6 +195,7 @@ impl KeptReply {
         NoWindow::Answered(Body::Window { bytes: Bytes::new(), is_last: false })
     }
 
+    /// Returns a written window, and keeps its writer. Without a window the state stays `Failed`.
     fn take_window(
         &mut self,
         window: LoadedWindow,
@@ -157,7 +208,7 @@ impl KeptReply {
         if self.is_cold && is_last {
             self.reserved = Reserved::default();
         }
-        self.writer = Some(writer);
+        self.state = ReplyState::Ready(writer);
         let len = bytes.len();
         Ok(Window::new(Body::Window { bytes: bytes.into(), is_last }, len, reserved))
     }
@@ -192,7 +243,7 @@ impl KeptReplies {
             (outcome, Rendering::Whole(shape)) => !is_served(outcome, *shape),
             (Outcome::All(queued), Rendering::Queued(shapes)) => {
                 let mut queued = queued.iter_mut().zip(shapes);
-                !queued.all(|(outcome, shape)| shape.is_none_or(|it| is_served(outcome, it)))
+                !queued.all(|(outcome, shape)| shape.is_none_or(|shape| is_served(outcome, shape)))
             }
             _ => false,
         });
@@ -252,17 +303,12 @@ impl KeptReplies {
                 stored.push(value.clone());
             }
         });
-        let kept = KeptReply {
-            writer: Some(WindowWriter::new(shape.shape(), reply)),
-            is_cold,
-            is_long,
-            unreserved,
-            is_queued: false,
-            loading: None,
-            reserved,
-            stored,
-            read_at: now,
+        let writer = WindowWriter::new(shape.shape(), reply);
+        let state = match unreserved {
+            Some(bytes) => ReplyState::Unreserved { writer, bytes },
+            None => ReplyState::Ready(writer),
         };
+        let kept = KeptReply { state, is_cold, is_long, reserved, stored, read_at: now };
         debug_assert!(!self.replies.is_open(id), "each reply has its own handle");
         self.replies.open(id, kept, lease_end(cx));
         true
@@ -278,23 +324,18 @@ impl KeptReplies {
     ) -> Option<Body> {
         self.replies.renew(id..=id, lease_end(cx));
         self.begin_loads(cx, id);
-        let read = self.replies.read(id, offset, |kept| {
-            if kept.unreserved.is_some() {
-                return Err(kept.keep_alive(cx.node.now()));
-            }
-            kept.next_window(cx, offset, protocol)
-        });
+        let read = self.replies.read(id, offset, |kept| kept.next_window(cx, offset, protocol));
         read.map_or_else(|none| none.response(Body::Refused("the reply is gone".into())), Some)
     }
 
     /// Reserves the memory for the values of a deferred read at its first call, or queues it.
     fn begin_loads(&mut self, cx: &Context<'_>, id: ReplyId) {
-        let Some(kept) = self.replies.source_mut(id).filter(|kept| !kept.is_queued) else { return };
-        let Some(bytes) = kept.unreserved else { return };
+        let Some(kept) = self.replies.source_mut(id) else { return };
+        let ReplyState::Unreserved { bytes, .. } = kept.state else { return };
         if let Ok(reserved) = cx.node.store().memory.admit_load(bytes, true) {
             return kept.admit(reserved);
         }
-        kept.is_queued = true;
+        kept.enqueue();
         self.unadmitted.push_back(id);
         self.admit_queued(cx);
     }
@@ -303,7 +344,9 @@ impl KeptReplies {
     pub fn admit_queued(&mut self, cx: &Context<'_>) {
         while let Some(&id) = self.unadmitted.front() {
             if let Some(kept) = self.replies.source_mut(id) {
-                let bytes = kept.unreserved.expect("a reply leaves the queue with its admission");
+                let ReplyState::Queued { bytes, .. } = kept.state else {
+                    unreachable!("a reply leaves the queue with its admission")
+                };
                 let (now, timeout) = (cx.node.now(), cx.settings.request_timeout);
                 let (place, waker) = (&mut self.memory_place, &cx.node.waker());
                 match self.load_wait.poll(cx.node.store(), bytes, now, timeout, place, waker) {

@@ -25,12 +25,12 @@ const WINDOW: Duration = Duration::from_secs(5);
 pub(crate) struct LibraryRepeats {
     /// For each running job: the digest of its command, and the log id of the calling group.
     running: BTreeMap<Ticket, (u128, u64)>,
-    latest: Option<Latest>,
+    latest: Option<LatestChange>,
 }
 
 /// The latest change that has succeeded.
 #[derive(Debug)]
-struct Latest {
+struct LatestChange {
     digest: u128,
     /// The encoded result of the job that made the change.
     end: Bytes,
@@ -70,7 +70,7 @@ impl LibraryRepeats {
             (Some(Reply::Error(_) | Reply::Unserved(_)) | None, _) => {}
             (Some(_), latest) => {
                 let answered = BTreeSet::from([group]);
-                *latest = Some(Latest { digest, end: end.clone(), answered, at: now });
+                *latest = Some(LatestChange { digest, end: end.clone(), answered, at: now });
             }
         }
         end

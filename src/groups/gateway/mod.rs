@@ -38,12 +38,12 @@ use self::kept_replies::KeptReplies;
 use self::library_repeats::LibraryRepeats;
 use self::parked_calls::ParkedCalls;
 use self::reader_calls::{ReaderCall, StoreWork};
-use self::reads::Reading;
+use self::reads::ReadVisibility;
 use self::scatter_read::ScatterRead;
-use crate::backup::Member;
+use crate::backup::BackupMember;
 use crate::blocking::watchers::Watchers;
 use crate::calls::offers::response_bytes_max;
-use crate::calls::{Context, Ended, Purpose};
+use crate::calls::{CallResult, Context, Purpose};
 use crate::compat::commands::is_allowed;
 use crate::compat::levels::KNOWN_TO_ALL;
 use crate::compat::responses::{downgrade, may_offer, may_pack, refusal_for_lock};
@@ -72,20 +72,20 @@ const NONSENSE: &str = "the call makes no sense";
 #[derive(Debug, Default)]
 pub(crate) struct Gateway {
     /// The calls that wait for the shell. A later ticket has a later deadline.
-    asked: BTreeMap<Ticket, Asked>,
+    asked: BTreeMap<Ticket, ShellRequest>,
     jobs: BTreeMap<Ticket, Origin>,
     /// The removals of this group that wait for the handover of its scripts.
     removals: BTreeMap<Ticket, (Origin, Removal, ScriptHandover)>,
     scatter_reads: VecDeque<(Origin, ScatterRead)>,
     pub watchers: Watchers,
     pub replies: KeptReplies,
-    parked: ParkedCalls<(Origin, Then)>,
+    parked: ParkedCalls<(Origin, Continuation)>,
     reader_calls: Vec<ReaderCall>,
     /// The next time to drop the cold outcomes that no caller waits for any more.
     forget_at: Now,
     /// The calls whose next window or part a reader thread is preparing.
     streaming: Vec<(Origin, Call)>,
-    pub backups: Member,
+    pub backups: BackupMember,
     /// The standbys that have asked this node to hold all groups for their backups.
     pub wanted_cuts: Vec<Origin>,
     exports: Exports,
@@ -98,11 +98,11 @@ pub(crate) struct Gateway {
 
 /// A call that waits for the shell.
 #[derive(Debug)]
-struct Asked {
+struct ShellRequest {
     origin: Origin,
     handle: RequestHandle,
     deadline: Now,
-    then: Then,
+    then: Continuation,
     is_after_tick: bool,
 }
 
@@ -116,13 +116,13 @@ struct Removal {
 
 /// How a call goes on once the shell has answered.
 #[derive(Debug)]
-enum Then {
+enum Continuation {
     Outcomes(Withheld, Vec<Rendering>),
-    Read(Bytes, Reading, Vec<Rendering>),
+    Read(Bytes, ReadVisibility, Vec<Rendering>),
     Execute(Execute),
     Export(StagedId, Execute),
     Validate(TransactionId, Vec<(Key, KeyState)>),
-    ScatterRead(SlotSet, Bytes, Reading),
+    ScatterRead(SlotSet, Bytes, ReadVisibility),
     Scripts(Vec<Vec<u8>>),
     Definitions(Option<Bytes>),
     CatalogPart(Vec<Bytes>),
@@ -133,22 +133,25 @@ enum Then {
     Done,
 }
 
-impl Then {
+impl Continuation {
     /// True if this is a strong read that may meet a key whose expiry is due but not logged yet.
     fn meets_overdue(&self, cx: &Context<'_>) -> bool {
         let store = cx.node.store();
         let clock = cx.node.clock();
         match self {
-            Then::Read(commands, ..) | Then::ScatterRead(_, commands, Reading::Strong) => {
+            Continuation::Read(commands, ..)
+            | Continuation::ScatterRead(_, commands, ReadVisibility::Strong) => {
                 store.overdue().is_read_by(commands, clock)
             }
             // A later tick, before validation, would fail each read of fields that keep expiring.
-            Then::Execute(it) => store.overdue().is_read_by(&it.commands, it.time.unwrap_or(clock)),
-            Then::Search(query, scope, ..) if query.is_by_labels() => {
+            Continuation::Execute(execute) => {
+                store.overdue().is_read_by(&execute.commands, execute.time.unwrap_or(clock))
+            }
+            Continuation::Search(query, scope, ..) if query.is_by_labels() => {
                 query.is_strong
                     && store.overdue().any_in_database(LabelScope::database_in(scope), clock)
             }
-            Then::Search(query, ..) => {
+            Continuation::Search(query, ..) => {
                 query.is_strong && store.index_has_overdue(query.index(), clock)
             }
             _ => false,
@@ -197,7 +200,7 @@ impl Gateway {
             Call::Admit(newcomer) => self.admit(cx, origin, newcomer),
             Call::Enter { id, report } if is_own => {
                 let request = Request::Write(GroupStep::Enter { id, report }.command());
-                self.ask(cx, origin, request, Then::Done)
+                self.ask(cx, origin, request, Continuation::Done)
             }
             // `CHANGES … CLUSTER` also works before a second group brings a layout.
             Call::Listen(_) if is_own => self.serve(cx, origin, call),
@@ -230,7 +233,7 @@ impl Gateway {
         &mut self,
         cx: &mut Context<'_>,
         origin: Origin,
-        then: Then,
+        then: Continuation,
         is_fresh: bool,
     ) -> Option<Body> {
         if is_fresh {
@@ -250,34 +253,50 @@ impl Gateway {
                 self.propose(cx, origin, id, &commands, renderings)
             }
             Call::RenderedRead { commands, is_past_locks, renderings } => {
-                let reading = if is_past_locks { Reading::PastLocks } else { Reading::Strong };
-                self.read(cx, origin, Then::Read(commands, reading, renderings), true)
+                let reading =
+                    if is_past_locks { ReadVisibility::PastLocks } else { ReadVisibility::Strong };
+                self.read(cx, origin, Continuation::Read(commands, reading, renderings), true)
             }
-            Call::Read { commands, is_eventual: true } => {
-                self.proceed(cx, origin, Then::Read(commands, Reading::Eventual, Vec::new()), false)
-            }
-            Call::Read { commands, .. } => {
-                self.read(cx, origin, Then::Read(commands, Reading::Strong, Vec::new()), true)
-            }
-            Call::ReadPastLocks(commands) => {
-                self.read(cx, origin, Then::Read(commands, Reading::PastLocks, Vec::new()), true)
-            }
+            Call::Read { commands, is_eventual: true } => self.proceed(
+                cx,
+                origin,
+                Continuation::Read(commands, ReadVisibility::Eventual, Vec::new()),
+                false,
+            ),
+            Call::Read { commands, .. } => self.read(
+                cx,
+                origin,
+                Continuation::Read(commands, ReadVisibility::Strong, Vec::new()),
+                true,
+            ),
+            Call::ReadPastLocks(commands) => self.read(
+                cx,
+                origin,
+                Continuation::Read(commands, ReadVisibility::PastLocks, Vec::new()),
+                true,
+            ),
             Call::Survey { slots, command } => {
-                let then = Then::ScatterRead(slots, command, Reading::Strong);
+                let then = Continuation::ScatterRead(slots, command, ReadVisibility::Strong);
                 self.ask(cx, origin, Request::Read, then)
             }
             Call::ScatterReadPastLocks { slots, command } => {
-                let then = Then::ScatterRead(slots, command, Reading::PastLocks);
+                let then = Continuation::ScatterRead(slots, command, ReadVisibility::PastLocks);
                 self.ask(cx, origin, Request::Read, then)
             }
-            Call::Scripts(names) => self.ask(cx, origin, Request::Read, Then::Scripts(names)),
-            Call::Definitions(it) => self.ask(cx, origin, Request::Read, Then::Definitions(it)),
-            Call::CatalogPart(it) => self.ask(cx, origin, Request::Read, Then::CatalogPart(it)),
+            Call::Scripts(names) => {
+                self.ask(cx, origin, Request::Read, Continuation::Scripts(names))
+            }
+            Call::Definitions(index) => {
+                self.ask(cx, origin, Request::Read, Continuation::Definitions(index))
+            }
+            Call::CatalogPart(words) => {
+                self.ask(cx, origin, Request::Read, Continuation::CatalogPart(words))
+            }
             Call::Metadata => {
-                self.ask(cx, origin, Request::Read, Then::Describe(Recipient::AllGroups))
+                self.ask(cx, origin, Request::Read, Continuation::Describe(Recipient::AllGroups))
             }
             Call::WholeMetadata => {
-                self.ask(cx, origin, Request::Read, Then::Describe(Recipient::Distributor))
+                self.ask(cx, origin, Request::Read, Continuation::Describe(Recipient::Distributor))
             }
             Call::Job { id, job } => self.submit(cx, origin, id, &job),
             Call::Watch { wants, millis } => {
@@ -292,7 +311,7 @@ impl Gateway {
             }
             Call::Listen(call) => {
                 let body = self.listeners.admit(cx, &call);
-                body.or_else(|| self.ask(cx, origin, Request::Read, Then::Listen(call)))
+                body.or_else(|| self.ask(cx, origin, Request::Read, Continuation::Listen(call)))
             }
             Call::Publish(publications) => {
                 publications.iter().for_each(|publication| cx.node.publish(publication));
@@ -318,21 +337,29 @@ impl Gateway {
     ) -> Option<Body> {
         match call {
             Call::Execute { execute, is_fresh } => {
-                self.read(cx, origin, Then::Execute(execute), is_fresh)
+                self.read(cx, origin, Continuation::Execute(execute), is_fresh)
             }
             Call::Validate { holder, read_set } => {
-                self.ask(cx, origin, Request::Read, Then::Validate(holder, read_set))
+                self.ask(cx, origin, Request::Read, Continuation::Validate(holder, read_set))
             }
             Call::Export { id, execute } => {
-                self.ask(cx, origin, Request::Read, Then::Export(id, execute))
+                self.ask(cx, origin, Request::Read, Continuation::Export(id, execute))
             }
             Call::Search { query, definition, slots, .. } => {
                 let is_eventual = !query.is_strong && matches!(origin, Origin::Own(_));
-                self.read(cx, origin, Then::Search(query, definition, slots, None), !is_eventual)
+                self.read(
+                    cx,
+                    origin,
+                    Continuation::Search(query, definition, slots, None),
+                    !is_eventual,
+                )
             }
-            Call::CheckedSearch { query, definition, slots, check, .. } => {
-                self.read(cx, origin, Then::Search(query, definition, slots, Some(check)), true)
-            }
+            Call::CheckedSearch { query, definition, slots, check, .. } => self.read(
+                cx,
+                origin,
+                Continuation::Search(query, definition, slots, Some(check)),
+                true,
+            ),
             Call::Pause { id, prefixes, millis } => {
                 let lease = Duration::from_millis(millis).min(cx.settings.request_timeout);
                 cx.hints.pauses.set(cx.node.now(), id, prefixes, lease);
@@ -415,9 +442,9 @@ impl Gateway {
         if decoded.iter().any(is_removal) {
             // After a ReadIndex this member has all scripts of the group, and can hand them over.
             let removal = Removal { request: request.into(), withheld, renderings };
-            return self.ask(cx, origin, Request::Read, Then::Leave(removal));
+            return self.ask(cx, origin, Request::Read, Continuation::Leave(removal));
         }
-        let then = Then::Outcomes(withheld, renderings);
+        let then = Continuation::Outcomes(withheld, renderings);
         if cx.node.store().damage.is_known()
             && self.level.rules().has_tiering
             && decoded.iter().any(|command| participant::finishing_step(command).is_some())
@@ -446,16 +473,16 @@ impl Gateway {
         if scripts.send(cx, Purpose::ScriptHandover(ticket)) {
             self.removals.insert(ticket, (origin, removal, scripts));
         } else {
-            let then = Then::Outcomes(removal.withheld, removal.renderings);
+            let then = Continuation::Outcomes(removal.withheld, removal.renderings);
             self.ask(cx, origin, Request::Write(removal.request), then);
         }
     }
 
     /// Takes the result of a call that has handed scripts to another group.
-    pub fn handed_over(&mut self, cx: &mut Context<'_>, ticket: Ticket, ended: Ended) {
+    pub fn handed_over(&mut self, cx: &mut Context<'_>, ticket: Ticket, ended: CallResult) {
         let Some((origin, removal, scripts)) = self.removals.remove(&ticket) else { return };
         let unserved = match ended {
-            Ok(Body::Outcomes(all)) if all.iter().all(|it| *it == Outcome::Done) => {
+            Ok(Body::Outcomes(all)) if all.iter().all(|outcome| *outcome == Outcome::Done) => {
                 return self.leave(cx, origin, removal, scripts);
             }
             Err(unserved) if unserved.is_lack_of_space() => unserved,
@@ -475,13 +502,13 @@ impl Gateway {
         cx: &mut Context<'_>,
         origin: Origin,
         request: Request,
-        then: Then,
+        then: Continuation,
     ) -> Option<Body> {
         let ticket = self.next_ticket();
         let deadline = cx.deadline();
         let is_after_tick = matches!(request, Request::ReadAfterTick);
         let handle = cx.node.ask(request, ticket, deadline);
-        self.asked.insert(ticket, Asked { origin, handle, deadline, then, is_after_tick });
+        self.asked.insert(ticket, ShellRequest { origin, handle, deadline, then, is_after_tick });
         None
     }
 
@@ -498,7 +525,10 @@ impl Gateway {
             return Some(Body::Refused("that node is a member of this very group".into()));
         }
         match layout {
-            Some(it) if !it.keeps_metadata() || it.for_newcomer(newcomer.founding.id).is_some() => {
+            Some(layout)
+                if !layout.keeps_metadata()
+                    || layout.for_newcomer(newcomer.founding.id).is_some() =>
+            {
                 Some(description(cx, Recipient::Unknown))
             }
             Some(layout) if layout.retired.contains(&newcomer.founding.id) => {
@@ -516,7 +546,7 @@ impl Gateway {
             }
             _ => {
                 let request = Request::Write(GroupStep::Admit { own, newcomer }.command());
-                self.ask(cx, origin, request, Then::Describe(Recipient::Unknown))
+                self.ask(cx, origin, request, Continuation::Describe(Recipient::Unknown))
             }
         }
     }
@@ -584,13 +614,14 @@ impl Gateway {
         if let Some((origin, body)) = self.backups.answered(cx, ticket, &answer) {
             return respond(cx, origin, body);
         }
-        let Some(Asked { origin, then, is_after_tick, .. }) = self.asked.remove(&ticket) else {
+        let Some(ShellRequest { origin, then, is_after_tick, .. }) = self.asked.remove(&ticket)
+        else {
             return;
         };
         cx.hints.follow(cx.node.store());
         let body = match (then, answer) {
             (_, Answer::Unserved(unserved)) => Body::Unserved(unserved),
-            (Then::Outcomes(withheld, renderings), Answer::Outcomes(mut outcomes, _)) => {
+            (Continuation::Outcomes(withheld, renderings), Answer::Outcomes(mut outcomes, _)) => {
                 match outcomes.pop() {
                     Some(Outcome::All(mut outcomes)) => {
                         withheld.explain(&mut outcomes);
@@ -605,11 +636,11 @@ impl Gateway {
                     _ => Body::Unserved(Unknown::Forgotten.into()),
                 }
             }
-            (Then::Leave(removal), _) => {
+            (Continuation::Leave(removal), _) => {
                 let scripts = ScriptHandover::new(cx);
                 return self.leave(cx, origin, removal, scripts);
             }
-            (Then::Listen(call), _) => return self.listeners.add(cx, origin, call),
+            (Continuation::Listen(call), _) => return self.listeners.add(cx, origin, call),
             (then, _) if !is_after_tick && then.meets_overdue(cx) => {
                 self.ask(cx, origin, Request::ReadAfterTick, then);
                 return;
@@ -629,12 +660,12 @@ impl Gateway {
         &mut self,
         cx: &mut Context<'_>,
         origin: Origin,
-        then: Then,
+        then: Continuation,
         has_waited: bool,
     ) -> Option<Body> {
         let store = cx.node.store();
         let (ahead, timeout) = match &then {
-            Then::Execute(execute) => match participant::ahead_of(store, execute) {
+            Continuation::Execute(execute) => match participant::ahead_of(store, execute) {
                 Ok(ahead) if ahead.is_empty() => {
                     self.work_on_store(cx, origin, StoreWork::Execute(execute.clone()), then);
                     return None;
@@ -642,10 +673,10 @@ impl Gateway {
                 Ok(ahead) if !has_waited => (ahead, cx.timeout(LOCK_TIMEOUT)),
                 ahead => return Some(Body::Stopped(ahead.err().unwrap_or(StopReason::Overtaken))),
             },
-            Then::ScatterRead(slots, command, reading) => {
+            Continuation::ScatterRead(slots, command, reading) => {
                 // Wait for prepared transactions: one may be committed, and its client may have the
                 // reply.
-                let may_wait = !has_waited && *reading == Reading::Strong;
+                let may_wait = !has_waited && *reading == ReadVisibility::Strong;
                 let open =
                     if may_wait { store.groups.locks.open_transactions() } else { Vec::new() };
                 let ahead: Vec<_> =
@@ -655,22 +686,22 @@ impl Gateway {
                 }
                 (ahead, cx.settings.request_timeout)
             }
-            Then::Export(_, execute) => {
+            Continuation::Export(_, execute) => {
                 self.work_on_store(cx, origin, StoreWork::Execute(execute.clone()), then);
                 return None;
             }
-            Then::Validate(holder, read_set) => {
+            Continuation::Validate(holder, read_set) => {
                 let validated = participant::validate(store, *holder, read_set);
                 return Some(validated.map_or_else(Body::Stopped, |()| Body::Done(true)));
             }
-            Then::Read(commands, reading, _) => {
+            Continuation::Read(commands, reading, _) => {
                 self.work_on_store(cx, origin, StoreWork::Read(commands.clone(), *reading), then);
                 return None;
             }
-            Then::Scripts(names) => return Some(script_cache::texts(cx, names)),
-            Then::CatalogPart(words) => return Some(catalog_part(store, words)),
-            Then::Definitions(index) => return Some(definitions(store, index.as_ref())),
-            Then::Search(query, definition, slots, check) => {
+            Continuation::Scripts(names) => return Some(script_cache::texts(cx, names)),
+            Continuation::CatalogPart(words) => return Some(catalog_part(store, words)),
+            Continuation::Definitions(index) => return Some(definitions(store, index.as_ref())),
+            Continuation::Search(query, definition, slots, check) => {
                 let query = query.clone();
                 let definition = definition.clone();
                 let slots = slots.clone();
@@ -680,8 +711,11 @@ impl Gateway {
                 cx.node.search(ticket, job.with_check(*check));
                 return None;
             }
-            Then::Describe(recipient) => return Some(description(cx, *recipient)),
-            Then::Done | Then::Outcomes(..) | Then::Listen(_) | Then::Leave(_) => {
+            Continuation::Describe(recipient) => return Some(description(cx, *recipient)),
+            Continuation::Done
+            | Continuation::Outcomes(..)
+            | Continuation::Listen(_)
+            | Continuation::Leave(_) => {
                 return Some(Body::Done(true));
             }
         };
@@ -699,8 +733,9 @@ impl Gateway {
         let store = cx.node.store();
         let clock = cx.node.clock();
         let command = Command::decode(&mut Reader::new(encoded)).ok();
-        let read =
-            command.and_then(|it| ScatterRead::new(store, slots, &it, clock, may_pack(cx.hints)));
+        let read = command.and_then(|decoded| {
+            ScatterRead::new(store, slots, &decoded, clock, may_pack(cx.hints))
+        });
         let Some(read) = read else { return Some(Body::Refused(NONSENSE.into())) };
         self.scatter_reads.push_back((origin, read));
         None
@@ -709,8 +744,9 @@ impl Gateway {
     /// Ends what is overdue, and gives one scatter read its turn.
     pub fn tick(&mut self, cx: &mut Context<'_>) {
         let now = cx.node.now();
-        while let Some(first) = self.asked.first_entry().filter(|it| it.get().deadline <= now) {
-            let Asked { origin, handle, .. } = first.remove();
+        while let Some(first) = self.asked.first_entry().filter(|entry| entry.get().deadline <= now)
+        {
+            let ShellRequest { origin, handle, .. } = first.remove();
             let unserved = match cx.node.cancel(handle) {
                 Some(Answer::Unserved(unserved)) => unserved,
                 _ => Unknown::TimedOut.into(),
@@ -720,7 +756,7 @@ impl Gateway {
         for ((origin, then), have_ended) in self.parked.take_due(now, cx.node.store()) {
             let body = match then {
                 _ if have_ended => self.proceed(cx, origin, then, true),
-                Then::Execute(_) => Some(Body::Stopped(StopReason::Stuck)),
+                Continuation::Execute(_) => Some(Body::Stopped(StopReason::Stuck)),
                 _ => Some(Body::Unserved(refusal_for_lock(cx.hints).into())),
             };
             if let Some(body) = body {
@@ -733,8 +769,11 @@ impl Gateway {
         self.replies.tick(cx, now);
         self.backups.tick(cx);
         self.exports.tick(now);
-        self.watchers.tick(cx.node).into_iter().for_each(|(it, body)| respond(cx, it, body));
-        self.listeners.tick(cx).into_iter().for_each(|(it, body)| respond(cx, it, body));
+        self.watchers
+            .tick(cx.node)
+            .into_iter()
+            .for_each(|(origin, body)| respond(cx, origin, body));
+        self.listeners.tick(cx).into_iter().for_each(|(origin, body)| respond(cx, origin, body));
         if let Some((origin, mut read)) = self.scatter_reads.pop_front() {
             match read.advance(cx.node.store()) {
                 Some((slots, outcome)) => {

@@ -11,13 +11,13 @@ use nodesync_store::Store;
 /// The calls that wait, each as a `T`.
 #[derive(Debug)]
 pub(crate) struct ParkedCalls<T> {
-    calls: Vec<Parked<T>>,
+    calls: Vec<ParkedCall<T>>,
     /// The revision of the store's locks at the latest check. `None` forces a check.
     revision: Option<u64>,
 }
 
 #[derive(Debug)]
-struct Parked<T> {
+struct ParkedCall<T> {
     call: T,
     ahead: Vec<TransactionId>,
     timeout: Duration,
@@ -34,7 +34,7 @@ impl<T> ParkedCalls<T> {
     /// Parks a call until the transactions `ahead` have ended. `timeout` restarts whenever one of
     /// them ends.
     pub fn add(&mut self, now: Now, call: T, ahead: Vec<TransactionId>, timeout: Duration) {
-        self.calls.push(Parked { call, ahead, timeout, until: now + timeout });
+        self.calls.push(ParkedCall { call, ahead, timeout, until: now + timeout });
         // The transactions may have ended since the caller has checked them.
         self.revision = None;
     }
@@ -57,18 +57,22 @@ impl<T> ParkedCalls<T> {
         }
         if self.revision.replace(store.groups.locks.revision()) != self.revision {
             let locks = store.groups.locks.read();
-            for Parked { ahead, timeout, until, .. } in &mut self.calls {
+            for ParkedCall { ahead, timeout, until, .. } in &mut self.calls {
                 if ahead.extract_if(.., |id| !locks.is_open(*id)).count() > 0 {
                     *until = now + *timeout;
                 }
             }
         }
-        let due = self.calls.extract_if(.., |it| it.ahead.is_empty() || it.until <= now);
-        due.map(|it| (it.call, it.ahead.is_empty())).collect()
+        let due =
+            self.calls.extract_if(.., |parked| parked.ahead.is_empty() || parked.until <= now);
+        due.map(|parked| (parked.call, parked.ahead.is_empty())).collect()
     }
 
     /// The time at which [`ParkedCalls::take_due`] has work, unless the locks change before.
     pub fn next_at(&self) -> Option<Now> {
-        self.calls.iter().map(|it| if self.revision.is_some() { it.until } else { Now(0) }).min()
+        self.calls
+            .iter()
+            .map(|parked| if self.revision.is_some() { parked.until } else { Now(0) })
+            .min()
     }
 }

@@ -18,8 +18,8 @@ use nodesync_commands::{Command, Estimate, Foreign, GroupStepExt};
 use nodesync_service::{RepairWait, Request, with_bytes, with_damage};
 use nodesync_store::{INLINE_WORK_MAX, Pending, ReaderJob, ServedSizes, Store};
 
-use super::reads::{CallReads, Reading};
-use super::{Gateway, Then, respond, send_response};
+use super::reads::{CallReads, ReadVisibility};
+use super::{Continuation, Gateway, respond, send_response};
 use crate::calls::Context;
 use crate::calls::offers::response_bytes_max;
 use crate::node::Origin;
@@ -29,7 +29,7 @@ use crate::wire::message::{Body, Execute};
 /// The part of a call that may need a reader. It changes nothing, so it can be repeated.
 #[derive(Clone, Debug)]
 pub(super) enum StoreWork {
-    Read(Bytes, Reading),
+    Read(Bytes, ReadVisibility),
     Execute(Execute),
     /// Loads the values of an encoded write that is not proposed yet.
     Preload(Bytes),
@@ -42,7 +42,7 @@ pub(super) enum StoreWork {
 
 /// The result of a reader's work.
 #[derive(Debug)]
-enum Worked {
+enum ReaderResult {
     Done(Body),
     /// A preload has failed. This request lacks the commands that need the damaged values.
     Reduced(Bytes),
@@ -53,8 +53,8 @@ enum Worked {
 pub(super) struct ReaderCall {
     origin: Origin,
     work: StoreWork,
-    then: Then,
-    pending: Pending<Worked>,
+    then: Continuation,
+    pending: Pending<ReaderResult>,
     /// True if the work computes for long. Otherwise a delay means that this member's disk is slow.
     is_slow: bool,
     repair: RepairWait,
@@ -69,64 +69,68 @@ impl ReaderCall {
     }
 }
 
-type ReaderWork = Box<dyn FnOnce(&Arc<Store>) -> Worked + Send>;
+type ReaderWork = Box<dyn FnOnce(&Arc<Store>) -> ReaderResult + Send>;
 
 /// The result of work that was done at once, or the remaining work for a reader.
-enum Begun {
+enum StartedWork {
     Done(Body),
     Later(ReaderWork),
 }
 
-impl Begun {
-    fn later(rest: impl FnOnce(&Arc<Store>) -> Worked + Send + 'static) -> Begun {
-        Begun::Later(Box::new(rest))
+impl StartedWork {
+    fn later(rest: impl FnOnce(&Arc<Store>) -> ReaderResult + Send + 'static) -> StartedWork {
+        StartedWork::Later(Box::new(rest))
     }
 }
 
 impl StoreWork {
     /// Does the work at once if it is short and its values are resident.
-    fn begin(&self, store: &Arc<Store>, clock: UnixTime) -> Begun {
+    fn begin(&self, store: &Arc<Store>, clock: UnixTime) -> StartedWork {
         match self {
             StoreWork::Read(commands, reading) => {
                 match CallReads::begin(store, clock, commands, *reading) {
                     Ok(reads) if reads.has_tasks() => {
-                        Begun::later(|store| Worked::Done(reads.finish(store)))
+                        StartedWork::later(|store| ReaderResult::Done(reads.finish(store)))
                     }
-                    Ok(reads) => Begun::Done(reads.finish(store)),
-                    Err(refusal) => Begun::Done(refusal),
+                    Ok(reads) => StartedWork::Done(reads.finish(store)),
+                    Err(refusal) => StartedWork::Done(refusal),
                 }
             }
             StoreWork::Execute(execute) => {
                 if !self.is_slow(store)
                     && let Some(body) = cold::without_reads(|| executed(store, clock, execute))
                 {
-                    return Begun::Done(body);
+                    return StartedWork::Done(body);
                 }
                 let execute = execute.clone();
-                Begun::later(move |store| Worked::Done(executed(store, clock, &execute)))
+                StartedWork::later(move |store| {
+                    ReaderResult::Done(executed(store, clock, &execute))
+                })
             }
             StoreWork::Preload(request) => {
                 if store.plan_loads(request).is_none() {
-                    return Begun::Done(Body::Done(true));
+                    return StartedWork::Done(Body::Done(true));
                 }
                 let request = request.clone();
-                Begun::later(move |store| {
-                    match store.plan_loads(&request).map(|it| it.run(store)) {
-                        Some(Err(damaged)) => Worked::Reduced(without_commands(&request, damaged)),
-                        _ => Worked::Done(Body::Done(true)),
+                StartedWork::later(move |store| {
+                    match store.plan_loads(&request).map(|loads| loads.run(store)) {
+                        Some(Err(damaged)) => {
+                            ReaderResult::Reduced(without_commands(&request, damaged))
+                        }
+                        _ => ReaderResult::Done(Body::Done(true)),
                     }
                 })
             }
             StoreWork::TryFinish(request) => {
                 let request = request.clone();
-                Begun::later(move |store| match with_stalls(store, &request) {
-                    reduced if reduced != request => Worked::Reduced(reduced),
-                    _ => Worked::Done(Body::Done(true)),
+                StartedWork::later(move |store| match with_stalls(store, &request) {
+                    reduced if reduced != request => ReaderResult::Reduced(reduced),
+                    _ => ReaderResult::Done(Body::Done(true)),
                 })
             }
             &StoreWork::Respond(ref body, are_writes) => {
                 let body = body.clone();
-                Begun::later(move |store| Worked::Done(loaded(store, body, are_writes)))
+                StartedWork::later(move |store| ReaderResult::Done(loaded(store, body, are_writes)))
             }
         }
     }
@@ -161,7 +165,7 @@ impl Gateway {
         cx: &mut Context<'_>,
         origin: Origin,
         work: StoreWork,
-        then: Then,
+        then: Continuation,
     ) {
         self.attempt(cx, origin, work, then, RepairWait::default());
     }
@@ -171,12 +175,12 @@ impl Gateway {
         cx: &mut Context<'_>,
         origin: Origin,
         work: StoreWork,
-        then: Then,
+        then: Continuation,
         repair: RepairWait,
     ) {
         let rest = match work.begin(cx.node.store(), cx.node.clock()) {
-            Begun::Done(body) => return self.take_result(cx, origin, work, then, body),
-            Begun::Later(rest) => rest,
+            StartedWork::Done(body) => return self.take_result(cx, origin, work, then, body),
+            StartedWork::Later(rest) => rest,
         };
         let store = Arc::clone(cx.node.store());
         let is_slow = work.is_slow(&store);
@@ -196,8 +200,13 @@ impl Gateway {
         are_writes: bool,
     ) {
         let has_cold = cx.node.store().has_cold();
-        if body.outcomes().any(|it| is_long(it) || has_cold && it.is_cold()) {
-            self.work_on_store(cx, origin, StoreWork::Respond(body, are_writes), Then::Done);
+        if body.outcomes().any(|outcome| is_long(outcome) || has_cold && outcome.is_cold()) {
+            self.work_on_store(
+                cx,
+                origin,
+                StoreWork::Respond(body, are_writes),
+                Continuation::Done,
+            );
         } else {
             // The store keeps the outcomes of writes anyway, so waiting would free no memory.
             send_response(cx, origin, body, !are_writes);
@@ -222,14 +231,14 @@ impl Gateway {
                     call.retry_at = Some(now + RepairWait::PAUSE);
                     self.reader_calls.push(call);
                 }
-                Some(Worked::Done(body)) => {
+                Some(ReaderResult::Done(body)) => {
                     self.take_result(cx, call.origin, call.work, call.then, body);
                 }
                 // A restored group may have cold values before its level has risen.
-                Some(Worked::Reduced(_)) if !self.level.rules().has_tiering => {
+                Some(ReaderResult::Reduced(_)) if !self.level.rules().has_tiering => {
                     respond(cx, call.origin, Body::Unserved(Rejected::Unreadable.into()));
                 }
-                Some(Worked::Reduced(request)) => {
+                Some(ReaderResult::Reduced(request)) => {
                     self.ask(cx, call.origin, Request::Write(request), call.then);
                 }
                 None => self.reader_calls.push(call),
@@ -247,7 +256,7 @@ impl Gateway {
         cx: &mut Context<'_>,
         origin: Origin,
         work: StoreWork,
-        then: Then,
+        then: Continuation,
         body: Body,
     ) {
         let body = match (work, then, body) {
@@ -258,10 +267,14 @@ impl Gateway {
                 self.ask(cx, origin, Request::Write(request), then);
                 return;
             }
-            (_, Then::Read(_, _, renderings), Body::Outcomes(all)) if !renderings.is_empty() => {
+            (_, Continuation::Read(_, _, renderings), Body::Outcomes(all))
+                if !renderings.is_empty() =>
+            {
                 self.replies.keep_long(cx, all, &renderings, true)
             }
-            (_, Then::Export(id, _), Body::Executed(report)) => self.exports.begin(cx, id, *report),
+            (_, Continuation::Export(id, _), Body::Executed(report)) => {
+                self.exports.begin(cx, id, *report)
+            }
             (.., body) => body,
         };
         self.respond_loaded(cx, origin, body, false);
@@ -342,7 +355,9 @@ fn loaded(store: &Store, mut body: Body, are_writes: bool) -> Body {
             }
         }
         Body::Executed(report) => {
-            if let Err(failure) = report.results.iter_mut().try_for_each(|it| load(&mut it.0)) {
+            if let Err(failure) =
+                report.results.iter_mut().try_for_each(|result| load(&mut result.0))
+            {
                 return Body::Stopped(StopReason::Failed(failure));
             }
         }
@@ -351,8 +366,8 @@ fn loaded(store: &Store, mut body: Body, are_writes: bool) -> Body {
     body
 }
 
-fn has_met_damage(worked: &Worked) -> bool {
-    let Worked::Done(body) = worked else { return true };
+fn has_met_damage(worked: &ReaderResult) -> bool {
+    let ReaderResult::Done(body) = worked else { return true };
     matches!(body, Body::Stopped(StopReason::Failed(Failure::Unreadable)))
         || body.outcomes().any(Outcome::has_unreadable)
 }

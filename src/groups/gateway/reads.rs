@@ -26,7 +26,7 @@ const READ_BYTES: usize = 4 << 20;
 
 /// Which writes a read must see.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Reading {
+pub(crate) enum ReadVisibility {
     /// All committed writes, even of a transaction that this group has not finished. A locked key
     /// is not read.
     Strong,
@@ -38,7 +38,7 @@ pub(crate) enum Reading {
 
 /// The first reads of a call. Each has its outcome, or is a task.
 pub(crate) struct CallReads {
-    reads: Vec<Begun>,
+    reads: Vec<StartedRead>,
     /// False for a call that only asks for a ReadIndex.
     has_commands: bool,
     clock: UnixTime,
@@ -46,15 +46,15 @@ pub(crate) struct CallReads {
     copy_revision: u64,
 }
 
-enum Begun {
+enum StartedRead {
     Done(Outcome),
     Task(ReadTask),
 }
 
-impl Begun {
+impl StartedRead {
     /// True if the read is a task without captured values, and so sees a later state of the store.
     fn runs_on_store(&self) -> bool {
-        matches!(self, Begun::Task(task) if !task.is_captured())
+        matches!(self, StartedRead::Task(task) if !task.is_captured())
     }
 }
 
@@ -67,13 +67,14 @@ impl CallReads {
         store: &Store,
         clock: UnixTime,
         commands: &[u8],
-        reading: Reading,
+        reading: ReadVisibility,
     ) -> Result<CallReads, Body> {
         let layout = store.groups.hold_layout().ok_or(Body::Unserved(Rejected::Loading.into()))?;
-        let obeys_locks = reading == Reading::Strong;
+        let obeys_locks = reading == ReadVisibility::Strong;
         let locks = obeys_locks.then(|| store.groups.locks.read());
-        let is_locked = |key: &[u8]| locks.as_ref().is_some_and(|it| !it.queue(key).is_empty());
-        let view = store.view(reading == Reading::Eventual, clock);
+        let is_locked =
+            |key: &[u8]| locks.as_ref().is_some_and(|locks| !locks.queue(key).is_empty());
+        let view = store.view(reading == ReadVisibility::Eventual, clock);
         let copy_revision = store.following.copy_revision();
         store.prefetcher().prefetch_commands([commands]);
 
@@ -92,7 +93,7 @@ impl CallReads {
             if let Some(refusal) =
                 refusal(&layout, locks.as_deref(), &command).or_else(link_refusal)
             {
-                reads.push(Begun::Done(refusal));
+                reads.push(StartedRead::Done(refusal));
                 continue;
             }
 
@@ -108,7 +109,7 @@ impl CallReads {
                 Some(outcome) => {
                     bytes += outcome.quick_weight();
                     work += work_done(&command, &outcome, estimated);
-                    Begun::Done(outcome)
+                    StartedRead::Done(outcome)
                 }
                 None => {
                     let position = ReadPosition { layout: Some(&layout), obeys_locks };
@@ -118,25 +119,25 @@ impl CallReads {
                     }
                     bytes += task.load_bytes(store);
                     work += estimated;
-                    Begun::Task(task)
+                    StartedRead::Task(task)
                 }
             };
             // Loading a cold value checks whether its key was used before, so a task's access is
             // recorded only after its run.
-            if store.policies().wants_notes() && matches!(read, Begun::Done(_)) {
+            if store.policies().wants_notes() && matches!(read, StartedRead::Done(_)) {
                 store.access_tracker().note(&command, clock);
             }
             // A later read would show an older state than a task that runs on the store itself.
             let must_be_last = read.runs_on_store();
             // Check the links after the read too: a transaction's decider changes a link without
             // locking its key.
-            reads.push(link_refusal().map_or(read, Begun::Done));
+            reads.push(link_refusal().map_or(read, StartedRead::Done));
             if must_be_last || bytes >= READ_BYTES || work >= CHUNK_WORK_MAX {
                 break;
             }
         }
         debug_assert!(
-            !reads.iter().rev().skip(1).any(Begun::runs_on_store),
+            !reads.iter().rev().skip(1).any(StartedRead::runs_on_store),
             "no read may show an older state than the one before it"
         );
         Ok(CallReads {
@@ -150,7 +151,7 @@ impl CallReads {
 
     /// True if [`CallReads::finish`] belongs on a reader thread.
     pub fn has_tasks(&self) -> bool {
-        self.reads.iter().any(|read| matches!(read, Begun::Task(_)))
+        self.reads.iter().any(|read| matches!(read, StartedRead::Task(_)))
     }
 
     /// Runs the tasks, and returns the response.
@@ -160,8 +161,8 @@ impl CallReads {
         let mut bytes = 0;
         for read in self.reads {
             let outcome = match read {
-                Begun::Done(outcome) => Some(outcome),
-                Begun::Task(task) => run(store, task, self.clock, self.obeys_locks),
+                StartedRead::Done(outcome) => Some(outcome),
+                StartedRead::Task(task) => run(store, task, self.clock, self.obeys_locks),
             };
             let Some(outcome) = outcome else { break };
             // Only the results of tasks can pass the limit that `begin` has kept.

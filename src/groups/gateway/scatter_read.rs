@@ -18,7 +18,7 @@ pub(crate) struct ScatterRead {
     slots: SlotSet,
     /// The layout when the read began.
     layout: Arc<Layout>,
-    stage: Stage,
+    stage: ScatterState,
     /// True for KEYS if the caller can read packed names.
     packs: bool,
     /// The store's copy revision when the read began. It reveals a copy from a REPLICAOF source
@@ -27,7 +27,7 @@ pub(crate) struct ScatterRead {
 }
 
 #[derive(Debug)]
-enum Stage {
+enum ScatterState {
     Walk(Box<Walk>),
     Done(Outcome),
 }
@@ -46,24 +46,23 @@ impl ScatterRead {
         let mut slots = wanted.and(&layout.served());
         let stage = match command.without_database() {
             (database, Command::DbSize(DbSize)) => {
-                Stage::Done(count(store, &layout, database, &slots))
+                ScatterState::Done(count(store, &layout, database, &slots))
             }
             // Any key will do, also one of a frozen slot: no command can delete it yet.
             (_, Command::RandomKey(RandomKey)) => {
-                Stage::Done(store.applied_view(clock).read(command))
+                ScatterState::Done(store.applied_view(clock).read(command))
             }
             (_, read) => {
                 // A page continues at its cursor, and ends before the first slot of another group.
                 if matches!(read, Command::Scan(_)) {
                     let first = slots.ranges().next();
-                    let first = first.filter(|it| Some(it.first) == wanted.slots().next());
+                    let first = first.filter(|range| Some(range.first) == wanted.slots().next());
                     slots = first.map(SlotSet::of).unwrap_or_default();
                 }
-                match slots.is_empty() {
-                    true => Stage::Done(Outcome::Nil),
-                    false => {
-                        Stage::Walk(Box::new(Walk::new(command, false, clock)?.within(&slots)))
-                    }
+                if slots.is_empty() {
+                    ScatterState::Done(Outcome::Nil)
+                } else {
+                    ScatterState::Walk(Box::new(Walk::new(command, false, clock)?.within(&slots)))
                 }
             }
         };
@@ -74,8 +73,8 @@ impl ScatterRead {
     /// Works for one turn. Once the read is complete, returns the covered slots and their outcome.
     pub fn advance(&mut self, store: &Store) -> Option<(SlotSet, Outcome)> {
         let (mut slots, outcome) = match &mut self.stage {
-            Stage::Done(outcome) => (self.slots.clone(), outcome.clone()),
-            Stage::Walk(walk) => {
+            ScatterState::Done(outcome) => (self.slots.clone(), outcome.clone()),
+            ScatterState::Walk(walk) => {
                 let outcome = if self.packs {
                     // Out of memory: on `Busy` the caller frees the other groups' results, and
                     // waits.
@@ -96,12 +95,12 @@ impl ScatterRead {
                 names.retain(|name| covers(name));
                 Outcome::Names(names)
             }
-            Outcome::Elements(_) if !outcome.names().all(covers) => {
-                Outcome::Elements(Elements::of_names(&mut outcome.names().filter(|it| covers(it))))
-            }
+            Outcome::Elements(_) if !outcome.names().all(covers) => Outcome::Elements(
+                Elements::of_names(&mut outcome.names().filter(|name| covers(name))),
+            ),
             Outcome::Page(cursor, mut names) if slots == self.slots => {
                 names.retain(|name| covers(name));
-                let end = slots.ranges().next().map_or(0, |it| u64::from(it.last) + 1);
+                let end = slots.ranges().next().map_or(0, |range| u64::from(range.last) + 1);
                 let next = if cursor == 0 { end } else { cursor.min(end) };
                 Outcome::Page(next % SlotRange::ALL.slots().len() as u64, names)
             }
@@ -120,7 +119,8 @@ impl ScatterRead {
 /// Counts the keys in `slots`. If the group's other slots are fewer, it subtracts their keys from
 /// the total.
 fn count(store: &Store, layout: &Layout, database: Database, slots: &SlotSet) -> Outcome {
-    let keys_in = |slots: &SlotSet| slots.slots().map(|it| store.slots.keys_in(database, it)).sum();
+    let keys_in =
+        |slots: &SlotSet| slots.slots().map(|slot| store.slots.keys_in(database, slot)).sum();
     let (others, all) = (layout.held().without(slots), store.published.stats_of(database).keys);
     let keys: u64 = match others.len() < slots.len() {
         _ if all == 0 => 0,

@@ -8,7 +8,7 @@ use std::time::Duration;
 use nodesync_base::types::GroupId;
 use nodesync_base::types::groups::Layout;
 
-use crate::calls::{Context, Purpose, Talk};
+use crate::calls::{Context, GossipPurpose, Purpose};
 use crate::wire::message::{Addressed, Call, Details};
 
 /// The details of a group are forgotten after this silence.
@@ -60,7 +60,7 @@ pub(crate) fn refresh_own_details(cx: &mut Context<'_>, layout: &Layout) {
             cx.call_at(
                 vec![leader],
                 call,
-                Purpose::Gossip(Talk::AskOwn),
+                Purpose::Gossip(GossipPurpose::AskOwn),
                 cx.node.now() + DETAILS_AGE_MAX,
             );
         }

@@ -15,7 +15,7 @@ use nodesync_base::types::{GroupId, Rejected};
 use nodesync_commands::GroupStepExt;
 
 use super::{Recipient, describe};
-use crate::calls::{Context, Ended, OWN, Purpose};
+use crate::calls::{CallResult, Context, OWN, Purpose};
 use crate::wire::message::{Addressed, Body, Call};
 
 /// The time between two calls. A call waits for at most four times as long.
@@ -75,9 +75,10 @@ impl Discovery {
         let members = own.report.group.members.iter().filter(|(id, _)| *id != cx.settings.id);
         let members = members.map(|(_, address)| address.clone());
         let knows_call = |group: &&GroupId| cx.hints.rules(**group).has_discovery;
-        let others = layout.groups.keys().filter(knows_call).filter(|it| is_audible(cx, **it));
         let others =
-            others.filter_map(|it| cx.hints.members(cx.node.now(), *it)?.1.into_iter().next());
+            layout.groups.keys().filter(knows_call).filter(|group| is_audible(cx, **group));
+        let others = others
+            .filter_map(|group| cx.hints.members(cx.node.now(), *group)?.1.into_iter().next());
         // The node of --extend may be too old for the call. It then refuses it.
         let all = cx.settings.extends.clone().into_iter().chain(members).chain(others);
         let all: Vec<String> = all.filter(|address| address != OWN).collect();
@@ -94,7 +95,7 @@ impl Discovery {
     fn log_addresses(&mut self, cx: &mut Context<'_>, layout: &Layout) {
         let now = cx.node.now();
         for (&group, logged) in &layout.groups {
-            let Some(heard) = cx.hints.heard(group).map(|(_, it)| &it.report.group) else {
+            let Some(heard) = cx.hints.heard(group).map(|(_, heard)| &heard.report.group) else {
                 continue;
             };
             let has_moved = logged.has_same_members(heard)
@@ -115,7 +116,7 @@ impl Discovery {
 }
 
 /// Takes the result of a call.
-pub(crate) fn ended(cx: &mut Context<'_>, ended: Ended) {
+pub(crate) fn ended(cx: &mut Context<'_>, ended: CallResult) {
     let Ok(Body::Located { cluster, groups }) = ended else { return };
     if cx.hints.layout().is_some_and(|layout| layout.cluster != cluster) {
         let line = "A group is missing, and the node of --extend belongs to another cluster";
@@ -135,7 +136,7 @@ pub(crate) fn locate(cx: &Context<'_>) -> Body {
         return Body::Unserved(Rejected::Loading.into());
     };
     let heard = layout.groups.keys().filter(|group| is_audible(cx, **group));
-    let heard = heard.filter_map(|it| Some((*it, &cx.hints.heard(*it)?.1.report.group)));
+    let heard = heard.filter_map(|group| Some((*group, &cx.hints.heard(*group)?.1.report.group)));
     let addresses = |(number, group): (GroupId, &Group)| {
         let addresses = group.members.iter().map(|(_, address)| address.clone());
         (number, addresses.filter(|address| address != OWN).collect())

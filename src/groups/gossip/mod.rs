@@ -26,7 +26,7 @@ use nodesync_commands::GroupStepExt;
 use nodesync_store::{completes_metadata, downgrade_metadata};
 
 use self::details::{forget_stale_details, refresh_own_details, take_details};
-use crate::calls::{Context, Ended, OWN, Purpose, Talk};
+use crate::calls::{CallResult, Context, GossipPurpose, OWN, Purpose};
 use crate::compat::levels;
 use crate::wire::message::{Addressed, Body, Call, Description};
 
@@ -44,7 +44,7 @@ const SILENCE: Duration = Duration::from_secs(3);
 /// The state of this node's gossip with the other groups.
 #[derive(Debug, Default)]
 pub(crate) struct Gossip {
-    partners: BTreeMap<GroupId, Partner>,
+    partners: BTreeMap<GroupId, GossipPeer>,
     /// The groups whose latest description may have news for the log.
     unread: BTreeSet<GroupId>,
     /// The groups whose report is on its way through the log.
@@ -53,11 +53,11 @@ pub(crate) struct Gossip {
     announced: (u64, u64),
     /// The next time to refresh the details of this node's own group.
     report_at: Now,
-    entry: Entry,
+    admission: GroupAdmission,
 }
 
 #[derive(Debug, Default)]
-struct Partner {
+struct GossipPeer {
     ask_at: Now,
     /// The start of the exchange that is under way.
     asked_at: Option<Now>,
@@ -65,12 +65,20 @@ struct Partner {
 
 /// The progress of a new group's admission to its cluster.
 #[derive(Debug, Default)]
-struct Entry {
-    /// The time of the next call; `None` while one is under way, or nothing is to be done.
-    call_at: Option<Now>,
-    is_calling: bool,
+struct GroupAdmission {
+    call: AdmissionCall,
     /// The members of the metadata group, once they are known.
     metadata_members: Vec<String>,
+}
+
+/// The state of the call that asks for admission, or logs it.
+#[derive(Clone, Copy, Debug, Default)]
+enum AdmissionCall {
+    /// No call is planned: the group has entered, or has not tried yet.
+    #[default]
+    Idle,
+    Due(Now),
+    UnderWay,
 }
 
 /// The reader of a description. It decides which kinds of metadata the description may hold.
@@ -170,7 +178,7 @@ impl Gossip {
     /// Asks the groups whose turn it is, and proposes news.
     pub fn tick(&mut self, cx: &mut Context<'_>) {
         let Some(layout) = cx.hints.layout().cloned() else { return self.enter(cx) };
-        self.entry = Entry::default();
+        self.admission = GroupAdmission::default();
         let now = cx.node.now();
         let store = cx.node.store();
         let revisions = (store.layout_revision(), store.metadata().gossip_revision());
@@ -188,7 +196,7 @@ impl Gossip {
                 if let Some(own) = describe(cx, Recipient::Callee(heard)) {
                     partner.asked_at = Some(now);
                     let call = Call::DescribeInDetail(Some(Box::new(own)));
-                    cx.call(group, call, Purpose::Gossip(Talk::Ask(group)), cx.deadline());
+                    cx.call(group, call, Purpose::Gossip(GossipPurpose::Ask(group)), cx.deadline());
                 }
             }
         }
@@ -214,7 +222,7 @@ impl Gossip {
             facts.level.rules().saves_restored_empty && cx.node.store().applied() >= facts.awaited;
         if may_log && self.learning.insert(own) {
             let step = GroupStep::Report(slots).command();
-            cx.write(own, step, Purpose::Gossip(Talk::Learn(own)), cx.deadline());
+            cx.write(own, step, Purpose::Gossip(GossipPurpose::Learn(own)), cx.deadline());
         }
     }
 
@@ -234,7 +242,8 @@ impl Gossip {
             if layout.after(&report) != *layout || completes_metadata(layout, &report) {
                 self.learning.insert(group);
                 let step = GroupStep::Learn(Box::new(report)).command();
-                cx.write(layout.own, step, Purpose::Gossip(Talk::Learn(group)), cx.deadline());
+                let purpose = Purpose::Gossip(GossipPurpose::Learn(group));
+                cx.write(layout.own, step, purpose, cx.deadline());
             }
         }
     }
@@ -242,10 +251,12 @@ impl Gossip {
     /// Asks for this group's number, if it is to extend a cluster and this node leads it.
     fn enter(&mut self, cx: &mut Context<'_>) {
         let (Some(seed), now) = (&cx.settings.extends, cx.node.now()) else { return };
-        if self.entry.is_calling || self.entry.call_at.is_some_and(|at| at > now) {
-            return;
+        match self.admission.call {
+            AdmissionCall::UnderWay => return,
+            AdmissionCall::Due(at) if at > now => return,
+            AdmissionCall::Due(_) | AdmissionCall::Idle => {}
         }
-        self.entry.call_at = Some(now + INTERVAL / 5);
+        self.admission.call = AdmissionCall::Due(now + INTERVAL / 5);
         let facts = cx.node.facts();
         let may_enter = cx.node.is_leader() && facts.level.rules().has_groups;
         // Wait for the whole log: while it is being applied, its keys may precede the entry that
@@ -255,18 +266,17 @@ impl Gossip {
         if cx.node.store().stats().keys > 0 && cx.node.store().layout().is_none() {
             return cx.node.fail("this group has keys: only a new group extends a cluster".into());
         }
-        let addresses = self.entry.metadata_members.iter().chain([seed]).cloned().collect();
-        self.entry.is_calling = true;
-        self.entry.call_at = None;
+        let addresses = self.admission.metadata_members.iter().chain([seed]).cloned().collect();
+        self.admission.call = AdmissionCall::UnderWay;
         let call = Addressed { to: 0, call: Call::Admit(own) };
-        cx.call_at(addresses, call, Purpose::Gossip(Talk::Enter), cx.deadline());
+        cx.call_at(addresses, call, Purpose::Gossip(GossipPurpose::Enter), cx.deadline());
     }
 
     /// Takes the result of a call.
-    pub fn ended(&mut self, cx: &mut Context<'_>, talk: Talk, ended: Ended) {
-        match talk {
-            Talk::Learn(group) => _ = self.learning.remove(&group),
-            Talk::Ask(group) => {
+    pub fn ended(&mut self, cx: &mut Context<'_>, purpose: GossipPurpose, ended: CallResult) {
+        match purpose {
+            GossipPurpose::Learn(group) => _ = self.learning.remove(&group),
+            GossipPurpose::Ask(group) => {
                 let asked_at = self.partners.entry(group).or_default().asked_at.take();
                 match ended {
                     Ok(Body::Description(description)) => self.hear(cx, *description),
@@ -283,20 +293,19 @@ impl Gossip {
                     _ => {}
                 }
             }
-            Talk::AskOwn => {
+            GossipPurpose::AskOwn => {
                 let progress = match ended {
                     Ok(Body::MoveProgress(progress)) => progress,
                     _ => None,
                 };
                 cx.hints.set_move(cx.hints.own(), progress);
             }
-            Talk::Enter => self.admitted(cx, ended),
+            GossipPurpose::Enter => self.admitted(cx, ended),
         }
     }
 
-    fn admitted(&mut self, cx: &mut Context<'_>, ended: Ended) {
-        self.entry.is_calling = false;
-        self.entry.call_at = Some(cx.node.now() + INTERVAL / 5);
+    fn admitted(&mut self, cx: &mut Context<'_>, ended: CallResult) {
+        self.admission.call = AdmissionCall::Due(cx.node.now() + INTERVAL / 5);
         let seed = cx.settings.extends.as_deref().unwrap_or_default();
         let mut report = match ended {
             // Another leader has brought the group in meanwhile. It may even have left again.
@@ -314,7 +323,7 @@ impl Gossip {
         };
         let keeper = report.layout.groups.get(&report.layout.metadata_group());
         let members = keeper.into_iter().flat_map(|it| &it.members);
-        self.entry.metadata_members = members.map(|(_, address)| address.clone()).collect();
+        self.admission.metadata_members = members.map(|(_, address)| address.clone()).collect();
         // Enter only with the metadata, or the group would serve clients without the cluster's
         // users and rights.
         let has_metadata = report.layout.keeps_metadata() && report.metadata.is_some();
@@ -326,17 +335,21 @@ impl Gossip {
         let id = facts.group.map_or(0, |own| own.founding.id);
         report.metadata = report.metadata.map(|copy| downgrade_metadata(&copy, facts.level));
         if has_metadata && report.layout.for_newcomer(id).is_some() {
-            self.entry.is_calling = true;
-            self.entry.call_at = None;
+            self.admission.call = AdmissionCall::UnderWay;
             let call = Addressed { to: 0, call: Call::Enter { id, report: Box::new(report) } };
-            cx.call_at(vec![OWN.into()], call, Purpose::Gossip(Talk::Enter), cx.deadline());
+            let purpose = Purpose::Gossip(GossipPurpose::Enter);
+            cx.call_at(vec![OWN.into()], call, purpose, cx.deadline());
         }
     }
 
     /// The time at which [`Gossip::tick`] has work.
     pub fn next_at(&self) -> Option<Now> {
         let idle = self.partners.values().filter(|partner| partner.asked_at.is_none());
-        idle.map(|partner| partner.ask_at).chain(self.entry.call_at).min()
+        let admission_at = match self.admission.call {
+            AdmissionCall::Due(at) => Some(at),
+            AdmissionCall::Idle | AdmissionCall::UnderWay => None,
+        };
+        idle.map(|partner| partner.ask_at).chain(admission_at).min()
     }
 }
 
@@ -352,7 +365,7 @@ fn new_part(cx: &Context<'_>, copy: &Bytes) -> Option<Bytes> {
 
 /// True if some slots stay unserved until this group and `other` have exchanged descriptions.
 fn waits_for(layout: &Layout, other: GroupId) -> bool {
-    layout.leaving.is_some_and(|it| it.stage == Stage::Given && it.to.group == other)
-        || layout.arriving.is_some_and(|it| it.ready.is_some() && it.from == other)
+    layout.leaving.is_some_and(|leaving| leaving.stage == Stage::Given && leaving.to.group == other)
+        || layout.arriving.is_some_and(|copy| copy.ready.is_some() && copy.from == other)
         || matches!(&layout.ownership, Ownership::Unconfirmed(by) if !by.contains(&other))
 }

@@ -16,7 +16,7 @@ use nodesync_protocol::{ClusterPosition, Position, Reply};
 use nodesync_service::{Answer, ChangesQuery, NO_FEED, ReplyTo};
 use nodesync_store::Handover;
 
-use crate::calls::{Context, Ended, ListenPurpose, Purpose};
+use crate::calls::{CallResult, Context, ListenPurpose, Purpose};
 use crate::wire::listen_calls::{GroupPage, ListenCall, ListenReply};
 use crate::wire::message::{Body, Call};
 
@@ -26,7 +26,7 @@ const AWAIT_MS: u64 = 2_000;
 /// The `CHANGES … CLUSTER` commands under way.
 #[derive(Debug, Default)]
 pub(super) struct ChangeReaders {
-    readers: BTreeMap<u64, Reader>,
+    readers: BTreeMap<u64, ChangeReader>,
     /// The readers that wait for a change, by the end of their BLOCK.
     blocked: BTreeSet<(Now, u64)>,
     /// The calls that wait for a change after an index. All blocked readers share them.
@@ -35,7 +35,7 @@ pub(super) struct ChangeReaders {
 }
 
 #[derive(Debug)]
-struct Reader {
+struct ChangeReader {
     reply_to: ReplyTo,
     query: ChangesQuery,
     /// The client's position; empty for `$`.
@@ -49,7 +49,7 @@ struct Reader {
     deadline: Now,
     /// The number of groups asked in this round. `pages` has their responses so far.
     asked: usize,
-    pages: BTreeMap<GroupId, Ended>,
+    pages: BTreeMap<GroupId, CallResult>,
     /// The slot arrivals that the previous round has seen.
     arrivals: Vec<Handover>,
     /// True once the reader has had an extra round because of an arrival.
@@ -57,7 +57,7 @@ struct Reader {
 }
 
 /// What follows a round.
-enum Next {
+enum AfterRound {
     Reply(Reply),
     Round,
     Block,
@@ -75,7 +75,7 @@ impl ChangeReaders {
     ) {
         let (position, deadline) = (since.clone(), cx.deadline());
         let (changes, asked, pages, arrivals, has_rechecked) = Default::default();
-        let reader = Reader {
+        let reader = ChangeReader {
             reply_to,
             query,
             since,
@@ -96,8 +96,9 @@ impl ChangeReaders {
     fn begin_round(&mut self, cx: &mut Context<'_>, number: u64) {
         let Some(reader) = self.readers.get_mut(&number) else { return };
         let groups = groups(cx);
-        let is_old =
-            |group: &GroupId| cx.hints.level(*group).is_some_and(|it| !it.rules().serves_listeners);
+        let is_old = |group: &GroupId| {
+            cx.hints.level(*group).is_some_and(|level| !level.rules().serves_listeners)
+        };
         if groups.iter().any(is_old) {
             return self.answer(cx, number, Reply::of_failure(Failure::OwnerNotUpgraded));
         }
@@ -114,7 +115,13 @@ impl ChangeReaders {
     }
 
     /// Takes a group's response to a reader.
-    pub fn take_page(&mut self, cx: &mut Context<'_>, number: u64, group: GroupId, ended: Ended) {
+    pub fn take_page(
+        &mut self,
+        cx: &mut Context<'_>,
+        number: u64,
+        group: GroupId,
+        ended: CallResult,
+    ) {
         let Some(reader) = self.readers.get_mut(&number) else { return };
         reader.pages.insert(group, ended);
         if reader.pages.len() < reader.asked {
@@ -130,9 +137,9 @@ impl ChangeReaders {
             return self.begin_round(cx, number);
         }
         match reader.end_round(cx) {
-            Next::Reply(reply) => self.answer(cx, number, reply),
-            Next::Round => self.begin_round(cx, number),
-            Next::Block => {
+            AfterRound::Reply(reply) => self.answer(cx, number, reply),
+            AfterRound::Round => self.begin_round(cx, number),
+            AfterRound::Block => {
                 self.blocked.insert((reader.until, number));
                 for group in groups(cx) {
                     let since = reader.position.0.get(&group).map_or(0, |known| known.index);
@@ -162,7 +169,7 @@ impl ChangeReaders {
             && until <= cx.node.now()
         {
             self.blocked.pop_first();
-            if let Some(reply) = self.readers.get_mut(&number).map(Reader::reply) {
+            if let Some(reply) = self.readers.get_mut(&number).map(ChangeReader::reply) {
                 self.answer(cx, number, reply);
             }
         }
@@ -190,8 +197,8 @@ fn groups(cx: &Context<'_>) -> Vec<GroupId> {
     cx.hints.layout().map_or(vec![GroupId::FIRST], |layout| layout.remaining().collect())
 }
 
-impl Reader {
-    fn end_round(&mut self, cx: &Context<'_>) -> Next {
+impl ChangeReader {
+    fn end_round(&mut self, cx: &Context<'_>) -> AfterRound {
         let (mut pages, mut unserved) = (BTreeMap::new(), None);
         for (group, ended) in mem::take(&mut self.pages) {
             match ended {
@@ -199,15 +206,15 @@ impl Reader {
                 // Return an error before any change. Otherwise a busy group would hide the error
                 // for ever.
                 Ok(Body::Listened(ListenReply::Compacted(oldest))) if !self.since.0.is_empty() => {
-                    return Next::Reply(self.compacted(group, oldest));
+                    return AfterRound::Reply(self.compacted(group, oldest));
                 }
                 // `$` has found a position that is gone already.
                 Ok(Body::Listened(ListenReply::Compacted(_))) => return self.look_again(cx),
                 Ok(Body::Listened(ListenReply::NoFeed)) => {
-                    return Next::Reply(Reply::error(NO_FEED));
+                    return AfterRound::Reply(Reply::error(NO_FEED));
                 }
                 Ok(Body::Refused(reason)) => {
-                    return Next::Reply(Reply::error(format!("ERR group {group}: {reason}")));
+                    return AfterRound::Reply(Reply::error(format!("ERR group {group}: {reason}")));
                 }
                 Err(Unserved::Rejected(reason)) => unserved = Some(reason),
                 // A read changes nothing, so its result is never unknown.
@@ -215,7 +222,9 @@ impl Reader {
             }
         }
         match unserved {
-            Some(reason) if self.since.0.is_empty() => Next::Reply(Reply::Unserved(reason.into())),
+            Some(reason) if self.since.0.is_empty() => {
+                AfterRound::Reply(Reply::Unserved(reason.into()))
+            }
             None if self.since.0.is_empty() => self.find_present(cx, &pages),
             _ => self.merge(cx, pages, unserved),
         }
@@ -224,22 +233,30 @@ impl Reader {
     /// Finds the position of `$`, in two rounds. The groups answer the first round at different
     /// moments, so one may answer before a slot's departure and another after its arrival. The
     /// second round then finds the departure, and the search begins again.
-    fn find_present(&mut self, cx: &Context<'_>, pages: &BTreeMap<GroupId, GroupPage>) -> Next {
+    fn find_present(
+        &mut self,
+        cx: &Context<'_>,
+        pages: &BTreeMap<GroupId, GroupPage>,
+    ) -> AfterRound {
         if self.position.0.is_empty() {
             self.position.0.extend(pages.iter().map(|(group, page)| (*group, page.next)));
-            return Next::Round;
+            return AfterRound::Round;
         }
         if pages.values().any(|page| !page.departures.is_empty()) {
             return self.look_again(cx);
         }
         self.since = self.position.clone();
-        if cx.node.now() < self.until { Next::Round } else { Next::Reply(self.reply()) }
+        if cx.node.now() < self.until { AfterRound::Round } else { AfterRound::Reply(self.reply()) }
     }
 
-    fn look_again(&mut self, cx: &Context<'_>) -> Next {
+    fn look_again(&mut self, cx: &Context<'_>) -> AfterRound {
         self.position.0.clear();
         let is_overdue = cx.node.now() >= self.deadline;
-        if is_overdue { Next::Reply(Reply::Unserved(Rejected::Busy.into())) } else { Next::Round }
+        if is_overdue {
+            AfterRound::Reply(Reply::Unserved(Rejected::Busy.into()))
+        } else {
+            AfterRound::Round
+        }
     }
 
     /// Adds the pages to the reply, except those that must wait for a departure from another group.
@@ -248,13 +265,13 @@ impl Reader {
         cx: &Context<'_>,
         pages: BTreeMap<GroupId, GroupPage>,
         unserved: Option<Rejected>,
-    ) -> Next {
+    ) -> AfterRound {
         let is_removed = |group| cx.hints.layout().is_some_and(|layout| layout.is_removed(group));
         for (group, page) in &pages {
             if let Some(first) = page.first
                 && page.arrivals.iter().filter_map(|arrival| arrival.from).any(is_removed)
             {
-                return Next::Reply(self.compacted(*group, first));
+                return AfterRound::Reply(self.compacted(*group, first));
             }
         }
         let arrivals = pages.values().flat_map(|page| &page.arrivals).copied().collect();
@@ -266,10 +283,13 @@ impl Reader {
             // Only a page that was requested after the arrival was seen is sure to know the
             // departure.
             let source = pages.get(&from).filter(|_| seen.contains(arrival));
-            source.is_some_and(|source| !source.departures.iter().any(|it| it.precedes(arrival)))
+            source.is_some_and(|source| {
+                !source.departures.iter().any(|departure| departure.precedes(arrival))
+            })
         };
         let is_held = |page: &GroupPage| !page.arrivals.iter().all(may_pass);
-        let held: Vec<GroupId> = pages.iter().filter(|it| is_held(it.1)).map(|it| *it.0).collect();
+        let held: Vec<GroupId> =
+            pages.iter().filter(|page| is_held(page.1)).map(|page| *page.0).collect();
         let mut has_progress = false;
         for (group, page) in pages.into_iter().filter(|(group, _)| !held.contains(group)) {
             has_progress |= page.first.is_some();
@@ -279,15 +299,15 @@ impl Reader {
         // Recheck even if there are changes to return. Otherwise a busy group would hold an arrival
         // back for ever.
         if must_recheck && !mem::replace(&mut self.has_rechecked, true) {
-            return Next::Round;
+            return AfterRound::Round;
         }
         match unserved {
-            _ if !self.changes.is_empty() => Next::Reply(self.reply()),
+            _ if !self.changes.is_empty() => AfterRound::Reply(self.reply()),
             // An empty reply would tell the client that it has seen all changes.
-            Some(reason) => Next::Reply(Reply::Unserved(reason.into())),
-            None if cx.node.now() >= self.until => Next::Reply(self.reply()),
-            None if has_progress || must_recheck => Next::Round,
-            None => Next::Block,
+            Some(reason) => AfterRound::Reply(Reply::Unserved(reason.into())),
+            None if cx.node.now() >= self.until => AfterRound::Reply(self.reply()),
+            None if has_progress || must_recheck => AfterRound::Round,
+            None => AfterRound::Block,
         }
     }
 

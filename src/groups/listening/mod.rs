@@ -21,7 +21,7 @@ use nodesync_service::{Answer, Answers, ListenRequest, ReplyTo};
 use self::changes::ChangeReaders;
 use self::notifications::Notifications;
 use self::subscribers::SubscriberCounts;
-use crate::calls::{Context, Ended, ListenPurpose};
+use crate::calls::{CallResult, Context, ListenPurpose};
 
 /// The requests of this node's listening clients that need other groups.
 #[derive(Debug, Default)]
@@ -44,12 +44,11 @@ impl ClusterListeners {
     }
 
     /// Takes the result of a call.
-    pub fn ended(&mut self, cx: &mut Context<'_>, purpose: ListenPurpose, ended: Ended) {
+    pub fn ended(&mut self, cx: &mut Context<'_>, purpose: ListenPurpose, ended: CallResult) {
         match purpose {
             ListenPurpose::Page(reader, group) => self.changes.take_page(cx, reader, group, ended),
             ListenPurpose::Change(group, since) => self.changes.wake(cx, group, since),
             ListenPurpose::Events(group, call) => self.notifications.ended(cx, group, call, ended),
-            ListenPurpose::Lease => {}
             ListenPurpose::Subscribers(number) => self.subscribers.ended(cx, number, ended),
         }
     }
@@ -71,6 +70,6 @@ impl ClusterListeners {
         for reply_to in changes.into_clients().chain(subscribers.into_clients()) {
             answers.push(reply_to, Answer::Unserved(Rejected::Stopping.into()));
         }
-        notifications.release(Now(u64::MAX), answers);
+        notifications.release_all(answers);
     }
 }

@@ -13,7 +13,7 @@ use nodesync_base::types::{GroupId, Index};
 use nodesync_protocol::{EventClasses, Reply};
 use nodesync_service::{Answer, Answers, ReplyTo};
 
-use crate::calls::{Context, Ended, ListenPurpose, Purpose};
+use crate::calls::{CallResult, Context, ListenPurpose, Purpose};
 use crate::wire::listen_calls::{ListenCall, ListenReply};
 use crate::wire::message::{Addressed, Body, Call};
 
@@ -32,7 +32,7 @@ const PAUSE: Duration = Duration::from_millis(100);
 /// This node's subscriptions to the events of the other groups.
 #[derive(Debug, Default)]
 pub(super) struct Notifications {
-    streams: BTreeMap<GroupId, Stream>,
+    streams: BTreeMap<GroupId, EventSubscription>,
     /// The replies to SUBSCRIBE and CONFIG SET, each with its deadline. They wait until all groups
     /// keep their events, because the client's next command may cause an event.
     held: VecDeque<(Now, Reply, ReplyTo)>,
@@ -41,7 +41,7 @@ pub(super) struct Notifications {
 
 /// The subscription to one group's events.
 #[derive(Debug, Default)]
-struct Stream {
+struct EventSubscription {
     /// The id of the log to which `since` refers.
     log: u64,
     since: Option<Index>,
@@ -64,7 +64,7 @@ impl Notifications {
         let wanted = cx.node.wanted_events().bits();
         let Some(layout) = cx.hints.layout().filter(|_| wanted != 0).cloned() else {
             self.streams.clear();
-            return self.release(Now(u64::MAX), cx.answers);
+            return self.release_all(cx.answers);
         };
         self.streams.retain(|group, stream| {
             // A restored group counts its indexes anew.
@@ -80,21 +80,29 @@ impl Notifications {
                 None => hears_all = false,
             }
         }
-        self.release(if hears_all { Now(u64::MAX) } else { cx.node.now() }, cx.answers);
+        if hears_all {
+            self.release_all(cx.answers);
+        } else {
+            let now = cx.node.now();
+            let overdue = self.held.partition_point(|(until, ..)| *until <= now);
+            self.release(overdue, cx.answers);
+        }
     }
 
     /// Makes the calls to a group that are due. True if the subscription has the wanted classes.
     fn ask(&mut self, cx: &mut Context<'_>, group: GroupId, wanted: u32) -> bool {
         let now = cx.node.now();
         let log = cx.hints.log_of(group).unwrap_or_default();
-        let stream = self.streams.entry(group).or_insert(Stream { log, ..Stream::default() });
+        let stream = self
+            .streams
+            .entry(group)
+            .or_insert(EventSubscription { log, ..EventSubscription::default() });
         if stream.renew_at <= now {
             stream.renew_at = now + RENEWAL;
             let (to, addresses) = cx.hints.members(now, group).unwrap_or_default();
             for address in addresses {
                 let call = Addressed { to, call: Call::Listen(ListenCall::KeepEvents) };
-                let purpose = Purpose::Listen(ListenPurpose::Lease);
-                cx.call_at(vec![address], call, purpose, now + WAIT_MAX);
+                cx.call_at(vec![address], call, Purpose::Unawaited, now + WAIT_MAX);
             }
         }
         if stream.call.map_or(stream.call_at <= now, |(_, then)| then != wanted) {
@@ -102,7 +110,7 @@ impl Notifications {
             let millis = if stream.classes == wanted { WAIT_MS } else { 0 };
             self.last_call += 1;
             stream.call = Some((self.last_call, wanted));
-            let Stream { since, classes, .. } = *stream;
+            let EventSubscription { since, classes, .. } = *stream;
             let is_older = !cx.hints.rules(group).serves_field_notifications;
             if is_older && millis == 0 && EventClasses::from_bits(wanted).needs_newer_level() {
                 cx.node.log(format!("Group {group} needs an upgrade for the event classes ocSTIV"));
@@ -118,7 +126,7 @@ impl Notifications {
     }
 
     /// Takes the result of a call.
-    pub fn ended(&mut self, cx: &mut Context<'_>, group: GroupId, number: u64, ended: Ended) {
+    pub fn ended(&mut self, cx: &mut Context<'_>, group: GroupId, number: u64, ended: CallResult) {
         let Some(stream) = self.streams.get_mut(&group) else { return };
         // Ignore a replaced call: the later call brings the same events.
         let Some((_, classes)) = stream.call.take_if(|(call, _)| *call == number) else { return };
@@ -133,10 +141,14 @@ impl Notifications {
         publications.iter().for_each(|publication| cx.node.notify(publication));
     }
 
-    /// Sends the held replies whose deadline is at or before `by`.
-    pub fn release(&mut self, by: Now, answers: &mut Answers) {
-        let due = self.held.partition_point(|(until, ..)| *until <= by);
-        for (_, reply, reply_to) in self.held.drain(..due) {
+    /// Sends all held replies.
+    pub fn release_all(&mut self, answers: &mut Answers) {
+        self.release(self.held.len(), answers);
+    }
+
+    /// Sends the oldest `count` held replies.
+    fn release(&mut self, count: usize, answers: &mut Answers) {
+        for (_, reply, reply_to) in self.held.drain(..count) {
             answers.push(reply_to, Answer::Reply(Box::new(reply)));
         }
     }

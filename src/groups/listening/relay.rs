@@ -8,7 +8,7 @@ use std::mem;
 
 use nodesync_base::types::{GroupId, Publication};
 
-use crate::calls::{Context, Ended, Purpose};
+use crate::calls::{CallResult, Context, Purpose};
 use crate::wire::message::{Addressed, Call};
 
 /// The most bytes that wait for one recipient. A single longer publication may wait alone.
@@ -24,12 +24,12 @@ pub(crate) struct Relay {
     /// The publications of this turn.
     new: Vec<Publication>,
     /// The recipients that have a call under way. One call at a time keeps the order.
-    queues: BTreeMap<Recipient, Queue>,
+    queues: BTreeMap<RelayTarget, PublicationQueue>,
     last_number: u64,
 }
 
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Recipient {
+enum RelayTarget {
     /// The id of a group's log, and the address of one of its members.
     Member(u64, String),
     /// Any member of a group below level 8. That member passes the message on as if its own client
@@ -38,7 +38,7 @@ enum Recipient {
 }
 
 #[derive(Debug, Default)]
-struct Queue {
+struct PublicationQueue {
     publications: Vec<Publication>,
     bytes: usize,
     /// The number of the call under way.
@@ -61,17 +61,17 @@ impl Relay {
             }
         }
         self.queues.retain(|_, queue| queue.call.is_some() || !queue.publications.is_empty());
-        for (recipient, queue) in self.queues.iter_mut().filter(|(_, it)| it.call.is_none()) {
+        for (recipient, queue) in self.queues.iter_mut().filter(|(_, queue)| queue.call.is_none()) {
             self.last_number += 1;
             (queue.call, queue.bytes) = (Some(self.last_number), 0);
             let publications = mem::take(&mut queue.publications);
             let (purpose, deadline) = (Purpose::Relay(self.last_number), cx.deadline());
             match recipient {
-                Recipient::Member(log, address) => {
+                RelayTarget::Member(log, address) => {
                     let call = Addressed { to: *log, call: Call::Deliver(publications) };
                     cx.call_at(vec![address.clone()], call, purpose, deadline);
                 }
-                Recipient::Group(group) => {
+                RelayTarget::Group(group) => {
                     cx.call(*group, Call::Publish(publications), purpose, deadline);
                 }
             }
@@ -79,8 +79,8 @@ impl Relay {
     }
 
     /// Takes the result of the call with this number.
-    pub fn ended(&mut self, number: u64, ended: &Ended) {
-        let Some(queue) = self.queues.values_mut().find(|it| it.call == Some(number)) else {
+    pub fn ended(&mut self, number: u64, ended: &CallResult) {
+        let Some(queue) = self.queues.values_mut().find(|queue| queue.call == Some(number)) else {
             return;
         };
         queue.call = None;
@@ -90,7 +90,7 @@ impl Relay {
     }
 }
 
-impl Queue {
+impl PublicationQueue {
     /// Adds a publication, unless the queue is full.
     fn push(&mut self, publication: &Publication) {
         let len = weight(publication);
@@ -117,16 +117,16 @@ fn weight(publication: &Publication) -> usize {
 }
 
 /// The recipients that together reach all other groups.
-fn recipients(cx: &Context<'_>) -> Vec<Recipient> {
+fn recipients(cx: &Context<'_>) -> Vec<RelayTarget> {
     let groups = cx.hints.layout().into_iter().flat_map(|layout| layout.groups.keys().copied());
     let mut recipients = Vec::new();
     for group in groups.filter(|group| *group != cx.hints.own()) {
         let takes_deliveries = cx.hints.rules(group).serves_listeners;
         match cx.hints.members(cx.node.now(), group).filter(|_| takes_deliveries) {
             Some((log, all)) => {
-                recipients.extend(all.into_iter().map(|address| Recipient::Member(log, address)));
+                recipients.extend(all.into_iter().map(|address| RelayTarget::Member(log, address)));
             }
-            None => recipients.push(Recipient::Group(group)),
+            None => recipients.push(RelayTarget::Group(group)),
         }
     }
     recipients
@@ -141,9 +141,9 @@ mod tests {
 
     /// Queues 100 long publications during a call. Returns the numbers of those that the next call
     /// takes.
-    fn sent_after(ended: &Ended) -> Vec<u8> {
+    fn sent_after(ended: &CallResult) -> Vec<u8> {
         let (mut relay, message) = (Relay::default(), Value::from(vec![0; 400 << 10]));
-        let queue = relay.queues.entry(Recipient::Member(1, "member".into())).or_default();
+        let queue = relay.queues.entry(RelayTarget::Member(1, "member".into())).or_default();
         queue.call = Some(7);
         for number in 0..100 {
             let (channel, message) = (Value::from(vec![number]), message.clone());

@@ -40,14 +40,14 @@ const FEED_PAUSE: Duration = Duration::from_millis(1);
 pub(crate) struct ListenSource {
     /// The latest changes without their values, and the end of their lease.
     events: Option<(Feed, Now)>,
-    waiting: Vec<Waiting>,
+    waiting: Vec<WaitingCall>,
     /// True if a waiting call may have its response now.
     has_news: bool,
     next_at: Option<Now>,
 }
 
 #[derive(Debug)]
-struct Waiting {
+struct WaitingCall {
     origin: Origin,
     call: ListenCall,
     /// The store's index after the call's ReadIndex.
@@ -87,7 +87,7 @@ impl ListenSource {
             ListenCall::Changes { .. } => cx.deadline(),
             _ => cx.node.now() + Duration::from_millis(call.wait_ms()).min(LEASE),
         };
-        self.waiting.push(Waiting { origin, call, applied: cx.node.store().applied(), until });
+        self.waiting.push(WaitingCall { origin, call, applied: cx.node.store().applied(), until });
         self.has_news = true;
     }
 
@@ -112,7 +112,7 @@ impl ListenSource {
             responses.push((waiting.origin, body));
             false
         });
-        let due = |waiting: &Waiting| match waiting.call {
+        let due = |waiting: &WaitingCall| match waiting.call {
             ListenCall::Changes { .. } => now + FEED_PAUSE,
             _ => waiting.until,
         };
@@ -128,11 +128,14 @@ impl ListenSource {
     /// True while this node must report the changes of its entries.
     pub fn wants_changes(&self) -> bool {
         self.events.is_some()
-            || self.waiting.iter().any(|it| matches!(it.call, ListenCall::AwaitChange { .. }))
+            || self
+                .waiting
+                .iter()
+                .any(|waiting| matches!(waiting.call, ListenCall::AwaitChange { .. }))
     }
 }
 
-impl Waiting {
+impl WaitingCall {
     /// The response, or `None` while the call keeps waiting.
     fn response(&mut self, cx: &Context<'_>, events: Option<&Feed>) -> Option<Body> {
         let is_over = cx.node.now() >= self.until;
@@ -175,10 +178,15 @@ fn notifications(
         for entry in page.changes.chunk_by(|one, other| one.index == other.index) {
             for change in entry {
                 let subkeys = change.edits.as_deref().unwrap_or_default();
-                notify(EventClasses::from_bits(classes), change, subkeys, |it: &Publication| {
-                    bytes += it.channel.len() + it.message.len();
-                    publications.push(it.clone());
-                });
+                notify(
+                    EventClasses::from_bits(classes),
+                    change,
+                    subkeys,
+                    |message: &Publication| {
+                        bytes += message.channel.len() + message.message.len();
+                        publications.push(message.clone());
+                    },
+                );
             }
             // One change of a hash may have a message for each of its fields.
             if bytes >= PAGE_BYTES {
@@ -249,7 +257,8 @@ fn changes(
 fn cut(page: &mut Page, following: &Following) -> usize {
     let (mut kept, mut bytes) = (0, 0);
     for entry in page.changes.chunk_by(|one, other| one.index == other.index) {
-        let must_be_first = |it: &Change| it.arrival().is_some() || following.has_no_commands(it);
+        let must_be_first =
+            |change: &Change| change.arrival().is_some() || following.has_no_commands(change);
         if kept > 0 && (bytes >= PAGE_BYTES || entry.iter().any(must_be_first)) {
             page.next = entry[0].index - 1;
             break;

@@ -8,7 +8,7 @@ use nodesync_base::types::Value;
 use nodesync_protocol::Reply;
 use nodesync_service::{Answer, ReplyTo, SubscribersQuery};
 
-use crate::calls::{Context, Ended, ListenPurpose, OWN, Purpose};
+use crate::calls::{CallResult, Context, ListenPurpose, OWN, Purpose};
 use crate::wire::listen_calls::{ListenCall, ListenReply};
 use crate::wire::message::{Addressed, Body, Call};
 
@@ -18,12 +18,12 @@ const WAIT_MAX: Duration = Duration::from_secs(1);
 /// The PUBSUB commands under way.
 #[derive(Debug, Default)]
 pub(super) struct SubscriberCounts {
-    counts: BTreeMap<u64, Count>,
+    counts: BTreeMap<u64, SubscriberCount>,
     last_number: u64,
 }
 
 #[derive(Debug)]
-struct Count {
+struct SubscriberCount {
     reply_to: ReplyTo,
     query: SubscribersQuery,
     /// The number of calls that have not ended.
@@ -43,12 +43,12 @@ impl SubscriberCounts {
             let call = Call::Listen(ListenCall::Subscribers(query.clone()));
             cx.call_at(vec![address], Addressed { to, call }, purpose, until);
         }
-        let count = Count { reply_to, query, calls, sums: BTreeMap::new() };
+        let count = SubscriberCount { reply_to, query, calls, sums: BTreeMap::new() };
         self.counts.insert(self.last_number, count);
     }
 
     /// Takes the result of a call.
-    pub fn ended(&mut self, cx: &mut Context<'_>, number: u64, ended: Ended) {
+    pub fn ended(&mut self, cx: &mut Context<'_>, number: u64, ended: CallResult) {
         let Some(mut count) = self.counts.remove(&number) else { return };
         if let Ok(Body::Listened(ListenReply::Subscribers(topics))) = ended {
             for (name, subscribers) in topics {

@@ -25,7 +25,7 @@ use nodesync_commands::GroupStepExt;
 use nodesync_store::{CopyError, CopyStream, Store};
 
 use super::chunk_loader::ChunkLoader;
-use crate::calls::{Context, Ended, OWN, Purpose};
+use crate::calls::{CallResult, Context, OWN, Purpose};
 use crate::node::Facts;
 use crate::topology::move_meter::MoveMeter;
 use crate::topology::pauses::PauseWait;
@@ -68,7 +68,7 @@ const SHORTAGES_MAX: u32 = 7;
 /// A leader's progress on its group's move.
 #[derive(Debug, Default)]
 pub(crate) struct Mover {
-    work: Work,
+    work: MoveStep,
     /// The number of the latest round of calls. Results of earlier rounds are ignored.
     round: u64,
     /// The number of that round's unfinished calls.
@@ -88,7 +88,7 @@ pub(crate) struct Mover {
 
 /// The step that is under way, or next.
 #[derive(Debug, Default)]
-enum Work {
+enum MoveStep {
     #[default]
     Nothing,
     /// The destination is asked to describe itself. The field is this group's time before the call.
@@ -96,17 +96,17 @@ enum Work {
     /// `begin` is proposed. The fields are the destination's feature level, and true for an
     /// oversized batch.
     Begin(Level, bool),
-    Attempt(Box<Attempt>),
+    Attempt(Box<MoveAttempt>),
     /// `give`, `keep`, or the end of the order.
     Decide,
 }
 
 #[derive(Debug)]
-struct Attempt {
+struct MoveAttempt {
     name: Index,
     /// The feature level of the destination before `begin`.
     level: Level,
-    phase: Phase,
+    phase: MovePhase,
     stream: CopyStream,
     loader: ChunkLoader,
     /// True for a single slot that is larger than a usual batch, and may take hours.
@@ -120,12 +120,14 @@ struct Attempt {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Phase {
+enum MovePhase {
     Offer,
     Copy,
     Freeze,
-    /// True unless a member has said that it has not drained.
-    Drain(bool),
+    /// The members are asked whether they have drained. The flag is true until one has not.
+    Drain {
+        have_drained: bool,
+    },
     /// A ReadIndex: this store must have all writes that the members have drained.
     Read,
     LastChanges,
@@ -137,7 +139,8 @@ impl Mover {
     /// Takes the next step, if one is due.
     pub fn tick(&mut self, cx: &mut Context<'_>) {
         let now = cx.node.now();
-        let layout = cx.hints.layout().filter(|it| it.order.is_some() || it.leaving.is_some());
+        let layout =
+            cx.hints.layout().filter(|layout| layout.order.is_some() || layout.leaving.is_some());
         let Some(layout) = layout.cloned().filter(|_| cx.node.is_leader()) else {
             *self = Mover { round: self.round + 1, ..Mover::default() };
             cx.hints.set_waits_for("");
@@ -173,19 +176,19 @@ impl Mover {
     }
 
     fn part_deadline(&self, cx: &Context<'_>) -> Option<Now> {
-        let Work::Attempt(attempt) = &self.work else { return None };
+        let MoveStep::Attempt(attempt) = &self.work else { return None };
         attempt.frozen_at.map(|at| at + self.wait_max(cx))
     }
 
     fn step(&mut self, cx: &mut Context<'_>, layout: &Layout) {
         match (&self.work, layout.leaving, layout.order) {
-            (Work::Attempt(own), Some(leaving), Some(order)) if own.name == leaving.attempt => {
+            (MoveStep::Attempt(own), Some(leaving), Some(order)) if own.name == leaving.attempt => {
                 self.continue_attempt(cx, layout, leaving, order);
             }
             // The slots are given. Gossip repeats that to the destination until its own log has it.
-            (_, Some(Leaving { stage: Stage::Given, .. }), _) => self.work = Work::Nothing,
+            (_, Some(Leaving { stage: Stage::Given, .. }), _) => self.work = MoveStep::Nothing,
             (_, Some(leaving), _) => {
-                self.propose(cx, Work::Decide, GroupStep::Keep(leaving.attempt))
+                self.propose(cx, MoveStep::Decide, GroupStep::Keep(leaving.attempt))
             }
             (_, None, Some(order)) if layout.ownership == Ownership::Valid => {
                 let Facts { away, roster, .. } = cx.node.facts();
@@ -197,10 +200,10 @@ impl Mover {
                     self.resume_at = cx.node.now() + DRAIN_PAUSE;
                     return;
                 }
-                let purpose = self.next_round(Work::Prove(cx.group_time()), 1);
+                let purpose = self.next_round(MoveStep::Prove(cx.group_time()), 1);
                 cx.call(order.to, Call::Describe(None), purpose, cx.deadline());
             }
-            _ => self.work = Work::Nothing,
+            _ => self.work = MoveStep::Nothing,
         }
     }
 
@@ -214,14 +217,14 @@ impl Mover {
         self.pause.is_some()
     }
 
-    fn next_round(&mut self, work: Work, calls: usize) -> Purpose {
+    fn next_round(&mut self, work: MoveStep, calls: usize) -> Purpose {
         self.work = work;
         self.calls = calls;
         self.round += 1;
         Purpose::Move(self.round)
     }
 
-    fn propose(&mut self, cx: &mut Context<'_>, work: Work, step: GroupStep) {
+    fn propose(&mut self, cx: &mut Context<'_>, work: MoveStep, step: GroupStep) {
         let purpose = self.next_round(work, 1);
         cx.write(cx.hints.own(), step.command(), purpose, cx.deadline());
     }
@@ -241,8 +244,10 @@ impl Mover {
         self.resume_at = cx.node.now() + pause;
         self.failures += 1;
         match std::mem::take(&mut self.work) {
-            Work::Attempt(attempt) => self.propose(cx, Work::Decide, GroupStep::Keep(attempt.name)),
-            _ => _ = self.next_round(Work::Nothing, 0),
+            MoveStep::Attempt(attempt) => {
+                self.propose(cx, MoveStep::Decide, GroupStep::Keep(attempt.name))
+            }
+            _ => _ = self.next_round(MoveStep::Nothing, 0),
         }
     }
 
@@ -250,23 +255,23 @@ impl Mover {
     /// and each attempt would fill the destination again.
     fn cancel_for_disk_space(&mut self, cx: &mut Context<'_>) {
         let reason = "the destination has too little disk space".into();
-        self.propose(cx, Work::Decide, GroupStep::Cancel(reason));
+        self.propose(cx, MoveStep::Decide, GroupStep::Cancel(reason));
     }
 
     fn fail_copy(
         &mut self,
         cx: &mut Context<'_>,
-        attempt: Box<Attempt>,
+        attempt: Box<MoveAttempt>,
         slots: SlotRange,
         error: CopyError,
     ) {
         match error {
             CopyError::TooLong => {
                 let reason = format!("a value in slots {slots} has more than 4 GB");
-                self.propose(cx, Work::Decide, GroupStep::Cancel(reason));
+                self.propose(cx, MoveStep::Decide, GroupStep::Cancel(reason));
             }
             CopyError::Unreadable => {
-                self.work = Work::Attempt(attempt);
+                self.work = MoveStep::Attempt(attempt);
                 self.give_up(cx, "the repair of a damaged value");
             }
         }
@@ -279,7 +284,7 @@ impl Mover {
         leaving: Leaving,
         order: Order,
     ) {
-        let Work::Attempt(mut own) = std::mem::take(&mut self.work) else { return };
+        let MoveStep::Attempt(mut own) = std::mem::take(&mut self.work) else { return };
         let Leaving { attempt, slots, to, stage } = leaving;
         let from = layout.own;
         let now = cx.node.now();
@@ -288,12 +293,12 @@ impl Mover {
             _ => Default::default(),
         };
         let step = match own.phase {
-            Phase::Offer => {
+            MovePhase::Offer => {
                 GroupStep::Offer { from, id: cx.own_log(), attempt, slots, epoch: to.epoch }
             }
-            Phase::Copy | Phase::LastChanges => {
+            MovePhase::Copy | MovePhase::LastChanges => {
                 if !own.loader.poll(cx.node, &mut own.stream, cx.settings.chunk_bytes) {
-                    return self.work = Work::Attempt(own);
+                    return self.work = MoveStep::Attempt(own);
                 }
                 let offset = own.stream.offset();
                 let bytes = match own.stream.take(cx.settings.chunk_bytes) {
@@ -301,51 +306,55 @@ impl Mover {
                     Err(error) => return self.fail_copy(cx, own, slots, error),
                 };
                 cx.hints.meter.add_chunk(now, bytes.len(), order.rate);
-                if own.phase == Phase::Copy && order.rate > 0 {
+                if own.phase == MovePhase::Copy && order.rate > 0 {
                     self.resume_at =
                         now + Duration::from_micros(bytes.len() as u64 * 1_000_000 / order.rate);
                 }
                 if !bytes.is_empty() {
                     GroupStep::Arrive { from, attempt, offset, bytes }
-                } else if own.phase == Phase::Copy {
-                    own.phase = Phase::Freeze;
+                } else if own.phase == MovePhase::Copy {
+                    own.phase = MovePhase::Freeze;
                     own.frozen_at = Some(now);
-                    return self.propose(cx, Work::Attempt(own), GroupStep::Freeze(attempt));
+                    return self.propose(cx, MoveStep::Attempt(own), GroupStep::Freeze(attempt));
                 } else {
-                    own.phase = Phase::Ready;
+                    own.phase = MovePhase::Ready;
                     let digest = own.stream.digest(time);
                     let latest = cx.node.store().latest();
                     GroupStep::Ready { from, attempt, digest, latest, time }
                 }
             }
-            Phase::Freeze | Phase::Drain(_) => {
-                own.phase = Phase::Drain(true);
+            MovePhase::Freeze | MovePhase::Drain { .. } => {
+                own.phase = MovePhase::Drain { have_drained: true };
                 return self.ask_members(cx, own, Call::Drain { freeze, slots });
             }
-            Phase::Read => {
+            MovePhase::Read => {
                 let call = Call::Read { commands: Bytes::new(), is_eventual: false };
-                let purpose = self.next_round(Work::Attempt(own), 1);
+                let purpose = self.next_round(MoveStep::Attempt(own), 1);
                 return cx.call(from, call, purpose, cx.deadline());
             }
-            Phase::Ready | Phase::Give => {
-                return self.propose(cx, Work::Decide, GroupStep::Give(attempt));
+            MovePhase::Ready | MovePhase::Give => {
+                return self.propose(cx, MoveStep::Decide, GroupStep::Give(attempt));
             }
         };
         let commands = for_destination(step, own.level, cx.node.store());
-        let purpose = self.next_round(Work::Attempt(own), 1);
+        let purpose = self.next_round(MoveStep::Attempt(own), 1);
         cx.write(to.group, commands, purpose, cx.deadline());
     }
 
     /// Calls each member of this group that may hold eventual writes.
-    fn ask_members(&mut self, cx: &mut Context<'_>, attempt: Box<Attempt>, call: Call) {
+    fn ask_members(&mut self, cx: &mut Context<'_>, attempt: Box<MoveAttempt>, call: Call) {
         let Facts { group, roster, .. } = cx.node.facts();
         let mut members = group.map(|group| group.members).unwrap_or_default();
         members.retain(|(id, _)| !roster.standbys.contains(id));
-        let purpose = self.next_round(Work::Attempt(attempt), members.len());
+        let purpose = self.next_round(MoveStep::Attempt(attempt), members.len());
         for (id, address) in members {
-            let addresses = match id == cx.settings.id {
-                true => vec![OWN.to_owned()],
-                false => Some(address).into_iter().filter(|it| it != OWN).collect(),
+            let addresses = if id == cx.settings.id {
+                vec![OWN.to_owned()]
+            } else if address == OWN {
+                // The address of this member is not known, so its call fails at once.
+                Vec::new()
+            } else {
+                vec![address]
             };
             let call = Addressed { to: cx.own_log(), call: call.clone() };
             cx.call_at(addresses, call, purpose, cx.node.now() + self.wait_max(cx));
@@ -353,7 +362,7 @@ impl Mover {
     }
 
     /// Takes the result of a call.
-    pub fn ended(&mut self, cx: &mut Context<'_>, round: u64, ended: Ended) {
+    pub fn ended(&mut self, cx: &mut Context<'_>, round: u64, ended: CallResult) {
         if round != self.round {
             return;
         }
@@ -365,14 +374,14 @@ impl Mover {
         let is_full = ended.as_ref().is_err_and(|why| why.is_lack_of_space());
         let lacks_disk = ended.as_ref().is_err_and(|why| *why == Rejected::DiskFull.into());
         match (&mut self.work, ended, outcome) {
-            (&mut Work::Prove(before), Ok(Body::Description(theirs)), _) => {
+            (&mut MoveStep::Prove(before), Ok(Body::Description(theirs)), _) => {
                 self.begin(cx, &theirs, before);
             }
-            (&mut Work::Begin(level, is_long), _, Some(Outcome::Integer(name))) => {
-                let attempt = Attempt {
+            (&mut MoveStep::Begin(level, is_long), _, Some(Outcome::Integer(name))) => {
+                let attempt = MoveAttempt {
                     name: name.cast_unsigned(),
                     level,
-                    phase: Phase::Offer,
+                    phase: MovePhase::Offer,
                     stream: CopyStream::default(),
                     loader: ChunkLoader::default(),
                     is_long,
@@ -380,10 +389,10 @@ impl Mover {
                     frozen_at: Default::default(),
                     refused_at: None,
                 };
-                self.work = Work::Attempt(Box::new(attempt));
+                self.work = MoveStep::Attempt(Box::new(attempt));
             }
             // The chunks fill the destination's log too, so each new attempt would fail alike.
-            (Work::Attempt(attempt), ..) if is_full && attempt.phase == Phase::Copy => {
+            (MoveStep::Attempt(attempt), ..) if is_full && attempt.phase == MovePhase::Copy => {
                 let now = cx.node.now();
                 let micros = attempt.stream.offset() / SNAPSHOT_BYTES_PER_MICRO;
                 let wait_max = cx.settings.request_timeout + Duration::from_micros(micros);
@@ -397,9 +406,9 @@ impl Mover {
                 }
             }
             // Frozen slots cannot wait for a snapshot, so the destination gets a few attempts.
-            (Work::Attempt(attempt), ..)
+            (MoveStep::Attempt(attempt), ..)
                 if lacks_disk
-                    && attempt.phase == Phase::LastChanges
+                    && attempt.phase == MovePhase::LastChanges
                     && self.failures >= SHORTAGES_MAX =>
             {
                 self.cancel_for_disk_space(cx);
@@ -407,23 +416,23 @@ impl Mover {
             // A long value that clients keep changing fills the destination's log in every attempt,
             // so wait for space. Waiting is no progress: it ends with the time-out for frozen
             // slots.
-            (Work::Attempt(attempt), ..) if is_full && attempt.stream.is_in_long_record() => {
+            (MoveStep::Attempt(attempt), ..) if is_full && attempt.stream.is_in_long_record() => {
                 attempt.stream.rewind();
                 self.resume_at = cx.node.now() + PAUSE_MIN;
             }
-            (Work::Attempt(attempt), ended, outcome) => {
+            (MoveStep::Attempt(attempt), ended, outcome) => {
                 attempt.refused_at = None;
                 if let Err(waits_for) = attempt.take(cx, &ended, outcome, self.calls) {
                     self.give_up(cx, waits_for);
-                } else if attempt.phase == Phase::Drain(false) {
+                } else if attempt.phase == (MovePhase::Drain { have_drained: false }) {
                     self.resume_at = cx.node.now() + DRAIN_PAUSE;
-                } else if attempt.phase == Phase::Give {
+                } else if attempt.phase == MovePhase::Give {
                     self.failures = 0;
                     cx.hints.set_waits_for("");
                 }
             }
-            (Work::Decide, Ok(_), _) => self.work = Work::Nothing,
-            (Work::Prove(_), ..) => self.give_up(cx, "the destination to answer"),
+            (MoveStep::Decide, Ok(_), _) => self.work = MoveStep::Nothing,
+            (MoveStep::Prove(_), ..) => self.give_up(cx, "the destination to answer"),
             _ => self.give_up(cx, "this group's log"),
         }
     }
@@ -433,7 +442,7 @@ impl Mover {
     fn begin(&mut self, cx: &mut Context<'_>, theirs: &Description, before: UnixTime) {
         let Some(layout) = cx.hints.layout().cloned() else { return };
         let (Some(order), Some(rest)) = (layout.order, layout.ordered().ranges().next()) else {
-            return self.work = Work::Nothing;
+            return self.work = MoveStep::Nothing;
         };
         let store = cx.node.store();
         let to = order.to;
@@ -453,7 +462,7 @@ impl Mover {
             theirs.level,
         );
         let records: u64 =
-            layout.ordered().ranges().flat_map(|it| store.slots.records_in(it)).sum();
+            layout.ordered().ranges().flat_map(|range| store.slots.records_in(range)).sum();
         // All groups have the same eviction policies, so the destination may evict the keys of
         // earlier batches. But a batch that does not fit would be copied again for ever.
         let lasting = store.data_bytes().saturating_sub(store.eviction().evictable_bytes());
@@ -483,10 +492,10 @@ impl Mover {
         } else if theirs.time.0 + offset < before || theirs.time.0 > after + offset {
             GroupStep::Cancel(format!("the time of group {to} differs by more than {offset} ms"))
         } else {
-            let work = Work::Begin(theirs.level, memory > cx.settings.portion_bytes);
+            let work = MoveStep::Begin(theirs.level, memory > cx.settings.portion_bytes);
             return self.propose(cx, work, GroupStep::Begin(slots));
         };
-        self.propose(cx, Work::Decide, step);
+        self.propose(cx, MoveStep::Decide, step);
     }
 
     /// The time at which [`Mover::tick`] has work.
@@ -495,46 +504,48 @@ impl Mover {
     }
 }
 
-impl Attempt {
+impl MoveAttempt {
     /// Takes the result of a call, after which `calls` calls are left. An error names what the move
     /// waits for.
     fn take(
         &mut self,
         cx: &Context<'_>,
-        ended: &Ended,
+        ended: &CallResult,
         outcome: Option<Outcome>,
         calls: usize,
     ) -> Result<(), &'static str> {
         let leaving = cx.hints.layout().and_then(|layout| layout.leaving);
         let Leaving { slots, stage, .. } = leaving.ok_or("this group's log")?;
         self.phase = match (self.phase, ended, outcome, stage) {
-            (Phase::Offer, _, Some(Outcome::Done), _) => {
+            (MovePhase::Offer, _, Some(Outcome::Done), _) => {
                 self.renew(cx, slots, cx.node.store().time())?;
-                Phase::Copy
+                MovePhase::Copy
             }
-            (Phase::Copy, _, Some(Outcome::Done), _) if self.needs_another_pass(cx) => {
+            (MovePhase::Copy, _, Some(Outcome::Done), _) if self.needs_another_pass(cx) => {
                 self.renew(cx, slots, cx.node.store().time())?;
-                Phase::Copy
+                MovePhase::Copy
             }
-            (phase @ (Phase::Copy | Phase::LastChanges), _, Some(Outcome::Done), _) => phase,
-            (Phase::Freeze, _, Some(Outcome::Integer(_)), _) => Phase::Freeze,
-            (Phase::Drain(so_far), Ok(Body::Done(has_drained)), ..) => {
+            (phase @ (MovePhase::Copy | MovePhase::LastChanges), _, Some(Outcome::Done), _) => {
+                phase
+            }
+            (MovePhase::Freeze, _, Some(Outcome::Integer(_)), _) => MovePhase::Freeze,
+            (MovePhase::Drain { have_drained: so_far }, Ok(Body::Done(has_drained)), ..) => {
                 let have_drained = so_far && *has_drained;
                 self.phase = if have_drained && calls == 0 {
-                    Phase::Read
+                    MovePhase::Read
                 } else {
-                    Phase::Drain(have_drained)
+                    MovePhase::Drain { have_drained }
                 };
                 // Waiting for a member is no progress.
                 return Ok(());
             }
-            (Phase::Read, Ok(Body::Outcomes(_)), _, Stage::Frozen { time, .. }) => {
+            (MovePhase::Read, Ok(Body::Outcomes(_)), _, Stage::Frozen { time, .. }) => {
                 self.renew(cx, slots, time)?;
-                Phase::LastChanges
+                MovePhase::LastChanges
             }
-            (Phase::Ready, _, Some(Outcome::Done), _) => Phase::Give,
-            (Phase::Drain(_), ..) => return Err("a member that may hold eventual writes"),
-            (Phase::Freeze | Phase::Read, ..) => return Err("this group's log"),
+            (MovePhase::Ready, _, Some(Outcome::Done), _) => MovePhase::Give,
+            (MovePhase::Drain { .. }, ..) => return Err("a member that may hold eventual writes"),
+            (MovePhase::Freeze | MovePhase::Read, ..) => return Err("this group's log"),
             _ => return Err("the destination to take the copy"),
         };
         self.frozen_at = self.frozen_at.map(|_| cx.node.now());

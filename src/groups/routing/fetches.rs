@@ -19,7 +19,7 @@ use nodesync_base::types::{
 
 use super::router::Router;
 use crate::calls::offers::response_bytes_max;
-use crate::calls::{BYTES_PER_MICRO, Context, Ended, Offered, Purpose};
+use crate::calls::{BYTES_PER_MICRO, CallResult, Context, Offered, Purpose};
 use crate::wire::message::{Addressed, Body, Call, Response};
 
 /// The longest wait for a piece, and for clients to take their unread replies. After that wait, the
@@ -128,7 +128,7 @@ impl Fetches {
     }
 
     /// Takes the result of a call for a piece.
-    pub fn ended(&mut self, cx: &mut Context<'_>, number: u64, ended: Ended) {
+    pub fn ended(&mut self, cx: &mut Context<'_>, number: u64, ended: CallResult) {
         let Some(fetch) = self.running.get_mut(&number) else { return };
         let (now, deadline) = (cx.node.now(), cx.deadline());
         let response = match ended {
@@ -136,7 +136,10 @@ impl Fetches {
             Ok(Body::Done(_)) => return fetch.due_at = Some(now + ENCODING_PAUSE),
             Ok(Body::Fetched { total, bytes }) if !bytes.is_empty() => {
                 // A piece is also progress for the responses that wait behind this one.
-                self.waiting.keys().chain([&number]).for_each(|it| cx.calls.prolong(*it, deadline));
+                self.waiting
+                    .keys()
+                    .chain([&number])
+                    .for_each(|copy| cx.calls.prolong(*copy, deadline));
                 let rest = (total as usize).saturating_sub(fetch.bytes.len());
                 if fetch.bytes.try_reserve_exact(rest).is_err() {
                     return cx.calls.decline(number);

@@ -16,7 +16,7 @@ use nodesync_service::plan::{MessageRule, Plan};
 use nodesync_store::downgrade_metadata;
 use nodesync_store::slot::slot_number;
 
-use crate::calls::{Context, Ended, Purpose};
+use crate::calls::{CallResult, Context, Purpose};
 use crate::compat::commands::downgrade_job;
 use crate::compat::levels::{KNOWN_TO_ALL, known_level};
 use crate::topology::hints::Hints;
@@ -33,7 +33,7 @@ pub(crate) struct JobForwarding {
     /// True once the owner of the first key has found that it cannot do the job alone, or not now.
     needs_transaction: bool,
     /// Set once the metadata group has changed the libraries.
-    spreading: Option<Spreading>,
+    rollout: Option<LibraryRollout>,
 }
 
 /// Why a job has not left this node.
@@ -47,7 +47,7 @@ pub(crate) enum Unsent {
 
 /// The changed libraries on their way to the other groups.
 #[derive(Debug)]
-struct Spreading {
+struct LibraryRollout {
     /// The replies of the job.
     replies: Vec<Reply>,
     /// The report with the new copy, once the metadata group has described itself.
@@ -65,7 +65,7 @@ impl JobForwarding {
             anchor,
             asked: GroupId::FIRST,
             needs_transaction: false,
-            spreading: None,
+            rollout: None,
         }
     }
 
@@ -82,7 +82,7 @@ impl JobForwarding {
 
     /// Plans the next attempt, which may shorten the bundle. True if that attempt is a transaction.
     pub fn plan(&mut self, cx: &Context<'_>) -> bool {
-        if self.spreading.is_some() {
+        if self.rollout.is_some() {
             return false;
         }
         // A job for this group is here only because this group has refused it.
@@ -124,7 +124,7 @@ impl JobForwarding {
 
     /// The result of a job whose deadline has passed.
     pub fn overdue(&mut self, error: Rejected) -> JobEnd {
-        self.job.unserved_elsewhere(match self.spreading {
+        self.job.unserved_elsewhere(match self.rollout {
             Some(_) => Unknown::Partly.into(),
             None => error.into(),
         })
@@ -137,8 +137,8 @@ impl JobForwarding {
         purpose: Purpose,
         deadline: Now,
     ) -> Result<(), Unsent> {
-        match &self.spreading {
-            Some(Spreading { report: Some(report), groups, .. }) => {
+        match &self.rollout {
+            Some(LibraryRollout { report: Some(report), groups, .. }) => {
                 let level = known_level(cx.hints, groups[0]).ok_or(Unsent::LevelIsUnknown)?;
                 let mut report = report.clone();
                 report.metadata = report.metadata.map(|copy| downgrade_metadata(&copy, level));
@@ -194,9 +194,9 @@ impl JobForwarding {
     }
 
     /// Takes the result of the call. `None` if the job needs a further call.
-    pub fn ended(&mut self, cx: &mut Context<'_>, ended: Ended) -> Option<JobEnd> {
-        if let Some(spreading) = &mut self.spreading {
-            let replies = spreading.ended(cx.hints, ended)?;
+    pub fn ended(&mut self, cx: &mut Context<'_>, ended: CallResult) -> Option<JobEnd> {
+        if let Some(rollout) = &mut self.rollout {
+            let replies = rollout.ended(cx.hints, ended)?;
             return Some(self.job.done_elsewhere(replies));
         }
         let changes_libraries = self.job.forwarded_changes_libraries();
@@ -252,7 +252,7 @@ impl JobForwarding {
         if !self.job.forwarded_changes_libraries() {
             return Some(self.job.done_elsewhere(replies));
         }
-        self.spreading = Some(Spreading { replies, report: None, groups: Vec::new() });
+        self.rollout = Some(LibraryRollout { replies, report: None, groups: Vec::new() });
         None
     }
 
@@ -292,10 +292,10 @@ fn plan_job(cx: &Context<'_>, job: &mut Job, steps_max: usize, is_refused: bool)
     planner.choose_bundle(job, steps_max)
 }
 
-impl Spreading {
+impl LibraryRollout {
     /// Takes the result of a call. Returns the job's replies once all groups have the copy. A
     /// failed call is repeated, which does no harm.
-    fn ended(&mut self, hints: &Hints, ended: Ended) -> Option<Vec<Reply>> {
+    fn ended(&mut self, hints: &Hints, ended: CallResult) -> Option<Vec<Reply>> {
         match ended {
             // Only the metadata group is sure to have the change. Other groups send no copy here.
             Ok(Body::Description(keeper)) if keeper.report.metadata.is_some() => {
@@ -306,8 +306,9 @@ impl Spreading {
                 self.report = Some(Box::new(keeper.report));
             }
             // That group has left meanwhile, and may be stopped.
-            Err(_) if self.groups.first().is_some_and(|it| hints.log_of(*it).is_none()) => {
-                let has_left = |it: &GroupId| hints.layout().is_some_and(|own| own.is_removed(*it));
+            Err(_) if self.groups.first().is_some_and(|group| hints.log_of(*group).is_none()) => {
+                let has_left =
+                    |group: &GroupId| hints.layout().is_some_and(|own| own.is_removed(*group));
                 self.groups.retain(|group| *group == hints.own() || !has_left(group));
             }
             Ok(Body::Outcomes(_)) if !self.groups.is_empty() => _ = self.groups.remove(0),

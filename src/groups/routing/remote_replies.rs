@@ -15,7 +15,7 @@ use nodesync_base::types::{Rejected, RemoteReply, ReplyId, Unknown};
 use nodesync_protocol::{Protocol, Reply};
 use nodesync_service::{Answer, Answers, ReplyTo};
 
-use crate::calls::{Context, Ended, Purpose};
+use crate::calls::{CallResult, Context, Purpose};
 use crate::wire::message::{Addressed, Body, Call};
 
 /// The interval between two renewals of the leases.
@@ -27,14 +27,14 @@ const WINDOWS_MAX: usize = 8;
 /// The replies, by the address of the node that keeps them.
 #[derive(Debug, Default)]
 pub(crate) struct RemoteReplies {
-    keepers: BTreeMap<String, Keeper>,
+    keepers: BTreeMap<String, ReplyKeeper>,
     renew_at: Now,
 }
 
 /// A node that keeps replies for this one.
 #[derive(Debug, Default)]
-struct Keeper {
-    replies: BTreeMap<ReplyId, Progress>,
+struct ReplyKeeper {
+    replies: BTreeMap<ReplyId, ReplyProgress>,
     /// The connections whose calls for a window wait for their turn.
     waiting: VecDeque<(ReplyId, Protocol, ReplyTo)>,
     /// The connections whose calls for a window are under way.
@@ -42,7 +42,7 @@ struct Keeper {
 }
 
 #[derive(Debug)]
-struct Progress {
+struct ReplyProgress {
     handle: RemoteReply,
     /// The number of bytes received; `None` once the reply is complete.
     received: Option<u64>,
@@ -62,17 +62,17 @@ impl RemoteReplies {
     }
 
     /// Takes the result of the call for a window.
-    pub fn ended(&mut self, cx: &mut Context<'_>, id: ReplyId, ended: Ended) {
+    pub fn ended(&mut self, cx: &mut Context<'_>, id: ReplyId, ended: CallResult) {
         let found = self.keepers.iter_mut().find(|(_, keeper)| keeper.running.contains_key(&id));
         let Some((address, keeper)) = found else { return };
         let answer = match (ended, keeper.replies.get_mut(&id)) {
-            (Ok(Body::Window { bytes, is_last }), Some(Progress { received, .. })) => {
+            (Ok(Body::Window { bytes, is_last }), Some(ReplyProgress { received, .. })) => {
                 *received = received.filter(|_| !is_last).map(|sum| sum + bytes.len() as u64);
                 if is_last {
                     // End the reply at once: other reads may wait for its memory.
                     let mut ends = keeper.take_abandoned();
                     ends.push((id, None));
-                    call(cx, address, Call::RenewReplies(ends), Purpose::Renewal);
+                    call(cx, address, Call::RenewReplies(ends), Purpose::Unawaited);
                 }
                 Answer::Reply(Box::new(Reply::bulk(&bytes)))
             }
@@ -95,7 +95,7 @@ impl RemoteReplies {
     pub fn tick(&mut self, cx: &mut Context<'_>) {
         for (address, handle) in mem::take(&mut cx.calls.remote_replies) {
             let replies = &mut self.keepers.entry(address).or_default().replies;
-            replies.insert(handle.id(), Progress { handle, received: Some(0) });
+            replies.insert(handle.id(), ReplyProgress { handle, received: Some(0) });
         }
         let is_due = self.next_at().is_some_and(|at| at <= cx.node.now());
         if is_due {
@@ -105,7 +105,7 @@ impl RemoteReplies {
             if is_due {
                 let mut all = keeper.take_abandoned();
                 all.extend(keeper.replies.iter().map(|(id, progress)| (*id, progress.received)));
-                call(cx, address, Call::RenewReplies(all), Purpose::Renewal);
+                call(cx, address, Call::RenewReplies(all), Purpose::Unawaited);
             }
             keeper.ask_for_windows(cx, address);
             !keeper.replies.is_empty() || !keeper.running.is_empty()
@@ -119,7 +119,7 @@ impl RemoteReplies {
 
     /// Answers all requests, because the node ends.
     pub fn refuse_all(&mut self, answers: &mut Answers) {
-        for Keeper { waiting, running, .. } in mem::take(&mut self.keepers).into_values() {
+        for ReplyKeeper { waiting, running, .. } in mem::take(&mut self.keepers).into_values() {
             for reply_to in waiting.into_iter().map(|it| it.2).chain(running.into_values()) {
                 answers.push(reply_to, Answer::Unserved(Rejected::Stopping.into()));
             }
@@ -127,7 +127,7 @@ impl RemoteReplies {
     }
 }
 
-impl Keeper {
+impl ReplyKeeper {
     fn ask_for_windows(&mut self, cx: &mut Context<'_>, address: &str) {
         while self.running.len() < WINDOWS_MAX
             && let Some((id, protocol, reply_to)) = self.waiting.pop_front()

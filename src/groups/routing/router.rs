@@ -24,10 +24,10 @@ use nodesync_service::plan::Plan;
 use nodesync_service::retry::RetrySchedule;
 use nodesync_service::{Answer, Answers, ForwardedRequest, Rendering, ReplyTo, RoutedCommand};
 
-use super::fan_out::{FanOut, Order, Round, SubRequest};
+use super::fan_out::{CommandOrder, FanOut, Round, SubRequest};
 use super::job_forwarding::{JobForwarding, Unsent, choose_bundle};
 use super::script_cache::{CacheChanges, ScriptCache};
-use crate::calls::{Context, Ended, Purpose};
+use crate::calls::{CallResult, Context, Purpose};
 use crate::transactions::Coordinator;
 use crate::wire::message::{Body, Call};
 
@@ -41,7 +41,7 @@ const READ_BYTES: usize = 4 << 20;
 /// The forwarded requests under way.
 #[derive(Debug, Default)]
 pub(crate) struct Router {
-    requests: BTreeMap<u64, Underway>,
+    requests: BTreeMap<u64, RoutedRequest>,
     /// The requests that wait for their next round, by its time.
     agenda: BTreeSet<(Now, u64)>,
     /// The entries of the agenda that become due earlier when they get working memory.
@@ -55,9 +55,9 @@ pub(crate) struct Router {
 }
 
 #[derive(Debug)]
-struct Underway {
+struct RoutedRequest {
     reply_to: ReplyTo,
-    task: Task,
+    task: RequestWork,
     schedule: RetrySchedule,
     /// The retries of a listing, such as KEYS, that has lacked memory. Unlike `schedule`, a group's
     /// partial result does not reset them.
@@ -71,8 +71,8 @@ struct Underway {
 }
 
 #[derive(Debug)]
-enum Task {
-    Commands(FanOut, Form),
+enum RequestWork {
+    Commands(FanOut, RequestKind),
     Job(JobForwarding),
     /// The transaction coordinator has the job.
     Transaction,
@@ -80,7 +80,7 @@ enum Task {
 
 /// The kind of request that the commands come from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Form {
+enum RequestKind {
     Write(Index),
     Read { is_eventual: bool },
     Stamp,
@@ -88,7 +88,7 @@ enum Form {
 
 /// How a group serves a call with commands.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Mode {
+enum CallMode {
     Write,
     Read,
     ReadPastLocks,
@@ -97,7 +97,7 @@ enum Mode {
 
 /// A call that further requests may join.
 #[derive(Default)]
-struct Gathered {
+struct JoinedCall {
     commands: Vec<u8>,
     parts: Vec<(u64, Vec<SubRequest>)>,
     deadline: Now,
@@ -113,18 +113,23 @@ impl Router {
         };
         let mut task = match request {
             ForwardedRequest::Piggybacked(..) => unreachable!("the driver wraps a request once"),
-            ForwardedRequest::Write(commands) => {
-                Task::Commands(FanOut::of_commands(commands, Order::Kept), Form::Write(0))
-            }
+            ForwardedRequest::Write(commands) => RequestWork::Commands(
+                FanOut::of_commands(commands, CommandOrder::Kept),
+                RequestKind::Write(0),
+            ),
             ForwardedRequest::Read { commands, is_eventual } => {
-                let order = if is_eventual { Order::ByKey } else { Order::Kept };
-                Task::Commands(FanOut::of_commands(commands, order), Form::Read { is_eventual })
+                let order = if is_eventual { CommandOrder::ByKey } else { CommandOrder::Kept };
+                RequestWork::Commands(
+                    FanOut::of_commands(commands, order),
+                    RequestKind::Read { is_eventual },
+                )
             }
-            ForwardedRequest::Rest(outcomes, entry) => {
-                Task::Commands(FanOut::of_outcomes(outcomes, cx.hints.own()), Form::Write(entry))
-            }
+            ForwardedRequest::Rest(outcomes, entry) => RequestWork::Commands(
+                FanOut::of_outcomes(outcomes, cx.hints.own()),
+                RequestKind::Write(entry),
+            ),
             ForwardedRequest::Stamp(writes) => match as_strong_writes(cx, &writes) {
-                Ok(fan_out) => Task::Commands(fan_out, Form::Stamp),
+                Ok(fan_out) => RequestWork::Commands(fan_out, RequestKind::Stamp),
                 Err(reason) => return cx.answers.push(reply_to, Answer::Unserved(reason.into())),
             },
             ForwardedRequest::Listen(_)
@@ -140,15 +145,15 @@ impl Router {
                 if let Some(end) = job.refusal(cx) {
                     return cx.answers.push(reply_to, Answer::Job(Box::new(end)));
                 }
-                Task::Job(job)
+                RequestWork::Job(job)
             }
         };
-        if let (Task::Commands(fan_out, _), Some(positions)) = (&mut task, piggybacked) {
+        if let (RequestWork::Commands(fan_out, _), Some(positions)) = (&mut task, piggybacked) {
             fan_out.set_piggybacked(cx, positions);
         }
         let number = self.next_number();
         let schedule = RetrySchedule::until(cx.deadline());
-        let request = Underway {
+        let request = RoutedRequest {
             reply_to,
             task,
             schedule,
@@ -191,7 +196,7 @@ impl Router {
         cx: &mut Context<'_>,
         coordinator: &mut Coordinator,
         number: u64,
-        gathered: &mut BTreeMap<(GroupId, Mode), Gathered>,
+        gathered: &mut BTreeMap<(GroupId, CallMode), JoinedCall>,
     ) {
         let Some(request) = self.requests.get_mut(&number) else { return };
         debug_assert_eq!(request.calls, 0, "a round must not overtake the one before it");
@@ -203,11 +208,13 @@ impl Router {
         }
         let deadline = request.schedule.deadline();
         let fan_out = match &mut request.task {
-            Task::Commands(fan_out, _) => fan_out,
-            Task::Transaction => return,
-            Task::Job(job) => {
+            RequestWork::Commands(fan_out, _) => fan_out,
+            RequestWork::Transaction => return,
+            RequestWork::Job(job) => {
                 if job.plan(cx) {
-                    if let Task::Job(job) = mem::replace(&mut request.task, Task::Transaction) {
+                    if let RequestWork::Job(job) =
+                        mem::replace(&mut request.task, RequestWork::Transaction)
+                    {
                         coordinator.take(cx, number, Work::Job(job.into_job()), deadline);
                     }
                     return;
@@ -257,10 +264,12 @@ impl Router {
         coordinator: &Coordinator,
         number: u64,
         round: Round,
-        gathered: &mut BTreeMap<(GroupId, Mode), Gathered>,
+        gathered: &mut BTreeMap<(GroupId, CallMode), JoinedCall>,
     ) {
-        let Underway { schedule, is_alone, ref task, .. } = self.requests[&number];
-        let &Task::Commands(ref fan_out, form) = task else { unreachable!("a job has no rounds") };
+        let RoutedRequest { schedule, is_alone, ref task, .. } = self.requests[&number];
+        let &RequestWork::Commands(ref fan_out, form) = task else {
+            unreachable!("a job has no rounds")
+        };
         let merges = fan_out.merges.clone();
         let is_finishing = |part: &SubRequest| match part.slots() {
             Some(_) => coordinator.is_finishing_any(),
@@ -270,29 +279,30 @@ impl Router {
             let has_transactions = cx.hints.has_transactions(group) == Some(true);
             let is_own = group == cx.hints.own();
             let mode = match form {
-                _ if parts.iter().any(|part| part.command.is_write) => Mode::Write,
-                _ if is_own && !merges.is_empty() && parts[0].slots().is_none() => Mode::Write,
-                Form::Read { is_eventual: true } if is_own => Mode::EventualRead,
+                _ if parts.iter().any(|part| part.command.is_write) => CallMode::Write,
+                _ if is_own && !merges.is_empty() && parts[0].slots().is_none() => CallMode::Write,
+                RequestKind::Read { is_eventual: true } if is_own => CallMode::EventualRead,
                 // A connection must see its own transaction, so it reads past locks only if no such
                 // transaction is finishing.
-                Form::Read { is_eventual: true }
+                RequestKind::Read { is_eventual: true }
                     if has_transactions && !parts.iter().any(is_finishing) =>
                 {
-                    Mode::ReadPastLocks
+                    CallMode::ReadPastLocks
                 }
-                _ => Mode::Read,
+                _ => CallMode::Read,
             };
-            let is_scatter_read = mode != Mode::Write && parts[0].slots().is_some();
+            let is_scatter_read = mode != CallMode::Write && parts[0].slots().is_some();
             // A call has one response, so other clients' reads would wait for a slow one.
-            let may_be_slow = mode != Mode::Write && parts.iter().any(|it| it.command.is_long_read);
+            let may_be_slow =
+                mode != CallMode::Write && parts.iter().any(|it| it.command.is_long_read);
             let is_alone = is_alone || is_scatter_read || may_be_slow;
-            let mut alone = Gathered::default();
+            let mut alone = JoinedCall::default();
             let call =
                 if is_alone { &mut alone } else { gathered.entry((group, mode)).or_default() };
-            if mode == Mode::Write && has_transactions && !call.parts.is_empty() {
+            if mode == CallMode::Write && has_transactions && !call.parts.is_empty() {
                 call.commands.extend_from_slice(Boundary::ENCODED);
             }
-            if is_own && mode == Mode::Write {
+            if is_own && mode == CallMode::Write {
                 call.commands.extend_from_slice(&merges);
             }
             parts.iter().for_each(|part| call.commands.extend_from_slice(&part.for_log()));
@@ -304,8 +314,8 @@ impl Router {
         }
     }
 
-    fn send(&mut self, cx: &mut Context<'_>, group: GroupId, mode: Mode, call: Gathered) {
-        let Gathered { commands, parts, deadline } = call;
+    fn send(&mut self, cx: &mut Context<'_>, group: GroupId, mode: CallMode, call: JoinedCall) {
+        let JoinedCall { commands, parts, deadline } = call;
         let Some((_, first)) = parts.first() else { return };
         let number = self.next_number();
         let commands = Bytes::from(commands);
@@ -315,20 +325,22 @@ impl Router {
             all.map(|part| part.command.rendering.clone()).collect()
         };
         let call = match (mode, first[0].slots()) {
-            (Mode::Write, _) if may_stream => {
+            (CallMode::Write, _) if may_stream => {
                 Call::RenderedWrite { id: cx.next_id(), commands, renderings: renderings() }
             }
             (_, None) if may_stream => {
-                let is_past_locks = mode == Mode::ReadPastLocks;
+                let is_past_locks = mode == CallMode::ReadPastLocks;
                 Call::RenderedRead { commands, is_past_locks, renderings: renderings() }
             }
-            (Mode::Write, _) => Call::Write { id: cx.next_id(), commands },
-            (Mode::Read, Some(slots)) => Call::Survey { slots: slots.clone(), command: commands },
+            (CallMode::Write, _) => Call::Write { id: cx.next_id(), commands },
+            (CallMode::Read, Some(slots)) => {
+                Call::Survey { slots: slots.clone(), command: commands }
+            }
             (_, Some(slots)) => {
                 Call::ScatterReadPastLocks { slots: slots.clone(), command: commands }
             }
-            (Mode::ReadPastLocks, None) => Call::ReadPastLocks(commands),
-            (_, None) => Call::Read { commands, is_eventual: mode == Mode::EventualRead },
+            (CallMode::ReadPastLocks, None) => Call::ReadPastLocks(commands),
+            (_, None) => Call::Read { commands, is_eventual: mode == CallMode::EventualRead },
         };
         cx.call(group, call, Purpose::Route(number), deadline);
         self.calls.insert(number, parts);
@@ -339,13 +351,15 @@ impl Router {
     pub fn listed_bytes(&self, purpose: Purpose) -> Option<usize> {
         let Purpose::Route(number) = purpose else { return None };
         let (request, parts) = self.calls.get(&number)?.first()?;
-        let Task::Commands(fan_out, _) = &self.requests.get(request)?.task else { return None };
+        let RequestWork::Commands(fan_out, _) = &self.requests.get(request)?.task else {
+            return None;
+        };
         let is_scatter_read = parts[0].slots().is_some() && !parts[0].command.is_write;
         is_scatter_read.then(|| fan_out.listed_bytes())
     }
 
     /// Takes the result of a call, and distributes its outcomes to the requests.
-    pub fn ended(&mut self, cx: &mut Context<'_>, number: u64, ended: Ended) {
+    pub fn ended(&mut self, cx: &mut Context<'_>, number: u64, ended: CallResult) {
         let Some(requests) = self.calls.remove(&number) else {
             return self.own_call_ended(cx, number, ended);
         };
@@ -360,7 +374,7 @@ impl Router {
             && requests.iter().flat_map(|(_, parts)| parts).any(SubRequest::grows);
         for (number, parts) in requests {
             let Some(request) = self.requests.get_mut(&number) else { continue };
-            let Task::Commands(fan_out, _) = &mut request.task else { continue };
+            let RequestWork::Commands(fan_out, _) = &mut request.task else { continue };
             // The outcomes of earlier requests have filled the response. That is progress for this
             // request too.
             if unserved.is_none() && outcomes.as_slice().is_empty() {
@@ -404,7 +418,7 @@ impl Router {
         let outcomes = match end {
             WorkEnd::Job(JobEnd::Elsewhere(job)) => {
                 let Some(request) = self.requests.get_mut(&number) else { return };
-                request.task = Task::Job(JobForwarding::new(job));
+                request.task = RequestWork::Job(JobForwarding::new(job));
                 return self.round_ended(cx, number);
             }
             WorkEnd::Job(end) => return self.end_job(cx, number, end),
@@ -412,7 +426,7 @@ impl Router {
         };
         let parts = self.transactions.remove(&number).unwrap_or_default();
         if let Some(request) = self.requests.get_mut(&number)
-            && let Task::Commands(fan_out, _) = &mut request.task
+            && let RequestWork::Commands(fan_out, _) = &mut request.task
         {
             // Only progress renews the deadline. Otherwise each later command of the pipeline would
             // wait out its own time-out.
@@ -424,9 +438,9 @@ impl Router {
     }
 
     /// Takes the result of a job's call, which has the number of its request.
-    fn own_call_ended(&mut self, cx: &mut Context<'_>, number: u64, ended: Ended) {
+    fn own_call_ended(&mut self, cx: &mut Context<'_>, number: u64, ended: CallResult) {
         let Some(request) = self.requests.get_mut(&number) else { return };
-        let Task::Job(job) = &mut request.task else { return };
+        let RequestWork::Job(job) = &mut request.task else { return };
         match job.ended(cx, ended) {
             Some(end) => self.end_job(cx, number, end),
             None => self.round_ended(cx, number),
@@ -438,8 +452,8 @@ impl Router {
         let Some(request) = self.requests.get_mut(&number) else { return };
         let now = cx.node.now();
         let next_at = match &mut request.task {
-            Task::Commands(fan_out, form) => {
-                let has_enough = matches!(form, Form::Read { .. })
+            RequestWork::Commands(fan_out, form) => {
+                let has_enough = matches!(form, RequestKind::Read { .. })
                     && (fan_out.weight >= READ_BYTES || fan_out.has_remote_reply);
                 if fan_out.settle(cx) || has_enough && fan_out.has_first() {
                     return self.finish(cx, number);
@@ -469,32 +483,35 @@ impl Router {
                 }
             }
             // A job is retried only to find its owner. Waiting for locks is the coordinator's task.
-            Task::Job(job) => match request.schedule.next_attempt(now, StopReason::Elsewhere) {
-                Ok(at) => at,
-                Err(error) => {
-                    let end = job.overdue(error);
-                    return self.end_job(cx, number, end);
+            RequestWork::Job(job) => {
+                match request.schedule.next_attempt(now, StopReason::Elsewhere) {
+                    Ok(at) => at,
+                    Err(error) => {
+                        let end = job.overdue(error);
+                        return self.end_job(cx, number, end);
+                    }
                 }
-            },
-            Task::Transaction => return,
+            }
+            RequestWork::Transaction => return,
         };
         self.agenda.insert((next_at, number));
     }
 
     fn end_job(&mut self, cx: &mut Context<'_>, number: u64, end: JobEnd) {
-        if let Some(Underway { reply_to, cache_changes, .. }) = self.requests.remove(&number) {
+        if let Some(RoutedRequest { reply_to, cache_changes, .. }) = self.requests.remove(&number) {
             self.scripts.spread(cx, cache_changes, end, reply_to);
         }
     }
 
     fn finish(&mut self, cx: &mut Context<'_>, number: u64) {
-        if let Some(Underway { reply_to, task: Task::Commands(fan_out, form), .. }) =
-            self.requests.remove(&number)
+        if let Some(RoutedRequest {
+            reply_to, task: RequestWork::Commands(fan_out, form), ..
+        }) = self.requests.remove(&number)
         {
             let answer = match form {
                 // Return the outcomes one by one: a failure of the first commands must not stand
                 // for the pending ones.
-                Form::Write(entry) if fan_out.has_pending() => {
+                RequestKind::Write(entry) if fan_out.has_pending() => {
                     Answer::Outcomes(fan_out.into_outcomes(), entry)
                 }
                 _ => answer_of(fan_out.into_outcomes(), form),
@@ -521,9 +538,9 @@ impl Router {
     /// Answers all requests, because the node ends.
     pub fn refuse_all(&mut self, answers: &mut Answers) {
         self.scripts.refuse_all(answers);
-        for Underway { reply_to, task, .. } in mem::take(self).requests.into_values() {
+        for RoutedRequest { reply_to, task, .. } in mem::take(self).requests.into_values() {
             let unserved = match task {
-                Task::Commands(_, Form::Read { .. }) => Rejected::Stopping.into(),
+                RequestWork::Commands(_, RequestKind::Read { .. }) => Rejected::Stopping.into(),
                 _ => Unknown::Stopped.into(),
             };
             answers.push(reply_to, Answer::Unserved(unserved));
@@ -549,27 +566,27 @@ fn as_strong_writes(cx: &Context<'_>, writes: &[Write]) -> Result<FanOut, Reject
     }
     Ok(FanOut::of_commands(
         RoutedCommand::decode_all(&[merges, commands].concat().into()),
-        Order::ByKey,
+        CommandOrder::ByKey,
     ))
 }
 
 /// The answer of a request with these outcomes.
-fn answer_of(outcomes: Vec<Outcome>, form: Form) -> Answer {
+fn answer_of(outcomes: Vec<Outcome>, form: RequestKind) -> Answer {
     let unserved = |outcome: &Outcome| match outcome {
         Outcome::Failed(Failure::Unserved(unserved)) => Some(*unserved),
         _ => None,
     };
     let first: Option<Unserved> = outcomes.iter().find_map(unserved);
     match (first, form) {
-        (Some(first), _) if outcomes.iter().all(|it| unserved(it) == Some(first)) => {
+        (Some(first), _) if outcomes.iter().all(|outcome| unserved(outcome) == Some(first)) => {
             Answer::Unserved(first)
         }
-        (Some(_), Form::Stamp) => Answer::Unserved(Unknown::Partly.into()),
-        (None, Form::Stamp) => {
-            let existed = outcomes.iter().map(|it| *it == Outcome::Integer(1)).collect();
+        (Some(_), RequestKind::Stamp) => Answer::Unserved(Unknown::Partly.into()),
+        (None, RequestKind::Stamp) => {
+            let existed = outcomes.iter().map(|outcome| *outcome == Outcome::Integer(1)).collect();
             Answer::Stamped { existed, by: None }
         }
-        (_, Form::Write(entry)) => Answer::Outcomes(outcomes, entry),
-        (_, Form::Read { .. }) => Answer::Outcomes(outcomes, 0),
+        (_, RequestKind::Write(entry)) => Answer::Outcomes(outcomes, entry),
+        (_, RequestKind::Read { .. }) => Answer::Outcomes(outcomes, 0),
     }
 }

@@ -18,7 +18,7 @@ use nodesync_commands::{Command, Scripted};
 use nodesync_protocol::{Job, JobEnd, Reply, Step};
 use nodesync_service::{Answer, Answers, ReplyTo};
 
-use crate::calls::{Context, Ended, Purpose};
+use crate::calls::{CallResult, Context, Purpose};
 use crate::wire::message::{Body, Call};
 
 /// The longest wait for a text. A client that gets NOSCRIPT sends the text again.
@@ -29,10 +29,10 @@ const HANDOVER_BYTES: usize = 1 << 20;
 
 /// The changes that a job's steps make to the cache, each with the position of its reply.
 #[derive(Debug, Default)]
-pub(crate) struct CacheChanges(Vec<(usize, Change)>);
+pub(crate) struct CacheChanges(Vec<(usize, CacheChange)>);
 
 #[derive(Debug, PartialEq)]
-enum Change {
+enum CacheChange {
     Eval(Bytes),
     Load(Bytes),
     Flush,
@@ -41,12 +41,12 @@ enum Change {
 /// The jobs that wait for texts to travel.
 #[derive(Debug, Default)]
 pub(crate) struct ScriptCache {
-    waiting: BTreeMap<u64, Waiting>,
+    waiting: BTreeMap<u64, WaitingJob>,
     last_number: u64,
 }
 
 #[derive(Debug)]
-struct Waiting {
+struct WaitingJob {
     reply_to: ReplyTo,
     end: JobEnd,
     calls: usize,
@@ -64,15 +64,15 @@ impl CacheChanges {
         let steps = job.forwarded_steps().iter().filter(|step| !matches!(step, Step::Logged(_)));
         for (position, step) in steps.enumerate() {
             let change = match step {
-                Step::Load(text) => Change::Load(Bytes::copy_from_slice(text)),
-                Step::Flush => Change::Flush,
+                Step::Load(text) => CacheChange::Load(Bytes::copy_from_slice(text)),
+                Step::Flush => CacheChange::Flush,
                 Step::Run(call) if call.is_by_sha || call.is_function => continue,
                 Step::Run(call) if has_flushed || !is_cached(cx, call.script()) => {
-                    Change::Eval(Bytes::copy_from_slice(call.script()))
+                    CacheChange::Eval(Bytes::copy_from_slice(call.script()))
                 }
                 _ => continue,
             };
-            has_flushed |= matches!(change, Change::Flush);
+            has_flushed |= matches!(change, CacheChange::Flush);
             changes.push((position, change));
         }
         CacheChanges(changes)
@@ -90,12 +90,12 @@ impl ScriptCache {
     ) -> Option<Box<Job>> {
         let names = job.forwarded_steps().iter().flat_map(Step::script_names);
         let names: BTreeSet<_> =
-            names.filter(|it| cx.node.store().scripts.get(it).is_none()).collect();
+            names.filter(|sha| cx.node.store().scripts.get(sha).is_none()).collect();
         if mem::replace(&mut job.has_searched, true) || names.is_empty() {
             return Some(job);
         }
         let mut groups = all_groups(cx);
-        groups.retain(|it| *it != cx.hints.own() && cx.hints.rules(*it).shares_scripts);
+        groups.retain(|group| *group != cx.hints.own() && cx.hints.rules(*group).shares_scripts);
         let number = self.wait(reply_to.clone(), JobEnd::Elsewhere(job), groups.len(), Vec::new());
         for group in groups {
             let call = Call::Scripts(names.iter().cloned().collect());
@@ -118,15 +118,17 @@ impl ScriptCache {
             match (change, replies.get(*position)) {
                 (_, None) => false,
                 // Redis keeps a text that compiles, also if the script then fails.
-                (Change::Eval(_), Some(Reply::Error(error))) => {
+                (CacheChange::Eval(_), Some(Reply::Error(error))) => {
                     !nodesync_lua::is_compile_error(error)
                 }
                 (_, Some(reply)) => !matches!(reply, Reply::Error(_) | Reply::Unserved(_)),
             }
         });
-        let is_eval = |(_, change): &(usize, Change)| matches!(change, Change::Eval(_));
+        let is_eval = |(_, change): &(usize, CacheChange)| matches!(change, CacheChange::Eval(_));
         let groups = if changes.iter().all(is_eval) {
-            changes.retain(|(_, it)| matches!(it, Change::Eval(text) if !is_cached(cx, text)));
+            changes.retain(
+                |(_, change)| matches!(change, CacheChange::Eval(text) if !is_cached(cx, text)),
+            );
             // A pipeline often repeats one text.
             changes.dedup_by(|one, other| one.1 == other.1);
             vec![cx.hints.own()]
@@ -140,9 +142,9 @@ impl ScriptCache {
         let mut flushes = Vec::new();
         for (position, change) in changes {
             match change {
-                Change::Eval(text) => put_load(&text, false, &mut commands),
-                Change::Load(text) => put_load(&text, true, &mut commands),
-                Change::Flush => {
+                CacheChange::Eval(text) => put_load(&text, false, &mut commands),
+                CacheChange::Load(text) => put_load(&text, true, &mut commands),
+                CacheChange::Flush => {
                     Command::Scripted(Scripted::Flush).encode(&mut commands);
                     flushes.push(position);
                 }
@@ -160,13 +162,13 @@ impl ScriptCache {
 
     fn wait(&mut self, reply_to: ReplyTo, end: JobEnd, calls: usize, flushes: Vec<usize>) -> u64 {
         self.last_number += 1;
-        let waiting = Waiting { reply_to, end, calls, found: BTreeSet::new(), flushes };
+        let waiting = WaitingJob { reply_to, end, calls, found: BTreeSet::new(), flushes };
         self.waiting.insert(self.last_number, waiting);
         self.last_number
     }
 
     /// Takes the result of a call.
-    pub fn ended(&mut self, cx: &mut Context<'_>, number: u64, ended: Ended) {
+    pub fn ended(&mut self, cx: &mut Context<'_>, number: u64, ended: CallResult) {
         let Some(waiting) = self.waiting.get_mut(&number) else { return };
         waiting.calls -= 1;
         match (ended, &mut waiting.end) {
@@ -184,7 +186,7 @@ impl ScriptCache {
 
     /// Once all calls of a job have ended: logs the texts that they have found, or answers the job.
     fn advance(&mut self, cx: &mut Context<'_>, number: u64) {
-        let Some(waiting) = self.waiting.get_mut(&number).filter(|it| it.calls == 0) else {
+        let Some(waiting) = self.waiting.get_mut(&number).filter(|job| job.calls == 0) else {
             return;
         };
         let mut loads = Vec::new();
@@ -192,7 +194,7 @@ impl ScriptCache {
         if !loads.is_empty() {
             waiting.calls = 1;
             cx.write(cx.hints.own(), loads.into(), Purpose::Scripts(number), cx.deadline());
-        } else if let Some(Waiting { reply_to, end, .. }) = self.waiting.remove(&number) {
+        } else if let Some(WaitingJob { reply_to, end, .. }) = self.waiting.remove(&number) {
             cx.answers.push(reply_to, Answer::Job(Box::new(end)));
         }
     }
@@ -204,7 +206,7 @@ impl ScriptCache {
 
     /// Answers all jobs, because the node ends.
     pub fn refuse_all(&mut self, answers: &mut Answers) {
-        for Waiting { reply_to, .. } in mem::take(&mut self.waiting).into_values() {
+        for WaitingJob { reply_to, .. } in mem::take(&mut self.waiting).into_values() {
             answers.push(reply_to, Answer::Unserved(Unknown::Stopped.into()));
         }
     }
@@ -217,8 +219,10 @@ pub(crate) struct ScriptHandover(std::vec::IntoIter<(Value, bool)>);
 impl ScriptHandover {
     /// Collects all texts of this group, or none if the group cannot leave or has left.
     pub fn new(cx: &Context<'_>) -> ScriptHandover {
-        let is_drained =
-            cx.hints.layout().is_some_and(|it| it.held().is_empty() && !it.is_removed(it.own));
+        let is_drained = cx
+            .hints
+            .layout()
+            .is_some_and(|layout| layout.held().is_empty() && !layout.is_removed(layout.own));
         let texts = if is_drained { cx.node.store().scripts.texts() } else { Vec::new() };
         ScriptHandover(texts.into_iter())
     }

@@ -21,7 +21,7 @@ use nodesync_base::types::groups::TransactionId;
 use nodesync_base::types::{GroupId, Rejected, RequestId};
 use nodesync_service::CutCheck;
 
-use crate::calls::{Context, OWN, Purpose, TransactionCall};
+use crate::calls::{Context, OWN, Purpose};
 use crate::wire::message::{Addressed, Call};
 
 /// Probes and pauses begin after this many lost rounds. The first round may have failed only
@@ -119,12 +119,15 @@ impl QueryCut {
 /// False during an upgrade: an older group neither checks its share nor pauses its transactions.
 fn can_check(cx: &Context<'_>) -> bool {
     let hints = &*cx.hints;
-    let is_old = |group| hints.reached_level(group).is_some_and(|it| !it.rules().has_query_cuts);
+    let is_old =
+        |group| hints.reached_level(group).is_some_and(|level| !level.rules().has_query_cuts);
     let takes_part = |group| {
         !hints.seems_down(cx.node.now(), group)
             || hints.owners().runs().any(|(_, owner)| owner.group == group)
     };
-    hints.layout().is_some_and(|layout| !layout.remaining().any(|it| is_old(it) && takes_part(it)))
+    hints
+        .layout()
+        .is_some_and(|layout| !layout.remaining().any(|group| is_old(group) && takes_part(group)))
 }
 
 /// Asks all nodes to pause, because any of them may coordinate a transaction. No response is
@@ -147,7 +150,7 @@ fn ask_for_pause(cx: &mut Context<'_>, number: u64, prefixes: &[Bytes], lease: D
         }
     }
     for (to, address) in nodes {
-        let purpose = Purpose::Transaction(TransactionCall::Unawaited);
-        cx.call_at(vec![address], Addressed { to, call: pause.clone() }, purpose, cx.deadline());
+        let call = Addressed { to, call: pause.clone() };
+        cx.call_at(vec![address], call, Purpose::Unawaited, cx.deadline());
     }
 }

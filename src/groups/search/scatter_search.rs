@@ -33,7 +33,7 @@ use nodesync_service::{Answer, Answers, ReplyTo, Share, admit_partial, query_tim
 use nodesync_store::Store;
 
 use super::query_cut::QueryCut;
-use crate::calls::{Context, Ended, Purpose};
+use crate::calls::{CallResult, Context, Purpose};
 use crate::compat::queries;
 use crate::wire::message::{Body, Call};
 
@@ -95,7 +95,7 @@ impl ScatterSearches {
     }
 
     /// Takes the result of a call.
-    pub fn ended(&mut self, cx: &mut Context<'_>, number: u64, ended: Ended) {
+    pub fn ended(&mut self, cx: &mut Context<'_>, number: u64, ended: CallResult) {
         let Some(mut search) = self.searches.remove(&number) else { return };
         search.calls -= 1;
         match search.take(cx, ended) {
@@ -216,13 +216,14 @@ impl ScatterSearch {
     }
 
     /// Takes the result of a call. Returns the client's answer if that is known now.
-    fn take(&mut self, cx: &mut Context<'_>, ended: Ended) -> Option<Answer> {
+    fn take(&mut self, cx: &mut Context<'_>, ended: CallResult) -> Option<Answer> {
         let handler = self.call.row.handler;
         match ended {
             // At its ReadIndex the group was too old for indexes. The first level proves nothing:
             // a restored group begins there, with the indexes of its backup.
-            Ok(Body::Description(it))
-                if it.level.rules().has_groups && !it.level.rules().has_search =>
+            Ok(Body::Description(description))
+                if description.level.rules().has_groups
+                    && !description.level.rules().has_search =>
             {
                 return self.take(cx, Ok(Body::Definitions(Vec::new())));
             }
@@ -314,7 +315,7 @@ fn prefixes(call: &SearchCall, definition: &[u8]) -> Vec<Bytes> {
 /// The query's TIMEOUT, found without parsing the query. A parameter of that name may mislead this
 /// search, but no group's own limit depends on it.
 fn time_limit(query: &SearchQuery) -> Option<Duration> {
-    let pairs = query.words.windows(2).filter(|it| it[0].eq_ignore_ascii_case(b"timeout"));
+    let pairs = query.words.windows(2).filter(|pair| pair[0].eq_ignore_ascii_case(b"timeout"));
     // The client's option follows the node's default, and replaces it.
     pairs.rev().find_map(|pair| u64::try_from(parse_integer(&pair[1])?).ok()).map(query_time)
 }

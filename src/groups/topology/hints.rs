@@ -115,7 +115,7 @@ impl Hints {
             return Some(Outcome::Done);
         }
         // A group below that level could no longer read the layouts of the others.
-        let failure = match layout.remaining().map(|it| self.level(it)).min().flatten() {
+        let failure = match layout.remaining().map(|other| self.level(other)).min().flatten() {
             _ if !layout.groups.contains_key(&group) => Failure::NoSuchGroup,
             None => Failure::Unserved(Rejected::NoOwner.into()),
             Some(level) if !level.rules().has_group_removal => Failure::OwnerNotUpgraded,
@@ -170,7 +170,7 @@ impl Hints {
             description.level = description.level.max(before.level);
             // Calls and responses take different links, so a description from before an election
             // may arrive after one that names the winner.
-            let made_at = |it: &Description| (it.time, it.report.applied);
+            let made_at = |made: &Description| (made.time, made.report.applied);
             if made_at(&description) < made_at(before) {
                 description.leader = description.leader.or(before.leader);
             }
@@ -281,10 +281,12 @@ impl Hints {
         let rank = |(id, address): &&(NodeId, String)| {
             let is_shunned = self.shunned.get(address).is_some_and(|until| *until > now);
             let is_away = heard.is_some_and(|heard| heard.away.contains(id));
-            let is_standby = self.rosters.get(&group).is_some_and(|it| it.standbys.contains(id));
+            let is_standby =
+                self.rosters.get(&group).is_some_and(|roster| roster.standbys.contains(id));
             (is_shunned, is_away, heard.and_then(|heard| heard.leader) != Some(*id), is_standby)
         };
-        let mut members: Vec<_> = known.members.iter().filter(|it| !it.1.is_empty()).collect();
+        let mut members: Vec<_> =
+            known.members.iter().filter(|member| !member.1.is_empty()).collect();
         members.sort_by_key(rank);
         let mut addresses = self.suggested.get(&group).cloned().unwrap_or_default();
         members.retain(|(_, address)| !addresses.contains(address));

@@ -18,15 +18,15 @@ pub(crate) struct MoveMeter {
     limit: u64,
     /// The time of the first chunk under this limit, and the bytes sent since then.
     span: Option<(Now, u64)>,
-    portion: Copied,
+    portion: CopiedBytes,
     /// The sum of the earlier batches. It gives the ratio of bytes on the wire to bytes in memory.
-    earlier: Copied,
+    earlier: CopiedBytes,
     /// The memory of the batches after the current one.
     later_memory: u64,
 }
 
 #[derive(Debug, Default)]
-struct Copied {
+struct CopiedBytes {
     memory: u64,
     sent_bytes: u64,
 }
@@ -34,7 +34,7 @@ struct Copied {
 impl MoveMeter {
     /// Begins a batch whose records take `memory` bytes. `later_memory` bytes remain after it.
     pub fn begin_portion(&mut self, memory: u64, later_memory: u64) {
-        let done = std::mem::replace(&mut self.portion, Copied { memory, sent_bytes: 0 });
+        let done = std::mem::replace(&mut self.portion, CopiedBytes { memory, sent_bytes: 0 });
         self.earlier.memory += done.memory;
         self.earlier.sent_bytes += done.sent_bytes;
         self.later_memory = later_memory;
@@ -57,8 +57,10 @@ impl MoveMeter {
         let limit = if self.limit > 0 { self.limit as f64 } else { f64::INFINITY };
         let rate = (sent / elapsed).min(limit);
         let wire = |memory: u64| match self.earlier {
-            Copied { memory: 0, .. } | Copied { sent_bytes: 0, .. } => memory as f64,
-            Copied { memory: all, sent_bytes } => memory as f64 * sent_bytes as f64 / all as f64,
+            CopiedBytes { memory: 0, .. } | CopiedBytes { sent_bytes: 0, .. } => memory as f64,
+            CopiedBytes { memory: all, sent_bytes } => {
+                memory as f64 * sent_bytes as f64 / all as f64
+            }
         };
         let of_portion = (wire(self.portion.memory) - self.portion.sent_bytes as f64).max(0.0);
         // The rate limit pauses after each chunk, so the latest chunk's pause may still be ahead.
@@ -77,7 +79,9 @@ mod tests {
     }
 
     fn figures(meter: &MoveMeter, seconds: u64) -> Option<(u64, u64)> {
-        meter.progress(at(seconds)).map(|it| (it.bytes_per_second, it.seconds_left))
+        meter
+            .progress(at(seconds))
+            .map(|progress| (progress.bytes_per_second, progress.seconds_left))
     }
 
     #[test]

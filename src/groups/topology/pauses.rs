@@ -48,7 +48,8 @@ impl Pauses {
         request_timeout: Duration,
         may_write: &dyn Fn(&[Bytes]) -> bool,
     ) -> PauseWait {
-        let ahead = self.0.iter().filter(|(_, it)| it.until > now && may_write(&it.prefixes));
+        let ahead =
+            self.0.iter().filter(|(_, pause)| pause.until > now && may_write(&pause.prefixes));
         let deadline = now + request_timeout / WAIT_PART;
         PauseWait { ahead: ahead.map(|(id, _)| *id).collect(), deadline }
     }
@@ -58,7 +59,8 @@ impl PauseWait {
     /// The time at which the wait may end by itself. `None` once it is over.
     pub fn next_at(&mut self, now: Now, pauses: &Pauses) -> Option<Now> {
         loop {
-            let until = pauses.0.get(self.ahead.last()?).map(|it| it.until.min(self.deadline));
+            let until =
+                pauses.0.get(self.ahead.last()?).map(|pause| pause.until.min(self.deadline));
             if until > Some(now) {
                 return until;
             }

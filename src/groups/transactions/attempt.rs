@@ -35,8 +35,8 @@ use nodesync_store::OptimisticTransaction;
 
 use self::transfer::{Transfer, staging_groups};
 use super::batch::Batch;
-use super::steps::{Asker, Steps};
-use crate::calls::{Context, Ended, Purpose, TransactionCall};
+use super::steps::{StepOwner, Steps};
+use crate::calls::{CallResult, Context, Purpose, TransactionCall};
 use crate::node::TransactionEnd;
 use crate::wire::message::{Body, Call, Execute};
 
@@ -62,25 +62,25 @@ const EARLY_COPY_GUESSES_MIN: usize = 3;
 const EARLY_COPY_BYTES_PER_RUN: u64 = 8 << 10;
 
 /// The result of an attempt for its requests.
-pub(super) enum Conclusion {
+pub(super) enum AttemptResult {
     /// The results of the latest run count.
     Done(TransactionEnd),
     Aborted(StopReason),
     Unknown(Unknown),
 }
 
-impl Conclusion {
+impl AttemptResult {
     /// True if the attempt may have waited for a group that is down.
     pub fn suggests_outage(&self) -> bool {
         match self {
-            Conclusion::Done(_) => false,
-            Conclusion::Aborted(StopReason::Failed(failure)) => {
+            AttemptResult::Done(_) => false,
+            AttemptResult::Aborted(StopReason::Failed(failure)) => {
                 !matches!(failure, Failure::Unserved(why) if why.is_oom())
             }
-            Conclusion::Aborted(reason) => {
+            AttemptResult::Aborted(reason) => {
                 matches!(reason, StopReason::Stuck | StopReason::Elsewhere)
             }
-            Conclusion::Unknown(_) => true,
+            AttemptResult::Unknown(_) => true,
         }
     }
 }
@@ -149,7 +149,7 @@ pub(super) type IsCancelled<'a> = &'a dyn Fn(u64) -> bool;
 
 /// The result of one transition. `Ok(None)` means that the next phase has begun, and an error
 /// aborts the attempt.
-type Progress = Result<Option<Conclusion>, StopReason>;
+type PhaseResult = Result<Option<AttemptResult>, StopReason>;
 
 impl Attempt {
     pub fn new(cx: &Context<'_>, id: TransactionId, mut batch: Batch) -> Attempt {
@@ -190,7 +190,7 @@ impl Attempt {
         cx: &mut Context<'_>,
         steps: &mut Steps,
         is_cancelled: IsCancelled<'_>,
-    ) -> Option<Conclusion> {
+    ) -> Option<AttemptResult> {
         while self.calls == 0 && !self.is_over() {
             match self.next_phase(cx, steps, is_cancelled) {
                 Ok(None) => {}
@@ -200,7 +200,7 @@ impl Attempt {
                         cx.node.abandon_speculation(self.id.request.seq);
                     }
                     self.unlock(cx, steps);
-                    return Some(Conclusion::Aborted(reason));
+                    return Some(AttemptResult::Aborted(reason));
                 }
             }
         }
@@ -212,7 +212,7 @@ impl Attempt {
         cx: &mut Context<'_>,
         steps: &mut Steps,
         is_cancelled: IsCancelled<'_>,
-    ) -> Progress {
+    ) -> PhaseResult {
         let reason = self.stop_reason.take();
         let outcome = self.outcome.take();
         let unknown = match reason {
@@ -228,7 +228,7 @@ impl Attempt {
                 if reason.is_none() {
                     self.forget(cx, steps);
                 }
-                Ok((!is_answered).then_some(Conclusion::Done(TransactionEnd::Committed)))
+                Ok((!is_answered).then_some(AttemptResult::Done(TransactionEnd::Committed)))
             }
             (Phase::Commit, _) if let Some(unknown) = unknown => {
                 let Participant { group, log } = self.decider.expect("it has got `commit`");
@@ -238,7 +238,7 @@ impl Attempt {
             (Phase::Resolve(unknown), _) => match outcome {
                 Some(Outcome::Integer(1)) => Ok(self.finish(cx, steps)),
                 Some(Outcome::Integer(_)) => Err(StopReason::Changed),
-                _ => Ok(Some(Conclusion::Unknown(unknown))),
+                _ => Ok(Some(AttemptResult::Unknown(unknown))),
             },
             (Phase::Lock(..), Some(StopReason::Changed)) => Err(StopReason::Elsewhere),
             (Phase::Transfer(transfer), _) => {
@@ -268,7 +268,7 @@ impl Attempt {
             (Phase::Execute(_), None) => self.run(cx),
             (Phase::Validate, None) => {
                 self.unlock(cx, steps);
-                Ok(Some(Conclusion::Done(TransactionEnd::Validated)))
+                Ok(Some(AttemptResult::Done(TransactionEnd::Validated)))
             }
             // This is the last chance to abort. The other requests of the batch then try alone.
             (Phase::Prepare(_), None)
@@ -288,13 +288,13 @@ impl Attempt {
         }
     }
 
-    fn enter(&mut self, phase: Phase) -> Progress {
+    fn enter(&mut self, phase: Phase) -> PhaseResult {
         self.phase = phase;
         Ok(None)
     }
 
     /// Logs this node's eventual writes to these keys, because a connection may have seen them.
-    fn merge(&mut self, cx: &mut Context<'_>, keys: &[Key], is_before_run: bool) -> Progress {
+    fn merge(&mut self, cx: &mut Context<'_>, keys: &[Key], is_before_run: bool) -> PhaseResult {
         let (merges, newest) = cx.node.store().overlays().undrained(&exists(keys));
         if !merges.is_empty() {
             let admitted = cx.node.admit_merges(newest, merges.len());
@@ -320,7 +320,7 @@ impl Attempt {
 
     /// Locks the keys of the next group. All coordinators lock groups in the same order, so none
     /// deadlocks.
-    fn lock(&mut self, cx: &mut Context<'_>, steps: &mut Steps) -> Progress {
+    fn lock(&mut self, cx: &mut Context<'_>, steps: &mut Steps) -> PhaseResult {
         let groups: Vec<GroupId> = self.unlocked.keys().copied().collect();
         if self.probe(cx, groups.iter().copied()) {
             return self.enter(Phase::Probe { is_before_run: true });
@@ -338,7 +338,7 @@ impl Attempt {
         self.enter(Phase::Lock(group, keys))
     }
 
-    fn run(&mut self, cx: &mut Context<'_>) -> Progress {
+    fn run(&mut self, cx: &mut Context<'_>) -> PhaseResult {
         let now = cx.node.now();
         let has_run = self.speculation().branches.runs() > 0;
         if has_run && self.batch.requests.iter().any(|(_, deadline)| *deadline <= now) {
@@ -353,7 +353,7 @@ impl Attempt {
         if participant(cx, own).is_ok() && (!has_failed || branches.time_of(own).is_some()) {
             branches.execute_locally(own, id);
         }
-        if let Some(speculation) = self.speculation.take_if(|it| !it.run_without_scripts()) {
+        if let Some(speculation) = self.speculation.take_if(|run| !run.run_without_scripts()) {
             self.calls += 1;
             cx.node.speculate(self.id.request.seq, speculation);
         }
@@ -370,7 +370,7 @@ impl Attempt {
         self.calls = 0;
     }
 
-    fn after_run(&mut self, cx: &mut Context<'_>, steps: &mut Steps) -> Progress {
+    fn after_run(&mut self, cx: &mut Context<'_>, steps: &mut Steps) -> PhaseResult {
         let is_complete = self.speculation().is_complete();
         // Executing would make all joined requests wait if the key of one is locked.
         if !is_complete && self.batch.is_disjoint() {
@@ -443,7 +443,7 @@ impl Attempt {
     }
 
     /// Asks the groups for the outcomes that the latest run has guessed, or waits for.
-    fn execute(&mut self, cx: &mut Context<'_>) -> Progress {
+    fn execute(&mut self, cx: &mut Context<'_>) -> PhaseResult {
         let holder = self.id;
         let has_failed = self.batch.conflicts > 0;
         let has_staged = self.has_staged;
@@ -501,15 +501,15 @@ impl Attempt {
 
     /// Tells the other groups of the commit. The client need not wait for them, because their keys
     /// stay locked until they have finished.
-    fn finish(&mut self, cx: &mut Context<'_>, steps: &mut Steps) -> Option<Conclusion> {
+    fn finish(&mut self, cx: &mut Context<'_>, steps: &mut Steps) -> Option<AttemptResult> {
         // But if this node's group has prepared, the client waits: an eventual read here would pass
         // the lock, and miss its connection's write.
-        let is_answered = self.prepared.iter().all(|it| it.group != cx.hints.own());
+        let is_answered = self.prepared.iter().all(|peer| peer.group != cx.hints.own());
         self.decider.iter().for_each(|decider| _ = self.holders.remove(&decider.group));
         for group in mem::take(&mut self.holders) {
             if is_answered && self.batch.conflicts == 0 {
                 self.calls += 1;
-                let asker = Asker::Attempt(self.id.request.seq);
+                let asker = StepOwner::Attempt(self.id.request.seq);
                 let at = cx.node.now() + FINISH_WAIT;
                 steps.add_later(group, (self.id, COMMITTED), asker, (at, cx.deadline()));
             } else {
@@ -517,7 +517,7 @@ impl Attempt {
             }
         }
         self.phase = if self.calls == 0 { Phase::Over } else { Phase::Finish { is_answered } };
-        is_answered.then_some(Conclusion::Done(TransactionEnd::Committed))
+        is_answered.then_some(AttemptResult::Done(TransactionEnd::Committed))
     }
 
     fn forget(&self, cx: &Context<'_>, steps: &mut Steps) {
@@ -525,7 +525,7 @@ impl Attempt {
         let peers = self.prepared.iter().filter(|_| self.prepared.len() > 1);
         for Participant { group, .. } in peers.chain(&self.decider) {
             let times = (cx.node.now() + FORGET_WAIT, cx.deadline());
-            steps.add_later(*group, (self.id, Action::Forget), Asker::Nobody, times);
+            steps.add_later(*group, (self.id, Action::Forget), StepOwner::Nobody, times);
         }
     }
 
@@ -533,7 +533,7 @@ impl Attempt {
     fn unlock(&mut self, cx: &Context<'_>, steps: &mut Steps) {
         for group in mem::take(&mut self.holders) {
             let finish = Action::Finish { is_committed: false };
-            steps.add(group, (self.id, finish), Asker::Nobody, cx.deadline());
+            steps.add(group, (self.id, finish), StepOwner::Nobody, cx.deadline());
         }
         self.phase = Phase::Over;
     }
@@ -551,7 +551,7 @@ impl Attempt {
         if now.since(self.renewed_at) >= RENEWAL && !matches!(self.phase, Phase::Resolve(_)) {
             self.renewed_at = now;
             for group in &self.holders {
-                steps.add(*group, (self.id, Action::Renew), Asker::Nobody, cx.after(RENEWAL));
+                steps.add(*group, (self.id, Action::Renew), StepOwner::Nobody, cx.after(RENEWAL));
             }
         }
     }
@@ -564,7 +564,7 @@ impl Attempt {
 
     fn step(&mut self, steps: &mut Steps, group: GroupId, action: Action, deadline: Now) {
         self.calls += 1;
-        steps.add(group, (self.id, action), Asker::Attempt(self.id.request.seq), deadline);
+        steps.add(group, (self.id, action), StepOwner::Attempt(self.id.request.seq), deadline);
     }
 
     /// Makes a call that only a group with transactions can read.
@@ -582,7 +582,7 @@ impl Attempt {
     }
 
     /// Takes the result of a call. True if the attempt can advance.
-    pub fn call_ended(&mut self, group: GroupId, ended: Ended) -> bool {
+    pub fn call_ended(&mut self, group: GroupId, ended: CallResult) -> bool {
         let reason = match (ended, &mut self.phase, &mut self.speculation) {
             (Ok(body @ (Body::Exporter(_) | Body::Part(_))), Phase::Transfer(transfer), _) => {
                 transfer.response = Some(body);
@@ -628,11 +628,11 @@ impl Attempt {
 
     /// Adds the keys of the latest run to those of the batch.
     fn note_keys(&mut self) {
-        let found = self.speculation.iter().flat_map(|it| it.branches.keys());
+        let found = self.speculation.iter().flat_map(|run| run.branches.keys());
         self.batch.keys.extend(found.cloned());
     }
 
-    /// Takes the results of the requests, after [`Conclusion::Done`].
+    /// Takes the results of the requests, after [`AttemptResult::Done`].
     pub fn take_ends(&mut self) -> Vec<(u64, WorkEnd)> {
         let Speculation { works, mut ends, .. } = *self.speculation.take().expect("it has run");
         for (work, end) in works.into_iter().zip(&mut ends) {
@@ -643,7 +643,7 @@ impl Attempt {
         self.batch.requests.iter().map(|(request, _)| *request).zip(ends).collect()
     }
 
-    /// Takes the requests back, after [`Conclusion::Unknown`]. Each job's bundle shrinks to the
+    /// Takes the requests back, after [`AttemptResult::Unknown`]. Each job's bundle shrinks to the
     /// steps of the latest run, because exactly those may be done.
     pub fn take_doubtful_batch(&mut self) -> Batch {
         let Speculation { works, ends, .. } = self.speculation();
@@ -655,7 +655,7 @@ impl Attempt {
         self.take_batch()
     }
 
-    /// Takes the requests back, after [`Conclusion::Aborted`].
+    /// Takes the requests back, after [`AttemptResult::Aborted`].
     pub fn take_batch(&mut self) -> Batch {
         self.note_keys();
         self.batch.works = mem::take(&mut self.speculation().works);

@@ -104,7 +104,9 @@ impl Batch {
     /// database.
     pub fn may_write(&self, prefixes: &[Bytes]) -> bool {
         let is_covered = |key: &Key| {
-            prefixes.iter().any(|it| Database::of(it) == Database::of(key) && key.starts_with(it))
+            prefixes
+                .iter()
+                .any(|prefix| Database::of(prefix) == Database::of(key) && key.starts_with(prefix))
         };
         self.works.iter().any(|work| match work {
             Work::Commands(commands) => {
@@ -162,8 +164,10 @@ impl Batch {
         let bytes_max = if is_disjoint { DISJOINT_BYTES_MAX } else { BYTES_MAX };
         // A script may be allowed to add data at `maxmemory`. No other client may share that
         // exemption.
-        let is_exempt =
-            |it: &Batch| matches!(&it.works[0], Work::Job(job) if job.caller.memory_is_full());
+        let is_exempt = |batch: &Batch| match &batch.works[0] {
+            Work::Job(job) => job.caller.memory_is_full(),
+            Work::Commands(_) => false,
+        };
         self.requests.len() + other.requests.len() <= REQUESTS_MAX
             && self.bytes + other.bytes <= bytes_max
             && !is_exempt(self)
@@ -226,7 +230,7 @@ impl Batch {
 
     /// Takes the successors. Their wait does not count, so they get a new deadline.
     pub fn take_successors(&mut self, deadline: Now) -> Vec<Batch> {
-        for request in self.successors.iter_mut().flat_map(|it| &mut it.requests) {
+        for request in self.successors.iter_mut().flat_map(|successor| &mut successor.requests) {
             request.1 = deadline;
         }
         mem::take(&mut self.successors)
@@ -253,7 +257,7 @@ impl Batch {
         let mut owners = self.keys.iter().map(|key| hints.owner(slot_number(key)));
         let old = owners.next().filter(|group| hints.has_transactions(*group) == Some(false));
         matches!(self.works[..], [Work::Job(_)])
-            && old.is_some_and(|old| owners.all(|it| it == old))
+            && old.is_some_and(|old| owners.all(|owner| owner == old))
     }
 
     /// True for a single job of which only a plain command is left to run.

@@ -13,7 +13,7 @@ use nodesync_script_runs::speculation::Executed;
 use nodesync_store::{CopyError, CopyStream, SlotCopy};
 
 use crate::calls::Context;
-use crate::calls::streams::{NoWindow, Streams, Window};
+use crate::calls::streams::{NoWindow, PullStreams, Window};
 use crate::moves::chunk_loader::ChunkLoader;
 use crate::moves::mover::SNAPSHOT_BYTES_PER_MICRO;
 use crate::wire::message::Body;
@@ -72,7 +72,7 @@ impl ValueStream {
 
 /// The values that coordinators read from this member.
 #[derive(Debug, Default)]
-pub(crate) struct Exports(Streams<StagedId, Export>);
+pub(crate) struct Exports(PullStreams<StagedId, Export>);
 
 #[derive(Debug)]
 struct Export {

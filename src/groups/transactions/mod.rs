@@ -35,20 +35,20 @@ use nodesync_base::types::{Failure, QueuePlace, RequestId, StopReason, Unserved}
 use nodesync_script_runs::speculation::{Speculation, Work, WorkEnd};
 use nodesync_service::retry;
 
-use self::attempt::{Attempt, Conclusion, IsCancelled};
+use self::attempt::{Attempt, AttemptResult, IsCancelled};
 use self::batch::Batch;
 use self::key_counts::KeyCounts;
-use self::queue::Queue;
+use self::queue::BatchQueue;
 use self::recovery::Recovery;
-use self::steps::{Asker, Steps};
-use crate::calls::{Context, Ended, TransactionCall};
+use self::steps::{StepOwner, Steps};
+use crate::calls::{CallResult, Context, TransactionCall};
 use crate::node::GroupSettings;
 use crate::topology::pauses::PauseWait;
 
 /// Coordinates the transactions of this node's clients, and recovers those that other nodes have
 /// abandoned.
 pub(super) struct Coordinator {
-    queue: Queue,
+    queue: BatchQueue,
     /// The requests that wait for search queries, before they enter the queue.
     paused: Vec<(Batch, PauseWait)>,
     /// When the first of these waits may end by itself.
@@ -73,7 +73,7 @@ pub(super) struct Coordinator {
 impl Coordinator {
     pub fn new(settings: &GroupSettings) -> Coordinator {
         Coordinator {
-            queue: Queue::new(settings.siblings_min),
+            queue: BatchQueue::new(settings.siblings_min),
             paused: Vec::new(),
             resume_at: None,
             short_of_memory: Vec::new(),
@@ -96,7 +96,8 @@ impl Coordinator {
         // With undrained eventual writes, this node's group must be asked first, which would split
         // a joined batch.
         batch.joins_disjoint &= cx.node.store().slots.overlaid() == 0;
-        let mut wait = pauses.wait(now, cx.settings.request_timeout, &|it| batch.may_write(it));
+        let mut wait =
+            pauses.wait(now, cx.settings.request_timeout, &|prefixes| batch.may_write(prefixes));
         match wait.next_at(now, pauses) {
             Some(_) => self.paused.push((batch, wait)),
             None => self.queue.push(batch),
@@ -171,10 +172,9 @@ impl Coordinator {
     }
 
     /// Takes the result of a call.
-    pub fn ended(&mut self, cx: &mut Context<'_>, call: TransactionCall, ended: Ended) {
+    pub fn ended(&mut self, cx: &mut Context<'_>, call: TransactionCall, ended: CallResult) {
         let results = match call {
             TransactionCall::Steps(number) => self.steps.ended(number, ended),
-            TransactionCall::Unawaited => return,
             TransactionCall::Branch(number, group) => {
                 let attempt = self.attempts.get_mut(&number);
                 let is_due = attempt.is_some_and(|attempt| attempt.call_ended(group, ended));
@@ -183,13 +183,13 @@ impl Coordinator {
         };
         for (asker, result) in results {
             match asker {
-                Asker::Attempt(number) => {
+                StepOwner::Attempt(number) => {
                     let attempt = self.attempts.get_mut(&number);
                     let is_due = attempt.is_some_and(|attempt| attempt.step_ended(result));
                     self.due.extend(is_due.then_some(number));
                 }
-                Asker::Recovery(id) => self.recovery.ended(cx, &mut self.steps, id, result),
-                Asker::Nobody => {}
+                StepOwner::Recovery(id) => self.recovery.ended(cx, &mut self.steps, id, result),
+                StepOwner::Nobody => {}
             }
         }
     }
@@ -242,21 +242,21 @@ impl Coordinator {
             match conclusion {
                 None if attempt.is_over() => self.finishing.remove(&attempt.batch.keys),
                 None => {}
-                Some(Conclusion::Done(end)) => {
+                Some(AttemptResult::Done(end)) => {
                     if !attempt.is_over() {
                         self.finishing.add(&attempt.batch.keys);
                     }
                     attempt.batch.report(cx, end);
                     self.ended.extend(attempt.take_ends());
                 }
-                Some(Conclusion::Unknown(unknown)) => {
+                Some(AttemptResult::Unknown(unknown)) => {
                     attempt.take_doubtful_batch().fail(
                         cx,
                         Failure::Unserved(unknown.into()),
                         &mut self.ended,
                     );
                 }
-                Some(Conclusion::Aborted(reason)) => {
+                Some(AttemptResult::Aborted(reason)) => {
                     let batch = attempt.take_batch();
                     self.try_again(cx, batch, reason);
                 }

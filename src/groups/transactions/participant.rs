@@ -29,7 +29,7 @@ pub(crate) fn ahead_of(
     let mut keys = Vec::new();
     Command::decode_all(commands)
         .flatten()
-        .for_each(|it| it.for_each_key(&mut |key| keys.push(key)));
+        .for_each(|command| command.for_each_key(&mut |key| keys.push(key)));
     if !keys.iter().all(|key| store.groups.serves_key(key)) {
         return Err(StopReason::Elsewhere);
     }
@@ -84,7 +84,8 @@ pub(crate) fn stall_for(store: &Arc<Store>, command: &Command<'_>) -> Option<Byt
     let &TransactionStep { id, floor, .. } = finishing_step(command)?;
     let (effects, time) = store.groups.locks.read().prepared_effects(id)?;
     // A stage refuses pub/sub messages, so leave them out.
-    let on_keys = with_bytes(&effects).filter(|(it, _)| matches!(it.scope(), Scope::NamedKeys));
+    let on_keys =
+        with_bytes(&effects).filter(|(command, _)| matches!(command.scope(), Scope::NamedKeys));
     let commands = Vec::from_iter(on_keys.map(|(_, bytes)| bytes)).concat().into();
     let writes = Execute { holder: id, commands, time: Some(time), copies: Default::default() };
     // Run the writes to see whether they read a damaged block. `Store::plan_loads` is cheaper, but

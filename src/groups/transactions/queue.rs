@@ -33,7 +33,7 @@ const WAIT_MAX: Duration = Duration::from_millis(250);
 const APART_PER_REPEAT: usize = 4;
 
 /// The batches without an attempt.
-pub(super) struct Queue {
+pub(super) struct BatchQueue {
     waiting: VecDeque<Batch>,
     /// The batches that further disjoint requests may join, by their groups.
     open: BTreeMap<BTreeSet<GroupId>, Batch>,
@@ -47,12 +47,12 @@ pub(super) struct Queue {
     next_at: Option<Now>,
 }
 
-impl Queue {
+impl BatchQueue {
     /// A batch waits for more requests while at least `siblings_min` blind ones are undecided.
-    pub fn new(siblings_min: usize) -> Queue {
+    pub fn new(siblings_min: usize) -> BatchQueue {
         let (waiting, open, apart, busy, has_news, next_at) = Default::default();
         let delay = CommitDelay::new(siblings_min);
-        Queue { waiting, open, delay, apart, busy, has_news, next_at }
+        BatchQueue { waiting, open, delay, apart, busy, has_news, next_at }
     }
 
     pub fn push(&mut self, batch: Batch) {
@@ -155,7 +155,7 @@ impl Queue {
             let rivals: BTreeSet<usize> =
                 batch.keys.iter().filter_map(|key| by_key.get(key)).copied().collect();
             batch.joins_disjoint &= rivals.is_empty();
-            let company = rivals.first().copied().filter(|it| ready[*it].takes(&batch));
+            let company = rivals.first().copied().filter(|rival| ready[*rival].takes(&batch));
             if may_wait && rivals.len() > usize::from(company.is_some()) {
                 self.waiting.push_back(batch);
                 continue;
@@ -207,11 +207,11 @@ mod tests {
     /// Each hash tag has its own group.
     fn owner(slot: u16) -> GroupId {
         let tags = [b"a", b"b", b"c"].map(|tag| slot_number(tag));
-        GroupId(1 + tags.iter().position(|it| *it == slot).unwrap() as u32)
+        GroupId(1 + tags.iter().position(|tagged| *tagged == slot).unwrap() as u32)
     }
 
     /// Queues these requests, which get their positions as numbers.
-    fn push(queue: &mut Queue, lines: &[impl AsRef<str>]) {
+    fn push(queue: &mut BatchQueue, lines: &[impl AsRef<str>]) {
         for (number, line) in (0..).zip(lines) {
             let work = Work::Commands(vec![requests::encoded(line.as_ref()).into()]);
             queue.push(Batch::of(START, number, work, START + WAIT_MAX));
@@ -219,13 +219,13 @@ mod tests {
     }
 
     /// Queues this many MSETs of different keys, whose names begin with `name`.
-    fn push_disjoint(queue: &mut Queue, name: &str, count: usize) {
+    fn push_disjoint(queue: &mut BatchQueue, name: &str, count: usize) {
         let line = |nth| format!("MSET {name}{nth}{{a}} 1 {name}{nth}{{b}} 1");
         push(queue, &Vec::from_iter((0..count).map(line)));
     }
 
     /// The numbers of the requests in each batch that begins at this time.
-    fn begun(queue: &mut Queue, now: Now) -> Vec<Vec<u64>> {
+    fn begun(queue: &mut BatchQueue, now: Now) -> Vec<Vec<u64>> {
         let numbers = |batch: Batch| batch.requests.iter().map(|(number, _)| *number).collect();
         let mut all: Vec<Vec<u64>> =
             queue.take_ready(now, owner).into_iter().map(numbers).collect();
@@ -234,7 +234,7 @@ mod tests {
     }
 
     fn batches_of(lines: &[&str]) -> Vec<Vec<u64>> {
-        let mut queue = Queue::new(SIBLINGS_MIN);
+        let mut queue = BatchQueue::new(SIBLINGS_MIN);
         push(&mut queue, lines);
         begun(&mut queue, START)
     }
@@ -272,7 +272,7 @@ mod tests {
 
     #[test]
     fn a_write_waits_only_behind_many_others_and_not_for_long() {
-        let mut queue = Queue::new(SIBLINGS_MIN);
+        let mut queue = BatchQueue::new(SIBLINGS_MIN);
         for nth in 0..SIBLINGS_MIN {
             push_disjoint(&mut queue, &nth.to_string(), 1);
             assert_eq!(begun(&mut queue, START), [[0]]);
@@ -286,7 +286,7 @@ mod tests {
 
     #[test]
     fn the_decision_of_the_others_ends_that_wait() {
-        let mut queue = Queue::new(SIBLINGS_MIN);
+        let mut queue = BatchQueue::new(SIBLINGS_MIN);
         push_disjoint(&mut queue, "early", SIBLINGS_MIN);
         let mut early = queue.take_ready(START, owner).remove(0);
         push_disjoint(&mut queue, "late", 2);
@@ -297,7 +297,7 @@ mod tests {
 
     #[test]
     fn after_a_conflict_requests_stay_apart_for_a_while() {
-        let mut queue = Queue::new(SIBLINGS_MIN);
+        let mut queue = BatchQueue::new(SIBLINGS_MIN);
         push_disjoint(&mut queue, "early", 2);
         let mut joined = queue.take_ready(START, owner).remove(0);
         queue.release(&mut joined);

@@ -44,7 +44,7 @@ pub(super) struct Recovery {
 
 /// The recovery steps under way for one transaction.
 struct Inquiry {
-    question: Question,
+    question: RecoveryStep,
     /// The number of steps without a result.
     open: usize,
     have_all_answered: bool,
@@ -53,7 +53,7 @@ struct Inquiry {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Question {
+enum RecoveryStep {
     /// Sends `resolve` to the decider.
     Decider,
     /// Sends `resolve` to all groups, because the decider's log is lost.
@@ -75,10 +75,11 @@ impl Recovery {
         let Some(layout) = cx.hints.layout().filter(|_| is_due) else { return };
         let (open, decisions) =
             (store.groups.locks.open_transactions(), store.groups.locks.decisions());
-        let current = open.iter().map(|it| (it.id, Some(it.renewals)));
+        let current = open.iter().map(|open| (open.id, Some(open.renewals)));
         let current = current.chain(decisions.iter().map(|(id, _)| (*id, None)));
-        let since =
-            |id, state| self.seen.get(&id).filter(|it| it.0 == state).map_or(now, |it| it.1);
+        let since = |id, state| {
+            self.seen.get(&id).filter(|seen| seen.0 == state).map_or(now, |seen| seen.1)
+        };
         self.seen = current.map(|(id, state)| (id, (state, since(id, state)))).collect();
         self.look_at = (!self.seen.is_empty()).then_some(now + INTERVAL);
         let applied = store.applied();
@@ -99,24 +100,25 @@ impl Recovery {
                 continue;
             }
             let (question, asked) = if layout.has_log(decider) {
-                (Question::Decider, vec![decider])
+                (RecoveryStep::Decider, vec![decider])
             } else {
-                (Question::Survivors, remaining(layout, peers.iter().chain([&decider])))
+                (RecoveryStep::Survivors, remaining(layout, peers.iter().chain([&decider])))
             };
             self.ask(cx, steps, (id, question), &asked, Action::Resolve { log: decider.log });
         }
         for (id, unfinished) in decisions {
             let (asked, finish) =
                 (remaining(layout, &unfinished), Action::Finish { is_committed: true });
-            self.ask(cx, steps, (id, Question::Unfinished), &asked, finish);
+            self.ask(cx, steps, (id, RecoveryStep::Unfinished), &asked, finish);
         }
-        let unasked = self.inquiries.iter().filter(|(_, it)| it.open == 0).map(|(id, _)| *id);
+        let unasked =
+            self.inquiries.iter().filter(|(_, inquiry)| inquiry.open == 0).map(|(id, _)| *id);
         unasked.collect::<Vec<_>>().into_iter().for_each(|id| self.conclude(cx, steps, id));
     }
 
     /// Tells the operator once which keys hold up a committed transaction.
     fn report_stalled(&mut self, node: &mut dyn GroupNode, open: &[OpenTransaction]) {
-        let lost = open.iter().map(|it| (it.id, node.store().groups.locks.lost_keys(it.id)));
+        let lost = open.iter().map(|open| (open.id, node.store().groups.locks.lost_keys(open.id)));
         let stalled: BTreeMap<_, _> = lost.filter(|(_, keys)| !keys.is_empty()).collect();
         for (id, keys) in stalled.iter().filter(|(id, keys)| self.reported.get(id) != Some(keys)) {
             let (origin, seq) = (id.request.node, id.request.seq);
@@ -133,7 +135,7 @@ impl Recovery {
         &mut self,
         cx: &Context<'_>,
         steps: &mut Steps,
-        (id, question): (TransactionId, Question),
+        (id, question): (TransactionId, RecoveryStep),
         asked: &[Participant],
         action: Action,
     ) {
@@ -143,7 +145,7 @@ impl Recovery {
             let deadline = cx.after(CALL_TIMEOUT);
             asked
                 .iter()
-                .for_each(|it| steps.add_for_recovery(it.group, id, action.clone(), deadline));
+                .for_each(|peer| steps.add_for_recovery(peer.group, id, action.clone(), deadline));
             self.inquiries.insert(id, Inquiry::new(question, asked.len()));
         }
     }
@@ -163,7 +165,7 @@ impl Recovery {
             }
             Ok(Outcome::Done) => {}
             // A group that has refused `finish` will ask for the decision itself.
-            Ok(Outcome::Nil) if inquiry.question != Question::Unfinished => {}
+            Ok(Outcome::Nil) if inquiry.question != RecoveryStep::Unfinished => {}
             _ => inquiry.have_all_answered = false,
         }
         inquiry.open -= 1;
@@ -176,11 +178,11 @@ impl Recovery {
     fn conclude(&mut self, cx: &mut Context<'_>, steps: &mut Steps, id: TransactionId) {
         let Some(inquiry) = self.inquiries.remove(&id) else { return };
         let action = match (inquiry.question, inquiry.is_committed) {
-            (Question::Survivors, Some(true)) => Action::Salvage,
-            (Question::Decider | Question::Survivors, Some(is_committed)) => {
+            (RecoveryStep::Survivors, Some(true)) => Action::Salvage,
+            (RecoveryStep::Decider | RecoveryStep::Survivors, Some(is_committed)) => {
                 Action::Finish { is_committed }
             }
-            (Question::Survivors, None) if inquiry.have_all_answered => {
+            (RecoveryStep::Survivors, None) if inquiry.have_all_answered => {
                 let (node, seq) = (id.request.node, id.request.seq);
                 cx.node.log(format!(
                     "Transaction {seq} of node {node} is aborted: the group that was to decide it \
@@ -188,11 +190,11 @@ impl Recovery {
                 ));
                 Action::Finish { is_committed: false }
             }
-            (Question::Unfinished, _) if inquiry.have_all_answered => Action::Forget,
+            (RecoveryStep::Unfinished, _) if inquiry.have_all_answered => Action::Forget,
             _ => return,
         };
         steps.add_for_recovery(cx.hints.own(), id, action, cx.after(CALL_TIMEOUT));
-        self.inquiries.insert(id, Inquiry::new(Question::Own, 1));
+        self.inquiries.insert(id, Inquiry::new(RecoveryStep::Own, 1));
     }
 
     /// The time at which [`Recovery::tick`] has work.
@@ -202,7 +204,7 @@ impl Recovery {
 }
 
 impl Inquiry {
-    fn new(question: Question, open: usize) -> Inquiry {
+    fn new(question: RecoveryStep, open: usize) -> Inquiry {
         Inquiry { question, open, have_all_answered: true, is_committed: None }
     }
 }
@@ -212,5 +214,5 @@ fn remaining<'p>(
     layout: &Layout,
     groups: impl IntoIterator<Item = &'p Participant>,
 ) -> Vec<Participant> {
-    groups.into_iter().copied().filter(|it| !layout.is_removed(it.group)).collect()
+    groups.into_iter().copied().filter(|peer| !layout.is_removed(peer.group)).collect()
 }

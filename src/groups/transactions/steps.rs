@@ -11,7 +11,7 @@ use nodesync_base::types::groups::{Action, GroupStep, TransactionId, Transaction
 use nodesync_base::types::{GroupId, Outcome, Unknown, Unserved};
 use nodesync_commands::{Group, GroupStepExt};
 
-use crate::calls::{Context, Ended, Purpose, TransactionCall};
+use crate::calls::{CallResult, Context, Purpose, TransactionCall};
 use crate::wire::message::Body;
 
 /// A call of this many bytes takes no further step. So parts of long values share no entry.
@@ -19,7 +19,7 @@ const CALL_BYTES: usize = 128 << 10;
 
 /// The part of the coordinator that waits for the outcome of a step.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Asker {
+pub(super) enum StepOwner {
     Attempt(u64),
     Recovery(TransactionId),
     Nobody,
@@ -27,12 +27,12 @@ pub(super) enum Asker {
 
 /// The steps of one call.
 #[derive(Clone, Default)]
-struct Gathered {
+struct StepBatch {
     commands: Vec<u8>,
-    askers: Vec<Asker>,
+    askers: Vec<StepOwner>,
     deadline: Now,
     /// A copy of the call's first steps, if those add no data and the others do.
-    piggybacked: Option<Box<Gathered>>,
+    piggybacked: Option<Box<StepBatch>>,
 }
 
 /// The steps that have no outcome yet.
@@ -42,11 +42,11 @@ pub(super) struct Steps {
     pub undecided: BTreeSet<u64>,
     /// The calls to send, by group and by whether they add data. A leader without memory refuses a
     /// whole entry, but must accept the steps that end transactions.
-    gathered: BTreeMap<(GroupId, bool), Vec<Gathered>>,
+    gathered: BTreeMap<(GroupId, bool), Vec<StepBatch>>,
     /// The steps that are not urgent, and the time at which they are sent alone.
-    later: BTreeMap<GroupId, (Now, Gathered)>,
+    later: BTreeMap<GroupId, (Now, StepBatch)>,
     /// The calls under way, without their commands.
-    calls: BTreeMap<u64, (GroupId, Gathered)>,
+    calls: BTreeMap<u64, (GroupId, StepBatch)>,
     last_number: u64,
 }
 
@@ -56,7 +56,7 @@ impl Steps {
         &mut self,
         group: GroupId,
         (id, action): (TransactionId, Action),
-        asker: Asker,
+        asker: StepOwner,
         deadline: Now,
     ) {
         let floor = self.floor(id);
@@ -71,7 +71,12 @@ impl Steps {
         action: Action,
         deadline: Now,
     ) {
-        self.push(group, TransactionStep { id, floor: 0, action }, Asker::Recovery(id), deadline);
+        self.push(
+            group,
+            TransactionStep { id, floor: 0, action },
+            StepOwner::Recovery(id),
+            deadline,
+        );
     }
 
     /// Adds a step that waits until `at` to share the entry of another step.
@@ -79,11 +84,11 @@ impl Steps {
         &mut self,
         group: GroupId,
         (id, action): (TransactionId, Action),
-        asker: Asker,
+        asker: StepOwner,
         (at, deadline): (Now, Now),
     ) {
         let step = TransactionStep { id, floor: self.floor(id), action };
-        let (earliest, call) = self.later.entry(group).or_insert((at, Gathered::default()));
+        let (earliest, call) = self.later.entry(group).or_insert((at, StepBatch::default()));
         *earliest = at.min(*earliest);
         call.add(step, asker, deadline);
     }
@@ -97,13 +102,13 @@ impl Steps {
         self.undecided.first().map_or(id.request.seq, |first| id.request.seq.min(*first))
     }
 
-    fn push(&mut self, group: GroupId, step: TransactionStep, asker: Asker, deadline: Now) {
+    fn push(&mut self, group: GroupId, step: TransactionStep, asker: StepOwner, deadline: Now) {
         let grows = Group::transaction_grows(&step);
         let calls = self.gathered.entry((group, grows)).or_default();
         if calls.last().is_none_or(|call| call.commands.len() >= CALL_BYTES) {
             let waiting = self.later.remove(&group).map(|(_, call)| call);
             let piggybacked = waiting.as_ref().filter(|_| grows).cloned().map(Box::new);
-            calls.push(Gathered { piggybacked, ..waiting.unwrap_or_default() });
+            calls.push(StepBatch { piggybacked, ..waiting.unwrap_or_default() });
         }
         calls.last_mut().expect("it was added above").add(step, asker, deadline);
     }
@@ -125,7 +130,11 @@ impl Steps {
     }
 
     /// Takes the result of a call. Returns the result of each of its steps.
-    pub fn ended(&mut self, number: u64, ended: Ended) -> Vec<(Asker, Result<Outcome, Unserved>)> {
+    pub fn ended(
+        &mut self,
+        number: u64,
+        ended: CallResult,
+    ) -> Vec<(StepOwner, Result<Outcome, Unserved>)> {
         let (outcomes, unserved) = match ended {
             Ok(Body::Outcomes(outcomes)) => (outcomes, Unknown::Forgotten.into()),
             Ok(_) => (Vec::new(), Unknown::Forgotten.into()),
@@ -149,8 +158,8 @@ impl Steps {
     }
 }
 
-impl Gathered {
-    fn add(&mut self, step: TransactionStep, asker: Asker, deadline: Now) {
+impl StepBatch {
+    fn add(&mut self, step: TransactionStep, asker: StepOwner, deadline: Now) {
         self.commands.extend_from_slice(&GroupStep::Transaction(Box::new(step)).command());
         self.askers.push(asker);
         self.deadline = self.deadline.max(deadline);

@@ -321,7 +321,7 @@ pub enum BackupStep {
 /// The response to a [`BackupStep`].
 #[derive(Clone, Debug)]
 pub enum BackupReply {
-    Held(Box<Held>),
+    Held(Box<HeldGroup>),
     Busy,
     Released,
     Lapsed,
@@ -332,14 +332,14 @@ pub enum BackupReply {
     /// The member does not know the attempt, or the step comes out of order.
     Unknown,
     /// All groups are released. These members keep their snapshots under this id.
-    Cut(BackupId, Vec<Held>),
+    Cut(BackupId, Vec<HeldGroup>),
     /// The attempt has failed for this reason.
     NoCut(String),
 }
 
 /// The state of a group at the moment when a backup holds back its writes.
 #[derive(Clone, Debug)]
-pub struct Held {
+pub struct HeldGroup {
     /// The member that has the snapshot.
     pub node: NodeId,
     /// The log index of the hold.
@@ -395,7 +395,8 @@ impl ByteForm for Details {
             (2, self.roster.as_ref().map(ByteForm::to_bytes)),
             (3, self.move_progress.as_ref().map(ByteForm::to_bytes)),
         ];
-        let present: Vec<_> = fields.into_iter().filter_map(|(tag, it)| Some((tag, it?))).collect();
+        let present: Vec<_> =
+            fields.into_iter().filter_map(|(tag, bytes)| Some((tag, bytes?))).collect();
         present.put(out);
     }
 
@@ -495,7 +496,7 @@ byte_form!(enum BackupReply {
     0 Held(held), 1 Busy, 2 Released, 3 Lapsed, 4 Writing, 5 Written(len), 6 Piece(bytes),
     7 Unknown, 8 Cut(id, held), 9 NoCut(reason),
 });
-byte_form!(struct Held { node, index, layout, committed });
+byte_form!(struct HeldGroup { node, index, layout, committed });
 byte_form!(struct Description {
     report, leader, away, level, time, free_memory, keys, metadata_digest, waits_for,
 });

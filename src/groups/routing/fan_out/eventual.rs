@@ -25,8 +25,9 @@ impl FanOut {
     pub(super) fn handover(&self) -> Option<usize> {
         let first = self.first_pending();
         let latest = self.piggybacked.iter().rfind(|at| **at <= first)?;
-        let is_served =
-            |it: &Option<Outcome>| !matches!(it, Some(Outcome::Failed(Failure::Unserved(_))));
+        let is_served = |outcome: &Option<Outcome>| {
+            !matches!(outcome, Some(Outcome::Failed(Failure::Unserved(_))))
+        };
         let served_end = self.outcomes[..first].iter().rposition(is_served).map_or(0, |at| at + 1);
         (*latest >= served_end && self.is_rest_untouched()).then_some(served_end)
     }

@@ -63,7 +63,7 @@ impl FanOut {
 
     /// Sends the messages that are due, up to the position `end`.
     pub(super) fn send_messages(&mut self, cx: &mut Context<'_>, end: usize) {
-        while let Some(next) = self.messages.front().filter(|it| it.position < end) {
+        while let Some(next) = self.messages.front().filter(|exec| exec.position < end) {
             let first = self.first_pending();
             if next.position == first && next.is_alone {
                 self.pending.pop_front();
@@ -86,7 +86,7 @@ impl FanOut {
             }
             self.messages.pop_front();
         }
-        self.messages.iter_mut().for_each(|it| it.is_logged = false);
+        self.messages.iter_mut().for_each(|exec| exec.is_logged = false);
         if self.messages.is_empty() {
             return;
         }
@@ -97,13 +97,13 @@ impl FanOut {
 
     /// The number of commands with unsent messages before this position.
     pub(super) fn messages_before(&self, position: usize) -> usize {
-        self.messages.partition_point(|it| it.position < position)
+        self.messages.partition_point(|exec| exec.position < position)
     }
 
     /// True if a sub-request has only messages, and has taken the slot of the previous command.
     pub(super) fn goes_along(&self, part: &SubRequest) -> bool {
         let carried = self.messages.get(self.messages_before(part.position));
-        carried.is_some_and(|it| it.position == part.position && it.is_alone)
+        carried.is_some_and(|exec| exec.position == part.position && exec.is_alone)
             && matches!(part.command.target, Target::Keys { first_slot: Some(_), .. })
     }
 

@@ -62,7 +62,7 @@ pub(crate) struct SubRequest {
 
 /// Which commands of a request must take effect in their order.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Order {
+pub(crate) enum CommandOrder {
     /// All commands.
     #[default]
     Kept,
@@ -89,7 +89,7 @@ pub(crate) struct FanOut {
     reserved: Reserved,
     /// The memory of this node that a listing waits for, before it begins anew.
     pub shortage: Option<Shortage>,
-    order: Order,
+    order: CommandOrder,
     /// True once a transaction of several commands has failed, or would fail. Each command then
     /// gets its own transaction.
     is_cautious: bool,
@@ -148,7 +148,7 @@ impl SubRequest {
     }
 
     /// Where the command can be executed, according to the hints and its refusals so far.
-    fn destination(&self, hints: &Hints, order: Order) -> Destination {
+    fn destination(&self, hints: &Hints, order: CommandOrder) -> Destination {
         let (group, is_crossed) = self.group(hints, 0);
         let wants_transaction =
             if is_crossed { !self.may_be_divided(order) } else { self.is_blocked_at(group) };
@@ -162,11 +162,11 @@ impl SubRequest {
     }
 
     /// True if the command's keys need not be read or written atomically.
-    fn may_be_divided(&self, order: Order) -> bool {
+    fn may_be_divided(&self, order: CommandOrder) -> bool {
         match self.decoded() {
             // Each key only has to be unchanged from the time of its own read on.
             Command::Watch(_) => true,
-            command => order == Order::ByKey && command.is_divisible(),
+            command => order == CommandOrder::ByKey && command.is_divisible(),
         }
     }
 
@@ -177,7 +177,8 @@ impl SubRequest {
         };
         // A transaction executes a command twice, so a long one first waits for the lock to end.
         // But no wait brings a linked key into the group.
-        let follows_links = || self.decoded().any_linking(|it| !matches!(it, Command::Move(_)));
+        let follows_links =
+            || self.decoded().any_linking(|linking| !matches!(linking, Command::Move(_)));
         self.stops >= STOPS_MAX
             || retry::policy(reason).wants_transaction() && (self.is_short() || follows_links())
     }
@@ -290,7 +291,7 @@ fn keys_mut<'c, 'a>(command: &'c mut Command<'a>) -> Option<&'c mut Vec<&'a [u8]
 
 impl FanOut {
     /// The fan-out of a run of commands.
-    pub fn of_commands(commands: Vec<RoutedCommand>, order: Order) -> FanOut {
+    pub fn of_commands(commands: Vec<RoutedCommand>, order: CommandOrder) -> FanOut {
         let mut fan_out = FanOut { order, ..FanOut::default() };
         commands.into_iter().for_each(|command| fan_out.push(command));
         fan_out
@@ -379,7 +380,7 @@ impl FanOut {
     /// Plans the next round. At least one sub-request must be pending.
     pub fn plan(&mut self, hints: &Hints) -> Plan {
         self.pending.make_contiguous().sort_by_key(|part| part.position);
-        if self.order == Order::ByKey {
+        if self.order == CommandOrder::ByKey {
             return self.plan_by_key(hints);
         }
         let steps = self.pending.iter().map(|part| PlanStep {
@@ -744,8 +745,9 @@ impl FanOut {
 
 /// True if exactly one of two parts of a divided DEL is certainly not done.
 fn is_partly_done(part: &SubRequest, one: &Outcome, other: &Outcome) -> bool {
-    let is_rejected =
-        |it: &Outcome| matches!(it, Outcome::Failed(Failure::Unserved(Unserved::Rejected(_))));
+    let is_rejected = |outcome: &Outcome| {
+        matches!(outcome, Outcome::Failed(Failure::Unserved(Unserved::Rejected(_))))
+    };
     part.command.is_write && part.slots().is_none() && is_rejected(one) != is_rejected(other)
 }
 

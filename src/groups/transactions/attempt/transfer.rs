@@ -20,10 +20,10 @@ use nodesync_base::types::{Failure, GroupId, Outcome, Reserved, StopReason};
 use nodesync_commands::record_bytes;
 use nodesync_script_runs::speculation::{LongValue, ValueSource, Work};
 
-use super::{Attempt, CALL_TIMEOUT, Phase, Progress, participant};
-use crate::calls::{Context, OWN, Purpose, TransactionCall};
+use super::{Attempt, CALL_TIMEOUT, Phase, PhaseResult, participant};
+use crate::calls::{Context, OWN, Purpose};
 use crate::transactions::exports::{ValueStream, part_deadline, parts_bytes, reserve_for_parts};
-use crate::transactions::steps::{Asker, Steps};
+use crate::transactions::steps::{StepOwner, Steps};
 use crate::wire::message::{Addressed, Body, Call, Execute};
 
 /// The least pause after the hard limit has refused a part. Each such refusal leaves the part in
@@ -72,7 +72,7 @@ impl SentPart {
 
 impl Attempt {
     /// Begins the transfer that the latest run needs.
-    pub(super) fn begin_transfer(&mut self, cx: &mut Context<'_>, value: LongValue) -> Progress {
+    pub(super) fn begin_transfer(&mut self, cx: &mut Context<'_>, value: LongValue) -> PhaseResult {
         self.batch.has_long_value = true;
         // If the value of a later command did not fit, all earlier ones would have come in vain.
         if !self.batch.is_alone && !is_one_command(&self.speculation().works) {
@@ -113,15 +113,14 @@ impl Attempt {
         steps: &mut Steps,
         mut transfer: Box<Transfer>,
         result: Result<Option<Outcome>, StopReason>,
-    ) -> Progress {
+    ) -> PhaseResult {
         let is_complete = self.advance_transfer(cx, steps, &mut transfer, result);
         if is_complete == Ok(false) {
             return self.enter(Phase::Transfer(transfer));
         }
         if let Some(PartReader::Member(source, address)) = transfer.reader.take() {
             let call = Addressed { to: source.log, call: Call::EndExport(transfer.value.id) };
-            let purpose = Purpose::Transaction(TransactionCall::Unawaited);
-            cx.call_at(vec![address], call, purpose, cx.deadline());
+            cx.call_at(vec![address], call, Purpose::Unawaited, cx.deadline());
         }
         is_complete?;
         self.enter(Phase::Run)
@@ -240,7 +239,7 @@ impl Attempt {
             && let Transfer { value, unconfirmed: Some(sent), .. } = &mut **transfer
             && sent.repeat_at.take_if(|at| *at <= now).is_some()
         {
-            let asker = Asker::Attempt(self.id.request.seq);
+            let asker = StepOwner::Attempt(self.id.request.seq);
             steps.add(value.to, (self.id, sent.action(decider, value)), asker, sent.until);
         }
     }
