@@ -252,6 +252,39 @@ impl Gateway {
             Call::RenderedWrite { id, commands, renderings } => {
                 self.propose(cx, origin, id, &commands, renderings)
             }
+            Call::Job { id, job } => self.submit(cx, origin, id, &job),
+            Call::Watch { wants, millis } => {
+                let until = cx.deadline().min(cx.node.now() + Duration::from_millis(millis));
+                self.watchers.add_once(cx.node, origin, watches::as_changes(wants), until);
+                None
+            }
+            Call::AwaitElements { is_first, changes } => {
+                let (answered, body) = self.watchers.change(cx.node, origin, is_first, changes)?;
+                respond(cx, answered, body);
+                None
+            }
+            Call::Listen(call) => {
+                let body = self.listeners.admit(cx, &call);
+                body.or_else(|| self.ask(cx, origin, Request::Read, Continuation::Listen(call)))
+            }
+            Call::Publish(publications) => {
+                publications.iter().for_each(|publication| cx.node.publish(publication));
+                Some(Body::Done(true))
+            }
+            Call::Deliver(publications) => {
+                publications.iter().for_each(|publication| cx.node.deliver(publication));
+                Some(Body::Done(true))
+            }
+            Call::MoveProgress => Some(Body::MoveProgress(cx.hints.meter.progress(cx.node.now()))),
+            Call::Roster => Some(Body::Roster(Box::new(cx.node.facts().roster))),
+            Call::Drain { freeze, slots } => Some(Body::Done(cx.node.drain(freeze, slots))),
+            call => self.serve_read(cx, origin, call),
+        }
+    }
+
+    /// Begins to serve a read of keys or metadata. Any other call comes from a coordinator.
+    fn serve_read(&mut self, cx: &mut Context<'_>, origin: Origin, call: Call) -> Option<Body> {
+        match call {
             Call::RenderedRead { commands, is_past_locks, renderings } => {
                 let reading =
                     if is_past_locks { ReadVisibility::PastLocks } else { ReadVisibility::Strong };
@@ -298,32 +331,6 @@ impl Gateway {
             Call::WholeMetadata => {
                 self.ask(cx, origin, Request::Read, Continuation::Describe(Recipient::Distributor))
             }
-            Call::Job { id, job } => self.submit(cx, origin, id, &job),
-            Call::Watch { wants, millis } => {
-                let until = cx.deadline().min(cx.node.now() + Duration::from_millis(millis));
-                self.watchers.add_once(cx.node, origin, watches::as_changes(wants), until);
-                None
-            }
-            Call::AwaitElements { is_first, changes } => {
-                let (answered, body) = self.watchers.change(cx.node, origin, is_first, changes)?;
-                respond(cx, answered, body);
-                None
-            }
-            Call::Listen(call) => {
-                let body = self.listeners.admit(cx, &call);
-                body.or_else(|| self.ask(cx, origin, Request::Read, Continuation::Listen(call)))
-            }
-            Call::Publish(publications) => {
-                publications.iter().for_each(|publication| cx.node.publish(publication));
-                Some(Body::Done(true))
-            }
-            Call::Deliver(publications) => {
-                publications.iter().for_each(|publication| cx.node.deliver(publication));
-                Some(Body::Done(true))
-            }
-            Call::MoveProgress => Some(Body::MoveProgress(cx.hints.meter.progress(cx.node.now()))),
-            Call::Roster => Some(Body::Roster(Box::new(cx.node.facts().roster))),
-            Call::Drain { freeze, slots } => Some(Body::Done(cx.node.drain(freeze, slots))),
             call => self.serve_coordinator(cx, origin, call),
         }
     }
